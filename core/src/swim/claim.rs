@@ -15,19 +15,17 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::deadline::TimerKind;
-use crate::api::io::Activity;
 use crate::api::log::Log;
 use crate::base::limits;
 use crate::base::sorted::SortedMap;
 use crate::base::types::{GossipAddr, Incarnation, SeqNo, Slot};
-use crate::state::ctx::{Ctx, Piggyback, To};
+use crate::state::ctx::{Ctx, To};
 use crate::state::queues::{BroadcastKey, BroadcastKind};
 use crate::state::timers::Timers;
 use crate::swim::ask::{Asked, Pings};
-use crate::swim::probe::source;
 use crate::swim::rules::Rebroadcast;
 use crate::swim::{Swim, SwimEvent};
-use crate::wire::{Accused, Alive, Encoding, IndirectPing, Message};
+use crate::wire::{Accused, Alive, Encoding, Message};
 
 /// Number of pings to the old address. With 30 percent loss in each direction, all of them fail in
 /// 3 percent of the cases.
@@ -407,30 +405,11 @@ impl Swim {
             To::new(addr.socket_addr(), ctx.opening()),
             asked,
         );
-        if slot == ctx.table.me() {
-            self.ask_helper_about_namesake(ctx, addr, seq);
-        } else if asked == Asked::Claimed(slot) && self.ways.has(slot) {
-            self.ways.ask_helper(ctx, slot, seq);
+        // Two agents of one name may not reach each other, although the others reach both.
+        if slot == ctx.table.me() || (asked == Asked::Claimed(slot) && self.ways.has(slot)) {
+            self.ways.ask_helper(ctx, (slot, addr), seq, None);
         }
         self.claims.record_ping(slot, seq, asked);
-    }
-
-    /// Lets another member ping the address that claims this node's name. The two agents may not
-    /// reach each other, although the others reach both.
-    fn ask_helper_about_namesake(&self, ctx: &mut Ctx<'_>, target: GossipAddr, seq: SeqNo) {
-        let me = ctx.table.me();
-        let helper = self.ways.draw(ctx, me, 1, false).pop();
-        let Some(to) = helper.and_then(|helper| ctx.to_slot(helper)) else {
-            return;
-        };
-        let ask = Message::IndirectPing(IndirectPing {
-            seq,
-            node: ctx.config.name.clone(),
-            target,
-            nack: false,
-            source: source(ctx),
-        });
-        ctx.send_packet(Activity::Probe, to, &[ask], Piggyback::None);
     }
 
     fn report_conflict(&mut self, ctx: &mut Ctx<'_>, slot: Slot, theirs: GossipAddr) {

@@ -306,9 +306,10 @@ impl Swim {
             return;
         };
         let (node, incarnation) = (member.name().clone(), member.incarnation);
+        let addr = member.identity.addr;
         // The agent there may have been replaced by one that does not understand the native
         // encoding.
-        let to = To::new(member.identity.addr.socket_addr(), ctx.opening());
+        let to = To::new(addr.socket_addr(), ctx.opening());
         if !self.pings.may_ping(ctx, to.addr) {
             return;
         }
@@ -329,11 +330,14 @@ impl Swim {
         ctx.send_packet(
             Activity::Probe,
             to,
-            &[suspicion, Message::Ping(ping)],
+            &[suspicion.clone(), Message::Ping(ping)],
             Piggyback::None,
         );
         if seeks_helper || self.ways.has(slot) {
-            let helper = self.ways.ask_helper(ctx, slot, seq);
+            // The helper may know a refutation that this node has missed.
+            let helper = self
+                .ways
+                .ask_helper(ctx, (slot, addr), seq, Some(suspicion));
             if let Some(suspicion) = self.suspects.0.get_mut(&slot) {
                 suspicion.set_helper(helper);
             }

@@ -14,12 +14,12 @@ use crate::api::log::Log;
 use crate::base::rng::Purpose;
 use crate::base::sorted::SortedMap;
 use crate::base::time::nanos;
-use crate::base::types::{Name, SeqNo, Slot};
+use crate::base::types::{GossipAddr, Name, SeqNo, Slot};
 use crate::state::ctx::{Ctx, Piggyback};
 use crate::state::members::Member;
 use crate::state::reminders::Reminders;
 use crate::swim::probe::source;
-use crate::wire::{Accused, IndirectPing, Message, SwimState};
+use crate::wire::{IndirectPing, Message, SwimState};
 
 /// How long something must be missing before it is reported. Restarts and lost packets are over
 /// before.
@@ -98,34 +98,26 @@ impl Ways {
         helpers
     }
 
-    /// Sends the ping `seq` to `target` through one other member, too. Returns that member. It also
-    /// gets the suspicion, because it may know a refutation that this node has missed.
-    pub(super) fn ask_helper(&self, ctx: &mut Ctx<'_>, target: Slot, seq: SeqNo) -> Option<Slot> {
-        let helper = self.draw(ctx, target, 1, false).pop()?;
-        let (to, member) = (ctx.to_slot(helper)?, ctx.table.find(target)?);
-        let (node, target, incarnation) = (
-            member.name().clone(),
-            member.identity.addr,
-            member.incarnation,
-        );
-        let suspicion = Accused {
-            node: node.clone(),
-            incarnation,
-            from: ctx.config.name.clone(),
-        };
-        let ask = IndirectPing {
+    /// Lets one other member send the ping `seq` to the agent at `target` that has the name of the
+    /// member in `slot`. The helper receives `news` first. Returns the helper.
+    pub(super) fn ask_helper(
+        &self,
+        ctx: &mut Ctx<'_>,
+        (slot, target): (Slot, GossipAddr),
+        seq: SeqNo,
+        news: Option<Message>,
+    ) -> Option<Slot> {
+        let helper = self.draw(ctx, slot, 1, false).pop()?;
+        let to = ctx.to_slot(helper)?;
+        let ask = Message::IndirectPing(IndirectPing {
             seq,
-            node,
+            node: ctx.table.find(slot)?.name().clone(),
             target,
             nack: false,
             source: source(ctx),
-        };
-        ctx.send_packet(
-            Activity::Probe,
-            to,
-            &[Message::Suspect(suspicion), Message::IndirectPing(ask)],
-            Piggyback::None,
-        );
+        });
+        let messages: Vec<Message> = news.into_iter().chain([ask]).collect();
+        ctx.send_packet(Activity::Probe, to, &messages, Piggyback::None);
         Some(helper)
     }
 

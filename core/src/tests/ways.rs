@@ -110,6 +110,20 @@ fn a_member_that_others_reach_keeps_its_name() {
 }
 
 #[test]
+fn a_claim_to_its_name_does_not_accuse_a_member_that_others_reach() {
+    let mut cluster = parted();
+    cluster.lines.clear();
+    let claim = Alive {
+        addr: addr(9).into(),
+        ..alive(2, 1)
+    };
+    cluster.inject(1, &packet(&[Message::Alive(claim)]));
+    cluster.run(2 * SECOND);
+    let is_refutation = |(_, log): &&(usize, Log)| matches!(log, Log::Refute(..));
+    assert_eq!(cluster.lines.iter().find(is_refutation), None);
+}
+
+#[test]
 fn an_accuser_gets_the_refutation_that_it_has_missed() {
     let mut lone = node(3);
     lone.meet(2);
