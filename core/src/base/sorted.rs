@@ -102,6 +102,10 @@ impl<K, V> SortedMap<K, V> {
             .filter(|chunk| place < chunk.len())?;
         let entry = chunk.remove(place);
         let left = chunk.len();
+        // Queues empty some chunks while they fill others.
+        if left > KEPT && left <= chunk.capacity() / 3 {
+            chunk.shrink_to_fit();
+        }
         self.len = self.len.saturating_sub(1);
         if left == 0 {
             if self.len > 0 || chunk.capacity() > KEPT {
@@ -130,6 +134,10 @@ impl<K, V> SortedMap<K, V> {
         // Entries often arrive in order. Then the chunks before the last one stay full.
         let middle = if place == CHUNK { CHUNK } else { CHUNK / 2 };
         let mut next = chunk.split_off(middle);
+        // Often only one of the halves grows again.
+        if place >= middle {
+            chunk.shrink_to_fit();
+        }
         let at = match place.checked_sub(middle) {
             None => {
                 chunk.insert(place, entry);

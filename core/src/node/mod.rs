@@ -130,6 +130,9 @@ struct Scratch {
     unusable: Option<(SocketAddr, WireError)>,
 }
 
+/// Measurements for which memory stays allocated: those of a full packet. A join has two per member.
+const MEASUREMENTS_KEPT: usize = 256;
+
 const REJECTED_LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Node {
@@ -250,6 +253,7 @@ impl Node {
         self.now = self.now.max(input.at);
         self.scratch.unusable = None;
         self.measured.clear();
+        self.measured.shrink_to(MEASUREMENTS_KEPT);
         if !self.started {
             self.started = true;
             self.with(out, |ctx, swim, serf| {
