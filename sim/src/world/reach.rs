@@ -55,9 +55,14 @@ impl Scene<'_> {
     /// Returns the time for which some third member, which both list, has been in touch with both,
     /// in nanoseconds.
     fn undisturbed_through_others(&self, host: HostId, other: HostId) -> Option<u64> {
-        let thirds = self.scenario.hosts().filter(|&third| {
-            third != host && third != other && self.lists(host, third) && self.lists(third, other)
-        });
+        let links = &self.network.links;
+        // Cuts come first, because a look into each member list of a large cluster takes long.
+        let thirds = self
+            .scenario
+            .hosts()
+            .filter(|&third| third != host && third != other)
+            .filter(|&third| !links.is_cut(host, third) && !links.is_cut(third, other))
+            .filter(|&third| self.lists(host, third) && self.lists(third, other));
         let times = thirds.filter_map(|third| {
             let here = self.undisturbed(host, third, PROBES_PASS)?;
             Some(here.min(self.undisturbed(third, other, PROBES_PASS)?))
