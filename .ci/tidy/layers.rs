@@ -39,6 +39,25 @@ fn imports_only_point_down() {
     assert!(upward.is_empty(), "\n{}", upward.join("\n"));
 }
 
+#[test]
+fn imports_inside_the_failure_detector_only_point_down() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../core/src/swim");
+    let layers = modules(&read(&folder.join("mod.rs")));
+    assert!(layers.len() > 3, "swim/mod.rs has no modules");
+    for (place, layer) in layers.iter().enumerate() {
+        let text = read(&folder.join(layer).with_extension("rs"));
+        let text = text
+            .replace("crate::swim::", "super::")
+            .replace("crate::", "");
+        for used in used_modules(&text, 1) {
+            assert!(
+                layers[place..].contains(&used),
+                "swim/{layer}.rs must not use `{used}`, which is not below it in swim/mod.rs"
+            );
+        }
+    }
+}
+
 fn read(file: &Path) -> String {
     fs::read_to_string(file).unwrap_or_else(|error| panic!("{}: {error}", file.display()))
 }

@@ -8,9 +8,6 @@ use std::fs;
 use crate::citations::{files, repository};
 
 const METHODS_MAX: usize = 45;
-/// Types that still have more, with their number of methods. Lower a number when it has fallen, and
-/// delete the entry once it is at most [`METHODS_MAX`].
-const TOO_LARGE: [(&str, usize); 1] = [("core Swim", 73)];
 
 #[test]
 fn no_type_has_many_methods_in_many_files() {
@@ -36,7 +33,7 @@ fn no_type_has_many_methods_in_many_files() {
     assert!(types.len() > 100, "{} types were found", types.len());
     let too_large: Vec<String> = types
         .iter()
-        .filter(|(name, (methods, places))| *methods > most(name) && places.len() > 1)
+        .filter(|(_, (methods, places))| *methods > METHODS_MAX && places.len() > 1)
         .map(|(name, (methods, places))| format!("{name}: {methods} methods in {places:?}"))
         .collect();
     assert!(
@@ -44,12 +41,6 @@ fn no_type_has_many_methods_in_many_files() {
         "give a part of the type its own fields and functions:\n{}",
         too_large.join("\n")
     );
-}
-
-/// Returns how many methods a type may have.
-fn most(name: &str) -> usize {
-    let known = TOO_LARGE.iter().find(|(too_large, _)| *too_large == name);
-    known.map_or(METHODS_MAX, |&(_, methods)| methods)
 }
 
 /// Returns the types that a formatted file implements, with the number of their methods. Traits do

@@ -51,7 +51,7 @@ pub(super) fn answer_state(
     speaker: Option<&Alive>,
     state: PushPull,
 ) {
-    if !swim.may_have_members(ctx, from) {
+    if !swim.shared.budgets.may_have_members(ctx, from) {
         let text = "too many joins per second, try again".into();
         return swim.streams().answer(ctx, id, &StreamMessage::Error(text));
     }
@@ -72,7 +72,7 @@ pub(super) fn answer_state(
     if !prove(ctx, speaker, from)
         && let Some(slot) = speaker.and_then(|speaker| ctx.table.slot(&speaker.node))
     {
-        swim.ask_unproven(ctx, slot);
+        swim.shared.ask_unproven(ctx, slot);
     }
     let nodes = local_nodes(ctx, |member| stale.contains(member.name()));
     let serf = serf.local_state(ctx, &nodes);
@@ -170,7 +170,7 @@ fn returned_since(ctx: &Ctx<'_>, state: &PushPull) -> SortedSet<Name> {
     let ours = |name: &Name| {
         let member = ctx.table.named(name);
         member
-            .filter(|member| member.state() == Some(SwimState::Alive))
+            .filter(|member| member.is_alive())
             .map(|member| member.incarnation)
     };
     let mut returned: SortedSet<Name> = state

@@ -6,7 +6,6 @@ use alloc::vec::Vec;
 use crate::base::types::Name;
 use crate::node::Node;
 use crate::swim::ways::{PATIENCE, unanswered_min};
-use crate::wire::SwimState;
 
 /// Number of probe intervals without a ping from others. On average, the others ping a member once
 /// per interval.
@@ -46,7 +45,7 @@ impl Node {
         let (mut silent, mut same_address, mut listed_since) = (Vec::new(), None, self.now);
         // One pass, because a large cluster has thousands of members.
         for member in self.table.live_others() {
-            if member.unanswered >= least && member.state() == Some(SwimState::Alive) {
+            if member.unanswered >= least && member.is_alive() {
                 silent.push(member.name().clone());
             }
             if member.identity.addr.is_same(own) {

@@ -14,7 +14,6 @@ use crate::base::time::Time;
 use crate::base::types::{Incarnation, Name, Tags};
 use crate::node::Node;
 use crate::state::members::Member;
-use crate::swim::rules::alive_of;
 use crate::wire::keyring::Key;
 use crate::wire::{Alive, Encoding, SwimState};
 
@@ -136,7 +135,7 @@ impl Node {
     /// Returns this node's own alive message.
     #[doc(hidden)]
     pub fn alive(&self) -> Alive {
-        alive_of(self.table.own())
+        self.table.own().alive()
     }
 
     /// Returns the node's own tags.

@@ -17,7 +17,7 @@ use crate::serf::Serf;
 use crate::state::ctx::Ctx;
 use crate::state::digest;
 use crate::state::members::{Member, OrderedLookup};
-use crate::wire::{Clocks, Digest, Intent, NodeState, SerfMessage, SerfState, SwimState};
+use crate::wire::{Clocks, Digest, Intent, NodeState, SerfMessage, SerfState};
 
 /// An intent about an unknown member, or a leave of one that seems to be alive. Only the newest one
 /// per name is kept.
@@ -372,7 +372,7 @@ impl Serf {
             let Some(member) = ctx.table.find(slot) else {
                 continue;
             };
-            if member.state() == Some(SwimState::Alive) {
+            if member.is_alive() {
                 ctx.log(Log::LeavingReverted(member.name().clone()));
                 self.set_status(ctx, slot, Status::Alive);
             } else {
@@ -400,10 +400,7 @@ pub(super) fn leaving_patience(ctx: &Ctx<'_>) -> core::time::Duration {
 pub(super) fn announce_join(ctx: &mut Ctx<'_>) {
     let ltime = ctx.clock.time();
     ctx.clock.witness(ltime);
-    let me = ctx.table.me();
-    if let Some(own) = ctx.table.find_mut(me) {
-        own.status_ltime = ltime;
-    }
+    ctx.table.own_mut().status_ltime = ltime;
     say_join(ctx, ltime);
 }
 
@@ -413,10 +410,8 @@ pub(super) fn announce_join(ctx: &mut Ctx<'_>) {
 fn adopt_join(ctx: &mut Ctx<'_>, ltime: LamportTime) {
     if believes(ctx, ltime) {
         ctx.clock.witness(ltime);
-        let me = ctx.table.me();
-        if let Some(own) = ctx.table.find_mut(me) {
-            own.status_ltime = own.status_ltime.max(ltime);
-        }
+        let own = ctx.table.own_mut();
+        own.status_ltime = own.status_ltime.max(ltime);
     }
 }
 

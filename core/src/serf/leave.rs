@@ -52,9 +52,7 @@ impl Serf {
         ctx.clock.increment();
         let node = ctx.config.name.clone();
         let me = ctx.table.me();
-        if let Some(own) = ctx.table.find_mut(me) {
-            own.status_ltime = ltime;
-        }
+        ctx.table.own_mut().status_ltime = ltime;
         self.set_status(ctx, me, Status::Leaving);
         self.leave = Some(LeaveRun {
             step: Step::Intent,

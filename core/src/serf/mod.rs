@@ -281,7 +281,7 @@ impl Serf {
             ctx.measure(Measurement::Flap);
         }
         if self.contacts.on_arrival(slot, &name) || has_failed {
-            swim.compare_soon(ctx);
+            swim.shared.schedule.compare_soon(ctx);
         }
         self.set_status(ctx, slot, Status::Alive);
         ctx.note(&Line::Alive(name.clone(), addr));

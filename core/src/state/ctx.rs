@@ -22,7 +22,7 @@ use crate::base::token_bucket::TokenBucket;
 use crate::base::types::{GossipAddr, Name, Slot};
 use crate::formats::snapshot::Line;
 use crate::state::broadcasts::Waiter;
-use crate::state::members::Table;
+use crate::state::members::{Member, Table};
 use crate::state::queues::{BroadcastKey, BroadcastKind, Queues, transcode};
 use crate::state::snapshot_lines::SnapshotLines;
 use crate::state::timers::Timers;
@@ -209,6 +209,18 @@ impl Ctx<'_> {
         self.table.known() as u64
     }
 
+    /// Draws up to `count` other live members for which `fits` returns `true`.
+    pub(crate) fn draw_others(
+        &mut self,
+        purpose: Purpose,
+        count: usize,
+        fits: impl Fn(&Member) -> bool,
+    ) -> Vec<Slot> {
+        let me = self.table.me();
+        let fits = |slot, member: &Member| slot != me && fits(member);
+        self.table.draw(self.rng, purpose, count, false, fits)
+    }
+
     /// Returns the encoding in use for gossip.
     pub(crate) fn active_encoding(&self) -> Encoding {
         self.queues
@@ -235,7 +247,7 @@ impl Ctx<'_> {
         };
         let crc = member.identity.versions.protocol_max() >= CRC_PROTOCOL;
         Some(To {
-            addr: member.identity.addr.socket_addr(),
+            addr: member.socket_addr(),
             encoding,
             crc,
         })

@@ -22,9 +22,8 @@ use crate::base::types::{GossipAddr, Incarnation, SeqNo, Slot};
 use crate::state::ctx::{Ctx, To};
 use crate::state::queues::{BroadcastKey, BroadcastKind};
 use crate::state::timers::Timers;
-use crate::swim::ask::{Asked, Pings};
-use crate::swim::rules::Rebroadcast;
-use crate::swim::{Swim, SwimEvent};
+use crate::swim::pings::Asked;
+use crate::swim::shared::{Shared, SwimEvent};
 use crate::wire::{Accused, Alive, Encoding, Message};
 
 /// Number of pings to the old address. With 30 percent loss in each direction, all of them fail in
@@ -73,19 +72,12 @@ impl Claim {
     }
 }
 
-/// The next action of this node about a claim.
+/// The change that this node makes to a member because of a claim.
 pub(super) enum Ruling {
-    /// It pings the old address, the new one, or both.
-    Ask {
-        old: Option<GossipAddr>,
-        new: Option<GossipAddr>,
-    },
-    /// It reports a name conflict with this address.
-    Conflict(GossipAddr),
     /// It takes its own name over from the agent that this message describes.
     TakeOwnName(Alive),
     /// It declares the member at the old address dead.
-    Gone,
+    Gone(Accused),
     /// It accepts the member at the new address.
     Move(Alive),
 }
@@ -104,10 +96,10 @@ impl Claims {
     pub(super) fn on_claim(
         &mut self,
         ctx: &mut Ctx<'_>,
-        pings: &mut Pings,
+        shared: &mut Shared,
         slot: Slot,
         alive: Alive,
-    ) -> Option<Ruling> {
+    ) {
         let (is_me, addr) = (slot == ctx.table.me(), alive.addr);
         // The slot may have belonged to another member when an earlier claim was made.
         if self
@@ -115,7 +107,7 @@ impl Claims {
             .get(&slot)
             .is_some_and(|claim| claim.alive.node != alive.node)
         {
-            self.end(pings, slot);
+            self.end(shared, slot);
         }
         let may_ask = self.may_ask(ctx, is_me, addr);
         let remembered_until = ctx
@@ -143,15 +135,15 @@ impl Claims {
             }) if may_ask && !alive.addr.is_same(addr) => (),
             Some(Claim {
                 step: Step::Taken, ..
-            }) => return None,
+            }) => return,
             // Ignore copies of the same claim, which gossip delivers for a while.
             Some(claim) if claim.alive.addr.is_same(addr) => {
                 if alive.incarnation > claim.alive.incarnation {
                     claim.alive = alive;
                 }
-                return None;
+                return;
             }
-            None | Some(_) => return Some(Ruling::Conflict(addr)),
+            None | Some(_) => return report_conflict(ctx, shared, slot, addr),
         }
         if !is_me {
             ctx.push(claim_key(slot), &Message::Alive(alive.clone()), None);
@@ -164,7 +156,8 @@ impl Claims {
                 step: Step::Asking(Vec::new()),
             },
         );
-        self.on_timer(ctx, pings, slot)
+        // The first step only pings.
+        _ = self.on_timer(ctx, shared, slot);
     }
 
     /// Returns `true` if there is a claim to the member's name.
@@ -212,7 +205,7 @@ impl Claims {
     pub(super) fn on_timer(
         &mut self,
         ctx: &mut Ctx<'_>,
-        pings: &mut Pings,
+        shared: &mut Shared,
         slot: Slot,
     ) -> Option<Ruling> {
         let claim = self.claims.get(&slot)?;
@@ -221,7 +214,7 @@ impl Claims {
             .find(slot)
             .filter(|member| *member.name() == claim.alive.node)
         else {
-            self.end(pings, slot);
+            self.end(shared, slot);
             return None;
         };
         let (is_me, known_at, is_live) = (
@@ -236,96 +229,102 @@ impl Claims {
         Some(match &claim.step {
             Step::Asking(sent) if count(sent, Asked::Claimed(slot)) < PINGS => {
                 ctx.arm(TimerKind::Claim(slot), again);
-                Ruling::Ask {
-                    old: Some(if is_me { theirs } else { known_at }),
-                    new: (!is_me && !claim.is_there).then_some(theirs),
+                let asks_claimant = !is_me && !claim.is_there;
+                let old = if is_me { theirs } else { known_at };
+                self.ping(ctx, shared, slot, old, Asked::Claimed(slot));
+                if asks_claimant {
+                    self.ping(ctx, shared, slot, theirs, Asked::Claimant(slot));
                 }
+                return None;
             }
             Step::Asking(_) if is_me => {
                 let old = claim.alive.clone();
                 self.took_over = Some(theirs);
-                self.settle(ctx, pings, slot, Step::Taken, remembered);
+                self.settle(ctx, shared, slot, Step::Taken, remembered);
                 Ruling::TakeOwnName(old)
             }
             Step::Asking(sent) if !claim.is_there => {
                 if count(sent, Asked::Claimant(slot)) >= CLAIMANT_PINGS {
-                    self.settle(ctx, pings, slot, Step::Ignored, remembered);
+                    self.settle(ctx, shared, slot, Step::Ignored, remembered);
                     return None;
                 }
                 ctx.arm(TimerKind::Claim(slot), again);
-                Ruling::Ask {
-                    old: None,
-                    new: Some(theirs),
-                }
+                self.ping(ctx, shared, slot, theirs, Asked::Claimant(slot));
+                return None;
             }
             // Report a leave and then a join, because scripts may have to remove the old address.
             Step::Asking(_) if is_live => {
-                self.settle(ctx, pings, slot, Step::Free, Duration::ZERO);
-                Ruling::Gone
+                let accused = member.accused_by(&ctx.config.name);
+                ctx.log(Log::NameMoved(accused.node.clone(), known_at));
+                self.settle(ctx, shared, slot, Step::Free, Duration::ZERO);
+                Ruling::Gone(accused)
             }
             Step::Asking(_) | Step::Free => {
                 let alive = claim.alive.clone();
-                self.settle(ctx, pings, slot, Step::Moved(incarnation), remembered);
+                self.settle(ctx, shared, slot, Step::Moved(incarnation), remembered);
                 Ruling::Move(alive)
             }
             Step::Moved(_) | Step::Refused | Step::Ignored | Step::Taken => {
-                self.end(pings, slot);
+                self.end(shared, slot);
                 return None;
             }
         })
     }
 
-    /// Records a ping to one of the addresses.
-    fn record_ping(&mut self, slot: Slot, seq: SeqNo, asked: Asked) {
-        if let Some(Claim {
-            step: Step::Asking(pings),
-            ..
-        }) = self.claims.get_mut(&slot)
+    /// Pings an address that has or claims the member's name.
+    fn ping(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        shared: &mut Shared,
+        slot: Slot,
+        addr: GossipAddr,
+        asked: Asked,
+    ) {
+        if let Some(claim) = self.claims.get_mut(&slot)
+            && let Step::Asking(sent) = &mut claim.step
         {
-            pings.push((seq, asked));
+            let to = To::new(addr.socket_addr(), ctx.opening());
+            let seq = shared.ping_at(ctx, &claim.alive.node, to, asked);
+            // Two agents of one name may not reach each other, although the others reach both.
+            if slot == ctx.table.me() || (asked == Asked::Claimed(slot) && shared.ways.has(slot)) {
+                shared.ways.ask_helper(ctx, (slot, addr), seq, None);
+            }
+            sent.push((seq, asked));
         }
     }
 
     /// Refuses a claim because the old address has answered: its member is alive.
-    pub(super) fn refuse(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        pings: &mut Pings,
-        slot: Slot,
-    ) -> Option<Ruling> {
-        let theirs = self.claims.get(&slot)?.alive.addr;
-        let remembered = ctx.config.swim.probe_interval * REMEMBERED_FOR;
-        self.settle(ctx, pings, slot, Step::Refused, remembered);
-        Some(Ruling::Conflict(theirs))
+    pub(super) fn refuse(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, slot: Slot) {
+        if let Some(theirs) = self.claims.get(&slot).map(|claim| claim.alive.addr) {
+            let remembered = ctx.config.swim.probe_interval * REMEMBERED_FOR;
+            self.settle(ctx, shared, slot, Step::Refused, remembered);
+            report_conflict(ctx, shared, slot, theirs);
+        }
     }
 
-    /// Handles an answer of the new address. The name moves as soon as the old one has left enough
-    /// pings unanswered.
-    pub(super) fn on_claimant_answer(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        pings: &mut Pings,
-        slot: Slot,
-    ) -> Option<Ruling> {
-        let claim = self.claims.get_mut(&slot)?;
-        claim.is_there = true;
-        if count(claim.pings(), Asked::Claimant(slot)) <= PINGS {
-            return None;
-        }
-        self.on_timer(ctx, pings, slot)
+    /// Records an answer of the new address. Returns `true` if the next step is due at once,
+    /// because the old one has left enough pings unanswered.
+    pub(super) fn on_claimant_answer(&mut self, slot: Slot) -> bool {
+        self.claims.get_mut(&slot).is_some_and(|claim| {
+            claim.is_there = true;
+            count(claim.pings(), Asked::Claimant(slot)) > PINGS
+        })
     }
 
     fn settle(
         &mut self,
         ctx: &mut Ctx<'_>,
-        pings: &mut Pings,
+        shared: &mut Shared,
         slot: Slot,
         step: Step,
         wait: Duration,
     ) {
         ctx.arm(TimerKind::Claim(slot), ctx.now + wait);
         if let Some(claim) = self.claims.get_mut(&slot) {
-            claim.pings().iter().for_each(|(seq, _)| pings.end(*seq));
+            claim
+                .pings()
+                .iter()
+                .for_each(|(seq, _)| shared.pings.end(*seq));
             claim.step = step;
         }
     }
@@ -338,7 +337,7 @@ impl Claims {
     pub(super) fn on_accepted(
         &mut self,
         ctx: &mut Ctx<'_>,
-        pings: &mut Pings,
+        shared: &mut Shared,
         slot: Slot,
         addr: GossipAddr,
         incarnation: Incarnation,
@@ -352,96 +351,33 @@ impl Claims {
             // Without a higher incarnation, the leave would apply to the new address, too.
             Some(&Step::Moved(old)) if incarnation <= old => (),
             Some(&Step::Moved(old)) => {
-                self.end(pings, slot);
+                self.end(shared, slot);
                 announce_leave(ctx, slot, old);
             }
-            Some(_) => self.end(pings, slot),
+            Some(_) => self.end(shared, slot),
             None => (),
         }
     }
 
-    fn end(&mut self, pings: &mut Pings, slot: Slot) {
+    fn end(&mut self, shared: &mut Shared, slot: Slot) {
         if let Some(claim) = self.claims.remove(&slot) {
-            claim.pings().iter().for_each(|(seq, _)| pings.end(*seq));
+            claim
+                .pings()
+                .iter()
+                .for_each(|(seq, _)| shared.pings.end(*seq));
         }
     }
 }
 
-impl Swim {
-    /// Carries out a ruling about the claim to the name of the member in `slot`.
-    pub(super) fn follow(&mut self, ctx: &mut Ctx<'_>, slot: Slot, ruling: Option<Ruling>) {
-        match ruling {
-            Some(Ruling::Ask { old, new }) => {
-                let old = old.map(|addr| (addr, Asked::Claimed(slot)));
-                let new = new.map(|addr| (addr, Asked::Claimant(slot)));
-                for (addr, asked) in old.into_iter().chain(new) {
-                    self.ping_for_claim(ctx, slot, addr, asked);
-                }
-            }
-            Some(Ruling::Conflict(theirs)) => self.report_conflict(ctx, slot, theirs),
-            Some(Ruling::TakeOwnName(old)) => {
-                ctx.log(Log::NameMoved(old.node, old.addr));
-                self.own.take_over(ctx, old.incarnation);
-                announce_leave(ctx, slot, old.incarnation);
-            }
-            Some(Ruling::Gone) => self.declare_gone(ctx, slot),
-            Some(Ruling::Move(alive)) => {
-                self.accept_newer(ctx, slot, alive, Rebroadcast::Yes);
-                self.arm_periodic(ctx);
-            }
-            None => (),
-        }
-    }
-
-    /// Pings an address that has or claims the member's name.
-    fn ping_for_claim(&mut self, ctx: &mut Ctx<'_>, slot: Slot, addr: GossipAddr, asked: Asked) {
-        let Some(node) = ctx.table.find(slot).map(|member| member.name().clone()) else {
-            return;
-        };
-        let seq = self.pings.ping_at(
-            ctx,
-            &mut self.streams,
-            node,
-            To::new(addr.socket_addr(), ctx.opening()),
-            asked,
-        );
-        // Two agents of one name may not reach each other, although the others reach both.
-        if slot == ctx.table.me() || (asked == Asked::Claimed(slot) && self.ways.has(slot)) {
-            self.ways.ask_helper(ctx, (slot, addr), seq, None);
-        }
-        self.claims.record_ping(slot, seq, asked);
-    }
-
-    fn report_conflict(&mut self, ctx: &mut Ctx<'_>, slot: Slot, theirs: GossipAddr) {
-        let Some(member) = ctx.table.find(slot) else {
-            return;
-        };
-        let (name, mine) = (member.name().clone(), member.identity.addr);
-        let state = member.state().map_or(0, |state| state as u8);
-        ctx.log(Log::Conflict(name, mine, theirs, state));
-        self.events.push(SwimEvent::Conflict(slot, theirs));
-    }
-
-    fn declare_gone(&mut self, ctx: &mut Ctx<'_>, slot: Slot) {
-        let Some(member) = ctx.table.find(slot) else {
-            return;
-        };
-        let (node, addr, incarnation) = (
-            member.name().clone(),
-            member.identity.addr,
-            member.incarnation,
-        );
-        ctx.log(Log::NameMoved(node.clone(), addr));
-        self.mark_dead(
-            ctx,
-            slot,
-            Accused {
-                node,
-                incarnation,
-                from: ctx.config.name.clone(),
-            },
-        );
-    }
+fn report_conflict(ctx: &mut Ctx<'_>, shared: &mut Shared, slot: Slot, theirs: GossipAddr) {
+    // The member may have been forgotten since the claim.
+    let Some(member) = ctx.table.find(slot) else {
+        return;
+    };
+    let (name, mine) = (member.name().clone(), member.identity.addr);
+    let state = member.state().map_or(0, |state| state as u8);
+    ctx.log(Log::Conflict(name, mine, theirs, state));
+    shared.events.push(SwimEvent::Conflict(slot, theirs));
 }
 
 fn count(pings: &[(SeqNo, Asked)], kind: Asked) -> usize {
@@ -450,24 +386,16 @@ fn count(pings: &[(SeqNo, Asked)], kind: Asked) -> usize {
 
 /// Queues a leave message with the member's incarnation at its old address, if gossip uses
 /// memberlist's encoding.
-fn announce_leave(ctx: &mut Ctx<'_>, slot: Slot, incarnation: Incarnation) {
-    let Some(member) = ctx
-        .table
-        .find(slot)
-        .filter(|_| ctx.active_encoding() == Encoding::Memberlist)
-    else {
-        return;
-    };
-    let node = member.name().clone();
-    ctx.push(
-        claim_key(slot),
-        &Message::Dead(Accused {
-            node: node.clone(),
+pub(super) fn announce_leave(ctx: &mut Ctx<'_>, slot: Slot, incarnation: Incarnation) {
+    if ctx.active_encoding() == Encoding::Memberlist
+        && let Some(member) = ctx.table.find(slot)
+    {
+        let leave = Accused {
             incarnation,
-            from: node,
-        }),
-        None,
-    );
+            ..member.accused_by(member.name())
+        };
+        ctx.push(claim_key(slot), &Message::Dead(leave), None);
+    }
 }
 
 /// Returns the queue key of a claim. It is separate from the key of the member's latest state.

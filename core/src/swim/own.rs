@@ -5,15 +5,15 @@ use serde::{Deserialize, Serialize};
 use crate::api::io::{Activity, Persist};
 use crate::api::log::{Accusation, Log};
 use crate::base::rng::Purpose;
-use crate::base::types::{Incarnation, Name};
+use crate::base::types::Incarnation;
 use crate::state::broadcasts::Waiter;
 use crate::state::ctx::{Ctx, Piggyback};
 use crate::state::members::Member;
 use crate::state::queues::BroadcastKey;
-use crate::swim::hearsay::{is_believable, is_far};
-use crate::swim::rules::alive_of;
+use crate::swim::shared::Shared;
 use crate::swim::stopping::announcement;
-use crate::wire::{Encoding, Message, SwimState};
+use crate::swim::trust::{is_believable, is_far};
+use crate::wire::{Accused, Encoding, Message};
 
 /// Number of members that receive the announcement of a stop directly. They gossip it to the
 /// others.
@@ -37,10 +37,6 @@ impl Own {
             incarnation: used,
             leaving: false,
         }
-    }
-
-    pub(super) const fn incarnation(&self) -> Incarnation {
-        self.incarnation
     }
 
     /// Records whether this node leaves.
@@ -102,11 +98,7 @@ impl Own {
         if self.leaving || ctx.queues.swim.contains(&BroadcastKey::state(me)) {
             return;
         }
-        if ctx
-            .table
-            .find_mut(me)
-            .is_some_and(|own| own.may_answer(now, interval))
-        {
+        if ctx.table.own_mut().may_answer(now, interval) {
             self.announce(ctx, None);
         }
     }
@@ -115,45 +107,31 @@ impl Own {
     pub(super) fn refute(
         &mut self,
         ctx: &mut Ctx<'_>,
-        accused: Incarnation,
+        shared: &mut Shared,
+        accused: Accused,
         accusation: Accusation,
-        from: Name,
     ) {
-        self.incarnation = self.outdo(ctx, accused);
-        self.persist(ctx);
-        ctx.log(Log::Refute(accusation, from));
+        // The accusation may be this node's own fault.
+        shared.awareness.judge(ctx, 1);
+        self.outlive(ctx, accused.incarnation);
+        ctx.log(Log::Refute(accusation, accused.from));
         self.announce(ctx, None);
     }
 
     /// Queues this node's alive message with the current incarnation, under the node's name (U-12).
     pub(super) fn announce(&self, ctx: &mut Ctx<'_>, waiter: Option<Waiter>) {
-        let (me, incarnation) = (ctx.table.me(), self.incarnation);
-        let Some(member) = ctx.table.find_mut(me) else {
-            return;
-        };
-        member.incarnation = incarnation;
-        let alive = alive_of(member);
+        ctx.table.own_mut().incarnation = self.incarnation;
+        let (me, alive) = (ctx.table.me(), ctx.table.own().alive());
         ctx.broadcast(BroadcastKey::state(me), &Message::Alive(alive), waiter);
     }
 
     /// Announces that this process is about to end without a leave. A node that continues refutes
     /// its announcement.
     pub(super) fn announce_stop(&self, ctx: &mut Ctx<'_>) {
-        let me = ctx.table.me();
-        let Some(announcement) = ctx
-            .table
-            .find(me)
-            .map(|own| announcement(own, self.incarnation))
-        else {
-            return;
-        };
+        let announcement = [announcement(ctx.table.own(), self.incarnation)];
         let mut draw = |count, answers| {
-            let fits = |slot, member: &Member| {
-                let is_other_alive = slot != me && member.state() == Some(SwimState::Alive);
-                is_other_alive && (member.unanswered == 0) == answers
-            };
-            ctx.table
-                .draw(ctx.rng, Purpose::GossipTargets, count, false, fits)
+            let fits = |member: &Member| member.is_alive() && (member.unanswered == 0) == answers;
+            ctx.draw_others(Purpose::GossipTargets, count, fits)
         };
         // Only one member may be reached from here, and it is among those that answer.
         let mut receivers = draw(RECEIVERS, true);
@@ -162,12 +140,7 @@ impl Own {
             let Some(to) = ctx.to_slot(slot) else {
                 continue;
             };
-            ctx.send_packet(
-                Activity::Gossip,
-                to,
-                core::slice::from_ref(&announcement),
-                Piggyback::Counted,
-            );
+            ctx.send_packet(Activity::Gossip, to, &announcement, Piggyback::Counted);
         }
     }
 

@@ -3,7 +3,6 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
-use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -12,20 +11,22 @@ use crate::api::deadline::TimerKind;
 use crate::api::io::{Activity, StreamId};
 use crate::api::log::Log;
 use crate::api::measurement::Measurement;
+use crate::base::coordinate::Coordinate;
 use crate::base::identity::Identity;
 use crate::base::limits;
-use crate::base::time::{Time, scaled};
+use crate::base::time::Time;
 use crate::base::types::{Incarnation, SeqNo, Slot};
 use crate::state::ctx::{Ctx, Piggyback, To};
 use crate::state::members::Member;
-use crate::swim::Swim;
-use crate::swim::rules::SuspicionSource;
-use crate::wire::{Accused, Ack, IndirectPing, Message, Ping, ReplyTo, SwimState};
+use crate::swim::pings::{nack_delay, ping, source};
+use crate::swim::rules::Rules;
+use crate::swim::shared::Shared;
+use crate::swim::verdict::RefusedProbe;
+use crate::wire::{Accused, Ack, IndirectPing, Message, SwimState};
 
 /// The prober: at most one probe runs at a time.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Probe {
-    phase: Time,
     /// `true` if a tick arrived while a probe was running (D-07).
     pending: bool,
     /// `true` if the last probe was out of turn. The next one is then in turn, so that many
@@ -42,12 +43,12 @@ const UNPROVEN_SHARE: u8 = 4;
 
 /// One running probe. The target's data is a copy from the start of the probe.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Run {
-    pub(super) slot: Slot,
+struct Run {
+    slot: Slot,
     identity: Arc<Identity>,
     incarnation: Incarnation,
-    pub(super) seq: SeqNo,
-    pub(super) sent_at: Time,
+    seq: SeqNo,
+    sent_at: Time,
     deadline: Time,
     stage: Stage,
     /// The members that were asked to ping the target.
@@ -55,13 +56,23 @@ pub(super) struct Run {
     stream: Option<StreamId>,
     stream_acked: bool,
     /// `true` if the target's host refused the stream ping: nothing listens on the port.
-    pub(super) refused: bool,
+    refused: bool,
 }
 
 impl Run {
-    /// Returns `true` if a helper got no answer either, or if no helper was asked.
-    pub(super) const fn is_seconded(&self) -> bool {
-        matches!(self.stage, Stage::Indirect { asked, nacks, .. } if asked == 0 || nacks > 0)
+    /// Returns the probe as evidence that the target's process is gone, or `None` if it is none.
+    fn refusal(&self, ctx: &Ctx<'_>, rules: &Rules) -> Option<RefusedProbe> {
+        let grace = rules
+            .suspects()
+            .refused_grace(ctx, rules.stopping(), self.slot)?;
+        let is_seconded =
+            matches!(self.stage, Stage::Indirect { asked, nacks, .. } if asked == 0 || nacks > 0);
+        self.refused.then_some(RefusedProbe {
+            seq: self.seq,
+            sent_at: self.sent_at,
+            is_seconded,
+            grace,
+        })
     }
 }
 
@@ -76,21 +87,6 @@ enum Stage {
 }
 
 impl Probe {
-    pub(super) const fn new(phase: Time) -> Self {
-        Self {
-            phase,
-            pending: false,
-            was_extra: false,
-            run: None,
-            turns: 0,
-        }
-    }
-
-    /// Returns the phase of the ticks.
-    pub(super) const fn phase(&self) -> Time {
-        self.phase
-    }
-
     /// Returns `true` if a probe is running.
     pub(super) const fn is_running(&self) -> bool {
         self.run.is_some()
@@ -101,66 +97,35 @@ impl Probe {
             run.stream_acked = true;
         }
     }
-}
 
-impl Swim {
-    pub(super) fn on_probe_tick(&mut self, ctx: &mut Ctx<'_>) {
+    pub(super) fn on_tick(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, rules: &mut Rules) {
         if ctx.table.probe_order_len() == 0 {
             return;
         }
-        let next = ctx
-            .now
-            .next_on_grid(self.probe.phase, ctx.config.swim.probe_interval);
-        ctx.arm(TimerKind::ProbeTick, next);
-        self.learn_from_roll_call(ctx);
-        if self.probe.run.is_some() {
-            self.probe.pending = true;
+        ctx.arm(TimerKind::ProbeTick, shared.next_probe(ctx));
+        shared.learn_from_roll_call(ctx);
+        if self.run.is_some() {
+            self.pending = true;
         } else {
-            self.begin_probe(ctx);
-        }
-    }
-
-    /// Records whether a member that had never answered has answered this probe.
-    fn learn_from_probe(&mut self, ctx: &mut Ctx<'_>, slot: Slot, answered: bool) {
-        let Some(member) = ctx.table.find(slot).filter(|member| !member.is_proven) else {
-            return;
-        };
-        let addr = member.identity.addr;
-        if answered {
-            ctx.prove(slot, addr);
-        }
-        self.count_unproven(ctx, usize::from(answered), usize::from(!answered));
-    }
-
-    fn learn_from_roll_call(&mut self, ctx: &mut Ctx<'_>) {
-        if let Some((answered, silent)) = self.pings.take_roll_call() {
-            self.count_unproven(ctx, answered, silent);
-        }
-    }
-
-    /// Updates the estimate of how many members are invented. Brings the next push/pull forward if
-    /// they now seem to be many.
-    fn count_unproven(&mut self, ctx: &mut Ctx<'_>, answered: usize, silent: usize) {
-        if ctx.count_unproven(answered, silent) {
-            // Until now, gossip may have reached only invented members.
-            self.schedule.advance(ctx);
+            self.begin_probe(ctx, shared, rules);
         }
     }
 
     /// Probes the next member in the probe order, or a suspect that is due out of turn. Gives up
     /// after a full pass without a live member.
-    fn begin_probe(&mut self, ctx: &mut Ctx<'_>) {
-        let extra = if self.probe.was_extra {
+    fn begin_probe(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, rules: &mut Rules) {
+        let extra = if self.was_extra {
             None
         } else {
-            self.suspects.due_again(ctx)
+            rules.due_again(ctx)
         };
-        self.probe.was_extra = extra.is_some();
+        self.was_extra = extra.is_some();
         if let Some(slot) = extra {
-            return self.ping(ctx, slot);
+            return self.ping(ctx, shared, rules, slot);
         }
-        self.probe.turns = self.probe.turns.wrapping_add(1);
-        let passes_over = ctx.table.is_misled() && !self.probe.turns.is_multiple_of(UNPROVEN_SHARE);
+        self.turns = self.turns.wrapping_add(1);
+        // Invented members would otherwise get most probes, and real failures would go unnoticed.
+        let passes_over = ctx.table.is_misled() && !self.turns.is_multiple_of(UNPROVEN_SHARE);
         let mut passed_over = 0;
         let mut wrapped = false;
         for _ in 0..=ctx.table.probe_order_len().saturating_mul(2) {
@@ -168,6 +133,7 @@ impl Swim {
                 if wrapped {
                     return;
                 }
+                // The rest of the old pass had no live member, so a whole new one is searched.
                 wrapped = true;
                 let before = ctx
                     .now
@@ -177,56 +143,40 @@ impl Swim {
                 ctx.table.end_probe_pass(before, ctx.now, ctx.rng);
                 continue;
             };
-            let Some(member) = ctx.table.find(slot) else {
+            let Some(member) = ctx.table.find(slot).filter(|member| member.is_live()) else {
                 continue;
             };
-            match member.state() {
-                Some(SwimState::Alive | SwimState::Suspect)
-                    if passes_over
-                        && !member.is_proven
-                        && passed_over < limits::PASSED_OVER_MAX =>
-                {
-                    passed_over = passed_over.saturating_add(1);
-                }
-                Some(SwimState::Alive | SwimState::Suspect) => return self.ping(ctx, slot),
-                Some(SwimState::Dead | SwimState::Left) | None => (),
+            if !passes_over || member.is_proven || passed_over == limits::PASSED_OVER_MAX {
+                return self.ping(ctx, shared, rules, slot);
             }
+            passed_over += 1;
         }
     }
 
-    fn ping(&mut self, ctx: &mut Ctx<'_>, slot: Slot) {
-        let seq = self.pings.new_seq(ctx);
+    fn ping(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, rules: &Rules, slot: Slot) {
+        let seq = shared.pings.new_seq(ctx);
         let Some(member) = ctx.table.find(slot) else {
             return;
         };
-        let suspect = member.state() == Some(SwimState::Suspect);
+        let is_suspect = member.state() == Some(SwimState::Suspect);
+        let suspicion = (is_suspect && ctx.config.swim.lifeguard.buddy)
+            .then(|| Message::Suspect(member.accused_by(&ctx.config.name)));
         let (identity, incarnation) = (Arc::clone(&member.identity), member.incarnation);
         let swim = &ctx.config.swim;
         let timeout = if swim.lifeguard.scale_timeout {
-            self.awareness.scale(swim.probe_timeout)
+            shared.awareness.scale(swim.probe_timeout)
         } else {
             swim.probe_timeout
         };
-        let deadline = ctx.now + self.awareness.scale(swim.probe_interval);
+        let deadline = ctx.now + shared.awareness.scale(swim.probe_interval);
         let Some(to) = ctx.to_slot(slot) else { return };
-        if self.awareness.score() > 0 {
+        if shared.awareness.score() > 0 {
             ctx.measure(Measurement::DegradedProbe);
         }
-        let ping = Message::Ping(Ping {
-            seq,
-            node: identity.name.clone(),
-            source: source(ctx),
-        });
+        let ping = Message::Ping(ping(ctx, seq, &identity.name));
         ctx.arm(TimerKind::ProbeTimeout, ctx.now + timeout);
         ctx.arm(TimerKind::ProbeDeadline, deadline);
-        let suspicion = (suspect && swim.lifeguard.buddy).then(|| {
-            Message::Suspect(Accused {
-                node: identity.name.clone(),
-                incarnation,
-                from: ctx.config.name.clone(),
-            })
-        });
-        if let Some(suspicion) = suspicion.or_else(|| self.stopping.announcement(ctx, slot)) {
+        if let Some(suspicion) = suspicion.or_else(|| rules.stopping().announcement(ctx, slot)) {
             // The agent there may have been replaced by one that does not understand the native
             // encoding.
             let to = To {
@@ -238,7 +188,7 @@ impl Swim {
             ctx.send_packet(Activity::Probe, to, &[ping], Piggyback::Counted);
         }
         let stage = Stage::Direct;
-        self.probe.run = Some(Run {
+        self.run = Some(Run {
             slot,
             identity,
             incarnation,
@@ -253,36 +203,32 @@ impl Swim {
         });
     }
 
-    pub(super) fn on_probe_timeout(&mut self, ctx: &mut Ctx<'_>) {
-        self.ask_helpers(ctx);
-    }
-
     /// Handles a local send error of the ping. Helpers are asked at once, because no ack can
     /// arrive.
-    pub(super) fn on_probe_send_failed(&mut self, ctx: &mut Ctx<'_>, to: SocketAddr) {
+    pub(super) fn on_send_failed(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        shared: &mut Shared,
+        to: SocketAddr,
+    ) {
         if self
-            .probe
             .run
             .as_ref()
             .is_some_and(|run| run.identity.addr.socket_addr() == to)
         {
-            self.ask_helpers(ctx);
+            self.ask_helpers(ctx, shared);
         }
     }
 
-    fn ask_helpers(&mut self, ctx: &mut Ctx<'_>) {
+    /// Lets other members and a stream try, because the direct ping was not answered.
+    pub(super) fn ask_helpers(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared) {
         let may_be_misled = ctx.table.may_be_misled();
-        let Some(run) = self
-            .probe
-            .run
-            .as_mut()
-            .filter(|run| run.stage == Stage::Direct)
-        else {
+        let Some(run) = self.run.as_mut().filter(|run| run.stage == Stage::Direct) else {
             return;
         };
         ctx.timers.disarm(TimerKind::ProbeTimeout);
         ctx.log(Log::PingFailed(run.identity.name.clone()));
-        self.pings.count_probe(ctx, run.slot, false);
+        shared.pings.count_probe(ctx, run.slot, false);
         let (target, seq, deadline) = (run.slot, run.seq, run.deadline);
         let (name, addr) = (run.identity.name.clone(), run.identity.addr);
         let wanted = ctx.config.swim.indirect_checks as usize;
@@ -301,7 +247,7 @@ impl Swim {
                 .take(wanted)
                 .count()
                 == wanted;
-        let helpers = self.ways.draw(ctx, target, wanted, only_proven);
+        let helpers = shared.ways.draw(ctx, target, wanted, only_proven);
         let (mut asked, mut nacks_expected) = (0_u32, 0_u32);
         for &helper in &helpers {
             let Some(to) = ctx.to_slot(helper) else {
@@ -332,9 +278,6 @@ impl Swim {
             );
         }
         let stream_ping = ctx.config.swim.stream_ping && run.identity.versions.protocol_max() >= 3;
-        let Some(run) = self.probe.run.as_mut() else {
-            return;
-        };
         run.helpers = helpers;
         run.stage = Stage::Indirect {
             asked,
@@ -342,121 +285,115 @@ impl Swim {
             nacks: 0,
         };
         if stream_ping {
-            let ping = Ping {
-                seq,
-                node: name,
-                source: source(ctx),
-            };
-            run.stream = self
+            let ping = ping(ctx, seq, &name);
+            run.stream = shared
                 .streams
                 .open_ping(ctx, addr.socket_addr(), ping, deadline);
         }
         if !is_proven {
-            self.pings.call_roll(ctx, &mut self.streams);
+            shared.call_roll(ctx);
         }
     }
 
     pub(super) fn on_ack(
         &mut self,
         ctx: &mut Ctx<'_>,
+        shared: &mut Shared,
+        rules: &mut Rules,
         from: SocketAddr,
         Ack { seq, coordinate }: Ack,
     ) {
-        if let Some(run) = self.probe.run.as_ref().filter(|run| run.seq == seq) {
+        if let Some(run) = self.run.as_ref().filter(|run| run.seq == seq) {
             // A helper forwards an ack without its coordinate.
             if run.stage == Stage::Direct || coordinate.is_some() {
-                self.pings.count_probe(ctx, run.slot, true);
+                shared.pings.count_probe(ctx, run.slot, true);
             }
             // Only the direct ping measures a round trip (protocol.md 2.14).
             if let Some(other) =
                 coordinate.filter(|_| run.stage == Stage::Direct && ctx.config.serf.coordinates)
             {
-                let (slot, name, rtt) = (
-                    run.slot,
-                    run.identity.name.clone(),
-                    ctx.now.since(run.sent_at),
-                );
-                let before = *ctx.coordinates.own();
-                match ctx.coordinates.update(ctx.rng, slot, &other, rtt) {
-                    Ok(()) => ctx.measure(Measurement::CoordinateMoved(
-                        before.distance(ctx.coordinates.own()),
-                    )),
-                    Err(why) => {
-                        ctx.measure(Measurement::CoordinateRejected);
-                        ctx.log(Log::CoordinateRejected(name, alloc::format!("{why}")));
-                    }
-                }
+                update_coordinate(ctx, run, &other);
             }
-            let (slot, helpers, time) = (run.slot, run.helpers.clone(), ctx.now.since(run.sent_at));
+            let time = ctx.now.since(run.sent_at);
             ctx.trace(|| Log::PingAnswered(run.identity.name.clone(), time));
-            self.ways.learn(ctx, slot, &helpers, from);
-            self.learn_from_probe(ctx, slot, true);
-            self.awareness.judge(ctx, -1);
-            self.end_probe(ctx);
-        } else if !self.on_asked_ack(ctx, Some(from), seq) {
-            self.pings.forward_ack(ctx, seq);
+            shared.ways.learn(ctx, run.slot, &run.helpers, from);
+            shared.learn_from_probe(ctx, run.slot, true);
+            shared.awareness.judge(ctx, -1);
+            self.end_probe(ctx, shared, rules);
+        } else if !rules.on_ack(ctx, shared, Some(from), seq) {
+            shared.pings.forward_ack(ctx, seq);
         }
     }
 
-    pub(super) fn on_nack(&mut self, ctx: &mut Ctx<'_>, seq: SeqNo) {
-        let Some(run) = self.probe.run.as_mut().filter(|run| run.seq == seq) else {
-            return self.suspects.on_late_nack(&self.pings, seq);
+    pub(super) fn on_nack(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        shared: &mut Shared,
+        rules: &mut Rules,
+        seq: SeqNo,
+    ) {
+        let Some(run) = self.run.as_mut().filter(|run| run.seq == seq) else {
+            return rules.on_late_nack(shared, seq);
         };
         if let Stage::Indirect { nacks, .. } = &mut run.stage {
             *nacks = nacks.saturating_add(1);
         }
-        self.end_refused(ctx);
+        self.end_refused(ctx, shared, rules);
     }
 
     /// Handles a stream ping that the target's host refused. A process that is merely slow does not
     /// cause that.
-    pub(crate) fn on_stream_refused(&mut self, ctx: &mut Ctx<'_>, seq: SeqNo) {
-        if let Some(run) = self.probe.run.as_mut().filter(|run| run.seq == seq) {
+    pub(super) fn on_stream_refused(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        shared: &mut Shared,
+        rules: &mut Rules,
+        seq: SeqNo,
+    ) {
+        if let Some(run) = self.run.as_mut().filter(|run| run.seq == seq) {
             run.refused = true;
-            self.end_refused(ctx);
+            self.end_refused(ctx, shared, rules);
         }
     }
 
     /// Ends a refused probe early once every helper has reported that it got no answer either.
-    fn end_refused(&mut self, ctx: &mut Ctx<'_>) {
-        let is_over = self.probe.run.as_ref().is_some_and(|run| {
+    fn end_refused(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, rules: &mut Rules) {
+        let is_over = self.run.as_ref().is_some_and(|run| {
             let is_seconded =
                 matches!(run.stage, Stage::Indirect { asked, nacks, .. } if nacks >= asked);
-            run.refused
-                && is_seconded
-                && self
-                    .suspects
-                    .refused_grace(ctx, &self.stopping, run.slot)
-                    .is_some()
+            is_seconded && run.refusal(ctx, rules).is_some()
         });
         if is_over {
-            self.on_probe_deadline(ctx);
+            self.on_deadline(ctx, shared, rules);
         }
     }
 
-    pub(super) fn on_probe_deadline(&mut self, ctx: &mut Ctx<'_>) {
-        let Some(run) = self.probe.run.clone() else {
+    pub(super) fn on_deadline(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        shared: &mut Shared,
+        rules: &mut Rules,
+    ) {
+        let Some(run) = self.run.clone() else {
             return;
         };
-        self.same_address.on_silence(ctx, &run.identity);
+        shared.same_address.on_silence(ctx, &run.identity);
         if run.stream_acked {
             ctx.log(Log::TcpOnly(run.identity.name.clone()));
-            self.awareness.judge(ctx, -1);
-            if self.pings.has_only_streams(ctx) {
-                self.schedule.replace_gossip(ctx);
+            shared.awareness.judge(ctx, -1);
+            if shared.pings.has_only_streams(ctx) {
+                shared.schedule.replace_gossip(ctx);
             }
             // The agent there may have been replaced by one that does not understand the native
             // encoding and lists no members. This ping makes it contact this node.
             if ctx.active_encoding() != ctx.opening() {
                 let to = To::new(run.identity.addr.socket_addr(), ctx.opening());
-                let ping = Ping {
-                    seq: self.pings.new_seq(ctx),
-                    node: run.identity.name.clone(),
-                    source: source(ctx),
-                };
+                let seq = shared.pings.new_seq(ctx);
+                let ping = ping(ctx, seq, &run.identity.name);
                 ctx.send_packet(Activity::Probe, to, &[Message::Ping(ping)], Piggyback::None);
             }
         } else {
+            // A helper that does not even send its nack shows a fault near this node.
             let delta = match run.stage {
                 Stage::Indirect {
                     nacks_expected: expected @ 1..,
@@ -465,63 +402,32 @@ impl Swim {
                 } => i32::try_from(expected.saturating_sub(nacks)).unwrap_or(i32::MAX),
                 Stage::Indirect { .. } | Stage::Direct => 1,
             };
-            self.awareness.judge(ctx, delta);
-            self.learn_from_probe(ctx, run.slot, false);
+            shared.awareness.judge(ctx, delta);
+            shared.learn_from_probe(ctx, run.slot, false);
             let from = ctx.config.name.clone();
             let accused = Accused {
                 node: run.identity.name.clone(),
                 incarnation: run.incarnation,
                 from,
             };
-            if self.suspects.is_gone(ctx, &self.stopping, &run) {
-                ctx.log(Log::MarkGone(accused.node.clone()));
-                self.mark_dead(ctx, run.slot, accused);
-            } else if ctx.table.find(run.slot).is_some_and(Member::is_live) {
-                ctx.log(Log::Suspect(accused.node.clone()));
-                self.on_suspect(ctx, accused, SuspicionSource::Gossip);
-                self.suspects
-                    .note_refusal(ctx, &self.stopping, &mut self.pings, &run);
-            }
+            rules.on_failed_probe(ctx, shared, run.slot, accused, run.refusal(ctx, rules));
         }
-        self.end_probe(ctx);
+        self.end_probe(ctx, shared, rules);
     }
 
-    fn end_probe(&mut self, ctx: &mut Ctx<'_>) {
-        let Some(run) = self.probe.run.take() else {
+    fn end_probe(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, rules: &mut Rules) {
+        let Some(run) = self.run.take() else {
             return;
         };
         ctx.measure(Measurement::Probe(ctx.now.since(run.sent_at)));
         ctx.timers.disarm(TimerKind::ProbeTimeout);
         ctx.timers.disarm(TimerKind::ProbeDeadline);
         if let Some(stream) = run.stream {
-            self.streams.abort(ctx, stream);
+            shared.streams.abort(ctx, stream);
         }
-        if core::mem::take(&mut self.probe.pending) {
-            self.begin_probe(ctx);
+        if core::mem::take(&mut self.pending) {
+            self.begin_probe(ctx, shared, rules);
         }
-    }
-}
-
-/// Returns the address for answers to this node. Returns `None` if it is the source address of the
-/// node's packets.
-pub(super) fn source(ctx: &Ctx<'_>) -> Option<ReplyTo> {
-    (!ctx.config.sends_from_advertise).then(|| ReplyTo {
-        addr: ctx.config.advertise,
-        node: ctx.config.name.clone(),
-    })
-}
-
-/// Returns how long a helper waits before its nack (U-01).
-///
-/// `Fitted`: `min(probe_timeout, probe_interval - probe_timeout) * permille / 1000`. `OfTimeout`:
-/// `probe_timeout * permille / 1000`.
-pub(super) fn nack_delay(swim: &SwimConfig) -> Duration {
-    match swim.lifeguard.nacks {
-        NackTiming::Fitted { permille } => {
-            let room = swim.probe_interval.saturating_sub(swim.probe_timeout);
-            scaled(swim.probe_timeout.min(room), u64::from(permille), 1000)
-        }
-        NackTiming::OfTimeout { permille } => scaled(swim.probe_timeout, u64::from(permille), 1000),
     }
 }
 
@@ -532,4 +438,16 @@ fn nack_in_time(swim: &SwimConfig, now: Time, deadline: Time) -> bool {
         NackTiming::Fitted { .. } => now + nack_delay(swim) < deadline,
         NackTiming::OfTimeout { .. } => true,
     }
+}
+
+/// Moves this node's coordinate by the round trip of a probe to the member at `other`.
+fn update_coordinate(ctx: &mut Ctx<'_>, run: &Run, other: &Coordinate) {
+    let (before, rtt) = (*ctx.coordinates.own(), ctx.now.since(run.sent_at));
+    if let Err(why) = ctx.coordinates.update(ctx.rng, run.slot, other, rtt) {
+        let name = run.identity.name.clone();
+        ctx.measure(Measurement::CoordinateRejected);
+        return ctx.log(Log::CoordinateRejected(name, alloc::format!("{why}")));
+    }
+    let distance = before.distance(ctx.coordinates.own());
+    ctx.measure(Measurement::CoordinateMoved(distance));
 }

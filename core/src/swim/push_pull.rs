@@ -10,146 +10,154 @@ use crate::base::limits;
 use crate::base::types::{Name, Slot};
 use crate::state::ctx::Ctx;
 use crate::state::members::{Member, OrderedLookup};
-use crate::swim::hearsay::trust;
-use crate::swim::rules::{Rebroadcast, SuspicionSource, alive_of};
-use crate::swim::{Exchange, Swim, SwimEvent};
+use crate::swim::rules::{Rebroadcast, Rules};
+use crate::swim::shared::{Shared, SwimEvent};
+use crate::swim::stream::Exchange;
+use crate::swim::trust::trust;
+use crate::swim::verdict::SuspicionSource;
 use crate::wire::tags::shows_native;
 use crate::wire::{Accused, Alive, Encoding, NodeState, PushPull, SwimState, WireError};
 
 /// Size from which a node without live members does not gossip a received member list
-/// ([`Swim::merge_members`]). Gossiping a shorter list costs little. It makes up for lost gossip
+/// ([`merge_members`]). Gossiping a shorter list costs little. It makes up for lost gossip
 /// when many nodes join at once.
 pub(crate) const VIEW_PASSED_ON_BELOW: usize = 512;
 
-impl Swim {
-    /// Merges a peer's member list. An incompatible peer is refused; other incompatible entries are
-    /// skipped (U-14).
-    ///
-    /// A node that is alone and receives [`VIEW_PASSED_ON_BELOW`] or more members does not gossip
-    /// them. The peer already gossips the news to all of them. Upstream gossips everything, which
-    /// keeps a node that joins a cluster of 10,000 busy for minutes. While another exchange is
-    /// running the list is gossiped, because the other peer gets these members only from this node.
-    ///
-    /// A peer that lists nobody is a diagnosis tool. It gets an answer, and nothing is merged.
-    ///
-    /// # Errors
-    /// Fails if the answer to this node's exchange lists nobody, or if the peer's versions are
-    /// incompatible. With [`Wire::Native`] it also fails if a listed member does not support the
-    /// native encoding.
-    pub(crate) fn merge_members(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        speaker: Option<&Alive>,
-        nodes: Vec<NodeState>,
-        exchange: Option<&Exchange>,
-    ) -> Result<(), ExchangeError> {
-        if nodes.is_empty() && exchange.is_some() {
-            return Err(ExchangeError::Wire(WireError::Malformed));
-        }
-        let versions = ctx.config.versions;
-        if let Some(peer) = speaker
-            && (!versions.accepts(peer.versions) || !peer.versions.accepts(versions))
-        {
-            return Err(ExchangeError::Incompatible {
-                node: peer.node.clone(),
-            });
-        }
-        if let Some(peer) = speaker
-            && exchange.is_some_and(|exchange| exchange.to == peer.addr.socket_addr())
-        {
-            trust(ctx, peer);
-            let is_namesake = |node: &NodeState| {
-                node.alive.node == ctx.config.name
-                    && node.state == SwimState::Alive
-                    && !node.alive.addr.is_same(ctx.config.advertise)
-            };
-            if nodes.iter().any(is_namesake) {
-                self.events.push(SwimEvent::NamedElsewhere(peer.addr));
-            }
-        }
-        let told = nodes.len();
-        // Skip entries that equal the stored ones, which are most of the list.
-        let mut walk = OrderedLookup::default();
-        let is_news = |node: &NodeState| {
-            !walk
-                .slot(ctx.table, &node.alive.node)
-                .is_some_and(|slot| is_known(ctx, slot, node))
-        };
-        let nodes: Vec<NodeState> = nodes.into_iter().filter(is_news).collect();
-        // A cluster with such members cannot be this one, which allows only the native encoding.
-        let lacks_native =
-            |node: &NodeState| node.state == SwimState::Alive && !shows_native(&node.alive.meta);
-        if ctx.config.wire == Wire::Native && nodes.iter().any(lacks_native) {
-            return Err(ExchangeError::Wire(WireError::NotSpoken(
-                Encoding::Memberlist,
-            )));
-        }
-        // If the peer cannot be identified, this node counts as the accuser, as in upstream.
-        let accuser = speaker.map_or_else(|| ctx.config.name.clone(), |peer| peer.node.clone());
-        let alone = told >= VIEW_PASSED_ON_BELOW
-            && !ctx.table.has_live_others()
-            && !self.streams.exchanges();
-        let rebroadcast = if alone {
-            Rebroadcast::No
-        } else {
-            Rebroadcast::Yes
-        };
-        if alone {
-            ctx.table.reserve(nodes.len());
-        }
-        let mut any = false;
-        for NodeState { mut alive, state } in nodes {
-            if state == SwimState::Alive && !versions.accepts(alive.versions) {
-                ctx.log(Log::Incompatible(alive.node));
-                continue;
-            }
-            alive.addr = alive.addr.with_port_or(ctx.config.advertise.port());
-            any |= self.merge_node(ctx, &accuser, NodeState { alive, state }, rebroadcast);
-        }
-        if any {
-            self.arm_periodic(ctx);
-        }
-        Ok(())
+/// Merges a peer's member list. An incompatible peer is refused; other incompatible entries are
+/// skipped (U-14).
+///
+/// A node that is alone and receives [`VIEW_PASSED_ON_BELOW`] or more members does not gossip
+/// them. The peer already gossips the news to all of them. Upstream gossips everything, which
+/// keeps a node that joins a cluster of 10,000 busy for minutes. While another exchange is
+/// running the list is gossiped, because the other peer gets these members only from this node.
+///
+/// A peer that lists nobody is a diagnosis tool. It gets an answer, and nothing is merged.
+///
+/// # Errors
+/// Fails if the answer to this node's exchange lists nobody, or if the peer's versions are
+/// incompatible. With [`Wire::Native`] it also fails if a listed member does not support the
+/// native encoding.
+pub(super) fn merge_members(
+    ctx: &mut Ctx<'_>,
+    shared: &mut Shared,
+    rules: &mut Rules,
+    speaker: Option<&Alive>,
+    nodes: Vec<NodeState>,
+    exchange: Option<&Exchange>,
+) -> Result<(), ExchangeError> {
+    if nodes.is_empty() && exchange.is_some() {
+        return Err(ExchangeError::Wire(WireError::Malformed));
     }
+    let versions = ctx.config.versions;
+    if let Some(peer) = speaker
+        && (!versions.accepts(peer.versions) || !peer.versions.accepts(versions))
+    {
+        return Err(ExchangeError::Incompatible {
+            node: peer.node.clone(),
+        });
+    }
+    let contacted = speaker
+        .filter(|peer| exchange.is_some_and(|exchange| exchange.to == peer.addr.socket_addr()));
+    if let Some(peer) = contacted {
+        trust(ctx, peer);
+    }
+    let told = nodes.len();
+    // Skip entries that equal the stored ones, which are most of the list.
+    let mut walk = OrderedLookup::default();
+    let is_news = |node: &NodeState| {
+        !walk
+            .slot(ctx.table, &node.alive.node)
+            .is_some_and(|slot| is_known(ctx, slot, node))
+    };
+    let nodes: Vec<NodeState> = nodes.into_iter().filter(is_news).collect();
+    let is_namesake = |node: &NodeState| {
+        node.alive.node == ctx.config.name
+            && node.state == SwimState::Alive
+            && !node.alive.addr.is_same(ctx.config.advertise)
+    };
+    if let Some(peer) = contacted.filter(|_| nodes.iter().any(is_namesake)) {
+        shared.events.push(SwimEvent::NamedElsewhere(peer.addr));
+    }
+    // A cluster with such members cannot be this one, which allows only the native encoding.
+    let lacks_native =
+        |node: &NodeState| node.state == SwimState::Alive && !shows_native(&node.alive.meta);
+    if ctx.config.wire == Wire::Native && nodes.iter().any(lacks_native) {
+        return Err(ExchangeError::Wire(WireError::NotSpoken(
+            Encoding::Memberlist,
+        )));
+    }
+    // If the peer cannot be identified, this node counts as the accuser, as in upstream.
+    let accuser = speaker.map_or_else(|| ctx.config.name.clone(), |peer| peer.node.clone());
+    let alone =
+        told >= VIEW_PASSED_ON_BELOW && !ctx.table.has_live_others() && !shared.streams.exchanges();
+    let rebroadcast = if alone {
+        Rebroadcast::No
+    } else {
+        Rebroadcast::Yes
+    };
+    if alone {
+        ctx.table.reserve(nodes.len());
+    }
+    let mut any = false;
+    for NodeState { mut alive, state } in nodes {
+        if state == SwimState::Alive && !versions.accepts(alive.versions) {
+            ctx.log(Log::Incompatible(alive.node));
+            continue;
+        }
+        alive.addr = alive.addr.with_port_or(ctx.config.advertise.port());
+        any |= merge_node(
+            ctx,
+            shared,
+            rules,
+            &accuser,
+            NodeState { alive, state },
+            rebroadcast,
+        );
+    }
+    if any {
+        shared.arm_periodic(ctx);
+    }
+    Ok(())
+}
 
-    /// Merges one entry of a peer's member list. Returns `true` if an alive entry was accepted as
-    /// newer.
-    fn merge_node(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        peer: &Name,
-        node: NodeState,
-        rebroadcast: Rebroadcast,
-    ) -> bool {
-        let NodeState { alive, state } = node;
-        let accused = |from: Name| Accused {
-            node: alive.node.clone(),
-            incarnation: alive.incarnation,
-            from,
-        };
-        let known = ctx.table.named(&alive.node).and_then(Member::state);
-        match state {
-            SwimState::Alive => return self.on_alive(ctx, alive, rebroadcast),
-            // Nobody gossips any more about a death that we missed, and our own suspicion would
-            // take its full time.
-            SwimState::Dead
-                if known == Some(SwimState::Suspect) && ctx.config.swim.lifeguard.ask_first =>
-            {
-                self.on_dead(ctx, accused(peer.clone()));
-            }
-            SwimState::Left => self.on_dead(ctx, accused(alive.node.clone())),
-            SwimState::Dead | SwimState::Suspect => {
-                let confirms = ctx.config.swim.lifeguard.hearsay_confirms;
-                let from = if confirms {
-                    ctx.config.name.clone()
-                } else {
-                    peer.clone()
-                };
-                self.on_suspect(ctx, accused(from), SuspicionSource::PushPull);
-            }
+/// Merges one entry of a peer's member list. Returns `true` if an alive entry was accepted as
+/// newer.
+fn merge_node(
+    ctx: &mut Ctx<'_>,
+    shared: &mut Shared,
+    rules: &mut Rules,
+    peer: &Name,
+    node: NodeState,
+    rebroadcast: Rebroadcast,
+) -> bool {
+    let NodeState { alive, state } = node;
+    let accused = |from: Name| Accused {
+        node: alive.node.clone(),
+        incarnation: alive.incarnation,
+        from,
+    };
+    let known = ctx.table.named(&alive.node).and_then(Member::state);
+    match state {
+        SwimState::Alive => return rules.on_alive(ctx, shared, alive, rebroadcast),
+        // Nobody gossips any more about a death that we missed, and our own suspicion would
+        // take its full time.
+        SwimState::Dead
+            if known == Some(SwimState::Suspect) && ctx.config.swim.lifeguard.ask_first =>
+        {
+            rules.on_dead(ctx, shared, accused(peer.clone()));
         }
-        false
+        SwimState::Left => rules.on_dead(ctx, shared, accused(alive.node.clone())),
+        SwimState::Dead | SwimState::Suspect => {
+            let confirms = ctx.config.swim.lifeguard.hearsay_confirms;
+            let from = if confirms {
+                ctx.config.name.clone()
+            } else {
+                peer.clone()
+            };
+            rules.on_suspect(ctx, shared, accused(from), SuspicionSource::PushPull);
+        }
     }
+    false
 }
 
 /// Returns the member list for a push/pull: this node first, then all members that are not
@@ -166,7 +174,7 @@ pub(crate) fn local_nodes(ctx: &mut Ctx<'_>, mention: impl Fn(&Member) -> bool) 
     let me = ctx.table.me();
     let mut nodes = Vec::with_capacity(ctx.table.known());
     nodes.push(NodeState {
-        alive: alive_of(ctx.table.own()),
+        alive: ctx.table.own().alive(),
         state: ctx.table.own().state().unwrap_or(SwimState::Alive),
     });
     let mut bytes = 0;
@@ -175,7 +183,7 @@ pub(crate) fn local_nodes(ctx: &mut Ctx<'_>, mention: impl Fn(&Member) -> bool) 
             .state()
             .or_else(|| mention(member).then_some(SwimState::Dead));
         let Some(state) = state else { continue };
-        let alive = alive_of(member);
+        let alive = member.alive();
         bytes = listed_bytes(&alive).saturating_add(bytes);
         nodes.push(NodeState { alive, state });
     }

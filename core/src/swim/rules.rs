@@ -1,37 +1,35 @@
 //! State transitions of members on alive, suspect and dead messages (protocol.md 1.7, as changed by
 //! deviations.md).
 
+use alloc::format;
+use alloc::string::String;
 use alloc::sync::Arc;
+use core::net::SocketAddr;
 
-use crate::api::config::{Lifeguard, Wire};
+use serde::{Deserialize, Serialize};
+
+use crate::api::config::Wire;
 use crate::api::deadline::TimerKind;
 use crate::api::io::Activity;
 use crate::api::log::{Accusation, Log};
 use crate::api::measurement::Measurement;
 use crate::base::identity::Identity;
 use crate::base::limits;
-use crate::base::rng::Purpose;
-use crate::base::types::{Incarnation, Meta, Name, Slot};
+use crate::base::types::{Incarnation, Meta, SeqNo, Slot};
 use crate::state::broadcasts::Waiter;
 use crate::state::ctx::{Ctx, Piggyback, To};
-use crate::state::members::Member;
+use crate::state::members::{Member, Table};
 use crate::state::queues::{BroadcastKey, BroadcastKind};
-use crate::swim::hearsay::{is_believable, is_far};
-use crate::swim::suspicion::Suspicion;
-use crate::swim::verdict::ping_timing;
-use crate::swim::{Swim, SwimEvent};
+use crate::state::timers::Timers;
+use crate::swim::claim::{Claims, Ruling, announce_leave};
+use crate::swim::own::Own;
+use crate::swim::pings::Asked;
+use crate::swim::shared::{Shared, SwimEvent};
+use crate::swim::stopping::Stopping;
+use crate::swim::trust::{is_believable, is_far};
+use crate::swim::verdict::{RefusedProbe, Suspects, SuspicionSource};
 use crate::wire::tags::shows_native;
 use crate::wire::{Accused, Alive, Message, SwimState};
-
-/// The origin of a suspicion.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SuspicionSource {
-    /// Gossip from the accuser, or a failed probe by this node.
-    Gossip,
-    /// The member list of a push/pull peer. It confirms a suspicion only if `hearsay_confirms` is
-    /// on (U-06).
-    PushPull,
-}
 
 /// The handling of an accepted alive message: gossiped to other members or not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,36 +40,86 @@ pub(crate) enum Rebroadcast {
     No,
 }
 
-/// The member that an accusation is about.
+/// The live member that an accusation is about.
 struct Admitted {
     slot: Slot,
-    state: SwimState,
+    is_alive: bool,
+    enough_accusers: bool,
     /// `true` if the accusation has a higher incarnation than the member had here.
     is_newer: bool,
 }
 
-impl Swim {
+/// The only part that makes a member alive, suspect or dead. It holds the evidence for that.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Rules {
+    own: Own,
+    suspects: Suspects,
+    stopping: Stopping,
+    claims: Claims,
+    /// Set while this node is alone because the last other member has left on purpose.
+    is_left_alone: bool,
+}
+
+impl Rules {
+    /// `used` is the largest incarnation that the node used before it restarted.
+    pub(super) fn new(used: Incarnation) -> Self {
+        Self {
+            own: Own::new(used),
+            suspects: Suspects::default(),
+            stopping: Stopping::default(),
+            claims: Claims::default(),
+            is_left_alone: false,
+        }
+    }
+
+    pub(super) const fn own(&self) -> &Own {
+        &self.own
+    }
+
+    pub(super) const fn suspects(&self) -> &Suspects {
+        &self.suspects
+    }
+
+    pub(super) const fn stopping(&self) -> &Stopping {
+        &self.stopping
+    }
+
+    pub(super) const fn claims(&self) -> &Claims {
+        &self.claims
+    }
+
+    pub(super) const fn is_left_alone(&self) -> bool {
+        self.is_left_alone
+    }
+
     /// Announces this node for the first time, or again after a leave.
-    pub(crate) fn bootstrap(&mut self, ctx: &mut Ctx<'_>) {
+    pub(super) fn bootstrap(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared) {
         let me = ctx.table.me();
         self.own.renew(ctx);
         ctx.table.set_state(me, Some(SwimState::Alive), ctx.now);
-        self.events.push(SwimEvent::Join(me));
+        shared.events.push(SwimEvent::Join(me));
         self.own.announce(ctx, None);
     }
 
     /// Changes this node's metadata and announces it with a new incarnation.
-    pub(crate) fn update(&mut self, ctx: &mut Ctx<'_>, meta: Meta, waiter: Waiter) {
+    pub(super) fn update(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        shared: &mut Shared,
+        meta: Meta,
+        waiter: Waiter,
+    ) {
         self.own.renew(ctx);
         set_own_meta(ctx, meta);
-        self.events.push(SwimEvent::Update(ctx.table.me()));
+        shared.events.push(SwimEvent::Update(ctx.table.me()));
         self.own.announce(ctx, Some(waiter));
     }
 
     /// Handles an alive message. Returns `true` if it was accepted as newer than the stored entry.
-    pub(crate) fn on_alive(
+    pub(super) fn on_alive(
         &mut self,
         ctx: &mut Ctx<'_>,
+        shared: &mut Shared,
         alive: Alive,
         rebroadcast: Rebroadcast,
     ) -> bool {
@@ -96,131 +144,86 @@ impl Swim {
             ctx.log(Log::NotNative(alive.node));
             return false;
         }
-        match slot.and_then(|slot| ctx.table.find(slot).map(|member| (slot, member.state()))) {
-            None => self.on_alive_unknown(ctx, alive, rebroadcast),
-            Some((slot, None)) => self.on_alive_forgotten(ctx, slot, alive, rebroadcast),
-            Some((slot, Some(state))) => self.on_alive_known(ctx, slot, state, alive, rebroadcast),
-        }
-    }
-
-    fn on_alive_unknown(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        alive: Alive,
-        rebroadcast: Rebroadcast,
-    ) -> bool {
-        // Upstream keeps a dead placeholder for a member with incarnation 0 (U-37).
-        if alive.incarnation == Incarnation(0) {
-            return false;
-        }
-        let identity = ctx.interner.share(alive.identity());
-        let Some(slot) = ctx.table.insert(Arc::clone(&identity), ctx.now) else {
-            ctx.dropped("member table", limits::MEMBERS_MAX, 1);
-            return false;
+        let slot = match slot {
+            Some(slot) => self.is_news(ctx, shared, slot, &alive).then_some(slot),
+            None => insert(ctx, &alive),
         };
-        self.accept(ctx, slot, alive, identity, rebroadcast)
+        if let Some(slot) = slot {
+            self.accept(ctx, shared, slot, alive, rebroadcast);
+        }
+        slot.is_some()
     }
 
-    /// Handles an alive message about a forgotten member. An old incarnation does not revive it,
-    /// because the message may come from an old table. It is answered with an accusation, which a
-    /// restarted member can refute (U-05).
-    fn on_alive_forgotten(
+    /// Returns `true` if an alive message replaces the entry in `slot`. Otherwise it is answered if
+    /// its sender needs that.
+    fn is_news(
         &mut self,
         ctx: &mut Ctx<'_>,
+        shared: &mut Shared,
         slot: Slot,
-        alive: Alive,
-        rebroadcast: Rebroadcast,
+        alive: &Alive,
     ) -> bool {
         let Some(member) = ctx.table.find(slot) else {
             return false;
         };
-        let stored = member.incarnation;
-        if !member.identity.addr.is_same(alive.addr) && is_far(stored, alive.incarnation) {
-            // The stored address may be invented, so the member cannot be checked there.
-            return self.accept_newer(ctx, slot, alive, rebroadcast);
-        }
-        if self.schedule.doubts(ctx, slot, alive.incarnation) {
-            return false;
-        }
-        if alive.incarnation <= stored {
-            // Send the accusation directly: forgotten members get no gossip, and this one may have
-            // restarted at another address.
-            if let Some(accusation) = self.accuse_again(ctx, slot) {
-                let to = To::new(alive.addr.socket_addr(), ctx.opening());
-                ctx.send_packet(Activity::Gossip, to, &[accusation], Piggyback::None);
+        let (state, stored) = (member.state(), member.incarnation);
+        let (is_me, same) = (slot == ctx.table.me(), alive.is_of(&member.identity));
+        if !member.identity.addr.is_same(alive.addr) {
+            match state {
+                // The stored address may be invented, so the member cannot be checked there.
+                None if is_far(stored, alive.incarnation) => return true,
+                None => (),
+                Some(_) if !is_me && is_reclaimable(ctx, member) => return true,
+                Some(_) => {
+                    self.claims.on_claim(ctx, shared, slot, alive.clone());
+                    return false;
+                }
             }
+        }
+        if shared.schedule.doubts(ctx, slot, alive.incarnation) {
             return false;
         }
-        self.accept_newer(ctx, slot, alive, rebroadcast)
-    }
-
-    fn on_alive_known(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        slot: Slot,
-        state: SwimState,
-        alive: Alive,
-        rebroadcast: Rebroadcast,
-    ) -> bool {
-        let Some(member) = ctx.table.find(slot) else {
-            return false;
-        };
-        let (mine, stored) = (member.identity.addr, member.incarnation);
-        if !mine.is_same(alive.addr) {
-            if is_reclaimable(ctx, member) && slot != ctx.table.me() {
-                return self.accept_newer(ctx, slot, alive, rebroadcast);
-            }
-            let ruling = self.claims.on_claim(ctx, &mut self.pings, slot, alive);
-            self.follow(ctx, slot, ruling);
-            return false;
-        }
-        let same = alive.is_of(&member.identity);
-        if self.schedule.doubts(ctx, slot, alive.incarnation) {
-            return false;
-        }
-        if slot == ctx.table.me() {
+        if is_me {
             if alive.incarnation > stored || (alive.incarnation == stored && !same) {
-                self.refute(ctx, alive.incarnation, Accusation::Alive, alive.node);
+                let accused = Accused {
+                    incarnation: alive.incarnation,
+                    ..ctx.table.own().accused_by(&alive.node)
+                };
+                self.own.refute(ctx, shared, accused, Accusation::Alive);
             }
         } else if alive.incarnation > stored {
-            return self.accept_newer(ctx, slot, alive, rebroadcast);
-        } else {
-            note_native_marker(ctx, slot, &alive, stored);
+            return true;
+        } else if let Some(state) = state {
+            note_native_marker(ctx, slot, alive, stored);
             if state != SwimState::Alive {
-                _ = self.accuse_again(ctx, slot);
+                _ = accuse_again(ctx, slot);
             }
+        } else if let Some(accusation) = accuse_again(ctx, slot) {
+            // An old incarnation does not revive a forgotten member, because the message may come
+            // from an old table (U-05). The accusation is sent directly: forgotten members get no
+            // gossip, and this one may have restarted at another address.
+            let to = To::new(alive.addr.socket_addr(), ctx.opening());
+            ctx.send_packet(Activity::Gossip, to, &[accusation], Piggyback::None);
         }
         false
     }
 
     /// Stores an alive message that is newer than the member's entry.
-    pub(super) fn accept_newer(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        slot: Slot,
-        alive: Alive,
-        rebroadcast: Rebroadcast,
-    ) -> bool {
-        let Some(member) = ctx.table.find(slot) else {
-            return false;
-        };
-        let same = alive
-            .is_of(&member.identity)
-            .then(|| Arc::clone(&member.identity));
-        let identity = same.unwrap_or_else(|| ctx.interner.share(alive.identity()));
-        self.accept(ctx, slot, alive, identity, rebroadcast)
-    }
-
     fn accept(
         &mut self,
         ctx: &mut Ctx<'_>,
+        shared: &mut Shared,
         slot: Slot,
         alive: Alive,
-        identity: Arc<Identity>,
         rebroadcast: Rebroadcast,
-    ) -> bool {
+    ) {
         let Some(member) = ctx.table.find_mut(slot) else {
-            return false;
+            return;
+        };
+        let identity = if alive.is_of(&member.identity) {
+            Arc::clone(&member.identity)
+        } else {
+            ctx.interner.share(alive.identity())
         };
         let before = member.state();
         let changed = member.identity.meta != identity.meta;
@@ -230,23 +233,23 @@ impl Swim {
         member.incarnation = incarnation;
         member.accused_at = None;
         ctx.table.set_identity(slot, identity);
-        self.suspects.end(ctx, &mut self.pings, slot);
+        self.suspects.end(ctx, &mut shared.pings, slot);
         if before != Some(SwimState::Alive) {
             ctx.table.set_state(slot, Some(SwimState::Alive), ctx.now);
         }
         if let Some(from) = moved_from {
-            self.events.push(SwimEvent::Moved(slot, from));
+            shared.events.push(SwimEvent::Moved(slot, from));
         }
         match before {
             Some(SwimState::Alive | SwimState::Suspect) => {
                 if changed {
-                    self.events.push(SwimEvent::Update(slot));
+                    shared.events.push(SwimEvent::Update(slot));
                 }
             }
-            Some(SwimState::Dead | SwimState::Left) => self.events.push(SwimEvent::Join(slot)),
+            Some(SwimState::Dead | SwimState::Left) => shared.events.push(SwimEvent::Join(slot)),
             None => {
                 ctx.table.enlist_for_probes(slot, ctx.rng);
-                self.events.push(SwimEvent::Join(slot));
+                shared.events.push(SwimEvent::Join(slot));
             }
         }
         match rebroadcast {
@@ -257,121 +260,57 @@ impl Swim {
         }
         self.stopping.end_before(slot, incarnation);
         self.claims
-            .on_accepted(ctx, &mut self.pings, slot, addr, incarnation);
-        true
-    }
-
-    /// Answers a stale alive message with a suspicion, so that a restarted member learns which
-    /// incarnation to refute (U-04).
-    ///
-    /// The suspicion has the stored incarnation and does not depend on the member's stored state. A
-    /// live member refutes it, so it does no harm. It is sent at most once per member and probe
-    /// interval. Returns `None` if it is not due.
-    fn accuse_again(&mut self, ctx: &mut Ctx<'_>, slot: Slot) -> Option<Message> {
-        let (now, interval) = (ctx.now, ctx.config.swim.probe_interval);
-        let from = ctx.config.name.clone();
-        let member = ctx.table.find_mut(slot)?;
-        if !member.may_answer(now, interval) {
-            return None;
-        }
-        let suspicion = Message::Suspect(Accused {
-            node: member.name().clone(),
-            incarnation: member.incarnation,
-            from,
-        });
-        let key = BroadcastKey {
-            slot,
-            kind: BroadcastKind::suspicion(Some(ctx.table.me())),
-        };
-        if !ctx.queues.swim.contains(&key) {
-            ctx.push(key, &suspicion, None);
-        }
-        Some(suspicion)
+            .on_accepted(ctx, shared, slot, addr, incarnation);
     }
 
     /// Handles a suspicion: `accused.from` got no answer from `accused.node`.
-    pub(crate) fn on_suspect(
+    pub(super) fn on_suspect(
         &mut self,
         ctx: &mut Ctx<'_>,
+        shared: &mut Shared,
         accused: Accused,
         source: SuspicionSource,
     ) {
-        let Some(Admitted {
-            slot,
-            state,
-            is_newer,
-        }) = self.admit(ctx, &accused)
-        else {
+        let Some(admitted) = self.admit(ctx, shared, &accused) else {
             return;
         };
-        match state {
-            SwimState::Dead | SwimState::Left => (),
-            SwimState::Alive | SwimState::Suspect if slot == ctx.table.me() => {
-                self.refute(ctx, accused.incarnation, Accusation::Suspect, accused.from);
-            }
-            SwimState::Suspect if ctx.config.swim.lifeguard.ask_first && is_newer => {
-                self.suspects.renew(ctx, slot, accused);
-            }
-            SwimState::Suspect
-                if ctx
-                    .table
-                    .find(slot)
-                    .is_some_and(|member| member.enough_accusers) => {}
-            SwimState::Suspect => self.suspects.confirm(ctx, slot, &accused, source),
-            SwimState::Alive => self.suspect(ctx, slot, accused),
+        let slot = admitted.slot;
+        if slot == ctx.table.me() {
+            self.own.refute(ctx, shared, accused, Accusation::Suspect);
+        } else if admitted.is_alive {
+            self.suspects.start(ctx, shared, slot, accused);
+        } else if ctx.config.swim.lifeguard.ask_first && admitted.is_newer {
+            self.suspects.renew(ctx, slot, accused);
+        } else if !admitted.enough_accusers {
+            self.suspects.confirm(ctx, slot, &accused, source);
         }
-    }
-
-    pub(super) fn suspect(&mut self, ctx: &mut Ctx<'_>, slot: Slot, accused: Accused) {
-        ctx.table.set_state(slot, Some(SwimState::Suspect), ctx.now);
-        ctx.measure(Measurement::Suspect);
-        self.suspects.start(ctx, slot, &accused.from);
-        let key = suspicion_key(ctx, slot, &accused.from);
-        // In a large cluster some do, and the suspect refutes the suspicion for all. Otherwise the
-        // pings after an outage would grow with the square of the cluster.
-        if ctx.config.swim.lifeguard.ask_first
-            && accused.from != ctx.config.name
-            && ctx.rng.ratio(
-                Purpose::Helpers,
-                limits::SUSPECT_ASKERS as u64,
-                ctx.members(),
-            )
-        {
-            self.ask_suspect(ctx, slot);
-        }
-        ctx.queues.swim.invalidate_range(BroadcastKey::all(slot));
-        ctx.broadcast(key, &Message::Suspect(accused), None);
     }
 
     /// Handles a dead message. It is a leave if `accused.from` is the member itself.
-    pub(crate) fn on_dead(&mut self, ctx: &mut Ctx<'_>, accused: Accused) {
-        let Some(Admitted { slot, state, .. }) = self.admit(ctx, &accused) else {
+    pub(super) fn on_dead(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, accused: Accused) {
+        let Some(Admitted { slot, .. }) = self.admit(ctx, shared, &accused) else {
             return;
         };
-        match state {
-            SwimState::Dead | SwimState::Left => (),
-            SwimState::Alive | SwimState::Suspect
-                if slot == ctx.table.me() && !self.own.is_leaving() =>
-            {
-                self.refute(ctx, accused.incarnation, Accusation::Dead, accused.from);
+        let counts = if slot == ctx.table.me() {
+            if !self.own.is_leaving() {
+                return self.own.refute(ctx, shared, accused, Accusation::Dead);
             }
-            SwimState::Alive | SwimState::Suspect if slot == ctx.table.me() => {
-                self.mark_dead(ctx, slot, accused)
-            }
+            true
+        } else if accused.from == accused.node {
             // Ignore leaves while there is a claim to the name, because anyone can forge a leave.
             // The pings to the old address decide.
-            SwimState::Alive | SwimState::Suspect if accused.from == accused.node => {
-                if !self.claims.contains(slot) {
-                    self.mark_dead(ctx, slot, accused);
-                }
-            }
-            SwimState::Alive | SwimState::Suspect => self.on_verdict(ctx, slot, state, accused),
+            !self.claims.contains(slot)
+        } else {
+            self.suspects.on_verdict(ctx, shared, slot, &accused)
+        };
+        if counts {
+            self.mark_dead(ctx, shared, slot, accused);
         }
     }
 
-    pub(super) fn mark_dead(&mut self, ctx: &mut Ctx<'_>, slot: Slot, accused: Accused) {
-        self.suspects.end(ctx, &mut self.pings, slot);
-        self.ways.forget(slot);
+    fn mark_dead(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, slot: Slot, accused: Accused) {
+        self.suspects.end(ctx, &mut shared.pings, slot);
+        shared.ways.forget(slot);
         let on_purpose = accused.from == accused.node;
         let state = if on_purpose {
             SwimState::Left
@@ -381,7 +320,7 @@ impl Swim {
         ctx.table.set_state(slot, Some(state), ctx.now);
         self.is_left_alone = on_purpose && !ctx.table.has_live_others();
         ctx.measure(Measurement::Dead);
-        self.events.push(SwimEvent::Leave(slot));
+        shared.events.push(SwimEvent::Leave(slot));
         self.stopping.end(slot);
         let waiter = (slot == ctx.table.me()).then_some(Waiter::LeaveDead);
         ctx.broadcast(BroadcastKey::state(slot), &Message::Dead(accused), waiter);
@@ -389,12 +328,17 @@ impl Swim {
 
     /// Returns the member that an accusation is about, or `None` if the accusation is ignored.
     /// Raises the member's stored incarnation to that of the accusation (U-03).
-    fn admit(&mut self, ctx: &mut Ctx<'_>, accused: &Accused) -> Option<Admitted> {
+    fn admit(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        shared: &mut Shared,
+        accused: &Accused,
+    ) -> Option<Admitted> {
         if !is_believable(accused.incarnation) {
             return None;
         }
         let slot = ctx.table.slot(&accused.node)?;
-        if self.schedule.doubts(ctx, slot, accused.incarnation) {
+        if shared.schedule.doubts(ctx, slot, accused.incarnation) {
             return None;
         }
         let me = ctx.table.me();
@@ -410,50 +354,203 @@ impl Swim {
         if slot != me {
             member.incarnation = accused.incarnation;
         }
-        Some(Admitted {
+        member.is_live().then_some(Admitted {
             slot,
-            state: member.state()?,
+            is_alive: member.is_alive(),
+            enough_accusers: member.enough_accusers,
             is_newer,
         })
     }
 
-    /// Refutes an accusation of this node, which may be in poor health.
-    fn refute(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        accused: Incarnation,
-        accusation: Accusation,
-        from: Name,
-    ) {
-        self.awareness.judge(ctx, 1);
-        self.own.refute(ctx, accused, accusation, from);
+    /// Handles the announcement of a member that it stops.
+    pub(super) fn on_stop_announced(&mut self, ctx: &mut Ctx<'_>, announced: &Accused) {
+        if announced.node == ctx.config.name {
+            self.own.refute_stop(ctx, announced.incarnation.next());
+        } else if let Some(slot) = ctx.table.slot(&announced.node) {
+            self.stopping.on_announced(ctx, slot, announced);
+        }
     }
 
-    /// Returns `true` if this node has announced its leave.
-    pub(crate) const fn is_leaving(&self) -> bool {
-        self.own.is_leaving()
+    /// Handles a probe by this node that nobody answered.
+    pub(super) fn on_failed_probe(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        shared: &mut Shared,
+        slot: Slot,
+        accused: Accused,
+        refused: Option<RefusedProbe>,
+    ) {
+        if refused.is_some_and(|probe| self.suspects.is_gone(ctx, slot, probe)) {
+            ctx.log(Log::MarkGone(accused.node.clone()));
+            self.mark_dead(ctx, shared, slot, accused);
+        } else if ctx.table.find(slot).is_some_and(Member::is_live) {
+            ctx.log(Log::Suspect(accused.node.clone()));
+            self.on_suspect(ctx, shared, accused, SuspicionSource::Gossip);
+            if let Some(probe) = refused {
+                self.suspects
+                    .note_refusal(ctx, &mut shared.pings, slot, probe);
+            }
+        }
+    }
+
+    /// Returns a suspect that must be probed out of turn, and counts that probe as started.
+    pub(super) fn due_again(&mut self, ctx: &Ctx<'_>) -> Option<Slot> {
+        self.suspects.due_again(ctx)
+    }
+
+    /// Handles an ack that does not belong to the running probe. `from` is `None` if it came over a
+    /// stream. Returns `false` if this node does not wait for it.
+    pub(super) fn on_ack(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        shared: &mut Shared,
+        from: Option<SocketAddr>,
+        seq: SeqNo,
+    ) -> bool {
+        match shared.pings.answer(seq) {
+            Some(Asked::Suspect(slot)) => self.suspects.on_answer(ctx, shared, slot, from),
+            Some(Asked::Claimed(slot)) => self.claims.refuse(ctx, shared, slot),
+            Some(Asked::Claimant(slot)) => {
+                if self.claims.on_claimant_answer(slot) {
+                    self.advance_claim(ctx, shared, slot);
+                }
+            }
+            Some(Asked::Absent(addr)) => shared.events.push(SwimEvent::AbsentAnswer(addr)),
+            Some(Asked::Unproven(slot) | Asked::Called(slot)) => {
+                if let Some(addr) = ctx.table.find(slot).map(|member| member.identity.addr) {
+                    ctx.prove(slot, addr);
+                }
+            }
+            None => return false,
+        }
+        true
+    }
+
+    /// Handles a nack that arrives after the end of its probe.
+    pub(super) fn on_late_nack(&mut self, shared: &Shared, seq: SeqNo) {
+        if let Some(Asked::Suspect(slot)) = shared.pings.purpose(seq) {
+            self.suspects.second(slot);
+        }
+    }
+
+    /// Runs the next step of a suspicion: a direct ping, or the dead message.
+    pub(super) fn advance_suspicion(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, slot: Slot) {
+        if let Some(accused) = self.suspects.on_timer(ctx, shared, slot) {
+            self.mark_dead(ctx, shared, slot, accused);
+        }
+    }
+
+    /// Runs the next step of the claim to a member's name.
+    pub(super) fn advance_claim(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, slot: Slot) {
+        match self.claims.on_timer(ctx, shared, slot) {
+            Some(Ruling::TakeOwnName(old)) => {
+                ctx.log(Log::NameMoved(old.node, old.addr));
+                self.own.take_over(ctx, old.incarnation);
+                announce_leave(ctx, slot, old.incarnation);
+            }
+            Some(Ruling::Gone(accused)) => self.mark_dead(ctx, shared, slot, accused),
+            Some(Ruling::Move(alive)) => {
+                self.accept(ctx, shared, slot, alive, Rebroadcast::Yes);
+                shared.arm_periodic(ctx);
+            }
+            None => (),
+        }
     }
 
     /// Announces that this node leaves. The node continues to answer pings.
-    pub(crate) fn leave(&mut self, ctx: &mut Ctx<'_>) {
+    pub(super) fn leave(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared) {
         self.own.set_leaving(true);
-        let name = ctx.config.name.clone();
-        self.on_dead(
-            ctx,
-            Accused {
-                node: name.clone(),
-                incarnation: self.own.incarnation(),
-                from: name,
-            },
-        );
+        self.on_dead(ctx, shared, ctx.table.own().accused_by(&ctx.config.name));
     }
 
     /// Rejoins the cluster after a leave, in the same process (U-15).
-    pub(crate) fn rejoin(&mut self, ctx: &mut Ctx<'_>) {
+    pub(super) fn rejoin(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared) {
         self.own.set_leaving(false);
-        self.bootstrap(ctx);
-        self.arm_periodic(ctx);
+        self.bootstrap(ctx, shared);
+        shared.arm_periodic(ctx);
     }
+
+    /// Checks the invariants of suspicions, stops and claims (protocol.md 3.1).
+    pub(super) fn check(
+        &self,
+        shared: &Shared,
+        table: &Table,
+        timers: &Timers,
+    ) -> Result<(), String> {
+        for (slot, member) in table.entries() {
+            let suspect = member.state() == Some(SwimState::Suspect);
+            let timer = timers.deadline(TimerKind::Suspicion(slot)).is_some();
+            let suspicion = self.suspects.get(slot);
+            if suspicion.is_some_and(|suspicion| suspicion.is_confirmed() != member.enough_accusers)
+            {
+                return Err(format!(
+                    "{}: the accusers of its entry are not those of its suspicion",
+                    member.name()
+                ));
+            }
+            if suspect != timer || suspect != suspicion.is_some() {
+                return Err(format!(
+                    "{}: suspect {suspect}, suspicion timer {timer}",
+                    member.name()
+                ));
+            }
+        }
+        let is_gone = |slot| !table.find(slot).is_some_and(Member::is_live);
+        if let Some(slot) = self.stopping.slots().find(|&slot| is_gone(slot)) {
+            return Err(format!(
+                "the member in {slot:?} is gone, but still expected to stop"
+            ));
+        }
+        let asked = shared.pings.of_members();
+        if asked != self.suspects.pings().chain(self.claims.pings()).collect() {
+            return Err(format!(
+                "pings are waited for that belong to nothing: {asked:?}"
+            ));
+        }
+        if let Some(slot) = shared.ways.members().find(|&slot| is_gone(slot)) {
+            return Err(format!(
+                "there is a way to or through {slot:?}, which is gone"
+            ));
+        }
+        self.claims.check(timers)
+    }
+}
+
+/// Adds an entry for the unknown member of an alive message. Returns `None` if it is refused.
+fn insert(ctx: &mut Ctx<'_>, alive: &Alive) -> Option<Slot> {
+    // Upstream keeps a dead placeholder for a member with incarnation 0 (U-37).
+    if alive.incarnation == Incarnation(0) {
+        return None;
+    }
+    let identity = ctx.interner.share(alive.identity());
+    let slot = ctx.table.insert(identity, ctx.now);
+    if slot.is_none() {
+        ctx.dropped("member table", limits::MEMBERS_MAX, 1);
+    }
+    slot
+}
+
+/// Answers a stale alive message with a suspicion, so that a restarted member learns which
+/// incarnation to refute (U-04).
+///
+/// The suspicion has the stored incarnation and does not depend on the member's stored state. A
+/// live member refutes it, so it does no harm. It is sent at most once per member and probe
+/// interval. Returns `None` if it is not due.
+fn accuse_again(ctx: &mut Ctx<'_>, slot: Slot) -> Option<Message> {
+    let (now, interval) = (ctx.now, ctx.config.swim.probe_interval);
+    let member = ctx.table.find_mut(slot)?;
+    if !member.may_answer(now, interval) {
+        return None;
+    }
+    let suspicion = Message::Suspect(member.accused_by(&ctx.config.name));
+    let key = BroadcastKey {
+        slot,
+        kind: BroadcastKind::suspicion(Some(ctx.table.me())),
+    };
+    if !ctx.queues.swim.contains(&key) {
+        ctx.push(key, &suspicion, None);
+    }
+    Some(suspicion)
 }
 
 /// Changes this node's metadata without announcing it. After a leave, an announcement would
@@ -464,35 +561,6 @@ pub(crate) fn set_own_meta(ctx: &mut Ctx<'_>, meta: Meta) {
         ..(*ctx.table.own().identity).clone()
     });
     ctx.table.set_identity(ctx.table.me(), identity);
-}
-
-/// Answers an outdated accusation with the member's alive message, at most once per member and
-/// probe interval. The accuser may have missed the refutation, because it reaches only a few
-/// members. Forwarded accusations are not answered.
-pub(super) fn answer_accuser(ctx: &mut Ctx<'_>, from: To, accused: &Accused) {
-    let (now, interval, me) = (ctx.now, ctx.config.swim.probe_interval, ctx.table.me());
-    let is_accuser =
-        |member: &Member| member.is_proven && member.identity.addr.socket_addr() == from.addr;
-    let is_outdated = |member: &Member| {
-        member.state() == Some(SwimState::Alive) && member.incarnation > accused.incarnation
-    };
-    if let Some(slot) = ctx
-        .table
-        .slot(&accused.node)
-        .filter(|&slot| slot != me && ctx.config.swim.lifeguard.ask_first)
-        && ctx.table.find(slot).is_some_and(is_outdated)
-        && ctx.table.named(&accused.from).is_some_and(is_accuser)
-        && let Some(member) = ctx.table.find_mut(slot)
-        && member.may_answer(now, interval)
-    {
-        let alive = Message::Alive(alive_of(member));
-        ctx.send_packet(Activity::Gossip, from, &[alive], Piggyback::None);
-    }
-}
-
-/// Returns a member's entry as an alive message.
-pub(crate) fn alive_of(member: &Member) -> Alive {
-    Alive::of(&member.identity, member.incarnation)
 }
 
 /// Updates whether a member supports the native encoding, from an alive message that is not newer
@@ -515,7 +583,7 @@ fn note_native_marker(ctx: &mut Ctx<'_>, slot: Slot, alive: &Alive, stored: Inca
 
 /// Returns `true` if another address may take over the name of a member that is gone (protocol.md
 /// 1.7). With `ask_first` a leave is not enough, because anyone can forge one. The old address is
-/// pinged first ([`Claims::on_claim`](super::claim::Claims::on_claim)).
+/// pinged first ([`Claims::on_claim`]).
 fn is_reclaimable(ctx: &Ctx<'_>, member: &Member) -> bool {
     let reclaim = ctx.config.swim.dead_reclaim;
     match member.state() {
@@ -523,49 +591,5 @@ fn is_reclaimable(ctx: &Ctx<'_>, member: &Member) -> bool {
         Some(SwimState::Left) => !ctx.config.swim.lifeguard.ask_first,
         Some(SwimState::Dead) => !reclaim.is_zero() && ctx.now.since(member.state_since) > reclaim,
         Some(SwimState::Alive | SwimState::Suspect) => false,
-    }
-}
-
-/// Returns the number of confirmations that shorten a suspicion to its minimum: the configured
-/// `confirmations_needed`, or `suspicion_mult - 2` if it is unset. Returns 0 if there are not
-/// enough other members to confirm.
-pub(super) fn required_confirmations(lifeguard: &Lifeguard, mult: u32, members: u64) -> u8 {
-    if !lifeguard.confirmations {
-        return 0;
-    }
-    let derived = u8::try_from(mult.saturating_sub(2)).unwrap_or(u8::MAX);
-    let needed = lifeguard.confirmations_needed.unwrap_or(derived);
-    if members.saturating_sub(2) < u64::from(needed) {
-        0
-    } else {
-        needed
-    }
-}
-
-/// Arms the timer for the next step of a suspicion, and updates the member's `enough_accusers`.
-pub(super) fn time_suspicion(ctx: &mut Ctx<'_>, slot: Slot, suspicion: &Suspicion) {
-    let ask_first = ctx.config.swim.lifeguard.ask_first;
-    let step = if ask_first {
-        suspicion.next_step(ping_timing(ctx))
-    } else {
-        suspicion.deadline()
-    };
-    ctx.arm(TimerKind::Suspicion(slot), step);
-    if let Some(member) = ctx.table.find_mut(slot) {
-        member.enough_accusers = suspicion.is_confirmed();
-    }
-}
-
-/// Returns the queue key of a suspicion. With `confirmation_copies` there is one key per accuser,
-/// otherwise one per member as in upstream (U-11).
-pub(super) fn suspicion_key(ctx: &Ctx<'_>, slot: Slot, from: &Name) -> BroadcastKey {
-    let accuser = if ctx.config.swim.lifeguard.confirmation_copies {
-        ctx.table.slot(from)
-    } else {
-        None
-    };
-    BroadcastKey {
-        slot,
-        kind: BroadcastKind::suspicion(accuser),
     }
 }

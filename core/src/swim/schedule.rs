@@ -9,13 +9,13 @@ use crate::api::deadline::TimerKind;
 use crate::api::log::Log;
 use crate::base::rng::Purpose;
 use crate::base::scale;
-use crate::base::time::nanos;
+use crate::base::time::{Time, nanos};
 use crate::base::types::{Incarnation, Slot};
 use crate::state::ctx::Ctx;
 use crate::state::members::Member;
-use crate::swim::hearsay::is_far;
-use crate::swim::{Exchange, ExchangeKind, Streams};
-use crate::wire::{Encoding, SwimState};
+use crate::swim::stream::{Exchange, ExchangeKind, Streams};
+use crate::swim::trust::is_far;
+use crate::wire::Encoding;
 
 /// Divisor for the delay of an early push/pull: `(interval + stagger) / 10`, which is 3 to 6
 /// seconds with the profile lan.
@@ -26,7 +26,7 @@ const COMPARED_AFTER_RETURN: u64 = 8;
 
 /// The schedule of the periodic push/pulls.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Schedule {
+pub(crate) struct Schedule {
     /// Random delay of the first regular push/pull beyond its interval, in nanoseconds. It is
     /// scaled with the cluster size, like the interval.
     stagger: u64,
@@ -98,13 +98,10 @@ impl Schedule {
     ///
     /// It is called when a member came back or its reported incarnation is implausible. After a
     /// partition many members come back at once, and gossip misses some of them.
-    pub(super) fn compare_soon(&mut self, ctx: &mut Ctx<'_>) {
+    pub(crate) fn compare_soon(&mut self, ctx: &mut Ctx<'_>) {
         let soon = ctx.now + self.settling_time(ctx);
         let live = ctx.table.live().len() as u64;
-        if ctx
-            .timers
-            .deadline(TimerKind::PushPull)
-            .is_some_and(|due| soon < due)
+        if is_earlier(ctx, soon)
             && ctx.active_encoding() == Encoding::Native
             && ctx
                 .rng
@@ -129,11 +126,7 @@ impl Schedule {
 
     fn within(&mut self, ctx: &mut Ctx<'_>, delay: Duration) {
         let soon = ctx.now + delay;
-        if ctx
-            .timers
-            .deadline(TimerKind::PushPull)
-            .is_some_and(|due| soon < due)
-        {
+        if is_earlier(ctx, soon) {
             self.settling = true;
             ctx.arm(TimerKind::PushPull, soon);
         }
@@ -142,7 +135,6 @@ impl Schedule {
     /// Starts the periodic push/pull with the member in `doubted`, or else with a random alive
     /// member.
     pub(super) fn on_tick(&mut self, ctx: &mut Ctx<'_>, streams: &mut Streams) {
-        let me = ctx.table.me();
         let doubted = self
             .doubted
             .take()
@@ -151,21 +143,14 @@ impl Schedule {
             // An invented member may have the address of any server, which must not receive text
             // that an attacker chooses.
             let mut draw = |is_proven| {
-                let is_peer = |slot, member: &Member| {
-                    slot != me
-                        && member.state() == Some(SwimState::Alive)
-                        && member.is_proven == is_proven
-                };
-                ctx.table
-                    .draw(ctx.rng, Purpose::PushPullPeer, 1, false, is_peer)
-                    .first()
-                    .copied()
+                let is_peer = |member: &Member| member.is_alive() && member.is_proven == is_proven;
+                ctx.draw_others(Purpose::PushPullPeer, 1, is_peer).pop()
             };
             draw(true).or_else(|| draw(false))
         });
         match peer.and_then(|slot| ctx.table.find(slot)) {
             Some(member) => {
-                let to = member.identity.addr.socket_addr();
+                let to = member.socket_addr();
                 let name = member.name().clone();
                 let encoding = ctx.active_encoding();
                 ctx.log(Log::PushPullStart(name, to));
@@ -232,4 +217,10 @@ impl Schedule {
         }
         true
     }
+}
+
+/// Returns `true` if a push/pull is scheduled, and `at` is before it.
+fn is_earlier(ctx: &Ctx<'_>, at: Time) -> bool {
+    let due = ctx.timers.deadline(TimerKind::PushPull);
+    due.is_some_and(|due| at < due)
 }

@@ -15,8 +15,7 @@ use crate::base::types::{Incarnation, Slot};
 use crate::state::ctx::Ctx;
 use crate::state::members::Member;
 use crate::state::queues::{BroadcastKey, BroadcastKind};
-use crate::swim::Swim;
-use crate::swim::hearsay::is_far;
+use crate::swim::trust::is_far;
 use crate::wire::{Accused, Message};
 
 /// The live members that have announced their stop, each with the incarnation that stops.
@@ -56,26 +55,14 @@ impl Stopping {
             .find(slot)
             .map(|member| announcement(member, stops))
     }
-}
 
-impl Swim {
-    /// Handles the announcement of a member that it stops.
-    pub(super) fn on_stop_announced(&mut self, ctx: &mut Ctx<'_>, announced: &Accused) {
-        let Some(slot) = ctx.table.slot(&announced.node) else {
-            return;
-        };
+    /// Handles the announcement of the other member in `slot` that it stops.
+    pub(super) fn on_announced(&mut self, ctx: &mut Ctx<'_>, slot: Slot, announced: &Accused) {
         let Some(member) = ctx.table.find(slot) else {
             return;
         };
         let stops = announced.incarnation.next();
-        if slot == ctx.table.me() {
-            return self.own.refute_stop(ctx, stops);
-        }
-        let is_known = self
-            .stopping
-            .0
-            .get(&slot)
-            .is_some_and(|&known| known >= stops);
+        let is_known = self.0.get(&slot).is_some_and(|&known| known >= stops);
         if !member.is_live()
             || is_known
             || stops < member.incarnation
@@ -83,7 +70,7 @@ impl Swim {
         {
             return;
         }
-        self.stopping.0.insert(slot, stops);
+        self.0.insert(slot, stops);
         let key = BroadcastKey {
             slot,
             kind: BroadcastKind::suspicion(Some(slot)),

@@ -19,27 +19,50 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::api::config::Lifeguard;
 use crate::api::deadline::TimerKind;
 use crate::api::io::Activity;
 use crate::api::log::Log;
 use crate::api::measurement::Measurement;
 use crate::base::limits;
+use crate::base::rng::Purpose;
 use crate::base::sorted::SortedMap;
-use crate::base::types::{Name, SeqNo, Slot};
+use crate::base::time::Time;
+use crate::base::types::{SeqNo, Slot};
 use crate::state::ctx::{Ctx, Piggyback, To};
 use crate::state::members::Member;
-use crate::state::queues::BroadcastKey;
-use crate::swim::ask::{Asked, Pings, ping_by_stream};
-use crate::swim::probe::{Run, source};
-use crate::swim::rules::{SuspicionSource, required_confirmations, suspicion_key, time_suspicion};
+use crate::state::queues::{BroadcastKey, BroadcastKind};
+use crate::swim::pings::{Asked, Pings, ping};
+use crate::swim::shared::Shared;
 use crate::swim::stopping::Stopping;
+use crate::swim::stream::ExchangeKind;
 use crate::swim::suspicion::{PingTiming, Suspicion};
-use crate::swim::{ExchangeKind, Swim};
-use crate::wire::{Accused, Message, Ping, SwimState};
+use crate::wire::{Accused, Message, SwimState};
+
+/// The origin of a suspicion.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SuspicionSource {
+    /// Gossip from the accuser, or a failed probe by this node.
+    Gossip,
+    /// The member list of a push/pull peer. It confirms a suspicion only if `hearsay_confirms` is
+    /// on (U-06).
+    PushPull,
+}
+
+/// A failed probe whose stream ping the target's host refused: nothing listens on the port.
+#[derive(Clone, Copy)]
+pub(super) struct RefusedProbe {
+    pub(super) seq: SeqNo,
+    pub(super) sent_at: Time,
+    /// `true` if a helper got no answer either, or if no helper was asked.
+    pub(super) is_seconded: bool,
+    /// See [`Suspects::refused_grace`].
+    pub(super) grace: Duration,
+}
 
 /// Returns the timing of direct pings to suspects. A missed ping counts as evidence for two probe
 /// intervals.
-pub(super) fn ping_timing(ctx: &Ctx<'_>) -> PingTiming {
+fn ping_timing(ctx: &Ctx<'_>) -> PingTiming {
     let swim = &ctx.config.swim;
     PingTiming {
         patience: swim.probe_timeout,
@@ -49,7 +72,7 @@ pub(super) fn ping_timing(ctx: &Ctx<'_>) -> PingTiming {
 }
 
 /// Returns `true` if the member did not answer the direct pings before the last one.
-pub(super) const fn was_silent(member: &Member) -> bool {
+const fn was_silent(member: &Member) -> bool {
     member.unanswered > 1
 }
 
@@ -59,8 +82,17 @@ pub(super) const fn was_silent(member: &Member) -> bool {
 pub(super) struct Suspects(SortedMap<Slot, Box<Suspicion>>);
 
 impl Suspects {
-    /// Starts a suspicion by `accuser`.
-    pub(super) fn start(&mut self, ctx: &mut Ctx<'_>, slot: Slot, accuser: &Name) {
+    /// Starts the suspicion of an alive member, and gossips it.
+    pub(super) fn start(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        shared: &mut Shared,
+        slot: Slot,
+        accused: Accused,
+    ) {
+        ctx.table.set_state(slot, Some(SwimState::Suspect), ctx.now);
+        ctx.measure(Measurement::Suspect);
+        let accuser = &accused.from;
         let swim = &ctx.config.swim;
         let needed = required_confirmations(&swim.lifeguard, swim.suspicion_mult, ctx.members());
         let (min, max) = swim.suspicion_times(ctx.members());
@@ -73,6 +105,17 @@ impl Suspects {
         }
         time_suspicion(ctx, slot, &suspicion);
         self.0.insert(slot, Box::new(suspicion));
+        // In a large cluster only some members ping the suspect, which refutes the suspicion for all.
+        // Otherwise the pings after an outage would grow with the square of the cluster.
+        let askers = limits::SUSPECT_ASKERS as u64;
+        if swim.lifeguard.ask_first
+            && *accuser != ctx.config.name
+            && ctx.rng.ratio(Purpose::Helpers, askers, ctx.members())
+        {
+            self.ask(ctx, shared, slot);
+        }
+        ctx.queues.swim.invalidate_range(BroadcastKey::all(slot));
+        gossip(ctx, slot, accused);
     }
 
     /// Returns the time between two refused probes that prove a member's failure. Returns `None` if
@@ -100,31 +143,23 @@ impl Suspects {
     pub(super) fn note_refusal(
         &mut self,
         ctx: &Ctx<'_>,
-        stopping: &Stopping,
         pings: &mut Pings,
-        run: &Run,
+        slot: Slot,
+        RefusedProbe { seq, grace, .. }: RefusedProbe,
     ) {
-        let Some(grace) = self
-            .refused_grace(ctx, stopping, run.slot)
-            .filter(|_| run.refused)
-        else {
-            return;
-        };
-        if let Some(suspicion) = self.0.get_mut(&run.slot) {
+        if let Some(suspicion) = self.0.get_mut(&slot) {
             let due = suspicion.started() + grace;
             let again = if due > ctx.now { due } else { ctx.now + grace };
-            if let Some(before) = suspicion.refuse(run.seq, again) {
+            if let Some(before) = suspicion.refuse(seq, again) {
                 pings.end(before);
             }
-            pings.expect(run.seq, Asked::Suspect(run.slot));
+            pings.expect(seq, Asked::Suspect(slot));
         }
     }
 
-    /// Handles a nack that arrives after the end of its probe.
-    pub(super) fn on_late_nack(&mut self, pings: &Pings, seq: SeqNo) {
-        if let Some(Asked::Suspect(slot)) = pings.purpose(seq)
-            && let Some(suspicion) = self.0.get_mut(&slot)
-        {
+    /// Records that a helper got no answer from the suspect either.
+    pub(super) fn second(&mut self, slot: Slot) {
+        if let Some(suspicion) = self.0.get_mut(&slot) {
             suspicion.second();
         }
     }
@@ -146,22 +181,16 @@ impl Suspects {
     }
 
     /// Returns `true` if a probe that has just failed proves that the process is gone.
-    pub(super) fn is_gone(&self, ctx: &Ctx<'_>, stopping: &Stopping, run: &Run) -> bool {
-        let Some(grace) = self
-            .refused_grace(ctx, stopping, run.slot)
-            .filter(|_| run.refused)
-        else {
-            return false;
-        };
-        let Some(suspicion) = self.0.get(&run.slot) else {
+    pub(super) fn is_gone(&self, ctx: &Ctx<'_>, slot: Slot, probe: RefusedProbe) -> bool {
+        let Some(suspicion) = self.0.get(&slot) else {
             return false;
         };
         // A node in poor health waits longer for its probes. Its evidence is then too old, and the
         // fault may be its own.
-        let is_recent = ctx.now.since(run.sent_at) <= ping_timing(ctx).valid;
-        let is_seconded = run.is_seconded() || suspicion.is_seconded(&ctx.config.name);
+        let is_recent = ctx.now.since(probe.sent_at) <= ping_timing(ctx).valid;
+        let is_seconded = probe.is_seconded || suspicion.is_seconded(&ctx.config.name);
         is_recent
-            && run.sent_at >= suspicion.started() + grace
+            && probe.sent_at >= suspicion.started() + probe.grace
             && is_seconded
             && suspicion.is_refusal_enough()
     }
@@ -174,9 +203,8 @@ impl Suspects {
         };
         suspicion.renew(ctx.now, &accused.from);
         time_suspicion(ctx, slot, suspicion);
-        let key = suspicion_key(ctx, slot, &accused.from);
         ctx.queues.swim.invalidate_range(BroadcastKey::all(slot));
-        ctx.broadcast(key, &Message::Suspect(accused), None);
+        gossip(ctx, slot, accused);
     }
 
     pub(super) fn confirm(
@@ -197,8 +225,7 @@ impl Suspects {
         }
         if suspicion.confirm(&accused.from) {
             time_suspicion(ctx, slot, suspicion);
-            let key = suspicion_key(ctx, slot, &accused.from);
-            ctx.broadcast(key, &Message::Suspect(accused.clone()), None);
+            gossip(ctx, slot, accused.clone());
         }
     }
 
@@ -213,7 +240,7 @@ impl Suspects {
     /// here, so that it can refute it. It may have been cut off when that was gossiped, and members
     /// that have left get no gossip.
     pub(super) fn accusation_of(&self, ctx: &Ctx<'_>, to: To) -> Option<Message> {
-        let is_there = |member: &&Member| member.identity.addr.socket_addr() == to.addr;
+        let is_there = |member: &&Member| member.socket_addr() == to.addr;
         let suspects = self.0.keys().take(limits::SUSPECTS_SEARCHED_MAX);
         let suspect = suspects
             .filter_map(|&slot| ctx.table.find(slot))
@@ -233,12 +260,7 @@ impl Suspects {
                 members.find(is_there)
             }
         })?;
-        let (node, incarnation) = (accused.name().clone(), accused.incarnation);
-        Some(Message::Suspect(Accused {
-            node,
-            incarnation,
-            from: ctx.config.name.clone(),
-        }))
+        Some(Message::Suspect(accused.accused_by(&ctx.config.name)))
     }
 
     /// Returns the pings whose acks restart a suspicion.
@@ -254,144 +276,157 @@ impl Suspects {
     pub(super) fn get(&self, slot: Slot) -> Option<&Suspicion> {
         self.0.get(&slot).map(|suspicion| &**suspicion)
     }
-}
 
-impl Swim {
-    /// Runs the next step of a suspicion: a direct ping, or the dead message.
-    pub(super) fn on_suspicion_timer(&mut self, ctx: &mut Ctx<'_>, slot: Slot) {
-        let Some(suspicion) = self.suspects.0.get(&slot) else {
-            return;
-        };
+    /// Runs the next step of a suspicion. Returns the dead message if the suspicion is over.
+    pub(super) fn on_timer(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        shared: &mut Shared,
+        slot: Slot,
+    ) -> Option<Accused> {
+        let suspicion = self.0.get(&slot)?;
         if ctx.config.swim.lifeguard.ask_first && !suspicion.is_over(ctx.now, ping_timing(ctx)) {
-            return self.ask_suspect(ctx, slot);
+            self.ask(ctx, shared, slot);
+            return None;
         }
-        let (confirmations, is_condemned) = (suspicion.confirmations(), suspicion.is_condemned());
         if !suspicion.is_confirmed() {
             ctx.measure(Measurement::DegradedTimeout);
         }
-        let Some(member) = ctx.table.find(slot) else {
-            return;
-        };
-        let from = ctx.config.name.clone();
-        let accused = Accused {
-            node: member.name().clone(),
-            incarnation: member.incarnation,
-            from,
-        };
+        let accused = ctx.table.find(slot)?.accused_by(&ctx.config.name);
         let name = accused.node.clone();
-        ctx.log(if is_condemned {
+        ctx.log(if suspicion.is_condemned() {
             Log::MarkConfirmed(name)
         } else {
-            Log::MarkFailed(name, confirmations)
+            Log::MarkFailed(name, suspicion.confirmations())
         });
-        self.mark_dead(ctx, slot, accused);
+        Some(accused)
     }
 
     /// Pings a suspect directly and sends it the suspicion, so that it can refute it. If it was
     /// silent, another member is asked to ping it, too. A ping beyond the limit for its address
     /// counts as unanswered.
-    pub(super) fn ask_suspect(&mut self, ctx: &mut Ctx<'_>, slot: Slot) {
-        let seq = self.pings.new_seq(ctx);
-        let Some(suspicion) = self.suspects.0.get_mut(&slot) else {
+    fn ask(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, slot: Slot) {
+        let seq = shared.pings.new_seq(ctx);
+        let (Some(suspicion), Some(member)) = (self.0.get_mut(&slot), ctx.table.find(slot)) else {
             return;
         };
+        let (addr, ping) = (member.identity.addr, ping(ctx, seq, member.name()));
+        let accusation = Message::Suspect(member.accused_by(&ctx.config.name));
         if let Some(before) = suspicion.record_ping(seq, ctx.now, ping_timing(ctx)) {
-            self.pings.end(before);
+            shared.pings.end(before);
         }
-        let seeks_helper = suspicion.seeks_helper(ctx.now, ping_timing(ctx));
-        let was_silent = suspicion.was_silent();
         time_suspicion(ctx, slot, suspicion);
-        self.pings.expect(seq, Asked::Suspect(slot));
-        let Some(member) = ctx.table.find(slot) else {
-            return;
-        };
-        let (node, incarnation) = (member.name().clone(), member.incarnation);
-        let addr = member.identity.addr;
+        shared.pings.expect(seq, Asked::Suspect(slot));
         // The agent there may have been replaced by one that does not understand the native
         // encoding.
         let to = To::new(addr.socket_addr(), ctx.opening());
-        if !self.pings.may_ping(ctx, to.addr) {
+        if !shared.budgets.may_ping(ctx, to.addr) {
             return;
         }
-        let ping = Ping {
-            seq,
-            node: node.clone(),
-            source: source(ctx),
-        };
-        if seeks_helper && (was_silent || self.pings.has_only_streams(ctx)) {
-            ping_by_stream(ctx, &mut self.streams, to.addr, ping.clone());
+        let seeks_helper = suspicion.seeks_helper(ctx.now, ping_timing(ctx));
+        if seeks_helper && (suspicion.was_silent() || shared.pings.has_only_streams(ctx)) {
+            shared.ping_by_stream(ctx, to.addr, ping.clone());
         }
-        let suspicion = Message::Suspect(Accused {
-            node,
-            incarnation,
-            from: ctx.config.name.clone(),
-        });
         // With the suspicion first, the ack can contain the refutation.
-        ctx.send_packet(
-            Activity::Probe,
-            to,
-            &[suspicion.clone(), Message::Ping(ping)],
-            Piggyback::None,
-        );
-        if seeks_helper || self.ways.has(slot) {
+        let messages = [accusation.clone(), Message::Ping(ping)];
+        ctx.send_packet(Activity::Probe, to, &messages, Piggyback::None);
+        if seeks_helper || shared.ways.has(slot) {
             // The helper may know a refutation that this node has missed.
-            let helper = self
-                .ways
-                .ask_helper(ctx, (slot, addr), seq, Some(suspicion));
-            if let Some(suspicion) = self.suspects.0.get_mut(&slot) {
-                suspicion.set_helper(helper);
-            }
+            let news = Some(accusation);
+            suspicion.set_helper(shared.ways.ask_helper(ctx, (slot, addr), seq, news));
         }
     }
 
-    /// Handles a suspect's answer to [`Swim::ask_suspect`], or its late answer to a refused probe.
-    pub(super) fn on_suspect_answer(
+    /// Handles a suspect's answer to [`Self::ask`], or its late answer to a refused probe. `from`
+    /// is `None` if it came over a stream.
+    pub(super) fn on_answer(
         &mut self,
         ctx: &mut Ctx<'_>,
+        shared: &mut Shared,
         slot: Slot,
         from: Option<SocketAddr>,
     ) {
-        if let (Some(from), Some(suspicion)) = (from, self.suspects.0.get(&slot)) {
-            self.ways
-                .learn(ctx, slot, suspicion.helper().as_slice(), from);
+        let (Some(suspicion), Some(member)) = (self.0.get_mut(&slot), ctx.table.find(slot)) else {
+            return;
+        };
+        let (name, to) = (member.name().clone(), member.socket_addr());
+        if let Some(from) = from {
+            let helper = suspicion.helper();
+            shared.ways.learn(ctx, slot, helper.as_slice(), from);
         }
-        if let Some(suspicion) = self.suspects.0.get_mut(&slot) {
-            suspicion.pings().for_each(|seq| self.pings.end(seq));
-            let again = suspicion.answer(ctx.now);
-            time_suspicion(ctx, slot, suspicion);
-            let Some(member) = ctx.table.find(slot) else {
-                return;
-            };
-            let to = member.identity.addr.socket_addr();
-            ctx.log(Log::SuspectAnswered(member.name().clone()));
-            if again {
-                // The suspect answers but does not refute the suspicion. It may have restarted and
-                // have no members to gossip to.
-                self.streams.contact(ctx, ExchangeKind::Reconnect, to);
-            }
+        suspicion.pings().for_each(|seq| shared.pings.end(seq));
+        let again = suspicion.answer(ctx.now);
+        time_suspicion(ctx, slot, suspicion);
+        ctx.log(Log::SuspectAnswered(name));
+        if again {
+            // The suspect answers but does not refute the suspicion. It may have restarted and have
+            // no members to gossip to.
+            shared.streams.contact(ctx, ExchangeKind::Reconnect, to);
         }
     }
 
-    /// Handles a dead message from another member about a live member.
+    /// Handles a dead message from another member about a live member. Returns `true` if it counts
+    /// at once.
     pub(super) fn on_verdict(
         &mut self,
         ctx: &mut Ctx<'_>,
+        shared: &mut Shared,
         slot: Slot,
-        state: SwimState,
-        accused: Accused,
-    ) {
+        accused: &Accused,
+    ) -> bool {
         if !ctx.config.swim.lifeguard.ask_first {
-            return self.mark_dead(ctx, slot, accused);
+            return true;
         }
-        if state == SwimState::Alive {
-            self.suspect(ctx, slot, accused.clone());
+        if ctx.table.find(slot).is_some_and(Member::is_alive) {
+            self.start(ctx, shared, slot, accused.clone());
         }
-        let Some(suspicion) = self.suspects.0.get_mut(&slot) else {
-            return;
+        let Some(suspicion) = self.0.get_mut(&slot) else {
+            return false;
         };
-        if suspicion.condemn(ctx.now, ping_timing(ctx)) {
-            return self.mark_dead(ctx, slot, accused);
+        let counts = suspicion.condemn(ctx.now, ping_timing(ctx));
+        if !counts {
+            time_suspicion(ctx, slot, suspicion);
         }
-        time_suspicion(ctx, slot, suspicion);
+        counts
     }
+}
+
+/// Returns the number of confirmations that shorten a suspicion to its minimum: the configured
+/// `confirmations_needed`, or `suspicion_mult - 2` if it is unset. Returns 0 if there are not
+/// enough other members to confirm.
+fn required_confirmations(lifeguard: &Lifeguard, mult: u32, members: u64) -> u8 {
+    if !lifeguard.confirmations {
+        return 0;
+    }
+    let derived = u8::try_from(mult.saturating_sub(2)).unwrap_or(u8::MAX);
+    let needed = lifeguard.confirmations_needed.unwrap_or(derived);
+    if members.saturating_sub(2) < u64::from(needed) {
+        0
+    } else {
+        needed
+    }
+}
+
+/// Arms the timer for the next step of a suspicion, and updates the member's `enough_accusers`.
+fn time_suspicion(ctx: &mut Ctx<'_>, slot: Slot, suspicion: &Suspicion) {
+    let ask_first = ctx.config.swim.lifeguard.ask_first;
+    let step = if ask_first {
+        suspicion.next_step(ping_timing(ctx))
+    } else {
+        suspicion.deadline()
+    };
+    ctx.arm(TimerKind::Suspicion(slot), step);
+    if let Some(member) = ctx.table.find_mut(slot) {
+        member.enough_accusers = suspicion.is_confirmed();
+    }
+}
+
+/// Queues a suspicion. With `confirmation_copies` the queue holds one per accuser, otherwise one per
+/// member as in upstream (U-11).
+fn gossip(ctx: &mut Ctx<'_>, slot: Slot, accused: Accused) {
+    let copies = ctx.config.swim.lifeguard.confirmation_copies;
+    let accuser = copies.then(|| ctx.table.slot(&accused.from)).flatten();
+    let kind = BroadcastKind::suspicion(accuser);
+    let suspicion = Message::Suspect(accused);
+    ctx.broadcast(BroadcastKey { slot, kind }, &suspicion, None);
 }

@@ -18,18 +18,15 @@ use crate::base::types::{GossipAddr, Name, SeqNo, Slot};
 use crate::state::ctx::{Ctx, Piggyback};
 use crate::state::members::Member;
 use crate::state::reminders::Reminders;
-use crate::swim::probe::source;
-use crate::wire::{IndirectPing, Message, SwimState};
+use crate::swim::pings::{UNANSWERED_MIN, source};
+use crate::wire::{IndirectPing, Message};
 
 /// How long something must be missing before it is reported. Restarts and lost packets are over
 /// before.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
-/// Minimum number of pings in a row without a direct answer. If 5 percent of all pings are lost,
-/// this happens once in a month.
-pub(super) const UNANSWERED_MIN: u8 = 5;
 
 /// The helpers that this node prefers. All of them are live members.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Ways {
     /// The helper that last reached each member without a direct answer.
     helpers: SortedMap<Slot, Slot>,
@@ -40,14 +37,6 @@ pub(super) struct Ways {
 }
 
 impl Ways {
-    pub(super) fn new() -> Self {
-        Self {
-            helpers: SortedMap::new(),
-            pinger: None,
-            logged: Reminders::default(),
-        }
-    }
-
     /// Records that a proven member has pinged this node.
     pub(super) const fn note_pinger(&mut self, slot: Slot) {
         self.pinger = Some(slot);
@@ -68,11 +57,7 @@ impl Ways {
         only_proven: bool,
     ) -> Vec<Slot> {
         let me = ctx.table.me();
-        let is_alive = |slot: Slot| {
-            ctx.table
-                .find(slot)
-                .is_some_and(|member| member.state() == Some(SwimState::Alive))
-        };
+        let is_alive = |slot: Slot| ctx.table.find(slot).is_some_and(Member::is_alive);
         let mut helpers: Vec<Slot> = self
             .helpers
             .get(&target)
@@ -90,9 +75,7 @@ impl Ways {
             .table
             .draw(ctx.rng, Purpose::Helpers, missing, false, |slot, member| {
                 let is_other = slot != me && slot != target && !helpers.contains(&slot);
-                is_other
-                    && member.state() == Some(SwimState::Alive)
-                    && (member.is_proven || !only_proven)
+                is_other && member.is_alive() && (member.is_proven || !only_proven)
             });
         helpers.extend(more);
         helpers
@@ -133,7 +116,7 @@ impl Ways {
         let live_at = |slot: Slot, at| {
             ctx.table
                 .find(slot)
-                .is_some_and(|member| member.is_live() && member.identity.addr.socket_addr() == at)
+                .is_some_and(|member| member.is_live() && member.socket_addr() == at)
         };
         let helper = helpers.iter().copied().find(|&slot| live_at(slot, from));
         let is_live = ctx.table.find(target).is_some_and(Member::is_live);

@@ -387,7 +387,7 @@ impl Contacts {
             return ctx.table.has_live_others() || !self.joins.has_names(me.0.port());
         }
         ctx.table.live_others().any(|member| {
-            let addr = Addr(member.identity.addr.socket_addr());
+            let addr = Addr(member.socket_addr());
             seeds.values().any(|addrs| addrs.contains(&addr))
         })
     }

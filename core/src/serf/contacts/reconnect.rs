@@ -146,7 +146,7 @@ impl Contacts {
             return;
         }
         self.reconnects.pinged.clear();
-        swim.forget_absent_pings();
+        swim.shared.pings.forget_absent();
         self.reconnects.tries = self.reconnects.tries.wrapping_add(1);
         let by_stream = self.reconnects.tries.is_multiple_of(PINGS_PER_INTERVAL);
         match self.draw_absent(ctx, by_stream) {
@@ -193,14 +193,16 @@ impl Contacts {
                 && !is_live(ctx, Addr::from(addr))
             {
                 let absent = Absent::new(Some(member.name()), addr);
-                swim.ping_absent(ctx, absent.name.as_ref(), absent.addr.0, by_stream);
+                swim.shared
+                    .ping_absent(ctx, absent.name.as_ref(), absent.addr.0, by_stream);
                 self.reconnects.pinged.push((absent, false));
             }
         }
     }
 
     fn ping_absent(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, absent: Absent, by_stream: bool) {
-        swim.ping_absent(ctx, absent.name.as_ref(), absent.addr.0, by_stream);
+        swim.shared
+            .ping_absent(ctx, absent.name.as_ref(), absent.addr.0, by_stream);
         self.reconnects.pinged.push((absent, by_stream));
     }
 

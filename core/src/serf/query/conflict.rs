@@ -21,7 +21,6 @@ use crate::base::time::Time;
 use crate::base::types::{GossipAddr, Name, Slot};
 use crate::formats::msgpack::{Dialect, Limits, ReadError, Reader, Writer};
 use crate::state::ctx::Ctx;
-use crate::wire::SwimState;
 
 /// First byte of a response to the conflict query (gossip-wire.md 6.6).
 const TESTIMONY: u8 = 6;
@@ -109,9 +108,10 @@ impl Queries {
     /// node would stop for one that is gone.
     pub(super) fn on_vote(&mut self, ctx: &Ctx<'_>, voter: &Name, host: IpAddr, payload: &[u8]) {
         let host = host.to_canonical();
-        let is_member = ctx.table.named(voter).is_some_and(|member| {
-            member.state() == Some(SwimState::Alive) && member.identity.addr.ip() == host
-        });
+        let is_member = ctx
+            .table
+            .named(voter)
+            .is_some_and(|member| member.is_alive() && member.identity.addr.ip() == host);
         let Some(Testimony {
             name,
             addr,

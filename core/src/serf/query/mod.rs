@@ -34,7 +34,7 @@ use crate::serf::reply;
 use crate::serf::seen::{Seen, Weight};
 use crate::state::ctx::{Ctx, Piggyback};
 use crate::state::timers::Timers;
-use crate::wire::{Message, Query, QueryResponse, Relay, SerfMessage, SwimState, memberlist};
+use crate::wire::{Message, Query, QueryResponse, Relay, SerfMessage, memberlist};
 use conflict::Vote;
 use filter::Filters;
 use keys::KeyRun;
@@ -484,7 +484,7 @@ impl Queries {
             .draw(ctx.rng, Purpose::Relay, helpers, false, |slot, member| {
                 slot != me
                     && !member.identity.addr.is_same(relay.to)
-                    && member.state() == Some(SwimState::Alive)
+                    && member.is_alive()
                     && (any || member.is_proven)
                     && member.identity.versions.protocol_max() >= RELAY_PROTOCOL
             });

@@ -3,126 +3,28 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hash::BuildHasher;
-use core::time::Duration;
 
 use hashbrown::HashTable;
 use serde::{Deserialize, Serialize};
 
 use crate::api::config::Wire;
-use crate::api::event::{MemberEventKind, MemberInfo, Status};
+use crate::api::event::Status;
 use crate::base::hash_key::HashKey;
 use crate::base::identity::Identity;
-use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::rng::{Purpose, Rng};
 use crate::base::sorted::SortedSet;
 use crate::base::time::Time;
-use crate::base::types::{GossipAddr, Incarnation, Name, Slot};
+use crate::base::types::{GossipAddr, Name, Slot};
 use crate::state::digest;
 use crate::state::junk::network;
 use crate::wire::Encoding;
 use crate::wire::SwimState;
 use crate::wire::tags::shows_native;
 
-/// The state of one member in both layers. Each entry fills one cache line, because in a large
-/// cluster the cache miss dominates the cost of a message about it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[repr(align(64))]
-pub(crate) struct Member {
-    /// The data of its last accepted alive message. Changed by [`Table::set_identity`].
-    pub(crate) identity: Arc<Identity>,
-    /// When `state` last changed.
-    pub(crate) state_since: Time,
-    /// When a stale alive message about it was last answered with an accusation (U-04).
-    pub(crate) accused_at: Option<Time>,
-    /// Lamport time of the last applied intent. A forgotten member has one only if it was pruned.
-    pub(crate) status_ltime: LamportTime,
-    /// When `status` last changed.
-    pub(crate) status_since: Time,
-    /// The highest known incarnation.
-    pub(crate) incarnation: Incarnation,
-    /// Index in the list of its state.
-    listed_at: u32,
-    /// State in the failure detector. `None` means that the member is forgotten and only its
-    /// incarnation is remembered (U-05).
-    state: Option<SwimState>,
-    /// Status in Serf.
-    pub(crate) status: Status,
-    /// The last event that was emitted about it.
-    pub(crate) last_event: Option<MemberEventKind>,
-    /// Whether it supports the native encoding, according to its metadata or later messages.
-    native: bool,
-    /// Whether its metadata announces support for the native encoding.
-    announces_native: bool,
-    /// Whether enough members have confirmed the suspicion, so that further ones change nothing.
-    pub(crate) enough_accusers: bool,
-    /// Whether a connection or a ping has shown that a member is at its address. Anybody can invent
-    /// a member.
-    pub(crate) is_proven: bool,
-    /// Number of probes in a row whose direct ping it did not answer. Changed by
-    /// [`Table::count_ping`].
-    pub(crate) unanswered: u8,
-}
+mod entry;
 
-const _: () = assert!(
-    size_of::<Option<Member>>() == 64,
-    "a member entry must stay small"
-);
-
-impl Member {
-    /// Returns the state in the failure detector, or `None` if the member is forgotten.
-    pub(crate) const fn state(&self) -> Option<SwimState> {
-        self.state
-    }
-
-    /// Returns `true` if the member is alive or suspect.
-    pub(crate) const fn is_live(&self) -> bool {
-        matches!(self.state, Some(state) if state.is_live())
-    }
-
-    /// Returns `true` if the member supports the native encoding.
-    pub(crate) const fn supports_native(&self) -> bool {
-        self.native
-    }
-
-    /// Returns `true` if its metadata announces support for the native encoding.
-    pub(crate) const fn announces_native(&self) -> bool {
-        self.announces_native
-    }
-
-    /// Returns the Lamport time of the prune if the member was pruned and has not come back.
-    pub(crate) fn pruned_at(&self) -> Option<LamportTime> {
-        Some(self.status_ltime).filter(|ltime| self.status == Status::None && ltime.0 > 0)
-    }
-
-    /// Returns the member's name.
-    pub(crate) fn name(&self) -> &Name {
-        &self.identity.name
-    }
-
-    /// Returns `true` if a stale message about the member may be answered now, at most once per
-    /// `interval`. Records the answer.
-    pub(crate) fn may_answer(&mut self, now: Time, interval: Duration) -> bool {
-        let due = self
-            .accused_at
-            .is_none_or(|last| now.since(last) >= interval);
-        if due {
-            self.accused_at = Some(now);
-        }
-        due
-    }
-
-    /// Returns the member as shown in events and listings.
-    pub(crate) fn info(&self) -> MemberInfo {
-        MemberInfo {
-            name: self.identity.name.clone(),
-            addr: self.identity.addr,
-            meta: self.identity.meta.clone(),
-            status: self.status,
-            versions: self.identity.versions,
-        }
-    }
-}
+pub(crate) use entry::Member;
 
 /// Number of silent unproven members from which most unproven members count as invented.
 const MISLED: u8 = 4;
@@ -274,6 +176,12 @@ impl Table {
     )]
     pub(crate) fn own(&self) -> &Member {
         self.find(self.me).expect("the node's own entry")
+    }
+
+    /// Returns the entry of this node for changes.
+    #[expect(clippy::expect_used, reason = "as in `own`")]
+    pub(crate) fn own_mut(&mut self) -> &mut Member {
+        self.find_mut(self.me).expect("the node's own entry")
     }
 
     /// Returns the slot of `name`.
@@ -500,24 +408,7 @@ impl Table {
 
     fn place(&mut self, identity: Arc<Identity>, now: Time) -> Slot {
         let hash = self.key.hash_one(&identity.name);
-        let native = shows_native(&identity.meta);
-        let member = Member {
-            identity,
-            state_since: now,
-            accused_at: None,
-            status_ltime: LamportTime::default(),
-            status_since: now,
-            incarnation: Incarnation::default(),
-            listed_at: 0,
-            state: None,
-            status: Status::None,
-            last_event: None,
-            native,
-            announces_native: native,
-            enough_accusers: false,
-            is_proven: false,
-            unanswered: 0,
-        };
+        let member = Member::new(identity, now);
         let slot = match self.free.pop_first() {
             Some(slot) => {
                 let (chunk, offset) = position(slot);
