@@ -106,6 +106,8 @@ impl World<'_> {
             for event in [StreamEvent::Accepted { from }, StreamEvent::Bytes(bytes)] {
                 self.input_now(host, Stimulus::Stream { id, event });
             }
+            // The next input frees the measurements of the join, before the next node needs as many.
+            self.input_now(host, Stimulus::Tick);
         }
     }
 }
