@@ -154,6 +154,7 @@ records! {
     Warn AddressTaken(name: Name, #[serde(with = "socket_addr")] addr: SocketAddr) => "serf: {addr} accepts connections but does not answer as '{name}', which has failed: another agent may have the address. If it belongs to this cluster, run 'serf join {addr}'";
     Warn QueryTooLong(query: Name, length: usize, most: usize) => "serf: query '{query}' reaches no other member: it takes {length} bytes, and a gossip packet has room for {most}. Shorten its payload or filters";
     Warn EventTooLong(event: Name, length: usize, most: usize) => "serf: user event '{event}' can take a minute to reach all members: it takes {length} bytes, and a gossip packet has room for {most}";
+    Err Defect(place: String) => "serf: internal error: a member is missing at {place}. The agent keeps running. Please report this line";
 }
 
 impl Log {

@@ -269,6 +269,9 @@ impl Node {
         // Timers of a resumed activity may have come due meanwhile.
         self.run_due_timers(out);
         self.with(out, |ctx, _, serf| serf.record(ctx));
+        if let Some(place) = self.table.defects.end_input() {
+            out.push(Output::Log(Box::new(Log::Defect(place))));
+        }
     }
 
     fn run_due_timers(&mut self, out: &mut Vec<Output>) {
@@ -537,5 +540,29 @@ impl Node {
     /// input.
     pub fn next_deadline(&self) -> Option<Deadline> {
         self.timers.next()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::config::Profile;
+    use crate::base::types::Slot;
+
+    #[test]
+    fn a_missing_member_is_logged_once_and_fails_every_later_check() {
+        let addr = SocketAddr::from(([127, 0, 0, 1], 7946)).into();
+        let config = Config::new("a".into(), addr, Profile::Lan);
+        let mut node = Node::new(config, Seed::simulated(1), Time::ZERO, Saved::default()).unwrap();
+        let mut out = Vec::new();
+        for _ in 0..3 {
+            assert!(node.table.entry(Slot(7)).is_none());
+            let (at, stimulus) = (Time::ZERO, Stimulus::Tick);
+            node.handle_into(Input { at, stimulus }, &mut out);
+        }
+        out.retain(|output| matches!(output, Output::Log(log) if log.name() == "Defect"));
+        assert_eq!(out.len(), 1);
+        let Violation(text) = node.check().unwrap_err();
+        assert!(text.contains(file!()) && text.ends_with(": 3)"), "{text}");
     }
 }

@@ -83,7 +83,7 @@ impl Serf {
         if ltime <= known {
             return false;
         }
-        if let Some(member) = ctx.table.find_mut(slot) {
+        if let Some(member) = ctx.table.entry_mut(slot) {
             member.status_ltime = record.max(known);
         }
         match status {
@@ -91,7 +91,7 @@ impl Serf {
             Status::Failed => {
                 self.set_status(ctx, slot, Status::Left);
                 self.contacts.on_forced_leave(ctx, slot);
-                if let Some(member) = ctx.table.find(slot) {
+                if let Some(member) = ctx.table.entry(slot) {
                     let (name, addr) = (member.name().clone(), member.identity.addr);
                     ctx.note(&Line::NotAlive(name.clone()));
                     ctx.log(Log::MemberLeaveForced(name, addr));
@@ -129,7 +129,7 @@ impl Serf {
             announce_join(ctx);
             return false;
         }
-        if let Some(member) = ctx.table.find_mut(slot) {
+        if let Some(member) = ctx.table.entry_mut(slot) {
             member.status_ltime = ltime;
         }
         if status == Status::Leaving {
@@ -369,7 +369,7 @@ impl Serf {
         // The list is sorted by time, so only the members that are due are visited.
         let due: Vec<(Time, Slot)> = self.leaving.iter().take_while(is_due).copied().collect();
         for (since, slot) in due {
-            let Some(member) = ctx.table.find(slot) else {
+            let Some(member) = ctx.table.entry(slot) else {
                 continue;
             };
             if member.is_alive() {

@@ -20,6 +20,7 @@ use crate::base::types::{Name, Slot};
 use crate::formats::snapshot::{Line, Parsed};
 use crate::state::broadcasts::Waiter;
 use crate::state::ctx::{Ctx, Phase};
+use crate::state::members::Member;
 use crate::state::snapshot_lines::SnapshotLines;
 use crate::state::timers::Timers;
 use crate::swim::{Swim, SwimEvent};
@@ -255,7 +256,7 @@ impl Serf {
     }
 
     fn on_member_join(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, slot: Slot) {
-        let Some(member) = ctx.table.find(slot) else {
+        let Some(member) = ctx.table.entry(slot) else {
             return;
         };
         let (name, addr, known) = (
@@ -272,7 +273,7 @@ impl Serf {
                 ltime,
                 ..
             }) = self.intents.get(&name)
-            && let Some(member) = ctx.table.find_mut(slot)
+            && let Some(member) = ctx.table.entry_mut(slot)
         {
             member.status_ltime = ltime;
             self.intents.remove(&name);
@@ -290,7 +291,7 @@ impl Serf {
     }
 
     fn on_member_gone(&mut self, ctx: &mut Ctx<'_>, slot: Slot) {
-        let Some(member) = ctx.table.find(slot) else {
+        let Some(member) = ctx.table.entry(slot) else {
             return;
         };
         let (name, addr) = (member.name().clone(), member.identity.addr);
@@ -345,11 +346,7 @@ impl Serf {
 
     /// Emits a member event, through the coalescer if it is enabled.
     fn emit(&mut self, ctx: &mut Ctx<'_>, slot: Slot, kind: MemberEventKind) {
-        let Some(info) = ctx
-            .table
-            .find(slot)
-            .map(crate::state::members::Member::info)
-        else {
+        let Some(info) = ctx.table.entry(slot).map(Member::info) else {
             return;
         };
         ctx.measure(Measurement::Member(kind));

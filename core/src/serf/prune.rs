@@ -59,7 +59,7 @@ impl Serf {
     /// Forgets a member that failed or left. A leaving member is checked after `broadcast_timeout +
     /// leave_propagate_delay`.
     pub(super) fn prune(&mut self, ctx: &mut Ctx<'_>, slot: Slot) {
-        let Some(status) = ctx.table.find(slot).map(|member| member.status) else {
+        let Some(status) = ctx.table.entry(slot).map(|member| member.status) else {
             return;
         };
         match status {

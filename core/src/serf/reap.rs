@@ -105,7 +105,7 @@ impl Serf {
     /// Forgets a member and emits a reap event. Its last Lamport time is kept for a while, so that
     /// messages about it that are still in flight do not count as new (U-21).
     pub(super) fn erase(&mut self, ctx: &mut Ctx<'_>, slot: Slot, pruned: bool) {
-        let Some(member) = ctx.table.find(slot) else {
+        let Some(member) = ctx.table.entry(slot) else {
             return;
         };
         let (name, addr, ltime) = (

@@ -239,7 +239,7 @@ impl Ctx<'_> {
     /// Returns the address and encoding for the member in `slot`. The native encoding is only used
     /// while the member is alive or suspect.
     pub(crate) fn to_slot(&self, slot: Slot) -> Option<To> {
-        let member = self.table.find(slot)?;
+        let member = self.table.entry(slot)?;
         let encoding = if member.is_live() {
             self.active_encoding()
         } else {

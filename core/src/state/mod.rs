@@ -2,6 +2,7 @@
 
 pub(crate) mod broadcasts;
 pub(crate) mod ctx;
+pub(crate) mod defects;
 pub(crate) mod digest;
 pub(crate) mod junk;
 pub(crate) mod members;

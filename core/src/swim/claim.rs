@@ -388,7 +388,7 @@ fn count(pings: &[(SeqNo, Asked)], kind: Asked) -> usize {
 /// memberlist's encoding.
 pub(super) fn announce_leave(ctx: &mut Ctx<'_>, slot: Slot, incarnation: Incarnation) {
     if ctx.active_encoding() == Encoding::Memberlist
-        && let Some(member) = ctx.table.find(slot)
+        && let Some(member) = ctx.table.entry(slot)
     {
         let leave = Accused {
             incarnation,

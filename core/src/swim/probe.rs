@@ -155,7 +155,7 @@ impl Probe {
 
     fn ping(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, rules: &Rules, slot: Slot) {
         let seq = shared.pings.new_seq(ctx);
-        let Some(member) = ctx.table.find(slot) else {
+        let Some(member) = ctx.table.entry(slot) else {
             return;
         };
         let is_suspect = member.state() == Some(SwimState::Suspect);

@@ -163,7 +163,7 @@ impl Rules {
         slot: Slot,
         alive: &Alive,
     ) -> bool {
-        let Some(member) = ctx.table.find(slot) else {
+        let Some(member) = ctx.table.entry(slot) else {
             return false;
         };
         let (state, stored) = (member.state(), member.incarnation);
@@ -217,7 +217,7 @@ impl Rules {
         alive: Alive,
         rebroadcast: Rebroadcast,
     ) {
-        let Some(member) = ctx.table.find_mut(slot) else {
+        let Some(member) = ctx.table.entry_mut(slot) else {
             return;
         };
         let identity = if alive.is_of(&member.identity) {
@@ -342,7 +342,7 @@ impl Rules {
             return None;
         }
         let me = ctx.table.me();
-        let member = ctx.table.find_mut(slot)?;
+        let member = ctx.table.entry_mut(slot)?;
         if accused.incarnation < member.incarnation {
             if slot == me {
                 self.own.repeat(ctx);
@@ -538,7 +538,7 @@ fn insert(ctx: &mut Ctx<'_>, alive: &Alive) -> Option<Slot> {
 /// interval. Returns `None` if it is not due.
 fn accuse_again(ctx: &mut Ctx<'_>, slot: Slot) -> Option<Message> {
     let (now, interval) = (ctx.now, ctx.config.swim.probe_interval);
-    let member = ctx.table.find_mut(slot)?;
+    let member = ctx.table.entry_mut(slot)?;
     if !member.may_answer(now, interval) {
         return None;
     }

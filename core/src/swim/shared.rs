@@ -154,7 +154,7 @@ impl Shared {
     }
 
     fn ping_member(&mut self, ctx: &mut Ctx<'_>, slot: Slot, asked: Asked) -> Option<SeqNo> {
-        let (name, to) = (ctx.table.find(slot)?.name().clone(), ctx.to_slot(slot)?);
+        let (name, to) = (ctx.table.entry(slot)?.name().clone(), ctx.to_slot(slot)?);
         Some(self.ping_at(ctx, &name, to, asked))
     }
 

@@ -58,7 +58,7 @@ impl Stopping {
 
     /// Handles the announcement of the other member in `slot` that it stops.
     pub(super) fn on_announced(&mut self, ctx: &mut Ctx<'_>, slot: Slot, announced: &Accused) {
-        let Some(member) = ctx.table.find(slot) else {
+        let Some(member) = ctx.table.entry(slot) else {
             return;
         };
         let stops = announced.incarnation.next();

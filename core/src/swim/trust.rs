@@ -39,7 +39,7 @@ pub(super) fn trust(ctx: &mut Ctx<'_>, speaker: &Alive) {
     else {
         return;
     };
-    if let Some(member) = ctx.table.find_mut(slot)
+    if let Some(member) = ctx.table.entry_mut(slot)
         && member.identity.addr.is_same(speaker.addr)
         && is_far(member.incarnation, speaker.incarnation)
     {

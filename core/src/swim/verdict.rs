@@ -292,7 +292,7 @@ impl Suspects {
         if !suspicion.is_confirmed() {
             ctx.measure(Measurement::DegradedTimeout);
         }
-        let accused = ctx.table.find(slot)?.accused_by(&ctx.config.name);
+        let accused = ctx.table.entry(slot)?.accused_by(&ctx.config.name);
         let name = accused.node.clone();
         ctx.log(if suspicion.is_condemned() {
             Log::MarkConfirmed(name)
@@ -307,7 +307,7 @@ impl Suspects {
     /// counts as unanswered.
     fn ask(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, slot: Slot) {
         let seq = shared.pings.new_seq(ctx);
-        let (Some(suspicion), Some(member)) = (self.0.get_mut(&slot), ctx.table.find(slot)) else {
+        let (Some(suspicion), Some(member)) = (self.0.get_mut(&slot), ctx.table.entry(slot)) else {
             return;
         };
         let (addr, ping) = (member.identity.addr, ping(ctx, seq, member.name()));
@@ -346,7 +346,7 @@ impl Suspects {
         slot: Slot,
         from: Option<SocketAddr>,
     ) {
-        let (Some(suspicion), Some(member)) = (self.0.get_mut(&slot), ctx.table.find(slot)) else {
+        let (Some(suspicion), Some(member)) = (self.0.get_mut(&slot), ctx.table.entry(slot)) else {
             return;
         };
         let (name, to) = (member.name().clone(), member.socket_addr());
@@ -416,7 +416,7 @@ fn time_suspicion(ctx: &mut Ctx<'_>, slot: Slot, suspicion: &Suspicion) {
         suspicion.deadline()
     };
     ctx.arm(TimerKind::Suspicion(slot), step);
-    if let Some(member) = ctx.table.find_mut(slot) {
+    if let Some(member) = ctx.table.entry_mut(slot) {
         member.enough_accusers = suspicion.is_confirmed();
     }
 }

@@ -94,7 +94,7 @@ impl Ways {
         let to = ctx.to_slot(helper)?;
         let ask = Message::IndirectPing(IndirectPing {
             seq,
-            node: ctx.table.find(slot)?.name().clone(),
+            node: ctx.table.entry(slot)?.name().clone(),
             target,
             nack: false,
             source: source(ctx),

@@ -16,6 +16,7 @@ use crate::base::rng::{Purpose, Rng};
 use crate::base::sorted::SortedSet;
 use crate::base::time::Time;
 use crate::base::types::{GossipAddr, Name, Slot};
+use crate::state::defects::Defects;
 use crate::state::digest;
 use crate::state::junk::network;
 use crate::wire::Encoding;
@@ -64,6 +65,7 @@ pub(crate) struct Table {
     /// Digest of all members. `None` after a change.
     #[serde(skip)]
     digest: Option<u64>,
+    pub(crate) defects: Defects,
 }
 
 /// Looks up members in the order in which another member lists them. That is mostly slot order, so
@@ -131,6 +133,7 @@ impl Table {
             misled: 0,
             evicted: 0,
             digest: None,
+            defects: Defects::default(),
         };
         table.me = table.place(me, now);
         table
@@ -157,6 +160,19 @@ impl Table {
         let (chunk, offset) = position(slot);
         self.digest = None;
         self.chunks.get_mut(chunk)?.get_mut(offset)?.as_mut()
+    }
+
+    /// Returns the member in a slot that cannot be free. If it is, the defect is recorded.
+    #[track_caller]
+    pub(crate) fn entry(&self, slot: Slot) -> Option<&Member> {
+        self.defects.expect(self.find(slot))
+    }
+
+    /// Same as [`Self::entry`], for changes.
+    #[track_caller]
+    pub(crate) fn entry_mut(&mut self, slot: Slot) -> Option<&mut Member> {
+        self.entry(slot)?;
+        self.find_mut(slot)
     }
 
     /// Returns the digest of the members as a push/pull would list them. Nodes with equal tables
@@ -278,7 +294,7 @@ impl Table {
     /// Replaces the identity of a member. Its address must be proven again if it has changed.
     pub(crate) fn set_identity(&mut self, slot: Slot, identity: Arc<Identity>) {
         let native = shows_native(&identity.meta);
-        if let Some(member) = self.find_mut(slot) {
+        if let Some(member) = self.entry_mut(slot) {
             member.is_proven &= member.identity.addr.is_same(identity.addr);
             member.identity = identity;
             member.announces_native = native;
@@ -290,7 +306,7 @@ impl Table {
     pub(crate) fn prove(&mut self, slot: Slot, addr: GossipAddr) -> bool {
         let is_news = |member: &Member| !member.is_proven && member.identity.addr.is_same(addr);
         if self.find(slot).is_some_and(is_news)
-            && let Some(member) = self.find_mut(slot)
+            && let Some(member) = self.entry_mut(slot)
         {
             member.is_proven = true;
             return true;
@@ -310,7 +326,7 @@ impl Table {
         };
         // Most pings change nothing, and `find_mut` discards the digest.
         if unanswered != before
-            && let Some(member) = self.find_mut(slot)
+            && let Some(member) = self.entry_mut(slot)
         {
             member.unanswered = unanswered;
         }
@@ -348,7 +364,7 @@ impl Table {
     /// Sets whether a member supports the native encoding.
     pub(crate) fn set_native(&mut self, slot: Slot, native: bool) {
         let me = self.me;
-        let Some(member) = self.find_mut(slot) else {
+        let Some(member) = self.entry_mut(slot) else {
             return;
         };
         let before = core::mem::replace(&mut member.native, native);
@@ -445,7 +461,7 @@ impl Table {
 
     /// Sets the failure detector's state of `slot` and updates the lists.
     pub(crate) fn set_state(&mut self, slot: Slot, state: Option<SwimState>, now: Time) {
-        let Some(member) = self.find_mut(slot) else {
+        let Some(member) = self.entry_mut(slot) else {
             return;
         };
         let (before, at, status, since) = (
@@ -476,7 +492,7 @@ impl Table {
             List::Dead => enlist(&mut self.dead, slot),
             List::None => 0,
         };
-        if let Some(member) = self.find_mut(slot) {
+        if let Some(member) = self.entry_mut(slot) {
             member.listed_at = listed_at;
         }
         if slot != self.me && self.find(slot).is_some_and(|member| !member.native) {
@@ -492,7 +508,7 @@ impl Table {
 
     /// Sets the Serf status of `slot`.
     pub(crate) fn set_status(&mut self, slot: Slot, status: Status, now: Time) {
-        let Some(member) = self.find_mut(slot) else {
+        let Some(member) = self.entry_mut(slot) else {
             return;
         };
         let tombstone = (member.state_since, slot);
@@ -526,7 +542,7 @@ impl Table {
     /// Registers the entry as a tombstone if both layers have forgotten it. Above the limit the
     /// oldest tombstone is dropped.
     fn note_tombstone(&mut self, slot: Slot) {
-        let Some(member) = self.find(slot) else {
+        let Some(member) = self.entry(slot) else {
             return;
         };
         if member.state.is_none() && member.status == Status::None && slot != self.me {
@@ -702,6 +718,7 @@ impl Table {
 
     /// Checks that the lists and counters match the entries.
     pub(crate) fn check(&self) -> Result<(), alloc::string::String> {
+        self.defects.check()?;
         let mut known = 0_usize;
         for (slot, member) in self.entries() {
             known = known.saturating_add(usize::from(member.state.is_some()));
