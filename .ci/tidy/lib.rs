@@ -7,4 +7,5 @@ mod layers;
 mod mutants;
 mod phrases;
 mod rooms;
+mod settings;
 mod waits;

@@ -12,22 +12,12 @@ const METHODS_MAX: usize = 45;
 #[test]
 fn no_type_has_many_methods_in_many_files() {
     let mut types: BTreeMap<String, (usize, BTreeSet<String>)> = BTreeMap::new();
-    let root = repository();
-    for path in files(&root) {
-        let mut parts = path.iter().map(|part| part.to_string_lossy());
-        let package = parts.next().unwrap_or_default().into_owned();
-        let is_source = parts.next().is_some_and(|folder| folder == "src");
-        if !is_source || path.extension().is_none_or(|extension| extension != "rs") {
-            continue;
-        }
-        if parts.any(|part| part == "tests" || part == "tests.rs") {
-            continue;
-        }
-        let text = fs::read_to_string(root.join(&path)).expect("a text");
+    for (path, text) in sources() {
+        let package = path.split('/').next().unwrap_or_default();
         for (name, methods) in methods(&text) {
             let (total, places) = types.entry(format!("{package} {name}")).or_default();
             *total += methods;
-            places.insert(path.display().to_string());
+            places.insert(path.clone());
         }
     }
     assert!(types.len() > 100, "{} types were found", types.len());
@@ -41,6 +31,23 @@ fn no_type_has_many_methods_in_many_files() {
         "give a part of the type its own fields and functions:\n{}",
         too_large.join("\n")
     );
+}
+
+/// Returns the path and the text of each source file of the packages, without tests.
+pub(crate) fn sources() -> impl Iterator<Item = (String, String)> {
+    let paths = files(&repository())
+        .into_iter()
+        .map(|path| path.display().to_string());
+    paths
+        .filter(|path| path.contains("/src/") && path.ends_with(".rs") && !path.contains("/tests"))
+        .map(|path| {
+            let mut text = fs::read_to_string(repository().join(&path)).expect("a text");
+            text.truncate(
+                text.find("\n#[cfg(test)]\nmod tests {")
+                    .unwrap_or(text.len()),
+            );
+            (path, text)
+        })
 }
 
 /// Returns the types that a formatted file implements, with the number of their methods. Traits do

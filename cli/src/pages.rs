@@ -3,7 +3,7 @@
 
 use clap::{Arg, Command};
 
-use crate::agent::{SETTINGS, Settings};
+use crate::agent::{Mark, Setting, Settings};
 use crate::args::names;
 use crate::commands::ENTRIES;
 use crate::help;
@@ -57,19 +57,24 @@ fn settings_manual() -> String {
         env!("CARGO_PKG_VERSION")
     );
     let mut settings = Settings::default();
-    for setting in SETTINGS {
-        let form = (setting.slot)(&mut settings).form();
-        let notes = [("Default: ", setting.default), ("Flag: ", setting.flag)];
+    for setting in Setting::all() {
+        let form = settings.slot(&setting).form();
+        let default = if setting.follows_profile() {
+            "that of the profile".to_owned()
+        } else {
+            setting.default()
+        };
+        let notes = [("Default: ", &*default), ("Flag: ", setting.flag)];
         let notes = notes.iter().filter(|(_, value)| !value.is_empty());
         let notes: String = notes
             .map(|(note, value)| format!(" {note}{}.", escaped(value)))
             .collect();
-        let reload = if setting.is_reloaded() {
+        let reload = if setting.is(Mark::Reloaded) {
             " SIGHUP applies it."
         } else {
             ""
         };
-        let own = if setting.is_own() {
+        let own = if setting.is(Mark::Own) {
             " HashiCorp's Serf refuses this key."
         } else {
             ""
@@ -77,7 +82,7 @@ fn settings_manual() -> String {
         page.push_str(&format!(
             ".TP\n\\fB{}\\fR (\\fI{form}\\fR)\n{}.{notes}{reload}{own}\n",
             escaped(&setting.path()),
-            escaped(setting.help)
+            escaped(setting.help())
         ));
     }
     page.push_str(SETTINGS_END);

@@ -127,7 +127,7 @@ mod formats;
 mod base;
 
 #[doc(hidden)]
-pub use api::{command, config, event, io, log};
+pub use api::{command, config, event, io, log, settings};
 #[doc(hidden)]
 pub use base::{coordinate, go_text, identity, lamport, limits, scale, time, types};
 #[doc(hidden)]

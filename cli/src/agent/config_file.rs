@@ -11,7 +11,7 @@ use serde_json::{Map, Number, Value};
 
 use super::hints;
 use super::json_file::JsonFile;
-use super::settings::{OBJECTS, SETTINGS, Settings, Slot, duration, replace};
+use super::settings::{Mark, OBJECTS, Setting, Settings, Slot, duration, replace};
 use crate::go;
 
 /// The kinds of files that may be read.
@@ -175,12 +175,12 @@ fn merge_object(
     settings: &mut Settings,
     faults: &mut Faults,
 ) {
-    for setting in SETTINGS {
+    for setting in Setting::all() {
         let (parent, key) = setting.place();
         if parent == path
             && let Some(value) = take(&mut object, key)
         {
-            merge_value((setting.slot)(settings), &setting.path(), value, faults);
+            merge_value(settings.slot(&setting), &setting.path(), value, faults);
         }
     }
     for name in OBJECTS.into_iter().filter(|_| path.is_empty()) {
@@ -294,7 +294,7 @@ fn unconvertible(name: &str, wanted: &str, value: &Value) -> String {
         Value::Object(_) => "map[string]interface {}",
     };
     // Secrets are not shown, because this message may end up in logs.
-    let value = if matches!(name, "encrypt_key" | "rpc_auth") {
+    let value = if Setting::all().any(|setting| setting.is(Mark::Secret) && setting.key == name) {
         "(not shown)".into()
     } else {
         shown(value)

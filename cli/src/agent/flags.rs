@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 
-use super::settings::{SETTINGS, Settings, Slot};
+use super::settings::{Setting, Settings, Slot};
 use crate::args::names;
 use crate::go::number::{parse_bool, parse_int};
 use crate::nearest::nearest;
@@ -35,22 +35,21 @@ pub(crate) fn command() -> Command {
         .value_parser(value_parser!(OsString))
         .action(ArgAction::Append);
     let mut settings = Settings::default();
-    let flags = SETTINGS
-        .iter()
+    let flags = Setting::all()
         .filter(|setting| !setting.flag.is_empty())
         .map(|setting| {
             let (name, placeholder) = setting.flag.split_once('=').unwrap_or((setting.flag, ""));
             let arg = Arg::new(setting.key)
                 .long(name.trim_start_matches('-'))
                 .value_name(placeholder)
-                .help(setting.help);
-            let default = Some(setting.default).filter(|default| !default.is_empty());
-            match (setting.slot)(&mut settings) {
+                .help(setting.help());
+            let default = Some(setting.default()).filter(|default| !default.is_empty());
+            match settings.slot(&setting) {
                 Slot::Switch(_) | Slot::Toggle(_) => arg.value_parser(parse_bool),
                 Slot::Integer(_) | Slot::Positive(_) => {
-                    arg.value_parser(parse_int).default_value(default)
+                    arg.value_parser(parse_int).default_values(default)
                 }
-                Slot::Text(_) | Slot::Duration(_) => arg.default_value(default),
+                Slot::Text(_) | Slot::Duration(_) => arg.default_values(default),
                 Slot::Bytes(_) | Slot::File(_) => arg.value_parser(value_parser!(OsString)),
                 Slot::Tags(_) => arg
                     .value_parser(value_parser!(OsString))
@@ -105,7 +104,7 @@ pub(crate) fn hint(wrong: &str) -> String {
     let command = command();
     let names: Vec<&str> = command.get_arguments().flat_map(names).collect();
     let key = wrong.replace('-', "_");
-    let meant = match SETTINGS.iter().find(|setting| setting.key == key) {
+    let meant = match Setting::all().find(|setting| setting.key == key) {
         Some(setting) if setting.flag.is_empty() => {
             return format!("'{key}' can only be set in a configuration file.");
         }
@@ -129,8 +128,8 @@ pub(crate) fn swallowed(matches: &ArgMatches) -> Vec<String> {
             .is_some_and(|name| names.contains(&name.strip_prefix('-').unwrap_or(name)))
     };
     let mut notes = Vec::new();
-    for setting in SETTINGS.iter().filter(|setting| !setting.flag.is_empty()) {
-        let is_path = matches!((setting.slot)(&mut Settings::default()), Slot::File(_));
+    for setting in Setting::all().filter(|setting| !setting.flag.is_empty()) {
+        let is_path = matches!(Settings::default().slot(&setting), Slot::File(_));
         for value in matches
             .get_raw(setting.key)
             .into_iter()
@@ -151,14 +150,14 @@ pub(crate) fn swallowed(matches: &ArgMatches) -> Vec<String> {
 impl Settings {
     /// Merges the flags of the command line. The error is a complete message.
     pub(crate) fn merge_flags(&mut self, matches: &ArgMatches) -> Result<(), String> {
-        for setting in SETTINGS.iter().filter(|setting| !setting.flag.is_empty()) {
+        for setting in Setting::all().filter(|setting| !setting.flag.is_empty()) {
             if matches.value_source(setting.key) == Some(ValueSource::CommandLine) {
                 for value in matches.get_raw(setting.key).into_iter().flatten() {
-                    (setting.slot)(self)
+                    self.slot(&setting)
                         .merge(value)
                         .map_err(|error| format!("Error: {error}"))?;
                 }
-                if let Slot::Toggle(place) = (setting.slot)(self) {
+                if let Slot::Toggle(place) = self.slot(&setting) {
                     *place = !*place;
                 }
             }

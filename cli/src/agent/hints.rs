@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use super::json_file::{Entry, JsonFile};
-use super::settings::{OBJECTS, SETTINGS, Setting, Settings, Slot, duration};
+use super::settings::{Mark, OBJECTS, Setting, Settings, Slot, duration};
 use crate::go::number::parse_bool;
 use crate::nearest::nearest;
 
@@ -21,9 +21,8 @@ pub(crate) fn of_entries(file: &JsonFile<'_>) -> String {
             Some(object) => {
                 let inner = file.entries(entry.value);
                 if !entry.value.starts_with('{') && entry.value != "null" {
-                    let name = SETTINGS
-                        .iter()
-                        .map(Setting::place)
+                    let name = Setting::all()
+                        .map(|setting| setting.place())
                         .find(|(parent, _)| *parent == object);
                     let name = name.map_or("", |(_, name)| name);
                     let message = format!(
@@ -91,11 +90,11 @@ fn of_entry(
     siblings: &[Entry<'_>],
 ) -> Vec<String> {
     let key = &entry.key;
-    let is_place = |setting: &&Setting| {
+    let is_place = |setting: &Setting| {
         let (parent, name) = setting.place();
         parent == object && name.eq_ignore_ascii_case(key)
     };
-    let Some(setting) = SETTINGS.iter().find(is_place) else {
+    let Some(setting) = Setting::all().find(is_place) else {
         let hint = meant(object, key)
             .map(|key| format!(" (did you mean \"{key}\"?)"))
             .unwrap_or_default();
@@ -116,7 +115,7 @@ fn of_entry(
         );
         return vec![file.note(entry.line, message)];
     }
-    let elements = match (setting.slot)(&mut Settings::default()) {
+    let elements = match Settings::default().slot(&setting) {
         Slot::List(_) | Slot::Tags(_) => file.entries(entry.value),
         _ => Vec::new(),
     };
@@ -135,7 +134,7 @@ fn of_entry(
             format!("invalid value for \"{key}{name}\": write it like {example}"),
         )
     };
-    let whole = example(setting, entry.value).map(|example| {
+    let whole = example(&setting, entry.value).map(|example| {
         file.note(
             entry.line,
             format!("invalid value for \"{key}\": write it like {example}"),
@@ -149,24 +148,21 @@ fn of_entry(
 fn meant(object: &str, key: &str) -> Option<String> {
     let wrong = key.to_ascii_lowercase().replace('-', "_");
     let (in_object, name) = (
-        |setting: &&Setting| setting.place().0 == object,
-        |setting: &Setting| setting.place().1,
+        |setting: &Setting| setting.place().0 == object,
+        |setting: Setting| setting.place().1,
     );
     let flags = [wrong.clone(), format!("{object}_{wrong}")];
-    let by_flag = SETTINGS
-        .iter()
+    let by_flag = Setting::all()
         .filter(in_object)
         .find(|setting| flags.contains(&setting.flag_name().replace('-', "_")));
-    let known = SETTINGS
-        .iter()
+    let known = Setting::all()
         .filter(in_object)
         .map(name)
         .chain(OBJECTS.into_iter().filter(|_| object.is_empty()));
     let elsewhere = || {
-        SETTINGS
-            .iter()
-            .find(|setting| name(setting) == wrong)
-            .map(Setting::path)
+        Setting::all()
+            .find(|setting| name(*setting) == wrong)
+            .map(|setting| setting.path())
     };
     by_flag
         .map(name)
@@ -180,9 +176,9 @@ fn example(setting: &Setting, written: &str) -> Option<String> {
     let value: Value = serde_json::from_str(written).ok()?;
     let text = value.as_str().unwrap_or_default();
     let own = |example: Option<String>| {
-        example.filter(|example| !setting.is_secret() && example.len() < EXAMPLE_BYTES_MAX)
+        example.filter(|example| !setting.is(Mark::Secret) && example.len() < EXAMPLE_BYTES_MAX)
     };
-    let (is_valid, own, usual) = match (setting.slot)(&mut Settings::default()) {
+    let (is_valid, own, usual) = match Settings::default().slot(setting) {
         Slot::Text(_) | Slot::Bytes(_) | Slot::File(_) => {
             (value.is_string(), own(as_text(written)), "\"text\"")
         }

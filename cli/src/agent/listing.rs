@@ -1,24 +1,32 @@
 //! Lists the settings of an agent: the effective ones with their origins, and the reference of all.
 
+use villein_core::Profile;
+use villein_core::settings::Value;
+
 use super::merge::Origins;
-use super::settings::Settings;
+use super::settings::{Mark, Settings};
 use crate::table;
 
-/// Settings that have no effect in HashiCorp's Serf (U-75). An agent that replaces one may behave
-/// differently because of them.
-const IGNORED_BY_SERF: [&str; 3] = [
-    "enable_compression",
-    "disable_coordinates",
-    "validate_node_names",
-];
-
-/// Returns the settings that have a value, each with the file or flag that it comes from.
-pub(crate) fn listing(settings: &Settings, origins: &Origins) -> Vec<u8> {
+/// Returns the settings that have a value, each with the file, flag or profile that it comes from.
+pub(crate) fn listing(settings: &Settings, origins: &Origins, profile: Profile) -> Vec<u8> {
     let rows: Vec<Vec<Vec<u8>>> = settings
         .values()
         .filter_map(|(setting, value)| {
-            let value = value?;
-            let value = if setting.is_secret() {
+            let row = |value, origin| {
+                [setting.path(), value, origin]
+                    .map(String::into_bytes)
+                    .into()
+            };
+            let Some(value) = value else {
+                let tunable = setting.tunable().filter(|_| setting.follows_profile())?;
+                let value = match tunable.default(profile) {
+                    off if off.number() == 0 => return None,
+                    Value::Time(time) => format!("\"{time:?}\""),
+                    other => other.to_string(),
+                };
+                return Some(row(value, format!("profile {profile}")));
+            };
+            let value = if setting.is(Mark::Secret) {
                 "(not shown)".to_owned()
             } else {
                 value.to_string()
@@ -27,14 +35,10 @@ pub(crate) fn listing(settings: &Settings, origins: &Origins) -> Vec<u8> {
                 .get(setting.key)
                 .map_or("default", |origin| &origin.source)
                 .to_owned();
-            if origin != "default" && IGNORED_BY_SERF.contains(&setting.key) {
+            if origin != "default" && setting.is(Mark::IgnoredBySerf) {
                 origin.push_str(" (HashiCorp's Serf ignores this setting)");
             }
-            Some(
-                [setting.path(), value, origin]
-                    .map(String::into_bytes)
-                    .into(),
-            )
+            Some(row(value, origin))
         })
         .collect();
     table::columns(&rows)
@@ -46,7 +50,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::agent::settings::{SETTINGS, Slot};
+    use crate::agent::settings::{Setting, Slot};
 
     const HEAD: &str = "\
 # Settings of the agent
@@ -64,7 +68,7 @@ A join target without a port is contacted at this agent's own gossip port, which
 }
 ```
 
-`serf agent -check` with the same flags shows the result, and the file or flag that each value comes from. It exits with 1 if something would
+`serf agent -check` with the same flags shows the result, and the file, flag or profile that each value comes from. It exits with 1 if something would
 prevent a start. It warns about settings without effect, and about event handlers that cannot run. It does not start an agent and writes no files.
 `serf agent -check-reload` checks only what SIGHUP applies, so it accepts the files of a running agent whose host has lost an address.
 
@@ -78,30 +82,36 @@ that are marked with \"yes\". For the others, restart the agent. HashiCorp's Ser
     fn reference() -> String {
         let mut text = HEAD.to_owned();
         let mut settings = Settings::default();
-        for setting in SETTINGS {
+        for setting in Setting::all() {
             let flag = if setting.flag.is_empty() {
                 String::new()
             } else {
                 format!("`{}`", setting.flag)
             };
-            let slot = (setting.slot)(&mut settings);
+            let slot = settings.slot(&setting);
             let inverted = if matches!(slot, Slot::Toggle(_)) {
                 " (the flag sets false)"
             } else {
                 ""
             };
             let value = format!("{}{inverted}", slot.form());
-            let default = if setting.default.is_empty() {
+            let default = if setting.follows_profile() {
+                "[by profile](profiles.md)".to_owned()
+            } else if setting.default().is_empty() {
                 String::new()
             } else {
-                format!("`{}`", setting.default)
+                format!("`{}`", setting.default())
             };
-            let star = if setting.is_own() { " *" } else { "" };
-            let reloaded = if setting.is_reloaded() { "yes" } else { "" };
+            let star = if setting.is(Mark::Own) { " *" } else { "" };
+            let reloaded = if setting.is(Mark::Reloaded) {
+                "yes"
+            } else {
+                ""
+            };
             text.push_str(&format!(
                 "| `{}`{star} | {flag} | {value} | {default} | {} | {reloaded} |\n",
                 setting.path(),
-                setting.help
+                setting.help()
             ));
         }
         text

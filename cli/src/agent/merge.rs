@@ -47,16 +47,16 @@ impl Merged {
         let mut alone = Settings::default();
         merge(&mut alone)?;
         for (setting, value) in alone.values() {
-            let Some(found) = origin(setting, None) else {
+            let Some(found) = origin(&setting, None) else {
                 continue;
             };
             if setting.key == "event_handlers" {
                 let elements = 0..alone.event_handlers.len();
                 self.handlers
-                    .extend(elements.map(|index| origin(setting, Some(index))));
+                    .extend(elements.map(|index| origin(&setting, Some(index))));
             }
             let is_list = matches!(
-                (setting.slot)(&mut Settings::default()),
+                Settings::default().slot(&setting),
                 Slot::List(_) | Slot::Tags(_)
             );
             if value.is_some() {

@@ -25,4 +25,4 @@ pub(crate) use self::kept::{Kept, TAGS_TWICE, encode_keys, encode_tags};
 pub(crate) use self::listing::listing;
 pub(crate) use self::merge::{Origin, Origins};
 pub(crate) use self::plan::{StartPlan, log_level};
-pub(crate) use self::settings::{SETTINGS, Setting, Settings, tag_pair};
+pub(crate) use self::settings::{Mark, Setting, Settings, Slot, tag_pair};

@@ -23,7 +23,7 @@ const NOTHING_TO_ADVERTISE: &str = "Failed to create memberlist: Failed to get f
                                     Failed to parse advertise address \"<nil>\"";
 
 /// Hard limit for the size of a user event in bytes.
-const USER_EVENT_SIZE_LIMIT: i64 = 9216;
+const USER_EVENT_SIZE_LIMIT: i64 = villein_core::limits::USER_EVENT_BYTES_MAX as i64;
 
 /// The parsed text settings of a configuration.
 #[derive(Debug)]

@@ -4,21 +4,19 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use serde_json::Value;
 use villein_core::config::{Profile, SwimConfig};
-use villein_core::go_text::GoDuration;
 use villein_core::scale::{push_pull_interval, suspicion_min};
-
-use super::settings::SETTINGS;
+use villein_core::settings::{Range, Setting, Tunable, Value};
 
 const HEAD: &str = "\
-# Times of the profiles
+# Profiles and settings of the protocol
 
-`-profile` (config key `profile`) selects these times: `lan` for hosts in one place, `wan` for distant sites, and `local` for agents on one machine.
-All agents of a cluster should have the same profile. A key in the second column replaces a single value.
+`-profile` (config key `profile`) selects these values: `lan` for hosts in one place, `wan` for distant sites, and `local` for agents on one machine.
+All agents of a cluster should have the same profile. A [key of the agent](configuration.md) replaces a single value, and one that begins with `disable_` switches
+it off. The keys of scenarios belong into [`config = { … }`](../../scenarios/README.md).
 
-| | Key | lan | wan | local |
-|---|---|---|---|---|
+| | Key of the agent | Key of scenarios | Range | lan | wan | local |
+|---|---|---|---|---|---|---|
 ";
 
 const SIZES: &str = "
@@ -31,53 +29,39 @@ the shorter time if enough other members get no answer either, and at most the l
 |---|---|---|---|---|
 ";
 
-const PROFILES: [Profile; 3] = [Profile::Lan, Profile::Wan, Profile::Local];
-
 fn text(duration: Duration) -> String {
-    let text = GoDuration(duration).to_string();
-    text.strip_suffix("m0s")
-        .map_or_else(|| text.clone(), |minutes| format!("{minutes}m"))
-}
-
-/// Returns a field of the defaults, as a document shows it.
-fn default(profile: Profile, field: &str) -> String {
-    let defaults = serde_json::to_value(SwimConfig::new(profile)).expect("serializes");
-    let value = &defaults[field];
-    match (value["secs"].as_u64(), value["nanos"].as_u64()) {
-        (Some(0), Some(0)) => "off".to_owned(),
-        (Some(secs), Some(nanos)) => text(Duration::from_secs(secs) + Duration::from_nanos(nanos)),
-        _ => value
-            .as_u64()
-            .map(Value::from)
-            .expect("a number or a duration")
-            .to_string(),
-    }
+    Value::Time(duration).to_string()
 }
 
 fn row(head: &str, value: impl Fn(Profile) -> String) -> String {
-    let [lan, wan, local] = PROFILES.map(value);
+    let [lan, wan, local] = Profile::ALL.map(value);
     format!("| {head} | {lan} | {wan} | {local} |\n")
 }
 
 fn reference() -> String {
     let mut page = HEAD.to_owned();
-    for setting in SETTINGS {
-        let Some(field) = setting.key.strip_prefix("gossip_") else {
-            continue;
+    for tunable in Tunable::all() {
+        let sets_it = |setting: &Setting| {
+            setting
+                .tunable()
+                .is_some_and(|set| set.name == tunable.name)
         };
-        let help = setting
-            .help
-            .trim_end_matches(" (default that of the profile)");
-        page.push_str(&row(&format!("{help} | `{}`", setting.path()), |profile| {
-            default(profile, field)
-        }));
+        let key = Setting::all()
+            .find(sets_it)
+            .map(|setting| format!("`{}`", setting.path()));
+        let range = match tunable.range {
+            Range::Any => String::new(),
+            Range::Positive => "above 0".to_owned(),
+            Range::Within(min, max) => format!("{min} to {max}"),
+        };
+        let help = tunable.help.trim_end_matches('.');
+        let head = format!(
+            "{help} | {} | `{}` | {range}",
+            key.unwrap_or_default(),
+            tunable.name
+        );
+        page.push_str(&row(&head, |profile| tunable.default(profile).to_string()));
     }
-    let restart = "Minimum time before a killed process is reported, if its host refuses connections | `refused_grace`";
-    page.push_str(&row(restart, |profile| default(profile, "refused_grace")));
-    page.push_str(&row(
-        "Maximum duration of an exchange over TCP |",
-        |profile| default(profile, "stream_timeout"),
-    ));
     page.push_str(SIZES);
     for members in [10, 100, 1_000, 10_000] {
         page.push_str(&row(&format!("Suspicion | {members}"), |profile| {

@@ -1,274 +1,41 @@
-//! The table of all settings of an agent: configuration keys, types, defaults, flags and help texts.
+//! The values of an agent's settings. Their table is core/src/api/settings/agent.rs.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
 use serde_json::Value;
+use villein_core::Config;
+use villein_core::settings::{self, Tunable};
+pub(crate) use villein_core::settings::{Mark, OBJECTS, Setting};
 
 use crate::go;
 use crate::go::number::{parse_bool, parse_int};
 
-/// Defines the struct `Settings` with a field for each row, and the constant `SETTINGS` with a [`Setting`] for each row.
-macro_rules! settings {
-    ($(#[doc = $help:literal] $key:ident: $kind:ident $(= $default:literal)? $(, $flag:literal)?;)*) => {
+/// Declares the struct `Settings` with a field for each row of the table.
+macro_rules! declare {
+    ($($key:ident: $kind:ident),*) => {
         /// The values of all settings.
         #[derive(Clone, Debug, Default, PartialEq, Eq)]
         pub(crate) struct Settings {
-            $(#[doc = $help] pub(crate) $key: $kind,)*
+            $(pub(crate) $key: $kind,)*
+            /// The numbers and durations of the object `gossip`.
+            pub(crate) gossip: BTreeMap<&'static str, i64>,
         }
 
-        /// The rows of the table.
-        pub(crate) const SETTINGS: &[Setting] = &[$(Setting {
-            key: stringify!($key),
-            default: concat!($($default)?),
-            flag: concat!($($flag)?),
-            help: $help.trim_ascii(),
-            slot: |settings| Slot::$kind(&mut settings.$key),
-        }),*];
+        impl Settings {
+            /// Returns the field of a setting.
+            pub(crate) fn slot(&mut self, setting: &Setting) -> Slot<'_> {
+                match setting.key {
+                    $(stringify!($key) => Slot::$kind(&mut self.$key),)*
+                    _ => self.gossip_slot(setting),
+                }
+            }
+        }
     };
 }
 
-// Each row has the form `key: Type = default, "-flag=placeholder";`, where the default and the flag are optional. The
-// variants of `Slot` describe the types. Zero and empty text mean "not set", so they never replace a default. In files,
-// `mdns_x` is the key `x` of the object `mdns`, and likewise for `gossip`.
-settings! {
-    /// Name of this node, unique in its cluster (default host name)
-    node_name: Bytes, "-node=name";
-    /// Tag of this node, as KEY=VALUE
-    tags: Tags, "-tag=key=value";
-    /// File that keeps the tags across restarts; excludes -tag
-    tags_file: File, "-tags-file=path";
-    /// Deprecated: same as -tag role=VALUE
-    role: Bytes, "-role=value";
-
-    /// Gossip address; the port is 7946 if none is given
-    bind: Text = "0.0.0.0", "-bind=addr";
-    /// Network interface to listen on for gossip and mDNS
-    interface: Text, "-iface=name";
-    /// Address to announce to other members (default: of -bind, or a private one)
-    advertise: Text, "-advertise=addr";
-    /// Cluster label; agents with different labels ignore each other
-    label: Bytes, "-label=name";
-    /// Timing for the type of network: lan, wan or local
-    profile: Text = "lan", "-profile=name";
-    /// Serf protocol version, 2 to 5
-    protocol: Positive = 5, "-protocol=n";
-    /// Gossip encoding: auto, native or memberlist
-    wire: Text = "auto", "-wire=name";
-    /// Compression of gossip; the flag disables it
-    enable_compression: Toggle = true, "-disable-compression";
-    /// Disable network coordinates, which estimate round-trip times
-    disable_coordinates: Switch;
-
-    /// Address of an agent to join; the start fails if none responds
-    start_join: List, "-join=addr";
-    /// Address of an agent to join in the background, with retries
-    retry_join: List, "-retry-join=addr";
-    /// Maximum number of retries for -retry-join (default no limit)
-    retry_max_attempts: Integer, "-retry-max=n";
-    /// Receive user events from before the join
-    replay_on_join: Switch, "-replay";
-    /// mDNS cluster name; agents with the same name join each other
-    discover: Text, "-discover=name";
-    /// Network interface for mDNS (default that of -iface)
-    mdns_interface: Text, "-mdns-iface=name";
-    /// Disable mDNS over IPv4
-    mdns_disable_ipv4: Switch, "-mdns-disable-ipv4";
-    /// Disable mDNS over IPv6
-    mdns_disable_ipv6: Switch, "-mdns-disable-ipv6";
-    /// File that keeps the known members, to rejoin them after a restart
-    snapshot_path: File, "-snapshot=path";
-    /// Rejoin the members in the snapshot even after a leave
-    rejoin_after_leave: Switch, "-rejoin";
-
-    /// Gossip encryption key: 16, 24 or 32 bytes in base64
-    encrypt_key: Text, "-encrypt=key";
-    /// File that keeps the encryption keys across restarts; excludes -encrypt
-    keyring_file: File, "-keyring-file=path";
-    /// Refuse key changes and key lists that other members request
-    disable_key_queries: Switch, "-disable-key-queries";
-    /// Address for RPC clients: HOST:PORT, unix:PATH or off
-    rpc_addr: Text = "127.0.0.1:7373", "-rpc-addr=addr";
-    /// Token that RPC clients must send
-    rpc_auth: Text;
-    /// File with the token that RPC clients must send
-    rpc_auth_file: Text;
-
-    /// Script to run on events, as [FILTER=]SCRIPT
-    event_handlers: List, "-event-handler=script";
-    /// Number of events to handle at the same time, 1 to 64
-    event_handler_concurrency: Integer = 1;
-    /// Leave the cluster on SIGTERM
-    leave_on_terminate: Switch;
-    /// Stop without leaving the cluster on SIGINT
-    skip_leave_on_interrupt: Switch;
-
-    // If several durations of a file are invalid, the error names the first in this order, as in the original.
-    /// Time between attempts to reconnect to failed members
-    reconnect_interval: Duration = "30s";
-    /// Time after which failed members are forgotten
-    reconnect_timeout: Duration = "24h";
-    /// Time after which members that have left are forgotten
-    tombstone_timeout: Duration = "24h";
-    /// Time between attempts of -retry-join
-    retry_interval: Duration = "30s", "-retry-interval=duration";
-    /// Maximum time to announce a leave or changed tags
-    broadcast_timeout: Duration = "5s", "-broadcast-timeout=duration";
-    /// Maximum running time of an event handler (default no limit)
-    event_handler_timeout: Duration;
-    /// A killed process is reported after this time plus one probe interval; negative: after the suspicion timeout
-    refused_grace: Duration;
-
-    /// Maximum size of a user event in bytes. Events above about 1,300 bytes can take a minute to reach all members
-    user_event_size_limit: Integer = 512;
-    /// Maximum size of an encoded query in bytes. Queries above about 1,300 bytes reach no other member
-    query_size_limit: Integer = 1024;
-    /// Maximum size of an encoded query response in bytes
-    query_response_size_limit: Integer = 1024;
-    /// Keep running if another member has the same name
-    disable_name_resolution: Switch;
-    /// Refuse member names with characters other than letters, digits, dots and hyphens
-    validate_node_names: Switch;
-
-    // Zero keeps the value of the profile.
-    /// Time between two probes (default that of the profile)
-    gossip_probe_interval: Duration;
-    /// Time after which other members help with a probe (default that of the profile)
-    gossip_probe_timeout: Duration;
-    /// Number of members that help with a probe (default that of the profile)
-    gossip_indirect_checks: Integer;
-    /// Factor of the time that a suspicion lasts (default that of the profile)
-    gossip_suspicion_mult: Integer;
-    /// Factor between the shortest and the longest suspicion (default that of the profile)
-    gossip_suspicion_max_mult: Integer;
-    /// Time between two rounds of gossip (default that of the profile)
-    gossip_gossip_interval: Duration;
-    /// Number of members that each round of gossip goes to (default that of the profile)
-    gossip_gossip_nodes: Integer;
-    /// Time during which a failed member still receives gossip (default that of the profile)
-    gossip_gossip_to_dead: Duration;
-    /// Factor of the number of times that each message is sent (default that of the profile)
-    gossip_retransmit_mult: Integer;
-    /// Time between two exchanges of the whole member list (default that of the profile)
-    gossip_push_pull_interval: Duration;
-    /// Time after which another host may take the name of a failed member (default that of the profile)
-    gossip_dead_reclaim: Duration;
-
-    /// No effect; accepted because newer releases of HashiCorp's Serf have the key MsgpackUseNewTimeFormat
-    msgpackusenewtimeformat: Switch;
-
-    /// Minimum log level: trace, debug, info, warn or err
-    log_level: Text = "INFO", "-log-level=level";
-    /// Form of the log: text or json
-    log_format: Text = "text", "-log-format=name";
-    /// Log to syslog as well
-    enable_syslog: Switch, "-syslog";
-    /// Facility of the messages to syslog
-    syslog_facility: Text = "LOCAL0";
-    /// Address of the HTTP server for /metrics, /healthz, /readyz and /members (default off)
-    metrics_addr: Text, "-metrics-addr=addr";
-    /// Add a metric for each member to /metrics
-    metrics_members: Switch;
-    /// Address of a statsite server for metrics (TCP)
-    statsite_addr: Text;
-    /// Address of a statsd server for metrics (UDP)
-    statsd_addr: Text;
-    /// Directory for a recording for sim replay; contains the encryption keys
-    record: File, "-record=dir";
-    /// Maximum size of the recording in MiB
-    record_limit: Positive = 128, "-record-limit=n";
-}
-
-/// A row of the table.
-pub(crate) struct Setting {
-    /// Key in configuration files, which is also the name of the field in [`Settings`].
-    pub(crate) key: &'static str,
-    /// Default, in the form that the flag has; empty if there is none.
-    pub(crate) default: &'static str,
-    /// Flag with the placeholder for its value; empty if there is none.
-    pub(crate) flag: &'static str,
-    pub(crate) help: &'static str,
-    pub(crate) slot: for<'a> fn(&'a mut Settings) -> Slot<'a>,
-}
-
-/// The objects in configuration files.
-pub(crate) const OBJECTS: [&str; 2] = ["mdns", "gossip"];
-
-/// The settings that SIGHUP applies. For the others the agent must be restarted.
-const RELOADED: [&str; 8] = [
-    "tags",
-    "role",
-    "event_handlers",
-    "event_handler_concurrency",
-    "event_handler_timeout",
-    "leave_on_terminate",
-    "skip_leave_on_interrupt",
-    "log_level",
-];
-
-/// Settings that HashiCorp's Serf 0.9.4 refuses, besides those in the object `gossip`.
-const OWN: [&str; 14] = [
-    "disable_key_queries",
-    "event_handler_concurrency",
-    "event_handler_timeout",
-    "label",
-    "log_format",
-    "metrics_addr",
-    "metrics_members",
-    "msgpackusenewtimeformat",
-    "record",
-    "record_limit",
-    "refused_grace",
-    "rpc_auth_file",
-    "validate_node_names",
-    "wire",
-];
-
-impl Setting {
-    /// Returns the object of the file that contains the setting, and its key there. The object is empty for the top level.
-    pub(crate) fn place(&self) -> (&'static str, &'static str) {
-        let key = |object| self.key.strip_prefix(object)?.strip_prefix('_');
-        OBJECTS
-            .into_iter()
-            .find_map(|object| Some((object, key(object)?)))
-            .unwrap_or(("", self.key))
-    }
-
-    /// Returns the key as documents and messages show it, for example `mdns.interface`.
-    pub(crate) fn path(&self) -> String {
-        let (object, key) = self.place();
-        if object.is_empty() {
-            key.to_owned()
-        } else {
-            format!("{object}.{key}")
-        }
-    }
-
-    /// Returns the flag without its dash and placeholder; empty if there is none.
-    pub(crate) fn flag_name(&self) -> &'static str {
-        self.flag
-            .split('=')
-            .next()
-            .unwrap_or_default()
-            .trim_start_matches('-')
-    }
-
-    /// Returns `true` if the value must not be shown.
-    pub(crate) fn is_secret(&self) -> bool {
-        matches!(self.key, "encrypt_key" | "rpc_auth")
-    }
-
-    /// Returns `true` if HashiCorp's Serf 0.9.4 refuses files with this key.
-    pub(crate) fn is_own(&self) -> bool {
-        OWN.contains(&self.key) || self.place().0 == "gossip"
-    }
-
-    /// Returns `true` if SIGHUP applies the setting.
-    pub(crate) fn is_reloaded(&self) -> bool {
-        RELOADED.contains(&self.key)
-    }
-}
+villein_core::with_agent_settings!(declare);
 
 /// The field of a setting. The variant is the type, which determines how the sources are merged.
 ///
@@ -309,25 +76,45 @@ impl Settings {
     /// Returns the defaults of the table.
     pub(crate) fn defaults() -> Result<Self, String> {
         let mut settings = Self::default();
-        for setting in SETTINGS
-            .iter()
-            .filter(|setting| !setting.default.is_empty())
-        {
-            (setting.slot)(&mut settings).merge(setting.default.as_ref())?;
+        for setting in Setting::all() {
+            let default = setting.default();
+            if !default.is_empty() {
+                settings.slot(&setting).merge(default.as_ref())?;
+            }
         }
         Ok(settings)
     }
 
-    /// Returns each setting with its value as it would be in a file, or `None` if it is not set.
-    pub(crate) fn values(&self) -> impl Iterator<Item = (&'static Setting, Option<Value>)> {
+    fn gossip_slot(&mut self, setting: &Setting) -> Slot<'_> {
+        let place = self.gossip.entry(setting.key).or_default();
+        match setting.tunable().map(Tunable::example) {
+            Some(settings::Value::Time(_)) => Slot::Duration(place),
+            _ => Slot::Integer(place),
+        }
+    }
+
+    /// Applies the settings that belong to the protocol.
+    pub(crate) fn apply(&self, config: &mut Config) {
         let mut settings = self.clone();
-        SETTINGS
-            .iter()
-            .map(move |setting| (setting, (setting.slot)(&mut settings).value()))
+        for setting in Setting::all() {
+            match settings.slot(&setting) {
+                Slot::Integer(value) | Slot::Positive(value) | Slot::Duration(value) => {
+                    setting.apply(*value, config)
+                }
+                Slot::Switch(on) => setting.apply(i64::from(*on), config),
+                _ => (),
+            }
+        }
+    }
+
+    /// Returns each setting with its value as it would be in a file, or `None` if it is not set.
+    pub(crate) fn values(&self) -> impl Iterator<Item = (Setting, Option<Value>)> {
+        let mut settings = self.clone();
+        Setting::all().map(move |setting| (setting, settings.slot(&setting).value()))
     }
 
     /// Returns the settings whose values differ from those in `before`.
-    pub(crate) fn changes(&self, before: &Self) -> impl Iterator<Item = &'static Setting> {
+    pub(crate) fn changes(&self, before: &Self) -> impl Iterator<Item = Setting> {
         let both = self.values().zip(before.values());
         both.filter(|((_, now), (_, before))| now != before)
             .map(|((setting, _), _)| setting)
@@ -438,15 +225,22 @@ mod tests {
 
     #[test]
     fn the_simulator_knows_every_key() {
-        let refused = |setting: &&Setting| {
+        let refused = |setting: &Setting| {
             let mut settings = Settings::default();
-            let value = match (setting.slot)(&mut settings) {
-                Slot::Text(_) if !setting.default.is_empty() => format!("\"{}\"", setting.default),
+            let value = match settings.slot(setting) {
+                Slot::Text(_) if !setting.default().is_empty() => {
+                    format!("\"{}\"", setting.default())
+                }
                 Slot::Text(_) | Slot::Bytes(_) | Slot::File(_) => "\"x\"".into(),
                 Slot::Switch(_) | Slot::Toggle(_) => "true".into(),
+                Slot::Integer(_) if let Some(tunable) = setting.tunable() => {
+                    tunable.example().number().to_string()
+                }
+                Slot::Duration(_) if let Some(tunable) = setting.tunable() => {
+                    format!("\"{}ns\"", tunable.example().number())
+                }
                 Slot::Integer(_) | Slot::Positive(_) => "5".into(),
-                // It must be shorter than the interval.
-                Slot::Duration(_) if setting.key == "gossip_probe_timeout" => "\"300ms\"".into(),
+
                 Slot::Duration(_) => "\"5s\"".into(),
                 Slot::List(_) => "[]".into(),
                 Slot::Tags(_) => "{}".into(),
@@ -465,8 +259,7 @@ mod tests {
             let read = villein_sim::measure::tune::read(text.as_bytes());
             read.map_or(true, |settings| plan(settings).scenario().is_err())
         };
-        let refused: Vec<&str> = SETTINGS
-            .iter()
+        let refused: Vec<&str> = Setting::all()
             .filter(refused)
             .map(|setting| setting.key)
             .collect();

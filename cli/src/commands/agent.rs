@@ -11,15 +11,15 @@ use villein::daemon::{
     RecordOptions, Reload, Reloader, StartError, TelemetryOptions, advertised, die_of_broken_pipe,
     raise_descriptor_limit,
 };
-use villein_core::config::{Coalesce, RetryJoin, SnapshotConfig, SwimConfig};
+use villein_core::config::{Coalesce, RetryJoin, SnapshotConfig};
 use villein_core::limits;
 use villein_core::log::Level;
 use villein_core::types::{GossipAddr, JoinTarget, Name, Versions};
 use villein_core::{Config, Node, Saved, Seed, Time};
 
 use crate::agent::{
-    self, AgentConfig, Check, ConfigError, Kept, Origin, Origins, Setting, Settings, StartPlan,
-    TAGS_TWICE, banner, duration, encode_keys, encode_tags, log_level, with_cure,
+    self, AgentConfig, Check, ConfigError, Kept, Mark, Origin, Origins, Setting, Settings, Slot,
+    StartPlan, TAGS_TWICE, banner, duration, encode_keys, encode_tags, log_level, with_cure,
 };
 use crate::args::FlagError;
 use crate::{first_process, help, ui};
@@ -132,7 +132,7 @@ fn run(config: AgentConfig, words: Vec<OsString>) -> ExitCode {
     kept.lines
         .extend(notes.iter().map(|note| (Level::Warn, note.clone())));
     raise_descriptor_limit();
-    let public = without_secrets(&settings);
+    let public = hide_secrets(&settings, &RandomState::new());
     let agent = match Driver::start(options(settings, live, plan, kept, words)) {
         Ok(agent) => agent,
         Err(error) => return refuse(&notes, error.to_string(), &public, &origins),
@@ -190,7 +190,7 @@ fn show(
             },
         );
     }
-    ui::print(agent::listing(&settings, &origins));
+    ui::print(agent::listing(&settings, &origins, plan.profile));
     show_notes(&settings.check_warnings(&live.event_handlers));
     let problems = settings.check_host(plan);
     problems
@@ -305,26 +305,7 @@ fn node_config(config: &Settings, plan: &StartPlan) -> Config {
         let [pmin, pmax, pcur, dmin, dmax, _] = Versions::CURRENT.0;
         node.versions = Versions([pmin, pmax, pcur, dmin, dmax, protocol]);
     }
-    // The original has no maximum for durations and query sizes. Values above our maximum are
-    // reduced, which makes no practical difference.
-    let bounded = |nanos: i64| duration(nanos).min(limits::DURATION_MAX);
-    let bytes = |limit: i64| usize::try_from(limit).unwrap_or(0);
-    if config.refused_grace != 0 {
-        node.swim.refused_grace = bounded(config.refused_grace);
-    }
-    tune_gossip(config, &mut node.swim);
-    node.serf.broadcast_timeout = bounded(config.broadcast_timeout);
-    node.serf.reconnect_interval = bounded(config.reconnect_interval);
-    node.serf.reconnect_timeout = bounded(config.reconnect_timeout);
-    node.serf.tombstone_timeout = bounded(config.tombstone_timeout);
-    node.serf.user_event_bytes = bytes(config.user_event_size_limit);
-    node.serf.query_bytes = bytes(config.query_size_limit).clamp(1, limits::QUERY_BYTES_MAX);
-    node.serf.query_response_bytes =
-        bytes(config.query_response_size_limit).clamp(1, limits::QUERY_BYTES_MAX);
-    node.serf.resolve_conflicts = !config.disable_name_resolution;
-    node.serf.key_queries = !config.disable_key_queries;
-    node.serf.coordinates = !config.disable_coordinates;
-    node.serf.validate_names = config.validate_node_names;
+    config.apply(&mut node);
     node.serf.coalesce = Some(Coalesce::AGENT);
     node.serf.snapshot = Some(SnapshotConfig {
         rejoin_after_leave: config.rejoin_after_leave,
@@ -332,46 +313,13 @@ fn node_config(config: &Settings, plan: &StartPlan) -> Config {
     if !config.retry_join.is_empty() {
         node.serf.retry_join = Some(RetryJoin {
             targets: targets(config.retry_join.clone()),
-            interval: bounded(config.retry_interval),
+            interval: duration(config.retry_interval).min(limits::DURATION_MAX),
             // A negative number means no limit, like 0.
             max: u32::try_from(config.retry_max_attempts.max(0)).unwrap_or(u32::MAX),
             replay: config.replay_on_join,
         });
     }
     node
-}
-
-/// Applies the settings of the object `gossip`. The core checks their ranges.
-fn tune_gossip(config: &Settings, swim: &mut SwimConfig) {
-    for (set, value) in [
-        (config.gossip_probe_interval, &mut swim.probe_interval),
-        (config.gossip_probe_timeout, &mut swim.probe_timeout),
-        (config.gossip_gossip_interval, &mut swim.gossip_interval),
-        (config.gossip_gossip_to_dead, &mut swim.gossip_to_dead),
-        (
-            config.gossip_push_pull_interval,
-            &mut swim.push_pull_interval,
-        ),
-        (config.gossip_dead_reclaim, &mut swim.dead_reclaim),
-    ] {
-        if set != 0 {
-            *value = duration(set);
-        }
-    }
-    for (set, value) in [
-        (config.gossip_indirect_checks, &mut swim.indirect_checks),
-        (config.gossip_suspicion_mult, &mut swim.suspicion_mult),
-        (
-            config.gossip_suspicion_max_mult,
-            &mut swim.suspicion_max_mult,
-        ),
-        (config.gossip_gossip_nodes, &mut swim.gossip_nodes),
-        (config.gossip_retransmit_mult, &mut swim.retransmit_mult),
-    ] {
-        if set != 0 {
-            *value = u32::try_from(set).unwrap_or(u32::MAX);
-        }
-    }
 }
 
 /// Returns the files that the agent keeps.
@@ -419,22 +367,15 @@ fn targets(texts: Vec<String>) -> Vec<JoinTarget> {
         .collect()
 }
 
-/// Hashes the secret settings with a random key, to notice a change without keeping them.
-#[derive(Default)]
-struct Secrets(RandomState);
-
-impl Secrets {
-    fn of(&self, settings: &Settings) -> [u64; 2] {
-        [&settings.encrypt_key, &settings.rpc_auth].map(|secret| self.0.hash_one(secret))
+/// Returns the settings with a hash in place of each secret, to notice a change without keeping it.
+fn hide_secrets(settings: &Settings, hasher: &RandomState) -> Settings {
+    let mut hidden = settings.clone();
+    for setting in Setting::all().filter(|setting| setting.is(Mark::Secret)) {
+        if let Slot::Text(secret) = hidden.slot(&setting) {
+            *secret = hasher.hash_one(&*secret).to_string();
+        }
     }
-}
-
-fn without_secrets(settings: &Settings) -> Settings {
-    Settings {
-        encrypt_key: String::new(),
-        rpc_auth: String::new(),
-        ..settings.clone()
-    }
+    hidden
 }
 
 /// Returns a function that loads the configuration again.
@@ -444,10 +385,9 @@ fn without_secrets(settings: &Settings) -> Settings {
 ///
 /// Settings that have changed since the start but need a restart are named in the warnings.
 fn reloader(words: Vec<OsString>, started: &Settings, has_tags_file: bool) -> Reloader {
-    let secrets = Secrets::default();
-    let started_secrets = secrets.of(started);
+    let hasher = RandomState::new();
     // The agent must not hold keys and tokens that it no longer uses.
-    let started = without_secrets(started);
+    let started = hide_secrets(started, &hasher);
     let mut applied = started.clone();
     Box::new(move || {
         let AgentConfig {
@@ -458,23 +398,19 @@ fn reloader(words: Vec<OsString>, started: &Settings, has_tags_file: bool) -> Re
             ..
         } = AgentConfig::reload(&words).map_err(|error| vec![error.to_string()])?;
         warnings.extend(notes.into_iter().map(|note| format!("Warning: {note}")));
-        let waiting = settings
-            .changes(&started)
-            .filter(|setting| !setting.is_reloaded() && !setting.is_secret());
-        let hashes = secrets.of(&settings).into_iter().zip(started_secrets);
-        let secret = ["encrypt_key", "rpc_auth"].into_iter().zip(hashes);
-        let secret = secret
-            .filter(|(_, (now, before))| now != before)
-            .map(|(key, _)| key.to_owned());
-        let waiting = waiting.map(Setting::path).chain(secret);
-        warnings.extend(
-            waiting.map(|key| format!("'{key}' has changed: restart the agent to apply it")),
-        );
+        let mut accepted = hide_secrets(&settings, &hasher);
+        let waiting = accepted.changes(&started);
+        for setting in waiting.filter(|setting| !setting.is(Mark::Reloaded)) {
+            let key = setting.path();
+            warnings.push(format!(
+                "'{key}' has changed: restart the agent to apply it"
+            ));
+        }
         if has_tags_file && !settings.tags.is_empty() {
             warnings.push(format!("Failed to update tags: {TAGS_TWICE}"));
         }
         let log_level = log_level(&settings.log_level);
-        let mut accepted = without_secrets(&settings);
+
         if log_level.is_err() {
             accepted.log_level.clone_from(&applied.log_level);
         }
@@ -484,8 +420,8 @@ fn reloader(words: Vec<OsString>, started: &Settings, has_tags_file: bool) -> Re
         }
         let changed = accepted
             .changes(&applied)
-            .filter(|setting| setting.is_reloaded())
-            .map(Setting::path)
+            .filter(|setting| setting.is(Mark::Reloaded))
+            .map(|setting| setting.path())
             .collect();
         applied = accepted;
         let tags = (!has_tags_file).then_some(settings.tags);

@@ -8,3 +8,4 @@ pub mod event;
 pub mod io;
 pub mod log;
 pub(crate) mod measurement;
+pub mod settings;

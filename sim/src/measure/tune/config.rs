@@ -2,19 +2,10 @@
 //! 3).
 
 use serde_json::{Map, Value};
+use villein_core::settings::{self, OBJECTS, Setting, Tunable};
 
 use crate::scenario::utf8;
 use crate::units::nanos;
-
-/// Settings of an agent that do not affect the measurements. [`AgentSettings::take`] has the
-/// others.
-const WITHOUT_EFFECT: &str = "
-    node_name bind interface advertise discover mdns event_handlers event_handler_timeout event_handler_concurrency
-    start_join replay_on_join log_level log_format protocol role rpc_addr rpc_auth rpc_auth_file snapshot_path
-    rejoin_after_leave tags tags_file enable_syslog syslog_facility retry_join retry_max_attempts retry_interval
-    leave_on_terminate skip_leave_on_interrupt disable_name_resolution disable_key_queries metrics_addr metrics_members statsite_addr statsd_addr
-    validate_node_names record record_limit label msgpackusenewtimeformat
-";
 
 /// Settings that affect the measurements: lines of a scenario's `[cluster]` and its `config`, and a
 /// summary.
@@ -81,24 +72,6 @@ impl AgentSettings {
                     .ok_or_else(|| format!("{key} must be true or false"))?;
                 self.cluster.push(format!("compress = {on}"));
             }
-            "reconnect_interval" | "reconnect_timeout" | "tombstone_timeout"
-            | "broadcast_timeout" | "refused_grace" => {
-                let time = value
-                    .as_str()
-                    .ok_or_else(|| format!("{key} must be a time such as \"30s\""))?;
-                nanos(time).map_err(|problem| format!("{key}: {problem}"))?;
-                self.config.push(format!("{name} = \"{time}\""));
-                self.shown
-                    .push(format!("{} {time}", name.replace('_', " ")));
-            }
-            "user_event_size_limit" | "query_size_limit" | "query_response_size_limit" => {
-                let bytes = value.as_u64().filter(|bytes| *bytes > 0);
-                let bytes = bytes.ok_or_else(|| format!("{key} must be a number of bytes"))?;
-                self.config.push(format!(
-                    "{} = {bytes}",
-                    name.replace("_size_limit", "_bytes")
-                ));
-            }
             "gossip" => {
                 let values = value
                     .as_object()
@@ -114,18 +87,46 @@ impl AgentSettings {
                         .map(|(name, value)| format!("{} {value}", name.replace('_', " "))),
                 );
             }
-            "disable_coordinates" => {
-                let off = value
-                    .as_bool()
-                    .ok_or_else(|| format!("{key} must be true or false"))?;
-                self.config.push(format!("coordinates = {}", !off));
-                self.shown.extend(off.then(|| "no coordinates".to_owned()));
-            }
-            _ if WITHOUT_EFFECT.split_whitespace().any(|known| known == name) => {}
+            _ if OBJECTS.contains(&name) => {}
             _ => {
-                return Err(format!(
-                    "unknown key \"{key}\": expected a key of an agent's configuration file"
-                ));
+                let setting = Setting::all().find(|setting| setting.place() == ("", name));
+                let setting = setting.ok_or_else(|| {
+                    format!(
+                        "unknown key \"{key}\": expected a key of an agent's configuration file"
+                    )
+                })?;
+                // The other settings do not affect the measurements.
+                if let Some(tunable) = setting.tunable() {
+                    self.tune(tunable, key, value)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies a setting of the protocol.
+    fn tune(&mut self, tunable: &Tunable, key: &str, value: &Value) -> Result<(), String> {
+        let (name, words) = (tunable.name, tunable.name.replace('_', " "));
+        let wrong = |form| format!("{key} must be {form}");
+        match tunable.example() {
+            settings::Value::Time(_) => {
+                let time = value
+                    .as_str()
+                    .ok_or_else(|| wrong("a time such as \"30s\""))?;
+                nanos(time).map_err(|problem| format!("{key}: {problem}"))?;
+                self.config.push(format!("{name} = \"{time}\""));
+                self.shown.push(format!("{words} {time}"));
+            }
+            settings::Value::Flag(default) => {
+                if value.as_bool().ok_or_else(|| wrong("true or false"))? {
+                    self.config.push(format!("{name} = {}", !default));
+                    self.shown.extend(default.then(|| format!("no {words}")));
+                }
+            }
+            _ => {
+                let number = value.as_u64().filter(|number| *number > 0);
+                let number = number.ok_or_else(|| wrong("a number above 0"))?;
+                self.config.push(format!("{name} = {number}"));
             }
         }
         Ok(())

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use villein_core::config::{Coalesce, Lifeguard, NackTiming, SerfConfig, SwimConfig};
-
 use toml::de::DeTable;
+use villein_core::config::{Coalesce, Lifeguard, NackTiming, SerfConfig, SwimConfig};
+use villein_core::settings::{self, Range, Tunable};
 
 use super::read::{ScenarioError, Source, Table, Value};
 use crate::units::nanos;
@@ -26,9 +26,20 @@ pub(super) fn apply(
             swim.refused_grace = Duration::ZERO;
         }
     }
-    durations(table, swim, serf)?;
-    numbers(table, swim, serf)?;
-    switches(table, swim, serf)?;
+    for tunable in Tunable::all() {
+        if let Some(value) = table.take(tunable.name) {
+            let number = match (tunable.example(), tunable.range) {
+                (settings::Value::Time(_), _) => value.parsed(nanos)?,
+                (settings::Value::Flag(_), _) => value.flag()?.into(),
+                (_, Range::Within(min, max)) => {
+                    value.number(min as i64, max as i64)?.unsigned_abs()
+                }
+                _ => small(&value)?.into(),
+            };
+            (tunable.set)(swim, serf, number);
+        }
+    }
+    nack_timing(table, swim)?;
     if let Some(value) = table.take("coalesce") {
         serf.coalesce = coalesce(&value)?;
     }
@@ -57,67 +68,6 @@ pub(crate) fn settings(
     Ok(())
 }
 
-fn durations(
-    table: &Table<'_>,
-    swim: &mut SwimConfig,
-    serf: &mut SerfConfig,
-) -> Result<(), ScenarioError> {
-    let fields = [
-        ("stream_timeout", &mut swim.stream_timeout),
-        ("push_pull_interval", &mut swim.push_pull_interval),
-        ("probe_timeout", &mut swim.probe_timeout),
-        ("probe_interval", &mut swim.probe_interval),
-        ("gossip_interval", &mut swim.gossip_interval),
-        ("gossip_to_dead", &mut swim.gossip_to_dead),
-        ("dead_reclaim", &mut swim.dead_reclaim),
-        ("tombstone", &mut swim.tombstone),
-        ("refused_grace", &mut swim.refused_grace),
-        ("broadcast_timeout", &mut serf.broadcast_timeout),
-        ("leave_propagate_delay", &mut serf.leave_propagate_delay),
-        ("reap_interval", &mut serf.reap_interval),
-        ("reconnect_interval", &mut serf.reconnect_interval),
-        ("reconnect_timeout", &mut serf.reconnect_timeout),
-        ("tombstone_timeout", &mut serf.tombstone_timeout),
-        ("recent_intent_timeout", &mut serf.recent_intent_timeout),
-        ("queue_check_interval", &mut serf.queue_check_interval),
-    ];
-    set(table, fields, |value| {
-        value.parsed(nanos).map(Duration::from_nanos)
-    })
-}
-
-fn numbers(
-    table: &Table<'_>,
-    swim: &mut SwimConfig,
-    serf: &mut SerfConfig,
-) -> Result<(), ScenarioError> {
-    let fields = [
-        ("indirect_checks", &mut swim.indirect_checks),
-        ("retransmit_mult", &mut swim.retransmit_mult),
-        ("suspicion_mult", &mut swim.suspicion_mult),
-        ("suspicion_max_mult", &mut swim.suspicion_max_mult),
-        ("gossip_nodes", &mut swim.gossip_nodes),
-        ("query_timeout_mult", &mut serf.query_timeout_mult),
-    ];
-    set(table, fields, small)?;
-    let fields = [
-        ("packet_bytes", &mut swim.packet_bytes),
-        ("user_event_bytes", &mut serf.user_event_bytes),
-        ("query_bytes", &mut serf.query_bytes),
-        ("query_response_bytes", &mut serf.query_response_bytes),
-    ];
-    set(table, fields, |value| {
-        small(value).map(|number| number as usize)
-    })?;
-    if let Some(value) = table.take("awareness_max") {
-        swim.lifeguard.awareness_max = u8::try_from(value.number(1, 64)?).unwrap_or(u8::MAX);
-    }
-    if let Some(value) = table.take("confirmations_needed") {
-        swim.lifeguard.confirmations_needed = u8::try_from(value.number(0, 8)?).ok();
-    }
-    Ok(())
-}
-
 /// Parses the value of each key that the table has into its field.
 pub(super) fn set<T, const N: usize>(
     table: &Table<'_>,
@@ -137,27 +87,7 @@ pub(super) fn small(value: &Value<'_>) -> Result<u32, ScenarioError> {
     Ok(u32::try_from(value.number(0, i64::from(u32::MAX))?).unwrap_or(u32::MAX))
 }
 
-fn switches(
-    table: &Table<'_>,
-    swim: &mut SwimConfig,
-    serf: &mut SerfConfig,
-) -> Result<(), ScenarioError> {
-    let fields = [
-        ("stream_ping", &mut swim.stream_ping),
-        ("awareness", &mut swim.lifeguard.awareness),
-        ("scale_timeout", &mut swim.lifeguard.scale_timeout),
-        ("confirmations", &mut swim.lifeguard.confirmations),
-        ("buddy", &mut swim.lifeguard.buddy),
-        ("hearsay_confirms", &mut swim.lifeguard.hearsay_confirms),
-        (
-            "confirmation_copies",
-            &mut swim.lifeguard.confirmation_copies,
-        ),
-        ("ask_first", &mut swim.lifeguard.ask_first),
-        ("resolve_conflicts", &mut serf.resolve_conflicts),
-        ("coordinates", &mut serf.coordinates),
-    ];
-    set(table, fields, |value| value.flag())?;
+fn nack_timing(table: &Table<'_>, swim: &mut SwimConfig) -> Result<(), ScenarioError> {
     let permille = |value: Value<'_>| {
         value
             .number(0, 1000)
