@@ -3,7 +3,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use super::codec::{BodyKind, write_request};
+use super::codec::{BodyKind, read_header, write_request};
 use super::{Body, Request, texts};
 use crate::formats::msgpack::{Limits, ReadError, Reader, Scan, Value};
 
@@ -90,7 +90,7 @@ impl Client {
             return Ok(None);
         }
         let mut reader = Reader::new(&self.input, LIMITS);
-        match Self::read(&self.waiting, &self.subscribed, &mut reader) {
+        match self.read(&mut reader) {
             Ok(incoming) => {
                 let bytes = reader.position();
                 self.input.drain(..bytes.min(self.input.len()));
@@ -125,7 +125,7 @@ impl Client {
             }
             let mut reader = Reader::new(&self.input, LIMITS);
             let (seq, error) = read_header(&mut reader)?;
-            match Self::follows(&self.waiting, &self.subscribed, seq, &error) {
+            match self.follows(seq, &error) {
                 Follows::Body(BodyKind::None) => return Ok(true),
                 Follows::Body(_) | Follows::Record => {
                     begin = *self.header.insert(reader.position())
@@ -134,13 +134,9 @@ impl Client {
         }
     }
 
-    fn read(
-        waiting: &BTreeMap<u64, BodyKind>,
-        subscribed: &BTreeSet<u64>,
-        reader: &mut Reader<'_>,
-    ) -> Result<Incoming, ReadError> {
+    fn read(&self, reader: &mut Reader<'_>) -> Result<Incoming, ReadError> {
         let (seq, error) = read_header(reader)?;
-        Ok(match Self::follows(waiting, subscribed, seq, &error) {
+        Ok(match self.follows(seq, &error) {
             Follows::Body(kind) => Incoming::Reply {
                 seq,
                 error,
@@ -153,14 +149,9 @@ impl Client {
         })
     }
 
-    fn follows(
-        waiting: &BTreeMap<u64, BodyKind>,
-        subscribed: &BTreeSet<u64>,
-        seq: u64,
-        error: &[u8],
-    ) -> Follows {
+    fn follows(&self, seq: u64, error: &[u8]) -> Follows {
         // A reply comes before every record of the same number.
-        match waiting.get(&seq) {
+        match self.waiting.get(&seq) {
             Some(_) if REFUSALS.iter().any(|text| error == text.as_bytes()) => {
                 Follows::Body(BodyKind::None)
             }
@@ -168,7 +159,7 @@ impl Client {
                 Follows::Body(BodyKind::None)
             }
             Some(kind) => Follows::Body(*kind),
-            None if subscribed.contains(&seq) => Follows::Record,
+            None if self.subscribed.contains(&seq) => Follows::Record,
             None => Follows::Body(BodyKind::None),
         }
     }
@@ -178,19 +169,6 @@ impl Client {
 enum Follows {
     Body(BodyKind),
     Record,
-}
-
-/// Reads a header: the request number and the error text.
-fn read_header(reader: &mut Reader<'_>) -> Result<(u64, Vec<u8>), ReadError> {
-    let (mut seq, mut error) = (0, Vec::new());
-    reader.structure(&["Error", "Seq"], |reader, field| {
-        match field {
-            "Error" => error = reader.text()?.to_vec(),
-            _ => seq = reader.uint()?,
-        }
-        Ok(())
-    })?;
-    Ok((seq, error))
 }
 
 /// Returns `true` if an error reply has no body, even if a successful one has (rpc.md 6).

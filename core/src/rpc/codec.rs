@@ -1,12 +1,16 @@
 //! Encoding of headers and bodies. Struct fields are sorted by name (rpc.md 2).
+//! `formats/msgpack/structure.rs` explains the rows of the declarations.
 
 use alloc::vec::Vec;
 
 use super::{
-    Body, Coordinate, KeyOperation, KeyReport, Member, Pairs, Query, QueryRecord,
-    REQUEST_BYTES_MAX, Request, Rings, Stats, StreamEvent,
+    Body, Coordinate, KeyOperation, KeyReport, Member, Query, QueryRecord, REQUEST_BYTES_MAX,
+    Request, Rings, StreamEvent,
 };
-use crate::formats::msgpack::{Dialect, Limits, ReadError, Reader, Writer};
+use crate::formats::msgpack::{
+    Dialect, Encode, Limits, Optional, ReadError, Reader, Writer, WrittenBy, nil_if_empty,
+    read_fields, structure,
+};
 
 /// Limits for decoding requests.
 pub(super) const LIMITS: Limits = Limits {
@@ -28,537 +32,272 @@ impl Header {
             *self = Self::default();
             return Ok(());
         }
-        reader.structure(&["Command", "Seq"], |reader, field| {
-            match field {
-                "Command" => self.command = reader.text()?.to_vec(),
-                _ => self.seq = reader.uint()?,
-            }
-            Ok(())
-        })
+        read_fields!(reader,
+            0 b"Command" => self.command = text(reader)?,
+            1 b"Seq" => self.seq = reader.uint()?,
+        )
     }
 }
 
-/// A command that this server supports.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum CommandName {
-    Handshake,
-    Auth,
-    Event,
-    ForceLeave,
-    Join,
-    Members,
-    MembersFiltered,
-    Tags,
-    Stream,
-    Monitor,
-    Stop,
-    Leave,
-    Query,
-    Respond,
-    Key(KeyOperation),
-    Stats,
-    GetCoordinate,
+/// Declares the commands: the name on the wire, the variant of [`Request`], and the rows of the
+/// body if there is one. Queries and key operations are not in the table, because the fields of
+/// their variants are not those of their bodies.
+macro_rules! commands {
+    ($($name:literal => $variant:ident $({$(
+        $position:literal $key:literal $field:ident:
+            $($read:ident)::+ $(($argument:expr))? $(=> $convert:path)?,
+    )*})?,)*) => {
+        /// A command that this server supports.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub(super) enum CommandName {
+            $($variant,)*
+            Query,
+            Key(KeyOperation),
+        }
+
+        impl CommandName {
+            /// Parses the name of a command. Names are case-sensitive. Returns `None` if the
+            /// command is unknown.
+            pub(super) fn parse(name: &[u8]) -> Option<Self> {
+                match str::from_utf8(name).ok()? {
+                    $($name => Some(Self::$variant),)*
+                    "query" => Some(Self::Query),
+                    name => KeyOperation::ALL
+                        .into_iter()
+                        .find(|operation| operation.command() == name)
+                        .map(Self::Key),
+                }
+            }
+
+            /// Reads the body for the command. A nil body means that all fields are zero.
+            pub(super) fn read_body(self, reader: &mut Reader<'_>) -> Result<Request, ReadError> {
+                Ok(match self {
+                    $(Self::$variant => {
+                        $(
+                            $(let mut $field = Default::default();)*
+                            read_fields!(reader, $(
+                                $position $key => $field = $($read)::+(reader, $($argument)?)?,
+                            )*)?;
+                        )?
+                        Request::$variant $({ $($field),* })?
+                    })*
+                    Self::Query => Request::Query(Query::read(reader)?),
+                    Self::Key(operation) => {
+                        let key = self.has_body().then(|| reader.only_field(b"Key", text));
+                        let key = key.transpose()?.unwrap_or_default();
+                        Request::Key { operation, key }
+                    }
+                })
+            }
+        }
+
+        impl Request {
+            /// Returns the name of the command on the wire.
+            pub const fn command(&self) -> &'static str {
+                match self {
+                    $(Self::$variant { .. } => $name,)*
+                    Self::Query(_) => "query",
+                    Self::Key { operation, .. } => operation.command(),
+                }
+            }
+
+            fn write_body(&self, w: &mut Writer) {
+                match self {
+                    $(Self::$variant $({ $($field),* })? => {
+                        $(w.structure()$(.field($key, $($convert)?($field)))*;)?
+                    })*
+                    Self::Query(query) => query.encode(w),
+                    Self::Key { operation, .. } if operation.is_question() => {}
+                    Self::Key { key, .. } => _ = w.structure().field(b"Key", key),
+                }
+            }
+        }
+    };
+}
+
+commands! {
+    "handshake" => Handshake {
+        0 b"Version" version: handshake_version,
+    },
+    "auth" => Auth {
+        0 b"AuthKey" key: text,
+    },
+    "event" => Event {
+        2 b"Coalesce" coalesce: Reader::boolean,
+        0 b"Name" name: text,
+        1 b"Payload" payload: Reader::blob => blob_or_nil,
+    },
+    "force-leave" => ForceLeave {
+        0 b"Node" node: text,
+        1 b"Prune" prune: Reader::boolean,
+    },
+    "join" => Join {
+        0 b"Existing" existing: Reader::list(text) => nil_if_empty,
+        1 b"Replay" replay: Reader::boolean,
+    },
+    "members" => Members,
+    "members-filtered" => MembersFiltered {
+        3 b"Encodings" encodings: Reader::boolean => omit_false,
+        2 b"Name" name: text,
+        1 b"Status" status: text,
+        0 b"Tags" tags: map(text),
+    },
+    "tags" => Tags {
+        1 b"DeleteTags" delete: Reader::list(text) => nil_if_empty,
+        0 b"Tags" tags: map(text),
+    },
+    "stream" => Stream {
+        0 b"Type" kind: text,
+    },
+    "monitor" => Monitor {
+        0 b"LogLevel" level: text,
+    },
+    "stop" => Stop {
+        0 b"Stop" seq: Reader::uint,
+    },
+    "leave" => Leave,
+    "respond" => Respond {
+        0 b"ID" id: Reader::uint,
+        1 b"Payload" payload: Reader::blob => blob_or_nil,
+    },
+    "stats" => Stats,
+    "get-coordinate" => GetCoordinate {
+        0 b"Node" node: text,
+    },
 }
 
 impl CommandName {
-    /// Parses the name of a command. Names are case-sensitive. Returns `None` if the command is
-    /// unknown.
-    pub(super) fn parse(name: &[u8]) -> Option<Self> {
-        Some(match name {
-            b"handshake" => Self::Handshake,
-            b"auth" => Self::Auth,
-            b"event" => Self::Event,
-            b"force-leave" => Self::ForceLeave,
-            b"join" => Self::Join,
-            b"members" => Self::Members,
-            b"members-filtered" => Self::MembersFiltered,
-            b"tags" => Self::Tags,
-            b"stream" => Self::Stream,
-            b"monitor" => Self::Monitor,
-            b"stop" => Self::Stop,
-            b"leave" => Self::Leave,
-            b"query" => Self::Query,
-            b"respond" => Self::Respond,
-            b"install-key" => Self::Key(KeyOperation::Install),
-            b"use-key" => Self::Key(KeyOperation::Use),
-            b"remove-key" => Self::Key(KeyOperation::Remove),
-            b"list-keys" => Self::Key(KeyOperation::List),
-            b"key-status" => Self::Key(KeyOperation::Status),
-            b"stats" => Self::Stats,
-            b"get-coordinate" => Self::GetCoordinate,
-            _ => return None,
-        })
-    }
-
     /// Returns `true` if a request with this command has a body.
     pub(super) const fn has_body(self) -> bool {
         !(matches!(self, Self::Members | Self::Leave | Self::Stats)
             || matches!(self, Self::Key(operation) if operation.is_question()))
     }
+}
 
-    /// Reads the body for the command. A nil body means that all fields are zero.
-    pub(super) fn read_body(self, reader: &mut Reader<'_>) -> Result<Request, ReadError> {
-        match self {
-            Self::Members => Ok(Request::Members),
-            Self::Leave => Ok(Request::Leave),
-            Self::Stats => Ok(Request::Stats),
-            Self::Key(operation) if operation.is_question() => Ok(Request::Key {
-                operation,
-                key: Vec::new(),
-            }),
-            Self::Key(operation) => Ok(Request::Key {
-                operation,
-                key: read_one(reader, "Key")?,
-            }),
-            Self::Auth => Ok(Request::Auth {
-                key: read_one(reader, "AuthKey")?,
-            }),
-            Self::Stream => Ok(Request::Stream {
-                kind: read_one(reader, "Type")?,
-            }),
-            Self::Monitor => Ok(Request::Monitor {
-                level: read_one(reader, "LogLevel")?,
-            }),
-            Self::GetCoordinate => Ok(Request::GetCoordinate {
-                node: read_one(reader, "Node")?,
-            }),
-            Self::Handshake => {
-                let mut version = 0;
-                reader.structure(&["Version"], |reader, _| {
-                    let wide = reader.int()?;
-                    version = i32::try_from(wide)
-                        .map_err(|_| ReadError::Invalid("a version of 32 bits is wanted"))?;
-                    Ok(())
-                })?;
-                Ok(Request::Handshake { version })
-            }
-            Self::Stop => {
-                let mut seq = 0;
-                reader.structure(&["Stop"], |reader, _| reader.uint().map(|stop| seq = stop))?;
-                Ok(Request::Stop { seq })
-            }
-            Self::Event => read_event(reader),
-            Self::ForceLeave => read_force_leave(reader),
-            Self::Join => read_join(reader),
-            Self::MembersFiltered => read_members_filtered(reader),
-            Self::Tags => read_tags(reader),
-            Self::Query => read_query(reader),
-            Self::Respond => read_respond(reader),
-        }
+structure! {
+    Query {
+        0 b"FilterNodes" filter_nodes: Reader::list(text) => nil_if_empty,
+        1 b"FilterTags" filter_tags: map(text) => nil_if_empty,
+        5 b"Name" name: text,
+        6 b"Payload" payload: Reader::blob => blob_or_nil,
+        3 b"RelayFactor" relay_factor: Reader::narrow("a relay factor of 8 bits is wanted"),
+        2 b"RequestAck" request_ack: Reader::boolean,
+        4 b"Timeout" timeout: Reader::int,
     }
 }
 
-fn read_one(reader: &mut Reader<'_>, field: &str) -> Result<Vec<u8>, ReadError> {
-    let mut text = Vec::new();
-    reader.structure(&[field], |reader, _| {
-        reader.text().map(|value| text = value.to_vec())
-    })?;
-    Ok(text)
-}
-
-fn read_event(reader: &mut Reader<'_>) -> Result<Request, ReadError> {
-    let (mut name, mut payload, mut coalesce) = (Vec::new(), None, false);
-    reader.structure(&["Name", "Payload", "Coalesce"], |reader, field| {
-        match field {
-            "Name" => name = reader.text()?.to_vec(),
-            "Payload" => payload = reader.blob()?,
-            _ => coalesce = reader.boolean()?,
-        }
-        Ok(())
-    })?;
-    Ok(Request::Event {
-        name,
-        payload,
-        coalesce,
-    })
-}
-
-fn read_force_leave(reader: &mut Reader<'_>) -> Result<Request, ReadError> {
-    let (mut node, mut prune) = (Vec::new(), false);
-    reader.structure(&["Node", "Prune"], |reader, field| {
-        match field {
-            "Node" => node = reader.text()?.to_vec(),
-            _ => prune = reader.boolean()?,
-        }
-        Ok(())
-    })?;
-    Ok(Request::ForceLeave { node, prune })
-}
-
-fn read_join(reader: &mut Reader<'_>) -> Result<Request, ReadError> {
-    let (mut existing, mut replay) = (Vec::new(), false);
-    reader.structure(&["Existing", "Replay"], |reader, field| {
-        match field {
-            "Existing" => existing = read_texts(reader)?,
-            _ => replay = reader.boolean()?,
-        }
-        Ok(())
-    })?;
-    Ok(Request::Join { existing, replay })
-}
-
-fn read_members_filtered(reader: &mut Reader<'_>) -> Result<Request, ReadError> {
-    let (mut tags, mut status, mut name, mut encodings) =
-        (Vec::new(), Vec::new(), Vec::new(), false);
-    reader.structure(&["Tags", "Status", "Name", "Encodings"], |reader, field| {
-        match field {
-            "Tags" => tags = read_pairs(reader)?,
-            "Status" => status = reader.text()?.to_vec(),
-            "Name" => name = reader.text()?.to_vec(),
-            _ => encodings = reader.boolean()?,
-        }
-        Ok(())
-    })?;
-    Ok(Request::MembersFiltered {
-        tags,
-        status,
-        name,
-        encodings,
-    })
-}
-
-fn read_tags(reader: &mut Reader<'_>) -> Result<Request, ReadError> {
-    let (mut tags, mut delete) = (Vec::new(), Vec::new());
-    reader.structure(&["Tags", "DeleteTags"], |reader, field| {
-        match field {
-            "Tags" => tags = read_pairs(reader)?,
-            _ => delete = read_texts(reader)?,
-        }
-        Ok(())
-    })?;
-    Ok(Request::Tags { tags, delete })
-}
-
-fn read_query(reader: &mut Reader<'_>) -> Result<Request, ReadError> {
-    let mut query = Query::default();
-    let fields = [
-        "FilterNodes",
-        "FilterTags",
-        "RequestAck",
-        "RelayFactor",
-        "Timeout",
-        "Name",
-        "Payload",
-    ];
-    reader.structure(&fields, |reader, field| {
-        match field {
-            "FilterNodes" => query.filter_nodes = read_texts(reader)?,
-            "FilterTags" => query.filter_tags = read_pairs(reader)?,
-            "RequestAck" => query.request_ack = reader.boolean()?,
-            "RelayFactor" => {
-                let wide = reader.uint()?;
-                query.relay_factor = u8::try_from(wide)
-                    .map_err(|_| ReadError::Invalid("a relay factor of 8 bits is wanted"))?;
-            }
-            "Timeout" => query.timeout = reader.int()?,
-            "Name" => query.name = reader.text()?.to_vec(),
-            _ => query.payload = reader.blob()?,
-        }
-        Ok(())
-    })?;
-    Ok(Request::Query(query))
-}
-
-fn read_respond(reader: &mut Reader<'_>) -> Result<Request, ReadError> {
-    let (mut id, mut payload) = (0, None);
-    reader.structure(&["ID", "Payload"], |reader, field| {
-        match field {
-            "ID" => id = reader.uint()?,
-            _ => payload = reader.blob()?,
-        }
-        Ok(())
-    })?;
-    Ok(Request::Respond { id, payload })
-}
-
-fn read_texts(reader: &mut Reader<'_>) -> Result<Vec<Vec<u8>>, ReadError> {
-    let mut texts = Vec::new();
-    for _ in 0..reader.array()? {
-        texts.push(reader.text()?.to_vec());
+structure! {
+    Member {
+        1 b"Addr" addr: bytes => blob,
+        10 b"DelegateCur" delegate[2]: version,
+        9 b"DelegateMax" delegate[1]: version,
+        8 b"DelegateMin" delegate[0]: version,
+        11 b"Encoding" encoding: present(text) => omit_none,
+        0 b"Name" name: text,
+        2 b"Port" port: Reader::narrow("a port is wanted"),
+        7 b"ProtocolCur" protocol[2]: version,
+        6 b"ProtocolMax" protocol[1]: version,
+        5 b"ProtocolMin" protocol[0]: version,
+        4 b"Status" status: text,
+        3 b"Tags" tags: map(text),
     }
-    Ok(texts)
 }
 
-fn read_pairs(reader: &mut Reader<'_>) -> Result<Pairs, ReadError> {
-    let mut pairs = Vec::new();
-    for _ in 0..reader.map()? {
-        let key = reader.text()?.to_vec();
-        pairs.push((key, reader.text()?.to_vec()));
+structure! {
+    KeyReport {
+        0 b"Keys" keys: unless_nil(|reader| map(reader, Reader::uint)),
+        1 b"Messages" messages: map(text),
+        2 b"NumErr" errors: Reader::uint,
+        3 b"NumNodes" nodes: Reader::uint,
+        4 b"NumResp" responses: Reader::uint,
+        5 b"Rings" rings: present(rings) => omit_none,
     }
-    Ok(pairs)
+}
+
+structure! {
+    Coordinate {
+        0 b"Adjustment" adjustment: Reader::float,
+        1 b"Error" error: Reader::float,
+        2 b"Height" height: Reader::float,
+        3 b"Vec" vec: Reader::list(Reader::float) => nil_if_empty,
+    }
 }
 
 /// Encodes a request: header and body.
 pub(super) fn write_request(seq: u64, request: &Request) -> Vec<u8> {
     let mut w = Writer::new(Dialect::Rpc);
-    w.map(2)
-        .text("Command")
-        .text(request.command())
-        .text("Seq")
-        .uint(seq);
-    match request {
-        Request::Members | Request::Leave | Request::Stats => &mut w,
-        Request::Key { operation, .. } if operation.is_question() => &mut w,
-        Request::Handshake { version } => w.map(1).text("Version").int(i64::from(*version)),
-        Request::Auth { key } => w.map(1).text("AuthKey").text(key),
-        Request::Event {
-            name,
-            payload,
-            coalesce,
-        } => {
-            w.map(3)
-                .text("Coalesce")
-                .boolean(*coalesce)
-                .text("Name")
-                .text(name);
-            w.text("Payload").optional_blob(payload.as_deref())
-        }
-        Request::ForceLeave { node, prune } => w
-            .map(2)
-            .text("Node")
-            .text(node)
-            .text("Prune")
-            .boolean(*prune),
-        Request::Join { existing, replay } => write_texts(w.map(2).text("Existing"), existing)
-            .text("Replay")
-            .boolean(*replay),
-        Request::MembersFiltered {
-            tags,
-            status,
-            name,
-            encodings,
-        } => {
-            if *encodings {
-                w.map(4).text("Encodings").boolean(true);
-            } else {
-                w.map(3);
-            }
-            w.text("Name").text(name).text("Status").text(status);
-            write_pairs(w.text("Tags"), tags)
-        }
-        Request::Tags { tags, delete } => {
-            write_texts(w.map(2).text("DeleteTags"), delete);
-            write_pairs(w.text("Tags"), tags)
-        }
-        Request::Stream { kind } => w.map(1).text("Type").text(kind),
-        Request::Monitor { level } => w.map(1).text("LogLevel").text(level),
-        Request::Stop { seq } => w.map(1).text("Stop").uint(*seq),
-        Request::Query(query) => write_query(&mut w, query),
-        Request::Respond { id, payload } => w
-            .map(2)
-            .text("ID")
-            .uint(*id)
-            .text("Payload")
-            .optional_blob(payload.as_deref()),
-        Request::Key { key, .. } => w.map(1).text("Key").text(key),
-        Request::GetCoordinate { node } => w.map(1).text("Node").text(node),
-    };
+    w.structure()
+        .field(b"Command", request.command())
+        .field(b"Seq", seq);
+    request.write_body(&mut w);
     w.finish()
-}
-
-fn write_query<'w>(w: &'w mut Writer, query: &Query) -> &'w mut Writer {
-    write_texts(w.map(7).text("FilterNodes"), &query.filter_nodes);
-    w.text("FilterTags");
-    if query.filter_tags.is_empty() {
-        w.nil();
-    } else {
-        write_pairs(w, &query.filter_tags);
-    }
-    w.text("Name")
-        .text(&query.name)
-        .text("Payload")
-        .optional_blob(query.payload.as_deref());
-    w.text("RelayFactor").uint(u64::from(query.relay_factor));
-    w.text("RequestAck")
-        .boolean(query.request_ack)
-        .text("Timeout")
-        .int(query.timeout)
-}
-
-/// Writes a list of texts. An empty list is written as nil, as by upstream's command line.
-fn write_texts<'w>(w: &'w mut Writer, texts: &[Vec<u8>]) -> &'w mut Writer {
-    if texts.is_empty() {
-        return w.nil();
-    }
-    w.array(texts.len());
-    for text in texts {
-        w.text(text);
-    }
-    w
-}
-
-fn write_pairs<'w>(w: &'w mut Writer, pairs: &[(Vec<u8>, Vec<u8>)]) -> &'w mut Writer {
-    w.map(pairs.len());
-    for (key, value) in pairs {
-        w.text(key).text(value);
-    }
-    w
 }
 
 /// Encodes a reply: header and body in one buffer.
 pub(super) fn write_reply(seq: u64, error: &[u8], body: &Body) -> Vec<u8> {
     let mut w = header(seq, error);
     match body {
-        Body::None => &mut w,
-        Body::Joined(contacted) => w.map(1).text("Num").int(*contacted),
-        Body::Members(members) => write_members(w.map(1), members),
-        Body::Stats(stats) => write_stats(&mut w, stats),
-        Body::Keys(report) => write_keys(&mut w, report),
-        Body::Coordinate(coordinate) => write_coordinate(&mut w, coordinate.as_ref()),
-    };
+        Body::None => {}
+        Body::Joined(contacted) => _ = w.structure().field(b"Num", contacted),
+        Body::Members(members) => _ = w.structure().field(b"Members", members),
+        Body::Stats(stats) => stats.encode(&mut w),
+        Body::Keys(report) => report.encode(&mut w),
+        Body::Coordinate(coordinate) => {
+            let zero = Coordinate::default();
+            w.structure()
+                .field(b"Coord", coordinate.as_ref().unwrap_or(&zero))
+                .field(b"Ok", coordinate.is_some());
+        }
+    }
     w.finish()
 }
 
 /// Starts a reply with its header. Both fields are always present (rpc.md 3).
 fn header(seq: u64, error: &[u8]) -> Writer {
     let mut w = Writer::new(Dialect::Rpc);
-    w.map(2).text("Error").text(error).text("Seq").uint(seq);
+    w.structure().field(b"Error", error).field(b"Seq", seq);
     w
 }
 
-fn write_members<'w>(w: &'w mut Writer, members: &[Member]) -> &'w mut Writer {
-    w.text("Members").array(members.len());
-    for member in members {
-        let ([pmin, pmax, pcur], [dmin, dmax, dcur]) = (member.protocol, member.delegate);
-        w.map(11_usize.saturating_add(usize::from(member.encoding.is_some())))
-            .text("Addr")
-            .blob(&member.addr);
-        for (key, value) in [
-            ("DelegateCur", dcur),
-            ("DelegateMax", dmax),
-            ("DelegateMin", dmin),
-        ] {
-            w.text(key).uint(u64::from(value));
-        }
-        if let Some(encoding) = &member.encoding {
-            w.text("Encoding").text(encoding);
-        }
-        w.text("Name")
-            .text(&member.name)
-            .text("Port")
-            .uint(u64::from(member.port));
-        for (key, value) in [
-            ("ProtocolCur", pcur),
-            ("ProtocolMax", pmax),
-            ("ProtocolMin", pmin),
-        ] {
-            w.text(key).uint(u64::from(value));
-        }
-        write_pairs(
-            w.text("Status").text(&member.status).text("Tags"),
-            &member.tags,
-        );
-    }
-    w
-}
-
-fn write_stats<'w>(w: &'w mut Writer, stats: &Stats) -> &'w mut Writer {
-    w.map(stats.len());
-    for (section, entries) in stats {
-        write_pairs(w.text(section), entries);
-    }
-    w
-}
-
-fn write_keys<'w>(w: &'w mut Writer, report: &KeyReport) -> &'w mut Writer {
-    w.map(if report.rings.is_some() { 6 } else { 5 })
-        .text("Keys");
-    match &report.keys {
-        None => _ = w.nil(),
-        Some(keys) => {
-            w.map(keys.len());
-            for (key, count) in keys {
-                w.text(key).uint(*count);
-            }
-        }
-    }
-    write_pairs(w.text("Messages"), &report.messages);
-    w.text("NumErr")
-        .uint(report.errors)
-        .text("NumNodes")
-        .uint(report.nodes)
-        .text("NumResp")
-        .uint(report.responses);
-    if let Some(rings) = &report.rings {
-        w.text("Rings").map(rings.len());
-        for (node, keys) in rings {
-            w.text(node);
-            match keys {
-                None => _ = w.nil(),
-                Some(keys) => _ = keys.iter().fold(w.array(keys.len()), |w, key| w.text(key)),
-            }
-        }
-    }
-    w
-}
-
-fn write_coordinate<'w>(w: &'w mut Writer, coordinate: Option<&Coordinate>) -> &'w mut Writer {
-    let zero = Coordinate::default();
-    let shown = coordinate.unwrap_or(&zero);
-    w.map(2)
-        .text("Coord")
-        .map(4)
-        .text("Adjustment")
-        .float(shown.adjustment);
-    w.text("Error")
-        .float(shown.error)
-        .text("Height")
-        .float(shown.height)
-        .text("Vec");
-    match coordinate {
-        None => _ = w.nil(),
-        Some(coordinate) => {
-            w.array(coordinate.vec.len());
-            for part in &coordinate.vec {
-                w.float(*part);
-            }
-        }
-    }
-    w.text("Ok").boolean(coordinate.is_some())
+/// Reads the header of a reply: the request number and the error text.
+pub(super) fn read_header(reader: &mut Reader<'_>) -> Result<(u64, Vec<u8>), ReadError> {
+    let (mut seq, mut error) = (0, Vec::new());
+    read_fields!(reader,
+        0 b"Error" => error = text(reader)?,
+        1 b"Seq" => seq = reader.uint()?,
+    )?;
+    Ok((seq, error))
 }
 
 /// Encodes a record of a stream. `id` is the number of a query on this connection.
 pub(super) fn write_event(seq: u64, event: &StreamEvent, id: u64) -> Vec<u8> {
     let mut w = header(seq, &[]);
+    let record = w.structure();
     match event {
         StreamEvent::Members { kind, members } => {
-            write_members(w.map(2).text("Event").text(kind), members)
+            record.field(b"Event", kind).field(b"Members", members)
         }
         StreamEvent::User {
             ltime,
             name,
             payload,
             coalesce,
-        } => {
-            w.map(5)
-                .text("Coalesce")
-                .boolean(*coalesce)
-                .text("Event")
-                .text("user")
-                .text("LTime")
-                .uint(*ltime);
-            w.text("Name")
-                .text(name)
-                .text("Payload")
-                .optional_blob(payload.as_deref())
-        }
+        } => record
+            .field(b"Coalesce", coalesce)
+            .field(b"Event", "user")
+            .field(b"LTime", ltime)
+            .field(b"Name", name)
+            .field(b"Payload", blob_or_nil(payload)),
         StreamEvent::Query {
             ltime,
             name,
             payload,
-        } => {
-            w.map(5)
-                .text("Event")
-                .text("query")
-                .text("ID")
-                .uint(id)
-                .text("LTime")
-                .uint(*ltime);
-            w.text("Name")
-                .text(name)
-                .text("Payload")
-                .optional_blob(payload.as_deref())
-        }
+        } => record
+            .field(b"Event", "query")
+            .field(b"ID", id)
+            .field(b"LTime", ltime)
+            .field(b"Name", name)
+            .field(b"Payload", blob_or_nil(payload)),
     };
     w.finish()
 }
@@ -566,7 +305,7 @@ pub(super) fn write_event(seq: u64, event: &StreamEvent, id: u64) -> Vec<u8> {
 /// Encodes a record of a monitor.
 pub(super) fn write_log(seq: u64, line: &[u8]) -> Vec<u8> {
     let mut w = header(seq, &[]);
-    w.map(1).text("Log").text(line);
+    w.structure().field(b"Log", line);
     w.finish()
 }
 
@@ -578,13 +317,10 @@ pub(super) fn write_query_record(seq: u64, record: &QueryRecord) -> Vec<u8> {
         QueryRecord::Done => (&[], None, "done"),
     };
     let mut w = header(seq, &[]);
-    w.map(3)
-        .text("From")
-        .text(from)
-        .text("Payload")
-        .optional_blob(payload)
-        .text("Type")
-        .text(kind);
+    w.structure()
+        .field(b"From", from)
+        .field(b"Payload", payload.map(blob))
+        .field(b"Type", kind);
     w.finish()
 }
 
@@ -632,33 +368,20 @@ impl BodyKind {
     pub(super) fn read(self, reader: &mut Reader<'_>) -> Result<Body, ReadError> {
         Ok(match self {
             Self::None => Body::None,
-            Self::Joined => {
-                let mut contacted = 0;
-                reader.structure(&["Num"], |reader, _| {
-                    reader.int().map(|num| contacted = num)
-                })?;
-                Body::Joined(contacted)
-            }
+            Self::Joined => Body::Joined(reader.only_field(b"Num", Reader::int)?),
             Self::Members => {
-                let mut members = Vec::new();
-                reader.structure(&["Members"], |reader, _| {
-                    for _ in 0..reader.array()? {
-                        members.push(read_member(reader)?);
-                    }
-                    Ok(())
-                })?;
-                Body::Members(members)
+                Body::Members(reader.only_field(b"Members", |reader| reader.list(Member::read))?)
             }
-            Self::Stats => {
-                let mut stats = Stats::new();
-                for _ in 0..reader.map()? {
-                    let section = reader.text()?.to_vec();
-                    stats.push((section, read_pairs(reader)?));
-                }
-                Body::Stats(stats)
+            Self::Stats => Body::Stats(map(reader, |section| map(section, text))?),
+            Self::Keys => Body::Keys(KeyReport::read(reader)?),
+            Self::Coordinate => {
+                let (mut coordinate, mut known) = (Coordinate::default(), false);
+                read_fields!(reader,
+                    0 b"Coord" => coordinate = Coordinate::read(reader)?,
+                    1 b"Ok" => known = reader.boolean()?,
+                )?;
+                Body::Coordinate(known.then_some(coordinate))
             }
-            Self::Keys => Body::Keys(read_keys(reader)?),
-            Self::Coordinate => Body::Coordinate(read_coordinate(reader)?),
         })
     }
 }
@@ -682,115 +405,61 @@ impl Body {
     }
 }
 
-fn read_member(reader: &mut Reader<'_>) -> Result<Member, ReadError> {
-    let mut member = Member::default();
-    let fields = [
-        "Name",
-        "Addr",
-        "Port",
-        "Tags",
-        "Status",
-        "ProtocolMin",
-        "ProtocolMax",
-        "ProtocolCur",
-        "DelegateMin",
-        "DelegateMax",
-        "DelegateCur",
-        "Encoding",
-    ];
-    let small = |reader: &mut Reader<'_>| {
-        u8::try_from(reader.uint()?)
-            .map_err(|_| ReadError::Invalid("a version of 8 bits is wanted"))
-    };
-    reader.structure(&fields, |reader, field| {
-        match field {
-            "Name" => member.name = reader.text()?.to_vec(),
-            "Addr" => member.addr = reader.blob()?.unwrap_or_default(),
-            "Port" => {
-                member.port = u16::try_from(reader.uint()?)
-                    .map_err(|_| ReadError::Invalid("a port is wanted"))?;
-            }
-            "Tags" => member.tags = read_pairs(reader)?,
-            "Status" => member.status = reader.text()?.to_vec(),
-            "ProtocolMin" => member.protocol[0] = small(reader)?,
-            "ProtocolMax" => member.protocol[1] = small(reader)?,
-            "ProtocolCur" => member.protocol[2] = small(reader)?,
-            "DelegateMin" => member.delegate[0] = small(reader)?,
-            "DelegateMax" => member.delegate[1] = small(reader)?,
-            "DelegateCur" => member.delegate[2] = small(reader)?,
-            _ => member.encoding = Some(reader.text()?.to_vec()),
-        }
-        Ok(())
-    })?;
-    Ok(member)
+/// A function that reads one value.
+type Read<'a, T> = fn(&mut Reader<'a>) -> Result<T, ReadError>;
+
+fn text(reader: &mut Reader<'_>) -> Result<Vec<u8>, ReadError> {
+    Ok(reader.text()?.to_vec())
 }
 
-fn read_keys(reader: &mut Reader<'_>) -> Result<KeyReport, ReadError> {
-    let mut report = KeyReport::default();
-    reader.structure(
-        &["Keys", "Messages", "NumErr", "NumNodes", "NumResp", "Rings"],
-        |reader, field| {
-            match field {
-                "Keys" if reader.nil()? => report.keys = None,
-                "Keys" => {
-                    let mut keys = Vec::new();
-                    for _ in 0..reader.map()? {
-                        let key = reader.text()?.to_vec();
-                        keys.push((key, reader.uint()?));
-                    }
-                    report.keys = Some(keys);
-                }
-                "Messages" => report.messages = read_pairs(reader)?,
-                "NumErr" => report.errors = reader.uint()?,
-                "NumNodes" => report.nodes = reader.uint()?,
-                "Rings" => report.rings = Some(read_rings(reader)?),
-                _ => report.responses = reader.uint()?,
-            }
-            Ok(())
-        },
-    )?;
-    Ok(report)
+fn bytes(reader: &mut Reader<'_>) -> Result<Vec<u8>, ReadError> {
+    Ok(reader.raw()?.into_owned())
 }
 
-fn read_rings(reader: &mut Reader<'_>) -> Result<Rings, ReadError> {
-    let mut rings = Rings::new();
+fn version(reader: &mut Reader<'_>) -> Result<u8, ReadError> {
+    reader.narrow("a version of 8 bits is wanted")
+}
+
+fn handshake_version(reader: &mut Reader<'_>) -> Result<i32, ReadError> {
+    i32::try_from(reader.int()?).map_err(|_| ReadError::Invalid("a version of 32 bits is wanted"))
+}
+
+fn rings(reader: &mut Reader<'_>) -> Result<Rings, ReadError> {
+    map(reader, |ring| unless_nil(ring, |keys| keys.list(text)))
+}
+
+/// Reads a map with text keys, in the order received.
+fn map<'a, T>(reader: &mut Reader<'a>, read: Read<'a, T>) -> Result<Vec<(Vec<u8>, T)>, ReadError> {
+    let mut pairs = Vec::new();
     for _ in 0..reader.map()? {
-        let node = reader.text()?.to_vec();
-        let answered = !reader.nil()?;
-        let mut keys = Vec::new();
-        if answered {
-            for _ in 0..reader.array()? {
-                keys.push(reader.text()?.to_vec());
-            }
-        }
-        rings.push((node, answered.then_some(keys)));
+        pairs.push((text(reader)?, read(reader)?));
     }
-    Ok(rings)
+    Ok(pairs)
 }
 
-fn read_coordinate(reader: &mut Reader<'_>) -> Result<Option<Coordinate>, ReadError> {
-    let (mut coordinate, mut known) = (Coordinate::default(), false);
-    reader.structure(&["Coord", "Ok"], |reader, field| {
-        if field == "Ok" {
-            known = reader.boolean()?;
-            return Ok(());
-        }
-        reader.structure(
-            &["Adjustment", "Error", "Height", "Vec"],
-            |reader, field| {
-                match field {
-                    "Adjustment" => coordinate.adjustment = reader.float()?,
-                    "Error" => coordinate.error = reader.float()?,
-                    "Height" => coordinate.height = reader.float()?,
-                    _ => {
-                        for _ in 0..reader.array()? {
-                            coordinate.vec.push(reader.float()?);
-                        }
-                    }
-                }
-                Ok(())
-            },
-        )
-    })?;
-    Ok(known.then_some(coordinate))
+/// Reads a value. Returns `None` if it is nil.
+fn unless_nil<'a, T>(reader: &mut Reader<'a>, read: Read<'a, T>) -> Result<Option<T>, ReadError> {
+    (!reader.nil()?).then(|| read(reader)).transpose()
+}
+
+/// Reads a field that is `None` only if it is missing.
+fn present<'a, T>(reader: &mut Reader<'a>, read: Read<'a, T>) -> Result<Option<T>, ReadError> {
+    read(reader).map(Some)
+}
+
+/// Marks bytes as a byte string, because they would otherwise be written as text.
+fn blob(bytes: &[u8]) -> impl Encode {
+    WrittenBy(|w| _ = w.blob(bytes))
+}
+
+fn blob_or_nil(bytes: &Option<Vec<u8>>) -> impl Encode {
+    bytes.as_deref().map(blob)
+}
+
+const fn omit_none<T>(value: &Option<T>) -> Optional<&T> {
+    Optional(value.as_ref())
+}
+
+fn omit_false(flag: &bool) -> Optional<bool> {
+    Optional(flag.then_some(true))
 }

@@ -192,9 +192,28 @@ pub enum KeyOperation {
 }
 
 impl KeyOperation {
+    const ALL: [Self; 5] = [
+        Self::Install,
+        Self::Use,
+        Self::Remove,
+        Self::List,
+        Self::Status,
+    ];
+
     /// Returns `true` if the operation changes nothing and therefore has no key.
     pub const fn is_question(self) -> bool {
         matches!(self, Self::List | Self::Status)
+    }
+
+    /// Returns the name of the command on the wire.
+    const fn command(self) -> &'static str {
+        match self {
+            Self::Install => "install-key",
+            Self::Use => "use-key",
+            Self::Remove => "remove-key",
+            Self::List => "list-keys",
+            Self::Status => "key-status",
+        }
     }
 }
 
@@ -229,10 +248,7 @@ pub struct Reply {
 impl Reply {
     /// Creates a successful reply without a body.
     pub const fn ok() -> Self {
-        Self {
-            error: Vec::new(),
-            body: Body::None,
-        }
+        Self::with(Body::None)
     }
 
     /// Creates a successful reply with a body.
@@ -400,48 +416,4 @@ pub enum QueryRecord {
     },
     /// The query has ended.
     Done,
-}
-
-impl Request {
-    /// Returns the name of the command on the wire.
-    pub const fn command(&self) -> &'static str {
-        match self {
-            Self::Handshake { .. } => "handshake",
-            Self::Auth { .. } => "auth",
-            Self::Event { .. } => "event",
-            Self::ForceLeave { .. } => "force-leave",
-            Self::Join { .. } => "join",
-            Self::Members => "members",
-            Self::MembersFiltered { .. } => "members-filtered",
-            Self::Tags { .. } => "tags",
-            Self::Stream { .. } => "stream",
-            Self::Monitor { .. } => "monitor",
-            Self::Stop { .. } => "stop",
-            Self::Leave => "leave",
-            Self::Query(_) => "query",
-            Self::Respond { .. } => "respond",
-            Self::Key {
-                operation: KeyOperation::Install,
-                ..
-            } => "install-key",
-            Self::Key {
-                operation: KeyOperation::Use,
-                ..
-            } => "use-key",
-            Self::Key {
-                operation: KeyOperation::Remove,
-                ..
-            } => "remove-key",
-            Self::Key {
-                operation: KeyOperation::List,
-                ..
-            } => "list-keys",
-            Self::Key {
-                operation: KeyOperation::Status,
-                ..
-            } => "key-status",
-            Self::Stats => "stats",
-            Self::GetCoordinate { .. } => "get-coordinate",
-        }
-    }
 }

@@ -1,6 +1,8 @@
 //! Bounds of received values that both encodings check before they copy a value.
 
-use super::WireError;
+use alloc::vec::Vec;
+
+use super::{Budget, Filter, WireError};
 use crate::base::limits;
 use crate::base::types::{Meta, Name};
 
@@ -31,6 +33,22 @@ pub(super) const fn event(name: &[u8], payload: &[u8]) -> Result<usize, WireErro
         Err(WireError::OutOfRange)
     } else {
         Ok(bytes)
+    }
+}
+
+/// Checks that a query may have one more filter, and counts the memory for it.
+pub(super) fn another_filter(filters: &Vec<Filter>, budget: &mut Budget) -> Result<(), WireError> {
+    if filters.len() >= limits::FILTERS_MAX {
+        return Err(WireError::OutOfRange);
+    }
+    budget.grow(filters)
+}
+
+/// Converts the announced number of entries in a list of a push/pull, if it is within the limit.
+pub(super) fn entries(count: impl TryInto<usize>) -> Result<usize, WireError> {
+    match count.try_into() {
+        Ok(count) if count <= limits::PUSH_PULL_NODES_MAX => Ok(count),
+        Ok(_) | Err(_) => Err(WireError::OutOfRange),
     }
 }
 

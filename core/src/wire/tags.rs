@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::native;
 use crate::base::limits;
 use crate::base::types::{Meta, Tags, Versions};
-use crate::formats::msgpack::{Dialect, Limits, ReadError, Reader, Writer};
+use crate::formats::msgpack::{Dialect, ReadError, Reader, Writer};
 
 /// First byte of metadata with a tags map. Without it, the metadata is the role (Serf protocol 2).
 const MAGIC: u8 = 0xff;
@@ -95,24 +95,12 @@ pub(crate) fn shows_native(meta: &Meta) -> bool {
     let Some((&MAGIC, rest)) = meta.as_bytes().split_first() else {
         return false;
     };
-    let mut reader = Reader::new(
-        rest,
-        Limits {
-            length: rest.len(),
-            depth: 1,
-        },
-    );
-    reader.skip().is_ok() && rest.get(reader.position()..) == Some(&NATIVE_MARKER)
+    let mut reader = Reader::whole(rest);
+    reader.skip().is_ok() && reader.rest() == NATIVE_MARKER
 }
 
 fn read_map(bytes: &[u8], tags: &mut Tags) -> Result<(), ReadError> {
-    let mut reader = Reader::new(
-        bytes,
-        Limits {
-            length: bytes.len(),
-            depth: 1,
-        },
-    );
+    let mut reader = Reader::whole(bytes);
     for _ in 0..reader.map()? {
         if reader.nil()? {
             return Err(ReadError::Invalid("a tag has no name"));

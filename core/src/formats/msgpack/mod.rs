@@ -11,13 +11,18 @@
 
 use core::fmt;
 
+mod encode;
 mod reader;
 mod scan;
+mod structure;
 mod value;
 mod writer;
 
+pub(crate) use encode::{Encode, Optional, WrittenBy, nil_if_empty};
+pub(crate) use reader::FieldId;
 pub use reader::Reader;
 pub use scan::Scan;
+pub(crate) use structure::{read_fields, structure};
 pub use value::Value;
 pub use writer::Writer;
 

@@ -14,6 +14,14 @@ pub struct Reader<'a> {
     limits: Limits,
 }
 
+/// Identifies a received field of a structure.
+pub(crate) enum FieldId<'a> {
+    /// Its position, if the structure is a list.
+    Position(usize),
+    /// Its key, if the structure is a map.
+    Key(&'a [u8]),
+}
+
 impl<'a> Reader<'a> {
     /// Makes a reader at the start of `bytes`.
     pub const fn new(bytes: &'a [u8], limits: Limits) -> Self {
@@ -22,6 +30,17 @@ impl<'a> Reader<'a> {
             at: 0,
             limits,
         }
+    }
+
+    /// Makes a reader for complete data. No value in it can be longer than the data.
+    pub(crate) const fn whole(bytes: &'a [u8]) -> Self {
+        let length = bytes.len();
+        Self::new(bytes, Limits { length, depth: 4 })
+    }
+
+    /// Returns the remaining bytes.
+    pub(crate) fn rest(&self) -> &'a [u8] {
+        self.bytes.get(self.at..).unwrap_or_default()
     }
 
     /// Returns the number of bytes read.
@@ -74,7 +93,7 @@ impl<'a> Reader<'a> {
             0xdf => self.big_endian(4)?,
             _ => return Err(ReadError::Invalid("a map is wanted")),
         };
-        self.length(len)
+        self.limits.length(len)
     }
 
     /// Reads the start of a list and returns its number of values.
@@ -89,40 +108,66 @@ impl<'a> Reader<'a> {
             0xdd => self.big_endian(4)?,
             _ => return Err(ReadError::Invalid("a list is wanted")),
         };
-        self.length(len)
+        self.limits.length(len)
     }
 
-    /// Reads a struct: a map with keys in any order, or a list in the order of `fields` (rpc.md 4).
-    /// Calls `visit` for each known field, with the reader in front of its value. Unknown fields
-    /// are skipped.
+    /// Reads a structure: a map with keys in any order, or a list (rpc.md 4). Calls `visit` for
+    /// each field, which must read or skip its value.
     ///
     /// # Errors
     /// Fails if the value is neither a map nor a list, or if `visit` fails.
-    pub(crate) fn structure<'f>(
+    pub(crate) fn structure(
         &mut self,
-        fields: &'f [&'f str],
-        mut visit: impl FnMut(&mut Self, &'f str) -> Result<(), ReadError>,
+        mut visit: impl FnMut(&mut Self, FieldId<'a>) -> Result<(), ReadError>,
     ) -> Result<(), ReadError> {
-        match self.peek()? {
-            0x90..=0x9f | 0xdc | 0xdd => {
-                for index in 0..self.array()? {
-                    match fields.get(index) {
-                        Some(field) => visit(self, field)?,
-                        None => self.skip()?,
-                    }
-                }
-            }
-            _ => {
-                for _ in 0..self.map()? {
-                    let key = self.text()?;
-                    match fields.iter().find(|field| field.as_bytes() == key) {
-                        Some(field) => visit(self, field)?,
-                        None => self.skip()?,
-                    }
-                }
-            }
+        let is_list = self.is_at_list()?;
+        let count = if is_list { self.array()? } else { self.map()? };
+        for position in 0..count {
+            let field = if is_list {
+                FieldId::Position(position)
+            } else {
+                FieldId::Key(self.text()?)
+            };
+            visit(self, field)?;
         }
         Ok(())
+    }
+
+    /// Reads a structure with one field. Returns the default value if the field is missing.
+    ///
+    /// # Errors
+    /// Those of [`Self::structure`].
+    pub(crate) fn only_field<T: Default>(
+        &mut self,
+        key: &[u8],
+        read: impl Fn(&mut Self) -> Result<T, ReadError>,
+    ) -> Result<T, ReadError> {
+        let mut value = T::default();
+        self.structure(|reader, field| match field {
+            FieldId::Position(1..) => reader.skip(),
+            FieldId::Key(other) if other != key => reader.skip(),
+            FieldId::Position(0) | FieldId::Key(_) => read(reader).map(|read| value = read),
+        })?;
+        Ok(value)
+    }
+
+    /// Reads a list. Its announced length reserves no memory.
+    ///
+    /// # Errors
+    /// Those of [`Self::array`] and of `read`.
+    pub(crate) fn list<T>(
+        &mut self,
+        read: impl Fn(&mut Self) -> Result<T, ReadError>,
+    ) -> Result<Vec<T>, ReadError> {
+        let mut values = Vec::new();
+        for _ in 0..self.array()? {
+            values.push(read(self)?);
+        }
+        Ok(values)
+    }
+
+    fn is_at_list(&self) -> Result<bool, ReadError> {
+        Ok(matches!(self.peek()?, 0x90..=0x9f | 0xdc | 0xdd))
     }
 
     /// Reads text in any format. It is not checked for valid UTF-8.
@@ -138,7 +183,7 @@ impl<'a> Reader<'a> {
             0xdb | 0xc6 => self.big_endian(4)?,
             _ => return Err(ReadError::Invalid("text is wanted")),
         };
-        let len = self.length(len)?;
+        let len = self.limits.length(len)?;
         self.take(len)
     }
 
@@ -161,18 +206,19 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// Fails if the value is neither text nor a byte string, or too long.
     pub fn raw(&mut self) -> Result<Cow<'a, [u8]>, ReadError> {
-        match self.peek()? {
-            0x90..=0x9f | 0xdc | 0xdd => {
-                let mut bytes = Vec::new();
-                for _ in 0..self.array()? {
-                    let byte = u8::try_from(self.uint()?)
-                        .map_err(|_| ReadError::Invalid("a byte is wanted"))?;
-                    bytes.push(byte);
-                }
-                Ok(Cow::Owned(bytes))
-            }
-            _ => self.text().map(Cow::Borrowed),
+        if !self.is_at_list()? {
+            return self.text().map(Cow::Borrowed);
         }
+        let bytes = self.list(|reader| reader.narrow("a byte is wanted"))?;
+        Ok(Cow::Owned(bytes))
+    }
+
+    /// Reads a number like [`Self::uint`], into a type that may be narrower.
+    ///
+    /// # Errors
+    /// Those of [`Self::uint`], or the text `error` if the number does not fit.
+    pub(crate) fn narrow<T: TryFrom<u64>>(&mut self, error: &'static str) -> Result<T, ReadError> {
+        T::try_from(self.uint()?).map_err(|_| ReadError::Invalid(error))
     }
 
     /// Reads a non-negative number in any integer format, or a float without a fraction (rpc.md 2).
@@ -208,23 +254,13 @@ impl<'a> Reader<'a> {
             0xcd => Integer::Unsigned(self.big_endian(2)?),
             0xce => Integer::Unsigned(self.big_endian(4)?),
             0xcf => Integer::Unsigned(self.big_endian(8)?),
-            0xd0 => self.signed(1)?,
-            0xd1 => self.signed(2)?,
-            0xd2 => self.signed(4)?,
-            0xd3 => self.signed(8)?,
-            0xcb => integral(f64::from_bits(self.big_endian(8)?))?,
+            0xd0 => Integer::Signed(i8::from_be_bytes(self.chunk()?).into()),
+            0xd1 => Integer::Signed(i16::from_be_bytes(self.chunk()?).into()),
+            0xd2 => Integer::Signed(i32::from_be_bytes(self.chunk()?).into()),
+            0xd3 => Integer::Signed(i64::from_be_bytes(self.chunk()?)),
+            0xcb => integral(f64::from_be_bytes(self.chunk()?))?,
             _ => return Err(ReadError::Invalid("a number is wanted")),
         })
-    }
-
-    fn signed(&mut self, width: usize) -> Result<Integer, ReadError> {
-        let raw = self.big_endian(width)?;
-        // Shift the sign bit to the top, then shift back with sign extension.
-        let shift =
-            u32::try_from(width.saturating_mul(8)).map_or(0, |bits| 64_u32.saturating_sub(bits));
-        Ok(Integer::Signed(
-            raw.wrapping_shl(shift).cast_signed().wrapping_shr(shift),
-        ))
     }
 
     /// Reads a boolean. 0 and nil count as `false`, 1 counts as `true`.
@@ -246,11 +282,8 @@ impl<'a> Reader<'a> {
     pub fn float(&mut self) -> Result<f64, ReadError> {
         match self.byte()? {
             0xc0 => Ok(0.0),
-            0xcb => Ok(f64::from_bits(self.big_endian(8)?)),
-            0xca => {
-                let bits = u32::try_from(self.big_endian(4)?).unwrap_or_default();
-                Ok(f64::from(f32::from_bits(bits)))
-            }
+            0xcb => Ok(f64::from_be_bytes(self.chunk()?)),
+            0xca => Ok(f32::from_be_bytes(self.chunk()?).into()),
             _ => Err(ReadError::Invalid("a float is wanted")),
         }
     }
@@ -290,15 +323,15 @@ impl<'a> Reader<'a> {
         Ok(bytes)
     }
 
+    fn chunk<const N: usize>(&mut self) -> Result<[u8; N], ReadError> {
+        self.take(N)?.try_into().map_err(|_| ReadError::Incomplete)
+    }
+
     fn big_endian(&mut self, width: usize) -> Result<u64, ReadError> {
         Ok(self
             .take(width)?
             .iter()
             .fold(0, |number, &byte| number.wrapping_shl(8) | u64::from(byte)))
-    }
-
-    fn length(&self, len: u64) -> Result<usize, ReadError> {
-        self.limits.length(len)
     }
 }
 

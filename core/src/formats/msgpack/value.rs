@@ -56,11 +56,7 @@ impl Value {
             0xc4..=0xc6 => Self::Blob(reader.text()?.to_vec()),
             0x90..=0x9f | 0xdc | 0xdd => {
                 let depth = deeper()?;
-                let mut values = Vec::new();
-                for _ in 0..reader.array()? {
-                    values.push(Self::read_within(reader, depth)?);
-                }
-                Self::Array(values)
+                Self::Array(reader.list(|reader| Self::read_within(reader, depth))?)
             }
             0x80..=0x8f | 0xde | 0xdf => {
                 let depth = deeper()?;

@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::Dialect;
+use super::{Dialect, Encode};
 
 /// Appends values to a buffer. The caller determines the order of map keys.
 #[derive(Clone, Debug)]
@@ -81,11 +81,11 @@ impl Writer {
         self
     }
 
-    /// Writes a byte string, or nil for `None`.
-    pub(crate) fn optional_blob(&mut self, bytes: Option<&[u8]>) -> &mut Self {
-        match bytes {
-            Some(bytes) => self.blob(bytes),
-            None => self.nil(),
+    /// Starts a structure: a map of up to 15 fields, which counts them itself.
+    pub(crate) fn structure(&mut self) -> FieldWriter<'_> {
+        FieldWriter {
+            head_at: self.bytes.len(),
+            writer: self.map(0),
         }
     }
 
@@ -105,13 +105,8 @@ impl Writer {
     /// Writes a signed number. Non-negative numbers use the unsigned format (gossip-wire.md 3.3,
     /// the 0.5 way).
     pub fn int(&mut self, number: i64) -> &mut Self {
-        let Err(()) = u64::try_from(number)
-            .map(|number| _ = self.uint(number))
-            .map_err(|_| ())
-        else {
-            return self;
-        };
         let (tag, width) = match number {
+            0.. => return self.uint(number.cast_unsigned()),
             -32.. => (None, 1),
             -0x80.. => (Some(0xd0), 1),
             -0x8000.. => (Some(0xd1), 2),
@@ -158,6 +153,27 @@ impl Writer {
         let bytes = number.to_be_bytes();
         self.bytes
             .extend(bytes.iter().skip(bytes.len().saturating_sub(width)));
+        self
+    }
+}
+
+/// Appends the fields of a structure.
+pub(crate) struct FieldWriter<'w> {
+    writer: &'w mut Writer,
+    /// Position of the map's first byte, whose low 4 bits are the number of fields.
+    head_at: usize,
+}
+
+impl FieldWriter<'_> {
+    /// Writes a field, unless its value is omitted.
+    pub(crate) fn field(self, key: &[u8], value: impl Encode) -> Self {
+        if !value.is_omitted()
+            && let Some(head) = self.writer.bytes.get_mut(self.head_at)
+        {
+            debug_assert!(*head < 0x8f, "a structure has at most 15 fields");
+            *head = head.wrapping_add(1);
+            value.encode(self.writer.text(key));
+        }
         self
     }
 }

@@ -16,7 +16,7 @@ use alloc::vec::Vec;
 use zeroize::Zeroizing;
 
 use crate::base::limits;
-use crate::formats::msgpack::{Dialect, Limits, ReadError, Reader, Writer};
+use crate::formats::msgpack::{Dialect, Limits, ReadError, Reader, Writer, nil_if_empty};
 
 const REQUEST: u8 = 7;
 const RESPONSE: u8 = 8;
@@ -40,22 +40,17 @@ pub(super) struct KeyAnswer {
 /// Encodes the payload of a key query. A list query has an empty key.
 pub(super) fn write_request(key: &[u8]) -> Box<[u8]> {
     let mut writer = Writer::append_to(Dialect::Gossip, [REQUEST].into());
-    writer.map(1).text("Key").blob(key);
+    writer.structure().field(b"Key", key);
     writer.finish().into()
 }
 
 /// Decodes the payload of a key query. Returns `None` if it is malformed.
 pub(super) fn read_request(payload: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
-    let (&REQUEST, rest) = payload.split_first()? else {
-        return None;
+    let limits = Limits {
+        length: KEY_BYTES_ACCEPTED,
+        depth: 4,
     };
-    let mut reader = Reader::new(
-        rest,
-        Limits {
-            length: KEY_BYTES_ACCEPTED,
-            depth: 4,
-        },
-    );
+    let mut reader = Reader::new(payload.strip_prefix(&[REQUEST])?, limits);
     let mut key = Zeroizing::new(Vec::new());
     read_map(&mut reader, |name, reader| {
         match name {
@@ -71,36 +66,18 @@ pub(super) fn read_request(payload: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
 /// Encodes a response.
 pub(super) fn write_answer(answer: &KeyAnswer) -> Box<[u8]> {
     let mut writer = Writer::append_to(Dialect::Gossip, [RESPONSE].into());
-    writer.map(4).text("Keys");
-    if answer.keys.is_empty() {
-        writer.nil();
-    } else {
-        writer.array(answer.keys.len());
-        for key in &answer.keys {
-            writer.text(key);
-        }
-    }
     writer
-        .text("Message")
-        .text(&answer.message)
-        .text("PrimaryKey")
-        .text(&answer.primary);
-    writer.text("Result").boolean(answer.result);
+        .structure()
+        .field(b"Keys", nil_if_empty(&answer.keys))
+        .field(b"Message", &answer.message)
+        .field(b"PrimaryKey", &answer.primary)
+        .field(b"Result", answer.result);
     writer.finish().into()
 }
 
 /// Decodes a response. Returns `None` if it is malformed.
 pub(super) fn read_answer(payload: &[u8]) -> Option<KeyAnswer> {
-    let (&RESPONSE, rest) = payload.split_first()? else {
-        return None;
-    };
-    let mut reader = Reader::new(
-        rest,
-        Limits {
-            length: payload.len(),
-            depth: 4,
-        },
-    );
+    let mut reader = Reader::whole(payload.strip_prefix(&[RESPONSE])?);
     let mut answer = KeyAnswer::default();
     read_map(&mut reader, |name, reader| {
         match name {

@@ -3,9 +3,88 @@
 
 use alloc::borrow::Cow;
 
+use crate::base::coordinate::AXES;
+use crate::base::lamport::LamportTime;
 use crate::base::types::{GossipAddr, Versions};
 use crate::formats::msgpack::{ReadError, Reader};
 use crate::wire::WireError;
+
+/// Declares a structure whose received fields must be checked or combined before they are a
+/// message. `formats/msgpack/structure.rs` explains the order of the rows and how they begin.
+///
+/// ```text
+/// 1 b"Node" node: Raw<'a> = &ping.node,
+/// ```
+///
+/// `read` stores this field as `node`, without copying it. `write` takes the parameters after
+/// `from`, and writes the expression. A field that allocates is marked with `[budget]`, and so is
+/// its structure.
+macro_rules! unchecked_structure {
+    ($vis:vis $name:ident $(<$a:lifetime>)? $([$budget:ident])? from ($($source:tt)*) {$(
+        $position:literal $key:literal $field:ident $([$lent:ident])?: $type:ty = $value:expr,
+    )*}) => {
+        #[derive(Default)]
+        $vis struct $name<$($a)?> {
+            $($field: $type,)*
+        }
+
+        impl<$($a)?> $name<$($a)?> {
+            $vis fn write(writer: &mut Writer, $($source)*) {
+                writer.structure()$(.field($key, $value))*;
+            }
+
+            #[allow(dead_code, reason = "a nested structure is only updated")]
+            fn read(
+                reader: &mut Reader<$($a)?>,
+                $($budget: &mut Budget)?
+            ) -> Result<Self, ReadError> {
+                let mut fields = Self::default();
+                fields.update(reader, $($budget)?)?;
+                Ok(fields)
+            }
+
+            fn update(
+                &mut self,
+                reader: &mut Reader<$($a)?>,
+                $($budget: &mut Budget)?
+            ) -> Result<(), ReadError> {
+                $crate::formats::msgpack::read_fields!(reader, $(
+                    $position $key => self.$field.update(reader, $($lent)?)?,
+                )*)
+            }
+        }
+    };
+}
+pub(super) use unchecked_structure;
+
+/// The type of a received field.
+pub(super) trait Field<'a> {
+    /// Replaces the value with the next one of `reader`.
+    fn update(&mut self, reader: &mut Reader<'a>) -> Result<(), ReadError>;
+}
+
+/// Implements [`Field`] with a function that reads the type.
+macro_rules! read_with {
+    ($($type:ty => $read:path,)*) => {$(
+        impl<'a> Field<'a> for $type {
+            fn update(&mut self, reader: &mut Reader<'a>) -> Result<(), ReadError> {
+                $read(reader).map(|value| *self = value)
+            }
+        }
+    )*};
+}
+
+read_with! {
+    bool => Reader::boolean,
+    u8 => uint,
+    u16 => uint,
+    u32 => uint,
+    i64 => int,
+    f64 => float,
+    LamportTime => ltime,
+    Raw<'a> => Reader::raw,
+    Option<[f64; AXES]> => axes,
+}
 
 impl From<ReadError> for WireError {
     fn from(error: ReadError) -> Self {
@@ -16,32 +95,14 @@ impl From<ReadError> for WireError {
     }
 }
 
-/// Reads a number from 0 to `max`. Floats are rejected, unlike in the RPC protocol.
-pub(super) fn uint(reader: &mut Reader<'_>, max: u64) -> Result<u64, ReadError> {
+/// Reads an unsigned number that fits into `T`. Floats are rejected, unlike in the RPC protocol.
+pub(super) fn uint<T: TryFrom<u64>>(reader: &mut Reader<'_>) -> Result<T, ReadError> {
     refuse_floats(reader)?;
-    reader.uint().and_then(|number| {
-        if number <= max {
-            Ok(number)
-        } else {
-            Err(ReadError::Invalid("the number is out of its range"))
-        }
-    })
+    reader.narrow("the number is out of its range")
 }
 
-pub(super) fn u8(reader: &mut Reader<'_>) -> Result<u8, ReadError> {
-    uint(reader, u64::from(u8::MAX)).map(|number| u8::try_from(number).unwrap_or_default())
-}
-
-pub(super) fn u16(reader: &mut Reader<'_>) -> Result<u16, ReadError> {
-    uint(reader, u64::from(u16::MAX)).map(|number| u16::try_from(number).unwrap_or_default())
-}
-
-pub(super) fn u32(reader: &mut Reader<'_>) -> Result<u32, ReadError> {
-    uint(reader, u64::from(u32::MAX)).map(|number| u32::try_from(number).unwrap_or_default())
-}
-
-pub(super) fn u64(reader: &mut Reader<'_>) -> Result<u64, ReadError> {
-    uint(reader, u64::MAX)
+pub(super) fn ltime(reader: &mut Reader<'_>) -> Result<LamportTime, ReadError> {
+    uint(reader).map(LamportTime)
 }
 
 /// Reads a signed number. Values of 2^63 and more wrap.
@@ -59,12 +120,25 @@ fn refuse_floats(reader: &Reader<'_>) -> Result<(), ReadError> {
 }
 
 /// Reads a float of either width, or any integer.
-pub(super) fn float(reader: &mut Reader<'_>) -> Result<f64, ReadError> {
+fn float(reader: &mut Reader<'_>) -> Result<f64, ReadError> {
     match reader.peek()? {
         0xc0 | 0xca | 0xcb => reader.float(),
         0xcf => reader.uint().map(|number| number as f64),
         _ => reader.int().map(|number| number as f64),
     }
+}
+
+/// Reads the position of a coordinate. Returns `None` if it has a different number of dimensions.
+fn axes(reader: &mut Reader<'_>) -> Result<Option<[f64; AXES]>, ReadError> {
+    let mut axes = [0.0; AXES];
+    let count = reader.array()?;
+    for index in 0..count {
+        let axis = float(reader)?;
+        if let Some(place) = axes.get_mut(index) {
+            *place = axis;
+        }
+    }
+    Ok((count == AXES).then_some(axes))
 }
 
 /// Reads the first six version bytes. Fewer are rejected, because they would make every push/pull

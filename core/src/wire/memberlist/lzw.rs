@@ -8,10 +8,10 @@ use weezl::decode::Decoder;
 use weezl::encode::Encoder;
 use weezl::{BitOrder, LzwStatus};
 
-use super::fields::{self, Raw};
-use super::kind;
+use super::fields::{Field, Raw, unchecked_structure};
+use super::{kind, written};
 use crate::base::limits;
-use crate::formats::msgpack::{Dialect, Writer};
+use crate::formats::msgpack::{ReadError, Reader, Writer};
 use crate::wire::{Budget, WireError};
 
 const LZW: u8 = 0;
@@ -19,36 +19,30 @@ const LITERAL_BITS: u8 = 8;
 /// Bytes of a decoder's tables.
 const TABLE_BYTES: usize = 60 << 10;
 
+unchecked_structure! {
+    CompressedFields<'a> from (compressed: &[u8]) {
+        0 b"Algo" algorithm: u8 = LZW,
+        1 b"Buf" compressed: Raw<'a> = compressed,
+    }
+}
+
 /// Compresses a whole message into a type byte and the map. Returns `None` if compression fails.
 pub(super) fn compress(plain: &[u8]) -> Option<Vec<u8>> {
     let compressed = Encoder::new(BitOrder::Lsb, LITERAL_BITS)
         .encode(plain)
         .ok()?;
-    let mut writer = Writer::append_to(Dialect::Gossip, [kind::COMPRESSED].into());
-    writer
-        .map(2)
-        .text("Algo")
-        .uint(u64::from(LZW))
-        .text("Buf")
-        .blob(&compressed);
-    Some(writer.finish())
+    Some(written(|writer| {
+        CompressedFields::write(writer.raw_byte(kind::COMPRESSED), &compressed)
+    }))
 }
 
 /// Decompresses the message after the type byte, to at most `max` bytes.
 pub(super) fn expand(bytes: &[u8], max: usize, budget: &mut Budget) -> Result<Vec<u8>, WireError> {
-    let mut reader = super::reader(bytes);
-    let (mut algorithm, mut compressed) = (0, Raw::default());
-    reader.structure(&["Algo", "Buf"], |reader, field| {
-        match field {
-            "Algo" => algorithm = fields::u8(reader)?,
-            _ => compressed = reader.raw()?,
-        }
-        Ok(())
-    })?;
-    if algorithm != LZW {
-        return Err(WireError::Compression(algorithm));
+    let fields = CompressedFields::read(&mut Reader::whole(bytes))?;
+    match fields.algorithm {
+        LZW => decode(&fields.compressed, max, budget),
+        other => Err(WireError::Compression(other)),
     }
-    decode(&compressed, max, budget)
 }
 
 /// Decompresses in steps, because the final size is not known in advance. The end code is required.

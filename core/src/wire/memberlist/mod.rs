@@ -6,7 +6,7 @@
 use alloc::vec::Vec;
 
 use super::{Budget, Message, SerfMessage, WireError};
-use crate::formats::msgpack::{Dialect, Limits, Reader, Writer};
+use crate::formats::msgpack::{Dialect, Reader, Writer};
 
 mod crypt;
 mod fields;
@@ -44,19 +44,7 @@ mod kind {
 /// Appends one encoded message with its type byte.
 pub fn encode(message: &Message, out: &mut Vec<u8>) {
     let mut writer = Writer::append_to(Dialect::Gossip, core::mem::take(out));
-    match message {
-        Message::Serf(message) => {
-            writer.raw_byte(kind::USER);
-            serf::write(message, &mut writer);
-        }
-        Message::Ping(_)
-        | Message::IndirectPing(_)
-        | Message::Ack(_)
-        | Message::Nack(_)
-        | Message::Suspect(_)
-        | Message::Alive(_)
-        | Message::Dead(_) => swim::write(message, &mut writer),
-    }
+    swim::write(message, &mut writer);
     *out = writer.finish();
 }
 
@@ -72,7 +60,7 @@ pub fn decode(bytes: &[u8], budget: &mut Budget) -> Result<Message, WireError> {
     match bytes.split_first() {
         None => Err(WireError::Truncated),
         Some((&kind::USER, behind)) => serf::read(behind, budget).map(Message::Serf),
-        Some((&kind, behind)) => swim::read(kind, &mut reader(behind)),
+        Some((&kind, behind)) => swim::read(kind, &mut Reader::whole(behind)),
     }
 }
 
@@ -84,13 +72,9 @@ pub fn decode_serf(bytes: &[u8]) -> Result<SerfMessage, WireError> {
     serf::read(bytes, &mut Budget::datagram(bytes.len()))
 }
 
-/// Makes a reader for complete data. No value in it can be longer than the data.
-const fn reader(bytes: &[u8]) -> Reader<'_> {
-    Reader::new(
-        bytes,
-        Limits {
-            length: bytes.len(),
-            depth: 4,
-        },
-    )
+/// Returns the bytes that `write` produces.
+fn written(write: impl FnOnce(&mut Writer)) -> Vec<u8> {
+    let mut writer = Writer::new(Dialect::Gossip);
+    write(&mut writer);
+    writer.finish()
 }

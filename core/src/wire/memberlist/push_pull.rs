@@ -2,13 +2,13 @@
 
 use alloc::vec::Vec;
 
-use super::fields::{self, Raw};
-use super::swim::{read_node, write_node};
-use super::{kind, reader};
+use super::fields::{self, Field, Raw, unchecked_structure};
+use super::swim::{NodeFields, read_node};
+use super::{kind, written};
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::types::Name;
-use crate::formats::msgpack::{Dialect, ReadError, Reader, Writer};
+use crate::formats::msgpack::{Encode, ReadError, Reader, Writer, nil_if_empty, structure};
 use crate::wire::{Budget, EventsAt, Fired, PushPull, SerfState, WireError, bounds};
 
 /// Type byte of Serf's state.
@@ -28,123 +28,85 @@ pub(super) struct PushPullHead {
 
 impl PushPullHead {
     pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, WireError> {
-        let (mut nodes, mut serf_bytes, mut join) = (0, 0, false);
-        reader.structure(&["Nodes", "UserStateLen", "Join"], |reader, field| {
-            match field {
-                "Nodes" => nodes = fields::int(reader)?,
-                "UserStateLen" => serf_bytes = fields::int(reader)?,
-                _ => join = reader.boolean()?,
-            }
-            Ok(())
-        })?;
-        let nodes = usize::try_from(nodes)
-            .ok()
-            .filter(|&nodes| nodes <= limits::PUSH_PULL_NODES_MAX);
-        let nodes = nodes.ok_or(WireError::OutOfRange)?;
-        let serf_bytes = usize::try_from(serf_bytes).map_err(|_| WireError::OutOfRange)?;
+        let head = HeadFields::read(reader)?;
         Ok(Self {
-            join,
-            nodes,
-            serf_bytes,
+            join: head.join,
+            nodes: bounds::entries(head.nodes)?,
+            serf_bytes: usize::try_from(head.serf_bytes).map_err(|_| WireError::OutOfRange)?,
         })
     }
 }
 
-pub(super) fn write(
-    PushPull {
-        join,
-        nodes,
-        serf,
-        unreadable: _,
-    }: &PushPull,
-    writer: &mut Writer,
-) {
-    let state = write_state(serf);
-    writer
-        .raw_byte(kind::PUSH_PULL)
-        .map(3)
-        .text("Join")
-        .boolean(*join);
-    writer
-        .text("Nodes")
-        .uint(nodes.len() as u64)
-        .text("UserStateLen")
-        .uint(state.len() as u64);
-    for node in nodes {
-        write_node(node, writer);
+unchecked_structure! {
+    HeadFields from (state: &PushPull, serf: &[u8]) {
+        2 b"Join" join: bool = state.join,
+        0 b"Nodes" nodes: i64 = state.nodes.len(),
+        1 b"UserStateLen" serf_bytes: i64 = serf.len(),
     }
-    writer.raw_bytes(&state);
 }
 
-/// Encodes Serf's state. The default state means that there is none, so nothing is written.
-fn write_state(state: &SerfState) -> Vec<u8> {
-    if *state == SerfState::default() {
-        return Vec::new();
+structure! {
+    SerfState(budget: &mut Budget) {
+        3 b"EventLTime" event_ltime: fields::ltime,
+        4 b"Events" events: read_events(budget) => ring,
+        0 b"LTime" ltime: fields::ltime,
+        2 b"LeftMembers" left: read_left(budget),
+        5 b"QueryLTime" query_ltime: fields::ltime,
+        1 b"StatusLTimes" statuses: read_statuses(budget),
     }
-    let SerfState {
-        ltime,
-        event_ltime,
-        query_ltime,
-        statuses,
-        left,
-        events,
-    } = state;
-    let mut writer = Writer::append_to(Dialect::Gossip, [SERF_STATE].into());
-    writer
-        .map(6)
-        .text("EventLTime")
-        .uint(event_ltime.0)
-        .text("Events");
-    write_events(events, &mut writer);
-    writer
-        .text("LTime")
-        .uint(ltime.0)
-        .text("LeftMembers")
-        .array(left.len());
-    for name in left {
-        writer.text(name.as_bytes());
-    }
-    writer
-        .text("QueryLTime")
-        .uint(query_ltime.0)
-        .text("StatusLTimes")
-        .map(statuses.len());
-    for (name, ltime) in statuses {
-        writer.text(name.as_bytes()).uint(ltime.0);
-    }
-    writer.finish()
 }
 
-/// Writes the events as upstream's ring. Events whose entry is already taken are appended after the
-/// ring.
-fn write_events(events: &[EventsAt], writer: &mut Writer) {
-    let mut ring: Vec<Option<&EventsAt>> =
-        alloc::vec![None; usize::try_from(RING).unwrap_or_default()];
+structure! {
+    EventsAt(room: &mut usize, budget: &mut Budget) {
+        1 b"Events" events: read_fired(room, budget),
+        0 b"LTime" ltime: fields::ltime,
+    }
+}
+
+unchecked_structure! {
+    FiredFields<'a> from (event: &Fired) {
+        0 b"Name" name: Raw<'a> = &*event.name,
+        1 b"Payload" payload: Raw<'a> = nil_if_empty(&event.payload),
+    }
+}
+
+impl Encode for Fired {
+    fn encode(&self, writer: &mut Writer) {
+        FiredFields::write(writer, self);
+    }
+}
+
+pub(super) fn write(state: &PushPull, writer: &mut Writer) {
+    // The default state means that there is none, so nothing is written.
+    let serf = if state.serf == SerfState::default() {
+        Vec::new()
+    } else {
+        written(|writer| state.serf.encode(writer.raw_byte(SERF_STATE)))
+    };
+    HeadFields::write(writer.raw_byte(kind::PUSH_PULL), state, &serf);
+    for node in &state.nodes {
+        NodeFields::write(writer, node);
+    }
+    writer.raw_bytes(&serf);
+}
+
+/// Arranges the events as upstream's ring. Events whose entry is already taken are appended after
+/// the ring.
+fn ring(events: &[EventsAt]) -> Vec<Option<&EventsAt>> {
+    let mut ring = alloc::vec![None; usize::try_from(RING).unwrap_or_default()];
     for at in events {
-        let place =
-            usize::try_from(at.ltime.0.checked_rem(RING).unwrap_or_default()).unwrap_or_default();
+        let place = usize::try_from(at.ltime.0 % RING).unwrap_or_default();
         match ring.get_mut(place) {
             Some(free @ None) => *free = Some(at),
             Some(Some(_)) | None => ring.push(Some(at)),
         }
     }
-    writer.array(ring.len());
-    for place in ring {
-        let Some(EventsAt { ltime, events }) = place else {
-            writer.nil();
-            continue;
-        };
-        writer.map(2).text("Events").array(events.len());
-        for Fired { name, payload } in events {
-            writer.map(2).text("Name").text(name).text("Payload");
-            writer.optional_blob((!payload.is_empty()).then_some(payload));
-        }
-        writer.text("LTime").uint(ltime.0);
-    }
+    ring
 }
 
-/// Decodes the message after its type byte. `bytes` is the same data that `reader` reads.
-pub(super) fn read(bytes: &[u8], reader: &mut Reader<'_>) -> Result<PushPull, WireError> {
+/// Decodes the message after its type byte.
+pub(super) fn read(bytes: &[u8]) -> Result<PushPull, WireError> {
+    let reader = &mut Reader::whole(bytes);
     let head = PushPullHead::read(reader)?;
     let mut budget = Budget::push_pull();
     let nodes = budget.list(head.nodes, bytes.len(), ENTRY_BYTES_MIN)?;
@@ -164,7 +126,7 @@ pub(super) fn read(bytes: &[u8], reader: &mut Reader<'_>) -> Result<PushPull, Wi
         }
     }
     if head.serf_bytes > 0 {
-        let behind = bytes.get(reader.position()..).unwrap_or_default();
+        let behind = reader.rest();
         let behind = behind.get(..head.serf_bytes).ok_or(WireError::Truncated)?;
         // The members are still usable if Serf's state is not.
         match read_state(behind, &mut budget) {
@@ -179,27 +141,7 @@ fn read_state(bytes: &[u8], budget: &mut Budget) -> Result<SerfState, WireError>
     let Some((&SERF_STATE, behind)) = bytes.split_first() else {
         return Err(WireError::Unexpected);
     };
-    let mut state = SerfState::default();
-    let order = [
-        "LTime",
-        "StatusLTimes",
-        "LeftMembers",
-        "EventLTime",
-        "Events",
-        "QueryLTime",
-    ];
-    reader(behind).structure(&order, |reader, field| {
-        match field {
-            "LTime" => state.ltime = LamportTime(fields::u64(reader)?),
-            "StatusLTimes" => state.statuses = read_statuses(reader, budget)?,
-            "LeftMembers" => state.left = read_left(reader, budget)?,
-            "EventLTime" => state.event_ltime = LamportTime(fields::u64(reader)?),
-            "Events" => state.events = read_events(reader, budget)?,
-            _ => state.query_ltime = LamportTime(fields::u64(reader)?),
-        }
-        Ok(())
-    })?;
-    Ok(state)
+    Ok(SerfState::read(&mut Reader::whole(behind), budget)?)
 }
 
 /// Reads the Lamport times of the members' last intents. Invalid names are skipped.
@@ -207,18 +149,18 @@ fn read_statuses(
     reader: &mut Reader<'_>,
     budget: &mut Budget,
 ) -> Result<Vec<(Name, LamportTime)>, ReadError> {
-    let count = bounded(reader.map()?)?;
+    let count = within(bounds::entries(reader.map()?))?;
     let mut statuses = within(budget.list(count, reader.left(), ENTRY_BYTES_MIN))?;
     for _ in 0..count {
         let name = read_name(reader, budget)?;
-        let ltime = LamportTime(fields::u64(reader)?);
+        let ltime = fields::ltime(reader)?;
         statuses.extend(name.map(|name| (name, ltime)));
     }
     Ok(statuses)
 }
 
 fn read_left(reader: &mut Reader<'_>, budget: &mut Budget) -> Result<Vec<Name>, ReadError> {
-    let count = bounded(reader.array()?)?;
+    let count = within(bounds::entries(reader.array()?))?;
     let mut left = within(budget.list(count, reader.left(), ENTRY_BYTES_MIN))?;
     for _ in 0..count {
         left.extend(read_name(reader, budget)?);
@@ -232,35 +174,20 @@ fn read_name(reader: &mut Reader<'_>, budget: &mut Budget) -> Result<Option<Name
     Ok(name)
 }
 
-/// Converts an error of the budget into one of the reader.
+/// Converts an error of the budget or of a bound into one of the reader.
 fn within<T>(counted: Result<T, WireError>) -> Result<T, ReadError> {
     counted.map_err(|_| ReadError::Invalid("the lists take too much memory"))
-}
-
-fn bounded(count: usize) -> Result<usize, ReadError> {
-    if count <= limits::PUSH_PULL_NODES_MAX {
-        Ok(count)
-    } else {
-        Err(ReadError::Invalid("there are too many entries"))
-    }
 }
 
 /// Reads the ring of events. Empty entries are nil.
 fn read_events(reader: &mut Reader<'_>, budget: &mut Budget) -> Result<Vec<EventsAt>, ReadError> {
     let mut events = Vec::new();
     let mut room = limits::PUSH_PULL_NODES_MAX;
-    for _ in 0..bounded(reader.array()?)? {
+    for _ in 0..within(bounds::entries(reader.array()?))? {
         if reader.nil()? {
             continue;
         }
-        let mut at = EventsAt::default();
-        reader.structure(&["LTime", "Events"], |reader, field| {
-            match field {
-                "LTime" => at.ltime = LamportTime(fields::u64(reader)?),
-                _ => at.events = read_fired(reader, &mut room, budget)?,
-            }
-            Ok(())
-        })?;
+        let at = EventsAt::read(reader, &mut room, budget)?;
         if !at.events.is_empty() {
             within(budget.grow(&events))?;
             events.push(at);
@@ -281,19 +208,12 @@ fn read_fired(
         .checked_sub(count)
         .ok_or(ReadError::Invalid("there are too many events"))?;
     for _ in 0..count {
-        let (mut name, mut payload) = (Raw::default(), Raw::default());
-        reader.structure(&["Name", "Payload"], |reader, field| {
-            match field {
-                "Name" => name = reader.raw()?,
-                _ => payload = reader.raw()?,
-            }
-            Ok(())
-        })?;
+        let FiredFields { name, payload } = FiredFields::read(reader)?;
         if let Ok(bytes) = bounds::event(&name, &payload) {
             within(budget.grow(&fired).and_then(|()| budget.allocate(bytes)))?;
             fired.push(Fired {
-                name: name.into_owned().into(),
-                payload: payload.into_owned().into(),
+                name: name.into(),
+                payload: payload.into(),
             });
         }
     }

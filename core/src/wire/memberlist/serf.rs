@@ -6,12 +6,15 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::fields::{self, Raw};
+use super::fields::{self, Field, Raw, unchecked_structure};
+use super::written;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::time::nanos;
-use crate::base::types::{Name, QueryId};
-use crate::formats::msgpack::{Dialect, ReadError, Reader, Writer};
+use crate::base::types::{GossipAddr, Name, QueryId};
+use crate::formats::msgpack::{
+    Encode, Optional, ReadError, Reader, Writer, WrittenBy, nil_if_empty,
+};
 use crate::wire::{
     Budget, Filter, Intent, Query, QueryResponse, Relay, SerfMessage, UserEvent, WireError, bounds,
 };
@@ -37,17 +40,17 @@ const FLAG_NO_BROADCAST: u32 = 2;
 
 /// Encodes a user event.
 pub fn event(event: &UserEvent) -> Vec<u8> {
-    written(|writer| write_event(event, writer))
+    written(|writer| EventFields::write(writer.raw_byte(EVENT), event))
 }
 
 /// Encodes a query.
 pub fn query(query: &Query) -> Vec<u8> {
-    written(|writer| write_query(query, writer))
+    written(|writer| QueryFields::write(writer.raw_byte(QUERY), query))
 }
 
 /// Encodes an ack or a response to a query.
 pub fn response(response: &QueryResponse) -> Vec<u8> {
-    written(|writer| write_response(response, writer))
+    written(|writer| ResponseFields::write(writer.raw_byte(RESPONSE), response))
 }
 
 /// Encodes an ack or a response that the receiver should forward.
@@ -55,252 +58,149 @@ pub fn relay(relay: &Relay) -> Vec<u8> {
     written(|writer| write_relay(relay, writer))
 }
 
-fn written(write: impl FnOnce(&mut Writer)) -> Vec<u8> {
-    let mut writer = Writer::new(Dialect::Gossip);
-    write(&mut writer);
-    writer.finish()
-}
-
 pub(super) fn write(message: &SerfMessage, writer: &mut Writer) {
     match message {
-        SerfMessage::Leave(intent) => write_leave(intent, writer),
-        SerfMessage::Join(intent) => write_join(intent, writer),
-        SerfMessage::Event(event) => write_event(event, writer),
-        SerfMessage::Query(query) => write_query(query, writer),
-        SerfMessage::Response(response) => write_response(response, writer),
+        SerfMessage::Leave(intent) => IntentFields::write(writer.raw_byte(LEAVE), intent, LEAVE),
+        SerfMessage::Join(intent) => IntentFields::write(writer.raw_byte(JOIN), intent, JOIN),
+        SerfMessage::Event(event) => EventFields::write(writer.raw_byte(EVENT), event),
+        SerfMessage::Query(query) => QueryFields::write(writer.raw_byte(QUERY), query),
+        SerfMessage::Response(response) => {
+            ResponseFields::write(writer.raw_byte(RESPONSE), response)
+        }
         SerfMessage::Relay(relay) => write_relay(relay, writer),
     }
 }
 
 pub(super) fn read(bytes: &[u8], budget: &mut Budget) -> Result<SerfMessage, WireError> {
     let (&kind, behind) = bytes.split_first().ok_or(WireError::Truncated)?;
-    let reader = &mut super::reader(behind);
+    let reader = &mut Reader::whole(behind);
     Ok(match kind {
         LEAVE => SerfMessage::Leave(read_intent(reader)?),
         JOIN => SerfMessage::Join(read_intent(reader)?),
         EVENT => SerfMessage::Event(read_event(reader)?),
         QUERY => SerfMessage::Query(read_query(reader, budget)?.into()),
         RESPONSE => SerfMessage::Response(read_response(reader)?),
-        RELAY => SerfMessage::Relay(read_relay(behind)?),
+        RELAY => SerfMessage::Relay(read_relay(reader)?),
         _ => return Err(WireError::Unexpected),
     })
 }
 
-fn write_leave(Intent { ltime, node, prune }: &Intent, writer: &mut Writer) {
-    writer
-        .raw_byte(LEAVE)
-        .map(3)
-        .text("LTime")
-        .uint(ltime.0)
-        .text("Node")
-        .text(node.as_bytes());
-    writer.text("Prune").boolean(*prune);
-}
-
-fn write_join(
-    Intent {
-        ltime,
-        node,
-        prune: _,
-    }: &Intent,
-    writer: &mut Writer,
-) {
-    writer
-        .raw_byte(JOIN)
-        .map(2)
-        .text("LTime")
-        .uint(ltime.0)
-        .text("Node")
-        .text(node.as_bytes());
+unchecked_structure! {
+    IntentFields<'a> from (intent: &Intent, kind: u8) {
+        0 b"LTime" ltime: LamportTime = intent.ltime,
+        1 b"Node" node: Raw<'a> = &intent.node,
+        2 b"Prune" prune: bool = Optional((kind == LEAVE).then_some(intent.prune)),
+    }
 }
 
 fn read_intent(reader: &mut Reader<'_>) -> Result<Intent, WireError> {
-    let (mut ltime, mut node, mut prune) = (0, Raw::default(), false);
-    reader.structure(&["LTime", "Node", "Prune"], |reader, field| {
-        match field {
-            "LTime" => ltime = fields::u64(reader)?,
-            "Node" => node = reader.raw()?,
-            _ => prune = reader.boolean()?,
-        }
-        Ok(())
-    })?;
-    Ok(Intent {
-        ltime: LamportTime(ltime),
-        node: bounds::member(&node)?,
-        prune,
-    })
+    let IntentFields { ltime, node, prune } = IntentFields::read(reader)?;
+    let node = bounds::member(&node)?;
+    Ok(Intent { ltime, node, prune })
 }
 
-fn write_event(
-    UserEvent {
-        ltime,
-        name,
-        payload,
-        coalesce,
-    }: &UserEvent,
-    writer: &mut Writer,
-) {
-    writer
-        .raw_byte(EVENT)
-        .map(4)
-        .text("CC")
-        .boolean(*coalesce)
-        .text("LTime")
-        .uint(ltime.0);
-    write_payload(writer.text("Name").text(name), payload);
+unchecked_structure! {
+    EventFields<'a> from (event: &UserEvent) {
+        3 b"CC" coalesce: bool = event.coalesce,
+        0 b"LTime" ltime: LamportTime = event.ltime,
+        1 b"Name" name: Raw<'a> = &*event.name,
+        2 b"Payload" payload: Raw<'a> = nil_if_empty(&event.payload),
+    }
 }
 
 fn read_event(reader: &mut Reader<'_>) -> Result<UserEvent, WireError> {
-    let (mut ltime, mut name, mut payload, mut coalesce) =
-        (0, Raw::default(), Raw::default(), false);
-    reader.structure(&["LTime", "Name", "Payload", "CC"], |reader, field| {
-        match field {
-            "LTime" => ltime = fields::u64(reader)?,
-            "Name" => name = reader.raw()?,
-            "Payload" => payload = reader.raw()?,
-            _ => coalesce = reader.boolean()?,
-        }
-        Ok(())
-    })?;
-    bounds::event(&name, &payload)?;
-    let (name, payload) = (name.into_owned().into(), payload.into_owned().into());
+    let event = EventFields::read(reader)?;
+    bounds::event(&event.name, &event.payload)?;
     Ok(UserEvent {
-        ltime: LamportTime(ltime),
-        name,
-        payload,
-        coalesce,
+        ltime: event.ltime,
+        name: event.name.into(),
+        payload: event.payload.into(),
+        coalesce: event.coalesce,
     })
 }
 
-fn write_query(query: &Query, writer: &mut Writer) {
-    writer
-        .raw_byte(QUERY)
-        .map(11)
-        .text("Addr")
-        .blob(query.origin.ip_bytes())
-        .text("Filters");
-    if query.filters.is_empty() {
-        writer.nil();
-    } else {
-        writer.array(query.filters.len());
-        for one in &query.filters {
-            writer.blob(&filter(one));
-        }
+unchecked_structure! {
+    QueryFields<'a> [budget] from (query: &Query) {
+        2 b"Addr" ip: Raw<'a> = query.origin.ip_bytes(),
+        5 b"Filters" filters [budget]: ReceivedFilters = nil_if_empty(&query.filters),
+        6 b"Flags" flags: u32 =
+            flag(FLAG_ACK, query.ack) | flag(FLAG_NO_BROADCAST, query.no_broadcast),
+        1 b"ID" id: u32 = query.id.0,
+        0 b"LTime" ltime: LamportTime = query.ltime,
+        9 b"Name" name: Raw<'a> = &*query.name,
+        10 b"Payload" payload: Raw<'a> = nil_if_empty(&query.payload),
+        3 b"Port" port: u16 = query.origin.port(),
+        7 b"RelayFactor" relay_factor: u8 = query.relay_factor,
+        4 b"SourceNode" node: Raw<'a> = &query.node,
+        8 b"Timeout" timeout: i64 = nanos(query.timeout),
     }
-    let flags = if query.ack { FLAG_ACK } else { 0 }
-        | if query.no_broadcast {
-            FLAG_NO_BROADCAST
-        } else {
-            0
-        };
-    writer
-        .text("Flags")
-        .uint(u64::from(flags))
-        .text("ID")
-        .uint(u64::from(query.id.0))
-        .text("LTime")
-        .uint(query.ltime.0);
-    write_payload(writer.text("Name").text(&query.name), &query.payload);
-    writer.text("Port").uint(u64::from(query.origin.port()));
-    writer
-        .text("RelayFactor")
-        .uint(u64::from(query.relay_factor))
-        .text("SourceNode")
-        .text(query.node.as_bytes());
-    writer.text("Timeout").uint(nanos(query.timeout));
 }
 
-/// The fields of a query in upstream's order of declaration.
-const QUERY_FIELDS: [&str; 11] = [
-    "LTime",
-    "ID",
-    "Addr",
-    "Port",
-    "SourceNode",
-    "Filters",
-    "Flags",
-    "RelayFactor",
-    "Timeout",
-    "Name",
-    "Payload",
-];
+const fn flag(bit: u32, is_set: bool) -> u32 {
+    if is_set { bit } else { 0 }
+}
 
 fn read_query(reader: &mut Reader<'_>, budget: &mut Budget) -> Result<Query, WireError> {
-    let (mut ltime, mut id, mut flags, mut relay_factor, mut timeout) = (0, 0, 0, 0, 0);
-    let (mut ip, mut port, mut node) = (Raw::default(), 0, Raw::default());
-    let (mut name, mut payload) = (Raw::default(), Raw::default());
-    let mut filters: Result<Vec<Filter>, WireError> = Ok(Vec::new());
-    reader.structure(&QUERY_FIELDS, |reader, field| {
-        match field {
-            "LTime" => ltime = fields::u64(reader)?,
-            "ID" => id = fields::u32(reader)?,
-            "Addr" => ip = reader.raw()?,
-            "Port" => port = fields::u16(reader)?,
-            "SourceNode" => node = reader.raw()?,
-            "Filters" => filters = read_filters(reader, budget)?,
-            "Flags" => flags = fields::u32(reader)?,
-            "RelayFactor" => relay_factor = fields::u8(reader)?,
-            "Timeout" => timeout = fields::int(reader)?,
-            "Name" => name = reader.raw()?,
-            _ => payload = reader.raw()?,
-        }
-        Ok(())
-    })?;
+    let query = QueryFields::read(reader, budget)?;
     Ok(Query {
-        ltime: LamportTime(ltime),
-        id: QueryId(id),
-        origin: fields::addr(&ip, port)?,
-        node: bounds::addressee(&node)?,
-        filters: filters?,
-        ack: flags & FLAG_ACK != 0,
-        no_broadcast: flags & FLAG_NO_BROADCAST != 0,
-        relay_factor,
+        ltime: query.ltime,
+        id: QueryId(query.id),
+        origin: fields::addr(&query.ip, query.port)?,
+        node: bounds::addressee(&query.node)?,
+        filters: query.filters.exceeded.map_or(Ok(query.filters.list), Err)?,
+        ack: query.flags & FLAG_ACK != 0,
+        no_broadcast: query.flags & FLAG_NO_BROADCAST != 0,
+        relay_factor: query.relay_factor,
         // A negative timeout counts as zero.
-        timeout: Duration::from_nanos(u64::try_from(timeout).unwrap_or_default())
+        timeout: Duration::from_nanos(u64::try_from(query.timeout).unwrap_or_default())
             .min(limits::DURATION_MAX),
-        name: name.into_owned().into(),
-        payload: payload.into_owned().into(),
+        name: query.name.into(),
+        payload: query.payload.into(),
     })
 }
 
-/// Reads the list of filters. The outer error means invalid MessagePack. The inner one means that a
-/// limit is exceeded.
-fn read_filters(
-    reader: &mut Reader<'_>,
-    budget: &mut Budget,
-) -> Result<Result<Vec<Filter>, WireError>, ReadError> {
-    let count = reader.array()?;
-    let mut filters = Vec::new();
-    let mut error = None;
-    for _ in 0..count {
-        let bytes = reader.raw()?;
-        if error.is_some() {
-            continue;
+/// The filters of a received query.
+#[derive(Default)]
+struct ReceivedFilters {
+    list: Vec<Filter>,
+    /// Set if a limit is exceeded. It is reported only if the whole query is valid MessagePack.
+    exceeded: Option<WireError>,
+}
+
+impl ReceivedFilters {
+    /// Reads the list of filters. An error means invalid MessagePack.
+    fn update(&mut self, reader: &mut Reader<'_>, budget: &mut Budget) -> Result<(), ReadError> {
+        *self = Self::default();
+        for _ in 0..reader.array()? {
+            let bytes = reader.raw()?;
+            if self.exceeded.is_none() {
+                let filter = bounds::another_filter(&self.list, budget)
+                    .and_then(|()| read_filter(&bytes, budget));
+                self.exceeded = filter.map(|filter| self.list.push(filter)).err();
+            }
         }
-        let room = if filters.len() < limits::FILTERS_MAX {
-            Ok(())
-        } else {
-            Err(WireError::OutOfRange)
-        };
-        match room
-            .and_then(|()| budget.grow(&filters))
-            .and_then(|()| read_filter(&bytes, budget))
-        {
-            Ok(filter) => filters.push(filter),
-            Err(why) => error = Some(why),
-        }
+        Ok(())
     }
-    Ok(error.map_or(Ok(filters), Err))
+}
+
+/// A filter is a byte string that contains its kind and its own MessagePack.
+impl Encode for Filter {
+    fn encode(&self, writer: &mut Writer) {
+        writer.blob(&written(|inner| match self {
+            Self::Nodes(names) => names.encode(inner.raw_byte(FILTER_NODES)),
+            Self::Tag { key, pattern } => {
+                TagFields::write(inner.raw_byte(FILTER_TAG), key, pattern)
+            }
+            Self::Unreadable => _ = inner.raw_byte(FILTER_NONE),
+        }));
+    }
 }
 
 /// Decodes one filter. An undecodable one matches no member (gossip-wire.md 6.4).
 fn read_filter(bytes: &[u8], budget: &mut Budget) -> Result<Filter, WireError> {
-    let Some((&kind, behind)) = bytes.split_first() else {
-        return Ok(Filter::Unreadable);
-    };
-    let read = match kind {
-        FILTER_NODES => read_names(behind, budget).map(Filter::Nodes),
-        FILTER_TAG => read_tag_filter(behind),
+    let read = match bytes {
+        [FILTER_NODES, behind @ ..] => read_names(behind, budget).map(Filter::Nodes),
+        [FILTER_TAG, behind @ ..] => read_tag_filter(behind),
         _ => Ok(Filter::Unreadable),
     };
     match read {
@@ -311,7 +211,7 @@ fn read_filter(bytes: &[u8], budget: &mut Budget) -> Result<Filter, WireError> {
 }
 
 fn read_names(bytes: &[u8], budget: &mut Budget) -> Result<Vec<Name>, WireError> {
-    let mut reader = super::reader(bytes);
+    let mut reader = Reader::whole(bytes);
     let mut names = Vec::new();
     for _ in 0..reader.array()? {
         budget.grow(&names)?;
@@ -320,143 +220,70 @@ fn read_names(bytes: &[u8], budget: &mut Budget) -> Result<Vec<Name>, WireError>
     Ok(names)
 }
 
+unchecked_structure! {
+    TagFields<'a> from (key: &[u8], pattern: &[u8]) {
+        1 b"Expr" pattern: Raw<'a> = pattern,
+        0 b"Tag" key: Raw<'a> = key,
+    }
+}
+
 fn read_tag_filter(bytes: &[u8]) -> Result<Filter, WireError> {
-    let (mut key, mut pattern) = (Raw::default(), Raw::default());
-    super::reader(bytes).structure(&["Tag", "Expr"], |reader, field| {
-        match field {
-            "Tag" => key = reader.raw()?,
-            _ => pattern = reader.raw()?,
-        }
-        Ok(())
-    })?;
+    let tag = TagFields::read(&mut Reader::whole(bytes))?;
     Ok(Filter::Tag {
-        key: key.into_owned().into(),
-        pattern: pattern.into_owned().into(),
+        key: tag.key.into(),
+        pattern: tag.pattern.into(),
     })
 }
 
-fn write_response(
-    QueryResponse {
-        ltime,
-        id,
-        from,
-        ack,
-        payload,
-    }: &QueryResponse,
-    writer: &mut Writer,
-) {
-    writer
-        .raw_byte(RESPONSE)
-        .map(5)
-        .text("Flags")
-        .uint(if *ack { u64::from(FLAG_ACK) } else { 0 });
-    writer
-        .text("From")
-        .text(from.as_bytes())
-        .text("ID")
-        .uint(u64::from(id.0));
-    write_payload(writer.text("LTime").uint(ltime.0), payload);
+unchecked_structure! {
+    ResponseFields<'a> from (response: &QueryResponse) {
+        3 b"Flags" flags: u32 = flag(FLAG_ACK, response.ack),
+        2 b"From" from: Raw<'a> = &response.from,
+        1 b"ID" id: u32 = response.id.0,
+        0 b"LTime" ltime: LamportTime = response.ltime,
+        4 b"Payload" payload: Raw<'a> = nil_if_empty(&response.payload),
+    }
 }
 
 fn read_response(reader: &mut Reader<'_>) -> Result<QueryResponse, WireError> {
-    let (mut ltime, mut id, mut from, mut flags, mut payload) =
-        (0, 0, Raw::default(), 0, Raw::default());
-    reader.structure(
-        &["LTime", "ID", "From", "Flags", "Payload"],
-        |reader, field| {
-            match field {
-                "LTime" => ltime = fields::u64(reader)?,
-                "ID" => id = fields::u32(reader)?,
-                "From" => from = reader.raw()?,
-                "Flags" => flags = fields::u32(reader)?,
-                _ => payload = reader.raw()?,
-            }
-            Ok(())
-        },
-    )?;
+    let response = ResponseFields::read(reader)?;
     Ok(QueryResponse {
-        ltime: LamportTime(ltime),
-        id: QueryId(id),
-        from: bounds::member(&from)?,
-        ack: flags & FLAG_ACK != 0,
-        payload: payload.into_owned().into(),
+        ltime: response.ltime,
+        id: QueryId(response.id),
+        from: bounds::member(&response.from)?,
+        ack: response.flags & FLAG_ACK != 0,
+        payload: response.payload.into(),
     })
 }
 
-fn write_relay(Relay { to, node, response }: &Relay, writer: &mut Writer) {
-    writer
-        .raw_byte(RELAY)
-        .map(2)
-        .text("DestAddr")
-        .map(3)
-        .text("IP")
-        .blob(to.ip_bytes());
-    writer
-        .text("Port")
-        .uint(u64::from(to.port()))
-        .text("Zone")
-        .text("");
-    writer.text("DestName").text(node.as_bytes());
-    write_response(response, writer);
+unchecked_structure! {
+    RelayFields<'a> from (relay: &Relay) {
+        0 b"DestAddr" to: AddrFields<'a> = WrittenBy(|writer| AddrFields::write(writer, &relay.to)),
+        1 b"DestName" node: Raw<'a> = &relay.node,
+    }
+}
+
+unchecked_structure! {
+    AddrFields<'a> from (addr: &GossipAddr) {
+        0 b"IP" ip: Raw<'a> = addr.ip_bytes(),
+        1 b"Port" port: u16 = addr.port(),
+        2 b"Zone" zone: Raw<'a> = "",
+    }
+}
+
+fn write_relay(relay: &Relay, writer: &mut Writer) {
+    RelayFields::write(writer.raw_byte(RELAY), relay);
+    ResponseFields::write(writer.raw_byte(RESPONSE), &relay.response);
 }
 
 /// Decodes the head and the response after it. Honest members ask to forward nothing else.
-fn read_relay(bytes: &[u8]) -> Result<Relay, WireError> {
-    let mut reader = super::reader(bytes);
-    let (mut ip, mut port, mut node) = (Raw::default(), 0, Raw::default());
-    reader.structure(&["DestAddr", "DestName"], |reader, field| {
-        if field == "DestName" {
-            node = reader.raw()?;
-            return Ok(());
-        }
-        reader.structure(&["IP", "Port", "Zone"], |reader, field| {
-            match field {
-                "IP" => ip = reader.raw()?,
-                "Port" => {
-                    port = u16::try_from(fields::int(reader)?)
-                        .map_err(|_| ReadError::Invalid("a port"))?
-                }
-                _ => _ = reader.raw()?,
-            }
-            Ok(())
-        })
-    })?;
-    let (to, node) = (fields::addr(&ip, port)?, bounds::addressee(&node)?);
-    match bytes.get(reader.position()..).and_then(<[u8]>::split_first) {
-        Some((&RESPONSE, behind)) => Ok(Relay {
-            to,
-            node,
-            response: read_response(&mut super::reader(behind))?,
-        }),
-        Some(_) => Err(WireError::Unexpected),
-        None => Err(WireError::Truncated),
-    }
-}
-
-fn filter(filter: &Filter) -> Vec<u8> {
-    match filter {
-        Filter::Nodes(names) => written(|writer| {
-            writer.raw_byte(FILTER_NODES).array(names.len());
-            for name in names {
-                writer.text(name.as_bytes());
-            }
-        }),
-        Filter::Tag { key, pattern } => written(|writer| {
-            writer
-                .raw_byte(FILTER_TAG)
-                .map(2)
-                .text("Expr")
-                .text(pattern)
-                .text("Tag")
-                .text(key);
-        }),
-        Filter::Unreadable => [FILTER_NONE].into(),
-    }
-}
-
-/// Writes an empty payload as nil, like upstream's command line (gossip-wire.md 6.2).
-fn write_payload(writer: &mut Writer, bytes: &[u8]) {
-    writer
-        .text("Payload")
-        .optional_blob((!bytes.is_empty()).then_some(bytes));
+fn read_relay(reader: &mut Reader<'_>) -> Result<Relay, WireError> {
+    let RelayFields { to, node } = RelayFields::read(reader)?;
+    let (to, node) = (fields::addr(&to.ip, to.port)?, bounds::addressee(&node)?);
+    let response = match reader.rest() {
+        [RESPONSE, behind @ ..] => read_response(&mut Reader::whole(behind))?,
+        [] => return Err(WireError::Truncated),
+        _ => return Err(WireError::Unexpected),
+    };
+    Ok(Relay { to, node, response })
 }

@@ -7,10 +7,10 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::fields::{self, Raw};
-use super::{crypt, kind, lzw, push_pull, reader, swim};
+use super::swim::{self, AckFields, PingFields};
+use super::{crypt, fields, kind, lzw, push_pull, written};
 use crate::base::limits;
-use crate::formats::msgpack::{Dialect, Limits, ReadError, Reader, Scan, Writer};
+use crate::formats::msgpack::{Limits, ReadError, Reader, Scan, Writer};
 use crate::wire::label::{Aad, push_label};
 use crate::wire::{Budget, Envelope, Pieces, StreamMessage, WireError};
 
@@ -102,7 +102,7 @@ impl Progress {
     fn read_head(&mut self, kind: u8, value: &[u8]) -> Result<usize, WireError> {
         let (values, tail) = match kind {
             kind::PUSH_PULL => {
-                let head = push_pull::PushPullHead::read(&mut reader(value))?;
+                let head = push_pull::PushPullHead::read(&mut Reader::whole(value))?;
                 (head.nodes, head.serf_bytes)
             }
             kind::USER => (0, read_user_head(value)?),
@@ -119,11 +119,7 @@ impl Progress {
 }
 
 fn read_user_head(value: &[u8]) -> Result<usize, WireError> {
-    let mut bytes = 0;
-    reader(value).structure(&["UserMsgLen"], |reader, _| {
-        bytes = fields::int(reader)?;
-        Ok(())
-    })?;
+    let bytes = Reader::whole(value).only_field(b"UserMsgLen", fields::int)?;
     usize::try_from(bytes).map_err(|_| WireError::OutOfRange)
 }
 
@@ -142,9 +138,7 @@ pub fn seal_stream(
     dialler: bool,
     compress: bool,
 ) -> Box<[u8]> {
-    let mut writer = Writer::new(Dialect::Gossip);
-    write(message, &mut writer);
-    let plain = writer.finish();
+    let plain = written(|writer| write(message, writer));
     let compress = compress && plain.len() >= limits::COMPRESS_STREAM_BYTES_MIN;
     let body = compress
         .then(|| lzw::compress(&plain))
@@ -178,26 +172,21 @@ pub fn seal_stream(
 
 fn write(message: &StreamMessage, writer: &mut Writer) {
     match message {
-        StreamMessage::Ping(ping) => swim::write_ping(ping, writer),
-        StreamMessage::Ack(seq) => swim::write_ack(*seq, None, writer),
+        StreamMessage::Ping(ping) => PingFields::write(writer.raw_byte(kind::PING), ping),
+        StreamMessage::Ack(seq) => AckFields::write(writer.raw_byte(kind::ACK), *seq, None),
         StreamMessage::PushPull(state) => push_pull::write(state, writer),
         // Only the native encoding has digests. The core never sends one in this encoding.
         StreamMessage::Digest(_) => debug_assert!(false, "memberlist's encoding has no digest"),
         StreamMessage::Error(text) => {
             let end = text.floor_char_boundary(limits::ERROR_BYTES_MAX);
-            writer
-                .raw_byte(kind::ERROR)
-                .map(1)
-                .text("Error")
-                .text(text.get(..end).unwrap_or_default());
+            let text = text.get(..end).unwrap_or_default();
+            writer.raw_byte(kind::ERROR);
+            writer.structure().field(b"Error", text);
         }
         StreamMessage::User(message) => {
-            writer
-                .raw_byte(kind::USER)
-                .map(1)
-                .text("UserMsgLen")
-                .uint(message.len() as u64)
-                .raw_bytes(message);
+            writer.raw_byte(kind::USER);
+            writer.structure().field(b"UserMsgLen", message.len());
+            writer.raw_bytes(message);
         }
     }
 }
@@ -248,9 +237,7 @@ fn read_sealed(
     let [_, len @ ..] = header;
     let len = usize::try_from(u32::from_be_bytes(len)).unwrap_or(usize::MAX);
     if len > limits::STREAM_BYTES_MAX {
-        return Err(WireError::TooLong {
-            bytes: u64::try_from(len).unwrap_or(u64::MAX),
-        });
+        return Err(WireError::TooLong { bytes: len as u64 });
     }
     let begin = label.saturating_add(SEAL_HEADER);
     let end = begin.saturating_add(len);
@@ -268,29 +255,26 @@ fn read_sealed(
         &mut plain,
         &mut Budget::stream(),
     )?;
+    // The ciphertext is freed first, because the message may expand to many MiB.
     drop(bytes);
     read_plain(&plain, limits::STREAM_EXPANDED_MAX, &mut Budget::stream()).map(Some)
 }
 
 /// Decodes a complete message. A compressed one may expand to at most `max` bytes.
 fn read_plain(bytes: &[u8], max: usize, budget: &mut Budget) -> Result<StreamMessage, WireError> {
-    match bytes.split_first() {
-        Some((&kind::COMPRESSED, behind)) => {
-            let plain = lzw::expand(behind, max, budget)?;
-            read_message(&plain)
-        }
-        Some(_) => read_message(bytes),
-        None => Err(WireError::Truncated),
+    match bytes {
+        [kind::COMPRESSED, behind @ ..] => read_message(&lzw::expand(behind, max, budget)?),
+        _ => read_message(bytes),
     }
 }
 
 fn read_message(bytes: &[u8]) -> Result<StreamMessage, WireError> {
     let (&kind, behind) = bytes.split_first().ok_or(WireError::Truncated)?;
-    let reader = &mut reader(behind);
+    let reader = &mut Reader::whole(behind);
     Ok(match kind {
         kind::PING => StreamMessage::Ping(swim::read_ping(reader)?),
         kind::ACK => StreamMessage::Ack(swim::read_ack(reader)?.seq),
-        kind::PUSH_PULL => StreamMessage::PushPull(push_pull::read(behind, reader)?),
+        kind::PUSH_PULL => StreamMessage::PushPull(push_pull::read(behind)?),
         kind::ERROR => StreamMessage::Error(read_error(reader)?),
         kind::USER => StreamMessage::User(read_user(behind)?),
         _ => return Err(WireError::Unexpected),
@@ -298,17 +282,13 @@ fn read_message(bytes: &[u8]) -> Result<StreamMessage, WireError> {
 }
 
 fn read_error(reader: &mut Reader<'_>) -> Result<String, WireError> {
-    let mut text = Raw::default();
-    reader.structure(&["Error"], |reader, _| {
-        text = reader.raw()?;
-        Ok(())
-    })?;
+    let text = reader.only_field(b"Error", Reader::raw)?;
     let text = text.get(..limits::ERROR_BYTES_MAX).unwrap_or(&text);
     Ok(String::from_utf8_lossy(text).into_owned())
 }
 
 fn read_user(bytes: &[u8]) -> Result<Box<[u8]>, WireError> {
-    let mut reader = reader(bytes);
+    let mut reader = Reader::whole(bytes);
     reader.skip()?;
     let (head, behind) = bytes
         .split_at_checked(reader.position())

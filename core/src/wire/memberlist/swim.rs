@@ -3,11 +3,11 @@
 
 use alloc::vec::Vec;
 
-use super::fields::{self, Raw};
-use super::kind;
+use super::fields::{self, Field, Raw, unchecked_structure};
+use super::{kind, serf, written};
 use crate::base::coordinate::{AXES, Coordinate};
-use crate::base::types::{Incarnation, SeqNo, Versions};
-use crate::formats::msgpack::{Dialect, ReadError, Reader, Writer};
+use crate::base::types::{Incarnation, Name, SeqNo, Versions};
+use crate::formats::msgpack::{Optional, ReadError, Reader, Writer};
 use crate::wire::{
     Accused, Ack, Alive, IndirectPing, Message, NodeState, Ping, ReplyTo, SwimState, WireError,
     bounds,
@@ -16,22 +16,21 @@ use crate::wire::{
 /// First byte of an ack's payload: the version of its format (gossip-wire.md 7).
 const PING_VERSION: u8 = 1;
 
+/// Writes a message with its type byte. A Serf message is the content of a user message.
 pub(super) fn write(message: &Message, writer: &mut Writer) {
     match message {
-        Message::Ping(ping) => write_ping(ping, writer),
-        Message::IndirectPing(ask) => write_indirect_ping(ask, writer),
-        Message::Ack(Ack { seq, coordinate }) => write_ack(*seq, coordinate.as_ref(), writer),
-        Message::Nack(seq) => {
-            _ = writer
-                .raw_byte(kind::NACK)
-                .map(1)
-                .text("SeqNo")
-                .uint(u64::from(seq.0))
+        Message::Ping(ping) => PingFields::write(writer.raw_byte(kind::PING), ping),
+        Message::IndirectPing(ask) => {
+            IndirectPingFields::write(writer.raw_byte(kind::INDIRECT_PING), ask)
         }
-        Message::Suspect(accused) => write_accused(kind::SUSPECT, accused, writer),
-        Message::Dead(accused) => write_accused(kind::DEAD, accused, writer),
-        Message::Alive(alive) => write_alive(alive, writer),
-        Message::Serf(_) => debug_assert!(false, "a message of the layer above is written there"),
+        Message::Ack(ack) => {
+            AckFields::write(writer.raw_byte(kind::ACK), ack.seq, ack.coordinate.as_ref())
+        }
+        Message::Nack(seq) => NackFields::write(writer.raw_byte(kind::NACK), *seq),
+        Message::Suspect(accused) => AccusedFields::write(writer.raw_byte(kind::SUSPECT), accused),
+        Message::Dead(accused) => AccusedFields::write(writer.raw_byte(kind::DEAD), accused),
+        Message::Alive(alive) => AliveFields::write(writer.raw_byte(kind::ALIVE), alive),
+        Message::Serf(message) => serf::write(message, writer.raw_byte(kind::USER)),
     }
 }
 
@@ -40,401 +39,161 @@ pub(super) fn read(kind: u8, reader: &mut Reader<'_>) -> Result<Message, WireErr
         kind::PING => Message::Ping(read_ping(reader)?),
         kind::INDIRECT_PING => Message::IndirectPing(read_indirect_ping(reader)?),
         kind::ACK => Message::Ack(read_ack(reader)?),
-        kind::NACK => Message::Nack(read_nack(reader)?),
+        kind::NACK => Message::Nack(SeqNo(NackFields::read(reader)?.seq)),
         kind::SUSPECT => Message::Suspect(read_accused(reader)?),
         kind::DEAD => Message::Dead(read_accused(reader)?),
-        kind::ALIVE => Message::Alive(read_alive(reader)?),
+        kind::ALIVE => Message::Alive(AliveFields::read(reader)?.check()?),
         _ if kind <= kind::ERROR => return Err(WireError::Unexpected),
         _ => return Err(WireError::Magic(kind)),
     })
 }
 
-/// Writes a ping. An empty reply address is omitted.
-pub(super) fn write_ping(Ping { seq, node, source }: &Ping, writer: &mut Writer) {
-    writer
-        .raw_byte(kind::PING)
-        .map(2_usize.saturating_add(source_fields(source.as_ref())));
-    writer
-        .text("Node")
-        .text(node.as_bytes())
-        .text("SeqNo")
-        .uint(u64::from(seq.0));
-    write_source(source.as_ref(), writer);
-}
-
-fn write_indirect_ping(
-    IndirectPing {
-        seq,
-        node,
-        target,
-        nack,
-        source,
-    }: &IndirectPing,
-    writer: &mut Writer,
-) {
-    writer
-        .raw_byte(kind::INDIRECT_PING)
-        .map(5_usize.saturating_add(source_fields(source.as_ref())));
-    writer
-        .text("Nack")
-        .boolean(*nack)
-        .text("Node")
-        .text(node.as_bytes());
-    writer
-        .text("Port")
-        .uint(u64::from(target.port()))
-        .text("SeqNo")
-        .uint(u64::from(seq.0));
-    write_source(source.as_ref(), writer);
-    writer.text("Target").blob(target.ip_bytes());
-}
-
-fn source_fields(source: Option<&ReplyTo>) -> usize {
-    source.map_or(0, |source| {
-        2_usize.saturating_add(usize::from(!source.node.as_bytes().is_empty()))
-    })
-}
-
-fn write_source(source: Option<&ReplyTo>, writer: &mut Writer) {
-    let Some(ReplyTo { addr, node }) = source else {
-        return;
-    };
-    writer.text("SourceAddr").blob(addr.ip_bytes());
-    if !node.as_bytes().is_empty() {
-        writer.text("SourceNode").text(node.as_bytes());
-    }
-    writer.text("SourcePort").uint(u64::from(addr.port()));
-}
-
-/// Writes an ack. Acks on streams and forwarded acks have no coordinate.
-pub(super) fn write_ack(seq: SeqNo, coordinate: Option<&Coordinate>, writer: &mut Writer) {
-    let payload = coordinate.map(write_coordinate);
-    writer
-        .raw_byte(kind::ACK)
-        .map(2)
-        .text("Payload")
-        .optional_blob(payload.as_deref());
-    writer.text("SeqNo").uint(u64::from(seq.0));
-}
-
-fn write_coordinate(coordinate: &Coordinate) -> Vec<u8> {
-    let mut writer = Writer::append_to(Dialect::Gossip, [PING_VERSION].into());
-    writer
-        .map(4)
-        .text("Adjustment")
-        .float(coordinate.adjustment)
-        .text("Error")
-        .float(coordinate.error);
-    writer
-        .text("Height")
-        .float(coordinate.height)
-        .text("Vec")
-        .array(AXES);
-    for &axis in &coordinate.vec {
-        writer.float(axis);
-    }
-    writer.finish()
-}
-
-fn write_accused(
-    kind: u8,
-    Accused {
-        node,
-        incarnation,
-        from,
-    }: &Accused,
-    writer: &mut Writer,
-) {
-    writer
-        .raw_byte(kind)
-        .map(3)
-        .text("From")
-        .text(from.as_bytes());
-    writer
-        .text("Incarnation")
-        .uint(u64::from(incarnation.0))
-        .text("Node")
-        .text(node.as_bytes());
-}
-
-fn write_alive(alive: &Alive, writer: &mut Writer) {
-    writer.raw_byte(kind::ALIVE).map(6);
-    write_member(alive, "Node", None, writer);
-}
-
-/// Writes an entry of a push/pull: an alive message with a state.
-pub(super) fn write_node(NodeState { alive, state }: &NodeState, writer: &mut Writer) {
-    writer.map(7);
-    write_member(alive, "Name", Some(*state), writer);
-}
-
-fn write_member(alive: &Alive, name: &str, state: Option<SwimState>, writer: &mut Writer) {
-    let Alive {
-        node,
-        incarnation,
-        addr,
-        meta,
-        versions,
-    } = alive;
-    writer
-        .text("Addr")
-        .blob(addr.ip_bytes())
-        .text("Incarnation")
-        .uint(u64::from(incarnation.0));
-    writer
-        .text("Meta")
-        .blob(meta.as_bytes())
-        .text(name)
-        .text(node.as_bytes());
-    writer.text("Port").uint(u64::from(addr.port()));
-    if let Some(state) = state {
-        writer.text("State").uint(state as u64);
-    }
-    writer.text("Vsn").blob(&versions.0);
-}
-
-/// The fields of a reply address, while they are read.
-#[derive(Default)]
-struct SourceFields<'a> {
-    ip: Raw<'a>,
-    port: u16,
-    node: Raw<'a>,
-}
-
-impl<'a> SourceFields<'a> {
-    fn visit(&mut self, field: &str, reader: &mut Reader<'a>) -> Result<(), ReadError> {
-        match field {
-            "SourceAddr" => self.ip = reader.raw()?,
-            "SourcePort" => self.port = fields::u16(reader)?,
-            "SourceNode" => self.node = reader.raw()?,
-            _ => reader.skip()?,
-        }
-        Ok(())
-    }
-
-    /// Returns `None` unless both address and port are given (gossip-wire.md 4.1).
-    fn finish(self) -> Result<Option<ReplyTo>, WireError> {
-        if self.ip.is_empty() || self.port == 0 {
-            return Ok(None);
-        }
-        let addr = fields::addr(&self.ip, self.port)?;
-        Ok(Some(ReplyTo {
-            addr,
-            node: bounds::addressee(&self.node)?,
-        }))
+unchecked_structure! {
+    pub(super) PingFields<'a> from (ping: &Ping) {
+        1 b"Node" node: Raw<'a> = &ping.node,
+        0 b"SeqNo" seq: u32 = ping.seq.0,
+        2 b"SourceAddr" source_ip: Raw<'a> = source_ip(&ping.source),
+        4 b"SourceNode" source_node: Raw<'a> = source_node(&ping.source),
+        3 b"SourcePort" source_port: u16 = source_port(&ping.source),
     }
 }
 
 pub(super) fn read_ping(reader: &mut Reader<'_>) -> Result<Ping, WireError> {
-    let (mut seq, mut node, mut source) = (0, Raw::default(), SourceFields::default());
-    reader.structure(
-        &["SeqNo", "Node", "SourceAddr", "SourcePort", "SourceNode"],
-        |reader, field| {
-            match field {
-                "SeqNo" => seq = fields::u32(reader)?,
-                "Node" => node = reader.raw()?,
-                _ => source.visit(field, reader)?,
-            }
-            Ok(())
-        },
-    )?;
+    let ping = PingFields::read(reader)?;
     Ok(Ping {
-        seq: SeqNo(seq),
-        node: bounds::addressee(&node)?,
-        source: source.finish()?,
+        seq: SeqNo(ping.seq),
+        node: bounds::addressee(&ping.node)?,
+        source: reply_to(&ping.source_ip, ping.source_port, &ping.source_node)?,
     })
 }
 
+unchecked_structure! {
+    IndirectPingFields<'a> from (ask: &IndirectPing) {
+        4 b"Nack" nack: bool = ask.nack,
+        3 b"Node" node: Raw<'a> = &ask.node,
+        2 b"Port" port: u16 = ask.target.port(),
+        0 b"SeqNo" seq: u32 = ask.seq.0,
+        5 b"SourceAddr" source_ip: Raw<'a> = source_ip(&ask.source),
+        7 b"SourceNode" source_node: Raw<'a> = source_node(&ask.source),
+        6 b"SourcePort" source_port: u16 = source_port(&ask.source),
+        1 b"Target" ip: Raw<'a> = ask.target.ip_bytes(),
+    }
+}
+
 fn read_indirect_ping(reader: &mut Reader<'_>) -> Result<IndirectPing, WireError> {
-    let (mut seq, mut target, mut port, mut node) = (0, Raw::default(), 0, Raw::default());
-    let (mut nack, mut source) = (false, SourceFields::default());
-    let order = [
-        "SeqNo",
-        "Target",
-        "Port",
-        "Node",
-        "Nack",
-        "SourceAddr",
-        "SourcePort",
-        "SourceNode",
-    ];
-    reader.structure(&order, |reader, field| {
-        match field {
-            "SeqNo" => seq = fields::u32(reader)?,
-            "Target" => target = reader.raw()?,
-            "Port" => port = fields::u16(reader)?,
-            "Node" => node = reader.raw()?,
-            "Nack" => nack = reader.boolean()?,
-            _ => source.visit(field, reader)?,
-        }
-        Ok(())
-    })?;
-    let target = fields::addr(&target, port)?;
+    let ask = IndirectPingFields::read(reader)?;
     Ok(IndirectPing {
-        seq: SeqNo(seq),
-        node: bounds::addressee(&node)?,
-        target,
-        nack,
-        source: source.finish()?,
+        seq: SeqNo(ask.seq),
+        node: bounds::addressee(&ask.node)?,
+        target: fields::addr(&ask.ip, ask.port)?,
+        nack: ask.nack,
+        source: reply_to(&ask.source_ip, ask.source_port, &ask.source_node)?,
     })
+}
+
+/// Returns the IP of a reply address. An empty reply address is omitted.
+fn source_ip(source: &Option<ReplyTo>) -> Optional<&[u8]> {
+    Optional(source.as_ref().map(|source| source.addr.ip_bytes()))
+}
+
+fn source_port(source: &Option<ReplyTo>) -> Optional<u16> {
+    Optional(source.as_ref().map(|source| source.addr.port()))
+}
+
+fn source_node(source: &Option<ReplyTo>) -> Optional<&Name> {
+    let node = source.as_ref().map(|source| &source.node);
+    Optional(node.filter(|node| !node.as_bytes().is_empty()))
+}
+
+/// Returns `None` unless both address and port are given (gossip-wire.md 4.1).
+fn reply_to(ip: &[u8], port: u16, node: &[u8]) -> Result<Option<ReplyTo>, WireError> {
+    if ip.is_empty() || port == 0 {
+        return Ok(None);
+    }
+    Ok(Some(ReplyTo {
+        addr: fields::addr(ip, port)?,
+        node: bounds::addressee(node)?,
+    }))
+}
+
+// Acks on streams and forwarded acks have no coordinate.
+unchecked_structure! {
+    pub(super) AckFields<'a> from (seq: SeqNo, coordinate: Option<&Coordinate>) {
+        1 b"Payload" payload: Raw<'a> = coordinate.map(ack_payload),
+        0 b"SeqNo" seq: u32 = seq.0,
+    }
 }
 
 /// Reads an ack. It is valid even if its payload is not.
 pub(super) fn read_ack(reader: &mut Reader<'_>) -> Result<Ack, WireError> {
-    let (mut seq, mut payload) = (0, Raw::default());
-    reader.structure(&["SeqNo", "Payload"], |reader, field| {
-        match field {
-            "SeqNo" => seq = fields::u32(reader)?,
-            _ => payload = reader.raw()?,
-        }
-        Ok(())
-    })?;
-    let coordinate = match payload.split_first() {
-        Some((&PING_VERSION, behind)) => read_coordinate(&mut super::reader(behind)).ok().flatten(),
-        Some(_) | None => None,
-    };
+    let ack = AckFields::read(reader)?;
     Ok(Ack {
-        seq: SeqNo(seq),
-        coordinate,
+        seq: SeqNo(ack.seq),
+        coordinate: read_coordinate(&ack.payload),
     })
 }
 
-/// Reads a coordinate. Returns `None` if it has a different number of dimensions.
-fn read_coordinate(reader: &mut Reader<'_>) -> Result<Option<Coordinate>, ReadError> {
-    let mut coordinate = Coordinate {
-        vec: [0.0; AXES],
-        error: 0.0,
-        adjustment: 0.0,
-        height: 0.0,
-    };
-    let mut axes = 0;
-    reader.structure(
-        &["Vec", "Error", "Adjustment", "Height"],
-        |reader, field| {
-            match field {
-                "Vec" => {
-                    axes = reader.array()?;
-                    for index in 0..axes {
-                        let axis = fields::float(reader)?;
-                        if let Some(place) = coordinate.vec.get_mut(index) {
-                            *place = axis;
-                        }
-                    }
-                }
-                "Error" => coordinate.error = fields::float(reader)?,
-                "Adjustment" => coordinate.adjustment = fields::float(reader)?,
-                _ => coordinate.height = fields::float(reader)?,
-            }
-            Ok(())
-        },
-    )?;
-    Ok((axes == AXES).then_some(coordinate))
+unchecked_structure! {
+    CoordinateFields from (coordinate: &Coordinate) {
+        2 b"Adjustment" adjustment: f64 = coordinate.adjustment,
+        1 b"Error" error: f64 = coordinate.error,
+        3 b"Height" height: f64 = coordinate.height,
+        0 b"Vec" vec: Option<[f64; AXES]> = coordinate.vec.as_slice(),
+    }
 }
 
-fn read_nack(reader: &mut Reader<'_>) -> Result<SeqNo, WireError> {
-    let mut seq = 0;
-    reader.structure(&["SeqNo"], |reader, _| {
-        seq = fields::u32(reader)?;
-        Ok(())
-    })?;
-    Ok(SeqNo(seq))
+fn ack_payload(coordinate: &Coordinate) -> Vec<u8> {
+    written(|writer| CoordinateFields::write(writer.raw_byte(PING_VERSION), coordinate))
+}
+
+/// Decodes the payload of an ack. Returns `None` unless it is a coordinate with our dimensions.
+fn read_coordinate(payload: &[u8]) -> Option<Coordinate> {
+    let behind = payload.strip_prefix(&[PING_VERSION])?;
+    let coordinate = CoordinateFields::read(&mut Reader::whole(behind)).ok()?;
+    Some(Coordinate {
+        vec: coordinate.vec?,
+        error: coordinate.error,
+        adjustment: coordinate.adjustment,
+        height: coordinate.height,
+    })
+}
+
+unchecked_structure! {
+    NackFields from (seq: SeqNo) {
+        0 b"SeqNo" seq: u32 = seq.0,
+    }
+}
+
+unchecked_structure! {
+    AccusedFields<'a> from (accused: &Accused) {
+        2 b"From" from: Raw<'a> = &accused.from,
+        0 b"Incarnation" incarnation: u32 = accused.incarnation.0,
+        1 b"Node" node: Raw<'a> = &accused.node,
+    }
 }
 
 fn read_accused(reader: &mut Reader<'_>) -> Result<Accused, WireError> {
-    let (mut incarnation, mut node, mut from) = (0, Raw::default(), Raw::default());
-    reader.structure(&["Incarnation", "Node", "From"], |reader, field| {
-        match field {
-            "Incarnation" => incarnation = fields::u32(reader)?,
-            "Node" => node = reader.raw()?,
-            _ => from = reader.raw()?,
-        }
-        Ok(())
-    })?;
-    let (node, from) = (bounds::member(&node)?, bounds::member(&from)?);
+    let accused = AccusedFields::read(reader)?;
     Ok(Accused {
-        node,
-        incarnation: Incarnation(incarnation),
-        from,
+        node: bounds::member(&accused.node)?,
+        incarnation: Incarnation(accused.incarnation),
+        from: bounds::member(&accused.from)?,
     })
 }
 
-fn read_alive(reader: &mut Reader<'_>) -> Result<Alive, WireError> {
-    let mut parts = AliveFields::default();
-    reader.structure(
-        &["Incarnation", "Node", "Addr", "Port", "Meta", "Vsn"],
-        |reader, field| {
-            match field {
-                "Node" => parts.node = reader.raw()?,
-                _ => parts.visit(field, reader)?,
-            }
-            Ok(())
-        },
-    )?;
-    parts.finish()
-}
-
-/// Reads an entry of a push/pull. Returns `None` if one of its values is out of range. The other
-/// members are not affected.
-pub(super) fn read_node(reader: &mut Reader<'_>) -> Result<Option<NodeState>, WireError> {
-    let (mut parts, mut state) = (AliveFields::default(), 0);
-    reader.structure(
-        &[
-            "Name",
-            "Addr",
-            "Port",
-            "Meta",
-            "Incarnation",
-            "State",
-            "Vsn",
-        ],
-        |reader, field| {
-            match field {
-                "Name" => parts.node = reader.raw()?,
-                "State" => state = fields::int(reader)?,
-                _ => parts.visit(field, reader)?,
-            }
-            Ok(())
-        },
-    )?;
-    let state = match state {
-        0 => SwimState::Alive,
-        1 => SwimState::Suspect,
-        2 => SwimState::Dead,
-        3 => SwimState::Left,
-        _ => return Ok(None),
-    };
-    // For a member that is not alive only name and incarnation matter.
-    if state != SwimState::Alive && parts.versions.len() < Versions::CURRENT.0.len() {
-        parts.versions = Versions::default().0.to_vec().into();
+unchecked_structure! {
+    AliveFields<'a> from (alive: &Alive) {
+        2 b"Addr" ip: Raw<'a> = alive.addr.ip_bytes(),
+        0 b"Incarnation" incarnation: u32 = alive.incarnation.0,
+        4 b"Meta" meta: Raw<'a> = alive.meta.as_bytes(),
+        1 b"Node" node: Raw<'a> = &alive.node,
+        3 b"Port" port: u16 = alive.addr.port(),
+        5 b"Vsn" versions: Raw<'a> = alive.versions.0.as_slice(),
     }
-    Ok(parts.finish().ok().map(|alive| NodeState { alive, state }))
 }
 
-/// The fields that an alive message and a push/pull entry have in common.
-#[derive(Default)]
-struct AliveFields<'a> {
-    node: Raw<'a>,
-    incarnation: u32,
-    ip: Raw<'a>,
-    port: u16,
-    meta: Raw<'a>,
-    versions: Raw<'a>,
-}
-
-impl<'a> AliveFields<'a> {
-    fn visit(&mut self, field: &str, reader: &mut Reader<'a>) -> Result<(), ReadError> {
-        match field {
-            "Incarnation" => self.incarnation = fields::u32(reader)?,
-            "Addr" => self.ip = reader.raw()?,
-            "Port" => self.port = fields::u16(reader)?,
-            "Meta" => self.meta = reader.raw()?,
-            "Vsn" => self.versions = reader.raw()?,
-            _ => reader.skip()?,
-        }
-        Ok(())
-    }
-
-    fn finish(self) -> Result<Alive, WireError> {
+impl AliveFields<'_> {
+    fn check(self) -> Result<Alive, WireError> {
         Ok(Alive {
             node: bounds::member(&self.node)?,
             incarnation: Incarnation(self.incarnation),
@@ -443,4 +202,43 @@ impl<'a> AliveFields<'a> {
             versions: fields::versions(&self.versions)?,
         })
     }
+}
+
+// An entry of a push/pull: an alive message with a state.
+unchecked_structure! {
+    pub(super) NodeFields<'a> from (NodeState { alive, state }: &NodeState) {
+        1 b"Addr" ip: Raw<'a> = alive.addr.ip_bytes(),
+        4 b"Incarnation" incarnation: u32 = alive.incarnation.0,
+        3 b"Meta" meta: Raw<'a> = alive.meta.as_bytes(),
+        0 b"Name" node: Raw<'a> = &alive.node,
+        2 b"Port" port: u16 = alive.addr.port(),
+        5 b"State" state: i64 = *state as u64,
+        6 b"Vsn" versions: Raw<'a> = alive.versions.0.as_slice(),
+    }
+}
+
+/// Reads an entry of a push/pull. Returns `None` if one of its values is out of range. The other
+/// members are not affected.
+pub(super) fn read_node(reader: &mut Reader<'_>) -> Result<Option<NodeState>, WireError> {
+    let mut entry = NodeFields::read(reader)?;
+    let state = match entry.state {
+        0 => SwimState::Alive,
+        1 => SwimState::Suspect,
+        2 => SwimState::Dead,
+        3 => SwimState::Left,
+        _ => return Ok(None),
+    };
+    // For a member that is not alive only name and incarnation matter.
+    if state != SwimState::Alive && entry.versions.len() < Versions::CURRENT.0.len() {
+        entry.versions = Versions::default().0.to_vec().into();
+    }
+    let alive = AliveFields {
+        ip: entry.ip,
+        incarnation: entry.incarnation,
+        meta: entry.meta,
+        node: entry.node,
+        port: entry.port,
+        versions: entry.versions,
+    };
+    Ok(alive.check().ok().map(|alive| NodeState { alive, state }))
 }
