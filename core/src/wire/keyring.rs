@@ -11,7 +11,8 @@ use aes_gcm::aead::consts::U12;
 use aes_gcm::aes::Aes192;
 use aes_gcm::{Aes128Gcm, Aes256Gcm, AesGcm, KeyInit};
 use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use base64::alphabet::STANDARD;
+use base64::engine::general_purpose::{GeneralPurpose, PAD};
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use subtle::ConstantTimeEq;
@@ -31,6 +32,9 @@ const SCHEDULE_STACK: usize = 16 << 10;
 const DRIVER_STACK: usize = 64 << 10;
 /// Bytes of the authentication tag after each ciphertext.
 pub const TAG_BYTES: usize = 16;
+/// Standard base64. Like Go, it ignores unused bits of the last character.
+const BASE64: GeneralPurpose =
+    GeneralPurpose::new(&STANDARD, PAD.with_decode_allow_trailing_bits(true));
 
 /// A key of 16, 24 or 32 bytes for AES-128, AES-192 or AES-256. It is compared in constant time and
 /// overwritten when dropped.
@@ -59,17 +63,14 @@ impl Key {
 
     /// Encodes the key in base64.
     pub fn to_base64(&self) -> String {
-        STANDARD.encode(self.as_bytes())
+        BASE64.encode(self.as_bytes())
     }
 
     /// Returns eight hexadecimal digits that identify the key without revealing it. They are part
     /// of the authentication tag of an empty message.
     pub fn fingerprint(&self) -> String {
-        let tag = Cipher::new(self).seal(b"fingerprint.", &[], &mut []);
-        tag.iter()
-            .take(4)
-            .map(|byte| alloc::format!("{byte:02x}"))
-            .collect()
+        let [a, b, c, d, ..] = Cipher::new(self).seal(b"fingerprint.", &[], &mut []);
+        alloc::format!("{:08x}", u32::from_be_bytes([a, b, c, d]))
     }
 
     /// Returns the key's bytes.
@@ -139,72 +140,39 @@ impl<'de> Visitor<'de> for KeyVisitor {
 /// [`KeyError::Base64`] with the position that Go reports: the invalid character, or the start of
 /// the incomplete group.
 pub fn decode_base64(text: &[u8]) -> Result<Zeroizing<Vec<u8>>, KeyError> {
-    // One allocation of the final size. A growing vector would leave parts of a key behind.
+    // Allocations of the final size. A growing vector would leave parts of a key behind.
+    let mut joined = Zeroizing::new(Vec::with_capacity(text.len()));
     let mut out = Zeroizing::new(Vec::with_capacity(text.len() / 4 * 3 + 3));
-    let is_newline = |byte: u8| matches!(byte, b'\r' | b'\n');
-    let skip_newlines = |mut at: usize| {
-        while text.get(at).is_some_and(|&byte| is_newline(byte)) {
-            at += 1;
-        }
-        at
-    };
-    let mut at = 0;
-    loop {
-        let mut group = Zeroizing::new(0_u32);
-        let mut digits = 0;
-        while digits < 4 {
-            let Some(&byte) = text.get(at) else {
-                // Go subtracts the number of digits and ignores the line breaks between them.
-                return if digits == 0 {
-                    Ok(out)
-                } else {
-                    Err(KeyError::Base64 { at: at - digits })
-                };
-            };
-            at += 1;
-            if is_newline(byte) {
-                continue;
-            }
-            if let Some(digit) = base64_digit(byte) {
-                *group = *group << 6 | digit;
-                digits += 1;
-                continue;
-            }
-            if byte != b'=' || digits < 2 {
-                return Err(KeyError::Base64 { at: at - 1 });
-            }
-            if digits == 2 {
-                at = skip_newlines(at);
-                match text.get(at) {
-                    Some(b'=') => at += 1,
-                    Some(_) => return Err(KeyError::Base64 { at: at - 1 }),
-                    None => return Err(KeyError::Base64 { at: text.len() }),
-                }
-            }
-            at = skip_newlines(at);
-            if at < text.len() {
-                return Err(KeyError::Base64 { at });
-            }
-            *group <<= 6 * (4 - digits);
-            let bytes = Zeroizing::new(group.to_be_bytes());
-            out.extend(bytes.iter().skip(1).take(digits - 1));
-            return Ok(out);
-        }
-        let bytes = Zeroizing::new(group.to_be_bytes());
-        out.extend(bytes.iter().skip(1));
+    joined.extend(without_newlines(text).map(|(_, byte)| byte));
+    match BASE64.decode_vec(&joined, &mut out) {
+        Ok(()) => Ok(out),
+        Err(_) => Err(KeyError::Base64 {
+            at: go_position(text),
+        }),
     }
 }
 
-fn base64_digit(byte: u8) -> Option<u32> {
-    let digit = match byte {
-        b'A'..=b'Z' => byte - b'A',
-        b'a'..=b'z' => byte - b'a' + 26,
-        b'0'..=b'9' => byte - b'0' + 52,
-        b'+' => 62,
-        b'/' => 63,
-        _ => return None,
-    };
-    Some(digit.into())
+/// Returns all bytes but CR and LF, with their positions.
+fn without_newlines(text: &[u8]) -> impl Iterator<Item = (usize, u8)> + Clone {
+    let bytes = text.iter().copied().enumerate();
+    bytes.filter(|(_, byte)| !matches!(byte, b'\r' | b'\n'))
+}
+
+/// Returns the position that Go reports for invalid base64. The package reports other positions.
+fn go_position(text: &[u8]) -> usize {
+    let is_digit = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/');
+    let mut rest = without_newlines(text);
+    let digits = rest.clone().take_while(|&(_, byte)| is_digit(byte)).count();
+    match (digits % 4, rest.nth(digits), rest.next(), rest.next()) {
+        // Go subtracts the number of digits and ignores the line breaks between them.
+        (incomplete, None, ..) => text.len() - incomplete,
+        // Something follows the complete padding.
+        (3, Some((_, b'=')), Some((at, _)), _)
+        | (2, Some((_, b'=')), Some((_, b'=')), Some((at, _))) => at,
+        // The second `=` is missing.
+        (2, Some((_, b'=')), next, _) => next.map_or(text.len(), |(at, _)| at - 1),
+        (_, Some((at, _)), ..) => at,
+    }
 }
 
 /// The reason why a key is invalid or the keyring cannot be changed. The texts are upstream's where
@@ -492,13 +460,11 @@ enum Algorithm {
 impl Cipher {
     fn new(key: &Key) -> Self {
         let bytes = key.as_bytes();
-        let cipher = Aes128Gcm::new_from_slice(bytes)
-            .map(Algorithm::Aes128)
-            .or_else(|_| {
-                AesGcm::new_from_slice(bytes)
-                    .map(Algorithm::Aes192)
-                    .or_else(|_| Aes256Gcm::new_from_slice(bytes).map(Algorithm::Aes256))
-            });
+        let cipher = match bytes.len() {
+            16 => Aes128Gcm::new_from_slice(bytes).map(Algorithm::Aes128),
+            24 => AesGcm::new_from_slice(bytes).map(Algorithm::Aes192),
+            _ => Aes256Gcm::new_from_slice(bytes).map(Algorithm::Aes256),
+        };
         Self(cipher.expect("a key has 16, 24 or 32 bytes"))
     }
 
