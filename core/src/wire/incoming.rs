@@ -1,7 +1,7 @@
 //! Decodes received packets of both encodings.
 
 use super::label::{check_label, split_label};
-use super::{Budget, Encoding, Envelope, Message, WireError, memberlist, native};
+use super::{Budget, Encoding, Envelope, Message, SerfMessage, WireError, memberlist, native};
 use alloc::vec::Vec;
 
 /// The messages of a received packet, and the decoder's buffers. Reused for every packet.
@@ -46,11 +46,9 @@ impl Incoming {
             None => Err(WireError::Truncated),
             Some(&native::MAGIC) => {
                 self.encoding = Encoding::Native;
-                let Self {
-                    messages, plain, ..
-                } = self;
+                let plain = &mut self.plain;
                 native::read_packet(behind, envelope, plain, budget, &mut |message, len| {
-                    messages.push(Received {
+                    self.messages.push(Received {
                         message,
                         len: count(len),
                         original: None,
@@ -85,11 +83,10 @@ impl Incoming {
         &mut self,
         message: Message,
         bytes: &[u8],
-        may_forward: bool,
         budget: &mut Budget,
     ) -> Result<(), WireError> {
-        let original = may_forward.then(|| count(self.originals.len()));
-        if may_forward {
+        let original = is_passed_on(&message).then(|| count(self.originals.len()));
+        if original.is_some() {
             budget.spend(bytes.len())?;
             budget.allocate(bytes.len())?;
             self.originals.extend_from_slice(bytes);
@@ -110,6 +107,19 @@ impl Incoming {
         let behind = self.originals.get(start as usize..).unwrap_or_default();
         behind.get(..received.len as usize).unwrap_or_default()
     }
+}
+
+/// Returns `true` if upstream forwards the message unchanged (gossip-wire.md 5).
+const fn is_passed_on(message: &Message) -> bool {
+    matches!(
+        message,
+        Message::Serf(
+            SerfMessage::Join(_)
+                | SerfMessage::Leave(_)
+                | SerfMessage::Event(_)
+                | SerfMessage::Query(_)
+        )
+    )
 }
 
 /// Converts a length within a packet, which is far below 4 GiB.

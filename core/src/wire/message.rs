@@ -1,7 +1,7 @@
 //! The messages of the SWIM and the Serf layer.
 //!
 //! Their declarations also define the native encoding: serde writes the fields in this order. The
-//! attributes name the bounds of received values. Memberlist's encoding is written by hand in
+//! attributes name the bounds of received values. Memberlist's encoding is declared in
 //! `wire/memberlist/`.
 
 use alloc::boxed::Box;

@@ -34,6 +34,7 @@ mod label;
 pub mod memberlist;
 pub mod message;
 pub mod native;
+mod parts;
 mod pieces;
 pub mod tags;
 

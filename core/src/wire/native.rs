@@ -16,13 +16,15 @@ pub(super) mod fields;
 mod frame;
 pub(crate) mod push_pull;
 mod query;
+#[cfg(test)]
+mod tests;
 
 pub use super::message::VERSION;
-pub use frame::{
-    MAGIC, PART_OVERHEAD, Packet, open_packet, open_packet_with, open_stream, packet_overhead,
-    seal_packet, seal_parts, seal_stream,
-};
+pub use super::parts::PART_OVERHEAD;
+pub use frame::{MAGIC, open_stream, packet_overhead, seal_packet, seal_parts, seal_stream};
 pub(crate) use frame::{read_packet, stream_len};
+#[cfg(test)]
+pub(crate) use tests::{open_packet, open_packet_with};
 
 /// First bytes of the messages in a packet.
 mod kind {

@@ -17,8 +17,9 @@ mod serf;
 mod stream;
 mod swim;
 
+pub use super::parts::PART_OVERHEAD;
 pub(crate) use packet::read_packet;
-pub use packet::{PART_OVERHEAD, PacketForm, packet_overhead, seal_parts};
+pub use packet::{PacketForm, packet_overhead, seal_parts};
 pub use serf::{event, query, relay, response};
 pub use stream::{Progress, seal_stream};
 pub(crate) use stream::{is_first_byte, read_stream};

@@ -7,10 +7,9 @@ use alloc::vec::Vec;
 use super::{crypt, decode, kind, lzw};
 use crate::base::limits;
 use crate::wire::label::{label_overhead, push_label};
-use crate::wire::{Budget, Envelope, Incoming, Message, SerfMessage, WireError};
+use crate::wire::parts::{self, PART_OVERHEAD};
+use crate::wire::{Budget, Envelope, Incoming, WireError};
 
-/// Bytes that each message of a compound needs in addition to its own.
-pub const PART_OVERHEAD: usize = 2;
 /// Bytes of a compound's type and count.
 const COMPOUND_HEADER: usize = 2;
 /// Bytes of the checksum's type and value.
@@ -51,22 +50,14 @@ pub fn seal_parts<'a>(
     nonce: [u8; 12],
     form: PacketForm,
 ) -> Box<[u8]> {
-    let (count, body) = parts
-        .clone()
-        .fold((0_usize, 0_usize), |(count, body), part| {
-            (
-                count.saturating_add(1),
-                body.saturating_add(PART_OVERHEAD)
-                    .saturating_add(part.len()),
-            )
-        });
-    assert!(count <= limits::PARTS_MAX, "a packet of {count} parts");
+    let (count, body) = parts::measure(parts.clone());
     let mut out = Vec::with_capacity(
         packet_overhead(envelope)
             .saturating_add(CRC_HEADER)
             .saturating_add(body),
     );
     push_label(envelope.label, &mut out);
+    // The headers of encryption and checksum get their space now, so that the body is never moved.
     let head_at = out.len();
     if !envelope.keyring.is_empty() {
         out.resize(head_at.saturating_add(crypt::HEAD_BYTES), 0);
@@ -94,9 +85,7 @@ fn push_body<'a>(parts: impl Iterator<Item = &'a [u8]> + Clone, count: usize, ou
     if count > 1 {
         out.extend_from_slice(&[kind::COMPOUND, u8::try_from(count).unwrap_or_default()]);
         for part in parts.clone() {
-            let len = u16::try_from(part.len()).ok().filter(|len| *len > 0);
-            assert!(len.is_some(), "a part of {} bytes", part.len());
-            out.extend_from_slice(&len.unwrap_or_default().to_be_bytes());
+            out.extend_from_slice(&parts::length(part));
         }
     }
     for part in parts {
@@ -186,32 +175,15 @@ fn read_any(
             read_any(&plain, inner, incoming, budget)
         }
         Some(_) => {
-            let room = incoming.messages.len() < limits::PARTS_MAX;
+            // The list of messages doubles its capacity when it is full.
             budget.allocate(size_of::<crate::wire::Received>().saturating_mul(2))?;
-            let message = if room {
-                decode(bytes, budget)?
-            } else {
+            if incoming.messages.len() >= limits::PARTS_MAX {
                 return Err(WireError::TooCostly);
-            };
-            let may_forward = is_passed_on(&message);
-            incoming
-                .push(message, bytes, may_forward, budget)
-                .map(|()| 0)
+            }
+            incoming.push(decode(bytes, budget)?, bytes, budget)?;
+            Ok(0)
         }
     }
-}
-
-/// Returns `true` if upstream forwards the message unchanged (gossip-wire.md 5).
-const fn is_passed_on(message: &Message) -> bool {
-    matches!(
-        message,
-        Message::Serf(
-            SerfMessage::Join(_)
-                | SerfMessage::Leave(_)
-                | SerfMessage::Event(_)
-                | SerfMessage::Query(_)
-        )
-    )
 }
 
 /// Decodes the parts of a compound. An undecodable part does not affect the others. An incomplete

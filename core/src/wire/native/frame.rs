@@ -15,18 +15,18 @@
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::cmp::Ordering;
 
 use super::{decode_stream, decode_within, encode_stream};
 use crate::base::limits;
 use crate::wire::keyring::{NONCE_BYTES, TAG_BYTES};
 use crate::wire::label::{Aad, check_label, label_overhead, push_label, split_label};
 use crate::wire::message::VERSION;
+use crate::wire::parts::{self, PART_OVERHEAD};
 use crate::wire::{Budget, Envelope, Message, Received, StreamMessage, WireError};
 
 /// First byte of every native packet and frame, after the label.
 pub const MAGIC: u8 = 0xb5;
-/// Bytes that each message of a packet needs in addition to its own.
-pub const PART_OVERHEAD: usize = 2;
 
 const PLAIN: u8 = 0;
 const SEALED: u8 = 1;
@@ -34,15 +34,6 @@ const PACKET_HEADER: usize = 3;
 const STREAM_HEADER: usize = 7;
 const CRC_BYTES: usize = 4;
 const SEAL_BYTES: usize = NONCE_BYTES + TAG_BYTES;
-
-/// The messages of a packet.
-#[derive(Debug)]
-pub struct Packet {
-    /// The messages in their original order.
-    pub messages: Vec<Message>,
-    /// Number of parts that could not be decoded.
-    pub bad: u32,
-}
 
 /// Returns the bytes that a packet needs in addition to its messages.
 pub const fn packet_overhead(envelope: Envelope<'_>) -> usize {
@@ -75,24 +66,11 @@ pub fn seal_parts<'a>(
     envelope: Envelope<'_>,
     nonce: [u8; 12],
 ) -> Box<[u8]> {
-    let (count, body) = parts
-        .clone()
-        .fold((0_usize, 0_usize), |(count, body), part| {
-            (
-                count.saturating_add(1),
-                body.saturating_add(PART_OVERHEAD)
-                    .saturating_add(part.len()),
-            )
-        });
-    assert!(count <= limits::PARTS_MAX, "a packet of {count} parts");
+    let (_, body) = parts::measure(parts.clone());
     let mut out = Vec::with_capacity(packet_overhead(envelope).saturating_add(body));
     push_label(envelope.label, &mut out);
     let sealer = envelope.keyring.sealer();
-    let header = [
-        MAGIC,
-        VERSION,
-        if sealer.is_some() { SEALED } else { PLAIN },
-    ];
+    let header = packet_header(sealer.is_some());
     out.extend_from_slice(&header);
     let check_at = out.len();
     match sealer {
@@ -101,9 +79,7 @@ pub fn seal_parts<'a>(
     }
     let body_at = out.len();
     for part in parts {
-        let len = u16::try_from(part.len()).ok().filter(|len| *len > 0);
-        assert!(len.is_some(), "a part of {} bytes", part.len());
-        out.extend_from_slice(&len.unwrap_or_default().to_be_bytes());
+        out.extend_from_slice(&parts::length(part));
         out.extend_from_slice(part);
     }
     let body = out.get_mut(body_at..).unwrap_or_default();
@@ -119,44 +95,16 @@ pub fn seal_parts<'a>(
     out.into_boxed_slice()
 }
 
-/// Decrypts and decodes a packet.
-///
-/// # Errors
-/// Returns an error if nothing in the packet is usable. An undecodable part is not an error.
-pub fn open_packet(bytes: &[u8], envelope: Envelope<'_>) -> Result<Packet, WireError> {
-    let mut messages = Vec::new();
-    let bad = open_packet_with(bytes, envelope, &mut Vec::new(), &mut messages)?;
-    Ok(Packet { messages, bad })
+/// Returns the header of a packet. That of a stream frame begins with the same bytes.
+const fn packet_header(sealed: bool) -> [u8; PACKET_HEADER] {
+    [MAGIC, VERSION, if sealed { SEALED } else { PLAIN }]
 }
 
-/// Decodes a packet like [`open_packet`], but appends its messages to `messages` and returns the
-/// number of undecodable parts. An encrypted packet is decrypted in `scratch`, whose content is
-/// overwritten.
+/// Decodes a packet without its label, and passes each message and its length to `take`. Returns
+/// the number of undecodable parts. An encrypted packet is decrypted in `scratch`.
 ///
 /// # Errors
-/// Those of [`open_packet`]. `messages` is unchanged then.
-pub fn open_packet_with(
-    bytes: &[u8],
-    envelope: Envelope<'_>,
-    scratch: &mut Vec<u8>,
-    messages: &mut Vec<Message>,
-) -> Result<u32, WireError> {
-    let (label, behind) = split_label(bytes)?.ok_or(WireError::Truncated)?;
-    check_label(label, envelope.label)?;
-    read_packet(
-        behind,
-        envelope,
-        scratch,
-        &mut Budget::datagram(bytes.len()),
-        &mut |message, _| messages.push(message),
-    )
-}
-
-/// Decodes a packet without its label like [`open_packet_with`], but passes each message and its
-/// length to `take`.
-///
-/// # Errors
-/// Those of [`open_packet`]. `take` has not been called then.
+/// Returns an error if nothing in the packet is usable. `take` has not been called then.
 pub(crate) fn read_packet(
     bytes: &[u8],
     envelope: Envelope<'_>,
@@ -167,16 +115,12 @@ pub(crate) fn read_packet(
     let (header, bytes) = bytes
         .split_first_chunk::<PACKET_HEADER>()
         .ok_or_else(|| short_header(bytes))?;
-    if is_sealed(*header, envelope)? {
+    let body = if is_sealed(*header, envelope)? {
         let aad = Aad::new(header, envelope.label);
         budget.allocate(bytes.len())?;
         scratch.clear();
         scratch.extend_from_slice(bytes);
-        Ok(read_parts(
-            open_in_place(scratch, envelope, &aad)?,
-            budget,
-            take,
-        ))
+        open_in_place(scratch, envelope, &aad)?
     } else {
         let (crc, body) = bytes
             .split_first_chunk::<CRC_BYTES>()
@@ -184,8 +128,9 @@ pub(crate) fn read_packet(
         if u32::from_be_bytes(*crc) != checksum(header, envelope.label, body) {
             return Err(WireError::Checksum);
         }
-        Ok(read_parts(body, budget, take))
-    }
+        body
+    };
+    Ok(read_parts(body, budget, take))
 }
 
 /// Encodes the one frame that a peer sends on a stream, and encrypts it if there are keys.
@@ -205,15 +150,9 @@ pub fn seal_stream(
     }
     let sealer = envelope.keyring.sealer();
     let header_at = out.len();
-    out.extend_from_slice(&[
-        MAGIC,
-        VERSION,
-        if sealer.is_some() { SEALED } else { PLAIN },
-        0,
-        0,
-        0,
-        0,
-    ]);
+    out.extend_from_slice(&packet_header(sealer.is_some()));
+    // The length is filled in below, because the message is encoded in place.
+    out.extend_from_slice(&0_u32.to_be_bytes());
     let body_at = out.len();
     if sealer.is_some() {
         out.extend_from_slice(&nonce);
@@ -251,41 +190,24 @@ pub fn open_stream(
     envelope: Envelope<'_>,
     dialler: bool,
 ) -> Result<Option<StreamMessage>, WireError> {
-    let Some(Frame {
-        header,
-        body,
-        len,
-        sealed,
-    }) = read_header(bytes, envelope, dialler)?
-    else {
+    let Some(frame) = read_header(bytes, envelope, dialler)? else {
         return Ok(None);
     };
-    if body.len() > len {
-        return Err(WireError::Malformed);
-    }
-    if body.len() < len {
-        return Ok(None);
-    }
-    let (aad, body_at) = (
-        Aad::new(header, envelope.label),
-        bytes.len().saturating_sub(len),
-    );
-    let body = bytes.get_mut(body_at..).unwrap_or_default();
-    let plain = if sealed {
-        open_in_place(body, envelope, &aad)?
+    let body = match bytes.len().cmp(&frame.end) {
+        Ordering::Less => return Ok(None),
+        Ordering::Equal => bytes.get_mut(frame.body_at..).unwrap_or_default(),
+        Ordering::Greater => return Err(WireError::Malformed),
+    };
+    let plain = if frame.sealed {
+        open_in_place(body, envelope, &Aad::new(&frame.header, envelope.label))?
     } else {
         body
     };
-    decode_stream(plain)
-        .map(Some)
+    match decode_stream(plain) {
         // The frame is complete, so a truncated message in it is malformed.
-        .map_err(|error| {
-            if error == WireError::Truncated {
-                WireError::Malformed
-            } else {
-                error
-            }
-        })
+        Err(WireError::Truncated) => Err(WireError::Malformed),
+        decoded => decoded.map(Some),
+    }
 }
 
 /// Returns the length of the one frame that a peer sends on a stream, including the label. Returns
@@ -298,38 +220,34 @@ pub(crate) fn stream_len(
     envelope: Envelope<'_>,
     dialler: bool,
 ) -> Result<Option<usize>, WireError> {
-    let before_body = |frame: &Frame<'_>| start.len().saturating_sub(frame.body.len());
-    Ok(read_header(start, envelope, dialler)?
-        .map(|frame| frame.len.saturating_add(before_body(&frame))))
+    Ok(read_header(start, envelope, dialler)?.map(|frame| frame.end))
 }
 
 /// A stream frame with a complete header.
-struct Frame<'a> {
-    header: &'a [u8; STREAM_HEADER],
-    /// The received bytes after the header.
-    body: &'a [u8],
-    /// Announced length of the body in bytes.
-    len: usize,
+struct Frame {
+    header: [u8; STREAM_HEADER],
+    /// Position of the first byte after the header.
+    body_at: usize,
+    /// Announced end of the body.
+    end: usize,
     sealed: bool,
 }
 
-fn read_header<'a>(
-    bytes: &'a [u8],
+fn read_header(
+    bytes: &[u8],
     envelope: Envelope<'_>,
     dialler: bool,
-) -> Result<Option<Frame<'a>>, WireError> {
+) -> Result<Option<Frame>, WireError> {
     let mut rest = bytes;
-    if dialler {
-        if bytes.is_empty() {
-            return Ok(None);
-        }
+    // Before the first byte, a missing label is not yet a wrong one.
+    if dialler && !bytes.is_empty() {
         let Some((label, behind)) = split_label(bytes)? else {
             return Ok(None);
         };
         check_label(label, envelope.label)?;
         rest = behind;
     }
-    let Some((header, body)) = rest.split_first_chunk::<STREAM_HEADER>() else {
+    let Some((&header, body)) = rest.split_first_chunk::<STREAM_HEADER>() else {
         let error = short_header(rest);
         return if error == WireError::Truncated {
             Ok(None)
@@ -337,23 +255,21 @@ fn read_header<'a>(
             Err(error)
         };
     };
-    let [magic, version, kind, len @ ..] = *header;
-    let before_body = bytes.len().saturating_sub(body.len());
+    let [magic, version, kind, len @ ..] = header;
+    let body_at = bytes.len().saturating_sub(body.len());
     let len = usize::try_from(u32::from_be_bytes(len)).unwrap_or(usize::MAX);
-    let total = len.saturating_add(before_body);
+    let end = len.saturating_add(body_at);
     let sealed = is_sealed([magic, version, kind], envelope)?;
-    if total > limits::STREAM_BYTES_MAX {
-        return Err(WireError::TooLong {
-            bytes: u64::try_from(total).unwrap_or(u64::MAX),
-        });
+    if end > limits::STREAM_BYTES_MAX {
+        return Err(WireError::TooLong { bytes: end as u64 });
     }
     if sealed && len < SEAL_BYTES {
         return Err(WireError::Malformed);
     }
     Ok(Some(Frame {
         header,
-        body,
-        len,
+        body_at,
+        end,
         sealed,
     }))
 }
@@ -401,11 +317,7 @@ fn read_parts(mut rest: &[u8], budget: &mut Budget, take: &mut impl FnMut(Messag
         }
         rest = behind;
     }
-    if rest.is_empty() {
-        bad
-    } else {
-        bad.saturating_add(1)
-    }
+    bad.saturating_add(u32::from(!rest.is_empty()))
 }
 
 /// Returns `true` if the packet or frame is encrypted. Returns an error if that does not match the

@@ -8,7 +8,6 @@ use serde::Deserialize;
 
 use super::{push, take};
 use crate::base::lamport::LamportTime;
-use crate::base::limits;
 use crate::wire::{Budget, EventsAt, Fired, NodeState, PushPull, SerfState, WireError, bounds};
 
 /// The flag `join`, the times of the member, event and query clock, and the lengths of the lists.
@@ -24,15 +23,8 @@ pub(crate) const STATUS_BYTES_MIN: usize = 3;
 /// Minimum bytes of a name in a list.
 pub(crate) const NAME_BYTES_MIN: usize = 2;
 
-pub(super) fn append(
-    PushPull {
-        join,
-        nodes,
-        serf,
-        unreadable: _,
-    }: &PushPull,
-    out: &mut Vec<u8>,
-) {
+pub(super) fn append(state: &PushPull, out: &mut Vec<u8>) {
+    let nodes = &state.nodes;
     let SerfState {
         ltime,
         event_ltime,
@@ -40,7 +32,7 @@ pub(super) fn append(
         statuses,
         left,
         events,
-    } = serf;
+    } = &state.serf;
     let events = || {
         events
             .iter()
@@ -50,7 +42,7 @@ pub(super) fn append(
     // limit.
     let lengths = [nodes.len(), statuses.len(), left.len(), events().count()]
         .map(|length| u32::try_from(length).unwrap_or(u32::MAX));
-    let head: Lengths = (*join, *ltime, *event_ltime, *query_ltime, lengths);
+    let head: Lengths = (state.join, *ltime, *event_ltime, *query_ltime, lengths);
     push(&head, out);
     out.reserve(nodes.len().saturating_mul(NODE_BYTES_USUAL));
     nodes.iter().for_each(|node| push(node, out));
@@ -75,16 +67,13 @@ pub(super) fn read(mut bytes: &[u8]) -> Result<PushPull, WireError> {
         Ok((name(member, budget)?, ltime))
     };
     let nodes = take_list(rest, nodes, NODE_BYTES_MIN, budget, node)?;
-    let statuses = take_list(rest, statuses, STATUS_BYTES_MIN, budget, status)?;
-    let left = take_list(rest, left, NAME_BYTES_MIN, budget, name)?;
-    let events = take_events(rest, events, budget)?;
     let serf = SerfState {
         ltime,
         event_ltime,
         query_ltime,
-        statuses,
-        left,
-        events,
+        statuses: take_list(rest, statuses, STATUS_BYTES_MIN, budget, status)?,
+        left: take_list(rest, left, NAME_BYTES_MIN, budget, name)?,
+        events: take_events(rest, events, budget)?,
     };
     if rest.is_empty() {
         Ok(PushPull {
@@ -108,7 +97,7 @@ fn take_list<'a, E: Deserialize<'a>, T>(
     budget: &mut Budget,
     convert: impl Fn(E, &mut Budget) -> Result<T, WireError>,
 ) -> Result<Vec<T>, WireError> {
-    let count = entry_count(count)?;
+    let count = bounds::entries(count)?;
     let mut taken = budget.list(count, rest.len(), least)?;
     for _ in 0..count {
         taken.push(convert(take(rest)?, budget)?);
@@ -123,7 +112,7 @@ fn take_events(
     budget: &mut Budget,
 ) -> Result<Vec<EventsAt>, WireError> {
     let mut events: Vec<EventsAt> = Vec::new();
-    for _ in 0..entry_count(count)? {
+    for _ in 0..bounds::entries(count)? {
         let (ltime, name, payload): (LamportTime, &[u8], &[u8]) = take(rest)?;
         if events.last().is_none_or(|last| last.ltime != ltime) {
             budget.grow(&events)?;
@@ -142,14 +131,4 @@ fn take_events(
         }
     }
     Ok(events)
-}
-
-/// Converts the announced number of push/pull entries, if it is within the limit.
-fn entry_count(count: u32) -> Result<usize, WireError> {
-    let count = usize::try_from(count).unwrap_or(usize::MAX);
-    if count > limits::PUSH_PULL_NODES_MAX {
-        Err(WireError::OutOfRange)
-    } else {
-        Ok(count)
-    }
 }

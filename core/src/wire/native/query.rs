@@ -4,6 +4,8 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::{only, push, take};
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
@@ -13,68 +15,56 @@ use crate::wire::{Budget, Filter, Query, WireError, bounds};
 
 /// The fields of a query in their encoded order. The encoded filters are one byte string, and the
 /// timeout is in nanoseconds.
-type Fields<'a> = (
-    LamportTime,
-    QueryId,
-    GossipAddr,
-    &'a [u8],
-    &'a [u8],
-    bool,
-    bool,
-    u8,
-    u64,
-    &'a [u8],
-    &'a [u8],
-);
+#[derive(Serialize, Deserialize)]
+struct Fields<'a> {
+    ltime: LamportTime,
+    id: QueryId,
+    origin: GossipAddr,
+    node: &'a [u8],
+    filters: &'a [u8],
+    ack: bool,
+    no_broadcast: bool,
+    relay_factor: u8,
+    timeout: u64,
+    name: &'a [u8],
+    payload: &'a [u8],
+}
 
 pub(super) fn append(query: &Query, out: &mut Vec<u8>) {
-    let Query {
-        ltime,
-        id,
-        origin,
-        node,
-        filters,
-        ack,
-        no_broadcast,
-        relay_factor,
-        timeout,
-        name,
-        payload,
-    } = query;
-    let mut encoded = Vec::new();
-    filters.iter().for_each(|filter| push(filter, &mut encoded));
-    let (node, timeout) = (node.as_bytes(), nanos(*timeout));
-    let fields: Fields<'_> = (
-        *ltime,
-        *id,
-        *origin,
-        node,
-        &encoded,
-        *ack,
-        *no_broadcast,
-        *relay_factor,
-        timeout,
-        name,
-        payload,
-    );
+    let mut filters = Vec::new();
+    for filter in &query.filters {
+        push(filter, &mut filters);
+    }
+    let fields = Fields {
+        ltime: query.ltime,
+        id: query.id,
+        origin: query.origin,
+        node: query.node.as_bytes(),
+        filters: &filters,
+        ack: query.ack,
+        no_broadcast: query.no_broadcast,
+        relay_factor: query.relay_factor,
+        timeout: nanos(query.timeout),
+        name: &query.name,
+        payload: &query.payload,
+    };
     push(&fields, out);
 }
 
 pub(super) fn read(bytes: &[u8], budget: &mut Budget) -> Result<Query, WireError> {
-    let (ltime, id, origin, node, filters, ack, no_broadcast, relay_factor, timeout, name, payload): Fields<'_> =
-        only(bytes)?;
+    let query: Fields<'_> = only(bytes)?;
     Ok(Query {
-        ltime,
-        id,
-        origin,
-        node: bounds::addressee(node)?,
-        filters: read_filters(filters, budget)?,
-        ack,
-        no_broadcast,
-        relay_factor,
-        timeout: Duration::from_nanos(timeout).min(limits::DURATION_MAX),
-        name: name.into(),
-        payload: payload.into(),
+        ltime: query.ltime,
+        id: query.id,
+        origin: query.origin,
+        node: bounds::addressee(query.node)?,
+        filters: read_filters(query.filters, budget)?,
+        ack: query.ack,
+        no_broadcast: query.no_broadcast,
+        relay_factor: query.relay_factor,
+        timeout: Duration::from_nanos(query.timeout).min(limits::DURATION_MAX),
+        name: query.name.into(),
+        payload: query.payload.into(),
     })
 }
 
@@ -82,10 +72,7 @@ pub(super) fn read(bytes: &[u8], budget: &mut Budget) -> Result<Query, WireError
 fn read_filters(mut rest: &[u8], budget: &mut Budget) -> Result<Vec<Filter>, WireError> {
     let mut filters = Vec::new();
     while !rest.is_empty() {
-        if filters.len() >= limits::FILTERS_MAX {
-            return Err(WireError::OutOfRange);
-        }
-        budget.grow(&filters)?;
+        bounds::another_filter(&filters, budget)?;
         filters.push(match take(&mut rest)? {
             0_u32 => Filter::Nodes(take_names(&mut rest, budget)?),
             1 => {
