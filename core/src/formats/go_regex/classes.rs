@@ -3,7 +3,9 @@
 use alloc::vec::Vec;
 
 use super::error::{ErrorCode, GoRegexError};
-use super::escape::{Parsed, Rune, after, check_utf8, consumed, next_rune, parse_escape};
+use super::escape::{
+    Parsed, Rune, after, check_utf8, consumed, next_rune, parse_escape, strip_caret, until,
+};
 use super::ranges::{Ranges, merged, negated};
 use super::unicode::{Case, Tables};
 
@@ -11,22 +13,22 @@ use super::unicode::{Case, Tables};
 /// property has.
 const RANGES_MERGED_AT: usize = 4_096;
 
+/// A named class and the rest of the pattern, or `None` if the text starts with something else.
+type Named<'p> = Result<Option<(Ranges, &'p [u8])>, GoRegexError>;
+
 /// Parses the bracketed class at the start of `text`.
 pub(super) fn parse_class<'p>(
     text: &'p [u8],
     case: Case,
     tables: &mut Tables,
 ) -> Parsed<'p, Ranges> {
-    let mut rest = after(text, 1);
-    let is_negated = rest.first() == Some(&b'^');
-    if is_negated {
-        rest = after(rest, 1);
-    }
+    let (mut rest, is_negated) = strip_caret(after(text, 1));
     // Single characters are collected and case-folded at the end. Ranges of named classes are
     // merged regularly, so that repeated names do not multiply the cost.
     let mut plain: Vec<(Rune, Rune)> = Vec::new();
     let mut named: Vec<(Rune, Rune)> = Vec::new();
     let mut room = RANGES_MERGED_AT;
+    // A `]` directly after the opening bracket is a literal.
     let mut first = true;
     while first || rest.first() != Some(&b']') {
         first = false;
@@ -55,11 +57,7 @@ pub(super) fn parse_class<'p>(
 }
 
 /// Parses `[:name:]`, `\p{name}` or `\d`. Returns `None` if something else follows.
-fn parse_named<'p>(
-    text: &'p [u8],
-    case: Case,
-    tables: &mut Tables,
-) -> Result<Option<(Ranges, &'p [u8])>, GoRegexError> {
+pub(super) fn parse_named<'p>(text: &'p [u8], case: Case, tables: &mut Tables) -> Named<'p> {
     if let Some(found) = parse_posix(text, case, tables)? {
         return Ok(Some(found));
     }
@@ -74,25 +72,19 @@ fn parse_named<'p>(
 fn parse_range<'p>(text: &'p [u8], whole: &[u8]) -> Parsed<'p, (Rune, Rune)> {
     let (low, rest) = parse_char(text, whole)?;
     // A `-` at the end of the class is a literal.
-    let [b'-', next, ..] = rest else {
-        return Ok(((low, low), rest));
-    };
-    if *next == b']' {
+    if !matches!(rest, [b'-', next, ..] if *next != b']') {
         return Ok(((low, low), rest));
     }
     let (high, rest) = parse_char(after(rest, 1), whole)?;
     if high < low {
-        return Err(GoRegexError::new(
-            ErrorCode::InvalidCharRange,
-            consumed(text, rest),
-        ));
+        return Err(ErrorCode::InvalidCharRange.quoting(consumed(text, rest)));
     }
     Ok(((low, high), rest))
 }
 
 fn parse_char<'p>(text: &'p [u8], whole: &[u8]) -> Parsed<'p, Rune> {
     match text.first() {
-        None => Err(GoRegexError::new(ErrorCode::MissingBracket, whole)),
+        None => Err(ErrorCode::MissingBracket.quoting(whole)),
         Some(b'\\') => parse_escape(text),
         Some(_) => next_rune(text),
     }
@@ -100,11 +92,7 @@ fn parse_char<'p>(text: &'p [u8], whole: &[u8]) -> Parsed<'p, Rune> {
 
 /// Parses `\d`, `\s`, `\w` or their negations. Returns `None` if something else follows. All of
 /// them are ASCII classes.
-pub(super) fn parse_perl<'p>(
-    text: &'p [u8],
-    case: Case,
-    tables: &mut Tables,
-) -> Option<(Ranges, &'p [u8])> {
+fn parse_perl<'p>(text: &'p [u8], case: Case, tables: &mut Tables) -> Option<(Ranges, &'p [u8])> {
     let [b'\\', letter, rest @ ..] = text else {
         return None;
     };
@@ -121,61 +109,36 @@ pub(super) fn parse_perl<'p>(
 }
 
 /// Parses `[:name:]` or `[:^name:]`. Returns `None` if something else follows.
-fn parse_posix<'p>(
-    text: &'p [u8],
-    case: Case,
-    tables: &mut Tables,
-) -> Result<Option<(Ranges, &'p [u8])>, GoRegexError> {
-    let Some(body) = text.strip_prefix(b"[:") else {
+fn parse_posix<'p>(text: &'p [u8], case: Case, tables: &mut Tables) -> Named<'p> {
+    let Some((name, rest)) = text.strip_prefix(b"[:").and_then(|body| until(body, b":]")) else {
         return Ok(None);
     };
-    let Some(length) = body.windows(2).position(|pair| pair == b":]") else {
-        return Ok(None);
-    };
-    let rest = after(body, length.saturating_add(2));
-    let name = consumed(body, after(body, length));
-    let (name, is_negated) = name
-        .strip_prefix(b"^")
-        .map_or((name, false), |name| (name, true));
+    let (name, is_negated) = strip_caret(name);
     match POSIX.iter().find(|(known, _)| known.as_bytes() == name) {
         Some((_, plain)) => Ok(Some((group(plain, is_negated, case, tables), rest))),
-        None => Err(GoRegexError::new(
-            ErrorCode::InvalidCharRange,
-            consumed(text, rest),
-        )),
+        None => Err(ErrorCode::InvalidCharRange.quoting(consumed(text, rest))),
     }
 }
 
 /// Parses `\pN`, `\p{Name}` or their negations. Returns `None` if something else follows.
-pub(super) fn parse_property<'p>(
-    text: &'p [u8],
-    case: Case,
-    tables: &mut Tables,
-) -> Result<Option<(Ranges, &'p [u8])>, GoRegexError> {
+fn parse_property<'p>(text: &'p [u8], case: Case, tables: &mut Tables) -> Named<'p> {
     let [b'\\', letter @ (b'p' | b'P'), body @ ..] = text else {
         return Ok(None);
     };
-    let (first, mut rest) = next_rune(body)?;
-    let name = if first == Rune::from(b'{') {
-        let Some(end) = body.iter().position(|byte| *byte == b'}') else {
+    let (first, rest) = next_rune(body)?;
+    let (name, rest) = if first == Rune::from(b'{') {
+        let Some((name, rest)) = until(rest, b"}") else {
             check_utf8(text)?;
-            return Err(GoRegexError::new(ErrorCode::InvalidCharRange, text));
+            return Err(ErrorCode::InvalidCharRange.quoting(text));
         };
-        rest = after(body, end.saturating_add(1));
-        let name = after(consumed(body, after(body, end)), 1);
         check_utf8(name)?;
-        name
+        (name, rest)
     } else {
-        consumed(body, rest)
+        (consumed(body, rest), rest)
     };
-    let (name, inverted) = name
-        .strip_prefix(b"^")
-        .map_or((name, false), |name| (name, true));
+    let (name, inverted) = strip_caret(name);
     let Some(mut found) = tables.property(name, case) else {
-        return Err(GoRegexError::new(
-            ErrorCode::InvalidCharRange,
-            consumed(text, rest),
-        ));
+        return Err(ErrorCode::InvalidCharRange.quoting(consumed(text, rest)));
     };
     if (*letter == b'P') != inverted {
         found = negated(&found);

@@ -37,6 +37,11 @@ pub enum ErrorCode {
 }
 
 impl ErrorCode {
+    /// Makes the error that quotes this part of the pattern.
+    pub(super) fn quoting(self, expression: &[u8]) -> GoRegexError {
+        GoRegexError::new(self, expression)
+    }
+
     /// Returns Go's error text. (regexp/syntax/parse.go)
     #[must_use]
     pub const fn text(self) -> &'static str {

@@ -23,6 +23,23 @@ pub(super) fn after(text: &[u8], count: usize) -> &[u8] {
     text.get(count..).unwrap_or_default()
 }
 
+/// Removes a leading `^`. The flag is `true` if there was one.
+pub(super) const fn strip_caret(text: &[u8]) -> (&[u8], bool) {
+    match text {
+        [b'^', rest @ ..] => (rest, true),
+        _ => (text, false),
+    }
+}
+
+/// Returns the text before and after the first `end`, or `None` if there is none.
+pub(super) fn until<'p, const N: usize>(
+    text: &'p [u8],
+    end: &[u8; N],
+) -> Option<(&'p [u8], &'p [u8])> {
+    let at = text.windows(N).position(|window| window == end)?;
+    Some((text.get(..at)?, after(text, at.saturating_add(N))))
+}
+
 /// Reads one character. At the end of the text it returns U+FFFD and consumes nothing, like Go's
 /// decoder.
 pub(super) fn next_rune(text: &[u8]) -> Parsed<'_, Rune> {
@@ -39,7 +56,7 @@ pub(super) fn next_rune(text: &[u8]) -> Parsed<'_, Rune> {
         .get(..length)
         .and_then(|bytes| core::str::from_utf8(bytes).ok()?.chars().next());
     let Some(decoded) = decoded else {
-        return Err(GoRegexError::new(ErrorCode::InvalidUtf8, text));
+        return Err(ErrorCode::InvalidUtf8.quoting(text));
     };
     Ok((Rune::from(decoded), after(text, length)))
 }
@@ -49,10 +66,7 @@ pub(super) fn next_rune(text: &[u8]) -> Parsed<'_, Rune> {
 pub(super) fn check_utf8(text: &[u8]) -> Result<(), GoRegexError> {
     match core::str::from_utf8(text) {
         Ok(_) => Ok(()),
-        Err(error) => Err(GoRegexError::new(
-            ErrorCode::InvalidUtf8,
-            after(text, error.valid_up_to()),
-        )),
+        Err(error) => Err(ErrorCode::InvalidUtf8.quoting(after(text, error.valid_up_to()))),
     }
 }
 
@@ -60,10 +74,10 @@ pub(super) fn check_utf8(text: &[u8]) -> Result<(), GoRegexError> {
 pub(super) fn parse_escape(text: &[u8]) -> Parsed<'_, Rune> {
     let body = after(text, 1);
     if body.is_empty() {
-        return Err(GoRegexError::new(ErrorCode::TrailingBackslash, b""));
+        return Err(ErrorCode::TrailingBackslash.quoting(b""));
     }
     let (rune, rest) = next_rune(body)?;
-    let invalid = |rest: &[u8]| GoRegexError::new(ErrorCode::InvalidEscape, consumed(text, rest));
+    let invalid = |rest: &[u8]| ErrorCode::InvalidEscape.quoting(consumed(text, rest));
     let Some(byte) = u8::try_from(rune).ok().filter(u8::is_ascii) else {
         return Err(invalid(rest));
     };
@@ -104,7 +118,7 @@ fn octal(byte: &u8) -> Option<Rune> {
 /// Parses the part after `\x`: two hexadecimal digits, or any number of them in braces. `whole`
 /// starts with the backslash.
 fn hex_escape<'p>(whole: &[u8], text: &'p [u8]) -> Parsed<'p, Rune> {
-    let invalid = |rest: &[u8]| GoRegexError::new(ErrorCode::InvalidEscape, consumed(whole, rest));
+    let invalid = |rest: &[u8]| ErrorCode::InvalidEscape.quoting(consumed(whole, rest));
     if text.is_empty() {
         return Err(invalid(text));
     }

@@ -38,6 +38,7 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use core::str;
 
+use escape::strip_caret;
 use program::Program;
 
 /// Maximum bytes of a pattern. Parsing some patterns takes time proportional to the square of their
@@ -63,12 +64,15 @@ pub struct GoRegex(Matcher);
 enum Matcher {
     /// A pattern without special characters, except for `^` at its start and `$` at its end. It
     /// costs nothing.
-    Text {
-        text: Box<[u8]>,
-        from_start: bool,
-        to_end: bool,
-    },
+    Text(Box<[u8]>, Anchors),
     Program(Program),
+}
+
+/// The ends of the searched text at which a pattern must match.
+#[derive(Clone, Debug)]
+struct Anchors {
+    start: bool,
+    end: bool,
 }
 
 impl GoRegex {
@@ -91,7 +95,7 @@ impl GoRegex {
     /// Rejects everything that Go 1.19 rejects, and patterns over [`PATTERN_BYTES_MAX`],
     /// [`PROGRAM_BYTES_MAX`] or `bytes`.
     pub fn within(pattern: &[u8], bytes: &mut usize) -> Result<Self, GoRegexError> {
-        let too_big = || GoRegexError::new(ErrorCode::InternalError, pattern);
+        let too_big = || ErrorCode::InternalError.quoting(pattern);
         if pattern.len() > PATTERN_BYTES_MAX {
             return Err(too_big());
         }
@@ -121,7 +125,7 @@ impl GoRegex {
     #[must_use]
     pub fn memory(&self) -> usize {
         match &self.0 {
-            Matcher::Text { .. } => 0,
+            Matcher::Text(..) => 0,
             Matcher::Program(program) => program.memory(),
         }
     }
@@ -131,42 +135,27 @@ impl GoRegex {
     pub fn is_match(&self, haystack: &[u8]) -> bool {
         match &self.0 {
             Matcher::Program(program) => program.is_match(&decode(haystack)),
-            Matcher::Text {
-                text,
-                from_start: true,
-                to_end: true,
-            } => **text == *haystack,
-            Matcher::Text {
-                text,
-                from_start: true,
-                ..
-            } => haystack.starts_with(text),
-            Matcher::Text {
-                text, to_end: true, ..
-            } => haystack.ends_with(text),
-            Matcher::Text { text, .. } => {
-                text.is_empty() || haystack.windows(text.len()).any(|window| *window == **text)
-            }
+            Matcher::Text(text, anchors) => match (anchors.start, anchors.end) {
+                (true, true) => **text == *haystack,
+                (true, false) => haystack.starts_with(text),
+                (false, true) => haystack.ends_with(text),
+                (false, false) => {
+                    text.is_empty() || haystack.windows(text.len()).any(|window| *window == **text)
+                }
+            },
         }
     }
 }
 
 /// Returns the matcher for a pattern without special characters, or `None` if it has some.
 fn plain_text(pattern: &[u8]) -> Option<Matcher> {
-    let (text, from_start) = pattern
-        .strip_prefix(b"^")
-        .map_or((pattern, false), |text| (text, true));
-    let (text, to_end) = text
-        .strip_suffix(b"$")
-        .map_or((text, false), |text| (text, true));
+    let (text, start) = strip_caret(pattern);
+    let end = text.ends_with(b"$");
+    let text = text.strip_suffix(b"$").unwrap_or(text);
     let is_plain = text
         .iter()
         .all(|byte| byte.is_ascii() && !br"\.+*?()|[]{}^$".contains(byte));
-    is_plain.then(|| Matcher::Text {
-        text: text.into(),
-        from_start,
-        to_end,
-    })
+    is_plain.then(|| Matcher::Text(text.into(), Anchors { start, end }))
 }
 
 /// Compiles a member filter: `^` is put in front of the pattern and `$` after it, without
@@ -184,23 +173,13 @@ pub fn anchored(pattern: &[u8], bytes: &mut usize) -> Result<GoRegex, GoRegexErr
 
 /// Decodes text like Go: every byte that is not part of valid UTF-8 becomes one U+FFFD.
 fn decode(haystack: &[u8]) -> Cow<'_, str> {
-    let mut rest = haystack;
-    let mut text = String::new();
-    loop {
-        match str::from_utf8(rest) {
-            Ok(valid) if text.is_empty() => return Cow::Borrowed(valid),
-            Ok(valid) => {
-                text.push_str(valid);
-                return Cow::Owned(text);
-            }
-            Err(error) => {
-                let (valid, invalid) = rest
-                    .split_at_checked(error.valid_up_to())
-                    .unwrap_or((rest, &[]));
-                text.push_str(str::from_utf8(valid).unwrap_or_default());
-                text.push(char::REPLACEMENT_CHARACTER);
-                rest = invalid.get(1..).unwrap_or_default();
-            }
-        }
+    if let Ok(valid) = str::from_utf8(haystack) {
+        return Cow::Borrowed(valid);
     }
+    let mut text = String::new();
+    for chunk in haystack.utf8_chunks() {
+        text.push_str(chunk.valid());
+        text.extend(chunk.invalid().iter().map(|_| char::REPLACEMENT_CHARACTER));
+    }
+    Cow::Owned(text)
 }

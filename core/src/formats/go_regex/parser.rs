@@ -3,9 +3,11 @@
 
 use alloc::vec::Vec;
 
-use super::classes::{parse_class, parse_perl, parse_property};
+use super::classes::{parse_class, parse_named};
 use super::error::{ErrorCode, GoRegexError};
-use super::escape::{Parsed, RUNE_MAX, after, check_utf8, consumed, next_rune, parse_escape};
+use super::escape::{
+    Parsed, RUNE_MAX, Rune, after, check_utf8, consumed, next_rune, parse_escape, until,
+};
 use super::program::{Look, Tree};
 use super::ranges::Ranges;
 use super::stack::{Group, Stack};
@@ -24,9 +26,7 @@ pub(super) fn parse(pattern: &[u8]) -> Result<(Tree, Vec<Ranges>), GoRegexError>
         let before = rest;
         let repeat = parse_count(before);
         rest = match (first, &repeat) {
-            (b'*' | b'+' | b'?' | b'{', Some(repeat)) => {
-                parser.repeat(repeat, before, last_repeat)?
-            }
+            (_, Some(repeat)) => parser.repeat(repeat, before, last_repeat)?,
             (b'(', _) => parser.open(before)?,
             (b')', _) => parser.close(before)?,
             (b'\\', _) => parser.backslash(before)?,
@@ -37,8 +37,8 @@ pub(super) fn parse(pattern: &[u8]) -> Result<(Tree, Vec<Ranges>), GoRegexError>
     }
     match parser.stack.finish() {
         Ok(Some(parsed)) => Ok(parsed),
-        Ok(None) => Err(GoRegexError::new(ErrorCode::MissingParen, pattern)),
-        Err(code) => Err(GoRegexError::new(code, pattern)),
+        Ok(None) => Err(ErrorCode::MissingParen.quoting(pattern)),
+        Err(code) => Err(code.quoting(pattern)),
     }
 }
 
@@ -73,7 +73,7 @@ impl<'p> Parser<'p> {
         before: &'p [u8],
         last_repeat: Option<&'p [u8]>,
     ) -> Result<&'p [u8], GoRegexError> {
-        let refuse = |code, rest| Err(GoRegexError::new(code, consumed(before, rest)));
+        let refuse = |code: ErrorCode, rest| Err(code.quoting(consumed(before, rest)));
         if repeat.min > COUNT_MAX
             || repeat
                 .max
@@ -81,29 +81,24 @@ impl<'p> Parser<'p> {
         {
             return refuse(ErrorCode::InvalidRepeatSize, repeat.rest);
         }
+        // A `?` after the operator makes it lazy, which does not change whether a text matches.
         let rest = repeat.rest.strip_prefix(b"?").unwrap_or(repeat.rest);
         if let Some(last) = last_repeat {
-            return Err(GoRegexError::new(
-                ErrorCode::InvalidRepeatOp,
-                consumed(last, rest),
-            ));
+            return Err(ErrorCode::InvalidRepeatOp.quoting(consumed(last, rest)));
         }
         match self.stack.repeat(repeat.min, repeat.max, repeat.counted) {
             Ok(()) => Ok(rest),
             Err(code @ (ErrorCode::MissingRepeatArgument | ErrorCode::InvalidRepeatSize)) => {
                 refuse(code, rest)
             }
-            Err(code) => Err(GoRegexError::new(code, self.pattern)),
+            Err(code) => Err(code.quoting(self.pattern)),
         }
     }
 
     /// Handles `(`, including the syntax that starts with `(?`.
     fn open(&mut self, text: &'p [u8]) -> Result<&'p [u8], GoRegexError> {
         let Some(body) = text.strip_prefix(b"(?") else {
-            self.stack.open(Group {
-                captures: true,
-                outside: self.flags,
-            });
+            self.stack.open(Group::Capturing, self.flags);
             return Ok(after(text, 1));
         };
         // `(?P<name>` is known to every release of Go, `(?<name>` since Go 1.22.
@@ -111,18 +106,12 @@ impl<'p> Parser<'p> {
             && !name.is_empty()
         {
             let rest = capture_name(text, name)?;
-            self.stack.open(Group {
-                captures: true,
-                outside: self.flags,
-            });
+            self.stack.open(Group::Capturing, self.flags);
             return Ok(rest);
         }
         let ((flags, is_group), rest) = parse_flags(text, body, self.flags)?;
         if is_group {
-            self.stack.open(Group {
-                captures: false,
-                outside: self.flags,
-            });
+            self.stack.open(Group::Plain, self.flags);
         }
         self.flags = flags;
         Ok(rest)
@@ -137,11 +126,8 @@ impl<'p> Parser<'p> {
     }
 
     fn bracket(&mut self, text: &'p [u8]) -> Result<&'p [u8], GoRegexError> {
-        let (found, rest) = parse_class(text, self.flags.case, &mut self.stack.tables)?;
-        self.stack
-            .push_class(found)
-            .map_err(|code| self.whole(code))?;
-        Ok(rest)
+        let found = parse_class(text, self.flags.case, &mut self.stack.tables)?;
+        self.class(found)
     }
 
     fn backslash(&mut self, text: &'p [u8]) -> Result<&'p [u8], GoRegexError> {
@@ -151,12 +137,7 @@ impl<'p> Parser<'p> {
             Some(b'b') => Look::Boundary,
             Some(b'B') => Look::NoBoundary,
             // `\C` matches any single byte, which Go does not support.
-            Some(b'C') => {
-                return Err(GoRegexError::new(
-                    ErrorCode::InvalidEscape,
-                    consumed(text, after(text, 2)),
-                ));
-            }
+            Some(b'C') => return Err(ErrorCode::InvalidEscape.quoting(br"\C")),
             Some(b'Q') => return self.quoted(after(text, 2)),
             Some(_) | None => return self.escape(text),
         };
@@ -168,78 +149,43 @@ impl<'p> Parser<'p> {
 
     /// Handles the literal text between `\Q` and `\E`, or up to the end of the pattern.
     fn quoted(&mut self, text: &'p [u8]) -> Result<&'p [u8], GoRegexError> {
-        let end = text.windows(2).position(|pair| pair == br"\E");
-        let (mut literal, rest) = match end {
-            Some(end) => (
-                consumed(text, after(text, end)),
-                after(text, end.saturating_add(2)),
-            ),
-            None => (text, after(text, text.len())),
-        };
+        let (mut literal, rest) = until(text, br"\E").unwrap_or((text, &[]));
         while !literal.is_empty() {
-            let (rune, next) = next_rune(literal)?;
-            self.stack
-                .push_literal(rune, self.flags.case)
-                .map_err(|code| self.whole(code))?;
-            literal = next;
+            literal = self.literal(next_rune(literal)?)?;
         }
         Ok(rest)
     }
 
     /// Handles a class or a single character after a backslash.
     fn escape(&mut self, text: &'p [u8]) -> Result<&'p [u8], GoRegexError> {
-        let case = self.flags.case;
-        let mut found = parse_property(text, case, &mut self.stack.tables)?;
-        if found.is_none() {
-            found = parse_perl(text, case, &mut self.stack.tables);
+        match parse_named(text, self.flags.case, &mut self.stack.tables)? {
+            Some(found) => self.class(found),
+            None => self.literal(parse_escape(text)?),
         }
-        if let Some((found, rest)) = found {
-            self.stack
-                .push_class(found)
-                .map_err(|code| self.whole(code))?;
-            return Ok(rest);
-        }
-        let (rune, rest) = parse_escape(text)?;
-        self.stack
-            .push_literal(rune, case)
-            .map_err(|code| self.whole(code))?;
-        Ok(rest)
+    }
+
+    fn class(&mut self, (found, rest): (Ranges, &'p [u8])) -> Result<&'p [u8], GoRegexError> {
+        let pushed = self.stack.push_class(found);
+        pushed.map(|()| rest).map_err(|code| self.whole(code))
+    }
+
+    fn literal(&mut self, (rune, rest): (Rune, &'p [u8])) -> Result<&'p [u8], GoRegexError> {
+        let pushed = self.stack.push_literal(rune, self.flags.case);
+        pushed.map(|()| rest).map_err(|code| self.whole(code))
     }
 
     /// Handles a one-byte operator or a literal character.
     fn single(&mut self, first: u8, text: &'p [u8]) -> Result<&'p [u8], GoRegexError> {
-        let pushed = match (first, self.flags) {
-            (b'|', _) => self.stack.vertical_bar(),
-            (
-                b'^',
-                Flags {
-                    multi_line: false, ..
-                },
-            ) => self.stack.push_look(Look::Start),
-            (b'^', _) => self.stack.push_look(Look::LineStart),
-            (
-                b'$',
-                Flags {
-                    multi_line: false, ..
-                },
-            ) => self.stack.push_look(Look::End),
-            (b'$', _) => self.stack.push_look(Look::LineEnd),
-            (
-                b'.',
-                Flags {
-                    dot_newline: true, ..
-                },
-            ) => self.stack.push_class(Vec::from([(0, RUNE_MAX)])),
-            (b'.', _) => self
-                .stack
-                .push_class(Vec::from([(0, 0x09), (0x0B, RUNE_MAX)])),
-            (_, Flags { case, .. }) => {
-                let (rune, rest) = next_rune(text)?;
-                self.stack
-                    .push_literal(rune, case)
-                    .map_err(|code| self.whole(code))?;
-                return Ok(rest);
-            }
+        let stack = &mut self.stack;
+        let pushed = match first {
+            b'|' => stack.vertical_bar(),
+            b'^' if self.flags.multi_line => stack.push_look(Look::LineStart),
+            b'^' => stack.push_look(Look::Start),
+            b'$' if self.flags.multi_line => stack.push_look(Look::LineEnd),
+            b'$' => stack.push_look(Look::End),
+            b'.' if self.flags.dot_newline => stack.push_class(Vec::from([(0, RUNE_MAX)])),
+            b'.' => stack.push_class(Vec::from([(0, 0x09), (0x0B, RUNE_MAX)])),
+            _ => return self.literal(next_rune(text)?),
         };
         pushed.map_err(|code| self.whole(code))?;
         Ok(after(text, 1))
@@ -247,7 +193,7 @@ impl<'p> Parser<'p> {
 
     /// Makes an error that quotes the whole pattern.
     fn whole(&self, code: ErrorCode) -> GoRegexError {
-        GoRegexError::new(code, self.pattern)
+        code.quoting(self.pattern)
     }
 }
 
@@ -266,28 +212,19 @@ struct Count<'p> {
 /// braces without counts.
 fn parse_count(text: &[u8]) -> Option<Count<'_>> {
     let rest = after(text, 1);
-    match text.first()? {
-        b'*' => Some(Count {
-            min: 0,
-            max: None,
-            counted: false,
-            rest,
-        }),
-        b'+' => Some(Count {
-            min: 1,
-            max: None,
-            counted: false,
-            rest,
-        }),
-        b'?' => Some(Count {
-            min: 0,
-            max: Some(1),
-            counted: false,
-            rest,
-        }),
-        b'{' => parse_braces(rest),
-        _ => None,
-    }
+    let (min, max) = match text.first()? {
+        b'*' => (0, None),
+        b'+' => (1, None),
+        b'?' => (0, Some(1)),
+        b'{' => return parse_braces(rest),
+        _ => return None,
+    };
+    Some(Count {
+        min,
+        max,
+        counted: false,
+        rest,
+    })
 }
 
 fn parse_braces(text: &[u8]) -> Option<Count<'_>> {
@@ -326,22 +263,14 @@ fn parse_decimal(text: &[u8]) -> Option<(u32, &[u8])> {
 /// Parses a group name up to its `>`. `text` starts at the group's parenthesis. As in Go 1.19,
 /// duplicate names are allowed.
 fn capture_name<'p>(text: &'p [u8], body: &'p [u8]) -> Result<&'p [u8], GoRegexError> {
-    let Some(end) = body.iter().position(|byte| *byte == b'>') else {
+    let Some((name, rest)) = until(body, b">") else {
         check_utf8(text)?;
-        return Err(GoRegexError::new(ErrorCode::InvalidNamedCapture, text));
+        return Err(ErrorCode::InvalidNamedCapture.quoting(text));
     };
-    let name = consumed(body, after(body, end));
-    let rest = after(body, end.saturating_add(1));
     check_utf8(name)?;
-    if name.is_empty()
-        || !name
-            .iter()
-            .all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_')
-    {
-        return Err(GoRegexError::new(
-            ErrorCode::InvalidNamedCapture,
-            consumed(text, rest),
-        ));
+    let is_word = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'_';
+    if name.is_empty() || !name.iter().all(is_word) {
+        return Err(ErrorCode::InvalidNamedCapture.quoting(consumed(text, rest)));
     }
     Ok(rest)
 }
@@ -371,8 +300,5 @@ fn parse_flags<'p>(text: &'p [u8], body: &'p [u8], outside: Flags) -> Parsed<'p,
         }
         complete = true;
     }
-    Err(GoRegexError::new(
-        ErrorCode::InvalidPerlOp,
-        consumed(text, rest),
-    ))
+    Err(ErrorCode::InvalidPerlOp.quoting(consumed(text, rest)))
 }

@@ -33,15 +33,15 @@ pub(super) struct Stack {
 
 enum StackEntry {
     Piece(Piece),
-    LeftParen(Group),
+    /// An open parenthesis, and the flags outside it. They apply again after it is closed.
+    LeftParen(Group, Flags),
     VerticalBar,
 }
 
-/// An open parenthesis.
-pub(super) struct Group {
-    pub(super) captures: bool,
-    /// The flags outside the group. They apply again after it is closed.
-    pub(super) outside: Flags,
+/// The kind of a group.
+pub(super) enum Group {
+    Capturing,
+    Plain,
 }
 
 /// A complete part of the pattern.
@@ -54,10 +54,7 @@ struct Piece {
 }
 
 enum Form {
-    Literal {
-        runes: Vec<Rune>,
-        case: Case,
-    },
+    Literal(Vec<Rune>, Case),
     /// The ranges of several classes, in any order.
     Class(Vec<(Rune, Rune)>),
     Concat(VecDeque<Tree>),
@@ -85,7 +82,7 @@ impl Piece {
     /// another into one class.
     fn is_class(&self) -> bool {
         match &self.form {
-            Form::Literal { runes, case: _ } => runes.len() == 1,
+            Form::Literal(runes, _) => runes.len() == 1,
             Form::Class(_) => true,
             Form::Concat(_) | Form::Alternate(_) | Form::Other(_) => false,
         }
@@ -93,7 +90,7 @@ impl Piece {
 
     fn into_ranges(self, tables: &mut Tables) -> Vec<(Rune, Rune)> {
         match self.form {
-            Form::Literal { runes, case } => {
+            Form::Literal(runes, case) => {
                 let plain = merged(runes.into_iter().map(|rune| (rune, rune)).collect());
                 match case {
                     Case::Sensitive => plain,
@@ -108,10 +105,7 @@ impl Piece {
 
 impl Stack {
     pub(super) fn push_literal(&mut self, rune: Rune, case: Case) -> Result<(), ErrorCode> {
-        self.push(Piece::leaf(Form::Literal {
-            runes: Vec::from([rune]),
-            case,
-        }))
+        self.push(Piece::leaf(Form::Literal(Vec::from([rune]), case)))
     }
 
     pub(super) fn push_class(&mut self, found: Ranges) -> Result<(), ErrorCode> {
@@ -128,30 +122,28 @@ impl Stack {
         self.push(Piece::leaf(Form::Other(Tree::Look(look))))
     }
 
-    pub(super) fn open(&mut self, group: Group) {
+    pub(super) fn open(&mut self, group: Group, outside: Flags) {
         self.join_literals();
-        self.entries.push(StackEntry::LeftParen(group));
+        self.entries.push(StackEntry::LeftParen(group, outside));
     }
 
     /// Closes the innermost group. Returns `None` if no group is open.
     pub(super) fn close(&mut self) -> Result<Option<Flags>, ErrorCode> {
         let inner = self.finish_alternation()?;
-        let Some(StackEntry::LeftParen(group)) = self.entries.pop() else {
+        let Some(StackEntry::LeftParen(group, outside)) = self.entries.pop() else {
             return Ok(None);
         };
-        let piece = if group.captures {
+        let piece = match group {
             // Captures are never read, so the group only contributes its height.
-            let (height, copies) = (inner.height.saturating_add(1), inner.copies);
-            Piece {
+            Group::Capturing => Piece {
                 form: Form::Other(self.tree(inner.form)),
-                height,
-                copies,
-            }
-        } else {
-            inner
+                height: inner.height.saturating_add(1),
+                copies: inner.copies,
+            },
+            Group::Plain => inner,
         };
         self.push(piece)?;
-        Ok(Some(group.outside))
+        Ok(Some(outside))
     }
 
     /// Ends one branch of an alternation and begins the next.
@@ -174,14 +166,8 @@ impl Stack {
     /// Converts a part that is not merged with others any more.
     fn tree(&mut self, form: Form) -> Tree {
         match form {
-            Form::Literal {
-                runes,
-                case: Case::Sensitive,
-            } => Tree::Literal(runes),
-            Form::Literal {
-                runes,
-                case: Case::Folded,
-            } => {
+            Form::Literal(runes, Case::Sensitive) => Tree::Literal(runes),
+            Form::Literal(runes, Case::Folded) => {
                 let folded = |rune: Rune| {
                     let ranges = self.tables.fold(&Vec::from([(rune, rune)]));
                     self.class(ranges)
@@ -208,11 +194,8 @@ impl Stack {
         max: Option<u32>,
         counted: bool,
     ) -> Result<(), ErrorCode> {
-        let sub = match self.entries.pop() {
-            Some(StackEntry::Piece(sub)) => sub,
-            Some(StackEntry::LeftParen(_) | StackEntry::VerticalBar) | None => {
-                return Err(ErrorCode::MissingRepeatArgument);
-            }
+        let Some(StackEntry::Piece(sub)) = self.entries.pop() else {
+            return Err(ErrorCode::MissingRepeatArgument);
         };
         let height = sub.height.saturating_add(1);
         let copies = match (counted, max) {
@@ -248,21 +231,11 @@ impl Stack {
     /// Joins the two literals on top of the stack. Runs before each push, because the upper one can
     /// no longer be repeated then.
     fn join_literals(&mut self) {
-        let [.., StackEntry::Piece(below), StackEntry::Piece(top)] = self.entries.as_mut_slice()
-        else {
-            return;
-        };
-        let Form::Literal {
-            runes: top,
-            case: top_case,
-        } = &mut top.form
-        else {
-            return;
-        };
-        let Form::Literal { runes: below, case } = &mut below.form else {
-            return;
-        };
-        if case == top_case {
+        if let [.., StackEntry::Piece(below), StackEntry::Piece(top)] = self.entries.as_mut_slice()
+            && let Form::Literal(top, top_case) = &mut top.form
+            && let Form::Literal(below, case) = &mut below.form
+            && case == top_case
+        {
             below.append(top);
             self.entries.pop();
         }
