@@ -151,16 +151,12 @@ impl Client {
 
     fn follows(&self, seq: u64, error: &[u8]) -> Follows {
         // A reply comes before every record of the same number.
+        let is_refused = || REFUSALS.iter().any(|text| error == text.as_bytes());
         match self.waiting.get(&seq) {
-            Some(_) if REFUSALS.iter().any(|text| error == text.as_bytes()) => {
-                Follows::Body(BodyKind::None)
-            }
-            Some(kind) if !error.is_empty() && has_no_error_body(*kind) => {
-                Follows::Body(BodyKind::None)
-            }
-            Some(kind) => Follows::Body(*kind),
+            Some(&kind) if error.is_empty() => Follows::Body(kind),
+            Some(&kind) if !is_refused() && !has_no_error_body(kind) => Follows::Body(kind),
             None if self.subscribed.contains(&seq) => Follows::Record,
-            None => Follows::Body(BodyKind::None),
+            Some(_) | None => Follows::Body(BodyKind::None),
         }
     }
 }

@@ -39,7 +39,6 @@ pub struct Session {
     outstanding: Option<u64>,
     /// Set from the reply that refuses the client until the connection is closed.
     refusal: Option<Refusal>,
-    closing: bool,
     closed: bool,
     outputs: VecDeque<OutputItem>,
     /// Total length of the queued replies, in bytes.
@@ -152,15 +151,11 @@ impl fmt::Display for Refusal {
             Self::NoHandshake => f.write_str(texts::HANDSHAKE_REQUIRED),
             Self::UnknownCommand(name) => {
                 let name = String::from_utf8_lossy(name);
-                let end = name
-                    .char_indices()
-                    .nth(UNKNOWN_CHARS_MAX)
-                    .map_or(name.len(), |(at, _)| at);
-                let (shown, rest) = name.split_at(end);
+                let is_cut = name.chars().nth(UNKNOWN_CHARS_MAX).is_some();
+                let dots = if is_cut { "..." } else { "" };
                 write!(
                     f,
-                    "command '{shown}{}' not recognized",
-                    if rest.is_empty() { "" } else { "..." }
+                    "command '{name:.UNKNOWN_CHARS_MAX$}{dots}' not recognized"
                 )
             }
         }
@@ -179,7 +174,7 @@ impl Session {
     /// Adds received bytes. If [`Session::wants_input`] is ignored, a request may be refused as too
     /// long.
     pub fn receive(&mut self, bytes: &[u8]) {
-        if !self.closing {
+        if !self.is_closing() {
             self.input.extend_from_slice(bytes);
         }
     }
@@ -187,7 +182,7 @@ impl Session {
     /// Returns `true` if more bytes are accepted now. The limit is [`REQUEST_BYTES_MAX`] bytes that
     /// wait to be processed.
     pub fn wants_input(&self) -> bool {
-        !self.closing && !self.input_ended && self.unread().len() < REQUEST_BYTES_MAX
+        !self.is_closing() && !self.input_ended && self.unread().len() < REQUEST_BYTES_MAX
     }
 
     /// Marks the end of the client's input. Requests that it has sent are still answered.
@@ -231,8 +226,12 @@ impl Session {
         }
     }
 
+    const fn is_closing(&self) -> bool {
+        self.closed || self.refusal.is_some()
+    }
+
     fn close(&mut self, reason: CloseReason) -> SessionAction {
-        (self.closing, self.closed) = (true, true);
+        self.closed = true;
         self.streams.clear();
         self.monitor = None;
         SessionAction::Close(reason)
@@ -259,10 +258,7 @@ impl Session {
             0
         };
         let request = name
-            .read_body(&mut Reader::new(
-                unread(&self.input, self.consumed),
-                codec::LIMITS,
-            ))
+            .read_body(&mut Reader::new(self.unread(), codec::LIMITS))
             .map_err(|error| Stop::of(error, CloseReason::BadBody))?;
         self.begun = None;
         self.consume(end);
@@ -315,11 +311,7 @@ impl Session {
             return self.refuse_and_close(texts::HANDSHAKE_REQUIRED, Refusal::NoHandshake);
         }
         if !early && !self.authenticated && !self.auth_key.is_empty() {
-            self.queue_reply(
-                self.header.seq,
-                texts::AUTH_REQUIRED.as_bytes(),
-                &Body::None,
-            );
+            self.answer(texts::AUTH_REQUIRED);
             return Admission::Unauthenticated;
         }
         match name {
@@ -332,9 +324,8 @@ impl Session {
     }
 
     fn refuse_and_close(&mut self, text: &str, refusal: Refusal) -> Admission {
-        self.queue_reply(self.header.seq, text.as_bytes(), &Body::None);
+        self.answer(text);
         self.refusal = Some(refusal);
-        self.closing = true;
         Admission::Refused
     }
 
@@ -375,7 +366,7 @@ impl Session {
                 return Some(SessionAction::Request(request));
             }
         };
-        self.queue_reply(seq, error.as_bytes(), &Body::None);
+        self.answer(error);
         None
     }
 
@@ -423,15 +414,14 @@ impl Session {
     fn begin_monitor(&mut self, seq: u64, level: &[u8]) -> Option<SessionAction> {
         let shown = String::from_utf8_lossy(level).to_uppercase();
         let Some(level) = Level::from_name(&shown) else {
-            let text = alloc::format!("Unknown log level: {shown}");
-            self.queue_reply(seq, text.as_bytes(), &Body::None);
+            self.answer(&alloc::format!("Unknown log level: {shown}"));
             return None;
         };
         if self.monitor.is_some() {
-            self.queue_reply(seq, texts::MONITOR_EXISTS.as_bytes(), &Body::None);
+            self.answer(texts::MONITOR_EXISTS);
             return None;
         }
-        self.queue_reply(seq, &[], &Body::None);
+        self.answer("");
         self.monitor = Some(Monitor {
             id: self.subscription_id(),
             seq,
@@ -451,6 +441,11 @@ impl Session {
     /// Returns the number of the request in progress. The records of a query carry it.
     pub const fn outstanding(&self) -> Option<u64> {
         self.outstanding
+    }
+
+    /// Queues a reply without a body to the last header. An empty `error` means success.
+    fn answer(&mut self, error: &str) {
+        self.queue_reply(self.header.seq, error.as_bytes(), &Body::None);
     }
 
     fn queue_reply(&mut self, seq: u64, error: &[u8], body: &Body) {
@@ -523,19 +518,12 @@ impl Session {
     pub fn query_record(&mut self, seq: u64, record: &QueryRecord) -> bool {
         let bytes = codec::write_query_record(seq, record);
         let waiting = self.query_record_bytes.saturating_add(bytes.len());
-        let last = match record {
-            QueryRecord::Done => true,
-            QueryRecord::Ack { .. } | QueryRecord::Response { .. } => false,
+        let source = match record {
+            QueryRecord::Done => Source::QueryEnd,
+            _ if waiting > QUERY_RECORD_BYTES_MAX => return true,
+            QueryRecord::Ack { .. } | QueryRecord::Response { .. } => Source::Query,
         };
-        if waiting > QUERY_RECORD_BYTES_MAX && !last {
-            return true;
-        }
         self.query_record_bytes = waiting;
-        let source = if last {
-            Source::QueryEnd
-        } else {
-            Source::Query
-        };
         self.outputs.push_back(OutputItem { bytes, source });
         false
     }
@@ -594,28 +582,24 @@ impl Session {
 
     /// Subtracts a removed output from the counters.
     fn forget_output(&mut self, item: &OutputItem) {
-        let bytes = item.bytes.len();
-        if matches!(item.source, Source::Stream { .. } | Source::Monitor { .. }) {
-            self.record_bytes = self.record_bytes.saturating_sub(bytes);
-        }
-        match item.source {
-            Source::Reply => self.reply_bytes = self.reply_bytes.saturating_sub(bytes),
-            Source::Query | Source::QueryEnd => {
-                self.query_record_bytes = self.query_record_bytes.saturating_sub(bytes)
-            }
-            Source::Stream { seq, id } => {
-                match self.streams.get_mut(&seq).filter(|stream| stream.id == id) {
-                    Some(stream) => stream.queued = stream.queued.saturating_sub(1),
-                    None => self.ended_records = self.ended_records.saturating_sub(1),
-                }
-            }
-            Source::Monitor { id } => {
-                match self.monitor.as_mut().filter(|monitor| monitor.id == id) {
-                    Some(monitor) => monitor.queued = monitor.queued.saturating_sub(1),
-                    None => self.ended_records = self.ended_records.saturating_sub(1),
-                }
-            }
-        }
+        let bytes = match item.source {
+            Source::Reply => &mut self.reply_bytes,
+            Source::Query | Source::QueryEnd => &mut self.query_record_bytes,
+            Source::Stream { .. } | Source::Monitor { .. } => &mut self.record_bytes,
+        };
+        *bytes = bytes.saturating_sub(item.bytes.len());
+        let queued = match item.source {
+            Source::Reply | Source::Query | Source::QueryEnd => return,
+            Source::Stream { seq, id } => match self.streams.get_mut(&seq) {
+                Some(stream) if stream.id == id => &mut stream.queued,
+                Some(_) | None => &mut self.ended_records,
+            },
+            Source::Monitor { id } => match &mut self.monitor {
+                Some(monitor) if monitor.id == id => &mut monitor.queued,
+                Some(_) | None => &mut self.ended_records,
+            },
+        };
+        *queued = queued.saturating_sub(1);
     }
 
     /// Returns `true` if a reply or record is queued.
