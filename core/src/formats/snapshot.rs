@@ -221,30 +221,23 @@ impl Book {
     /// Members with names that are not allowed are left out.
     pub fn compact(&self) -> Vec<u8> {
         let mut out = Vec::new();
-        let alive = self
-            .alive
-            .iter()
-            .map(|(name, addr)| Line::Alive(name.clone(), *addr));
-        let failed = self
-            .failed
-            .iter()
-            .map(|(name, addr)| Line::Failed(name.clone(), *addr));
         // Without `rejoin`, a leave removes everything before it, so it comes first and the clocks
         // follow. With `rejoin` it comes last, so that a later start without `rejoin` applies it to
         // everything.
-        let (first, last) = match (self.left, self.rejoin) {
-            (false, _) => (None, None),
-            (true, false) => (Some(Line::Leave), None),
-            (true, true) => (None, Some(Line::Leave)),
-        };
-        for line in first
-            .into_iter()
-            .chain(alive)
-            .chain(failed)
-            .chain(self.numbers.lines())
-            .chain(last)
-        {
+        if self.left && !self.rejoin {
+            Line::Leave.write(&mut out);
+        }
+        for (name, addr) in self.alive() {
+            Line::Alive(name.clone(), *addr).write(&mut out);
+        }
+        for (name, addr) in self.failed() {
+            Line::Failed(name.clone(), *addr).write(&mut out);
+        }
+        for line in self.numbers.lines() {
             line.write(&mut out);
+        }
+        if self.left && self.rejoin {
+            Line::Leave.write(&mut out);
         }
         out
     }
@@ -291,21 +284,14 @@ pub fn parse(bytes: &[u8], rejoin: bool) -> Parsed {
         notices_dropped: 0,
         torn: false,
     };
-    let mut rest = bytes.get(..SNAPSHOT_BYTES_MAX).unwrap_or(bytes);
-    let too_long = rest.len() < bytes.len();
+    let read = bytes.get(..SNAPSHOT_BYTES_MAX).unwrap_or(bytes);
+    let too_long = read.len() < bytes.len();
     let mut number = 0_u32;
-    while !rest.is_empty() {
+    for line in read.split_inclusive(|&byte| byte == b'\n') {
         number = number.saturating_add(1);
-        let (text, behind, torn) = match rest.iter().position(|&byte| byte == b'\n') {
-            Some(end) => {
-                let (text, behind) = rest.split_at(end);
-                (text, behind.get(1..).unwrap_or_default(), false)
-            }
-            None => (rest, &[][..], true),
-        };
-        rest = behind;
-        parsed.torn = torn;
-        parsed.read_line(number, text, torn.then_some(too_long));
+        parsed.torn = !line.ends_with(b"\n");
+        let text = line.strip_suffix(b"\n").unwrap_or(line);
+        parsed.read_line(number, text, parsed.torn.then_some(too_long));
     }
     if too_long {
         parsed.notice(number, NoticeKind::FileTooLong(bytes.len()));
@@ -448,17 +434,10 @@ impl fmt::Display for Notice {
 
 impl fmt::Display for NoticeKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let lossy = String::from_utf8_lossy;
         match self {
-            Self::Unrecognized(text) => write!(
-                f,
-                "Unrecognized snapshot line: {}",
-                String::from_utf8_lossy(text)
-            ),
-            Self::Address(text) => write!(
-                f,
-                "Failed to parse address: {}",
-                String::from_utf8_lossy(text)
-            ),
+            Self::Unrecognized(text) => write!(f, "Unrecognized snapshot line: {}", lossy(text)),
+            Self::Address(text) => write!(f, "Failed to parse address: {}", lossy(text)),
             Self::Clock(clock, why) => {
                 let clock = match clock {
                     Clock::Member => "clock",
@@ -471,7 +450,7 @@ impl fmt::Display for NoticeKind {
             Self::Torn(text) => write!(
                 f,
                 "Dropped the snapshot's last line because it was not written to its end: {}",
-                String::from_utf8_lossy(text)
+                lossy(text)
             ),
             Self::Nuls(count) => write!(
                 f,
@@ -539,18 +518,14 @@ fn write_member(
     out.extend_from_slice(prefix);
     out.extend_from_slice(name);
     if let Some(addr) = addr {
-        write_text(out, format_args!(" {addr}"));
+        out.extend_from_slice(alloc::format!(" {addr}").as_bytes());
     }
     Some(())
 }
 
 fn write_number(out: &mut Vec<u8>, prefix: &[u8], number: impl fmt::Display) {
     out.extend_from_slice(prefix);
-    write_text(out, format_args!("{number}"));
-}
-
-fn write_text(out: &mut Vec<u8>, text: fmt::Arguments<'_>) {
-    out.extend_from_slice(alloc::fmt::format(text).as_bytes());
+    out.extend_from_slice(alloc::format!("{number}").as_bytes());
 }
 
 /// Reads `NAME IP:PORT`. The name may contain spaces, so the last space is the separator.

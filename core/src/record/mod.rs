@@ -92,15 +92,9 @@ impl Writer {
 
     /// Appends an input. Call this before the node handles it.
     pub fn input(&self, input: &Input<'_>, out: &mut Vec<u8>) {
+        let (hash, at) = (self.hash.short(), input.at.as_nanos());
         let stimulus = Cow::Borrowed(&input.stimulus);
-        frame(
-            &Frame::Input {
-                hash: self.hash.short(),
-                at: input.at.as_nanos(),
-                stimulus,
-            },
-            out,
-        );
+        frame(&Frame::Input { hash, at, stimulus }, out);
     }
 
     /// Adds the node's outputs to the hash.
@@ -110,12 +104,8 @@ impl Writer {
 
     /// Ends the segment.
     pub fn end(self, out: &mut Vec<u8>) {
-        frame(
-            &Frame::End {
-                hash: self.hash.short(),
-            },
-            out,
-        );
+        let hash = self.hash.short();
+        frame(&Frame::End { hash }, out);
     }
 }
 
@@ -124,22 +114,13 @@ fn frame(content: &Frame<'_>, out: &mut Vec<u8>) {
     out.extend_from_slice(&[0; FRAME]);
     let at = core::mem::take(out);
     *out = postcard::to_extend(content, at).expect("every length is known");
-    let (length, sum) = {
-        let content = out.get(start.saturating_add(FRAME)..).unwrap_or_default();
-        (
-            u32::try_from(content.len()).unwrap_or(u32::MAX),
-            crc32fast::hash(content),
-        )
-    };
-    if let Some(head) = out.get_mut(start..start.saturating_add(FRAME)) {
-        let bytes = length
-            .to_le_bytes()
-            .into_iter()
-            .chain(guard(length))
-            .chain(sum.to_le_bytes());
-        head.iter_mut()
-            .zip(bytes)
-            .for_each(|(place, byte)| *place = byte);
+    let entry = out.get_mut(start..).unwrap_or_default();
+    if let Some((head, content)) = entry.split_first_chunk_mut::<FRAME>() {
+        let length = u32::try_from(content.len()).unwrap_or(u32::MAX);
+        let [l0, l1, l2, l3] = length.to_le_bytes();
+        let [g0, g1] = guard(length);
+        let [s0, s1, s2, s3] = crc32fast::hash(content).to_le_bytes();
+        *head = [l0, l1, l2, l3, g0, g1, s0, s1, s2, s3];
     }
 }
 
@@ -195,6 +176,15 @@ pub enum Problem {
     Sum,
     /// An entry cannot be decoded.
     Entry,
+}
+
+impl Problem {
+    const fn at(self, offset: usize) -> RecordError {
+        RecordError {
+            offset,
+            problem: self,
+        }
+    }
 }
 
 impl fmt::Display for RecordError {
@@ -263,31 +253,18 @@ impl<'a> Reader<'a> {
             Some(magic) if magic == MAGIC => {}
             Some(magic) if magic.get(..NAME_BYTES) == MAGIC.get(..NAME_BYTES) => {
                 // The head begins in the same way in all formats so far.
-                let head = reader.frame().ok().flatten();
-                let build = if let Some(Frame::Head(head)) = head {
-                    Some(head.into_owned().build)
-                } else {
-                    None
+                let build = match reader.frame() {
+                    Ok(Some(Frame::Head(head))) => Some(head.into_owned().build),
+                    Ok(_) | Err(_) => None,
                 };
-                return Err(RecordError {
-                    offset: 0,
-                    problem: Problem::Format(build),
-                });
+                return Err(Problem::Format(build).at(0));
             }
-            None | Some(_) => {
-                return Err(RecordError {
-                    offset: 0,
-                    problem: Problem::Magic,
-                });
-            }
+            None | Some(_) => return Err(Problem::Magic.at(0)),
         }
         match reader.frame()? {
             None => Ok(None),
             Some(Frame::Head(head)) => Ok(Some((head.into_owned(), reader))),
-            Some(Frame::Input { .. } | Frame::End { .. }) => Err(RecordError {
-                offset: MAGIC.len(),
-                problem: Problem::Head,
-            }),
+            Some(Frame::Input { .. } | Frame::End { .. }) => Err(Problem::Head.at(MAGIC.len())),
         }
     }
 
@@ -312,12 +289,7 @@ impl<'a> Reader<'a> {
                 stimulus: stimulus.into_owned(),
             },
             Some(Frame::End { hash }) => Entry::End { hash },
-            Some(Frame::Head(_)) => {
-                return Err(RecordError {
-                    offset,
-                    problem: Problem::Entry,
-                });
-            }
+            Some(Frame::Head(_)) => return Err(Problem::Entry.at(offset)),
             None => Entry::Cut,
         };
         self.is_over = !matches!(entry, Entry::Input { .. });
@@ -326,31 +298,22 @@ impl<'a> Reader<'a> {
 
     /// Reads the next frame. Returns `None` if it is incomplete.
     fn frame(&mut self) -> Result<Option<Frame<'a>>, RecordError> {
-        let error = |problem| RecordError {
-            offset: self.offset,
-            problem,
-        };
         let rest = self.bytes.get(self.offset..).unwrap_or_default();
         let Some((head, rest)) = rest.split_first_chunk::<FRAME>() else {
             return Ok(None);
         };
         let [l0, l1, l2, l3, g0, g1, s0, s1, s2, s3] = *head;
-        let (length, sum) = (
-            u32::from_le_bytes([l0, l1, l2, l3]),
-            u32::from_le_bytes([s0, s1, s2, s3]),
-        );
+        let length = u32::from_le_bytes([l0, l1, l2, l3]);
+        let sum = u32::from_le_bytes([s0, s1, s2, s3]);
+        let wrong_sum = Problem::Sum.at(self.offset);
         if guard(length) != [g0, g1] {
             // After a power failure a file may have its full length, but zeros at the end.
             let is_torn = rest.iter().all(|byte| *byte == 0);
-            return if is_torn {
-                Ok(None)
-            } else {
-                Err(error(Problem::Sum))
-            };
+            return if is_torn { Ok(None) } else { Err(wrong_sum) };
         }
         let size = usize::try_from(length).unwrap_or(usize::MAX);
         if size > limits::RECORD_BYTES_MAX {
-            return Err(error(Problem::Length(length)));
+            return Err(Problem::Length(length).at(self.offset));
         }
         let Some(content) = rest.get(..size) else {
             return Ok(None);
@@ -359,13 +322,9 @@ impl<'a> Reader<'a> {
             // The zeros may also begin within the last entry.
             let is_torn =
                 content.last() == Some(&0) && rest.iter().skip(size).all(|byte| *byte == 0);
-            return if is_torn {
-                Ok(None)
-            } else {
-                Err(error(Problem::Sum))
-            };
+            return if is_torn { Ok(None) } else { Err(wrong_sum) };
         }
-        let frame = postcard::from_bytes(content).map_err(|_| error(Problem::Entry))?;
+        let frame = postcard::from_bytes(content).map_err(|_| Problem::Entry.at(self.offset))?;
         self.offset = self.offset.saturating_add(FRAME).saturating_add(size);
         Ok(Some(frame))
     }
