@@ -57,7 +57,8 @@ mod tests {
 
 `serf agent` takes its settings from flags and from JSON files (`-config-file`, also a directory of `.json` files). Files override the defaults in
 their order, and flags override files. Lists and tags of all sources are combined. `false`, `0` and empty text do not replace a value of an earlier file.
-A join target without a port is contacted at this agent's own gossip port, which need not be 7946.
+A join target without a port is contacted at this agent's own gossip port, which need not be 7946. docs/reference/profiles.md has the defaults
+of the profiles, and the ranges.
 
 ```json
 {
@@ -96,7 +97,7 @@ that are marked with \"yes\". For the others, restart the agent. HashiCorp's Ser
             };
             let value = format!("{}{inverted}", slot.form());
             let default = if setting.follows_profile() {
-                "[by profile](profiles.md)".to_owned()
+                "by profile".to_owned()
             } else if setting.default().is_empty() {
                 String::new()
             } else {

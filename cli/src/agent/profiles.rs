@@ -12,8 +12,8 @@ const HEAD: &str = "\
 # Profiles and settings of the protocol
 
 `-profile` (config key `profile`) selects these values: `lan` for hosts in one place, `wan` for distant sites, and `local` for agents on one machine.
-All agents of a cluster should have the same profile. A [key of the agent](configuration.md) replaces a single value, and one that begins with `disable_` switches
-it off. The keys of scenarios belong into [`config = { … }`](../../scenarios/README.md).
+All agents of a cluster should have the same profile. A key of the agent replaces a single value, and one that begins with `disable_` switches
+it off. The keys of scenarios belong into `config = { … }` (scenarios/README.md).
 
 | | Key of the agent | Key of scenarios | Range | lan | wan | local |
 |---|---|---|---|---|---|---|
