@@ -696,7 +696,7 @@ impl Table {
         if count.saturating_mul(2) <= total {
             for _ in 0..count.saturating_mul(8) {
                 if drawn.len() == count {
-                    return drawn;
+                    break;
                 }
                 if let Some(slot) = nth(rng.index(purpose, total))
                     .filter(|&slot| fits(slot) && !drawn.contains(&slot))
@@ -704,6 +704,10 @@ impl Table {
                     drawn.push(slot);
                 }
             }
+        }
+        // The search below visits every member.
+        if drawn.len() == count {
+            return drawn;
         }
         let mut rest: Vec<Slot> = (0..total)
             .filter_map(nth)
@@ -872,6 +876,19 @@ mod tests {
                 lists <= 32 * count,
                 "{count} members: {lists} bytes of lists"
             );
+        }
+    }
+
+    #[test]
+    fn a_draw_of_few_members_looks_at_no_others() {
+        let (table, mut rng) = (table(1_000), Rng::new(Seed::simulated(1)));
+        for count in [0, 1] {
+            let looks = core::cell::Cell::new(0);
+            table.draw(&mut rng, Purpose::Helpers, count, false, |_, _| {
+                looks.set(looks.get() + 1);
+                true
+            });
+            assert_eq!(looks.get(), count);
         }
     }
 
