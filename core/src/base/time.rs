@@ -41,6 +41,11 @@ impl Time {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
 
+    /// Returns the time that is `duration` earlier, or the origin if there is none.
+    pub(crate) fn earlier(self, duration: Duration) -> Self {
+        Self(self.0.saturating_sub(nanos(duration)))
+    }
+
     /// Returns the next nanosecond.
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))

@@ -318,6 +318,7 @@ impl Node {
         if self.sources.is_blocked(self.now, from.ip()) {
             return self.on_unusable(from, WireError::Flood, out);
         }
+        // The buffers are taken out and put back, because handling a message needs the whole node.
         let mut incoming = core::mem::take(&mut self.scratch.incoming);
         let envelope = Envelope {
             keyring: &self.keyring,
@@ -353,6 +354,7 @@ impl Node {
                 | Message::Alive(_)
                 | Message::Dead(_) => swim.on_message(ctx, from, message),
             });
+            // The next message may be an intent about a member that this one has added.
             self.settle(out);
         }
         incoming.messages = messages;
@@ -430,12 +432,13 @@ impl Node {
                 }
                 StreamStep::Begin(id, exchange) => send_state(ctx, swim, serf, id, exchange),
                 StreamStep::AnswerDigest(id, theirs) => {
-                    serf.hear_clocks(ctx, theirs.clocks, false);
+                    serf.witness_clocks(ctx, theirs.clocks, false);
                     let digest = serf.digest(ctx, theirs.events_since);
                     swim.streams().send(ctx, id, &StreamMessage::Digest(digest));
                 }
                 StreamStep::Compare(id, exchange, theirs) => {
-                    serf.hear_clocks(ctx, theirs.clocks, false);
+                    serf.witness_clocks(ctx, theirs.clocks, false);
+                    // Both digests must cover the same user events, so the peer's window applies.
                     let ours = serf.digest(ctx, theirs.events_since);
                     if (ours.members, ours.events) == (theirs.members, theirs.events) {
                         ctx.trace(|| Log::PushPullAgreed(exchange.to));
@@ -468,6 +471,7 @@ impl Node {
             return;
         }
         self.with(out, |ctx, swim, serf| {
+            // Each of the three can cause more of the others: a finished broadcast continues a leave.
             loop {
                 let events = swim.take_events();
                 let finished = ctx.queues.take_finished();

@@ -11,7 +11,8 @@ use crate::base::limits;
 use crate::base::sorted::SortedSet;
 use crate::base::types::{GossipAddr, Name};
 use crate::serf::Serf;
-use crate::state::ctx::{Ctx, Piggyback, To};
+use crate::state::ctx::{Ctx, To};
+use crate::state::members::Member;
 use crate::swim::push_pull::local_nodes;
 use crate::swim::{Exchange, ExchangeKind, Swim};
 use crate::wire::{
@@ -27,17 +28,25 @@ pub(super) fn send_state(
     exchange: Exchange,
 ) {
     let addr = GossipAddr::from(exchange.to);
-    let nodes = local_nodes(ctx, |member| member.identity.addr.is_same(addr));
     let join = exchange.kind != ExchangeKind::Periodic;
-    let serf = serf.local_state(ctx, &nodes);
-    let state = PushPull {
+    let state = local_state(ctx, serf, join, |member| member.identity.addr.is_same(addr));
+    swim.streams().send(ctx, id, &state);
+}
+
+/// Returns this node's full state, with the forgotten members that `mention` selects.
+fn local_state(
+    ctx: &mut Ctx<'_>,
+    serf: &Serf,
+    join: bool,
+    mention: impl Fn(&Member) -> bool,
+) -> StreamMessage {
+    let nodes = local_nodes(ctx, mention);
+    StreamMessage::PushPull(PushPull {
         join,
+        serf: serf.local_state(ctx, &nodes),
         nodes,
-        serf,
         unreadable: 0,
-    };
-    swim.streams()
-        .send(ctx, id, &StreamMessage::PushPull(state));
+    })
 }
 
 /// Merges a peer's state, then responds with ours. After the merge, the response can refute claims
@@ -55,6 +64,7 @@ pub(super) fn answer_state(
         let text = "too many joins per second, try again".into();
         return swim.streams().answer(ctx, id, &StreamMessage::Error(text));
     }
+    // The answer lists forgotten members that the peer holds for alive, so that they can refute that.
     let mut stale: SortedSet<Name> = SortedSet::new();
     if ctx.table.has_forgotten() {
         let alive = state
@@ -74,16 +84,8 @@ pub(super) fn answer_state(
     {
         swim.shared.ask_unproven(ctx, slot);
     }
-    let nodes = local_nodes(ctx, |member| stale.contains(member.name()));
-    let serf = serf.local_state(ctx, &nodes);
-    let answer = PushPull {
-        join,
-        nodes,
-        serf,
-        unreadable: 0,
-    };
-    swim.streams()
-        .answer(ctx, id, &StreamMessage::PushPull(answer));
+    let answer = local_state(ctx, serf, join, |member| stale.contains(member.name()));
+    swim.streams().answer(ctx, id, &answer);
 }
 
 /// Marks the peer of a push/pull as proven to be on the host that it names, because the source of a
@@ -161,7 +163,7 @@ fn repeat_prunes(ctx: &mut Ctx<'_>, peer: GossipAddr, state: &PushPull) {
             node,
             prune: true,
         }));
-        ctx.send_packet(Activity::PushPull, to, &[prune], Piggyback::None);
+        ctx.send(Activity::PushPull, to, &[prune]);
     }
 }
 

@@ -151,13 +151,10 @@ impl Node {
     /// Returns statistics of the node.
     pub fn stats(&self) -> Stats {
         Stats {
-            members: self
-                .table
-                .entries()
-                .filter(|(_, member)| member.status != Status::None)
-                .count(),
+            members: self.table.listed().count(),
             failed: self.table.failed().len(),
             left: self.table.left().len(),
+            // Without probes the score cannot fall, so an old one is not shown.
             health_score: if self.table.has_live_others() {
                 self.swim.health()
             } else {

@@ -6,10 +6,9 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use crate::api::deadline::TimerKind;
-use crate::api::event::{MemberEventKind, MemberInfo};
+use crate::api::event::{Event, MemberEventKind, MemberInfo};
 use crate::base::sorted::SortedMap;
 use crate::base::types::Name;
-use crate::serf::emit_now;
 use crate::state::ctx::Ctx;
 
 /// The events of the open window.
@@ -45,7 +44,7 @@ impl Coalescer {
             return;
         };
         ctx.arm_if_idle(TimerKind::CoalescePeriod, ctx.now + windows.period);
-        ctx.arm(TimerKind::CoalesceQuiet, ctx.now + windows.quiet);
+        ctx.arm_in(TimerKind::CoalesceQuiet, windows.quiet);
         let before = self.pending.remove(&info.name);
         let joined = match kind {
             MemberEventKind::Join => true,
@@ -57,6 +56,7 @@ impl Coalescer {
                 before.changed
                     || (&before.info.meta, before.info.versions) != (&info.meta, info.versions)
             });
+        // The first old address of the window is kept, because handlers have seen only that one.
         let moved = before.and_then(|before| {
             let is_gone = matches!(
                 before.kind,
@@ -112,6 +112,7 @@ impl Coalescer {
             };
             let update = kind == MemberEventKind::Update;
             let known = matches!(last, Some(MemberEventKind::Join | MemberEventKind::Update));
+            // An update must not hide the join that came before it in this window (U-29).
             if update && pending.joined && !known {
                 kinds
                     .get_or_insert_with(MemberEventKind::Join, Vec::new)
@@ -127,7 +128,7 @@ impl Coalescer {
         let moved =
             Some((MemberEventKind::Failed, moved)).filter(|(_, members)| !members.is_empty());
         for (kind, members) in moved.into_iter().chain(kinds) {
-            emit_now(ctx, kind, members);
+            ctx.emit(Event::Members { kind, members });
         }
     }
 }

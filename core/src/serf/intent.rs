@@ -195,12 +195,8 @@ impl Serf {
         } else {
             SortedSet::new()
         };
-        let shown = || {
-            let members = ctx.table.entries().map(|(_, member)| member);
-            members.filter(|member| {
-                member.status != Status::None && (!is_cut || listed.contains(member.name()))
-            })
-        };
+        let is_shown = |member: &&Member| !is_cut || listed.contains(member.name());
+        let shown = || ctx.table.listed().filter(is_shown);
         let Clocks {
             members,
             events,
@@ -243,7 +239,7 @@ impl Serf {
 
     /// Advances our clocks to those of a peer. With `is_join` there is no limit, because this node
     /// knows no other clocks yet.
-    pub(crate) fn hear_clocks(&mut self, ctx: &mut Ctx<'_>, clocks: Clocks, is_join: bool) {
+    pub(crate) fn witness_clocks(&mut self, ctx: &mut Ctx<'_>, clocks: Clocks, is_join: bool) {
         for (clock, remote) in [
             (&mut *ctx.clock, clocks.members),
             (self.events.seen_mut().clock(), clocks.events),
@@ -273,7 +269,7 @@ impl Serf {
             events: state.event_ltime,
             queries: state.query_ltime,
         };
-        self.hear_clocks(ctx, clocks, is_join);
+        self.witness_clocks(ctx, clocks, is_join);
         let left: SortedSet<&Name> = state.left.iter().collect();
         for &(ref node, ltime) in state
             .statuses
@@ -351,7 +347,7 @@ impl Serf {
     fn repeat_refutation(&self, ctx: &mut Ctx<'_>, node: &Name, heard: LamportTime) {
         let own = ctx.table.own().status_ltime;
         if self.refuted && ctx.is_member() && *node == ctx.config.name && heard < own {
-            say_join(ctx, own);
+            broadcast_join(ctx, own);
         }
     }
 
@@ -401,7 +397,7 @@ pub(super) fn announce_join(ctx: &mut Ctx<'_>) {
     let ltime = ctx.clock.time();
     ctx.clock.witness(ltime);
     ctx.table.own_mut().status_ltime = ltime;
-    say_join(ctx, ltime);
+    broadcast_join(ctx, ltime);
 }
 
 /// Adopts the time of an unknown join intent about this node, from an earlier run or from
@@ -415,7 +411,7 @@ fn adopt_join(ctx: &mut Ctx<'_>, ltime: LamportTime) {
     }
 }
 
-fn say_join(ctx: &mut Ctx<'_>, ltime: LamportTime) {
+fn broadcast_join(ctx: &mut Ctx<'_>, ltime: LamportTime) {
     let node = ctx.config.name.clone();
     let intent = Intent {
         ltime,

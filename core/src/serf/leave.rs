@@ -64,24 +64,18 @@ impl Serf {
                 node: node.clone(),
                 prune: false,
             });
-            ctx.arm(
-                TimerKind::Leave,
-                ctx.now + ctx.config.serf.broadcast_timeout,
-            );
+            ctx.arm_in(TimerKind::Leave, ctx.config.serf.broadcast_timeout);
             ctx.broadcast_intent(node, intent, &[], Some(Waiter::LeaveIntent));
         } else {
-            self.say_goodbye(ctx, swim);
+            self.announce_leave(ctx, swim);
         }
     }
 
-    fn say_goodbye(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
+    fn announce_leave(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
         let Some(run) = &mut self.leave else { return };
         run.step = Step::Dead;
         let somebody_hears = ctx.table.has_live_others();
-        ctx.arm(
-            TimerKind::Leave,
-            ctx.now + ctx.config.serf.broadcast_timeout,
-        );
+        ctx.arm_in(TimerKind::Leave, ctx.config.serf.broadcast_timeout);
         swim.leave(ctx);
         if !somebody_hears {
             self.linger(ctx);
@@ -91,16 +85,13 @@ impl Serf {
     fn linger(&mut self, ctx: &mut Ctx<'_>) {
         let Some(run) = &mut self.leave else { return };
         run.step = Step::Linger;
-        ctx.arm(
-            TimerKind::Leave,
-            ctx.now + ctx.config.serf.leave_propagate_delay,
-        );
+        ctx.arm_in(TimerKind::Leave, ctx.config.serf.leave_propagate_delay);
     }
 
     /// Starts the next step of the leave after a broadcast has been sent often enough.
     pub(super) fn on_leave_step(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, waiter: Waiter) {
         match (self.leave.as_ref().map(|run| run.step), waiter) {
-            (Some(Step::Intent), Waiter::LeaveIntent) => self.say_goodbye(ctx, swim),
+            (Some(Step::Intent), Waiter::LeaveIntent) => self.announce_leave(ctx, swim),
             (Some(Step::Dead), Waiter::LeaveDead) => self.linger(ctx),
             (Some(Step::Intent | Step::Dead | Step::Linger) | None, _) => (),
         }
@@ -111,7 +102,7 @@ impl Serf {
     /// `broadcast_timeout`.
     pub(super) fn hasten_leave(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
         match self.leave.as_ref().map(|run| run.step) {
-            Some(Step::Intent) if !ctx.table.has_live_others() => self.say_goodbye(ctx, swim),
+            Some(Step::Intent) if !ctx.table.has_live_others() => self.announce_leave(ctx, swim),
             Some(Step::Dead) if !ctx.table.has_live_others() => self.linger(ctx),
             Some(Step::Intent | Step::Dead | Step::Linger) | None => (),
         }
@@ -120,7 +111,7 @@ impl Serf {
     /// Starts the next step of the leave after the current one has timed out.
     pub(super) fn on_leave_timer(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
         match self.leave.as_ref().map(|run| run.step) {
-            Some(Step::Intent) => self.say_goodbye(ctx, swim),
+            Some(Step::Intent) => self.announce_leave(ctx, swim),
             Some(Step::Dead) => {
                 ctx.log(Log::LeaveTimedOut);
                 self.linger(ctx);

@@ -1,7 +1,6 @@
 //! Serf: join and leave intents, member status and events, user events and queries (protocol.md 2).
 
 use alloc::boxed::Box;
-use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
 
@@ -9,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::command::{Command, CommandError, Reply};
 use crate::api::deadline::{SerfTimer, TimerKind};
-use crate::api::event::{Event, MemberEventKind, MemberInfo, QueryKey, Status};
+use crate::api::event::{Event, MemberEventKind, QueryKey, Status};
 use crate::api::io::{Output, PersistError, PersistId, RequestId};
 use crate::api::log::Log;
 use crate::api::measurement::Measurement;
@@ -356,7 +355,8 @@ impl Serf {
                 self.coalescer.flush(ctx);
             }
         } else {
-            emit_now(ctx, kind, [info].into());
+            let members = [info].into();
+            ctx.emit(Event::Members { kind, members });
         }
     }
 
@@ -398,18 +398,9 @@ fn check_queues(ctx: &mut Ctx<'_>) {
     ] {
         if depth >= limits::QUEUE_DEPTH_WARNING {
             ctx.log(Log::QueueDepth(queue, depth));
-            ctx.arm(
-                TimerKind::QueueCheck,
-                ctx.now + ctx.config.serf.queue_check_interval,
-            );
+            ctx.arm_in(TimerKind::QueueCheck, ctx.config.serf.queue_check_interval);
         }
     }
-}
-
-/// Emits a member event at once.
-fn emit_now(ctx: &mut Ctx<'_>, kind: MemberEventKind, members: Vec<MemberInfo>) {
-    ctx.out
-        .push(Output::Event(Box::new(Event::Members { kind, members })));
 }
 
 /// Answers a command.

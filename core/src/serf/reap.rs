@@ -2,6 +2,7 @@
 //! 2.5).
 
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use crate::api::deadline::TimerKind;
 use crate::api::event::{MemberEventKind, Status};
@@ -31,74 +32,28 @@ impl Serf {
     /// Returns the time when the next entry expires.
     fn next_expiry(&self, ctx: &Ctx<'_>) -> Option<Time> {
         let serf = &ctx.config.serf;
-        let since = |slot: &Slot| ctx.table.find(*slot).map(|member| member.status_since);
-        let failed = ctx
-            .table
-            .failed()
-            .iter()
-            .filter_map(since)
-            .map(|since| since + serf.reconnect_timeout);
-        let left = ctx
-            .table
-            .left()
-            .iter()
-            .filter_map(since)
-            .map(|since| since + serf.tombstone_timeout);
-        let moved = self
-            .contacts
-            .moved()
-            .filter_map(since)
-            .map(|since| since + serf.tombstone_timeout);
-        let intents = self
-            .intents
-            .values()
-            .map(|intent| intent.arrived + serf.recent_intent_timeout);
-        let tombstones = ctx
-            .table
-            .oldest_tombstone()
-            .map(|since| since + ctx.config.swim.tombstone);
-        failed
-            .chain(left)
-            .chain(moved)
-            .chain(intents)
-            .chain(tombstones)
-            .min()
-            .map(Time::next)
+        let moved = expiries(ctx, self.contacts.moved(), serf.tombstone_timeout);
+        let members = gone(ctx).chain(moved).map(|(_, end)| end);
+        let intents = self.intents.values();
+        let intents = intents.map(|intent| intent.arrived + serf.recent_intent_timeout);
+        let tombstone = ctx.table.oldest_tombstone();
+        let tombstone = tombstone.map(|since| since + ctx.config.swim.tombstone);
+        Some(members.chain(intents).chain(tombstone).min()?.next())
     }
 
     pub(super) fn on_reap(&mut self, ctx: &mut Ctx<'_>) {
-        let serf = &ctx.config.serf;
-        let mut due: Vec<Slot> = Vec::new();
-        for (list, timeout) in [
-            (ctx.table.failed(), serf.reconnect_timeout),
-            (ctx.table.left(), serf.tombstone_timeout),
-        ] {
-            due.extend(list.iter().copied().filter(|&slot| {
-                ctx.table
-                    .find(slot)
-                    .is_some_and(|member| ctx.now.since(member.status_since) > timeout)
-            }));
-        }
-        due.retain(|&slot| slot != ctx.table.me());
-        for slot in due {
+        let (now, serf) = (ctx.now, &ctx.config.serf);
+        // This node keeps its own entry after a leave, because it may rejoin.
+        let due = gone(ctx).filter(|&(slot, end)| end < now && slot != ctx.table.me());
+        for (slot, _) in due.collect::<Vec<_>>() {
             self.erase(ctx, slot, false);
         }
         self.contacts.expire(ctx);
-        let (now, recent) = (ctx.now, ctx.config.serf.recent_intent_timeout);
         self.intents
-            .retain(|_, intent| now.since(intent.arrived) <= recent);
-        let tombstones_end = ctx
-            .now
-            .since(Time::ZERO)
-            .checked_sub(ctx.config.swim.tombstone);
-        if let Some(before) = tombstones_end {
-            ctx.table.retire(Time::ZERO + before);
-        }
+            .retain(|_, intent| now.since(intent.arrived) <= serf.recent_intent_timeout);
+        ctx.table.retire(now.earlier(ctx.config.swim.tombstone));
         if let Some(expiry) = self.next_expiry(ctx) {
-            ctx.arm(
-                TimerKind::Reap,
-                expiry.max(ctx.now + ctx.config.serf.reap_interval),
-            );
+            ctx.arm(TimerKind::Reap, expiry.max(now + serf.reap_interval));
         }
     }
 
@@ -153,4 +108,20 @@ impl Serf {
             member.last_event = None;
         }
     }
+}
+
+/// Returns the members that have failed or left, each with the time after which it is forgotten.
+fn gone(ctx: &Ctx<'_>) -> impl Iterator<Item = (Slot, Time)> {
+    let serf = &ctx.config.serf;
+    let left = expiries(ctx, ctx.table.left().iter(), serf.tombstone_timeout);
+    expiries(ctx, ctx.table.failed().iter(), serf.reconnect_timeout).chain(left)
+}
+
+/// Returns each member with the time at which its status is `timeout` old.
+fn expiries<'a>(
+    ctx: &Ctx<'_>,
+    slots: impl Iterator<Item = &'a Slot>,
+    timeout: Duration,
+) -> impl Iterator<Item = (Slot, Time)> {
+    slots.filter_map(move |&slot| Some((slot, ctx.table.find(slot)?.status_since + timeout)))
 }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::command::{CommandError, Reply};
 use crate::api::deadline::TimerKind;
 use crate::api::event::Event;
-use crate::api::io::{Output, RequestId};
+use crate::api::io::RequestId;
 use crate::api::log::Log;
 use crate::base::hash_key::HashKey;
 use crate::base::lamport::LamportTime;
@@ -126,8 +126,7 @@ impl UserEvents {
         if event.coalesce && ctx.config.serf.coalesce.is_some() {
             self.hold_back(ctx, event);
         } else {
-            ctx.out
-                .push(Output::Event(Box::new(Event::User(event.clone()))));
+            ctx.emit(Event::User(event.clone()));
         }
         true
     }
@@ -177,7 +176,7 @@ impl UserEvents {
             return;
         };
         ctx.arm_if_idle(TimerKind::UserCoalescePeriod, ctx.now + windows.period);
-        ctx.arm(TimerKind::UserCoalesceQuiet, ctx.now + windows.quiet);
+        ctx.arm_in(TimerKind::UserCoalesceQuiet, windows.quiet);
         let latest = self
             .coalesced
             .get_or_insert_with(event.name.clone(), Vec::new);
@@ -207,7 +206,7 @@ impl UserEvents {
         self.coalesced_len = 0;
         events.sort_by_key(|event| event.ltime);
         for event in events {
-            ctx.out.push(Output::Event(Box::new(Event::User(event))));
+            ctx.emit(Event::User(event));
         }
     }
 }

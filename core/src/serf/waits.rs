@@ -49,9 +49,9 @@ impl Waits {
                 late,
             },
         );
-        ctx.arm(
+        ctx.arm_in(
             TimerKind::BroadcastWait(number),
-            ctx.now + ctx.config.serf.broadcast_timeout,
+            ctx.config.serf.broadcast_timeout,
         );
         Some((number, Waiter::Command(number)))
     }

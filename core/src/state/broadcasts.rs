@@ -147,6 +147,7 @@ impl<K: Ord + Clone> Broadcasts<K> {
             self.latest.truncate(LATEST.saturating_sub(1));
             self.latest.push_front(place);
         }
+        // The new message is inserted first, because it may be the one with the lowest priority.
         let fits = self.order.len() <= self.bound;
         if !fits && let Some((_, &last)) = self.order.last_key_value() {
             self.remove(last);

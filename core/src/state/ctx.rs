@@ -3,11 +3,13 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
+use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::api::config::{Config, Wire};
 use crate::api::deadline::TimerKind;
+use crate::api::event::Event;
 use crate::api::io::{Activity, Output, Persist, PersistId};
 use crate::api::log::Log;
 use crate::api::measurement::Measurement;
@@ -106,6 +108,11 @@ impl Ctx<'_> {
         self.timers.arm(kind, at.max(self.now.next()));
     }
 
+    /// Arms a timer for `delay` from now.
+    pub(crate) fn arm_in(&mut self, kind: TimerKind, delay: Duration) {
+        self.arm(kind, self.now + delay);
+    }
+
     /// Arms a timer unless it is armed already.
     pub(crate) fn arm_if_idle(&mut self, kind: TimerKind, at: Time) {
         self.timers.arm_if_idle(kind, at.max(self.now.next()));
@@ -121,6 +128,11 @@ impl Ctx<'_> {
         if self.config.serf.snapshot.is_some() {
             self.snapshot.add(line);
         }
+    }
+
+    /// Emits an event.
+    pub(crate) fn emit(&mut self, event: Event) {
+        self.out.push(Output::Event(Box::new(event)));
     }
 
     /// Emits a log record.
@@ -264,12 +276,8 @@ impl Ctx<'_> {
     /// Returns the address and encoding for the node that a message names. An unknown node gets the
     /// encoding of [`Self::opening`].
     pub(crate) fn to_named(&self, name: &Name, addr: GossipAddr) -> To {
-        let slot = self.table.slot(name).filter(|&slot| {
-            self.table
-                .find(slot)
-                .is_some_and(|member| member.identity.addr.is_same(addr))
-        });
-        let member = slot.and_then(|slot| self.to_slot(slot));
+        let member = self.table.named_at(name, addr);
+        let member = member.and_then(|(slot, _)| self.to_slot(slot));
         member.unwrap_or_else(|| To::new(addr.socket_addr(), self.opening()))
     }
 
@@ -298,6 +306,11 @@ impl Ctx<'_> {
             .packet_overhead(self.envelope())
             .saturating_add(encoding.part_overhead());
         self.config.swim.packet_bytes.saturating_sub(overhead)
+    }
+
+    /// Sends `messages` in one packet, without broadcasts.
+    pub(crate) fn send(&mut self, activity: Activity, to: To, messages: &[Message]) {
+        self.send_packet(activity, to, messages, Piggyback::None);
     }
 
     /// Sends `messages` in one packet. Queued broadcasts are added as `piggyback` allows, if the
@@ -357,15 +370,7 @@ impl Ctx<'_> {
             nonce,
             direct.iter().copied().chain(self.queues.picked()),
         );
-        self.out.push(Output::Datagram {
-            activity,
-            to: to.addr,
-            bytes,
-        });
-        self.measure_picked();
-        if piggyback == Piggyback::Counted {
-            self.count_picked();
-        }
+        self.transmit(activity, to.addr, bytes, piggyback == Piggyback::Counted);
         self.empty(&mut encoded);
         self.queues.scratch.encoded = encoded;
     }
@@ -403,15 +408,7 @@ impl Ctx<'_> {
             self.queues.scratch.picked.truncate(parts.len());
             self.seal(to, nonce, parts.iter().map(|part| &**part))
         };
-        self.out.push(Output::Datagram {
-            activity: Activity::Gossip,
-            to: to.addr,
-            bytes,
-        });
-        self.measure_picked();
-        if counts {
-            self.count_picked();
-        }
+        self.transmit(Activity::Gossip, to.addr, bytes, counts);
         true
     }
 
@@ -451,25 +448,16 @@ impl Ctx<'_> {
         to.encoding.seal_parts(parts, self.envelope(), nonce, form)
     }
 
-    /// Records the length of each selected Serf message.
-    fn measure_picked(&mut self) {
-        let Queues {
-            intents,
-            queries,
-            events,
-            scratch,
-            ..
-        } = &*self.queues;
-        let picked = &scratch.picked;
-        let lengths = (picked.intents.iter().map(|&pick| intents.bytes(pick).len()))
-            .chain(picked.queries.iter().map(|&pick| queries.bytes(pick).len()))
-            .chain(picked.events.iter().map(|&pick| events.bytes(pick).len()));
+    /// Emits a packet with the selected messages. With `counts`, that is one of their transmissions.
+    fn transmit(&mut self, activity: Activity, to: SocketAddr, bytes: Box<[u8]>, counts: bool) {
+        self.out.push(Output::Datagram {
+            activity,
+            to,
+            bytes,
+        });
+        let lengths = self.queues.picked_of_serf().map(<[u8]>::len);
         self.measured.extend(lengths.map(Measurement::SerfSent));
-    }
-
-    /// Counts one transmission of each selected message.
-    fn count_picked(&mut self) {
-        if !self.queues.scratch.picked.is_empty() {
+        if counts && !self.queues.scratch.picked.is_empty() {
             let limit = retransmit_limit(self.config.swim.retransmit_mult, self.members());
             self.queues.count_picked(limit);
         }

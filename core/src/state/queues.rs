@@ -131,70 +131,33 @@ pub(crate) struct Scratch {
     pub(crate) picked: Picked,
 }
 
-/// The messages selected for a packet, by queue.
+/// The messages selected for a packet, by queue: membership, intents, queries and events.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Picked {
-    pub(crate) swim: Vec<Pick>,
-    pub(crate) intents: Vec<Pick>,
-    pub(crate) queries: Vec<Pick>,
-    pub(crate) events: Vec<Pick>,
-}
+pub(crate) struct Picked([Vec<Pick>; 4]);
 
 impl Picked {
     pub(crate) fn clear(&mut self) {
-        let Self {
-            swim,
-            intents,
-            queries,
-            events,
-        } = self;
-        for list in [swim, intents, queries, events] {
-            list.clear();
-        }
+        self.0.iter_mut().for_each(Vec::clear);
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        let Self {
-            swim,
-            intents,
-            queries,
-            events,
-        } = self;
-        [swim, intents, queries, events]
-            .iter()
-            .all(|list| list.is_empty())
+        self.0.iter().all(Vec::is_empty)
     }
 
     /// Keeps at most `parts` of the selected messages. Up to a quarter of them is reserved for Serf
     /// messages.
     pub(crate) fn fit(&mut self, parts: usize) {
-        let Self {
-            swim,
-            intents,
-            queries,
-            events,
-        } = self;
-        let above = intents
-            .len()
-            .saturating_add(queries.len())
-            .saturating_add(events.len());
-        let kept = above.min(parts / SERF_SHARE);
-        swim.truncate(parts.saturating_sub(kept));
+        let [swim, serf @ ..] = &mut self.0;
+        let kept = serf.iter().map(Vec::len).sum::<usize>();
+        swim.truncate(parts - kept.min(parts / SERF_SHARE));
         self.truncate(parts);
     }
 
     /// Keeps the first `parts` of the selected messages.
-    pub(crate) fn truncate(&mut self, parts: usize) {
-        let Self {
-            swim,
-            intents,
-            queries,
-            events,
-        } = self;
-        let mut left = parts;
-        for list in [swim, intents, queries, events] {
-            list.truncate(left);
-            left = left.saturating_sub(list.len());
+    pub(crate) fn truncate(&mut self, mut parts: usize) {
+        for list in &mut self.0 {
+            list.truncate(parts);
+            parts -= list.len();
         }
     }
 }
@@ -222,11 +185,11 @@ impl Queues {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.swim.is_empty() && !self.speaks_above()
+        self.swim.is_empty() && !self.has_serf_messages()
     }
 
     /// Returns `true` if Serf messages are queued.
-    fn speaks_above(&self) -> bool {
+    fn has_serf_messages(&self) -> bool {
         !self.intents.is_empty() || !self.queries.is_empty() || !self.events.is_empty()
     }
 
@@ -244,17 +207,12 @@ impl Queues {
     /// Selects messages for `room` bytes. Membership comes first, but a quarter is reserved for
     /// Serf messages.
     pub(crate) fn pick(&mut self, room: usize) {
-        let reserved = if self.speaks_above() {
+        let reserved = if self.has_serf_messages() {
             room / SERF_SHARE
         } else {
             0
         };
-        let Picked {
-            swim,
-            intents,
-            queries,
-            events,
-        } = &mut self.scratch.picked;
+        let [swim, intents, queries, events] = &mut self.scratch.picked.0;
         let overhead = self.encoding.part_overhead();
         let left = self
             .swim
@@ -291,49 +249,33 @@ impl Queues {
         let before = core::mem::replace(&mut self.encoding, encoding);
         let mut encode =
             |bytes: &[u8]| transcode(bytes, before, encoding).filter(|bytes| bytes.len() <= most);
-        let Self {
-            swim,
-            intents,
-            queries,
-            events,
-            ..
-        } = self;
-        let mut lost = swim.reencode(&mut encode);
-        lost = lost.saturating_add(intents.reencode(&mut encode));
-        lost = lost.saturating_add(queries.reencode(&mut encode));
-        lost.saturating_add(events.reencode(&mut encode))
+        self.swim.reencode(&mut encode)
+            + self.intents.reencode(&mut encode)
+            + self.queries.reencode(&mut encode)
+            + self.events.reencode(&mut encode)
     }
 
     /// Returns the bytes of the selected messages.
     pub(crate) fn picked(&self) -> impl Iterator<Item = &[u8]> + Clone {
-        let Self {
-            swim,
-            intents,
-            queries,
-            events,
-            scratch: Scratch { picked, .. },
-            ..
-        } = self;
-        (picked.swim.iter().map(|&pick| swim.bytes(pick)))
-            .chain(picked.intents.iter().map(|&pick| intents.bytes(pick)))
-            .chain(picked.queries.iter().map(|&pick| queries.bytes(pick)))
-            .chain(picked.events.iter().map(|&pick| events.bytes(pick)))
+        let [swim, ..] = &self.scratch.picked.0;
+        (swim.iter().map(|&pick| self.swim.bytes(pick))).chain(self.picked_of_serf())
+    }
+
+    /// Returns the bytes of the selected Serf messages.
+    pub(crate) fn picked_of_serf(&self) -> impl Iterator<Item = &[u8]> + Clone {
+        let [_, intents, queries, events] = &self.scratch.picked.0;
+        (intents.iter().map(|&pick| self.intents.bytes(pick)))
+            .chain(queries.iter().map(|&pick| self.queries.bytes(pick)))
+            .chain(events.iter().map(|&pick| self.events.bytes(pick)))
     }
 
     /// Counts one transmission of each selected message. Messages that reach `limit` are removed.
     pub(crate) fn count_picked(&mut self, limit: u32) {
-        let Self {
-            swim,
-            intents,
-            queries,
-            events,
-            scratch: Scratch { picked, .. },
-            ..
-        } = self;
-        swim.sent(&picked.swim, limit);
-        intents.sent(&picked.intents, limit);
-        queries.sent(&picked.queries, limit);
-        events.sent(&picked.events, limit);
+        let [swim, intents, queries, events] = &self.scratch.picked.0;
+        self.swim.sent(swim, limit);
+        self.intents.sent(intents, limit);
+        self.queries.sent(queries, limit);
+        self.events.sent(events, limit);
     }
 
     pub(crate) fn next_number(&mut self) -> u64 {

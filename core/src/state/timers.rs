@@ -77,6 +77,11 @@ impl Timers {
         }
     }
 
+    /// Returns `true` if `kind` is armed.
+    pub(crate) fn is_armed(&self, kind: TimerKind) -> bool {
+        self.deadline(kind).is_some()
+    }
+
     /// Returns the deadline of `kind`, or `None` if it is not armed.
     pub(crate) fn deadline(&self, kind: TimerKind) -> Option<Time> {
         if kind.is_numbered() {

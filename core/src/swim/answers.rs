@@ -33,7 +33,7 @@ pub(super) fn on_ping(
         })
     };
     if detail == Detail::Brief {
-        return ctx.send_packet(Activity::Receiver, to, &[ack(None)], Piggyback::None);
+        return ctx.send(Activity::Receiver, to, &[ack(None)]);
     }
     let ack = ack(ctx.coordinate());
     match rules
@@ -41,7 +41,7 @@ pub(super) fn on_ping(
         .accusation_of(ctx, to)
         .or_else(|| own_news(ctx))
     {
-        Some(news) => ctx.send_packet(Activity::Receiver, to, &[ack, news], Piggyback::None),
+        Some(news) => ctx.send(Activity::Receiver, to, &[ack, news]),
         None => ctx.send_packet(Activity::Receiver, to, &[ack], piggyback),
     }
     if ping.node == ctx.config.name {
@@ -59,10 +59,7 @@ fn look_at_asker(ctx: &mut Ctx<'_>, shared: &mut Shared, rules: &Rules, from: Go
     if !is_alone && (!shared.budgets.may_search(ctx) || rules.claims().is_claimant(from)) {
         return;
     }
-    let asker = ctx
-        .table
-        .entries()
-        .find(|(_, member)| member.identity.addr.is_same(from));
+    let asker = ctx.table.at(from);
     if let Some((slot, _)) = asker.filter(|(_, member)| member.is_proven && member.is_live()) {
         shared.ways.note_pinger(slot);
     }
@@ -100,12 +97,7 @@ pub(super) fn on_indirect_ping(
         .slot(&ask.node)
         .and_then(|slot| rules.stopping().announcement(ctx, slot))
     {
-        ctx.send_packet(
-            Activity::Receiver,
-            originator,
-            &[announcement],
-            Piggyback::None,
-        );
+        ctx.send(Activity::Receiver, originator, &[announcement]);
     }
 }
 
@@ -179,6 +171,6 @@ pub(super) fn answer_accuser(ctx: &mut Ctx<'_>, from: To, accused: &Accused) {
         && member.may_answer(now, interval)
     {
         let alive = Message::Alive(member.alive());
-        ctx.send_packet(Activity::Gossip, from, &[alive], Piggyback::None);
+        ctx.send(Activity::Gossip, from, &[alive]);
     }
 }

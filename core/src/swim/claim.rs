@@ -175,7 +175,7 @@ impl Claims {
 
     /// Checks that each claim ends.
     pub(super) fn check(&self, timers: &Timers) -> Result<(), alloc::string::String> {
-        let is_endless = |slot: &&Slot| timers.deadline(TimerKind::Claim(**slot)).is_none();
+        let is_endless = |slot: &&Slot| !timers.is_armed(TimerKind::Claim(**slot));
         match self.claims.keys().find(is_endless) {
             Some(slot) => Err(alloc::format!(
                 "the claim to the name in {slot:?} has no timer"
@@ -319,7 +319,7 @@ impl Claims {
         step: Step,
         wait: Duration,
     ) {
-        ctx.arm(TimerKind::Claim(slot), ctx.now + wait);
+        ctx.arm_in(TimerKind::Claim(slot), wait);
         if let Some(claim) = self.claims.get_mut(&slot) {
             claim
                 .pings()

@@ -257,7 +257,7 @@ impl Swim {
     pub(crate) fn check(&self, table: &Table, timers: &Timers) -> Result<(), String> {
         self.rules.check(&self.shared, table, timers)?;
         self.shared.pings.check(timers)?;
-        if self.probe.is_running() != timers.deadline(TimerKind::ProbeDeadline).is_some() {
+        if self.probe.is_running() != timers.is_armed(TimerKind::ProbeDeadline) {
             return Err("a probe and its deadline do not stand together".into());
         }
         self.shared.streams.check(timers)

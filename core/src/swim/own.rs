@@ -50,7 +50,7 @@ impl Own {
     }
 
     fn outlive(&mut self, ctx: &mut Ctx<'_>, accused: Incarnation) {
-        self.incarnation = self.outdo(ctx, accused);
+        self.incarnation = self.refuting(ctx, accused);
         self.persist(ctx);
     }
 
@@ -67,7 +67,7 @@ impl Own {
     /// Native agents ignore accusations that jump too far, so in the native encoding the result is
     /// then `own + 1`. HashiCorp's agents accept any accusation, so there the result exceeds it as
     /// long as that is possible.
-    fn outdo(&self, ctx: &Ctx<'_>, accused: Incarnation) -> Incarnation {
+    fn refuting(&self, ctx: &Ctx<'_>, accused: Incarnation) -> Incarnation {
         let own = self.incarnation;
         let followed = if is_far(own, accused) && ctx.active_encoding() == Encoding::Native {
             own
@@ -103,7 +103,7 @@ impl Own {
         }
     }
 
-    /// Refutes an accusation with a new incarnation from [`Own::outdo`] (protocol.md 1.7, refute).
+    /// Refutes an accusation with a new incarnation from [`Own::refuting`] (protocol.md 1.7, refute).
     pub(super) fn refute(
         &mut self,
         ctx: &mut Ctx<'_>,

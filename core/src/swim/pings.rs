@@ -186,20 +186,14 @@ impl Pings {
             },
         );
         if ask.nack {
-            ctx.arm(
-                TimerKind::RelayNack(seq),
-                ctx.now + nack_delay(&ctx.config.swim),
-            );
+            ctx.arm_in(TimerKind::RelayNack(seq), nack_delay(&ctx.config.swim));
         }
         // An ack after the nack is still forwarded, because it counts for the originator (U-01).
-        ctx.arm(
-            TimerKind::RelayEnd(seq),
-            ctx.now + ctx.config.swim.probe_interval,
-        );
+        ctx.arm_in(TimerKind::RelayEnd(seq), ctx.config.swim.probe_interval);
         let ping = Message::Ping(ping(ctx, seq, &ask.node));
         // No broadcasts are added, because the target may be gone and they would be lost.
         let to = ctx.to_named(&ask.node, target);
-        ctx.send_packet(Activity::Receiver, to, &[ping], Piggyback::None);
+        ctx.send(Activity::Receiver, to, &[ping]);
     }
 
     /// Forwards an ack without its payload to the originator of an indirect ping.
@@ -239,7 +233,7 @@ impl Pings {
     /// Checks that each ping for others ends.
     pub(super) fn check(&self, timers: &Timers) -> Result<(), alloc::string::String> {
         for seq in self.relays.keys() {
-            if timers.deadline(TimerKind::RelayEnd(*seq)).is_none() {
+            if !timers.is_armed(TimerKind::RelayEnd(*seq)) {
                 return Err(alloc::format!("relay {} has no end", seq.0));
             }
         }

@@ -135,11 +135,7 @@ impl Probe {
                 }
                 // The rest of the old pass had no live member, so a whole new one is searched.
                 wrapped = true;
-                let before = ctx
-                    .now
-                    .since(Time::ZERO)
-                    .checked_sub(ctx.config.swim.gossip_to_dead);
-                let before = before.map_or(Time::ZERO, |since| Time::ZERO + since);
+                let before = ctx.now.earlier(ctx.config.swim.gossip_to_dead);
                 ctx.table.end_probe_pass(before, ctx.now, ctx.rng);
                 continue;
             };
@@ -174,7 +170,7 @@ impl Probe {
             ctx.measure(Measurement::DegradedProbe);
         }
         let ping = Message::Ping(ping(ctx, seq, &identity.name));
-        ctx.arm(TimerKind::ProbeTimeout, ctx.now + timeout);
+        ctx.arm_in(TimerKind::ProbeTimeout, timeout);
         ctx.arm(TimerKind::ProbeDeadline, deadline);
         if let Some(suspicion) = suspicion.or_else(|| rules.stopping().announcement(ctx, slot)) {
             // The agent there may have been replaced by one that does not understand the native
@@ -183,7 +179,7 @@ impl Probe {
                 encoding: ctx.opening(),
                 ..to
             };
-            ctx.send_packet(Activity::Probe, to, &[ping, suspicion], Piggyback::None);
+            ctx.send(Activity::Probe, to, &[ping, suspicion]);
         } else {
             ctx.send_packet(Activity::Probe, to, &[ping], Piggyback::Counted);
         }
@@ -390,7 +386,7 @@ impl Probe {
                 let to = To::new(run.identity.addr.socket_addr(), ctx.opening());
                 let seq = shared.pings.new_seq(ctx);
                 let ping = ping(ctx, seq, &run.identity.name);
-                ctx.send_packet(Activity::Probe, to, &[Message::Ping(ping)], Piggyback::None);
+                ctx.send(Activity::Probe, to, &[Message::Ping(ping)]);
             }
         } else {
             // A helper that does not even send its nack shows a fault near this node.

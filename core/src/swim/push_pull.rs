@@ -194,6 +194,7 @@ pub(crate) fn local_nodes(ctx: &mut Ctx<'_>, mention: impl Fn(&Member) -> bool) 
                 .named(&node.alive.node)
                 .is_some_and(|member| member.is_proven)
         };
+        // This node stays first, because the first entry names the sender.
         nodes
             .get_mut(1..)
             .unwrap_or_default()

@@ -17,7 +17,7 @@ use crate::base::identity::Identity;
 use crate::base::limits;
 use crate::base::types::{Incarnation, Meta, SeqNo, Slot};
 use crate::state::broadcasts::Waiter;
-use crate::state::ctx::{Ctx, Piggyback, To};
+use crate::state::ctx::{Ctx, To};
 use crate::state::members::{Member, Table};
 use crate::state::queues::{BroadcastKey, BroadcastKind};
 use crate::state::timers::Timers;
@@ -203,7 +203,7 @@ impl Rules {
             // from an old table (U-05). The accusation is sent directly: forgotten members get no
             // gossip, and this one may have restarted at another address.
             let to = To::new(alive.addr.socket_addr(), ctx.opening());
-            ctx.send_packet(Activity::Gossip, to, &[accusation], Piggyback::None);
+            ctx.send(Activity::Gossip, to, &[accusation]);
         }
         false
     }
@@ -237,6 +237,7 @@ impl Rules {
         if before != Some(SwimState::Alive) {
             ctx.table.set_state(slot, Some(SwimState::Alive), ctx.now);
         }
+        // Serf must see the move before the join, while the member still has its old status.
         if let Some(from) = moved_from {
             shared.events.push(SwimEvent::Moved(slot, from));
         }
@@ -479,7 +480,7 @@ impl Rules {
     ) -> Result<(), String> {
         for (slot, member) in table.entries() {
             let suspect = member.state() == Some(SwimState::Suspect);
-            let timer = timers.deadline(TimerKind::Suspicion(slot)).is_some();
+            let timer = timers.is_armed(TimerKind::Suspicion(slot));
             let suspicion = self.suspects.get(slot);
             if suspicion.is_some_and(|suspicion| suspicion.is_confirmed() != member.enough_accusers)
             {

@@ -20,10 +20,7 @@ impl SameAddress {
     /// logged, because anybody can invent them.
     pub(super) fn on_stray_ping(&mut self, ctx: &mut Ctx<'_>, from: SocketAddr, name: &Name) {
         let own = ctx.config.advertise;
-        let is_member = ctx
-            .table
-            .named(name)
-            .is_some_and(|member| member.identity.addr.is_same(own));
+        let is_member = ctx.table.named_at(name, own).is_some();
         if is_member && self.0.is_news(ctx.now, name, &()) {
             ctx.log(Log::StrayPing(name.clone(), from, own));
         }

@@ -51,7 +51,7 @@ impl Schedule {
     pub(super) fn begin(&mut self, ctx: &mut Ctx<'_>) {
         if ctx.table.has_live_others()
             && !ctx.config.swim.push_pull_interval.is_zero()
-            && ctx.timers.deadline(TimerKind::PushPull).is_none()
+            && !ctx.timers.is_armed(TimerKind::PushPull)
         {
             // An early push/pull is cheap only in the native encoding, because digests are compared
             // first.
@@ -61,7 +61,7 @@ impl Schedule {
             } else {
                 self.staggered(ctx)
             };
-            ctx.arm(TimerKind::PushPull, ctx.now + first);
+            ctx.arm_in(TimerKind::PushPull, first);
         }
     }
 
@@ -151,18 +151,8 @@ impl Schedule {
         match peer.and_then(|slot| ctx.table.find(slot)) {
             Some(member) => {
                 let to = member.socket_addr();
-                let name = member.name().clone();
-                let encoding = ctx.active_encoding();
-                ctx.log(Log::PushPullStart(name, to));
-                streams.open_exchange(
-                    ctx,
-                    Exchange {
-                        kind: ExchangeKind::Periodic,
-                        to,
-                        encoding,
-                        started: ctx.now,
-                    },
-                );
+                ctx.log(Log::PushPullStart(member.name().clone(), to));
+                streams.open_exchange(ctx, ExchangeKind::Periodic, to, ctx.active_encoding());
             }
             None => self.rearm(ctx),
         }
@@ -200,7 +190,7 @@ impl Schedule {
             } else {
                 self.interval(ctx)
             };
-            ctx.arm(TimerKind::PushPull, ctx.now + next);
+            ctx.arm_in(TimerKind::PushPull, next);
         }
     }
 

@@ -12,7 +12,7 @@ use crate::base::limits;
 use crate::base::rng::{Purpose, Rng};
 use crate::base::time::{Time, nanos};
 use crate::base::types::{GossipAddr, Name, SeqNo, Slot};
-use crate::state::ctx::{Ctx, Piggyback, To};
+use crate::state::ctx::{Ctx, To};
 use crate::swim::awareness::Awareness;
 use crate::swim::pings::{Asked, Pings, ping};
 use crate::swim::same_address::SameAddress;
@@ -112,7 +112,7 @@ impl Shared {
             if self.pings.has_only_streams(ctx) {
                 self.ping_by_stream(ctx, to.addr, ping.clone());
             }
-            ctx.send_packet(Activity::Probe, to, &[Message::Ping(ping)], Piggyback::None);
+            ctx.send(Activity::Probe, to, &[Message::Ping(ping)]);
         }
         seq
     }

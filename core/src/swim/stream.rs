@@ -111,14 +111,6 @@ pub(crate) enum ExchangeKind {
     Snapshot,
 }
 
-impl ExchangeKind {
-    /// Returns `true` if the end of such an exchange is logged with its error, and not only as a
-    /// detail for debugging.
-    const fn logs_errors(self) -> bool {
-        matches!(self, Self::Periodic | Self::Join | Self::RetryJoin)
-    }
-}
-
 /// The result of a push/pull that this node started.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Outcome {
@@ -154,6 +146,12 @@ pub(crate) enum StreamStep {
 }
 
 impl ExchangeKind {
+    /// Returns `true` if the end of such an exchange is logged with its error, and not only as a
+    /// detail for debugging.
+    const fn logs_errors(self) -> bool {
+        matches!(self, Self::Periodic | Self::Join | Self::RetryJoin)
+    }
+
     pub(crate) const fn is_join(self) -> bool {
         matches!(self, Self::Join | Self::RetryJoin)
     }
@@ -183,37 +181,31 @@ impl Streams {
     /// Starts a push/pull with an agent that may not understand the native encoding. Its
     /// [`Outcome`] follows.
     pub(crate) fn contact(&mut self, ctx: &mut Ctx<'_>, kind: ExchangeKind, to: SocketAddr) {
-        self.open_exchange(
-            ctx,
-            Exchange {
-                kind,
-                to,
-                encoding: ctx.opening(),
-                started: ctx.now,
-            },
-        );
+        self.open_exchange(ctx, kind, to, ctx.opening());
     }
 
     /// Starts a push/pull. Its [`Outcome`] follows. The connection timeout is
     /// `min(connect_intervals * probe_interval, stream_timeout)`.
-    pub(super) fn open_exchange(&mut self, ctx: &mut Ctx<'_>, exchange: Exchange) {
-        let swim = &ctx.config.swim;
-        let connect = exchange
-            .kind
-            .connect_intervals()
-            .map(|count| swim.probe_interval.saturating_mul(count));
-        let deadline = ctx.now
-            + connect.map_or(swim.stream_timeout, |connect| {
-                connect.min(swim.stream_timeout)
-            });
-        if self
-            .open(ctx, exchange.to, Role::Exchange(exchange), deadline)
-            .is_none()
-        {
-            self.outcomes.push(Outcome {
-                exchange,
-                result: Err(ExchangeError::Busy),
-            });
+    pub(super) fn open_exchange(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        kind: ExchangeKind,
+        to: SocketAddr,
+        encoding: Encoding,
+    ) {
+        let exchange = Exchange {
+            kind,
+            to,
+            encoding,
+            started: ctx.now,
+        };
+        let mut timeout = ctx.config.swim.stream_timeout;
+        if let Some(count) = kind.connect_intervals() {
+            timeout = timeout.min(ctx.config.swim.probe_interval.saturating_mul(count));
+        }
+        let opened = self.open(ctx, to, Role::Exchange(exchange), ctx.now + timeout);
+        if opened.is_none() {
+            self.record_outcome(exchange, Err(ExchangeError::Busy));
         }
     }
 
@@ -236,19 +228,9 @@ impl Streams {
             Role::Exchange(exchange) => exchange.encoding,
             Role::Inbound | Role::Ping(_) => ctx.opening(),
         };
-        self.open.insert(
-            id,
-            Stream {
-                connected: false,
-                ..Stream::new(to, role, encoding)
-            },
-        );
+        self.open.insert(id, Stream::new(to, role, encoding));
         ctx.arm(TimerKind::Stream(id), deadline);
-        ctx.out.push(Output::Stream {
-            activity,
-            id,
-            action: StreamAction::Connect(to),
-        });
+        act(ctx, activity, id, StreamAction::Connect(to));
         Some(id)
     }
 
@@ -271,30 +253,35 @@ impl Streams {
 
     /// Ends a stream that has failed. For a stream ping, the error shows whether an agent is there.
     fn lose(&mut self, ctx: &mut Ctx<'_>, id: StreamId, error: StreamError) -> StreamStep {
-        let step = match self.open.get(&id) {
-            Some(Stream {
-                role: Role::Ping(ping),
-                connected,
-                ..
-            }) => match (connected, error) {
-                (false, StreamError::Refused) => StreamStep::Refused(ping.seq),
-                (true, StreamError::Closed | StreamError::Reset) => StreamStep::Rejected(ping.seq),
-                _ => StreamStep::Done,
-            },
-            _ => StreamStep::Done,
+        let Some(stream) = self.forget(ctx, id) else {
+            return StreamStep::Done;
         };
-        self.fail(ctx, id, error);
-        step
+        // After `Closed` our side is still open; after `Failed` there is nothing left to close.
+        if error == StreamError::Closed {
+            act(ctx, stream.role.activity(), id, StreamAction::Abort);
+        }
+        match (stream.role, stream.connected, error) {
+            (Role::Ping(ping), false, StreamError::Refused) => StreamStep::Refused(ping.seq),
+            (Role::Ping(ping), true, StreamError::Closed | StreamError::Reset) => {
+                StreamStep::Rejected(ping.seq)
+            }
+            (Role::Exchange(exchange @ Exchange { to, .. }), connected, _) => {
+                let reason = match connected {
+                    false => ExchangeError::Dial { to, error },
+                    true if ctx.config.wire == Wire::Native => ExchangeError::Unread(error),
+                    true => ExchangeError::Stream(error),
+                };
+                self.record_outcome(exchange, Err(reason));
+                StreamStep::Done
+            }
+            _ => StreamStep::Done,
+        }
     }
 
     fn accept(&mut self, ctx: &mut Ctx<'_>, id: StreamId, from: SocketAddr) {
         let inbound = self.open.keys().filter(|id| !id.is_ours()).count();
         if id.is_ours() || self.open.contains_key(&id) {
-            ctx.out.push(Output::Stream {
-                activity: Activity::Stream,
-                id,
-                action: StreamAction::Abort,
-            });
+            act(ctx, Activity::Stream, id, StreamAction::Abort);
             return;
         }
         if inbound >= limits::STREAMS_IN_MAX {
@@ -304,10 +291,7 @@ impl Streams {
         ctx.log(Log::StreamFrom(from));
         self.open
             .insert(id, Stream::new(from, Role::Inbound, Encoding::default()));
-        ctx.arm(
-            TimerKind::Stream(id),
-            ctx.now + ctx.config.swim.stream_timeout,
-        );
+        ctx.arm_in(TimerKind::Stream(id), ctx.config.swim.stream_timeout);
     }
 
     fn connected(&mut self, ctx: &mut Ctx<'_>, id: StreamId) -> StreamStep {
@@ -319,10 +303,7 @@ impl Streams {
             Role::Inbound => StreamStep::Done,
             Role::Exchange(exchange) => {
                 if exchange.kind.connect_intervals().is_some() {
-                    ctx.arm(
-                        TimerKind::Stream(id),
-                        ctx.now + ctx.config.swim.stream_timeout,
-                    );
+                    ctx.arm_in(TimerKind::Stream(id), ctx.config.swim.stream_timeout);
                 }
                 StreamStep::Begin(id, *exchange)
             }
@@ -410,6 +391,7 @@ impl Streams {
             (Role::Inbound, StreamMessage::PushPull(state)) => {
                 StreamStep::AnswerState(id, peer, encoding, state)
             }
+            // The stream stays open, because the full state follows if the digests differ.
             (Role::Inbound, StreamMessage::Digest(digest)) if !stream.compared => {
                 stream.compared = true;
                 StreamStep::AnswerDigest(id, digest)
@@ -435,12 +417,7 @@ impl Streams {
                 StreamStep::State(exchange, state)
             }
             (Role::Exchange(_), StreamMessage::Error(text)) => {
-                self.end(
-                    ctx,
-                    id,
-                    ExchangeError::Remote(text),
-                    Some(StreamAction::Abort),
-                );
+                self.fail(ctx, id, ExchangeError::Remote(text));
                 StreamStep::Done
             }
             (
@@ -503,9 +480,7 @@ impl Streams {
 
     /// Closes a stream at once and records no result.
     pub(crate) fn abort(&mut self, ctx: &mut Ctx<'_>, id: StreamId) {
-        if self.open.contains_key(&id) {
-            self.close(ctx, id, StreamAction::Abort);
-        }
+        self.close(ctx, id, StreamAction::Abort);
     }
 
     /// Handles the deadline of a stream.
@@ -521,27 +496,7 @@ impl Streams {
                 error: StreamError::TimedOut,
             }
         };
-        self.end(ctx, id, error, Some(StreamAction::Abort));
-    }
-
-    /// Handles a stream error, or the end of the peer's data.
-    fn fail(&mut self, ctx: &mut Ctx<'_>, id: StreamId, error: StreamError) {
-        let Some(stream) = self.open.get(&id) else {
-            return;
-        };
-        let reason = if !stream.connected {
-            ExchangeError::Dial {
-                to: stream.peer,
-                error,
-            }
-        } else if ctx.config.wire == Wire::Native {
-            ExchangeError::Unread(error)
-        } else {
-            ExchangeError::Stream(error)
-        };
-        // After `Closed` our side is still open; after `Failed` there is nothing left to close.
-        let action = (error == StreamError::Closed).then_some(StreamAction::Abort);
-        self.end(ctx, id, reason, action);
+        self.fail(ctx, id, error);
     }
 
     /// Rejects received data. On an inbound stream the peer gets the error as an answer. An
@@ -560,67 +515,34 @@ impl Streams {
         if is_logged {
             ctx.log(Log::StreamRejected(stream.peer, error.clone()));
         }
-        if matches!(error, WireError::Magic(_) | WireError::Label { .. }) {
-            // Agents of other clusters get no answer (gossip-wire.md 2).
-            self.end(
-                ctx,
-                id,
-                ExchangeError::Wire(error),
-                Some(StreamAction::Abort),
-            );
-        } else if matches!(stream.role, Role::Inbound) && self.refusals.take_one(ctx.now) {
-            let text = alloc::format!("{error}");
-            self.answer(ctx, id, &StreamMessage::Error(text));
+        // Agents of other clusters get no answer (gossip-wire.md 2).
+        let is_foreign = matches!(error, WireError::Magic(_) | WireError::Label { .. });
+        if !is_foreign && matches!(stream.role, Role::Inbound) && self.refusals.take_one(ctx.now) {
+            self.answer(ctx, id, &StreamMessage::Error(alloc::format!("{error}")));
         } else {
-            self.end(
-                ctx,
-                id,
-                ExchangeError::Wire(error),
-                Some(StreamAction::Abort),
-            );
+            self.fail(ctx, id, ExchangeError::Wire(error));
         }
     }
 
-    fn end(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        id: StreamId,
-        error: ExchangeError,
-        action: Option<StreamAction>,
-    ) {
-        let Some(stream) = self.open.get(&id) else {
-            return;
-        };
-        if let Role::Exchange(exchange) = stream.role {
-            self.outcomes.push(Outcome {
-                exchange,
-                result: Err(error),
-            });
-        }
-        match action {
-            Some(action) => self.close(ctx, id, action),
-            None => self.forget(ctx, id),
+    /// Closes a stream at once. If it is an exchange of this node, `error` is its result.
+    fn fail(&mut self, ctx: &mut Ctx<'_>, id: StreamId, error: ExchangeError) {
+        if let Some(Role::Exchange(exchange)) = self.close(ctx, id, StreamAction::Abort) {
+            self.record_outcome(exchange, Err(error));
         }
     }
 
-    fn close(&mut self, ctx: &mut Ctx<'_>, id: StreamId, action: StreamAction) {
-        let activity = self
-            .open
-            .get(&id)
-            .map_or(Activity::Stream, |stream| stream.role.activity());
-        self.forget(ctx, id);
-        ctx.out.push(Output::Stream {
-            activity,
-            id,
-            action,
-        });
+    /// Closes a stream if it is open, and returns its role.
+    fn close(&mut self, ctx: &mut Ctx<'_>, id: StreamId, action: StreamAction) -> Option<Role> {
+        let role = self.forget(ctx, id)?.role;
+        act(ctx, role.activity(), id, action);
+        Some(role)
     }
 
-    fn forget(&mut self, ctx: &mut Ctx<'_>, id: StreamId) {
+    fn forget(&mut self, ctx: &mut Ctx<'_>, id: StreamId) -> Option<Stream> {
+        let stream = self.open.remove(&id)?;
         ctx.timers.disarm(TimerKind::Stream(id));
-        if let Some(stream) = self.open.remove(&id) {
-            self.held = self.held.saturating_sub(stream.received.len());
-        }
+        self.held = self.held.saturating_sub(stream.received.len());
+        Some(stream)
     }
 
     /// Closes streams until they hold at most [`limits::STREAMS_BYTES_MAX`] together. Each time it
@@ -630,7 +552,7 @@ impl Streams {
             && let Some(newest) = self.greediest()
         {
             ctx.dropped("bytes of all streams", limits::STREAMS_BYTES_MAX, 1);
-            self.end(ctx, newest, ExchangeError::Busy, Some(StreamAction::Abort));
+            self.fail(ctx, newest, ExchangeError::Busy);
         }
     }
 
@@ -661,7 +583,7 @@ impl Streams {
                 .min_by_key(|(_, stream)| sent(stream))
         };
         if let Some(ended) = greedy.or_else(|| silent().or_else(least).map(|(&id, _)| id)) {
-            self.end(ctx, ended, ExchangeError::Busy, Some(StreamAction::Abort));
+            self.fail(ctx, ended, ExchangeError::Busy);
         }
     }
 
@@ -687,7 +609,7 @@ impl Streams {
         match self
             .open
             .keys()
-            .find(|&&id| timers.deadline(TimerKind::Stream(id)).is_none())
+            .find(|&&id| !timers.is_armed(TimerKind::Stream(id)))
         {
             Some(id) => Err(alloc::format!("stream {} has no deadline", id.0)),
             None => Ok(()),
@@ -724,8 +646,8 @@ impl Stream {
     const fn new(peer: SocketAddr, role: Role, encoding: Encoding) -> Self {
         Self {
             peer,
+            connected: matches!(role, Role::Inbound),
             role,
-            connected: true,
             encoding,
             received: Pieces::NEW,
             progress: Progress::NEW,
@@ -767,9 +689,14 @@ fn write(
         id.is_ours(),
         ctx.config.compress,
     );
+    act(ctx, activity, id, StreamAction::Write(frame));
+}
+
+/// Lets the driver act on a stream.
+fn act(ctx: &mut Ctx<'_>, activity: Activity, id: StreamId, action: StreamAction) {
     ctx.out.push(Output::Stream {
         activity,
         id,
-        action: StreamAction::Write(frame),
+        action,
     });
 }

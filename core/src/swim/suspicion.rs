@@ -22,7 +22,7 @@ pub(super) struct PingTiming {
 }
 
 /// The running suspicion of one member.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Suspicion {
     started: Time,
     min: Duration,
@@ -73,28 +73,14 @@ impl Suspicion {
     /// Starts a suspicion by `accuser`. It lasts `max`. Each confirmation shortens it, down to
     /// `min` after `needed` of them.
     pub(super) fn new(now: Time, accuser: Name, needed: u8, min: Duration, max: Duration) -> Self {
-        let accusers = if needed > 0 {
-            [accuser].into()
-        } else {
-            Vec::new()
-        };
-        Self {
-            started: now,
+        let mut suspicion = Self {
             min,
             max,
             needed,
-            confirmations: 0,
-            accusers,
-            last_ping: None,
-            missed: None,
-            ours: false,
-            answered: None,
-            condemned: None,
-            refusal: None,
-            pings: 0,
-            helper: None,
-            was_silent: false,
-        }
+            ..Self::default()
+        };
+        suspicion.renew(now, &accuser);
+        suspicion
     }
 
     /// Records that the suspect did not answer direct pings even before.

@@ -32,15 +32,9 @@ pub(super) const fn is_far(one: Incarnation, other: Incarnation) -> bool {
 /// Accepts the incarnation that a member reports of itself, even if it is far from the stored
 /// one. The caller must have connected to the member's stored address.
 pub(super) fn trust(ctx: &mut Ctx<'_>, speaker: &Alive) {
-    let Some(slot) = ctx
-        .table
-        .slot(&speaker.node)
-        .filter(|&slot| slot != ctx.table.me())
-    else {
-        return;
-    };
-    if let Some(member) = ctx.table.entry_mut(slot)
-        && member.identity.addr.is_same(speaker.addr)
+    if let Some((slot, _)) = ctx.table.named_at(&speaker.node, speaker.addr)
+        && slot != ctx.table.me()
+        && let Some(member) = ctx.table.entry_mut(slot)
         && is_far(member.incarnation, speaker.incarnation)
     {
         // One less, so that the member's own alive message counts as newer.

@@ -29,7 +29,7 @@ use crate::base::rng::Purpose;
 use crate::base::sorted::SortedMap;
 use crate::base::time::Time;
 use crate::base::types::{SeqNo, Slot};
-use crate::state::ctx::{Ctx, Piggyback, To};
+use crate::state::ctx::{Ctx, To};
 use crate::state::members::Member;
 use crate::state::queues::{BroadcastKey, BroadcastKind};
 use crate::swim::pings::{Asked, Pings, ping};
@@ -246,19 +246,13 @@ impl Suspects {
             .filter_map(|&slot| ctx.table.find(slot))
             .find(is_there);
         let accused = suspect.or_else(|| {
-            let is_gone = |member: &&Member| {
-                matches!(member.state(), Some(SwimState::Dead | SwimState::Left))
-            };
-            let mut members = ctx
-                .table
-                .entries()
-                .map(|(_, member)| member)
-                .filter(is_gone);
+            // The search visits every member, so it is skipped while all are live.
             if ctx.table.known() == ctx.table.live().len() {
-                None
-            } else {
-                members.find(is_there)
+                return None;
             }
+            let members = ctx.table.entries().map(|(_, member)| member);
+            let mut gone = members.filter(|member| member.state().is_some() && !member.is_live());
+            gone.find(is_there)
         })?;
         Some(Message::Suspect(accused.accused_by(&ctx.config.name)))
     }
@@ -329,7 +323,7 @@ impl Suspects {
         }
         // With the suspicion first, the ack can contain the refutation.
         let messages = [accusation.clone(), Message::Ping(ping)];
-        ctx.send_packet(Activity::Probe, to, &messages, Piggyback::None);
+        ctx.send(Activity::Probe, to, &messages);
         if seeks_helper || shared.ways.has(slot) {
             // The helper may know a refutation that this node has missed.
             let news = Some(accusation);

@@ -15,7 +15,7 @@ use crate::base::rng::Purpose;
 use crate::base::sorted::SortedMap;
 use crate::base::time::nanos;
 use crate::base::types::{GossipAddr, Name, SeqNo, Slot};
-use crate::state::ctx::{Ctx, Piggyback};
+use crate::state::ctx::Ctx;
 use crate::state::members::Member;
 use crate::state::reminders::Reminders;
 use crate::swim::pings::{UNANSWERED_MIN, source};
@@ -100,7 +100,7 @@ impl Ways {
             source: source(ctx),
         });
         let messages: Vec<Message> = news.into_iter().chain([ask]).collect();
-        ctx.send_packet(Activity::Probe, to, &messages, Piggyback::None);
+        ctx.send(Activity::Probe, to, &messages);
         Some(helper)
     }
 

@@ -124,13 +124,6 @@ impl FormerMembers {
         self.peers.contains_key(name)
     }
 
-    pub(super) fn nth(&self, place: usize) -> Option<(&Name, GossipAddr)> {
-        self.peers
-            .iter()
-            .nth(place)
-            .map(|(name, peer)| (name, peer.addr))
-    }
-
     /// Returns name and address of each member, and whether it was alive according to the last
     /// information about it.
     pub(in crate::serf) fn all(&self) -> impl Iterator<Item = (&Name, GossipAddr, bool)> {
@@ -155,17 +148,14 @@ impl FormerMembers {
         if !ctx.is_member() || ctx.table.has_live_others() || self.trying.is_some() {
             return;
         }
-        let peers = self
-            .peers
-            .iter()
-            .map(|(name, peer)| (name.clone(), peer.addr, peer.alive));
-        let (mut alive, mut failed): (Vec<_>, Vec<_>) = peers.partition(|&(_, _, alive)| alive);
+        let (mut alive, mut failed): (Vec<_>, Vec<_>) =
+            self.all().partition(|&(_, _, alive)| alive);
         ctx.rng.shuffle(Purpose::SnapshotOrder, &mut alive);
         ctx.rng.shuffle(Purpose::SnapshotOrder, &mut failed);
         self.round = alive
             .into_iter()
             .chain(failed)
-            .map(|(name, addr, _)| (name, addr))
+            .map(|(name, addr, _)| (name.clone(), addr))
             .collect();
         self.try_next_peer(ctx, swim);
     }
@@ -184,7 +174,7 @@ impl FormerMembers {
         let wait = wait.saturating_add(jitter(ctx, wait / 2));
         self.rounds = self.rounds.saturating_add(1);
         ctx.log(Log::SnapshotRejoinFailed(Some(wait)));
-        ctx.arm(TimerKind::SnapshotJoin, ctx.now + wait);
+        ctx.arm_in(TimerKind::SnapshotJoin, wait);
     }
 
     /// Handles the end of an exchange with a former member. One response is enough.

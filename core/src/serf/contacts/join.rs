@@ -63,6 +63,11 @@ impl Join {
         ctx.log(Log::JoinTargetFailed(error.clone()));
         self.errors.push(error);
     }
+
+    fn unresolved(&mut self, ctx: &mut Ctx<'_>, target: &JoinTarget, reason: String) {
+        let target = target.to_string();
+        self.missed(ctx, JoinError::Resolve { target, reason });
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -179,6 +184,7 @@ impl Contacts {
                     join.replay,
                 ));
             }
+            // All addresses of one target are contacted before the next target is looked up.
             if let Some(Addr(to)) = join.addrs.pop_front() {
                 let retried = join.origin == Origin::Retry;
                 let kind = if retried {
@@ -195,6 +201,7 @@ impl Contacts {
                 continue;
             };
             match target.read(ctx.config.advertise.port()) {
+                // A refresh only looks up names, so a plain address needs nothing.
                 TargetAddr::Addr(_) if join.origin == Origin::Refresh => (),
                 TargetAddr::Addr(addr) => {
                     join.addrs.push_back(Addr(addr));
@@ -204,13 +211,7 @@ impl Contacts {
                             .insert(target, [Addr(addr)].into_iter().collect());
                     }
                 }
-                TargetAddr::Bad(reason) => join.missed(
-                    ctx,
-                    JoinError::Resolve {
-                        target: target.to_string(),
-                        reason,
-                    },
-                ),
+                TargetAddr::Bad(reason) => join.unresolved(ctx, &target, reason),
                 TargetAddr::Host(name, port) => {
                     self.joins.resolves = self.joins.resolves.saturating_add(1);
                     let id = ResolveId(self.joins.resolves);
@@ -290,13 +291,7 @@ impl Contacts {
                             .flat_map(SortedSet::iter),
                     );
                 }
-                join.missed(
-                    ctx,
-                    JoinError::Resolve {
-                        target: target.to_string(),
-                        reason,
-                    },
-                );
+                join.unresolved(ctx, &target, reason);
             }
         }
         self.advance_join(ctx, swim);
@@ -353,22 +348,16 @@ impl Contacts {
             ctx.log(Log::JoinFailed(errors.clone()));
         }
         match origin {
-            Origin::Command(id) => reply(ctx, id, Reply::Joined { contacted, errors }),
+            Origin::Command(id) => return reply(ctx, id, Reply::Joined { contacted, errors }),
             Origin::Retry if contacted > 0 => {
                 self.joins.standing = true;
                 ctx.log(Log::JoinCompleted(contacted));
                 self.arm_seeds(ctx);
-                self.arm_reconnect(ctx);
             }
-            Origin::Refresh => {
-                self.arm_seeds(ctx);
-                self.arm_reconnect(ctx);
-            }
-            Origin::Retry => {
-                self.retry_later(ctx, errors);
-                self.arm_reconnect(ctx);
-            }
+            Origin::Refresh => self.arm_seeds(ctx),
+            Origin::Retry => self.retry_later(ctx, errors),
         }
+        self.arm_reconnect(ctx);
     }
 
     /// Returns `true` if a live member has a seed's address.
@@ -424,10 +413,7 @@ impl Contacts {
             .is_none_or(|at| at > latest)
         {
             let jitter = jitter(ctx, spread);
-            ctx.arm(
-                TimerKind::RetryJoin,
-                ctx.now + interval.saturating_add(jitter),
-            );
+            ctx.arm_in(TimerKind::RetryJoin, interval.saturating_add(jitter));
         }
     }
 
@@ -475,7 +461,7 @@ impl Contacts {
     /// Returns `true` if another attempt to join the retry-join targets is under way or will
     /// follow.
     pub(super) fn retries_join(&self, ctx: &Ctx<'_>) -> bool {
-        self.joins.is_busy() || ctx.timers.deadline(TimerKind::RetryJoin).is_some()
+        self.joins.is_busy() || ctx.timers.is_armed(TimerKind::RetryJoin)
     }
 
     /// Schedules the next attempt to reach the retry-join targets. A retry limit of N allows N + 1
@@ -487,17 +473,15 @@ impl Contacts {
         if self.joins.standing {
             let jitter = jitter(ctx, interval);
             ctx.log(Log::RetryJoinFailed(errors, interval + jitter));
-            return ctx.arm(TimerKind::RetryJoin, ctx.now + interval + jitter);
+            return ctx.arm_in(TimerKind::RetryJoin, interval + jitter);
         }
         self.joins.retries = self.joins.retries.saturating_add(1);
         if max > 0 && self.joins.retries > max {
             ctx.log(Log::RetryJoinExhausted);
-            ctx.out.push(Output::Event(Box::new(Event::Shutdown(
-                ShutdownReason::RetryJoinExhausted,
-            ))));
+            ctx.emit(Event::Shutdown(ShutdownReason::RetryJoinExhausted));
         } else {
             ctx.log(Log::RetryJoinFailed(errors, interval));
-            ctx.arm(TimerKind::RetryJoin, ctx.now + interval);
+            ctx.arm_in(TimerKind::RetryJoin, interval);
         }
     }
 }

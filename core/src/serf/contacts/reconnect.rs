@@ -121,10 +121,7 @@ impl Contacts {
     /// Arms the timer for the next try if there is an absent address.
     pub(in crate::serf) fn arm_reconnect(&self, ctx: &mut Ctx<'_>) {
         let interval = ping_interval(ctx);
-        if interval.is_zero()
-            || !ctx.is_member()
-            || ctx.timers.deadline(TimerKind::Reconnect).is_some()
-        {
+        if interval.is_zero() || !ctx.is_member() || ctx.timers.is_armed(TimerKind::Reconnect) {
             return;
         }
         let is_idle =
@@ -213,11 +210,7 @@ impl Contacts {
     /// there.
     fn draw_absent(&self, ctx: &mut Ctx<'_>, by_stream: bool) -> Option<Absent> {
         let mut targets = self.absent_targets(ctx.table, ctx.config.advertise);
-        let mut entries = self.entry_points.of(ctx
-            .table
-            .failed()
-            .iter()
-            .filter_map(|&slot| ctx.table.find(slot)));
+        let mut entries = self.entry_points.of(ctx.table.failed_members());
         entries.retain(|addr| !targets.contains(addr));
         if !by_stream {
             let is_silent = |addr: &Addr| {
@@ -235,41 +228,24 @@ impl Contacts {
         let kinds: Vec<(Kind, usize)> = kinds.into_iter().filter(|&(_, count)| count > 0).collect();
         let &(kind, count) = kinds.get(ctx.rng.index(Purpose::Reconnect, kinds.len()))?;
         let place = ctx.rng.index(Purpose::Reconnect, count);
-        let lost = match kind {
-            Kind::Failed => ctx
-                .table
-                .failed()
-                .iter()
-                .nth(place)
-                .and_then(|&slot| ctx.table.find(slot)),
-            Kind::Former | Kind::Target | Kind::EntryPoint => None,
-        };
-        let alive = match (kind, lost) {
-            (_, Some(member)) => witnesses(ctx, member.status_since),
-            (Kind::EntryPoint, None) => ctx.table.live().len().isqrt(),
-            (_, None) => ctx.table.live().len(),
-        };
-        // The kind was drawn with probability `1 / kinds`, which the first factor makes up for.
-        if !ctx.rng.ratio(
-            Purpose::Reconnect,
-            kinds.len().saturating_mul(count) as u64,
-            alive.max(1) as u64,
-        ) {
-            return None;
-        }
-        let absent = match kind {
+        let live = ctx.table.live().len();
+        let (absent, alive) = match kind {
             Kind::Failed => {
-                let member = lost?;
-                Absent::new(Some(member.name()), member.identity.addr)
+                let member = ctx.table.entry(*ctx.table.failed().iter().nth(place)?)?;
+                let absent = Absent::new(Some(member.name()), member.identity.addr);
+                (absent, witnesses(ctx, member.status_since))
             }
             Kind::Former => {
-                let (name, addr) = self.former.nth(place)?;
-                Absent::new(Some(name), addr)
+                let (name, addr, _) = self.former.all().nth(place)?;
+                (Absent::new(Some(name), addr), live)
             }
-            Kind::Target => Absent::new(None, *targets.get(place)?),
-            Kind::EntryPoint => Absent::new(None, *entries.get(place)?),
+            Kind::Target => (Absent::new(None, *targets.get(place)?), live),
+            Kind::EntryPoint => (Absent::new(None, *entries.get(place)?), live.isqrt()),
         };
-        (!is_live(ctx, absent.addr)).then_some(absent)
+        // The kind was drawn with probability `1 / kinds`, which the first factor makes up for.
+        let (share, alive) = ((kinds.len() * count) as u64, alive.max(1) as u64);
+        let is_turn = ctx.rng.ratio(Purpose::Reconnect, share, alive);
+        (is_turn && !is_live(ctx, absent.addr)).then_some(absent)
     }
 
     /// Returns the addresses that a node without other members should have joined: absent join
@@ -340,7 +316,7 @@ impl Contacts {
                 absent.log(ctx, &self.reconnects.refused);
             }
             if absent.name.is_none() && self.awaits_join(ctx) {
-                if ctx.timers.deadline(TimerKind::RetryJoin).is_some() {
+                if ctx.timers.is_armed(TimerKind::RetryJoin) {
                     ctx.arm(TimerKind::RetryJoin, ctx.now);
                 }
                 return;
@@ -412,12 +388,7 @@ impl Contacts {
     /// Logs that a live member has the address of a failed one.
     fn log_successor(&self, ctx: &mut Ctx<'_>, addr: Addr) {
         let is_there = |member: &&Member| Addr::from(member.identity.addr) == addr;
-        let failed = ctx
-            .table
-            .failed()
-            .iter()
-            .filter_map(|&slot| ctx.table.find(slot))
-            .find(is_there);
+        let failed = ctx.table.failed_members().find(is_there);
         let live = ctx.table.live_others().find(is_there);
         if let Some((failed, live)) = failed.zip(live) {
             ctx.log(Log::Successor(
@@ -431,14 +402,9 @@ impl Contacts {
     /// Logs that something at a failed member's address accepts connections but does not answer to
     /// the member's name.
     pub(in crate::serf) fn on_absent_rejected(&mut self, ctx: &mut Ctx<'_>, addr: GossipAddr) {
-        let is_there = |absent: &Absent| absent.addr == Addr::from(addr);
-        let absent = self
-            .reconnects
-            .pinged
-            .iter()
-            .map(|(absent, _)| absent)
-            .find(|absent| is_there(absent));
-        if let Some(name) = absent.and_then(|absent| absent.name.clone())
+        let mut pinged = self.reconnects.pinged.iter();
+        if let Some((absent, _)) = pinged.find(|(absent, _)| absent.addr == Addr::from(addr))
+            && let Some(name) = absent.name.clone()
             && self.reconnects.replaced.is_news(ctx.now, &name, &())
         {
             ctx.log(Log::AddressTaken(name, addr.socket_addr()));

@@ -12,9 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::internal;
 use super::key_payload::read_map;
 use super::{Asker, Queries, default_timeout};
-use crate::api::command::Question;
 use crate::api::event::{Event, ShutdownReason, Status};
-use crate::api::io::Output;
 use crate::api::log::Log;
 use crate::base::sorted::{SortedMap, SortedSet};
 use crate::base::time::Time;
@@ -78,14 +76,11 @@ impl Queries {
 
     fn begin_vote(&mut self, ctx: &mut Ctx<'_>, repeats: u8) {
         let timeout = default_timeout(ctx);
-        let question = Question {
-            name: internal::CONFLICT.into(),
-            payload: ctx.config.name.as_bytes().into(),
-            filters: [].into(),
-            ack: false,
-            relay_factor: 0,
-            timeout: None,
-        };
+        let question = internal::question(
+            internal::CONFLICT,
+            ctx.config.name.as_bytes().into(),
+            Vec::new(),
+        );
         self.vote = Vote {
             running: true,
             next: ctx.now + timeout + BACK_OFF,
@@ -163,9 +158,7 @@ impl Queries {
             Ordering::Greater => ctx.log(Log::ConflictWon(ours, answers)),
             Ordering::Less if theirs as usize * 2 > others => {
                 ctx.log(Log::ConflictLost(ours, answers));
-                return ctx.out.push(Output::Event(Box::new(Event::Shutdown(
-                    ShutdownReason::NameConflict,
-                ))));
+                return ctx.emit(Event::Shutdown(ShutdownReason::NameConflict));
             }
             Ordering::Equal | Ordering::Less => ctx.log(Log::ConflictUndecided(ours, answers)),
         }

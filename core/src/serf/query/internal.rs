@@ -2,6 +2,10 @@
 //! them.
 
 use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+use crate::api::command::Question;
+use crate::wire::Filter;
 
 use super::conflict;
 use super::keys::KeyTask;
@@ -59,5 +63,17 @@ impl Queries {
                 None => ctx.log(Log::UnknownInternalQuery(Box::from(kind))),
             },
         }
+    }
+}
+
+/// Returns an internal query, which needs neither acks nor relays.
+pub(super) fn question(name: &[u8], payload: Box<[u8]>, filters: Vec<Filter>) -> Question {
+    Question {
+        name: name.into(),
+        payload,
+        filters,
+        ack: false,
+        relay_factor: 0,
+        timeout: None,
     }
 }

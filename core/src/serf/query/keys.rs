@@ -13,7 +13,7 @@ use zeroize::Zeroizing;
 use super::internal;
 use super::key_payload::{self, KeyAnswer};
 use super::{Asker, Origin, Queries, default_timeout};
-use crate::api::command::{CommandError, KeyOutcome, KeyRequest, Question, Reply};
+use crate::api::command::{CommandError, KeyOutcome, KeyRequest, Reply};
 use crate::api::deadline::TimerKind;
 use crate::api::io::{Persist, PersistError, PersistId, RequestId};
 use crate::api::log::Log;
@@ -166,7 +166,7 @@ impl Queries {
             run.until = ctx.now + timeout;
             // U-26: after half the timeout, members that have not responded are asked again by
             // name.
-            ctx.arm(TimerKind::KeyRetry, ctx.now + timeout / 2);
+            ctx.arm_in(TimerKind::KeyRetry, timeout / 2);
             match self.ask_keys(ctx, timeout, Vec::new()) {
                 Ok(()) => return,
                 Err(error) => {
@@ -194,14 +194,7 @@ impl Queries {
             KeyRequest::Remove(key) => (internal::REMOVE_KEY, key),
             KeyRequest::List | KeyRequest::Status => (internal::LIST_KEYS, &[]),
         };
-        let question = Question {
-            name: name.into(),
-            payload: key_payload::write_request(key),
-            filters,
-            ack: false,
-            relay_factor: 0,
-            timeout: None,
-        };
+        let question = internal::question(name, key_payload::write_request(key), filters);
         run.questions = run.questions.saturating_add(1);
         let asked = self.ask(ctx, Asker::Keys, question, timeout);
         if let (Err(_), Some(run)) = (&asked, self.key_runs.front_mut()) {

@@ -19,7 +19,7 @@ mod open;
 use crate::api::command::{CommandError, Question, Reply};
 use crate::api::deadline::TimerKind;
 use crate::api::event::{Event, QueryEvent, QueryKey};
-use crate::api::io::{Activity, Output, PersistId, RequestId};
+use crate::api::io::{Activity, PersistId, RequestId};
 use crate::api::log::Log;
 use crate::api::measurement::Measurement;
 use crate::base::hash_key::HashKey;
@@ -28,11 +28,11 @@ use crate::base::rng::Purpose;
 use crate::base::scale::ceil_log10;
 use crate::base::sorted::{SortedMap, SortedSet};
 use crate::base::token_bucket::TokenBucket;
-use crate::base::types::{GossipAddr, Name, QueryId, Slot};
+use crate::base::types::{GossipAddr, Name, QueryId};
 use crate::formats::snapshot::Line;
 use crate::serf::reply;
 use crate::serf::seen::{Seen, Weight};
-use crate::state::ctx::{Ctx, Piggyback};
+use crate::state::ctx::Ctx;
 use crate::state::timers::Timers;
 use crate::wire::{Message, Query, QueryResponse, Relay, SerfMessage, memberlist};
 use conflict::Vote;
@@ -184,14 +184,6 @@ impl Queries {
         if self.running.len() >= most || question.filters.len() > limits::FILTERS_MAX {
             return Err(CommandError::Busy);
         }
-        let Question {
-            name,
-            payload,
-            filters,
-            ack,
-            relay_factor,
-            ..
-        } = question;
         let id = u32::try_from(
             ctx.rng
                 .below_inclusive(Purpose::QueryId, u64::from(u32::MAX >> 1)),
@@ -206,13 +198,13 @@ impl Queries {
             id: key.id,
             origin: ctx.config.advertise,
             node: ctx.config.name.clone(),
-            filters,
-            ack,
+            filters: question.filters,
+            ack: question.ack,
             no_broadcast: false,
-            relay_factor,
+            relay_factor: question.relay_factor,
             timeout,
-            name,
-            payload,
+            name: question.name,
+            payload: question.payload,
         };
         let limit = ctx.config.serf.query_bytes;
         if memberlist::query(&query).len() > limit {
@@ -256,7 +248,7 @@ impl Queries {
             words_max: ctx.table.live().len().saturating_add(LATE_JOINERS_MAX),
         };
         self.running.insert(key, running);
-        ctx.arm(TimerKind::QueryEnd(number), ctx.now + query.timeout);
+        ctx.arm_in(TimerKind::QueryEnd(number), query.timeout);
     }
 
     /// Ends one of our own queries at its timeout.
@@ -329,6 +321,7 @@ impl Queries {
             tags,
         ) {
             Ok(true) => (),
+            // It is still new, and is passed on to the members that it is meant for.
             Ok(false) => return true,
             Err(bad) => {
                 ctx.log(Log::BadFilter(bad.pattern, alloc::format!("{}", bad.error)));
@@ -357,18 +350,12 @@ impl Queries {
             {
                 ctx.dropped("open queries", limits::QUERIES_OPEN_MAX, 1);
             }
-            let (from, name, payload) = (
-                query.node.clone(),
-                query.name.clone(),
-                query.payload.clone(),
-            );
-            let event = QueryEvent {
+            ctx.emit(Event::Query(QueryEvent {
                 key,
-                from,
-                name,
-                payload,
-            };
-            ctx.out.push(Output::Event(Box::new(Event::Query(event))));
+                from: query.node.clone(),
+                name: query.name.clone(),
+                payload: query.payload.clone(),
+            }));
         }
         true
     }
@@ -443,24 +430,18 @@ impl Queries {
             } else {
                 origin.relay_factor.min(STRANGER_RELAYS_MAX)
             };
-            self.say_through_others(ctx, usize::from(helpers), &relay, is_proven);
+            self.relay_response(ctx, usize::from(helpers), &relay, is_proven);
         }
         let message = Message::Serf(SerfMessage::Response(relay.response));
         let to = ctx.to_named(&origin.node, origin.addr);
-        ctx.send_packet(Activity::Serf, to, &[message], Piggyback::None);
+        ctx.send(Activity::Serf, to, &[message]);
         Ok(())
     }
 
     /// Sends a response through up to `wanted` other members, within the rate limit. If the asker
     /// is not proven, only proven members relay it, because an attacker may have invented a
     /// thousand members at a victim's address.
-    fn say_through_others(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        wanted: usize,
-        relay: &Relay,
-        is_proven: bool,
-    ) {
+    fn relay_response(&mut self, ctx: &mut Ctx<'_>, wanted: usize, relay: &Relay, is_proven: bool) {
         if wanted == 0 || ctx.table.known() <= wanted {
             return;
         }
@@ -476,18 +457,14 @@ impl Queries {
         if helpers == 0 {
             return;
         }
-        let me = ctx.table.me();
         let any = is_proven || !ctx.table.has_proven_others();
         // U-25: the asker does not relay responses to itself.
-        let picked = ctx
-            .table
-            .draw(ctx.rng, Purpose::Relay, helpers, false, |slot, member| {
-                slot != me
-                    && !member.identity.addr.is_same(relay.to)
-                    && member.is_alive()
-                    && (any || member.is_proven)
-                    && member.identity.versions.protocol_max() >= RELAY_PROTOCOL
-            });
+        let picked = ctx.draw_others(Purpose::Relay, helpers, |member| {
+            !member.identity.addr.is_same(relay.to)
+                && member.is_alive()
+                && (any || member.is_proven)
+                && member.identity.versions.protocol_max() >= RELAY_PROTOCOL
+        });
         // If too few members were found, all of them were scanned. That work counts against the
         // rate limit.
         let searched = if picked.len() < helpers {
@@ -500,12 +477,7 @@ impl Queries {
         let message = Message::Serf(SerfMessage::Relay(relay.clone()));
         for slot in picked {
             if let Some(to) = ctx.to_slot(slot) {
-                ctx.send_packet(
-                    Activity::Serf,
-                    to,
-                    core::slice::from_ref(&message),
-                    Piggyback::None,
-                );
+                ctx.send(Activity::Serf, to, core::slice::from_ref(&message));
             }
         }
     }
@@ -514,31 +486,22 @@ impl Queries {
     /// cannot aim our traffic at a third party.
     pub(super) fn on_relay(&mut self, ctx: &mut Ctx<'_>, relay: Relay) {
         let Relay { to, node, response } = relay;
-        let slot = if node.as_bytes().is_empty() {
+        let member = if node.as_bytes().is_empty() {
+            // Without a name, the address must be searched among all members.
             if !ctx.take_one(&mut self.nameless, "relays without a name") {
                 return;
             }
-            ctx.table
-                .entries()
-                .find(|(_, member)| member.identity.addr.is_same(to))
-                .map(|(slot, _)| slot)
+            ctx.table.at(to)
         } else {
-            let is_there = |slot: &Slot| {
-                ctx.table
-                    .find(*slot)
-                    .is_some_and(|member| member.identity.addr.is_same(to))
-            };
-            ctx.table.slot(&node).filter(is_there)
+            ctx.table.named_at(&node, to)
         };
-        let is_proven = slot
-            .and_then(|slot| ctx.table.find(slot))
-            .is_some_and(|member| member.is_proven);
-        match slot.and_then(|slot| ctx.to_slot(slot)) {
+        let is_proven = member.is_some_and(|(_, member)| member.is_proven);
+        match member.and_then(|(slot, _)| ctx.to_slot(slot)) {
             Some(to) => {
                 let budget = &mut self.relayed_to_unproven;
                 if is_proven || ctx.take_one(budget, "relays to unproven addresses") {
                     let response = Message::Serf(SerfMessage::Response(response));
-                    ctx.send_packet(Activity::Serf, to, &[response], Piggyback::None);
+                    ctx.send(Activity::Serf, to, &[response]);
                 }
             }
             None => ctx.log(Log::RelayRefused(node, to)),
@@ -569,6 +532,7 @@ impl Queries {
         } else {
             &mut running.responses
         };
+        // Relayed copies arrive beside the direct one.
         if words.contains(&from) {
             return ctx.measure(if ack {
                 Measurement::QueryAckAgain

@@ -157,9 +157,13 @@ impl Table {
 
     /// Returns the member in `slot` for changes, or `None` if the slot is free.
     pub(crate) fn find_mut(&mut self, slot: Slot) -> Option<&mut Member> {
-        let (chunk, offset) = position(slot);
         self.digest = None;
-        self.chunks.get_mut(chunk)?.get_mut(offset)?.as_mut()
+        self.cell(slot)?.as_mut()
+    }
+
+    fn cell(&mut self, slot: Slot) -> Option<&mut Option<Member>> {
+        let (chunk, offset) = position(slot);
+        self.chunks.get_mut(chunk)?.get_mut(offset)
     }
 
     /// Returns the member in a slot that cannot be free. If it is, the defect is recorded.
@@ -213,6 +217,30 @@ impl Table {
     /// Returns the member with this name, even if it is forgotten.
     pub(crate) fn named(&self, name: &Name) -> Option<&Member> {
         self.find(self.slot(name)?)
+    }
+
+    /// Returns the member with this name if it has this address.
+    pub(crate) fn named_at(&self, name: &Name, addr: GossipAddr) -> Option<(Slot, &Member)> {
+        let slot = self.slot(name)?;
+        let member = self.entry(slot)?;
+        member.identity.addr.is_same(addr).then_some((slot, member))
+    }
+
+    /// Returns the first member with this address. It searches the whole table.
+    pub(crate) fn at(&self, addr: GossipAddr) -> Option<(Slot, &Member)> {
+        self.entries()
+            .find(|(_, member)| member.identity.addr.is_same(addr))
+    }
+
+    /// Returns the entries of the members whose Serf status is failed.
+    pub(crate) fn failed_members(&self) -> impl Iterator<Item = &Member> {
+        self.failed.iter().filter_map(|&slot| self.entry(slot))
+    }
+
+    /// Returns the members that Serf lists.
+    pub(crate) fn listed(&self) -> impl Iterator<Item = &Member> {
+        let members = self.entries().map(|(_, member)| member);
+        members.filter(|member| member.status != Status::None)
     }
 
     /// Returns the number of members that are not forgotten, including this node.
@@ -368,17 +396,8 @@ impl Table {
             return;
         };
         let before = core::mem::replace(&mut member.native, native);
-        if slot != me && list_of(member.state) == List::Live {
-            self.count_without_native(!before, !native);
-        }
-    }
-
-    /// Updates the number of live members without native support after a change of one member.
-    const fn count_without_native(&mut self, before: bool, now: bool) {
-        match (before, now) {
-            (false, true) => self.without_native = self.without_native.saturating_add(1),
-            (true, false) => self.without_native = self.without_native.saturating_sub(1),
-            (true, true) | (false, false) => (),
+        if slot != me && member.is_live() {
+            recount(&mut self.without_native, !before, !native);
         }
     }
 
@@ -395,11 +414,7 @@ impl Table {
 
     /// Returns all members that Serf lists, sorted by name.
     pub(crate) fn by_name(&self) -> Vec<&Member> {
-        let mut members: Vec<_> = self
-            .entries()
-            .map(|(_, member)| member)
-            .filter(|member| member.status != Status::None)
-            .collect();
+        let mut members: Vec<_> = self.listed().collect();
         members.sort_unstable_by(|one, other| one.name().cmp(other.name()));
         members
     }
@@ -427,12 +442,7 @@ impl Table {
         let member = Member::new(identity, now);
         let slot = match self.free.pop_first() {
             Some(slot) => {
-                let (chunk, offset) = position(slot);
-                if let Some(place) = self
-                    .chunks
-                    .get_mut(chunk)
-                    .and_then(|chunk| chunk.get_mut(offset))
-                {
+                if let Some(place) = self.cell(slot) {
                     *place = Some(member);
                 }
                 slot
@@ -464,46 +474,40 @@ impl Table {
         let Some(member) = self.entry_mut(slot) else {
             return;
         };
-        let (before, at, status, since) = (
-            member.state,
-            member.listed_at,
-            member.status,
-            member.state_since,
-        );
-        member.state = state;
-        member.state_since = now;
-        if list_of(state) != List::Live {
+        let before = core::mem::replace(&mut member.state, state);
+        let since = core::mem::replace(&mut member.state_since, now);
+        let (at, status, native) = (member.listed_at, member.status, member.native);
+        let (was_live, is_live) = (before.is_some_and(SwimState::is_live), member.is_live());
+        if !is_live {
             member.unanswered = 0;
         }
-        let was_tombstone = before.is_none() && status == Status::None;
-        if was_tombstone {
+        if before.is_none() && status == Status::None {
             self.tombstones.remove(&(since, slot));
         }
-        match list_of(before) {
-            List::Live => unlist(&mut self.live, at),
-            List::Dead => unlist(&mut self.dead, at),
-            List::None => None,
+        // The last member of the old list fills the gap, so that a random index always hits one.
+        if let Some(moved) = self.list_of(before).and_then(|list| unlist(list, at))
+            && let Some(moved) = self.entry_mut(moved)
+        {
+            moved.listed_at = at;
         }
-        .and_then(|moved| self.find_mut(moved))
-        .into_iter()
-        .for_each(|moved| moved.listed_at = at);
-        let listed_at = match list_of(state) {
-            List::Live => enlist(&mut self.live, slot),
-            List::Dead => enlist(&mut self.dead, slot),
-            List::None => 0,
-        };
+        let listed_at = self.list_of(state).map_or(0, |list| enlist(list, slot));
         if let Some(member) = self.entry_mut(slot) {
             member.listed_at = listed_at;
         }
-        if slot != self.me && self.find(slot).is_some_and(|member| !member.native) {
-            self.count_without_native(list_of(before) == List::Live, list_of(state) == List::Live);
+        if slot != self.me && !native {
+            recount(&mut self.without_native, was_live, is_live);
         }
-        match (before.is_some(), state.is_some()) {
-            (false, true) => self.known = self.known.saturating_add(1),
-            (true, false) => self.known = self.known.saturating_sub(1),
-            (true, true) | (false, false) => (),
-        }
+        recount(&mut self.known, before.is_some(), state.is_some());
         self.note_tombstone(slot);
+    }
+
+    /// Returns the list that holds the members of a state.
+    const fn list_of(&mut self, state: Option<SwimState>) -> Option<&mut Vec<Slot>> {
+        match state {
+            Some(SwimState::Alive | SwimState::Suspect) => Some(&mut self.live),
+            Some(SwimState::Dead) => Some(&mut self.dead),
+            Some(SwimState::Left) | None => None,
+        }
     }
 
     /// Sets the Serf status of `slot`.
@@ -597,12 +601,7 @@ impl Table {
         if let Ok(entry) = self.index.find_entry(hash, |&other| other == slot) {
             entry.remove();
         }
-        let (chunk, offset) = position(slot);
-        if let Some(place) = self
-            .chunks
-            .get_mut(chunk)
-            .and_then(|chunk| chunk.get_mut(offset))
-        {
+        if let Some(place) = self.cell(slot) {
             *place = None;
         }
         self.free.insert(slot);
@@ -632,21 +631,15 @@ impl Table {
     /// Ends a pass over the probe list: forgets members that have been gone since `before`, and
     /// shuffles the rest (protocol.md 1.4).
     pub(crate) fn end_probe_pass(&mut self, before: Time, now: Time, rng: &mut Rng) {
-        let gone: Vec<Slot> = self
-            .probe_order
-            .iter()
-            .copied()
-            .filter(|&slot| {
-                self.find(slot).is_some_and(|member| match member.state {
-                    Some(SwimState::Dead | SwimState::Left) => member.state_since <= before,
-                    Some(SwimState::Alive | SwimState::Suspect) | None => false,
-                })
-            })
-            .collect();
-        for slot in gone {
-            self.set_state(slot, None, now);
-        }
         let mut order = core::mem::take(&mut self.probe_order);
+        let is_gone = |member: &Member| {
+            member.state.is_some() && !member.is_live() && member.state_since <= before
+        };
+        for &slot in &order {
+            if self.find(slot).is_some_and(is_gone) {
+                self.set_state(slot, None, now);
+            }
+        }
         order.retain(|&slot| self.find(slot).is_some_and(|member| member.state.is_some()));
         self.probe_order = order;
         rng.shuffle(Purpose::ProbeOrder, &mut self.probe_order);
@@ -726,11 +719,8 @@ impl Table {
         let mut known = 0_usize;
         for (slot, member) in self.entries() {
             known = known.saturating_add(usize::from(member.state.is_some()));
-            let list = match list_of(member.state) {
-                List::Live => Some(&self.live),
-                List::Dead => Some(&self.dead),
-                List::None => None,
-            };
+            let dead = (member.state == Some(SwimState::Dead)).then_some(&self.dead);
+            let list = member.is_live().then_some(&self.live).or(dead);
             if list.is_some_and(|list| list.get(member.listed_at as usize) != Some(&slot)) {
                 return Err(alloc::format!(
                     "{} is not in the list of its state",
@@ -778,19 +768,9 @@ impl Table {
     }
 }
 
-#[derive(PartialEq, Eq)]
-enum List {
-    Live,
-    Dead,
-    None,
-}
-
-const fn list_of(state: Option<SwimState>) -> List {
-    match state {
-        Some(SwimState::Alive | SwimState::Suspect) => List::Live,
-        Some(SwimState::Dead) => List::Dead,
-        Some(SwimState::Left) | None => List::None,
-    }
+/// Updates a number of members after a change of one, which may have counted before and may now.
+const fn recount(count: &mut usize, before: bool, now: bool) {
+    *count = (*count + now as usize).saturating_sub(before as usize);
 }
 
 fn enlist(list: &mut Vec<Slot>, slot: Slot) -> u32 {
