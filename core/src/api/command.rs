@@ -195,9 +195,10 @@ impl KeyOutcome {
 }
 
 /// The reason why a join target was not contacted. `Display` writes upstream's line (rpc.md 5).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum JoinError {
     /// The name could not be resolved.
+    #[error("Failed to resolve {target}: {reason}")]
     Resolve {
         /// The target as written.
         target: String,
@@ -205,6 +206,7 @@ pub enum JoinError {
         reason: String,
     },
     /// The exchange with the address failed.
+    #[error("Failed to join {host}: {reason}")]
     Contact {
         /// The IP address without its port.
         host: String,
@@ -212,17 +214,6 @@ pub enum JoinError {
         reason: ExchangeError,
     },
 }
-
-impl fmt::Display for JoinError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Resolve { target, reason } => write!(f, "Failed to resolve {target}: {reason}"),
-            Self::Contact { host, reason } => write!(f, "Failed to join {host}: {reason}"),
-        }
-    }
-}
-
-impl core::error::Error for JoinError {}
 
 /// Displays join errors in upstream's form: a heading, one indented line for each error, and two
 /// line breaks.
@@ -240,9 +231,10 @@ impl fmt::Display for JoinErrors<'_> {
 }
 
 /// The reason why an exchange over a stream failed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ExchangeError {
     /// The connection could not be opened.
+    #[error("dial tcp {to}: {error}")]
     Dial {
         /// The address.
         #[serde(with = "crate::base::types::socket_addr")]
@@ -251,51 +243,35 @@ pub enum ExchangeError {
         error: crate::api::io::StreamError,
     },
     /// The stream failed.
+    #[error("{0}")]
     Stream(crate::api::io::StreamError),
     /// The stream failed, and this agent only supports the native encoding.
+    #[error(
+        "{0} (this agent speaks only native, -wire=native; the peer may speak only memberlist)"
+    )]
     Unread(crate::api::io::StreamError),
     /// The exchange timed out.
+    #[error("i/o timeout")]
     TimedOut,
     /// The received data could not be decrypted or decoded.
+    #[error("{0}")]
     Wire(crate::wire::WireError),
     /// The peer refused with this error text.
+    #[error("remote error: {value}", value = one_line(.0))]
     Remote(String),
     /// The peer uses protocol versions that we do not support.
+    #[error(
+        "Node '{}' speaks protocol versions that are incompatible with ours",
+        one_line(node)
+    )]
     Incompatible {
         /// The peer's name.
         node: Name,
     },
     /// Too many streams are open.
+    #[error("too many streams are open")]
     Busy,
 }
-
-impl fmt::Display for ExchangeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Dial { to, error } => write!(f, "dial tcp {to}: {error}"),
-            Self::Stream(error) => error.fmt(f),
-            Self::Unread(error) => {
-                write!(
-                    f,
-                    "{error} (this agent speaks only native, -wire=native; the peer may speak only memberlist)"
-                )
-            }
-            Self::TimedOut => f.write_str("i/o timeout"),
-            Self::Wire(error) => error.fmt(f),
-            Self::Remote(text) => write!(f, "remote error: {}", one_line(text)),
-            Self::Incompatible { node } => {
-                write!(
-                    f,
-                    "Node '{}' speaks protocol versions that are incompatible with ours",
-                    one_line(node)
-                )
-            }
-            Self::Busy => f.write_str("too many streams are open"),
-        }
-    }
-}
-
-impl core::error::Error for ExchangeError {}
 
 /// Escapes line breaks in text that a peer has chosen, so that it cannot forge a line.
 fn one_line(text: &impl ToString) -> String {
@@ -303,88 +279,69 @@ fn one_line(text: &impl ToString) -> String {
 }
 
 /// The reason why a command failed.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum CommandError {
     /// The node is leaving or has left.
+    #[error("Serf can't Join after Leave or Shutdown")]
     NotAlive,
     /// A leave is under way.
+    #[error("Leave already in progress")]
     LeaveInProgress,
     /// The node has not left, so it cannot rejoin.
+    #[error("the node has not left")]
     NotLeft,
     /// A force-leave was not broadcast in time.
+    #[error("timed out broadcasting node removal")]
     ForceLeaveTimedOut,
     /// Too many commands of this kind are waiting.
+    #[error("too many commands are waiting")]
     Busy,
     /// Name and payload of the user event are too long.
+    #[error("user event exceeds configured limit of {limit} bytes before encoding")]
     EventTooLong {
         /// The limit of the configuration.
         limit: usize,
     },
     /// The encoded user event is too long.
+    #[error("encoded user event exceeds configured limit of {limit} bytes after encoding")]
     EncodedEventTooLong {
         /// The limit of the configuration.
         limit: usize,
     },
     /// The encoded query is too long.
+    #[error("query exceeds limit of {limit} bytes")]
     QueryTooLong {
         /// The limit of the configuration.
         limit: usize,
     },
     /// The name is reserved for internal queries.
+    #[error("Queries cannot contain the '_serf_' prefix")]
     ReservedQuery,
     /// The node's Serf protocol version does not support the command.
+    #[error("Feature not supported")]
     Unsupported,
     /// The query is unknown or has expired.
+    #[error("No pending queries matching ID")]
     UnknownQuery,
     /// The query has already been responded to.
+    #[error("response already sent")]
     AlreadyResponded {
         /// Whether it has also expired.
         is_over: bool,
     },
     /// The query has expired.
+    #[error("response is past the deadline")]
     PastDeadline,
     /// The encoded response is too long.
+    #[error("response exceeds limit of {limit} bytes")]
     ResponseTooLong {
         /// The limit of the configuration.
         limit: usize,
     },
     /// The encoded tags are too long.
+    #[error("{0}")]
     TagsTooLong(TagCosts),
     /// A record could not be stored. Contains the cause.
+    #[error("{0}")]
     NotKept(String),
 }
-
-impl fmt::Display for CommandError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NotAlive => f.write_str("Serf can't Join after Leave or Shutdown"),
-            Self::LeaveInProgress => f.write_str("Leave already in progress"),
-            Self::NotLeft => f.write_str("the node has not left"),
-            Self::ForceLeaveTimedOut => f.write_str("timed out broadcasting node removal"),
-            Self::Busy => f.write_str("too many commands are waiting"),
-            Self::EventTooLong { limit } => {
-                write!(
-                    f,
-                    "user event exceeds configured limit of {limit} bytes before encoding"
-                )
-            }
-            Self::EncodedEventTooLong { limit } => {
-                write!(
-                    f,
-                    "encoded user event exceeds configured limit of {limit} bytes after encoding"
-                )
-            }
-            Self::QueryTooLong { limit } => write!(f, "query exceeds limit of {limit} bytes"),
-            Self::ReservedQuery => f.write_str("Queries cannot contain the '_serf_' prefix"),
-            Self::Unsupported => f.write_str("Feature not supported"),
-            Self::UnknownQuery => f.write_str("No pending queries matching ID"),
-            Self::AlreadyResponded { .. } => f.write_str("response already sent"),
-            Self::PastDeadline => f.write_str("response is past the deadline"),
-            Self::ResponseTooLong { limit } => write!(f, "response exceeds limit of {limit} bytes"),
-            Self::TagsTooLong(costs) => costs.fmt(f),
-            Self::NotKept(why) => f.write_str(why),
-        }
-    }
-}
-
-impl core::error::Error for CommandError {}

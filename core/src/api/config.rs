@@ -292,33 +292,47 @@ impl Default for SerfConfig {
 }
 
 /// The reason why a configuration is invalid.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConfigError {
     /// The name is empty or too long.
+    #[error(
+        "node name of {bytes} bytes: it must have 1 to {} bytes",
+        limits::NAME_BYTES_MAX
+    )]
     Name {
         /// Its length in bytes.
         bytes: usize,
     },
     /// The name has a control character, or violates the rule of `validate_names`.
+    #[error("{0}")]
     BadName(crate::base::types::NameError),
     /// The advertised port is 0.
+    #[error("advertised port is 0: peers could not reach it")]
     AdvertisePort,
     /// The advertised address is unspecified, such as `0.0.0.0`.
+    #[error("advertised address is unspecified: peers need an address of this host")]
     AdvertiseUnspecified,
     /// The label is too long.
+    #[error(
+        "label of {bytes} bytes: it must have at most {}",
+        limits::LABEL_BYTES_MAX
+    )]
     Label {
         /// Its length in bytes.
         bytes: usize,
     },
     /// There are too many keys.
+    #[error("{keys} keys: a ring holds at most {}", limits::KEYS_MAX)]
     Keys {
         /// Their number.
         keys: usize,
     },
     /// The encoded tags are too long.
+    #[error("{0}")]
     Tags(TagCosts),
     /// The probe timeout leaves no time for the indirect pings.
+    #[error("probe timeout {timeout:?} must be below the probe interval {interval:?}")]
     ProbeTimeout {
         /// The timeout.
         timeout: Duration,
@@ -326,11 +340,13 @@ pub enum ConfigError {
         interval: Duration,
     },
     /// A duration must not be zero.
+    #[error("{what} must not be zero")]
     Zero {
         /// The setting.
         what: &'static str,
     },
     /// A duration is too long.
+    #[error("{what} of {value:?} is too long: at most {:?}", limits::DURATION_MAX)]
     TooLong {
         /// The setting.
         what: &'static str,
@@ -338,6 +354,7 @@ pub enum ConfigError {
         value: Duration,
     },
     /// A number is out of range.
+    #[error("{what} is {value}, must be {min} to {max}")]
     Range {
         /// The setting.
         what: &'static str,
@@ -349,69 +366,12 @@ pub enum ConfigError {
         max: u64,
     },
     /// The limit for user events is too high.
+    #[error(
+        "user event size limit exceeds limit of {} bytes",
+        limits::USER_EVENT_BYTES_MAX
+    )]
     UserEventBytes,
     /// A simulator's seed was given together with keys.
+    #[error("a simulated seed with keys: its nonces can be guessed")]
     SimulatedSeedWithKeys,
 }
-
-impl fmt::Display for ConfigError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Name { bytes } => {
-                write!(
-                    f,
-                    "node name of {bytes} bytes: it must have 1 to {} bytes",
-                    limits::NAME_BYTES_MAX
-                )
-            }
-            Self::BadName(error) => error.fmt(f),
-            Self::AdvertisePort => f.write_str("advertised port is 0: peers could not reach it"),
-            Self::AdvertiseUnspecified => {
-                f.write_str("advertised address is unspecified: peers need an address of this host")
-            }
-            Self::Label { bytes } => {
-                write!(
-                    f,
-                    "label of {bytes} bytes: it must have at most {}",
-                    limits::LABEL_BYTES_MAX
-                )
-            }
-            Self::Keys { keys } => {
-                write!(f, "{keys} keys: a ring holds at most {}", limits::KEYS_MAX)
-            }
-            Self::Tags(costs) => costs.fmt(f),
-            Self::UserEventBytes => {
-                write!(
-                    f,
-                    "user event size limit exceeds limit of {} bytes",
-                    limits::USER_EVENT_BYTES_MAX
-                )
-            }
-            Self::ProbeTimeout { timeout, interval } => {
-                write!(
-                    f,
-                    "probe timeout {timeout:?} must be below the probe interval {interval:?}"
-                )
-            }
-            Self::Zero { what } => write!(f, "{what} must not be zero"),
-            Self::TooLong { what, value } => {
-                write!(
-                    f,
-                    "{what} of {value:?} is too long: at most {:?}",
-                    limits::DURATION_MAX
-                )
-            }
-            Self::Range {
-                what,
-                value,
-                min,
-                max,
-            } => write!(f, "{what} is {value}, must be {min} to {max}"),
-            Self::SimulatedSeedWithKeys => {
-                f.write_str("a simulated seed with keys: its nonces can be guessed")
-            }
-        }
-    }
-}
-
-impl core::error::Error for ConfigError {}

@@ -112,36 +112,21 @@ impl Name {
 const STRICT_NAME: usize = 128;
 
 /// The reason why a name is invalid.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum NameError {
     /// The name contains an invalid character.
+    #[error(
+        "Node name contains invalid characters {0} , Valid characters include all alpha-numerics and dashes and \
+                 '.'"
+    )]
     Characters(Name),
     /// The name contains a control character.
+    #[error("node name '{0}' contains a control character")]
     Control(Name),
     /// The name is empty or too long. The value is its length in bytes.
+    #[error("Node name is {0} characters. Valid length is between 1 and {STRICT_NAME} characters")]
     Length(usize),
 }
-
-impl fmt::Display for NameError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Control(name) => write!(f, "node name '{name}' contains a control character"),
-            Self::Characters(name) => write!(
-                f,
-                "Node name contains invalid characters {name} , Valid characters include all alpha-numerics and dashes and \
-                 '.'"
-            ),
-            Self::Length(length) => {
-                write!(
-                    f,
-                    "Node name is {length} characters. Valid length is between 1 and {STRICT_NAME} characters"
-                )
-            }
-        }
-    }
-}
-
-impl core::error::Error for NameError {}
 
 /// Implements comparison, hashing and serialisation by the type's bytes.
 macro_rules! like_bytes {

@@ -1,7 +1,6 @@
 //! Checkpoints: the whole state of a node as bytes.
 
 use alloc::vec::Vec;
-use core::fmt;
 
 use crate::api::config::{Config, ConfigError};
 use crate::base::identity::Interner;
@@ -11,32 +10,18 @@ use crate::node::Node;
 pub(crate) const CHECKPOINT_VERSION: u16 = 26;
 
 /// The reason why a checkpoint cannot be restored.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
     /// The bytes are not a checkpoint, or are truncated.
+    #[error("the bytes are no checkpoint")]
     Malformed,
     /// The checkpoint has another format version.
+    #[error("the checkpoint has format {0}, this build reads {CHECKPOINT_VERSION}")]
     Version(u16),
     /// The changed configuration is invalid.
+    #[error("{0}")]
     Config(ConfigError),
 }
-
-impl fmt::Display for RestoreError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Malformed => f.write_str("the bytes are no checkpoint"),
-            Self::Version(version) => {
-                write!(
-                    f,
-                    "the checkpoint has format {version}, this build reads {CHECKPOINT_VERSION}"
-                )
-            }
-            Self::Config(error) => error.fmt(f),
-        }
-    }
-}
-
-impl core::error::Error for RestoreError {}
 
 // The hidden methods are for the simulator and recordings.
 impl Node {

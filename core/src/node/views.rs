@@ -2,7 +2,6 @@
 
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::fmt;
 
 use crate::api::config::Config;
 use crate::api::deadline::TimerKind;
@@ -75,16 +74,9 @@ pub struct Stats {
 }
 
 /// A violated invariant (protocol.md 3.1). It is a bug in this crate.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct Violation(pub String);
-
-impl fmt::Display for Violation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl core::error::Error for Violation {}
 
 // The hidden methods are for the simulator, recordings and the agent's own metrics.
 impl Node {

@@ -177,40 +177,27 @@ fn go_position(text: &[u8]) -> usize {
 
 /// The reason why a key is invalid or the keyring cannot be changed. The texts are upstream's where
 /// they exist there (rpc.md 6.5).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum KeyError {
     /// The length is not valid for AES.
+    #[error("key size must be 16, 24 or 32 bytes")]
     Size,
     /// The text is not valid base64.
+    #[error("illegal base64 data at input byte {at}")]
     Base64 {
         /// The position in bytes, as Go reports it.
         at: usize,
     },
     /// The new primary key is not on the keyring.
+    #[error("Requested key is not in the keyring")]
     Unknown,
     /// The primary key cannot be removed.
+    #[error("Removing the primary key is not allowed")]
     Primary,
     /// The keyring already holds the maximum number of keys.
+    #[error("the keyring is full: it holds at most {} keys", limits::KEYS_MAX)]
     Full,
 }
-
-impl fmt::Display for KeyError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Size => f.write_str("key size must be 16, 24 or 32 bytes"),
-            Self::Base64 { at } => write!(f, "illegal base64 data at input byte {at}"),
-            Self::Unknown => f.write_str("Requested key is not in the keyring"),
-            Self::Primary => f.write_str("Removing the primary key is not allowed"),
-            Self::Full => write!(
-                f,
-                "the keyring is full: it holds at most {} keys",
-                limits::KEYS_MAX
-            ),
-        }
-    }
-}
-
-impl core::error::Error for KeyError {}
 
 /// The keys of a node, primary first. It encrypts with the primary key and decrypts with any. An
 /// empty keyring means no encryption.

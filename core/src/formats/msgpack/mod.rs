@@ -9,8 +9,6 @@
     clippy::cast_possible_truncation
 )]
 
-use core::fmt;
-
 mod encode;
 mod reader;
 mod scan;
@@ -57,21 +55,12 @@ impl Limits {
 }
 
 /// The reason why a value could not be read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// More bytes are needed.
+    #[error("unexpected end of the message")]
     Incomplete,
     /// The bytes are not a valid value of the expected type.
+    #[error("{0}")]
     Invalid(&'static str),
 }
-
-impl fmt::Display for ReadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Incomplete => f.write_str("unexpected end of the message"),
-            Self::Invalid(what) => f.write_str(what),
-        }
-    }
-}
-
-impl core::error::Error for ReadError {}

@@ -4,15 +4,14 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use crate::api::command::Question;
-use crate::wire::Filter;
-
 use super::conflict;
 use super::keys::KeyTask;
 use super::{Origin, Queries};
+use crate::api::command::Question;
 use crate::api::log::Log;
 use crate::base::types::Name;
 use crate::state::ctx::Ctx;
+use crate::wire::Filter;
 
 /// Prefix of the names of all internal queries.
 pub(super) const PREFIX: &[u8] = b"_serf_";
