@@ -31,7 +31,8 @@ use crate::driver::options::{Control, Controls, Exit, Listener, Options, StartEr
 use crate::driver::own_address::OwnAddress;
 use crate::driver::parts::{Installed, Parts as _, Polled};
 use crate::files::Files;
-use crate::files::recorder::{Notice, RecordOptions, Recorder};
+#[cfg(feature = "record")]
+use crate::files::recorder::Recorder;
 use crate::gossip::resolver::Resolver;
 use crate::gossip::{Arrival, Network};
 use crate::limits::{
@@ -60,6 +61,7 @@ const BUFFER_BYTES: usize = 3 * limits::DATAGRAM_BYTES_MAX;
 /// A node with its sockets and files. [`Driver::start`] creates it and [`Driver::run`] runs it.
 pub struct Driver {
     node: Node,
+    #[cfg(feature = "record")]
     recorder: Option<Recorder>,
     clock: Clock,
     /// Time of the last input.
@@ -181,9 +183,10 @@ impl Driver {
         };
         let node = Node::new(config, Seed::from_entropy(seed), now, saved)
             .map_err(|error| StartError::Serf(error.to_string()))?;
+        #[cfg(feature = "record")]
         let recorder = options
             .record
-            .map(|record| begin_recording(record, &node, &mut journal))
+            .map(|record| Recorder::start(record, &node, &mut journal).map_err(StartError::Record))
             .transpose()?;
         #[cfg(feature = "daemon")]
         daemon.log_first_lines(&mut journal);
@@ -217,6 +220,7 @@ impl Driver {
         let (sender, control) = sync_channel(CONTROLS_MAX);
         let mut driver = Self {
             node,
+            #[cfg(feature = "record")]
             recorder,
             last: now,
             network: Network::new(gossip, poll.registry())?,
@@ -490,21 +494,15 @@ impl Driver {
             at: self.last,
             stimulus,
         };
-        if let Some(recorder) = &mut self.recorder {
-            match recorder.input(&self.node, &input) {
-                None => {}
-                Some(Notice::Interrupted(why)) => self.journal.error(format_args!(
-                    "agent: The recording is interrupted, it cannot be written: {why}"
-                )),
-                Some(Notice::Resumed) => self.journal.info(format_args!("agent: Recording again")),
-                Some(Notice::Warning(problem)) => {
-                    self.journal
-                        .warn(format_args!("agent: old part of the recording: {problem}"));
-                }
-            }
+        #[cfg(feature = "record")]
+        if let Some(recorder) = &mut self.recorder
+            && let Some(notice) = recorder.input(&self.node, &input)
+        {
+            notice.log(&mut self.journal);
         }
         self.node.handle_into(input, outputs);
         self.parts.measure_core(&self.node, self.last, &self.clock);
+        #[cfg(feature = "record")]
         if let Some(recorder) = &mut self.recorder {
             recorder.outputs(&self.node, outputs);
         }
@@ -563,22 +561,6 @@ impl Driver {
 
 fn memberlist_error(problem: &str) -> StartError {
     StartError::Serf(format!("Failed to create memberlist: {problem}"))
-}
-
-fn begin_recording(
-    options: RecordOptions,
-    node: &Node,
-    journal: &mut Journal,
-) -> Result<Recorder, StartError> {
-    let directory = options.directory().display().to_string();
-    let run = u64::try_from(Clock::wall_nanos()).unwrap_or_default();
-    let recorder = Recorder::begin(options, run, node);
-    let recorder = recorder.map_err(|error| StartError::Record(format!("{directory}: {error}")))?;
-    let warning = format_args!(
-        "agent: Recording to {directory}: the files hold the gossip keys, the seed and everything that is said"
-    );
-    journal.warn(warning);
-    Ok(recorder)
 }
 
 /// Returns the address to advertise to peers: the configured one, the bind address or a private

@@ -15,6 +15,7 @@ use villein_core::{Config, Node};
 #[cfg(feature = "daemon")]
 use crate::driver::daemon::options::DaemonOptions;
 use crate::files::FileOptions;
+#[cfg(feature = "record")]
 use crate::files::recorder::RecordOptions;
 use crate::log::outlet::Sink;
 
@@ -38,6 +39,7 @@ pub struct Options {
     /// Files that the agent keeps. `config` must already contain the keys and tags read from them.
     pub files: FileOptions,
     /// Settings for recording all inputs of the core. `None` disables the recording.
+    #[cfg(feature = "record")]
     pub record: Option<RecordOptions>,
     /// Function that is called with each event of the cluster, in the driver's thread. It must not
     /// block.
@@ -61,6 +63,7 @@ impl Options {
             log_level: Level::Info,
             sink: Box::new(io::stdout()),
             files: FileOptions::default(),
+            #[cfg(feature = "record")]
             record: None,
             on_event: None,
             #[cfg(feature = "daemon")]

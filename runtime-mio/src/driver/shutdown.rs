@@ -47,6 +47,7 @@ impl Driver {
                 )
             );
         }
+        #[cfg(feature = "record")]
         if let Some(recorder) = &mut self.recorder
             && !recorder.finish(disk_until.since(self.clock.now()))
         {

@@ -2,7 +2,7 @@
 //! waits for the disk (cli.md 3.8 and 3.9).
 
 pub(crate) mod durable;
-#[cfg_attr(not(feature = "record"), path = "no_recorder.rs")]
+#[cfg(feature = "record")]
 pub(crate) mod recorder;
 mod writer;
 

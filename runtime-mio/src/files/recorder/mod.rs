@@ -17,6 +17,8 @@ use villein_core::{Input, Node, Output, Time};
 use self::segments::{Job, Segments, segments};
 use self::writer::Writer;
 use crate::limits::{DISK_END_MAX, RECORDING_WAITING_BYTES_MAX};
+use crate::log::Journal;
+use crate::os::clock::Clock;
 use crate::os::errors::os_error;
 
 mod segments;
@@ -38,12 +40,6 @@ pub struct RecordOptions {
     pub directory: PathBuf,
     /// Approximate maximum size of all segments together, in bytes.
     pub limit: u64,
-}
-
-impl RecordOptions {
-    pub(crate) const fn directory(&self) -> &PathBuf {
-        &self.directory
-    }
 }
 
 /// An active recording.
@@ -73,6 +69,20 @@ pub(crate) enum Notice {
     Warning(String),
 }
 
+impl Notice {
+    pub(crate) fn log(&self, journal: &mut Journal) {
+        match self {
+            Self::Interrupted(why) => journal.error(format_args!(
+                "agent: The recording is interrupted, it cannot be written: {why}"
+            )),
+            Self::Resumed => journal.info(format_args!("agent: Recording again")),
+            Self::Warning(problem) => {
+                journal.warn(format_args!("agent: old part of the recording: {problem}"));
+            }
+        }
+    }
+}
+
 struct Segment {
     record: record::Writer,
     /// Time of the input that the core is handling.
@@ -92,13 +102,29 @@ impl Segment {
 }
 
 impl Recorder {
+    /// Starts a recording now, and warns about its content. The error names the directory.
+    pub(crate) fn start(
+        options: RecordOptions,
+        node: &Node,
+        journal: &mut Journal,
+    ) -> Result<Self, String> {
+        let directory = options.directory.display().to_string();
+        let run = u64::try_from(Clock::wall_nanos()).unwrap_or_default();
+        let recorder =
+            Self::begin(options, run, node).map_err(|why| format!("{directory}: {why}"))?;
+        journal.warn(format_args!(
+            "agent: Recording to {directory}: the files hold the gossip keys, the seed and everything that is said"
+        ));
+        Ok(recorder)
+    }
+
     /// Starts a recording with a checkpoint of `node`. `run` is the start time in nanoseconds of
     /// Unix time.
     ///
     /// # Errors
     /// Returns an error if the first segment cannot be written or no thread can be started.
     #[expect(clippy::disallowed_methods, reason = "runs only at the start")]
-    pub(crate) fn begin(options: RecordOptions, run: u64, node: &Node) -> io::Result<Self> {
+    fn begin(options: RecordOptions, run: u64, node: &Node) -> io::Result<Self> {
         if !options.directory.is_dir() {
             DirBuilder::new()
                 .recursive(true)
