@@ -18,7 +18,6 @@ use crate::agent::events::{EndFeeds, Readers};
 use crate::agent::{Agent, Error, Running};
 use crate::driver::Driver;
 use crate::driver::options::{Options, StartError};
-use crate::files::FileOptions;
 #[cfg(feature = "record")]
 use crate::files::recorder::RecordOptions;
 use crate::log::outlet::Sink;
@@ -188,10 +187,7 @@ impl Builder {
         }
         let mut options = Options::new(self.config(bind)?, bind);
         options.advertise = advertise;
-        options.files = FileOptions {
-            snapshot: self.snapshot,
-            ..FileOptions::default()
-        };
+        options.files.snapshot = self.snapshot;
         #[cfg(feature = "record")]
         {
             options.record = self.record.map(|directory| RecordOptions {
@@ -199,22 +195,17 @@ impl Builder {
                 limit: RECORD_BYTES,
             });
         }
-        options.log_level = if self.log.is_some() {
-            Level::Debug
-        } else {
-            Level::Err
+        (options.log_level, options.sink) = match self.log {
+            Some(sink) => (Level::Debug, sink),
+            None => (Level::Err, Box::new(io::sink()) as Sink),
         };
-        options.sink = self.log.unwrap_or_else(|| Box::new(io::sink()));
         let published = readers.clone();
         options.on_event = Some(Box::new(move |event, controls| {
             published.publish(event, controls)
         }));
         let driver = Driver::start(options).map_err(failure)?;
-        let (addr, controls, feeds) = (
-            driver.gossip_addr(),
-            driver.controls(),
-            EndFeeds(readers.clone()),
-        );
+        let (addr, controls) = (driver.gossip_addr(), driver.controls());
+        let feeds = EndFeeds(readers.clone());
         let thread = thread::Builder::new()
             .name("villein".to_owned())
             .spawn(move || {
@@ -222,19 +213,13 @@ impl Builder {
                 driver.run()
             });
         let thread = Some(thread.map_err(|error| Error::Start(error.to_string()))?);
-        let Self {
-            name,
-            join,
-            crashes_on_drop,
-            ..
-        } = self;
         Ok(Agent(Arc::new(Running {
-            name,
+            name: self.name,
             addr,
             controls,
             readers,
-            join,
-            crashes_on_drop,
+            join: self.join,
+            crashes_on_drop: self.crashes_on_drop,
             thread,
         })))
     }

@@ -100,16 +100,10 @@ pub struct Query {
 
 impl fmt::Debug for Query {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            from,
-            name,
-            payload,
-            ..
-        } = self;
-        let mut text = f.debug_struct("Query");
-        text.field("from", from)
-            .field("name", name)
-            .field("payload", payload)
+        f.debug_struct("Query")
+            .field("from", &self.from)
+            .field("name", &self.name)
+            .field("payload", &self.payload)
             .finish_non_exhaustive()
     }
 }
@@ -136,14 +130,8 @@ impl Query {
     /// Sends an answer. The result is an error if the answer is too late, too long, or not the
     /// first one.
     pub fn try_answer(&self, payload: impl AsRef<[u8]>) -> Pending<()> {
-        request(
-            &self.controls,
-            Command::Respond {
-                query: self.key,
-                payload: payload.as_ref().into(),
-            },
-            done,
-        )
+        let (query, payload) = (self.key, payload.as_ref().into());
+        request(&self.controls, Command::Respond { query, payload }, done)
     }
 }
 

@@ -4,25 +4,21 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::mem;
 use std::pin::Pin;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use futures_core::Stream;
 
 use crate::agent::request::Error;
+use crate::os::threads::Watched;
 
 /// Events or answers, in their order. A thread iterates over them or calls [`Feed::wait`]. A task
 /// awaits [`Feed::next`], or uses the feed as a `Stream` of the package `futures`.
-pub struct Feed<T>(Arc<Shared<T>>);
+pub struct Feed<T>(Arc<Watched<State<T>>>);
 
 /// The other end of a [`Feed`], which ends when this is dropped.
-pub(super) struct Sender<T>(Arc<Shared<T>>);
-
-struct Shared<T> {
-    state: Mutex<State<T>>,
-    changed: Condvar,
-}
+pub(super) struct Sender<T>(Arc<Watched<State<T>>>);
 
 struct State<T> {
     items: VecDeque<T>,
@@ -48,28 +44,8 @@ pub(super) fn feed<T>(bound: Option<Bound<T>>) -> (Sender<T>, Feed<T>) {
         task: None,
         is_over: false,
     };
-    let shared = Arc::new(Shared {
-        state: Mutex::new(state),
-        changed: Condvar::new(),
-    });
+    let shared = Arc::new(Watched::new(state));
     (Sender(Arc::clone(&shared)), Feed(shared))
-}
-
-impl<T> Shared<T> {
-    /// Locks the state. A panic cannot leave it inconsistent, so a poisoned lock is used as it is.
-    #[expect(clippy::disallowed_methods, reason = "held only for a moment")]
-    fn lock(&self) -> MutexGuard<'_, State<T>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn change(&self, change: impl FnOnce(&mut State<T>)) {
-        let mut state = self.lock();
-        change(&mut state);
-        let task = state.task.take();
-        drop(state);
-        self.changed.notify_all();
-        task.into_iter().for_each(Waker::wake);
-    }
 }
 
 impl<T> State<T> {
@@ -92,24 +68,26 @@ impl<T> Sender<T> {
         Arc::strong_count(&self.0) > 1
     }
 
+    fn change(&self, change: impl FnOnce(&mut State<T>)) {
+        let mut state = self.0.lock();
+        change(&mut state);
+        let task = state.task.take();
+        drop(state);
+        self.0.notify();
+        task.into_iter().for_each(Waker::wake);
+    }
+
     pub(super) fn send(&self, item: T) {
-        self.0.change(|state| {
-            let is_full = state
-                .bound
-                .as_ref()
-                .is_some_and(|bound| state.lost > 0 || state.items.len() >= bound.items);
-            if is_full {
-                state.lost += 1;
-            } else {
-                state.items.push_back(item);
-            }
+        self.change(|state| match &state.bound {
+            Some(bound) if state.lost > 0 || state.items.len() >= bound.items => state.lost += 1,
+            _ => state.items.push_back(item),
         });
     }
 }
 
 impl<T> Drop for Sender<T> {
     fn drop(&mut self) {
-        self.0.change(|state| state.is_over = true);
+        self.change(|state| state.is_over = true);
     }
 }
 
@@ -121,26 +99,16 @@ impl<T> Feed<T> {
     }
 
     /// Blocks until there is an item. Returns `None` at the end.
-    #[expect(clippy::disallowed_methods, reason = "runs in the program's threads")]
     pub fn wait(&mut self) -> Option<T> {
-        let state = self
-            .0
-            .changed
-            .wait_while(self.0.lock(), |state| state.is_empty() && !state.is_over);
-        state.unwrap_or_else(PoisonError::into_inner).take()
+        self.wait_for(Duration::MAX)
     }
 
     /// Same as [`Feed::wait`], but also returns `None` if there is no item within `timeout`.
     /// [`Feed::is_over`] tells the two apart.
     #[expect(clippy::disallowed_methods, reason = "runs in the program's threads")]
     pub fn wait_for(&mut self, timeout: Duration) -> Option<T> {
-        let state = self
-            .0
-            .changed
-            .wait_timeout_while(self.0.lock(), timeout, |state| {
-                state.is_empty() && !state.is_over
-            });
-        state.unwrap_or_else(PoisonError::into_inner).0.take()
+        let is_ready = |state: &State<T>| state.is_over || !state.is_empty();
+        self.0.wait(timeout, is_ready).take()
     }
 
     /// Returns `true` if the feed has ended and all its items were read.

@@ -91,25 +91,19 @@ impl Keys<'_> {
     /// Sends a request. The result is an error unless it has succeeded on all members.
     fn ask<T: Send + 'static>(&self, wanted: KeyRequest, read: fn(KeyOutcome) -> T) -> Pending<T> {
         request(self.0, Command::Key(wanted), move |reply| {
-            Some(match reply {
-                Reply::Keys(outcome) => match outcome.error() {
-                    None => Ok(read(*outcome)),
-                    Some(error) => {
-                        let silent = outcome
-                            .missing
-                            .iter()
-                            .map(|name| format!("; {name}: no answer"));
-                        let messages = outcome
-                            .messages
-                            .iter()
-                            .map(|(name, message)| format!("; {name}: {message}"));
-                        Err(Error::Refused(
-                            error + &silent.chain(messages).collect::<String>(),
-                        ))
-                    }
-                },
-                other => Err(refusal(other)),
-            })
+            let Reply::Keys(outcome) = reply else {
+                return Some(Err(refusal(reply)));
+            };
+            let Some(mut error) = outcome.error() else {
+                return Some(Ok(read(*outcome)));
+            };
+            for name in &outcome.missing {
+                error += &format!("; {name}: no answer");
+            }
+            for (name, message) in &outcome.messages {
+                error += &format!("; {name}: {message}");
+            }
+            Some(Err(Error::Refused(error)))
         })
     }
 }

@@ -132,12 +132,8 @@ impl Agent {
     /// [`Agent::members`] has a majority of the members that it expects.
     pub fn joined(&self, timeout: Duration) -> Pending<()> {
         let (sender, pending) = feed::pending();
-        let (mut events, clock, name, controls) = (
-            self.events(),
-            Clock::start(),
-            self.0.name.clone(),
-            self.0.controls.clone(),
-        );
+        let (mut events, clock) = (self.events(), Clock::start());
+        let (name, controls) = (self.0.name.clone(), self.0.controls.clone());
         let targets = self.0.join.clone();
         let thread = thread::Builder::new()
             .name("joined".to_owned())
@@ -295,11 +291,8 @@ impl Agent {
     pub fn round_trip(&self, name: &str) -> Option<Duration> {
         let name = Name::from(name);
         self.look(move |node| {
-            let (own, other) = (
-                node.coordinate(&node.config().name)?,
-                node.coordinate(&name)?,
-            );
-            Some(own.distance(&other))
+            let own = node.coordinate(&node.config().name)?;
+            Some(own.distance(&node.coordinate(&name)?))
         })?
     }
 
@@ -334,26 +327,14 @@ fn join(
     targets: Vec<JoinTarget>,
     read: fn(u32, String) -> Result<u32, Error>,
 ) -> Pending<u32> {
-    request(
-        controls,
-        Command::Join {
-            targets,
-            replay: false,
-        },
-        move |reply| {
-            Some(match reply {
-                Reply::Joined { contacted, errors } => read(
-                    contacted,
-                    errors
-                        .iter()
-                        .map(ToString::to_string)
-                        .collect::<Vec<_>>()
-                        .join("; "),
-                ),
-                other => Err(refusal(other)),
-            })
-        },
-    )
+    let replay = false;
+    request(controls, Command::Join { targets, replay }, move |reply| {
+        let Reply::Joined { contacted, errors } = reply else {
+            return Some(Err(refusal(reply)));
+        };
+        let problems: Vec<_> = errors.iter().map(ToString::to_string).collect();
+        Some(read(contacted, problems.join("; ")))
+    })
 }
 
 fn no_thread(error: &io::Error) -> Error {
@@ -370,10 +351,8 @@ impl Drop for Running {
         });
         // A function that the agent calls may hold the last clone. The thread cannot wait for
         // itself.
-        if let Some(thread) = self
-            .thread
-            .take()
-            .filter(|running| running.thread().id() != thread::current().id())
+        if let Some(thread) = self.thread.take()
+            && thread.thread().id() != thread::current().id()
         {
             // A panic of the agent has already been printed.
             let _ = thread.join();

@@ -99,20 +99,17 @@ pub(super) fn ask(controls: &Controls, question: Question) -> Pending<Feed<Answe
     // There is at most one answer for each member.
     let (answers, feed) = feed(None);
     let mut feed = Some(feed);
-    request(
-        controls,
-        Command::Query(Box::new(question.0)),
-        move |reply| match reply {
-            Reply::QueryStarted => feed.take().map(Ok),
-            Reply::QueryResponse { from, payload } => {
-                answers.send(Answer {
-                    from: text(from.as_bytes()),
-                    payload: payload.into(),
-                });
-                None
-            }
-            Reply::QueryAck { .. } | Reply::QueryDone => None,
-            other => Some(Err(refusal(other))),
-        },
-    )
+    let command = Command::Query(Box::new(question.0));
+    request(controls, command, move |reply| match reply {
+        Reply::QueryStarted => feed.take().map(Ok),
+        Reply::QueryResponse { from, payload } => {
+            answers.send(Answer {
+                from: text(from.as_bytes()),
+                payload: payload.into(),
+            });
+            None
+        }
+        Reply::QueryAck { .. } | Reply::QueryDone => None,
+        other => Some(Err(refusal(other))),
+    })
 }

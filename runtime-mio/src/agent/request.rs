@@ -53,9 +53,9 @@ pub(super) fn request<T: Send + 'static>(
 ) -> Pending<T> {
     let (sender, pending) = pending();
     let on_reply = Box::new(move |reply| {
-        read(reply)
-            .into_iter()
-            .for_each(|result| sender.send(result))
+        if let Some(result) = read(reply) {
+            sender.send(result);
+        }
     });
     if let Err(Control::Command(_, mut on_reply)) =
         controls.send(Control::Command(Box::new(command), on_reply))
@@ -67,10 +67,9 @@ pub(super) fn request<T: Send + 'static>(
 
 /// Returns the result of a command that only succeeds or fails.
 pub(super) fn done(reply: Reply) -> Option<Result<(), Error>> {
-    Some(if matches!(reply, Reply::Failed(_)) {
-        Err(refusal(reply))
-    } else {
-        Ok(())
+    Some(match reply {
+        Reply::Failed(_) => Err(refusal(reply)),
+        _ => Ok(()),
     })
 }
 

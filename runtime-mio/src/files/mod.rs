@@ -13,7 +13,6 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::thread;
 use std::time::Duration;
 
 use mio::Waker;
@@ -25,6 +24,7 @@ use villein_core::types::Tags;
 use crate::files::durable::RealDisk;
 use crate::limits::{APPENDED_BYTES_MAX, RECORDS_WAITING_BYTES_MAX, RECORDS_WAITING_MAX};
 use crate::os::errors::os_error;
+use crate::os::threads;
 
 use self::writer::{Job, Writer};
 
@@ -110,15 +110,13 @@ impl Files {
         };
         let writer = Writer::open(RealDisk, options.snapshot.as_deref())
             .map_err(|error| failed(error.to_string()))?;
-        Ok((
-            Self {
-                options,
-                writer: Arc::new(Mutex::new(writer)),
-                waker,
-                worker: None,
-            },
-            found,
-        ))
+        let files = Self {
+            options,
+            writer: Arc::new(Mutex::new(writer)),
+            waker,
+            worker: None,
+        };
+        Ok((files, found))
     }
 
     /// Queues a record for writing. The waker wakes the poll loop when the result is ready.
@@ -137,10 +135,8 @@ impl Files {
                 })?)
             }
         };
-        if worker.waiting.len() >= RECORDS_WAITING_MAX
-            || worker.waiting_bytes >= RECORDS_WAITING_BYTES_MAX
-        {
-            let (records, bytes) = (worker.waiting.len(), worker.waiting_bytes);
+        let (records, bytes) = (worker.waiting.len(), worker.waiting_bytes);
+        if records >= RECORDS_WAITING_MAX || bytes >= RECORDS_WAITING_BYTES_MAX {
             return Err(PersistError(format!(
                 "{records} other records of {bytes} bytes wait for the disk"
             )));
@@ -157,33 +153,30 @@ impl Files {
 
     /// Returns the next result, if one is ready.
     pub(crate) fn take(&mut self) -> Option<Persisted> {
-        self.answer(|kept| kept.try_recv().ok())
+        let kept = self.worker.as_ref()?.kept.try_recv().ok()?;
+        self.count_answer();
+        Some(kept)
     }
 
     /// Waits at shutdown until all records are written or no time remains. Returns the number of
     /// unwritten records.
     #[expect(clippy::disallowed_methods, reason = "runs only at the end")]
     pub(crate) fn finish(&mut self, remaining: impl Fn() -> Duration) -> usize {
-        while self
-            .answer(|kept| kept.recv_timeout(remaining()).ok())
-            .is_some()
-        {}
-        self.worker
-            .as_ref()
-            .map_or(0, |worker| worker.waiting.len())
+        while let Some(worker) = &self.worker {
+            if worker.kept.recv_timeout(remaining()).is_err() {
+                return worker.waiting.len();
+            }
+            self.count_answer();
+        }
+        0
     }
 
-    fn answer(
-        &mut self,
-        receive: impl FnOnce(&Receiver<Persisted>) -> Option<Persisted>,
-    ) -> Option<Persisted> {
-        let worker = self.worker.as_mut()?;
-        let kept = receive(&worker.kept)?;
-        worker.waiting_bytes -= worker.waiting.pop_front().unwrap_or_default();
-        if worker.waiting.is_empty() {
-            self.worker = None;
-        }
-        Some(kept)
+    /// Counts the oldest record as answered. The thread ends after the last one.
+    fn count_answer(&mut self) {
+        self.worker.take_if(|worker| {
+            worker.waiting_bytes -= worker.waiting.pop_front().unwrap_or_default();
+            worker.waiting.is_empty()
+        });
     }
 }
 
@@ -196,31 +189,28 @@ impl Worker {
         let (jobs, asked) = sync_channel::<(PersistId, Job)>(RECORDS_WAITING_MAX);
         let (answers, kept) = sync_channel(RECORDS_WAITING_MAX);
         let waker = Arc::clone(waker);
-        thread::Builder::new()
-            .name("files".to_owned())
-            .stack_size(STACK_BYTES)
-            .spawn(move || {
-                let mut next = asked.recv().ok();
-                while let Some((id, mut job)) = next.take() {
-                    let mut ids = vec![id];
-                    if let Job::Append(lines) = &mut job {
-                        next = gather(&asked, &mut ids, lines);
-                    }
-                    let result = writer
-                        .lock()
-                        .unwrap_or_else(PoisonError::into_inner)
-                        .write(&job);
-                    for id in ids {
-                        if answers.send((id, result.clone())).is_err() {
-                            return;
-                        }
-                    }
-                    if waker.wake().is_err() {
+        threads::spawn("files", STACK_BYTES, move || {
+            let mut next = asked.recv().ok();
+            while let Some((id, mut job)) = next.take() {
+                let mut ids = vec![id];
+                if let Job::Append(lines) = &mut job {
+                    next = gather(&asked, &mut ids, lines);
+                }
+                let result = writer
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .write(&job);
+                for id in ids {
+                    if answers.send((id, result.clone())).is_err() {
                         return;
                     }
-                    next = next.or_else(|| asked.recv().ok());
                 }
-            })?;
+                if waker.wake().is_err() {
+                    return;
+                }
+                next = next.or_else(|| asked.recv().ok());
+            }
+        })?;
         Ok(Self {
             jobs,
             kept,
@@ -271,6 +261,7 @@ mod troubles;
 mod tests {
     use super::*;
     use mio::{Events, Poll, Token};
+    use std::thread;
 
     impl Files {
         /// Blocks the disk until the returned value is dropped.

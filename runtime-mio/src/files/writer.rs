@@ -36,31 +36,23 @@ impl Job {
         match record {
             Persist::Incarnation(_) => Err(no_file()),
             Persist::Snapshot { .. } if files.snapshot.is_none() => Err(no_file()),
-            Persist::Snapshot {
-                lines,
-                replace: true,
-            } => Ok(Self::Compact(lines)),
-            Persist::Snapshot {
-                lines,
-                replace: false,
-            } => Ok(Self::Append(lines.into())),
-            Persist::Keyring(keys) => {
-                let KeptFile { path, encode } = files.keyring.clone().ok_or_else(no_file)?;
-                Ok(Self::Replace(
-                    "keyring",
-                    path,
-                    encode(&keys).map_err(PersistError)?,
-                ))
-            }
-            Persist::Tags(tags) => {
-                let KeptFile { path, encode } = files.tags.clone().ok_or_else(no_file)?;
-                Ok(Self::Replace(
-                    "tags",
-                    path,
-                    encode(&tags).map_err(PersistError)?,
-                ))
-            }
+            Persist::Snapshot { lines, replace } if replace => Ok(Self::Compact(lines)),
+            Persist::Snapshot { lines, .. } => Ok(Self::Append(lines.into())),
+            Persist::Keyring(keys) => files
+                .keyring
+                .as_ref()
+                .ok_or_else(no_file)?
+                .job("keyring", &keys),
+            Persist::Tags(tags) => files.tags.as_ref().ok_or_else(no_file)?.job("tags", &tags),
         }
+    }
+}
+
+impl<T: ?Sized> KeptFile<T> {
+    /// Returns the job that replaces the content of this file. Errors name the file by `purpose`.
+    fn job(&self, purpose: &'static str, content: &T) -> Result<Job, PersistError> {
+        let bytes = (self.encode)(content).map_err(PersistError)?;
+        Ok(Job::Replace(purpose, self.path.clone(), bytes))
     }
 }
 

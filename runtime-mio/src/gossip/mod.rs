@@ -102,16 +102,8 @@ impl Network {
                     self.streams.readable(id);
                 }
             }
-            Some(
-                Source::Waker
-                | Source::Signals
-                | Source::RpcListener
-                | Source::HttpListener
-                | Source::HttpClient(_)
-                | Source::Client(_)
-                | Source::Script(_),
-            )
-            | None => {}
+            // The loop passes other sources to its parts.
+            _ => {}
         }
     }
 
@@ -168,19 +160,14 @@ impl Network {
     }
 
     fn accept(&mut self, now: Time, registry: &Registry) {
-        let Self {
-            listener,
-            streams,
-            told,
-            accept_error,
-            ..
-        } = self;
-        listener.accept(now, |accepted| {
-            match accepted
-                .and_then(|(socket, from)| Ok((streams.accepted(socket, from, registry)?, from)))
-            {
-                Ok((id, from)) => told.push_back((id, StreamEvent::Accepted { from })),
-                Err(error) => *accept_error = Some(error),
+        self.listener.accept(now, |accepted| {
+            let registered = accepted.and_then(|(socket, from)| {
+                let id = self.streams.accepted(socket, from, registry)?;
+                Ok((id, StreamEvent::Accepted { from }))
+            });
+            match registered {
+                Ok(event) => self.told.push_back(event),
+                Err(error) => self.accept_error = Some(error),
             }
         });
     }

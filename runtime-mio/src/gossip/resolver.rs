@@ -4,7 +4,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
-use std::thread;
 
 use mio::Waker;
 use villein_core::io::{Host, ResolveError, ResolveId};
@@ -12,6 +11,7 @@ use villein_core::io::{Host, ResolveError, ResolveId};
 use crate::limits::NAMES_WAITING_MAX;
 use crate::os::errors::os_error;
 use crate::os::names::TargetNames;
+use crate::os::threads;
 
 /// Stack size of the thread in bytes. The system's resolver needs far less.
 const STACK_BYTES: usize = 512 << 10;
@@ -45,27 +45,19 @@ impl Resolver {
     /// # Errors
     /// Fails if too many lookups are pending, or if no thread can be started.
     pub(crate) fn ask(&mut self, id: ResolveId, host: Box<Host>) -> Result<(), ResolveError> {
+        let name = host.name.clone();
+        let refused = |why: &str| ResolveError(format!("lookup {name}: {why}"));
+        let no_thread = |error| refused(&format!("no thread for it: {}", os_error(&error)));
         let worker = match &mut self.worker {
             Some(worker) => worker,
-            none => none.insert(Worker::start(&self.waker).map_err(|error| {
-                ResolveError(format!(
-                    "lookup {}: no thread for it: {}",
-                    host.name,
-                    os_error(&error)
-                ))
-            })?),
+            none => none.insert(Worker::start(&self.waker).map_err(no_thread)?),
         };
         if worker.waiting == NAMES_WAITING_MAX {
-            return Err(ResolveError(format!(
-                "lookup {}: {NAMES_WAITING_MAX} other names are being looked up",
-                host.name
-            )));
+            let why = format!("{NAMES_WAITING_MAX} other names are being looked up");
+            return Err(refused(&why));
         }
-        let name = host.name.clone();
-        worker
-            .names
-            .try_send((id, host))
-            .map_err(|_| ResolveError(format!("lookup {name}: the resolver has ended")))?;
+        let sent = worker.names.try_send((id, host));
+        sent.map_err(|_| refused("the resolver has ended"))?;
         worker.waiting += 1;
         Ok(())
     }
@@ -73,20 +65,12 @@ impl Resolver {
     /// Returns the next available result.
     pub(crate) fn take(&mut self) -> Option<Found> {
         let worker = self.worker.as_mut()?;
-        match worker.found.try_recv() {
-            Ok(found) => {
-                worker.waiting -= 1;
-                if worker.waiting == 0 {
-                    self.worker = None;
-                }
-                Some(found)
-            }
-            Err(TryRecvError::Empty) => None,
-            Err(TryRecvError::Disconnected) => {
-                self.worker = None;
-                None
-            }
+        let found = worker.found.try_recv();
+        worker.waiting -= usize::from(found.is_ok());
+        if worker.waiting == 0 || found == Err(TryRecvError::Disconnected) {
+            self.worker = None;
         }
+        found.ok()
     }
 }
 
@@ -99,18 +83,15 @@ impl Worker {
         let (names, asked) = sync_channel::<(ResolveId, Box<Host>)>(NAMES_WAITING_MAX);
         let (answers, found) = sync_channel(NAMES_WAITING_MAX);
         let waker = Arc::clone(waker);
-        thread::Builder::new()
-            .name("resolver".to_owned())
-            .stack_size(STACK_BYTES)
-            .spawn(move || {
-                let mut names = TargetNames::default();
-                for (id, host) in asked {
-                    let result = names.look_up(&host.name, host.port).map_err(ResolveError);
-                    if answers.send((id, result)).is_err() || waker.wake().is_err() {
-                        return;
-                    }
+        threads::spawn("resolver", STACK_BYTES, move || {
+            let mut names = TargetNames::default();
+            for (id, host) in asked {
+                let result = names.look_up(&host.name, host.port).map_err(ResolveError);
+                if answers.send((id, result)).is_err() || waker.wake().is_err() {
+                    return;
                 }
-            })?;
+            }
+        })?;
         Ok(Self {
             names,
             found,

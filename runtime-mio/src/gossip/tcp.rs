@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, ErrorKind, Read as _, Write as _};
 use std::net::{IpAddr, Shutdown, SocketAddr};
 
+use mio::Registry;
 use mio::net::TcpStream;
-use mio::{Interest, Registry};
 use villein_core::Time;
 use villein_core::io::{StreamError, StreamEvent, StreamId};
 use villein_core::limits;
 
 use crate::gossip::Arrival;
 use crate::limits::{STREAMS_FINISHING_MAX, STREAMS_QUEUED_BYTES_MAX};
+use crate::os::errors::attempt;
 use crate::os::{sockets, tokens};
 
 /// All gossip streams.
@@ -49,18 +50,13 @@ impl Streams {
     /// its request may be there already.
     pub(crate) fn accepted(
         &mut self,
-        mut socket: TcpStream,
+        socket: TcpStream,
         from: SocketAddr,
         registry: &Registry,
     ) -> io::Result<StreamId> {
         let id = StreamId(self.accepted * 2 + 1);
-        registry.register(
-            &mut socket,
-            tokens::Source::Stream(id).token(),
-            Interest::READABLE | Interest::WRITABLE,
-        )?;
+        self.add(id, Stream::new(socket, from.ip(), false), registry)?;
         self.accepted += 1;
-        self.open.insert(id, Stream::new(socket, from.ip(), false));
         self.readable(id);
         self.unread = self.ready.len();
         Ok(id)
@@ -78,16 +74,15 @@ impl Streams {
         to: SocketAddr,
         registry: &Registry,
     ) -> Result<(), StreamError> {
-        let mut socket = TcpStream::connect(to).map_err(|error| stream_error(&error))?;
+        let socket = TcpStream::connect(to).map_err(|error| stream_error(&error))?;
         sockets::keep_alive(&socket);
-        registry
-            .register(
-                &mut socket,
-                tokens::Source::Stream(id).token(),
-                Interest::READABLE | Interest::WRITABLE,
-            )
-            .map_err(|error| stream_error(&error))?;
-        self.open.insert(id, Stream::new(socket, to.ip(), true));
+        self.add(id, Stream::new(socket, to.ip(), true), registry)
+            .map_err(|error| stream_error(&error))
+    }
+
+    fn add(&mut self, id: StreamId, mut stream: Stream, registry: &Registry) -> io::Result<()> {
+        tokens::Source::Stream(id).watch(&mut stream.socket, registry)?;
+        self.open.insert(id, stream);
         Ok(())
     }
 
@@ -127,14 +122,8 @@ impl Streams {
     /// loses its newest stream first. A peer that does not read therefore cannot cost other peers
     /// their data.
     fn shed(&mut self) {
-        let finishing = |streams: &Self| {
-            streams
-                .open
-                .values()
-                .filter(|stream| stream.finish_by.is_some())
-                .count()
-        };
-        while (self.queued() > STREAMS_QUEUED_BYTES_MAX || finishing(self) > STREAMS_FINISHING_MAX)
+        while (self.queued() > STREAMS_QUEUED_BYTES_MAX
+            || self.finishing().count() > STREAMS_FINISHING_MAX)
             && let Some(newest) = self.greediest()
         {
             self.open.remove(&newest);
@@ -142,13 +131,15 @@ impl Streams {
         }
     }
 
+    /// Returns the streams that the core has finished, and that still have data to send.
+    fn finishing(&self) -> impl Iterator<Item = (&StreamId, &Stream)> {
+        let streams = self.open.iter();
+        streams.filter(|(_, stream)| stream.finish_by.is_some())
+    }
+
     fn greediest(&self) -> Option<StreamId> {
         let mut holders = BTreeMap::<IpAddr, (usize, StreamId)>::new();
-        for (id, stream) in self
-            .open
-            .iter()
-            .filter(|(_, stream)| stream.finish_by.is_some())
-        {
+        for (id, stream) in self.finishing() {
             let holder = holders.entry(stream.peer).or_insert((0, *id));
             *holder = (holder.0 + stream.queued, *id);
         }
@@ -233,27 +224,20 @@ impl Streams {
             if stream.connecting || stream.finish_by.is_some() {
                 continue;
             }
-            match stream.socket.read(buffer) {
-                Ok(0) => {
+            match attempt(|| stream.socket.read(buffer)) {
+                Ok(None) => {}
+                Ok(Some(0)) => {
                     stream.read_closed = true;
                     return Some(Arrival::Stream(id, StreamEvent::Closed));
                 }
-                Ok(len) => {
-                    stream.readable = true;
-                    self.ready.push_back(id);
+                Ok(Some(len)) => {
+                    self.readable(id);
                     return Some(Arrival::Bytes(id, len));
-                }
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
-                Err(error) if error.kind() == ErrorKind::Interrupted => {
-                    stream.readable = true;
-                    self.ready.push_back(id);
                 }
                 Err(error) => {
                     self.open.remove(&id);
-                    return Some(Arrival::Stream(
-                        id,
-                        StreamEvent::Failed(stream_error(&error)),
-                    ));
+                    let event = StreamEvent::Failed(stream_error(&error));
+                    return Some(Arrival::Stream(id, event));
                 }
             }
         }
@@ -307,21 +291,15 @@ impl Stream {
             return Ok(());
         }
         while let Some(frame) = self.frames.front() {
-            match self
-                .socket
-                .write(frame.get(self.written..).unwrap_or_default())
-            {
-                Ok(len) => {
-                    self.written += len;
-                    if self.written >= frame.len() {
-                        self.queued -= frame.len();
-                        self.written = 0;
-                        self.frames.pop_front();
-                    }
-                }
-                Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(()),
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
+            let rest = frame.get(self.written..).unwrap_or_default();
+            let Some(len) = attempt(|| self.socket.write(rest))? else {
+                break;
+            };
+            self.written += len;
+            if self.written >= frame.len() {
+                self.queued -= frame.len();
+                self.written = 0;
+                self.frames.pop_front();
             }
         }
         Ok(())

@@ -9,7 +9,10 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use villein_core::event::{Event, MemberInfo, QueryKey};
 use villein_core::types::{Name, Tags};
 
-use crate::handlers::event_script::EventKind;
+use crate::handlers::event_script::{EventKind, EventScript};
+
+/// Names and values of environment variables.
+type Environment = Vec<(OsString, OsString)>;
 
 /// An event in the form that scripts receive.
 #[derive(Debug, PartialEq, Eq)]
@@ -40,25 +43,20 @@ impl fmt::Display for Occurrence {
 impl Occurrence {
     /// Returns `None` if no handler can be configured for this event.
     pub(crate) fn of(event: &Event) -> Option<Self> {
-        let empty = Self {
-            kind: EventKind::Any,
-            name: [].into(),
-            ltime: 0,
-            input: [].into(),
-            query: None,
-        };
         Some(match event {
             Event::Members { kind, members } => Self {
                 kind: EventKind::Members(*kind),
+                name: [].into(),
+                ltime: 0,
                 input: member_lines(members).into(),
-                ..empty
+                query: None,
             },
             Event::User(user) => Self {
                 kind: EventKind::User,
                 name: user.name.clone(),
                 ltime: user.ltime.0,
                 input: line_of(&user.payload),
-                ..empty
+                query: None,
             },
             Event::Query(query) => Self {
                 kind: EventKind::Query,
@@ -71,6 +69,11 @@ impl Occurrence {
         })
     }
 
+    /// Returns `true` if the script handles this event.
+    pub(crate) fn starts(&self, script: &EventScript) -> bool {
+        script.is_for(self.kind, &self.name)
+    }
+
     /// Returns the number of bytes that the event occupies in the queue.
     pub(crate) const fn bytes(&self) -> usize {
         self.name.len() + self.input.len()
@@ -81,49 +84,38 @@ impl Occurrence {
     /// # Errors
     /// Returns an error that names the variable if a value contains a zero byte. The script is then
     /// not run.
-    pub(crate) fn environment(
-        &self,
-        node: &Name,
-        tags: &Tags,
-    ) -> io::Result<Vec<(OsString, OsString)>> {
+    pub(crate) fn environment(&self, node: &Name, tags: &Tags) -> io::Result<Environment> {
         let variables = self.variables(node, tags);
-        match variables
-            .iter()
-            .find(|(_, value)| value.as_bytes().contains(&0))
-        {
-            Some((name, _)) => {
-                let problem = format!(
-                    "the value of {} has a zero byte, which no variable can have",
-                    name.display()
-                );
-                Err(io::Error::new(io::ErrorKind::InvalidInput, problem))
+        for (name, value) in &variables {
+            if value.as_bytes().contains(&0) {
+                let name = name.display();
+                let why =
+                    format!("the value of {name} has a zero byte, which no variable can have");
+                return Err(io::Error::other(why));
             }
-            None => Ok(variables),
         }
+        Ok(variables)
     }
 
-    fn variables(&self, node: &Name, tags: &Tags) -> Vec<(OsString, OsString)> {
-        let role = tags.get(ROLE).cloned().unwrap_or_default();
-        let mut variables = vec![
-            ("SERF_EVENT".into(), self.kind.as_str().into()),
-            (
-                "SERF_SELF_NAME".into(),
-                OsString::from_vec(node.as_bytes().to_vec()),
-            ),
-            ("SERF_SELF_ROLE".into(), OsString::from_vec(role)),
-        ];
-        // If several tags map to one variable, the last one wins; see `shared_variables`.
-        let tag = |(key, value): (&Vec<u8>, &Vec<u8>)| {
-            (variable_of(key).into(), OsString::from_vec(value.clone()))
+    fn variables(&self, node: &Name, tags: &Tags) -> Environment {
+        let mut variables = Environment::new();
+        let mut set = |name: &str, value: &[u8]| {
+            variables.push((name.into(), OsString::from_vec(value.to_vec())));
         };
-        variables.extend(tags.iter().map(tag));
+        set("SERF_EVENT", self.kind.as_str().as_bytes());
+        set("SERF_SELF_NAME", node.as_bytes());
+        set("SERF_SELF_ROLE", tags.get(ROLE).map_or(b"", Vec::as_slice));
+        // If several tags map to one variable, the last one wins; see `shared_variables`.
+        for (key, value) in tags {
+            set(&variable_of(key), value);
+        }
         let (name, ltime) = match self.kind {
             EventKind::User => ("SERF_USER_EVENT", "SERF_USER_LTIME"),
             EventKind::Query => ("SERF_QUERY_NAME", "SERF_QUERY_LTIME"),
             EventKind::Any | EventKind::Members(_) => return variables,
         };
-        variables.push((name.into(), OsString::from_vec(self.name.to_vec())));
-        variables.push((ltime.into(), self.ltime.to_string().into()));
+        set(name, &self.name);
+        set(ltime, self.ltime.to_string().as_bytes());
         variables
     }
 }
@@ -132,11 +124,9 @@ const ROLE: &[u8] = b"role";
 
 /// Returns the payload, with a line break appended unless it is empty or already ends with one.
 fn line_of(payload: &[u8]) -> Box<[u8]> {
-    let missing = payload.last().is_some_and(|last| *last != b'\n');
-    if missing {
-        [payload, b"\n"].concat().into()
-    } else {
-        payload.into()
+    match payload.last() {
+        None | Some(b'\n') => payload.into(),
+        Some(_) => [payload, b"\n"].concat().into(),
     }
 }
 

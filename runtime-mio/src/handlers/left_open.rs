@@ -73,10 +73,6 @@ impl LeftOpen {
     /// Returns when [`Self::progress`] must be called without a readiness event; `now` if there is
     /// work already.
     pub(crate) fn deadline(&self, now: Time) -> Option<Time> {
-        if self.output.is_ready() {
-            Some(now)
-        } else {
-            self.complete_at
-        }
+        self.output.is_ready().then_some(now).or(self.complete_at)
     }
 }

@@ -98,7 +98,7 @@ impl Handlers {
         let Some(occurrence) = Occurrence::of(event) else {
             return;
         };
-        if its_turn && lines_for(&occurrence, scripts).next().is_none() {
+        if its_turn && !scripts.iter().any(|script| occurrence.starts(script)) {
             log_received(&occurrence, journal);
             return log_unmatched(&occurrence, scripts, journal);
         }
@@ -127,16 +127,9 @@ impl Handlers {
         journal: &mut Journal,
     ) -> Option<(usize, String)> {
         loop {
-            if let Some(at) = self
-                .current
-                .iter()
-                .position(|current| current.script.is_none())
-            {
-                match self
-                    .current
-                    .get_mut(at)
-                    .and_then(|current| current.lines.pop_front())
-                {
+            let mut events = self.current.iter_mut().enumerate();
+            if let Some((at, idle)) = events.find(|(_, event)| event.script.is_none()) {
+                match idle.lines.pop_front() {
                     Some(line) => return Some((at, line)),
                     None => drop(self.current.remove(at)),
                 }
@@ -154,7 +147,8 @@ impl Handlers {
         self.waiting_bytes -= occurrence.bytes();
         self.say_dropped(journal);
         log_received(&occurrence, journal);
-        let lines = lines_for(&occurrence, scripts).map(str::to_owned).collect();
+        let started = scripts.iter().filter(|script| occurrence.starts(script));
+        let lines = started.map(|script| script.script.clone()).collect();
         self.current.push(Current {
             occurrence,
             lines,
@@ -176,14 +170,12 @@ impl Handlers {
 
     /// Returns the command lines that are running, and the number of events that wait.
     pub(crate) fn state(&self) -> (Vec<&str>, usize) {
-        let running = self
-            .current
-            .iter()
-            .filter_map(|current| current.script.as_ref());
-        (
-            running.map(|script| script.line.as_str()).collect(),
-            self.waiting.len(),
-        )
+        let lines = self.running().map(|script| script.line.as_str());
+        (lines.collect(), self.waiting.len())
+    }
+
+    fn running(&self) -> impl Iterator<Item = &Script> {
+        self.current.iter().flat_map(|event| &event.script)
     }
 
     /// Returns `true` while an event is handled or waits.
@@ -226,14 +218,8 @@ impl Handlers {
         let pipes = [self.pipes, self.pipes + 1];
         self.pipes += 2;
         let input = current.occurrence.input.clone();
-        current.script = Some(Script::start(
-            line,
-            environment,
-            input,
-            pipes,
-            (registry, &self.waker),
-            limit,
-        )?);
+        let poll = (registry, &self.waker);
+        current.script = Some(Script::start(line, environment, input, pipes, poll, limit)?);
         Ok(())
     }
 
@@ -254,37 +240,23 @@ impl Handlers {
             let Some(mut script) = current.script.take() else {
                 continue;
             };
-            match script.progress(now, reads, buffer) {
-                Some(end) => {
-                    let Occurrence {
-                        kind, name, query, ..
-                    } = &current.occurrence;
-                    let (line, name) = (
-                        script.line.clone(),
-                        String::from_utf8_lossy(name).into_owned(),
-                    );
-                    ended.push((
-                        Cause {
-                            line,
-                            kind: *kind,
-                            name,
-                            query: *query,
-                            is_late: false,
-                        },
-                        script.end(end),
-                    ));
-                }
-                None => {
-                    if script.turns_slow(now) {
-                        let problem = format_args!(
-                            "agent: Script '{}' slow, execution exceeding 1s",
-                            script.line
-                        );
-                        journal.warn(problem);
-                    }
-                    current.script = Some(script);
-                }
+            if let Some(end) = script.progress(now, reads, buffer) {
+                let cause = Cause {
+                    line: script.line.clone(),
+                    kind: current.occurrence.kind,
+                    name: String::from_utf8_lossy(&current.occurrence.name).into_owned(),
+                    query: current.occurrence.query,
+                    is_late: false,
+                };
+                ended.push((cause, script.end(end)));
+                continue;
             }
+            if script.turns_slow(now) {
+                let line = &script.line;
+                let problem = format_args!("agent: Script '{line}' slow, execution exceeding 1s");
+                journal.warn(problem);
+            }
+            current.script = Some(script);
         }
         for (cause, ended) in &mut ended {
             self.leave_open(cause, ended, journal);
@@ -325,13 +297,11 @@ impl Handlers {
             return;
         };
         let may_answer = cause.query.is_some() && ended.problem.is_none();
-        self.left_open.push_back(LeftOpen::new(
-            output,
-            may_answer.then(|| Cause {
-                is_late: true,
-                ..cause.clone()
-            }),
-        ));
+        let late = may_answer.then(|| Cause {
+            is_late: true,
+            ..cause.clone()
+        });
+        self.left_open.push_back(LeftOpen::new(output, late));
         if self.left_open.len() > OUTPUTS_LEFT_OPEN_MAX {
             self.left_open.pop_front();
             let problem = format_args!(
@@ -344,11 +314,7 @@ impl Handlers {
 
     /// Handles a readiness event for a pipe.
     pub(crate) fn ready(&mut self, pipe: u64) {
-        for script in self
-            .current
-            .iter_mut()
-            .filter_map(|current| current.script.as_mut())
-        {
+        for script in self.current.iter_mut().flat_map(|event| &mut event.script) {
             script.ready(pipe);
         }
         for output in &mut self.left_open {
@@ -359,12 +325,7 @@ impl Handlers {
     /// Returns when [`Self::progress`] must be called without a readiness event; `now` if there is
     /// work already.
     pub(crate) fn deadline(&self, now: Time) -> Option<Time> {
-        let scripts = || {
-            self.current
-                .iter()
-                .filter_map(|current| current.script.as_ref())
-        };
-        if scripts().any(Script::is_ready) {
+        if self.running().any(Script::is_ready) {
             return Some(now);
         }
         let left_open = self
@@ -372,7 +333,7 @@ impl Handlers {
             .iter()
             .filter_map(|output| output.deadline(now));
         let unsaid = (self.dropped > 0 && self.waiting.is_empty()).then(|| now + SLOW);
-        scripts()
+        self.running()
             .filter_map(Script::deadline)
             .chain(left_open)
             .chain(unsaid)
@@ -408,17 +369,6 @@ fn log_unmatched(event: &Occurrence, scripts: &[EventScript], journal: &mut Jour
     } else if !scripts.is_empty() {
         journal.debug(format_args!("agent: No handler for {event}"));
     }
-}
-
-fn lines_for<'a>(
-    occurrence: &'a Occurrence,
-    scripts: &'a [EventScript],
-) -> impl Iterator<Item = &'a str> {
-    let wanted = |script: &&EventScript| script.is_for(occurrence.kind, &occurrence.name);
-    scripts
-        .iter()
-        .filter(wanted)
-        .map(|script| script.script.as_str())
 }
 
 #[cfg(test)]

@@ -2,13 +2,12 @@
 
 use std::collections::VecDeque;
 use std::ffi::OsString;
-use std::io::{self, ErrorKind, PipeReader, PipeWriter, Read, Write};
-use std::os::fd::{AsRawFd, RawFd};
+use std::io::{self, PipeReader, PipeWriter, Read, Write};
+use std::os::fd::{AsFd, AsRawFd};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, ExitStatus};
 use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::thread;
 use std::time::Duration;
 
 use mio::unix::SourceFd;
@@ -27,7 +26,8 @@ use villein_core::go_text::GoDuration;
 use crate::handlers::script_file;
 use crate::limits::{LATE_OUTPUT_MAX, SCRIPT_OUTPUT_BYTES_MAX};
 use crate::os::descriptors;
-use crate::os::errors::os_error;
+use crate::os::errors::{attempt, os_error};
+use crate::os::threads;
 use crate::os::tokens::Source;
 
 /// Stack size of the thread that starts and waits for the process.
@@ -70,8 +70,8 @@ pub(crate) struct Script {
 /// The end of a process.
 pub(crate) struct ProcessEnd {
     status: io::Result<ExitStatus>,
-    /// A file with Windows line ends in the command line, if the process has failed.
-    windows_file: Option<String>,
+    /// Probable cause of a failure: a file with Windows line ends in the command line.
+    cause: Option<String>,
 }
 
 /// A finished script.
@@ -133,22 +133,16 @@ impl Script {
         let process = Arc::new(Mutex::new(None));
         let started = Arc::clone(&process);
         let words = line.strip_prefix(ARGV).unwrap_or(&line).to_owned();
-        thread::Builder::new()
-            .name("script".to_owned())
-            .stack_size(STACK_BYTES)
-            .spawn(move || {
-                let child = descriptors::spawn(&mut command, descriptor);
-                // Closes our copies of the script's pipe ends. Otherwise its output would never
-                // reach end of file.
-                drop(command);
-                // The receiver is gone if the agent has shut down. The process must be reaped
-                // anyway.
-                let _ = sender.send(ProcessEnd::new(
-                    child.and_then(|child| wait(child, &started)),
-                    &words,
-                ));
-                let _ = waker.wake();
-            })?;
+        threads::spawn("script", STACK_BYTES, move || {
+            let child = descriptors::spawn(&mut command, descriptor);
+            // Closes our copies of the script's pipe ends. Otherwise its output would never
+            // reach end of file.
+            drop(command);
+            // The receiver is gone if the agent has shut down. The process must be reaped anyway.
+            let status = child.and_then(|child| wait(child, &started));
+            let _ = sender.send(ProcessEnd::new(status, &words));
+            let _ = waker.wake();
+        })?;
         Ok(Self {
             line,
             started: now,
@@ -185,7 +179,8 @@ impl Script {
         turns
     }
 
-    /// Returns when [`Self::progress`] must be called without a readiness event.
+    /// Returns when [`Self::progress`] must be called without a readiness event, unless output
+    /// is ready.
     pub(crate) fn deadline(&self) -> Option<Time> {
         let slow = (!self.is_slow).then(|| self.started + SLOW);
         match &self.end {
@@ -248,38 +243,22 @@ impl Script {
 
     /// Returns the result of the run.
     pub(crate) fn end(self, (end, at): (ProcessEnd, Time)) -> Ended {
-        let problem = match end.status {
-            Ok(status) if status.success() => None,
-            Ok(status) => Some(match self.limit.filter(|_| self.killed) {
-                Some(limit) => format!(
-                    "{}: it ran longer than {}",
-                    status_text(status),
-                    GoDuration(limit)
-                ),
-                None => status_text(status),
-            }),
-            Err(error) => Some(format!(
-                "fork/exec {}: {}",
-                program_of(&self.line),
-                os_error(&error)
+        let program = program_of(&self.line);
+        let problem = match (end.status, self.limit.map(GoDuration)) {
+            (Ok(status), _) if status.success() => None,
+            (Ok(status), Some(limit)) if self.killed => Some(format!(
+                "{}: it ran longer than {limit}",
+                status_text(status)
             )),
+            (Ok(status), _) => Some(status_text(status)),
+            (Err(error), _) => Some(format!("fork/exec {program}: {}", os_error(&error))),
         };
-        let Self {
-            started,
-            tail,
-            output,
-            ..
-        } = self;
-        let left_open = (!output.ended).then_some(output);
         Ended {
-            took: at.since(started),
+            took: at.since(self.started),
             problem,
-            cause: end
-                .windows_file
-                .as_deref()
-                .map(script_file::windows_line_ends),
-            output: tail,
-            left_open,
+            cause: end.cause,
+            output: self.tail,
+            left_open: (!self.output.ended).then_some(self.output),
         }
     }
 }
@@ -287,18 +266,11 @@ impl Script {
 impl ProcessEnd {
     /// Looks for the cause if the process could not start or has failed. This function can block.
     fn new(status: io::Result<ExitStatus>, line: &str) -> Self {
-        let has_failed = status
-            .as_ref()
-            .map_or(true, |status| status.code().is_some_and(|code| code != 0));
-        let windows_file = if has_failed {
-            script_file::windows_file(line).map(str::to_owned)
-        } else {
-            None
+        let cause = match status.as_ref().map(ExitStatus::code) {
+            Ok(None | Some(0)) => None,
+            Ok(_) | Err(_) => script_file::windows_file(line).map(script_file::windows_line_ends),
         };
-        Self {
-            status,
-            windows_file,
-        }
+        Self { status, cause }
     }
 }
 
@@ -318,10 +290,7 @@ fn program_of(line: &str) -> &str {
 /// that cannot be started.
 pub(crate) fn refused(line: &str, problem: &io::Error) -> io::Error {
     let program = program_of(line);
-    io::Error::new(
-        ErrorKind::InvalidInput,
-        format!("fork/exec {program}: invalid argument: {problem}"),
-    )
+    io::Error::other(format!("fork/exec {program}: invalid argument: {problem}"))
 }
 
 /// Builds the command. A line is run by the shell; after `argv:` it is a program and its arguments,
@@ -330,10 +299,7 @@ fn command_of(line: &str) -> io::Result<Command> {
     let mut command = Command::new(program_of(line));
     match line.strip_prefix(ARGV) {
         Some(words) if words.trim().is_empty() => {
-            return Err(io::Error::new(
-                ErrorKind::InvalidInput,
-                "argv: names no program",
-            ));
+            return Err(io::Error::other("argv: names no program"));
         }
         Some(words) => command.args(words.split_whitespace().skip(1)),
         None => command.arg("-c").arg(line),
@@ -371,8 +337,7 @@ struct Input {
 
 impl Input {
     fn new(id: u64, pipe: PipeWriter, bytes: Box<[u8]>, registry: &Registry) -> io::Result<Self> {
-        ioctl_fionbio(&pipe, true)?;
-        register(pipe.as_raw_fd(), id, Interest::WRITABLE, registry)?;
+        register(&pipe, id, Interest::WRITABLE, registry)?;
         Ok(Self {
             id,
             pipe,
@@ -390,10 +355,9 @@ impl Input {
             if rest.is_empty() {
                 return false;
             }
-            match self.pipe.write(rest) {
-                Ok(len) => self.written += len,
-                Err(error) if error.kind() == ErrorKind::WouldBlock => self.writable = false,
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            match attempt(|| self.pipe.write(rest)) {
+                Ok(Some(len)) => self.written += len,
+                Ok(None) => self.writable = false,
                 Err(_) => return false,
             }
         }
@@ -412,8 +376,7 @@ pub(crate) struct Output {
 
 impl Output {
     pub(crate) fn new(id: u64, pipe: PipeReader, registry: &Registry) -> io::Result<Self> {
-        ioctl_fionbio(&pipe, true)?;
-        register(pipe.as_raw_fd(), id, Interest::READABLE, registry)?;
+        register(&pipe, id, Interest::READABLE, registry)?;
         Ok(Self {
             id,
             pipe,
@@ -443,20 +406,20 @@ impl Output {
             if !self.readable || self.ended {
                 return;
             }
-            match self.pipe.read(buffer) {
-                Ok(0) => (self.readable, self.ended) = (false, true),
-                Ok(len) => take(buffer.get(..len).unwrap_or_default()),
-                Err(error) if error.kind() == ErrorKind::WouldBlock => self.readable = false,
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(_) => (self.readable, self.ended) = (false, true),
+            match attempt(|| self.pipe.read(buffer)) {
+                Ok(Some(0)) | Err(_) => (self.readable, self.ended) = (false, true),
+                Ok(Some(len)) => take(buffer.get(..len).unwrap_or_default()),
+                Ok(None) => self.readable = false,
             }
         }
     }
 }
 
-/// Registers a pipe with the poll. Closing the pipe removes it from the poll, because there is no
-/// other copy of this end.
-fn register(pipe: RawFd, id: u64, interest: Interest, registry: &Registry) -> io::Result<()> {
+/// Makes a pipe non-blocking and registers it with the poll. Closing the pipe removes it from the
+/// poll, because there is no other copy of this end.
+fn register(pipe: &impl AsFd, id: u64, interest: Interest, registry: &Registry) -> io::Result<()> {
+    ioctl_fionbio(pipe, true)?;
+    let pipe = pipe.as_fd().as_raw_fd();
     registry.register(&mut SourceFd(&pipe), Source::Script(id).token(), interest)
 }
 
@@ -470,13 +433,9 @@ pub(crate) struct Tail {
 impl Tail {
     pub(crate) fn push(&mut self, bytes: &[u8]) {
         self.total += bytes.len() as u64;
-        self.bytes.extend(
-            bytes
-                .iter()
-                .skip(bytes.len().saturating_sub(SCRIPT_OUTPUT_BYTES_MAX)),
-        );
-        self.bytes
-            .drain(..self.bytes.len().saturating_sub(SCRIPT_OUTPUT_BYTES_MAX));
+        let excess = |len: usize| len.saturating_sub(SCRIPT_OUTPUT_BYTES_MAX);
+        self.bytes.extend(bytes.iter().skip(excess(bytes.len())));
+        self.bytes.drain(..excess(self.bytes.len()));
     }
 }
 
@@ -583,7 +542,7 @@ mod tests {
         script.process = process;
         // Waits until the thread has stored the id of the process.
         while script.process.lock().expect("no panic").is_none() {
-            thread::yield_now();
+            std::thread::yield_now();
         }
         script.progress(now + KILL_AGAIN, 1, &mut [0]);
         assert!(script.killed && script.deadline().is_none());

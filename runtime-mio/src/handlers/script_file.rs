@@ -23,25 +23,16 @@ const WORDS_MAX: usize = 16;
 /// Returns why the system cannot execute a program.
 pub(crate) fn obstacle(program: &str) -> Option<String> {
     if let Err(error) = access(program, Access::EXEC_OK) {
-        let directory = if program.starts_with('/') {
-            None
-        } else {
-            env::current_dir().ok()
+        let place = match env::current_dir() {
+            Ok(directory) if !program.starts_with('/') => format!(" in '{}'", directory.display()),
+            _ => String::new(),
         };
-        let place = directory
-            .map(|directory| format!(" in '{}'", directory.display()))
-            .unwrap_or_default();
-        return Some(format!(
-            "'{program}' cannot be executed{place}: {}",
-            os_error(&error.into())
-        ));
+        let error = os_error(&error.into());
+        return Some(format!("'{program}' cannot be executed{place}: {error}"));
     }
     let line = first_line(program)?;
     // An interpreter may ignore a carriage return behind an option, as Perl does.
-    let is_option = line
-        .split(|byte| *byte == b' ')
-        .next_back()
-        .is_some_and(|word| word.starts_with(b"-"));
+    let is_option = line.rsplit(|byte| *byte == b' ').next()?.starts_with(b"-");
     if line.starts_with(b"#!") && line.ends_with(b"\r") && !is_option {
         return Some(windows_line_ends(program));
     }

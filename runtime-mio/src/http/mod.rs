@@ -4,19 +4,19 @@
 mod request;
 
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::mem;
 use std::net::{Shutdown, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mio::Registry;
 use mio::net::{TcpListener, TcpStream};
-use mio::{Interest, Registry};
 use villein_core::Time;
 
 use crate::http::request::Request;
 use crate::limits::{HTTP_BODY_BYTES_MAX, HTTP_CLIENTS_MAX, HTTP_TIMEOUT};
-use crate::os::errors::os_error;
+use crate::os::errors::{attempt, os_error};
 use crate::os::listener::{Listener, accept_tcp};
 use crate::os::sockets;
 use crate::os::tokens::Source;
@@ -124,41 +124,27 @@ impl HttpServer {
     /// Accepts clients, reads their requests and writes the responses. `page` returns the page of a
     /// path, or `None` if there is none.
     pub(crate) fn serve(&mut self, now: Time, mut page: impl FnMut(&str) -> Option<Page>) {
-        let Self {
-            registry,
-            listener,
-            clients,
-            accepted,
-            pages,
-            ..
-        } = self;
-        listener.accept(now, |arrival| {
+        self.listener.accept(now, |arrival| {
             // Failures need no log line: the client sees them, and the listener tries again.
             let Ok((mut socket, _)) = arrival else { return };
-            let id = Source::HttpClient(*accepted).token();
-            if registry
-                .register(&mut socket, id, Interest::READABLE | Interest::WRITABLE)
-                .is_err()
-            {
+            let source = Source::HttpClient(self.accepted);
+            if source.watch(&mut socket, &self.registry).is_err() {
                 return;
             }
-            if clients.len() >= HTTP_CLIENTS_MAX {
-                clients.pop_first();
+            if self.clients.len() >= HTTP_CLIENTS_MAX {
+                self.clients.pop_first();
             }
-            let until = now + HTTP_TIMEOUT;
-            clients.insert(
-                *accepted,
-                Client {
-                    socket,
-                    until,
-                    is_ready: true,
-                    step: Step::Request(Vec::new()),
-                },
-            );
-            *accepted += 1;
+            let client = Client {
+                socket,
+                until: now + HTTP_TIMEOUT,
+                is_ready: true,
+                step: Step::Request(Vec::new()),
+            };
+            self.clients.insert(self.accepted, client);
+            self.accepted += 1;
         });
         let mut respond = |path: &str| {
-            if let Some((made, response)) = pages.get(path)
+            if let Some((made, response)) = self.pages.get(path)
                 && now.since(*made) < PAGE_KEPT
             {
                 return response.clone();
@@ -172,10 +158,10 @@ impl HttpServer {
                 "503 Service Unavailable"
             };
             let response = Response::new(status, page.content_type, &page.body);
-            pages.insert(path.to_owned(), (now, response.clone()));
+            self.pages.insert(path.to_owned(), (now, response.clone()));
             response
         };
-        clients.retain(|_, client| {
+        self.clients.retain(|_, client| {
             let is_open =
                 !mem::take(&mut client.is_ready) || client.advance(&mut respond).unwrap_or(false);
             is_open && now < client.until
@@ -189,54 +175,35 @@ impl Client {
     fn advance(&mut self, mut respond: impl FnMut(&str) -> Response) -> io::Result<bool> {
         let mut buffer = [0; 4_096];
         loop {
+            let moved = attempt(|| match &self.step {
+                Step::Response(response, written) => self.socket.write(&response.bytes[*written..]),
+                Step::Request(_) | Step::Rest(_) => self.socket.read(&mut buffer),
+            })?;
+            let Some(bytes) = moved else { return Ok(true) };
             match &mut self.step {
+                Step::Request(received) if bytes == 0 && received.is_empty() => return Ok(false),
                 Step::Request(received) => {
-                    let Some(bytes) = attempt(|| self.socket.read(&mut buffer))? else {
-                        return Ok(true);
-                    };
                     let seen = received.len();
                     received.extend(&buffer[..bytes]);
-                    if bytes == 0 && seen == 0 {
-                        return Ok(false);
-                    }
                     // Some clients close their side after the first line.
                     if bytes == 0 || request::is_complete(received, seen) {
                         self.step = Step::Response(answer(received, &mut respond), 0);
                     }
                 }
-                Step::Response(response, written) if *written < response.bytes.len() => {
-                    let Some(bytes) = attempt(|| self.socket.write(&response.bytes[*written..]))?
-                    else {
-                        return Ok(true);
-                    };
+                Step::Response(response, written) => {
                     *written += bytes;
-                }
-                Step::Response(..) => {
-                    self.socket.shutdown(Shutdown::Write)?;
-                    self.step = Step::Rest(0);
+                    if *written == response.bytes.len() {
+                        self.socket.shutdown(Shutdown::Write)?;
+                        self.step = Step::Rest(0);
+                    }
                 }
                 Step::Rest(dropped) => {
-                    let Some(bytes) = attempt(|| self.socket.read(&mut buffer))? else {
-                        return Ok(true);
-                    };
                     *dropped += bytes;
                     if bytes == 0 || *dropped > HTTP_BODY_BYTES_MAX {
                         return Ok(false);
                     }
                 }
             }
-        }
-    }
-}
-
-/// Reads or writes. Returns `None` if the socket is not ready.
-fn attempt(mut call: impl FnMut() -> io::Result<usize>) -> io::Result<Option<usize>> {
-    loop {
-        match call() {
-            Ok(bytes) => return Ok(Some(bytes)),
-            Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(None),
-            Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Requests of honest and of hostile clients.
 
+use std::io::ErrorKind;
 use std::net::TcpStream as Client;
 
 use mio::{Events, Poll};

@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::thread;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use mio::Waker;
 
 use crate::limits::{OUTPUT_BYTES_MAX, OUTPUT_END_MAX, OUTPUT_TEXTS_MAX};
+use crate::os::threads::{self, Watched};
 
 /// The destination of an agent's output, such as standard output or a buffer. A separate thread
 /// writes to it.
@@ -30,9 +30,8 @@ pub(crate) struct Outlet {
 }
 
 struct Shared {
-    state: Mutex<State>,
     /// Notified when texts are queued or written.
-    changed: Condvar,
+    state: Watched<State>,
     /// Locked by the thread that writes.
     sink: Mutex<Sink>,
     /// Set if `failure` contains an error. The loop can check this in every turn without locking
@@ -63,22 +62,13 @@ impl State {
                 && self.texts < OUTPUT_TEXTS_MAX
                 && self.bytes.saturating_add(bytes) <= OUTPUT_BYTES_MAX
     }
-
-    /// Wakes the loop.
-    fn wake(&self) {
-        if let Some(waker) = &self.waker {
-            // This fails only if the loop has ended.
-            let _ = waker.wake();
-        }
-    }
 }
 
 impl Outlet {
     /// Creates an outlet without a thread.
     pub(crate) fn new(sink: Sink) -> Self {
         let shared = Shared {
-            state: Mutex::default(),
-            changed: Condvar::new(),
+            state: Watched::default(),
             sink: Mutex::new(sink),
             has_failed: AtomicBool::new(false),
         };
@@ -91,7 +81,7 @@ impl Outlet {
     /// Sets the waker of the loop. It is used when a write fails, and when a full queue has room
     /// again.
     pub(crate) fn set_waker(&mut self, waker: Arc<Waker>) {
-        self.shared.lock().waker = Some(waker);
+        self.shared.state.lock().waker = Some(waker);
     }
 
     /// Queues a text for writing. Returns `false` if there is no room for it.
@@ -99,7 +89,7 @@ impl Outlet {
         if text.is_empty() {
             return true;
         }
-        let mut state = self.shared.lock();
+        let mut state = self.shared.state.lock();
         if !state.takes(text.len()) {
             state.is_full = true;
             return false;
@@ -107,22 +97,19 @@ impl Outlet {
         state.waiting.push_back(text.to_owned());
         state.texts += 1;
         state.bytes += text.len();
-        self.start(state);
+        self.start(&mut state);
         true
     }
 
     /// Starts the thread, or wakes it if it runs. If the system starts none, the next text tries
     /// again: writing here could block the loop.
-    fn start(&self, mut state: MutexGuard<'_, State>) {
+    fn start(&self, state: &mut State) {
         if state.has_thread {
-            self.shared.changed.notify_all();
+            self.shared.state.notify();
             return;
         }
         let shared = Arc::clone(&self.shared);
-        let builder = thread::Builder::new()
-            .name("output".to_owned())
-            .stack_size(STACK_BYTES);
-        state.has_thread = builder.spawn(move || shared.write()).is_ok();
+        state.has_thread = threads::spawn("output", STACK_BYTES, move || shared.write()).is_ok();
     }
 
     /// Returns the last write error, once.
@@ -130,22 +117,18 @@ impl Outlet {
         if !self.shared.has_failed.swap(false, Ordering::Acquire) {
             return None;
         }
-        self.shared.lock().failure.take()
+        self.shared.state.lock().failure.take()
     }
 
     /// Waits until all is written, for `timeout` at most. Returns `true` if it is.
     #[expect(clippy::disallowed_methods, reason = "runs only at the end")]
     pub(crate) fn finish(&mut self, timeout: Duration) -> bool {
         if !self.has_stalled {
-            if self.shared.lock().texts > 0 {
-                self.start(self.shared.lock());
+            if self.shared.state.lock().texts > 0 {
+                self.start(&mut self.shared.state.lock());
             }
-            let state = self.shared.lock();
-            let waited = self
-                .shared
-                .changed
-                .wait_timeout_while(state, timeout, |state| state.texts > 0);
-            self.has_stalled = waited.unwrap_or_else(PoisonError::into_inner).1.timed_out();
+            let state = self.shared.state.wait(timeout, |state| state.texts == 0);
+            self.has_stalled = state.texts > 0;
         }
         !self.has_stalled
     }
@@ -154,45 +137,28 @@ impl Outlet {
 impl Drop for Outlet {
     fn drop(&mut self) {
         self.finish(OUTPUT_END_MAX);
-        self.shared.lock().is_closing = true;
-        self.shared.changed.notify_all();
+        self.shared.state.lock().is_closing = true;
+        self.shared.state.notify();
     }
 }
 
 impl Shared {
-    /// Locks the state. A panic of the thread cannot leave it inconsistent, so a poisoned lock is
-    /// used as it is.
-    #[expect(clippy::disallowed_methods, reason = "held only for a moment")]
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Writes queued texts until none has arrived for [`LINGER`].
     #[expect(clippy::disallowed_methods, reason = "waits in the thread that writes")]
     fn write(&self) {
         let mut sink = self.sink.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut state = self.lock();
+        let has_work = |state: &State| state.is_closing || !state.waiting.is_empty();
         loop {
-            if let Some(text) = state.waiting.pop_front() {
-                drop(state);
-                let written = sink.write_all(text.as_bytes()).and_then(|()| sink.flush());
-                state = self.lock();
-                self.wrote(&mut state, text.len(), written);
-                continue;
-            }
-            let rests = |state: &mut State| state.waiting.is_empty() && !state.is_closing;
-            state = self
-                .changed
-                .wait_timeout_while(state, LINGER, rests)
-                .unwrap_or_else(PoisonError::into_inner)
-                .0;
-            if state.waiting.is_empty() {
+            let mut state = self.state.wait(LINGER, has_work);
+            let Some(text) = state.waiting.pop_front() else {
                 // Release the sink before another thread can start.
                 drop(sink);
                 state.has_thread = false;
-                self.changed.notify_all();
-                return;
-            }
+                return self.state.notify();
+            };
+            drop(state);
+            let written = sink.write_all(text.as_bytes()).and_then(|()| sink.flush());
+            self.wrote(&mut self.state.lock(), text.len(), written);
         }
     }
 
@@ -208,10 +174,13 @@ impl Shared {
             state.failure = Some(error);
             self.has_failed.store(true, Ordering::Release);
         }
-        if has_room || has_failed {
-            state.wake();
+        if (has_room || has_failed)
+            && let Some(waker) = &state.waker
+        {
+            // This fails only if the loop has ended.
+            let _ = waker.wake();
         }
-        self.changed.notify_all();
+        self.state.notify();
     }
 }
 
@@ -219,6 +188,7 @@ impl Shared {
 pub(crate) mod tests {
     use super::*;
     use mio::{Events, Poll, Token};
+    use std::sync::Condvar;
 
     /// A reader of a sink, which may stall.
     #[derive(Clone, Default)]
@@ -259,13 +229,8 @@ pub(crate) mod tests {
     impl Outlet {
         /// Waits until at most `texts` texts are left to write.
         pub(crate) fn wait_until_left(&self, texts: usize) {
-            let state = self.shared.lock();
-            drop(
-                self.shared
-                    .changed
-                    .wait_while(state, |state| state.texts > texts)
-                    .expect("no panic"),
-            );
+            let is_left = |state: &State| state.texts <= texts;
+            drop(self.shared.state.wait(Duration::MAX, is_left));
         }
     }
 
@@ -347,15 +312,9 @@ pub(crate) mod tests {
         reader.read_on();
         for text in ["one", "two"] {
             assert!(outlet.put(text));
-            let state = outlet.shared.lock();
-            assert!(state.has_thread);
-            drop(
-                outlet
-                    .shared
-                    .changed
-                    .wait_while(state, |state| state.has_thread)
-                    .expect("no panic"),
-            );
+            let state = &outlet.shared.state;
+            assert!(state.lock().has_thread);
+            drop(state.wait(Duration::MAX, |state| !state.has_thread));
         }
         assert_eq!(reader.text(), "onetwo");
     }

@@ -17,28 +17,14 @@ use crate::os::local_time::Stamp;
 /// Paths of the local syslog socket, in the order in which they are tried.
 pub const SYSLOG_PATHS: [&str; 3] = ["/dev/log", "/var/run/syslog", "/var/run/log"];
 
-/// Facility names and codes. The codes 12 to 15 have no name.
-const FACILITIES: [(&str, u8); 20] = [
-    ("KERN", 0),
-    ("USER", 1),
-    ("MAIL", 2),
-    ("DAEMON", 3),
-    ("AUTH", 4),
-    ("SYSLOG", 5),
-    ("LPR", 6),
-    ("NEWS", 7),
-    ("UUCP", 8),
-    ("CRON", 9),
-    ("AUTHPRIV", 10),
-    ("FTP", 11),
-    ("LOCAL0", 16),
-    ("LOCAL1", 17),
-    ("LOCAL2", 18),
-    ("LOCAL3", 19),
-    ("LOCAL4", 20),
-    ("LOCAL5", 21),
-    ("LOCAL6", 22),
-    ("LOCAL7", 23),
+/// Facility names, in the order of their codes. The first list begins with code 0, the second with
+/// 16, because the codes 12 to 15 have no name.
+const FACILITIES: [&str; 12] = [
+    "KERN", "USER", "MAIL", "DAEMON", "AUTH", "SYSLOG", "LPR", "NEWS", "UUCP", "CRON", "AUTHPRIV",
+    "FTP",
+];
+const LOCAL_FACILITIES: [&str; 8] = [
+    "LOCAL0", "LOCAL1", "LOCAL2", "LOCAL3", "LOCAL4", "LOCAL5", "LOCAL6", "LOCAL7",
 ];
 
 /// Interval of attempts to connect while no syslog listens.
@@ -63,12 +49,10 @@ impl Syslog {
         paths: impl IntoIterator<Item = impl Into<PathBuf>>,
     ) -> Result<Self, String> {
         let name = facility.to_uppercase();
-        let known = FACILITIES.iter().find(|(known, _)| *known == name);
-        let Some(&(_, facility)) = known else {
-            return Err(format!(
-                "Syslog setup failed: invalid syslog facility: {name}"
-            ));
-        };
+        let mut codes = (0..).zip(FACILITIES).chain((16..).zip(LOCAL_FACILITIES));
+        let (facility, _) = codes
+            .find(|(_, known)| *known == name)
+            .ok_or_else(|| format!("Syslog setup failed: invalid syslog facility: {name}"))?;
         let paths: Vec<PathBuf> = paths.into_iter().map(Into::into).collect();
         let socket = connect(&paths).ok_or("Syslog setup failed: Unix syslog delivery error")?;
         Ok(Self {
@@ -87,13 +71,15 @@ impl Write for Syslog {
     )]
     fn write(&mut self, record: &[u8]) -> io::Result<usize> {
         loop {
-            match send_whole(&self.socket, record) {
-                Ok(()) => return Ok(record.len()),
+            match self.socket.send(record) {
+                Ok(sent) if sent == record.len() => return Ok(sent),
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) if error.raw_os_error() == Some(Errno::MSGSIZE.raw_os_error()) => {
                     return Err(error);
                 }
-                Err(_) => {
+                // A partial write counts as a broken connection, because it would corrupt the next
+                // record.
+                Ok(_) | Err(_) => {
                     thread::sleep(RECONNECT_INTERVAL);
                     if let Some(socket) = connect(&self.paths) {
                         self.socket = socket;
@@ -202,16 +188,6 @@ fn connect_one(kind: Type, path: &Path) -> io::Result<Socket> {
     socket.connect(&SockAddr::unix(path)?)?;
     socket.set_nonblocking(false)?;
     Ok(socket)
-}
-
-/// Sends a whole record. A partial write counts as a broken connection, because it would corrupt
-/// the next record.
-fn send_whole(socket: &Socket, record: &[u8]) -> io::Result<()> {
-    if socket.send(record)? == record.len() {
-        Ok(())
-    } else {
-        Err(ErrorKind::WriteZero.into())
-    }
 }
 
 #[cfg(test)]

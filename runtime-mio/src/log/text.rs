@@ -66,7 +66,9 @@ impl fmt::Display for LogText<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = self.0.to_string();
         let mut rest = text.as_str();
-        while let Some((before, character, behind)) = split_at_control(rest) {
+        while let Some((before, behind)) = rest.split_once(is_hidden)
+            && let Some(character) = rest[before.len()..].chars().next()
+        {
             f.write_str(before)?;
             match character {
                 kept if self.1.keep(kept, behind.chars().next()) => f.write_char(kept)?,
@@ -80,20 +82,6 @@ impl fmt::Display for LogText<'_> {
         }
         f.write_str(rest)
     }
-}
-
-/// Splits a text at its first control character. Returns the text before it, the character and the
-/// text after it.
-fn split_at_control(text: &str) -> Option<(&str, char, &str)> {
-    let (at, character) = text
-        .char_indices()
-        .find(|&(_, character)| is_hidden(character))?;
-    let (before, behind) = text.split_at(at);
-    Some((
-        before,
-        character,
-        behind.get(character.len_utf8()..).unwrap_or_default(),
-    ))
 }
 
 /// Returns `true` for control characters, Unicode line separators and invisible characters. Some of

@@ -87,10 +87,7 @@ impl Candidates {
 /// Returns one of the items at random.
 fn pick<T>(items: impl IntoIterator<Item = T, IntoIter: ExactSizeIterator>) -> Option<T> {
     let mut items = items.into_iter();
-    let mut bytes = [0; 8];
     // Without entropy the first item is used.
-    let _ = getrandom::fill(&mut bytes);
-    let count = u64::try_from(items.len()).unwrap_or(u64::MAX);
-    let number = u64::from_le_bytes(bytes).checked_rem(count)?;
-    items.nth(usize::try_from(number).unwrap_or_default())
+    let random = getrandom::u32().unwrap_or_default() as usize;
+    items.nth(random.checked_rem(items.len())?)
 }

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, sync_channel};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 
 use mio::{Poll, Waker};
 use villein_core::Time;
@@ -22,6 +22,7 @@ use crate::limits::{
 use crate::os::clock::Clock;
 use crate::os::dns::Message;
 use crate::os::errors::os_error;
+use crate::os::threads;
 
 /// Number of failures after which the delay between two attempts stops growing.
 const FAILURES_MAX: u32 = 4;
@@ -94,11 +95,8 @@ impl Discovery {
         if worker.sockets.is_empty() {
             return Err("No multicast listeners could be started".to_owned());
         }
-        let builder = thread::Builder::new()
-            .name("mdns".to_owned())
-            .stack_size(STACK_BYTES);
-        let thread = Some(builder.spawn(move || worker.run()).map_err(failed)?);
-        Ok(Self::new(found, stopped, own_waker, thread))
+        let thread = threads::spawn("mdns", STACK_BYTES, move || worker.run()).map_err(failed)?;
+        Ok(Self::new(found, stopped, own_waker, Some(thread)))
     }
 
     pub(crate) const fn new(
@@ -171,14 +169,10 @@ impl Discovery {
     /// Without this, a host that announces invented agents could prevent the discovery of real
     /// ones.
     fn forget_one(&mut self) -> bool {
-        let failures = |host: &Host| match host {
-            Host::Failed { failures, .. } => Some(*failures),
+        let failed = self.hosts.iter().filter_map(|(addr, host)| match host {
+            Host::Failed { failures, .. } => Some((*failures, *addr)),
             Host::Joined | Host::Joining { .. } => None,
-        };
-        let failed = self
-            .hosts
-            .iter()
-            .filter_map(|(addr, host)| Some((failures(host)?, *addr)));
+        });
         failed
             .max()
             .is_some_and(|(_, addr)| self.hosts.remove(&addr).is_some())
@@ -222,9 +216,6 @@ impl Drop for Discovery {
 pub(crate) fn is_of(error: &JoinError, host: &SocketAddr) -> bool {
     match error {
         JoinError::Resolve { target, reason: _ } => *target == host.to_string(),
-        JoinError::Contact {
-            host: ip,
-            reason: _,
-        } => *ip == host.ip().to_string(),
+        JoinError::Contact { host: ip, .. } => *ip == host.ip().to_string(),
     }
 }

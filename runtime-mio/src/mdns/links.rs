@@ -59,32 +59,28 @@ pub(crate) fn links(options: &MdnsOptions, interfaces: &[Interface]) -> Vec<Link
 pub(crate) struct Sockets {
     /// For each link, the socket for queries and the socket for answers.
     open: BTreeMap<Link, [UdpSocket; 2]>,
-    /// Number of tokens assigned so far. Token 0 is the thread's waker.
-    tokens: usize,
 }
 
 impl Sockets {
     /// Opens sockets for new links and closes those of removed links.
     pub(crate) fn follow(&mut self, links: &[Link], registry: &Registry) {
+        // One token serves all sockets, because the thread reads each of them when it wakes up.
+        // Token 0 is its waker.
+        let watch = |mut socket| {
+            registry.register(&mut socket, Token(1), Interest::READABLE)?;
+            Ok(socket)
+        };
         self.open.retain(|link, _| links.contains(link));
         for &link in links {
             // A link that does not support multicast, or has just disappeared, is tried again in
             // the next round.
             if !self.open.contains_key(&link)
-                && let Ok(mut pair) = asker(link).and_then(|asker| Ok([asker, answerer(link)?]))
-                && pair
-                    .iter_mut()
-                    .try_for_each(|socket| self.register(socket, registry))
-                    .is_ok()
+                && let Ok(asker) = asker(link).and_then(watch)
+                && let Ok(answerer) = answerer(link).and_then(watch)
             {
-                self.open.insert(link, pair);
+                self.open.insert(link, [asker, answerer]);
             }
         }
-    }
-
-    fn register(&mut self, socket: &mut UdpSocket, registry: &Registry) -> io::Result<()> {
-        self.tokens += 1;
-        registry.register(socket, Token(self.tokens), Interest::READABLE)
     }
 
     /// Returns `true` if no socket is open.
@@ -123,10 +119,7 @@ const fn group(link: Link) -> SocketAddr {
 }
 
 fn open(link: Link) -> io::Result<Socket> {
-    let domain = match link {
-        Link::V4(_) => Domain::IPV4,
-        Link::V6(_) => Domain::IPV6,
-    };
+    let domain = Domain::for_address(group(link));
     let socket = Socket::new(domain, Type::DGRAM, Some(Protocol::UDP))?;
     socket.set_nonblocking(true)?;
     if domain == Domain::IPV6 {

@@ -99,25 +99,13 @@ impl Names {
 
     /// Returns the records of our answer, in upstream's order.
     fn records(&self, cluster: &str, addr: SocketAddr) -> [Record; 4] {
-        let Self {
-            service,
-            instance,
-            host,
-        } = self;
+        let (port, target) = (addr.port(), self.host.clone());
+        let text = format!("Serf '{cluster}' cluster").into_bytes();
         [
-            (service, Data::Ptr(instance.clone())),
-            (
-                instance,
-                Data::Srv {
-                    port: addr.port(),
-                    target: host.clone(),
-                },
-            ),
-            (host, Data::Address(addr.ip().to_canonical())),
-            (
-                instance,
-                Data::Txt(format!("Serf '{cluster}' cluster").into_bytes()),
-            ),
+            (&self.service, Data::Ptr(self.instance.clone())),
+            (&self.instance, Data::Srv { port, target }),
+            (&self.host, Data::Address(addr.ip().to_canonical())),
+            (&self.instance, Data::Txt(text)),
         ]
         .map(|(name, data)| Record {
             name: name.clone(),
@@ -173,15 +161,7 @@ impl Worker {
         while !self.stopped.load(Ordering::Relaxed) {
             let now = self.clock.now();
             if now >= self.ask_at {
-                self.ask();
-                let again =
-                    ASK_AGAIN * 2_u32.saturating_pow(self.failures.saturating_sub(1).min(8));
-                self.ask_at = now
-                    + if self.failures == 0 {
-                        ASK_INTERVAL
-                    } else {
-                        ASK_INTERVAL.min(again)
-                    };
+                self.ask_at = now + self.ask();
             }
             if self.quiet_at.is_some_and(|at| at <= now) {
                 self.tell_hosts(now);
@@ -209,17 +189,19 @@ impl Worker {
         );
     }
 
-    fn ask(&mut self) {
+    /// Sends a query. Returns the time until the next one.
+    fn ask(&mut self) -> Duration {
         self.follow_links();
-        match self.sockets.ask(&self.question) {
-            Ok(()) => self.failures = 0,
-            Err(error) => {
-                if self.failures == 0 {
-                    self.report(Found::Problem(os_error(&error)));
-                }
-                self.failures = self.failures.saturating_add(1);
-            }
+        let Err(error) = self.sockets.ask(&self.question) else {
+            self.failures = 0;
+            return ASK_INTERVAL;
+        };
+        if self.failures == 0 {
+            self.report(Found::Problem(os_error(&error)));
         }
+        let again = ASK_AGAIN * 2_u32.pow(self.failures.min(8));
+        self.failures = self.failures.saturating_add(1);
+        ASK_INTERVAL.min(again)
     }
 
     /// Reads the received packets. Returns `true` if there may be more.
@@ -233,13 +215,8 @@ impl Worker {
         let mut found = Vec::new();
         let mut busy = false;
         for (socket, answers) in self.sockets.all() {
-            let mut none = 0;
-            busy |= self.read_socket(
-                socket,
-                if answers { &mut left } else { &mut none },
-                buffer,
-                &mut found,
-            );
+            let allowed = if answers { &mut left } else { &mut 0 };
+            busy |= self.read_socket(socket, allowed, buffer, &mut found);
         }
         self.answers_left = left;
         self.note_hosts(found, now);
@@ -294,16 +271,9 @@ impl Worker {
 
     /// Returns the answer to a query. Returns `None` if the query does not concern us.
     fn answer(&self, message: &Message) -> Option<Vec<u8>> {
-        let all = message
-            .questions
-            .iter()
-            .any(|question| question.name == self.names.service && question.wants_instances());
-        let wanted = |record: &&Record| {
-            all || message
-                .questions
-                .iter()
-                .any(|question| question.wants(record))
-        };
+        let questions = || message.questions.iter();
+        let all = questions().any(|one| one.name == self.names.service && one.wants_instances());
+        let wanted = |record: &&Record| all || questions().any(|one| one.wants(record));
         let records: Vec<Record> = self.records.iter().filter(wanted).cloned().collect();
         (!records.is_empty()).then(|| Message::answer(message.id, records).encode())
     }

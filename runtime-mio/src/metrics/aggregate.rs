@@ -1,7 +1,5 @@
 //! Aggregated metric values.
 
-use std::fmt;
-
 use villein_core::Time;
 
 use super::to_float;
@@ -63,54 +61,25 @@ impl Aggregate {
     /// Formats the values as go-metrics does. `origin` is the Unix time of [`Time::ZERO`] in
     /// nanoseconds.
     pub(crate) fn shown(&self, origin: i128) -> String {
-        let deviation = self.deviation();
-        let mean = self.sum / self.count();
-        let spread = if deviation > 0.0 {
-            format!(
-                " Min: {:.3} Mean: {mean:.3} Max: {:.3} Stddev: {deviation:.3}",
-                self.min, self.max
-            )
-        } else {
-            String::new()
-        };
-        let Self {
-            count,
-            sum,
-            updated,
-            ..
-        } = self;
-        format!(
-            "Count: {count}{spread} Sum: {sum:.3} LastUpdated: {}",
-            GoTime {
-                origin,
-                time: *updated
-            }
-        )
+        let (mean, deviation) = (self.sum / self.count(), self.deviation());
+        let mut text = format!("Count: {}", self.count);
+        if deviation > 0.0 {
+            let Self { min, max, .. } = self;
+            text += &format!(" Min: {min:.3} Mean: {mean:.3} Max: {max:.3} Stddev: {deviation:.3}");
+        }
+        let updated = go_time(origin, self.updated);
+        format!("{text} Sum: {:.3} LastUpdated: {updated}", self.sum)
     }
 }
 
 /// Formats a time in UTC as Go's `Time.String` does if the time contains a monotonic clock reading.
-struct GoTime {
-    origin: i128,
-    time: Time,
-}
-
-impl fmt::Display for GoTime {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let nanos = self.origin + i128::from(self.time.as_nanos());
-        let second = i64::try_from(nanos.div_euclid(1_000_000_000)).unwrap_or(i64::MAX);
-        write!(f, "{}", Zone::default().stamp(second).dashed())?;
-        let fraction = format!("{:09}", nanos.rem_euclid(1_000_000_000));
-        match fraction.trim_end_matches('0') {
-            "" => {}
-            digits => write!(f, ".{digits}")?,
-        }
-        let since = self.time.since(Time::ZERO);
-        write!(
-            f,
-            " +0000 UTC m=+{}.{:09}",
-            since.as_secs(),
-            since.subsec_nanos()
-        )
-    }
+fn go_time(origin: i128, time: Time) -> String {
+    let nanos = origin + i128::from(time.as_nanos());
+    let second = i64::try_from(nanos.div_euclid(1_000_000_000)).unwrap_or(i64::MAX);
+    let date = Zone::default().stamp(second).dashed();
+    let fraction = format!(".{:09}", nanos.rem_euclid(1_000_000_000));
+    let fraction = fraction.trim_end_matches(['0', '.']);
+    let since = time.since(Time::ZERO);
+    let (seconds, nanos) = (since.as_secs(), since.subsec_nanos());
+    format!("{date}{fraction} +0000 UTC m=+{seconds}.{nanos:09}")
 }

@@ -13,7 +13,6 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;
 use std::mem;
-use std::ops::Range;
 use std::time::Duration;
 
 use villein_core::keyring::SEALED_MAX;
@@ -72,14 +71,17 @@ struct Interval {
     /// `true` once the values that are read once per interval have been read.
     is_begun: bool,
     gauges: BTreeMap<Cow<'static, str>, f64>,
-    counters: BTreeMap<Cow<'static, str>, Aggregate>,
-    samples: BTreeMap<Cow<'static, str>, Aggregate>,
+    counters: Series,
+    samples: Series,
     /// Bytes of datagrams, sent and received. These are not in `counters`, because a map lookup per
     /// datagram would be too slow.
     udp: [Aggregate; 2],
     /// The part of the `udp` sums that has been sent to the sinks.
     udp_told: [f64; 2],
 }
+
+/// Aggregated values by name.
+type Series = BTreeMap<Cow<'static, str>, Aggregate>;
 
 const UDP: [&str; 2] = ["memberlist.udp.sent", "memberlist.udp.received"];
 
@@ -257,11 +259,7 @@ impl Telemetry {
             }
         }
         let stats = node.stats();
-        self.gauge(
-            now,
-            "memberlist.health.score",
-            f64::from(stats.health_score),
-        );
+        self.gauge(now, "memberlist.health.score", stats.health_score.into());
         let live = stats.members - stats.failed - stats.left;
         if stats.encrypted {
             let used = to_float(stats.sealed_by_all) * 100.0 / to_float(SEALED_MAX);
@@ -290,11 +288,7 @@ impl Telemetry {
         for (name, value) in &total.gauges {
             page.add(name, "gauge", &[("", *value)]);
         }
-        let counters = total
-            .counters
-            .iter()
-            .map(|(name, aggregate)| (name.as_ref(), aggregate));
-        for (name, aggregate) in counters.chain(UDP.into_iter().zip(&total.udp)) {
+        for (name, aggregate) in named(&total.counters).chain(UDP.into_iter().zip(&total.udp)) {
             page.add(name, "counter", &[("", aggregate.sum())]);
         }
         for (name, aggregate) in &total.samples {
@@ -311,13 +305,8 @@ impl Telemetry {
     /// are read only here, because that takes longer than handling many packets.
     pub(crate) fn ask_system(&mut self, now: Time, node: &Node) {
         let current = self.interval(now).start;
-        let last_minute = Self::last_minute(current);
-        if self.intervals.len() > 1
-            && !self
-                .intervals
-                .iter()
-                .any(|interval| last_minute.contains(&interval.start))
-        {
+
+        if self.intervals.len() > 1 && self.last_minute(current).next().is_none() {
             // An idle agent measures nothing, and nothing has changed since.
             self.measure_node(now, node);
             let gauges = self.interval(now).gauges.clone();
@@ -342,20 +331,18 @@ impl Telemetry {
     pub(crate) fn dump(&mut self, now: Time) -> String {
         let current = self.interval(now).start;
         let mut text = String::new();
-        let last_minute = Self::last_minute(current);
-        for interval in self
-            .intervals
-            .iter()
-            .filter(|interval| last_minute.contains(&interval.start))
-        {
+
+        for interval in self.last_minute(current) {
             interval.dump(&mut text, self.origin);
         }
         text
     }
 
-    /// Returns the times at which the finished intervals of the last minute begin.
-    fn last_minute(current: i64) -> Range<i64> {
-        current - INTERVAL_SECS * i64::try_from(METRIC_INTERVALS_MAX).unwrap_or(i64::MAX)..current
+    /// Returns the finished intervals of the minute before the interval that starts at `current`.
+    fn last_minute(&self, current: i64) -> impl Iterator<Item = &Interval> {
+        let starts = current - INTERVAL_SECS * METRIC_INTERVALS_MAX as i64..current;
+        let intervals = self.intervals.iter();
+        intervals.filter(move |interval| starts.contains(&interval.start))
     }
 }
 
@@ -396,40 +383,23 @@ impl Interval {
         for (name, value) in &self.gauges {
             let _ = writeln!(text, "[{time} +0000 UTC][G] '{PREFIX}.{name}': {value:.3}");
         }
-        let udp = UDP
-            .iter()
-            .copied()
-            .zip(&self.udp)
-            .filter(|(_, aggregate)| aggregate.is_used());
-        let counters = self
-            .counters
-            .iter()
-            .map(|(name, aggregate)| (name.as_ref(), aggregate));
-        let samples = self
-            .samples
-            .iter()
-            .map(|(name, aggregate)| ('S', name.as_ref(), aggregate));
-        let mut counters: Vec<_> = counters
-            .chain(udp)
-            .map(|(name, aggregate)| ('C', name, aggregate))
-            .collect();
-        counters.sort_by_key(|(_, name, _)| *name);
-        for (kind, name, aggregate) in counters.into_iter().chain(samples) {
-            let _ = writeln!(
-                text,
-                "[{time} +0000 UTC][{kind}] '{PREFIX}.{name}': {}",
-                aggregate.shown(origin)
-            );
+        let udp = UDP.into_iter().zip(&self.udp);
+        let udp = udp.filter(|(_, aggregate)| aggregate.is_used());
+        let counters: BTreeMap<_, _> = named(&self.counters).chain(udp).collect();
+        for (kind, series) in [('C', counters), ('S', named(&self.samples).collect())] {
+            for (name, aggregate) in series {
+                let all = aggregate.shown(origin);
+                let _ = writeln!(text, "[{time} +0000 UTC][{kind}] '{PREFIX}.{name}': {all}");
+            }
         }
     }
 }
 
-fn add(
-    map: &mut BTreeMap<Cow<'static, str>, Aggregate>,
-    name: Cow<'static, str>,
-    now: Time,
-    value: f64,
-) {
+fn named(series: &Series) -> impl Iterator<Item = (&str, &Aggregate)> {
+    series.iter().map(|(name, values)| (&**name, values))
+}
+
+fn add(map: &mut Series, name: Cow<'static, str>, now: Time, value: f64) {
     // Names that others invent must not keep out our own, which are literals.
     if map.len() < METRIC_NAMES_MAX || matches!(name, Cow::Borrowed(_)) || map.contains_key(&name) {
         map.entry(name).or_insert(Aggregate::NONE).add(now, value);

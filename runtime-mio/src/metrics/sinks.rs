@@ -10,13 +10,12 @@ use std::io::{self, Write};
 use std::mem;
 use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::thread;
+use std::sync::mpsc::{SyncSender, sync_channel};
 use std::time::Duration;
 
 use super::TelemetryOptions;
 use crate::limits::{METRIC_BATCHES_MAX, METRIC_PACKET_BYTES_MAX};
-use crate::os::address;
+use crate::os::{address, threads};
 
 /// Timeout for connecting to a server and for writing to it.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -33,24 +32,9 @@ impl Sinks {
     /// Starts the threads. Returns `None` if no server is configured. Unreachable servers are not
     /// reported.
     pub(crate) fn start(options: &TelemetryOptions) -> Option<Self> {
-        let mut senders = Vec::new();
-        for (name, addr, run) in [
-            (
-                "statsite",
-                &options.statsite,
-                statsite as fn(&str, &Receiver<Arc<str>>),
-            ),
-            ("statsd", &options.statsd, statsd),
-        ] {
-            let (sender, batches) = sync_channel::<Arc<str>>(METRIC_BATCHES_MAX);
-            let server = addr.clone();
-            let builder = thread::Builder::new()
-                .name(name.to_owned())
-                .stack_size(STACK_BYTES);
-            if !addr.is_empty() && builder.spawn(move || run(&server, &batches)).is_ok() {
-                senders.push(sender);
-            }
-        }
+        let statsite = start("statsite", &options.statsite, connect_tcp, write);
+        let statsd = start("statsd", &options.statsd, connect_udp, send);
+        let senders: Vec<_> = statsite.into_iter().chain(statsd).collect();
         (!senders.is_empty()).then_some(Self {
             pending: String::new(),
             senders,
@@ -70,27 +54,28 @@ impl Sinks {
     }
 }
 
-/// Sends batches as UDP packets. After a failure the name is resolved again.
-fn statsd(server: &str, batches: &Receiver<Arc<str>>) {
-    let mut open = None;
-    for batch in batches {
-        let result = match open.take() {
-            Some(socket) => Ok(socket),
-            None => connect_udp(server),
-        };
-        // After any error, the next batch opens a new socket.
-        open = result
-            .and_then(|socket| {
-                packets(&batch)
-                    .try_for_each(|packet| send(&socket, packet))
-                    .map(|()| socket)
-            })
-            .ok();
-    }
+/// Starts the thread for a server, if one is configured. It resolves the name and connects when
+/// there is something to send.
+fn start<S: 'static>(
+    name: &str,
+    server: &str,
+    connect: fn(SocketAddr) -> io::Result<S>,
+    send: fn(&S, &str) -> io::Result<()>,
+) -> Option<SyncSender<Arc<str>>> {
+    let server = (!server.is_empty()).then(|| server.to_owned())?;
+    let (sender, batches) = sync_channel::<Arc<str>>(METRIC_BATCHES_MAX);
+    let started = threads::spawn(name, STACK_BYTES, move || {
+        let mut open = None;
+        for batch in batches {
+            open = open.or_else(|| connect(address::resolve_with_port(&server).ok()?).ok());
+            // After any error, the next batch resolves the name again and opens a new socket.
+            open = open.filter(|socket| send(socket, &batch).is_ok());
+        }
+    });
+    started.is_ok().then_some(sender)
 }
 
-fn connect_udp(server: &str) -> io::Result<UdpSocket> {
-    let addr = resolve(server)?;
+fn connect_udp(addr: SocketAddr) -> io::Result<UdpSocket> {
     let any = if addr.is_ipv4() {
         "0.0.0.0:0"
     } else {
@@ -101,14 +86,18 @@ fn connect_udp(server: &str) -> io::Result<UdpSocket> {
     Ok(socket)
 }
 
-/// Sends a packet. `ConnectionRefused` refers to an earlier packet, so this one is sent again.
-fn send(socket: &UdpSocket, packet: &str) -> io::Result<()> {
-    match socket.send(packet.as_bytes()) {
-        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
-            socket.send(packet.as_bytes()).map(drop)
-        }
-        sent => sent.map(drop),
+/// Sends a batch as UDP packets. `ConnectionRefused` refers to an earlier packet, so the current
+/// one is sent again.
+fn send(socket: &UdpSocket, batch: &str) -> io::Result<()> {
+    for packet in packets(batch).map(str::as_bytes) {
+        match socket.send(packet) {
+            Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
+                socket.send(packet)?
+            }
+            sent => sent?,
+        };
     }
+    Ok(())
 }
 
 /// Splits a batch into packets of whole lines.
@@ -133,28 +122,15 @@ fn packets(batch: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Sends batches over TCP. It connects when there is something to send, and again after an error.
-fn statsite(server: &str, batches: &Receiver<Arc<str>>) {
-    let mut open = None;
-    for batch in batches {
-        let result = match open.take() {
-            Some(stream) => Ok(stream),
-            None => connect_tcp(server),
-        };
-        open = result
-            .and_then(|mut stream: TcpStream| stream.write_all(batch.as_bytes()).map(|()| stream))
-            .ok();
-    }
+/// Sends a batch over TCP.
+fn write(mut stream: &TcpStream, batch: &str) -> io::Result<()> {
+    stream.write_all(batch.as_bytes())
 }
 
-fn connect_tcp(server: &str) -> io::Result<TcpStream> {
-    let stream = TcpStream::connect_timeout(&resolve(server)?, PATIENCE)?;
+fn connect_tcp(addr: SocketAddr) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect_timeout(&addr, PATIENCE)?;
     stream.set_write_timeout(Some(PATIENCE))?;
     Ok(stream)
-}
-
-fn resolve(server: &str) -> io::Result<SocketAddr> {
-    address::resolve_with_port(server).map_err(io::Error::other)
 }
 
 #[cfg(test)]
@@ -251,7 +227,7 @@ mod tests {
         server.set_nonblocking(true).expect("does not block");
         let again = (0..100_000).find_map(|_| {
             flush(&mut sinks, "again\n");
-            thread::yield_now();
+            std::thread::yield_now();
             server.accept().ok()
         });
         assert!(again.is_some(), "no second connection");

@@ -3,6 +3,8 @@
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use socket2::{Domain, Socket, Type};
+
 use crate::os::interfaces::{self, is_shared};
 pub use crate::os::names::look_up;
 
@@ -106,11 +108,7 @@ fn service_port(services: &str, wanted: &str) -> Option<u16> {
 
 /// Returns `true` if the host has a network interface with this name.
 pub fn interface_exists(name: &str) -> bool {
-    let socket = rustix::net::socket(
-        rustix::net::AddressFamily::INET,
-        rustix::net::SocketType::DGRAM,
-        None,
-    );
+    let socket = Socket::new(Domain::IPV4, Type::DGRAM, None);
     socket.is_ok_and(|socket| rustix::net::netdevice::name_to_index(&socket, name).is_ok())
 }
 
@@ -145,21 +143,11 @@ fn choose(name: &str, ips: &[IpAddr], bind: IpAddr) -> Result<IpAddr, String> {
 /// Returns `true` if an address may be reachable from the internet. Unencrypted gossip then causes
 /// a warning.
 pub(crate) fn is_public(ip: IpAddr) -> bool {
-    match ip {
-        IpAddr::V4(ip) => {
-            !(ip.is_private()
-                || is_shared(ip)
-                || ip.is_loopback()
-                || ip.is_link_local()
-                || ip.is_unspecified())
-        }
-        IpAddr::V6(ip) => {
-            !(ip.is_unique_local()
-                || ip.is_loopback()
-                || ip.is_unicast_link_local()
-                || ip.is_unspecified())
-        }
-    }
+    let is_private = match ip {
+        IpAddr::V4(ip) => ip.is_private() || is_shared(ip),
+        IpAddr::V6(ip) => ip.is_unique_local(),
+    };
+    !(is_private || ip.is_loopback() || is_link_local(ip) || ip.is_unspecified())
 }
 
 const fn is_link_local(ip: IpAddr) -> bool {

@@ -29,10 +29,8 @@ impl Clock {
     /// before. The value grows when the machine is suspended, because only the boot-time clock
     /// counts that time.
     pub(crate) fn suspended(&self, now: Time) -> Duration {
-        let boot = clock_gettime(ClockId::Boottime);
-        let seconds = u64::try_from(boot.tv_sec).unwrap_or_default();
-        let nanos = u32::try_from(boot.tv_nsec).unwrap_or_default();
-        Duration::new(seconds, nanos).saturating_sub(now.since(Time::ZERO))
+        let boot = Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default();
+        boot.saturating_sub(now.since(Time::ZERO))
     }
 
     /// Returns the Unix time in nanoseconds, for metrics and the head of a recording.

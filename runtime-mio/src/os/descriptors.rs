@@ -3,13 +3,13 @@
 use std::io;
 use std::os::fd::RawFd;
 use std::process::{Child, Command};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::limits::DESCRIPTORS_KEPT;
+use crate::os::threads::Watched;
 
-static LIMIT: Mutex<Limit> = Mutex::new(Limit {
+static LIMIT: Watched<Limit> = Watched::new(Limit {
     given: None,
     starting: 0,
 });
@@ -21,29 +21,19 @@ struct Limit {
     starting: usize,
 }
 
-#[expect(clippy::disallowed_methods, reason = "held only for a moment")]
-fn lock() -> MutexGuard<'static, Limit> {
-    LIMIT.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Raises the limit of open files of this process to the maximum, as Go does for its programs,
 /// because each connection needs a descriptor. Event handlers get the old limit, because `select`
 /// fails above 1,024 files, and some programs close every descriptor that they could have.
 pub fn raise_descriptor_limit() {
     let given = getrlimit(Resource::Nofile);
-    lock().given = Some(given);
+    LIMIT.lock().given = Some(given);
     raise(given);
 }
 
 /// If this fails, the agent continues with the current limit.
-fn raise(given: Rlimit) {
-    let _ = setrlimit(
-        Resource::Nofile,
-        Rlimit {
-            current: given.maximum,
-            ..given
-        },
-    );
+fn raise(mut limit: Rlimit) {
+    limit.current = limit.maximum;
+    let _ = setrlimit(Resource::Nofile, limit);
 }
 
 /// Starts a process with the limit that this one was given. `newest` is a descriptor that was
@@ -54,18 +44,17 @@ fn raise(given: Rlimit) {
 #[expect(clippy::disallowed_methods, reason = "runs in the thread of a script")]
 pub(crate) fn spawn(command: &mut Command, newest: RawFd) -> io::Result<Child> {
     {
-        let mut limit = lock();
+        let mut limit = LIMIT.lock();
         limit.starting += 1;
         let needed = u64::try_from(newest).unwrap_or_default() + DESCRIPTORS_KEPT;
-        if let Some(given) = limit
-            .given
-            .filter(|given| given.current.is_some_and(|most| needed < most))
+        if let Some(given) = limit.given
+            && given.current.is_some_and(|most| needed < most)
         {
             let _ = setrlimit(Resource::Nofile, given);
         }
     }
     let child = command.spawn();
-    let mut limit = lock();
+    let mut limit = LIMIT.lock();
     limit.starting -= 1;
     if limit.starting == 0 {
         limit.given.into_iter().for_each(raise);

@@ -1,7 +1,7 @@
 //! Encodes and parses DNS messages for multicast discovery and for name servers (RFC 1035, 4;
 //! cli.md 3.10).
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::net::IpAddr;
 
 use crate::limits::{MDNS_ENTRIES_MAX, NAME_ADDRESSES_MAX};
 
@@ -82,6 +82,15 @@ pub(crate) struct Record {
     pub(crate) data: Data,
 }
 
+impl Record {
+    const fn address(&self) -> Option<IpAddr> {
+        match self.data {
+            Data::Address(ip) => Some(ip),
+            Data::Ptr(_) | Data::Srv { .. } | Data::Txt(_) => None,
+        }
+    }
+}
+
 /// A question.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Question {
@@ -144,28 +153,19 @@ pub(crate) struct Message {
 impl Message {
     /// Creates a query for the instances of a service.
     pub(crate) fn query(service: &DomainName) -> Self {
-        let question = Question {
-            name: service.clone(),
-            kind: TYPE_PTR,
-        };
-        Self {
-            id: 0,
-            is_response: false,
-            questions: vec![question],
-            records: Vec::new(),
-        }
+        Self::asking(0, service.clone(), TYPE_PTR)
     }
 
     /// Creates a query for the addresses of a host, for a name server. `id` must not be 0.
     pub(crate) fn host_query(id: u16, host: &DomainName, is_v6: bool) -> Self {
-        let question = Question {
-            name: host.clone(),
-            kind: if is_v6 { TYPE_AAAA } else { TYPE_A },
-        };
+        Self::asking(id, host.clone(), if is_v6 { TYPE_AAAA } else { TYPE_A })
+    }
+
+    fn asking(id: u16, name: DomainName, kind: u16) -> Self {
         Self {
             id,
             is_response: false,
-            questions: vec![question],
+            questions: vec![Question { name, kind }],
             records: Vec::new(),
         }
     }
@@ -187,29 +187,18 @@ impl Message {
             _ => RECURSION_DESIRED,
         };
         let count = |len: usize| u16::try_from(len).unwrap_or(u16::MAX);
-        let mut bytes = Vec::new();
-        for word in [
-            self.id,
-            flags,
-            count(self.questions.len()),
-            count(self.records.len()),
-            0,
-            0,
-        ] {
-            bytes.extend(word.to_be_bytes());
-        }
+        let words =
+            |words: &[u16]| Vec::from_iter(words.iter().flat_map(|word| word.to_be_bytes()));
+        let (questions, records) = (count(self.questions.len()), count(self.records.len()));
+        let mut bytes = words(&[self.id, flags, questions, records, 0, 0]);
         for question in &self.questions {
             bytes.extend(&question.name.0);
-            bytes.extend([question.kind, CLASS_IN].map(u16::to_be_bytes).concat());
+            bytes.extend(words(&[question.kind, CLASS_IN]));
         }
         for record in &self.records {
             let data = record.data.encode();
             bytes.extend(&record.name.0);
-            bytes.extend(
-                [record.data.kind(), CLASS_IN]
-                    .map(u16::to_be_bytes)
-                    .concat(),
-            );
+            bytes.extend(words(&[record.data.kind(), CLASS_IN]));
             bytes.extend(TTL.to_be_bytes());
             bytes.extend(count(data.len()).to_be_bytes());
             bytes.extend(data);
@@ -225,22 +214,12 @@ impl Message {
     /// Parses a message, but at most this many of its records.
     fn parse_up_to(records_max: usize, bytes: &[u8]) -> Option<Self> {
         let mut reader = Reader { bytes, at: 0 };
-        let [id, flags, questions, answers, authorities, additional] =
-            [(); 6].map(|()| reader.word());
-        let mut message = Self {
-            id: id?,
-            is_response: flags? & RESPONSE != 0,
-            questions: vec![],
-            records: vec![],
-        };
-        let (questions, records) = (
-            questions?,
-            [answers?, authorities?, additional?]
-                .map(usize::from)
-                .iter()
-                .sum(),
-        );
-        if usize::from(questions) > MDNS_ENTRIES_MAX {
+        let mut message = Self::answer(reader.word()?, Vec::new());
+        message.is_response = reader.word()? & RESPONSE != 0;
+        let mut count = || reader.word().map(usize::from);
+        // Records come in three sections: answers, authorities and additional ones.
+        let (questions, records) = (count()?, count()? + count()? + count()?);
+        if questions > MDNS_ENTRIES_MAX {
             return None;
         }
         for _ in 0..questions {
@@ -259,10 +238,7 @@ impl Message {
     }
 
     /// Returns the addresses and ports of the instances of `service`. IPv4 addresses are preferred.
-    pub(crate) fn instances<'a>(
-        &'a self,
-        service: &'a DomainName,
-    ) -> impl Iterator<Item = (IpAddr, u16)> + 'a {
+    pub(crate) fn instances(&self, service: &DomainName) -> impl Iterator<Item = (IpAddr, u16)> {
         self.records
             .iter()
             .filter(|record| record.name.is_in(service))
@@ -273,25 +249,12 @@ impl Message {
     }
 
     fn address(&self, host: &DomainName) -> Option<IpAddr> {
-        let mut addresses = self
-            .records
-            .iter()
-            .filter(|record| record.name == *host)
-            .filter_map(|record| {
-                match &record.data {
-                    // A link-local address is not usable without its interface.
-                    Data::Address(IpAddr::V6(ip)) if ip.is_unicast_link_local() => None,
-                    Data::Address(ip) => Some(*ip),
-                    Data::Ptr(_) | Data::Srv { .. } | Data::Txt(_) => None,
-                }
-            });
-        let first = addresses.next()?;
-        Some(
-            std::iter::once(first)
-                .chain(addresses)
-                .find(IpAddr::is_ipv4)
-                .unwrap_or(first),
-        )
+        let records = self.records.iter().filter(|record| record.name == *host);
+        records
+            .filter_map(Record::address)
+            // A link-local address is not usable without its interface.
+            .filter(|ip| !matches!(ip, IpAddr::V6(ip) if ip.is_unicast_link_local()))
+            .min_by_key(IpAddr::is_ipv6)
     }
 }
 
@@ -304,20 +267,10 @@ pub(crate) fn addresses(answer: &[u8], id: u16) -> Vec<IpAddr> {
     if let Some(others) = answer.get_mut(8..12) {
         others.fill(0);
     }
-    let message =
-        Message::parse_up_to(NAME_ADDRESSES_MAX, &answer).filter(|message| message.id == id);
-    let records = message
-        .filter(|message| message.is_response)
-        .map(|message| message.records)
-        .unwrap_or_default();
-    let address = |record: Record| {
-        if let Data::Address(ip) = record.data {
-            Some(ip)
-        } else {
-            None
-        }
-    };
-    records.into_iter().filter_map(address).collect()
+    Message::parse_up_to(NAME_ADDRESSES_MAX, &answer)
+        .filter(|message| message.id == id && message.is_response)
+        .map(|message| message.records.iter().filter_map(Record::address).collect())
+        .unwrap_or_default()
 }
 
 /// Parses a multicast DNS packet and encodes it again. Returns the new packet and the number of
@@ -408,12 +361,10 @@ impl<'a> Reader<'a> {
                 let [len] = self.array()?;
                 self.take(len.into()).map(|line| Data::Txt(line.to_vec()))
             }
-            TYPE_A => self
-                .array::<4>()
-                .map(|octets| Data::Address(Ipv4Addr::from(octets).into())),
+            TYPE_A => self.array::<4>().map(|octets| Data::Address(octets.into())),
             TYPE_AAAA => self
                 .array::<16>()
-                .map(|octets| Data::Address(Ipv6Addr::from(octets).into())),
+                .map(|octets| Data::Address(octets.into())),
             _ => None,
         };
         let fits = self.at <= end;

@@ -1,4 +1,4 @@
-//! System errors in Go's words.
+//! System errors: their texts in Go's words, and those that only ask for another attempt.
 
 use std::io::{self, ErrorKind};
 
@@ -29,6 +29,18 @@ pub(crate) fn lower_first(text: &str) -> String {
     chars.next().map_or_else(String::new, |first| {
         first.to_lowercase().chain(chars).collect()
     })
+}
+
+/// Reads or writes without blocking, again after a signal. Returns `None` if the socket or pipe is
+/// not ready.
+pub(crate) fn attempt(mut call: impl FnMut() -> io::Result<usize>) -> io::Result<Option<usize>> {
+    loop {
+        match call() {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(None),
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            done => return done.map(Some),
+        }
+    }
 }
 
 #[cfg(test)]

@@ -136,10 +136,8 @@ fn default_route(routes: &str, has_gateway: bool) -> Option<&str> {
 fn is_private(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => {
-            ip.is_private()
-                || is_shared(ip)
-                || in_v4(ip, [192, 88, 99, 0], 24)
-                || in_v4(ip, [198, 18, 0, 0], 15)
+            let is_special = matches!(ip.octets(), [192, 88, 99, _] | [198, 18 | 19, ..]);
+            ip.is_private() || is_shared(ip) || is_special
         }
         IpAddr::V6(ip) => match ip.segments() {
             [0x2001, 0x0db8, ..] | [0x2001, 0x0010..=0x001f, ..] => false,
@@ -151,14 +149,9 @@ fn is_private(ip: IpAddr) -> bool {
     }
 }
 
-fn in_v4(ip: Ipv4Addr, network: [u8; 4], prefix: u32) -> bool {
-    (ip.to_bits() ^ Ipv4Addr::from(network).to_bits()).leading_zeros() >= prefix
-}
-
 /// Returns `true` for 100.64.0.0/10, the shared address space of carriers.
 pub(crate) const fn is_shared(ip: Ipv4Addr) -> bool {
-    let [first, second, ..] = ip.octets();
-    first == 100 && second & 0xc0 == 64
+    matches!(ip.octets(), [100, 64..=127, ..])
 }
 
 #[cfg(test)]

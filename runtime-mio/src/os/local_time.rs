@@ -29,11 +29,10 @@ impl Zone {
     #[expect(clippy::disallowed_methods, reason = "runs only at the start")]
     pub(crate) fn load(tz: Option<&str>) -> Self {
         let read = |path: &Path| {
-            let small = fs::metadata(path).is_ok_and(|meta| meta.len() <= FILE_BYTES_MAX);
-            small
-                .then(|| fs::read(path).ok())
-                .flatten()
-                .and_then(|bytes| TimeZone::from_tz_data(&bytes).ok())
+            if fs::metadata(path).ok()?.len() > FILE_BYTES_MAX {
+                return None;
+            }
+            TimeZone::from_tz_data(&fs::read(path).ok()?).ok()
         };
         let zone = match tz.map(|tz| tz.strip_prefix(':').unwrap_or(tz)) {
             None => read(Path::new("/etc/localtime")),
@@ -64,21 +63,8 @@ pub(crate) struct Stamp(UtcDateTime);
 
 impl fmt::Display for Stamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self(date) = self;
-        write!(
-            f,
-            "{:04}/{:02}/{:02} ",
-            date.year(),
-            date.month(),
-            date.month_day()
-        )?;
-        write!(
-            f,
-            "{:02}:{:02}:{:02}",
-            date.hour(),
-            date.minute(),
-            date.second()
-        )
+        let (year, month, day) = (self.0.year(), self.0.month(), self.0.month_day());
+        write!(f, "{year:04}/{month:02}/{day:02} {}", self.time_of_day())
     }
 }
 
@@ -94,21 +80,14 @@ impl Stamp {
         const MONTHS: [&str; 12] = [
             "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
         ];
-        let Self(date) = self;
-        fmt::from_fn(move |f| {
-            let month = MONTHS
-                .get(usize::from(date.month()).wrapping_sub(1))
-                .copied()
-                .unwrap_or_default();
-            write!(
-                f,
-                "{month} {:>2} {:02}:{:02}:{:02}",
-                date.month_day(),
-                date.hour(),
-                date.minute(),
-                date.second()
-            )
-        })
+        // Months count from 1 to 12.
+        let month = MONTHS[usize::from(self.0.month()) - 1];
+        format!("{month} {:>2} {}", self.0.month_day(), self.time_of_day())
+    }
+
+    fn time_of_day(self) -> impl fmt::Display {
+        let (hour, minute, second) = (self.0.hour(), self.0.minute(), self.0.second());
+        fmt::from_fn(move |f| write!(f, "{hour:02}:{minute:02}:{second:02}"))
     }
 }
 

@@ -15,6 +15,7 @@ pub(crate) mod pause;
 #[cfg(feature = "daemon")]
 pub(crate) mod signals;
 pub(crate) mod sockets;
+pub(crate) mod threads;
 pub(crate) mod tokens;
 
 /// Waits up to 10 s for an event. Other tests of the process cause signals, which interrupt a poll.

@@ -34,21 +34,13 @@ pub fn look_up(host: &str, port: u16) -> Result<Box<[SocketAddr]>, String> {
             .into_iter()
             .chain(padded.flatten().map(IpAddr::from));
         let found: Box<[_]> = ips.map(|ip| SocketAddr::new(ip, port)).collect();
-        let cure = if padded.is_some() {
-            ". Remove the leading zeros"
-        } else {
-            ""
-        };
-        return if found.is_empty() {
-            Err(format!("lookup {host}: {NO_SUCH_HOST}{cure}"))
-        } else {
-            Ok(found)
-        };
+        if !found.is_empty() {
+            return Ok(found);
+        }
+        let cure = padded.map_or("", |_| ". Remove the leading zeros");
+        return Err(format!("lookup {host}: {NO_SUCH_HOST}{cure}"));
     }
-    let reason = match (host, port)
-        .to_socket_addrs()
-        .map(Iterator::collect::<Box<[_]>>)
-    {
+    let reason = match (host, port).to_socket_addrs().map(Box::<[_]>::from_iter) {
         Ok(found) if !found.is_empty() => return Ok(found),
         Ok(_) => NO_SUCH_HOST.to_owned(),
         Err(error) => match os_error(&error).strip_prefix("failed to lookup address information: ")

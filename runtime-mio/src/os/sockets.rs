@@ -52,14 +52,8 @@ impl Gossip {
         } else {
             1
         };
-        let mut last = Self::try_open(bind);
-        for _ in 1..tries {
-            if last.is_ok() {
-                break;
-            }
-            last = Self::try_open(bind);
-        }
-        last
+        let early = (1..tries).find_map(|_| Self::try_open(bind).ok());
+        early.map_or_else(|| Self::try_open(bind), Ok)
     }
 
     fn try_open(bind: SocketAddr) -> Result<Self, (ErrorKind, String)> {
@@ -119,37 +113,29 @@ fn datagrams(addr: SocketAddr) -> Result<UdpSocket, ListenError> {
 fn open(addr: SocketAddr, kind: Type, protocol: Protocol) -> Result<Socket, ListenError> {
     if addr.ip().is_unspecified() {
         let any = SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), addr.port());
-        match open_one(any, kind, protocol, true) {
+        match open_one(any, kind, protocol) {
             Err(ListenError(_, error)) if addr.is_ipv4() && lacks_ipv6(&error) => {}
             result => return result,
         }
     }
-    open_one(addr, kind, protocol, false)
+    open_one(addr, kind, protocol)
 }
 
 fn lacks_ipv6(error: &io::Error) -> bool {
     use rustix::io::Errno;
-    let number = error.raw_os_error();
-    [
-        Errno::AFNOSUPPORT,
-        Errno::ADDRNOTAVAIL,
-        Errno::PROTONOSUPPORT,
-    ]
-    .iter()
-    .any(|no| number == Some(no.raw_os_error()))
+    matches!(
+        Errno::from_io_error(error),
+        Some(Errno::AFNOSUPPORT | Errno::ADDRNOTAVAIL | Errno::PROTONOSUPPORT)
+    )
 }
 
-fn open_one(
-    addr: SocketAddr,
-    kind: Type,
-    protocol: Protocol,
-    both: bool,
-) -> Result<Socket, ListenError> {
+fn open_one(addr: SocketAddr, kind: Type, protocol: Protocol) -> Result<Socket, ListenError> {
     let call = |name: &'static str| move |error| ListenError(name, error);
     let domain = Domain::for_address(addr);
     let socket = Socket::new(domain, kind, Some(protocol)).map_err(call("socket"))?;
     socket.set_nonblocking(true).map_err(call("fcntl"))?;
     if domain == Domain::IPV6 {
+        let both = addr.ip().is_unspecified();
         socket.set_only_v6(!both).map_err(call("setsockopt"))?;
     }
     if kind == Type::STREAM {

@@ -1,6 +1,8 @@
 //! Maps mio tokens to event sources.
 
-use mio::Token;
+use std::io;
+
+use mio::{Interest, Registry, Token, event};
 use villein_core::io::StreamId;
 
 /// A source of readiness events.
@@ -54,6 +56,12 @@ impl Source {
             Self::Script(id) => FIRST + KINDS * id as usize + 2,
             Self::HttpClient(id) => FIRST + KINDS * id as usize + 3,
         })
+    }
+
+    /// Registers a connection as this source, for reading and writing.
+    pub(crate) fn watch(self, socket: &mut dyn event::Source, poll: &Registry) -> io::Result<()> {
+        let interest = Interest::READABLE | Interest::WRITABLE;
+        poll.register(socket, self.token(), interest)
     }
 
     /// Returns the source for a token. Returns `None` for an unassigned token.

@@ -106,13 +106,8 @@ pub(crate) struct DurableError {
 impl fmt::Display for DurableError {
     /// Formats the error as Go does: operation, path, reason.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{} {}: {}",
-            self.operation.name(),
-            self.path.display(),
-            os_error(&self.source)
-        )
+        let (operation, path) = (self.operation.name(), self.path.display());
+        write!(f, "{operation} {path}: {}", os_error(&self.source))
     }
 }
 
@@ -191,14 +186,9 @@ pub(crate) fn replace<D: Disk>(
         return Operation::Write.on(path, write_all(disk, &mut device, content));
     }
     let beside = &beside(path);
-    let written = write_beside(
-        disk,
-        beside,
-        content,
-        old.map(|old| (old, path.as_path())),
-        mode,
-    )
-    .and_then(|()| Operation::Rename.on(path, disk.rename(beside, path)));
+    let like = old.map(|old| (old, path.as_path()));
+    let written = write_beside(disk, beside, content, like, mode)
+        .and_then(|()| Operation::Rename.on(path, disk.rename(beside, path)));
     if let Err(error) = written {
         if error.operation != Operation::Open && error.operation != Operation::Remove {
             // The first error is returned. A file that cannot be removed now is removed by the next
@@ -209,7 +199,9 @@ pub(crate) fn replace<D: Disk>(
             && takes_no_other(disk, path, &error)
             && let Ok(mut file) = disk.open(path)
         {
-            return overwrite(disk, &mut file, path, content);
+            Operation::Truncate.on(path, disk.truncate(&mut file, 0))?;
+            Operation::Write.on(path, write_all(disk, &mut file, content))?;
+            return Operation::Sync.on(path, disk.sync(&mut file));
         }
         return Err(error);
     }
@@ -235,17 +227,6 @@ fn takes_no_other<D: Disk>(disk: &mut D, path: &Path, error: &DurableError) -> b
         | Operation::Sync
         | Operation::SyncDirectory => false,
     }
-}
-
-fn overwrite<D: Disk>(
-    disk: &mut D,
-    file: &mut D::File,
-    path: &Path,
-    content: &[u8],
-) -> Result<(), DurableError> {
-    Operation::Truncate.on(path, disk.truncate(file, 0))?;
-    Operation::Write.on(path, write_all(disk, file, content))?;
-    Operation::Sync.on(path, disk.sync(file))
 }
 
 /// A file that records are appended to.
@@ -297,29 +278,22 @@ impl<D: Disk> AppendFile<D> {
         if self.torn {
             self.cut_back()?;
         }
+        self.write(records).inspect_err(|_| {
+            self.torn = true;
+            let _ = self.cut_back();
+        })
+    }
+
+    fn write(&mut self, records: &[u8]) -> Result<(), DurableError> {
         let path = &self.path;
-        let written = Operation::Write
-            .on(path, write_all(&mut self.disk, &mut self.file, records))
-            .and_then(|()| Operation::Sync.on(path, self.disk.sync_data(&mut self.file)))
-            .and_then(|()| {
-                if self.nameless {
-                    sync_parent(&mut self.disk, path)
-                } else {
-                    Ok(())
-                }
-            });
-        match written {
-            Ok(()) => {
-                self.nameless = false;
-                self.len = self.len.saturating_add(records.len() as u64);
-                Ok(())
-            }
-            Err(error) => {
-                self.torn = true;
-                let _ = self.cut_back();
-                Err(error)
-            }
+        Operation::Write.on(path, write_all(&mut self.disk, &mut self.file, records))?;
+        Operation::Sync.on(path, self.disk.sync_data(&mut self.file))?;
+        if self.nameless {
+            sync_parent(&mut self.disk, path)?;
         }
+        self.nameless = false;
+        self.len = self.len.saturating_add(records.len() as u64);
+        Ok(())
     }
 
     fn cut_back(&mut self) -> Result<(), DurableError> {

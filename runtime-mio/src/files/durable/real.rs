@@ -47,7 +47,13 @@ impl Disk for RealDisk {
 
     fn attributes(&mut self, path: &Path) -> io::Result<Option<Attributes>> {
         match fs::metadata(path) {
-            Ok(found) => Ok(Some(attributes(&found))),
+            Ok(found) => Ok(Some(Attributes {
+                regular: found.is_file(),
+                mode: found.mode() & 0o7777,
+                uid: found.uid(),
+                gid: found.gid(),
+                len: found.len(),
+            })),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         }
@@ -75,11 +81,14 @@ impl Disk for RealDisk {
         wanted: Attributes,
         like: &Path,
     ) -> io::Result<()> {
-        let has = attributes(&file.metadata()?);
-        if (has.uid, has.gid) != (wanted.uid, wanted.gid) {
+        let has = file.metadata()?;
+        if (has.uid(), has.gid()) != (wanted.uid, wanted.gid) {
             // Only root can change the owner, but every user can set a group that they belong to.
             let both = fchown(&*file, Some(wanted.uid), Some(wanted.gid));
-            permitted(both.or_else(|_| fchown(&*file, None, Some(wanted.gid))))?;
+            match both.or_else(|_| fchown(&*file, None, Some(wanted.gid))) {
+                Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
+                changed => changed?,
+            }
         }
         let is_same_group = file.metadata()?.gid() == wanted.gid;
         let list = if is_same_group {
@@ -154,16 +163,6 @@ fn check_owner(owner: u32, directory: &Path) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::PermissionDenied, why))
 }
 
-fn attributes(found: &fs::Metadata) -> Attributes {
-    Attributes {
-        regular: found.is_file(),
-        mode: found.mode() & 0o7777,
-        uid: found.uid(),
-        gid: found.gid(),
-        len: found.len(),
-    }
-}
-
 /// Extended attribute with the POSIX access list: permissions of further users and groups. If there
 /// is a list, the mode's group bits are the upper bound for them, and the group's own permissions
 /// are in the list.
@@ -174,15 +173,10 @@ const ACCESS_LIST_BYTES_MAX: usize = 64 << 10;
 fn copy_access_list(from: &Path, to: &File) -> io::Result<()> {
     let mut list = vec![0; ACCESS_LIST_BYTES_MAX];
     match getxattr(from, ACCESS_LIST, &mut list[..]) {
-        Ok(len) => Ok(fsetxattr(
-            to,
-            ACCESS_LIST,
-            list.get(..len).unwrap_or_default(),
-            XattrFlags::empty(),
-        )?),
-        Err(Errno::NODATA | Errno::OPNOTSUPP) => remove_access_list(to),
-        Err(error) => Err(error.into()),
+        Err(Errno::NODATA | Errno::OPNOTSUPP) => return remove_access_list(to),
+        len => list.truncate(len?),
     }
+    Ok(fsetxattr(to, ACCESS_LIST, &list, XattrFlags::empty())?)
 }
 
 /// Removes the access list, which a new file may inherit from its directory.
@@ -197,13 +191,6 @@ fn remove_access_list(file: &File) -> io::Result<()> {
 const fn without_group(mode: u32) -> u32 {
     const GROUP: u32 = 0o070;
     mode & (!GROUP | (mode << 3 & GROUP))
-}
-
-fn permitted(result: io::Result<()>) -> io::Result<()> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
-        other => other,
-    }
 }
 
 /// Ignores `InvalidInput`, which fsync(2) returns for devices, pipes and the directories of some

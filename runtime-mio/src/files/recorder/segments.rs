@@ -108,12 +108,11 @@ impl Segments {
     fn delete_oldest(&mut self, current: u64) -> io::Result<()> {
         self.undeletable = 0;
         let mut sized = Vec::new();
-        for (_, path) in segments(&self.options.directory)?
-            .into_iter()
-            .filter(|(number, _)| *number != current)
-        {
+        for (number, path) in segments(&self.options.directory)? {
             // Ignores segments that have been deleted meanwhile.
-            if let Ok(file) = std::fs::symlink_metadata(&path) {
+            if number != current
+                && let Ok(file) = std::fs::symlink_metadata(&path)
+            {
                 sized.push((file.len(), path));
             }
         }

@@ -357,7 +357,7 @@ fn the_input_of_a_core_that_hangs_or_panics_is_there() {
         stimulus: Stimulus::Entropy { bytes: [byte; 32] },
     };
     assert_eq!(recorder.input(&node, &entropy(1)), None);
-    let clock = crate::os::clock::Clock::start();
+    let clock = Clock::start();
     while std::fs::metadata(&path).expect("it is there").len() == before {
         assert!(clock.now() < Time::ZERO + PATIENCE, "it is not written");
         std::thread::yield_now();

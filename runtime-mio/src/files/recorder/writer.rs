@@ -3,11 +3,11 @@
 use std::collections::VecDeque;
 use std::io;
 use std::mem;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::thread;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::segments::{Job, Segments};
+use crate::os::threads::{self, Watched};
 
 /// Stack size of the writing thread.
 const STACK_BYTES: usize = 128 << 10;
@@ -17,13 +17,9 @@ const HANDLING_MAX: Duration = Duration::from_secs(1);
 
 /// A queue of jobs for the writing thread. When it is dropped, the thread writes all queued jobs
 /// and ends.
-pub(super) struct Writer(Arc<Shared>);
-
-struct Shared {
-    state: Mutex<State>,
-    /// Notified when a job is queued or done.
-    changed: Condvar,
-}
+///
+/// The state is notified when a job is queued or done.
+pub(super) struct Writer(Arc<Watched<State>>);
 
 #[derive(Default)]
 struct State {
@@ -50,6 +46,10 @@ pub(super) struct Report {
 }
 
 impl State {
+    const fn is_written(&self) -> bool {
+        self.jobs == 0 && (!self.is_closing || self.current.is_empty())
+    }
+
     fn push(&mut self, job: Job) {
         if self.report.failure.is_some() {
             return;
@@ -67,15 +67,9 @@ impl State {
 
 impl Writer {
     pub(super) fn start(segments: Segments) -> io::Result<Self> {
-        let shared = Arc::new(Shared {
-            state: Mutex::default(),
-            changed: Condvar::new(),
-        });
+        let shared = Arc::default();
         let writer = Self(Arc::clone(&shared));
-        thread::Builder::new()
-            .name("recorder".to_owned())
-            .stack_size(STACK_BYTES)
-            .spawn(move || shared.run(segments))?;
+        threads::spawn("recorder", STACK_BYTES, move || run(&shared, segments))?;
         Ok(writer)
     }
 
@@ -87,7 +81,7 @@ impl Writer {
 
     pub(super) fn push(&self, job: Job) {
         self.0.lock().push(job);
-        self.0.changed.notify_all();
+        self.0.notify();
     }
 
     /// Holds the record of an input that the core is about to handle.
@@ -107,26 +101,20 @@ impl Writer {
         let record = shorter.unwrap_or(record);
         let bytes = record.len();
         state.push(Job::Append(record));
-        self.0.changed.notify_all();
+        self.0.notify();
         bytes
     }
 
     /// Waits up to `timeout` until everything is written. Returns `true` if it is.
     #[expect(clippy::disallowed_methods, reason = "runs only at the end")]
     pub(super) fn drain(&self, timeout: Duration) -> bool {
-        let is_busy =
-            |state: &mut State| state.jobs > 0 || state.is_closing && !state.current.is_empty();
-        let waited = self
-            .0
-            .changed
-            .wait_timeout_while(self.0.lock(), timeout, is_busy);
-        !waited.unwrap_or_else(PoisonError::into_inner).1.timed_out()
+        self.0.wait(timeout, State::is_written).is_written()
     }
 
     /// Makes the thread end after the last record, including that of an input still being handled.
     pub(super) fn close(&self) {
         self.0.lock().is_closing = true;
-        self.0.changed.notify_all();
+        self.0.notify();
     }
 }
 
@@ -136,51 +124,36 @@ impl Drop for Writer {
     }
 }
 
-impl Shared {
-    /// Ignores lock poisoning, because a panic cannot leave the state inconsistent.
-    #[expect(clippy::disallowed_methods, reason = "held only for a moment")]
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    #[expect(clippy::disallowed_methods, reason = "waits in the recorder's thread")]
-    fn run(&self, mut segments: Segments) {
-        let mut state = self.lock();
-        loop {
-            if let Some(job) = state.waiting.pop_front() {
-                drop(state);
-                let written = segments.write(&job);
-                state = self.lock();
-                state.jobs -= 1;
-                state.appended -= job.appended();
-                if let Err(error) = written {
-                    state.waiting.clear();
-                    (state.jobs, state.appended) = (0, 0);
-                    state.report.failure = Some(error);
-                } else if matches!(job, Job::Begin(..)) {
-                    state.report.has_begun = true;
-                }
-                state.report.warning = segments
-                    .warning
-                    .take()
-                    .or_else(|| state.report.warning.take());
-                self.changed.notify_all();
-                continue;
+/// Writes the queued jobs until the writer is closed.
+#[expect(clippy::disallowed_methods, reason = "waits in the recorder's thread")]
+fn run(shared: &Watched<State>, mut segments: Segments) {
+    let has_work = |state: &State| state.is_closing || !state.waiting.is_empty();
+    loop {
+        let mut state = shared.wait(HANDLING_MAX, has_work);
+        let Some(job) = state.waiting.pop_front() else {
+            let current = mem::take(&mut state.current);
+            if !current.is_empty() {
+                state.push(Job::Append(current));
+            } else if state.is_closing {
+                return;
             }
-            let is_idle = |state: &mut State| state.waiting.is_empty() && !state.is_closing;
-            let waited = self
-                .changed
-                .wait_timeout_while(state, HANDLING_MAX, is_idle);
-            let (next, timeout) = waited.unwrap_or_else(PoisonError::into_inner);
-            state = next;
-            if state.waiting.is_empty() && (timeout.timed_out() || state.is_closing) {
-                let current = mem::take(&mut state.current);
-                if !current.is_empty() {
-                    state.push(Job::Append(current));
-                } else if state.is_closing {
-                    return;
-                }
-            }
+            continue;
+        };
+        drop(state);
+        let written = segments.write(&job);
+        let mut state = shared.lock();
+        state.jobs -= 1;
+        state.appended -= job.appended();
+        if let Err(error) = written {
+            state.waiting.clear();
+            (state.jobs, state.appended) = (0, 0);
+            state.report.failure = Some(error);
+        } else if matches!(job, Job::Begin(..)) {
+            state.report.has_begun = true;
         }
+        if let Some(warning) = segments.warning.take() {
+            state.report.warning = Some(warning);
+        }
+        shared.notify();
     }
 }

@@ -1,0 +1,51 @@
+//! Threads for work that can block, and the state that they share with the loop.
+
+use std::io;
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread::{Builder, JoinHandle};
+use std::time::Duration;
+
+/// Starts a thread with a name and a stack of this size.
+pub(crate) fn spawn(
+    name: &str,
+    stack_bytes: usize,
+    work: impl FnOnce() + Send + 'static,
+) -> io::Result<JoinHandle<()>> {
+    let builder = Builder::new().name(name.to_owned());
+    builder.stack_size(stack_bytes).spawn(work)
+}
+
+/// State that several threads change, and whose changes they can wait for. Nobody holds its lock
+/// during a call that can block, so the loop may take it. `clippy.toml` forbids the waits.
+#[derive(Default)]
+pub(crate) struct Watched<T> {
+    state: Mutex<T>,
+    changed: Condvar,
+}
+
+#[expect(clippy::disallowed_methods, reason = "callers that wait say why")]
+impl<T> Watched<T> {
+    pub(crate) const fn new(state: T) -> Self {
+        Self {
+            state: Mutex::new(state),
+            changed: Condvar::new(),
+        }
+    }
+
+    /// Locks the state. A panic cannot leave it inconsistent, so a poisoned lock is used as it is.
+    pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Wakes the threads that wait for a change.
+    pub(crate) fn notify(&self) {
+        self.changed.notify_all();
+    }
+
+    /// Waits until the state is ready, for `timeout` at most. Returns it in both cases.
+    pub(crate) fn wait(&self, timeout: Duration, ready: impl Fn(&T) -> bool) -> MutexGuard<'_, T> {
+        let waits = |state: &mut T| !ready(state);
+        let waited = self.changed.wait_timeout_while(self.lock(), timeout, waits);
+        waited.unwrap_or_else(PoisonError::into_inner).0
+    }
+}
