@@ -11,7 +11,6 @@ pub(crate) mod text;
 use std::collections::VecDeque;
 use std::fmt::{self, Write as _};
 use std::io::ErrorKind;
-use std::panic::Location;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -146,12 +145,7 @@ impl Journal {
     /// site share a rate limit (`log/pace.rs`).
     #[track_caller]
     pub(crate) fn log(&mut self, level: Level, text: fmt::Arguments<'_>) {
-        self.log_at(
-            (Kind::Place(Location::caller()), Pace::of_level(level)),
-            level,
-            1,
-            text,
-        );
+        self.log_at(Pace::of_level(level).here(), level, 1, text);
     }
 
     #[track_caller]
@@ -174,26 +168,17 @@ impl Journal {
         self.log(Level::Debug, text);
     }
 
-    /// Same as [`Journal::log`], for lines about connecting clients.
+    /// Same as [`Journal::info`], for lines about connecting clients.
     #[track_caller]
-    pub(crate) fn log_visit(&mut self, level: Level, text: fmt::Arguments<'_>) {
-        self.log_at(
-            (Kind::Place(Location::caller()), Pace::VISIT),
-            level,
-            1,
-            text,
-        );
+    pub(crate) fn log_visit(&mut self, text: fmt::Arguments<'_>) {
+        self.log_at(Pace::VISIT.here(), Level::Info, 1, text);
     }
 
     /// Same as [`Journal::log`], for text with line breaks of its own.
     #[track_caller]
     pub(crate) fn log_lines(&mut self, level: Level, breaks: Breaks, text: fmt::Arguments<'_>) {
-        self.log_text(
-            (Kind::Place(Location::caller()), Pace::of_level(level)),
-            level,
-            1,
-            LogText(text, breaks),
-        );
+        let kind = Pace::of_level(level).here();
+        self.log_text(kind, level, 1, LogText(text, breaks));
     }
 
     /// Same as [`Journal::log`], for a log record of the core.
@@ -222,11 +207,9 @@ impl Journal {
     }
 
     fn log_text(&mut self, kind: (Kind, Pace), level: Level, count: u64, text: LogText<'_>) {
-        if self
-            .paces
-            .take(kind, Clock::wall(), level, count, format_args!("{text}"))
-        {
-            self.write_one_of(level, count.saturating_sub(1), format_args!("{text}"));
+        let text = format_args!("{text}");
+        if self.paces.take(kind, Clock::wall(), level, count, text) {
+            self.write_one_of(level, count.saturating_sub(1), text);
         }
     }
 
@@ -234,7 +217,7 @@ impl Journal {
     /// `false`, and the caller keeps the sum.
     #[track_caller]
     pub(crate) fn log_sum(&mut self, level: Level, text: fmt::Arguments<'_>) -> bool {
-        let kind = (Kind::Place(Location::caller()), Pace::of_level(level));
+        let kind = Pace::of_level(level).here();
         let has_room = self.has_room(kind);
         if has_room {
             self.log_at(kind, level, 1, text);
@@ -303,13 +286,10 @@ impl Journal {
 
     /// Returns a line in the form of the output, with a line break.
     fn form(&mut self, level: Level, mut line: String) -> String {
-        match self.format {
-            LogFormat::Text => {}
-            #[cfg(feature = "daemon")]
-            LogFormat::Json => {
-                let text = line.split_once("] ").map_or("", |(_, text)| text);
-                line = json::line(self.second.0, level, text, self.record.take());
-            }
+        #[cfg(feature = "daemon")]
+        if self.format == LogFormat::Json {
+            let text = line.split_once("] ").map_or("", |(_, text)| text);
+            line = json::line(self.second.0, level, text, self.record.take());
         }
         if self.has_priorities {
             line = with_priority(level, &line);
@@ -330,14 +310,10 @@ impl Journal {
     /// Keeps a line in memory. If there is no room, it replaces the oldest ones.
     fn keep(&mut self, level: Level, text: &str) {
         let mut room = String::new();
-        while self.lines.len() >= LOG_LINES_MAX
-            || (self.bytes + text.len() > LOG_BYTES_MAX && !self.lines.is_empty())
+        while (self.lines.len() >= LOG_LINES_MAX || self.bytes + text.len() > LOG_BYTES_MAX)
+            && let Some(oldest) = self.lines.pop_front()
         {
-            room = self
-                .lines
-                .pop_front()
-                .map(|line| line.text)
-                .unwrap_or_default();
+            room = oldest.text;
             self.bytes -= room.len();
             self.first += 1;
         }
@@ -386,9 +362,7 @@ impl Journal {
     fn put(&mut self, text: &str) {
         let is_taken = self.tell_lost() && self.outlet.put(text);
         if !is_taken {
-            self.lost = self
-                .lost
-                .saturating_add(text.bytes().filter(|byte| *byte == b'\n').count());
+            self.lost = self.lost.saturating_add(text.matches('\n').count());
         }
     }
 
@@ -463,10 +437,7 @@ fn with_priority(level: Level, record: &str) -> String {
         Level::Warn => "<4>",
         Level::Err => "<3>",
     };
-    format!(
-        "{priority}{}",
-        record.replace('\n', &format!("\n{priority}"))
-    )
+    priority.to_owned() + &record.replace('\n', &format!("\n{priority}"))
 }
 
 /// Truncates a line to `bytes`, and appends how many bytes were removed.

@@ -30,14 +30,11 @@ pub(crate) enum Kind {
 impl Kind {
     /// The kind of a record.
     pub(crate) fn of(log: &Log) -> Self {
-        Self::Core(
-            std::mem::discriminant(log),
-            if let Log::Dropped(what, _) = log {
-                what
-            } else {
-                ""
-            },
-        )
+        let item = match log {
+            Log::Dropped(what, _) => what,
+            _ => "",
+        };
+        Self::Core(std::mem::discriminant(log), item)
     }
 }
 
@@ -84,6 +81,12 @@ impl Pace {
             Level::Trace | Level::Debug | Level::Info => Self::NEWS,
             Level::Warn | Level::Err => Self::COMPLAINT,
         }
+    }
+
+    /// Returns this pace, with the kind of all lines from the caller's place in the code.
+    #[track_caller]
+    pub(crate) const fn here(self) -> (Kind, Self) {
+        (Kind::Place(Location::caller()), self)
     }
 
     /// Returns the rate limit for a log record of the core.
@@ -156,16 +159,11 @@ impl Paces {
     /// Returns the kind and pace of a log record of the core. A member that changes again and again
     /// gets a slower pace, because anybody can invent one.
     pub(crate) fn of(&mut self, log: &Log, second: i64) -> (Kind, Pace) {
-        let is_repeated =
-            changed_member(log).is_some_and(|member| self.repeats.count(member, second));
-        (
-            Kind::of(log),
-            if is_repeated {
-                Pace::COMPLAINT
-            } else {
-                Pace::of(log)
-            },
-        )
+        let pace = match changed_member(log) {
+            Some(member) if self.repeats.count(member, second) => Pace::COMPLAINT,
+            _ => Pace::of(log),
+        };
+        (Kind::of(log), pace)
     }
 
     /// Returns `true` if a line must be written now. Otherwise it is held back or only counted. The
@@ -178,8 +176,7 @@ impl Paces {
         count: u64,
         text: fmt::Arguments<'_>,
     ) -> bool {
-        let bucket = self.bucket(kind, pace);
-        bucket.refill(second);
+        let bucket = self.bucket(kind, pace, second);
         match &mut bucket.held {
             Some(held) => held.more = held.more.saturating_add(count),
             None if bucket.room > 0 => {
@@ -200,8 +197,7 @@ impl Paces {
 
     /// Returns `true` if a line of this kind would be written at once.
     pub(crate) fn has_room(&mut self, (kind, pace): (Kind, Pace), second: i64) -> bool {
-        let bucket = self.bucket(kind, pace);
-        bucket.refill(second);
+        let bucket = self.bucket(kind, pace, second);
         bucket.room > 0 && bucket.held.is_none()
     }
 
@@ -216,11 +212,8 @@ impl Paces {
         if self.held == 0 {
             return None;
         }
-        let mut waiting = self
-            .buckets
-            .iter_mut()
-            .filter(|bucket| bucket.held.is_some());
-        let held = waiting.find_map(|bucket| {
+        let held = self.buckets.iter_mut().find_map(|bucket| {
+            bucket.held.as_ref()?;
             bucket.refill(second);
             if bucket.room == 0 && !all {
                 return None;
@@ -232,22 +225,21 @@ impl Paces {
         Some((held.level, held.text, held.more))
     }
 
-    fn bucket(&mut self, kind: Kind, pace: Pace) -> &mut Bucket {
-        let at = self
-            .buckets
-            .iter()
-            .position(|bucket| (bucket.kind, bucket.pace) == (kind, pace))
-            .unwrap_or_else(|| {
-                self.buckets.push(Bucket {
-                    kind,
-                    pace,
-                    room: pace.at_once,
-                    second: i64::MAX,
-                    held: None,
-                });
-                self.buckets.len() - 1
-            });
-        &mut self.buckets[at]
+    /// Returns the bucket of a kind and pace, refilled up to `second`.
+    fn bucket(&mut self, kind: Kind, pace: Pace, second: i64) -> &mut Bucket {
+        let is_it = |bucket: &Bucket| (bucket.kind, bucket.pace) == (kind, pace);
+        let bucket = match self.buckets.iter().position(is_it) {
+            Some(at) => &mut self.buckets[at],
+            None => self.buckets.push_mut(Bucket {
+                kind,
+                pace,
+                room: pace.at_once,
+                second,
+                held: None,
+            }),
+        };
+        bucket.refill(second);
+        bucket
     }
 }
 

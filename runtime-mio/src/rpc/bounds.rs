@@ -1,7 +1,7 @@
 //! Limits on what clients can make an agent hold, and log lines about events that slow clients
 //! miss.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::mem;
 use std::time::Duration;
 
@@ -60,57 +60,35 @@ impl RpcServer {
         if held <= CLIENT_REQUESTS_BYTES_MAX {
             return;
         }
-        let mut greedy: Vec<(usize, u64)> = self
-            .clients
-            .iter()
-            .map(|(&id, client)| (client.held, id))
-            .collect();
+        let mut greedy = Vec::from_iter(self.clients.iter().map(|(&id, client)| (client.held, id)));
         greedy.sort_unstable();
         while held > CLIENT_REQUESTS_BYTES_MAX
             && let Some((bytes, id)) = greedy.pop()
         {
             held -= bytes;
-            if let Some(client) = self.clients.get(&id) {
-                let problem = "there is no room for all that clients have begun to ask";
-                journal.warn(format_args!(
-                    "agent.ipc: Closing client: {}: {problem}",
-                    client.peer
-                ));
-            }
-            self.forget(id);
+            let problem = "there is no room for all that clients have begun to ask";
+            self.dismiss(id, problem, journal);
         }
     }
 
     /// Logs how many events each client has missed, as far as the rate limit allows. Disconnected
     /// clients come first, the others take turns.
     pub(crate) fn tell_missed(&mut self, journal: &mut Journal) {
-        let Self {
-            clients,
-            told,
-            gone,
-            ..
-        } = self;
         while journal.has_room(MISSED)
-            && let Some((peer, missed)) = gone.pop_front()
+            && let Some((peer, missed)) = self.gone.pop_front()
         {
             say_missed(peer, missed, journal);
         }
-        let mut waiting: Vec<u64> = clients
-            .iter()
-            .filter(|(_, client)| client.missed > 0)
-            .map(|(&id, _)| id)
-            .collect();
-        let next = waiting.partition_point(|id| id <= told);
+        let clients = self.clients.iter_mut();
+        let mut waiting: Vec<_> = clients.filter(|(_, client)| client.missed > 0).collect();
+        let next = waiting.partition_point(|(id, _)| **id <= self.told);
         waiting.rotate_left(next);
-        for id in waiting {
+        for (&id, client) in waiting {
             if !journal.has_room(MISSED) {
                 return;
             }
-            let Some(client) = clients.get_mut(&id) else {
-                continue;
-            };
             say_missed(client.peer, mem::take(&mut client.missed), journal);
-            *told = id;
+            self.told = id;
         }
     }
 
@@ -125,43 +103,33 @@ impl RpcServer {
         }
     }
 
-    /// Returns the time of the next attempt to log the missed events of disconnected clients.
+    /// Returns the time of the next attempt to log missed events.
     pub(super) fn tell_by(&self, now: Time) -> Option<Time> {
-        (!self.gone.is_empty()).then(|| now + TELL)
+        let has_missed = self.clients.values().any(|client| client.missed > 0);
+        (has_missed || !self.gone.is_empty()).then(|| now + TELL)
     }
-}
 
-/// Stores how many events a disconnected client missed, until this can be logged. If the queue is
-/// full, the number is added to its last entry.
-pub(super) fn remember_gone(gone: &mut VecDeque<(Peer, u64)>, client: &Client) {
-    if client.missed == 0 {
-        return;
-    }
-    let full = gone.len() >= CLIENTS_GONE_MAX;
-    match gone.back_mut() {
-        Some((_, missed)) if full => *missed += client.missed,
-        Some(_) | None => gone.push_back((client.peer, client.missed)),
+    /// Stores how many events a disconnected client missed, until this can be logged. If the queue
+    /// is full, the number is added to its last entry.
+    pub(super) fn remember_gone(&mut self, client: &Client) {
+        let full = self.gone.len() >= CLIENTS_GONE_MAX;
+        match self.gone.back_mut() {
+            _ if client.missed == 0 => {}
+            Some((_, missed)) if full => *missed += client.missed,
+            Some(_) | None => self.gone.push_back((client.peer, client.missed)),
+        }
     }
 }
 
 /// Logs how many events a client has missed.
 fn say_missed(peer: Peer, missed: u64, journal: &mut Journal) {
     if missed > 0 {
-        journal.log_at(
-            MISSED,
-            Level::Warn,
-            missed,
-            format_args!("agent.ipc: Dropping event to ipc.client: {peer}"),
-        );
+        let line = format_args!("agent.ipc: Dropping event to ipc.client: {peer}");
+        journal.log_at(MISSED, Level::Warn, missed, line);
     }
 }
 
 impl Client {
-    /// Returns the time of the next attempt to log this client's missed events.
-    pub(super) fn tell_by(&self, now: Time) -> Option<Time> {
-        (self.missed > 0).then(|| now + TELL)
-    }
-
     /// Receives bytes of requests.
     pub(crate) fn receive(&mut self, bytes: &[u8]) {
         self.session.receive(bytes);

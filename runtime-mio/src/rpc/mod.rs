@@ -2,17 +2,16 @@
 //! executes the requests.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::mem;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use mio::{Interest, Registry};
+use mio::Registry;
 use rustix::process::{Resource, getrlimit};
 use villein_core::Time;
 use villein_core::event::QueryKey;
 use villein_core::limits;
-use villein_core::log::Level;
 use villein_core::rpc::{QueryRecord, Session, StreamEvent};
 
 use crate::limits::{
@@ -20,8 +19,9 @@ use crate::limits::{
     CLIENT_STALL_MAX, PROGRAM_BYTES_PER_TURN, SEARCH_PER_TURN, SEARCHES_MAX,
 };
 use crate::log::Journal;
+use crate::os::errors::attempt;
 use crate::os::tokens::Source;
-use crate::rpc::search::Postponed;
+use crate::rpc::search::Work;
 use crate::rpc::socket::{Connection, Peer, RpcListener};
 
 mod bounds;
@@ -66,7 +66,7 @@ pub(crate) struct Client {
     readable: bool,
     writable: bool,
     /// Bytes read so far.
-    received: u64,
+    received: usize,
     /// The reply or record being written, and how many of its bytes are written.
     unsent: Option<(Vec<u8>, usize)>,
     /// Bytes written so far.
@@ -77,7 +77,7 @@ pub(crate) struct Client {
     /// Set if requests are left for the next turn.
     pub(crate) busy: bool,
     /// A request or search that is postponed until a turn has pattern budget left.
-    pub(crate) postponed: Option<Postponed>,
+    pub(crate) postponed: Option<Work>,
     /// Set once the connection is closing and no more input is read. It ends when all data is sent,
     /// or at this time.
     close_by: Option<Time>,
@@ -149,34 +149,18 @@ impl RpcServer {
     /// `now` if it has work.
     pub(crate) fn deadline(&self, now: Time) -> Option<Time> {
         let clients = self.clients.values().filter_map(|client| {
-            if client.can_read() || client.busy {
-                return Some(now);
-            }
-            client
-                .patience()
-                .into_iter()
-                .chain(client.tell_by(now))
-                .min()
+            let has_work = client.can_read() || client.busy;
+            has_work.then_some(now).or_else(|| client.patience())
         });
-        clients
-            .chain(self.listener.socket.deadline(now))
-            .chain(self.tell_by(now))
-            .min()
+        let own = [self.listener.socket.deadline(now), self.tell_by(now)];
+        clients.chain(own.into_iter().flatten()).min()
     }
 
     /// Accepts the waiting clients and returns their number.
     pub(crate) fn accept(&mut self, now: Time, registry: &Registry, journal: &mut Journal) -> u64 {
         let before = self.accepted;
-        let Self {
-            listener,
-            clients,
-            accepted,
-            auth,
-            clients_max,
-            left,
-            ..
-        } = self;
-        listener.socket.accept(now, |arrival| match arrival {
+        let (clients, clients_max) = (&mut self.clients, self.clients_max);
+        self.listener.socket.accept(now, |arrival| match arrival {
             Ok((_, peer)) if !peer.is_admitted() => {
                 let problem = format_args!(
                     "agent.ipc: Refused client: {peer}: neither root nor the agent's own user"
@@ -184,25 +168,22 @@ impl RpcServer {
                 journal.warn(problem);
             }
             Ok((_, peer))
-                if clients.len() >= *clients_max && !bounds::make_room(clients, left, journal) =>
+                if clients.len() >= clients_max
+                    && !bounds::make_room(clients, &mut self.left, journal) =>
             {
                 let problem =
                     format_args!("agent.ipc: Refused client: {peer}: {clients_max} are connected");
                 journal.warn(problem);
             }
-            Ok((socket, peer)) => match Client::new(socket, peer, *accepted, auth, now, registry) {
-                Ok(client) => {
-                    journal.log_visit(
-                        Level::Info,
-                        format_args!("agent.ipc: Accepted client: {peer}"),
-                    );
-                    clients.insert(*accepted, client);
-                    *accepted += 1;
+            Ok((mut socket, peer)) => {
+                if let Err(error) = Source::Client(self.accepted).watch(&mut socket, registry) {
+                    return journal
+                        .error(format_args!("agent.ipc: Failed to accept client: {error}"));
                 }
-                Err(error) => {
-                    journal.error(format_args!("agent.ipc: Failed to accept client: {error}"))
-                }
-            },
+                journal.log_visit(format_args!("agent.ipc: Accepted client: {peer}"));
+                clients.insert(self.accepted, Client::new(socket, peer, &self.auth, now));
+                self.accepted += 1;
+            }
             Err(error) => {
                 journal.error(format_args!("agent.ipc: Failed to accept client: {error}"));
             }
@@ -212,10 +193,14 @@ impl RpcServer {
 
     /// Closes a client that has reached the input limit without authenticating.
     pub(crate) fn turn_away(&mut self, id: u64, journal: &mut Journal) {
+        self.dismiss(id, STRANGER, journal);
+    }
+
+    /// Removes a client and logs the reason. Each caller has its own rate limit.
+    #[track_caller]
+    fn dismiss(&mut self, id: u64, reason: &str, journal: &mut Journal) {
         if let Some(Client { peer, .. }) = self.clients.get(&id) {
-            journal.warn(format_args!(
-                "agent.ipc: Closing client: {peer}: {STRANGER}"
-            ));
+            journal.warn(format_args!("agent.ipc: Closing client: {peer}: {reason}"));
         }
         self.forget(id);
     }
@@ -224,7 +209,7 @@ impl RpcServer {
     pub(crate) fn forget(&mut self, id: u64) {
         if let Some(client) = self.clients.remove(&id) {
             self.owed = self.owed.saturating_sub(client.owed);
-            bounds::remember_gone(&mut self.gone, &client);
+            self.remember_gone(&client);
             self.left.push(id);
         }
     }
@@ -274,7 +259,7 @@ impl RpcServer {
         let searches = self
             .clients
             .values()
-            .filter(|client| matches!(client.postponed, Some(Postponed::Search(_))));
+            .filter(|client| matches!(client.postponed, Some(Work::Search(_))));
         searches.count() >= SEARCHES_MAX
     }
 
@@ -338,10 +323,8 @@ impl RpcServer {
         let mut next = 0;
         while let Some((&id, client)) = self.clients.range_mut(next..).next() {
             next = id + 1;
-            let Some(from) = client.monitor.replace(journal.next()) else {
-                client.monitor = None;
-                continue;
-            };
+            let Some(from) = client.monitor else { continue };
+            client.monitor = Some(journal.next());
             let kept_up = !client.is_owed();
             let mut dropped = journal.first() > from;
             for line in journal.since(from) {
@@ -372,35 +355,24 @@ impl RpcServer {
 
     /// Writes queued data to the sockets, and removes clients that are finished, failed or stalled.
     pub(crate) fn flush(&mut self, now: Time, journal: &mut Journal) {
-        let Self {
-            clients,
-            gone,
-            left,
-            owed,
-            ..
-        } = self;
-        *owed = 0;
-        clients.retain(|&id, client| {
-            if client.flush().is_err() || (client.close_by.is_some() && !client.is_owed()) {
-                bounds::remember_gone(gone, client);
-                left.push(id);
-                return false;
-            }
+        let mut ended = Vec::new();
+        for (&id, client) in &mut self.clients {
+            let has_failed = client.flush().is_err();
             client.note_stall(now);
-            let stays = client.patience().is_none_or(|by| now < by);
-            if !stays && client.close_by.is_none() {
-                let (peer, reason) = (client.peer, client.impatience());
-                journal.warn(format_args!("agent.ipc: Closing client: {peer}: {reason}"));
+            let is_late = client.patience().is_some_and(|by| by <= now);
+            if has_failed || (client.close_by.is_some() && (is_late || !client.is_owed())) {
+                ended.push((id, None));
+            } else if is_late {
+                ended.push((id, Some(client.impatience())));
             }
-            if stays {
-                client.owed = client.owed_bytes();
-                *owed += client.owed;
-            } else {
-                bounds::remember_gone(gone, client);
-                left.push(id);
+        }
+        for (id, reason) in ended {
+            match reason {
+                Some(reason) => self.dismiss(id, reason, journal),
+                None => self.forget(id),
             }
-            stays
-        });
+        }
+        self.count_owed();
     }
 
     /// Returns `true` if data is queued for any client.
@@ -412,20 +384,8 @@ impl RpcServer {
 const STRANGER: &str = "it does not say who it is";
 
 impl Client {
-    fn new(
-        mut socket: Box<dyn Connection>,
-        peer: Peer,
-        id: u64,
-        auth: &[u8],
-        now: Time,
-        registry: &Registry,
-    ) -> io::Result<Self> {
-        registry.register(
-            &mut socket,
-            Source::Client(id).token(),
-            Interest::READABLE | Interest::WRITABLE,
-        )?;
-        Ok(Self {
+    fn new(socket: Box<dyn Connection>, peer: Peer, auth: &[u8], now: Time) -> Self {
+        Self {
             session: Session::new(auth),
             peer,
             socket,
@@ -446,7 +406,7 @@ impl Client {
             held: 0,
             owed: 0,
             lost_lines: false,
-        })
+        }
     }
 
     /// Returns `true` if the client may be read from. As upstream, requests wait while the client
@@ -464,31 +424,22 @@ impl Client {
         if !self.can_read() {
             return Input::Nothing;
         }
-        let greeting = usize::try_from(self.received)
-            .map_or(0, |before| CLIENT_GREETING_BYTES_MAX.saturating_sub(before));
-        let most = buffer.len().min(CLIENT_READ_BYTES);
-        let room = if self.session.is_admitted() {
-            most
-        } else {
-            most.min(greeting)
-        };
+        let mut room = buffer.len().min(CLIENT_READ_BYTES);
+        if !self.session.is_admitted() {
+            room = room.min(CLIENT_GREETING_BYTES_MAX.saturating_sub(self.received));
+        }
         if room == 0 {
             return Input::TooMuch;
         }
-        match self.socket.read(buffer.get_mut(..room).unwrap_or_default()) {
-            Ok(0) => {
-                self.readable = false;
-                Input::End
-            }
-            Ok(len) => {
-                self.received += len as u64;
+        let read = attempt(|| self.socket.read(buffer.get_mut(..room).unwrap_or_default()));
+        self.readable = matches!(read, Ok(Some(1..)));
+        match read {
+            Ok(None) => Input::Nothing,
+            Ok(Some(0)) => Input::End,
+            Ok(Some(len)) => {
+                self.received = self.received.saturating_add(len);
                 Input::Bytes(len)
             }
-            Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                self.readable = false;
-                Input::Nothing
-            }
-            Err(error) if error.kind() == ErrorKind::Interrupted => Input::Nothing,
             Err(_) => Input::Gone,
         }
     }
@@ -551,17 +502,15 @@ impl Client {
                     None => return Ok(()),
                 },
             };
-            match self.socket.write(bytes.get(*written..).unwrap_or_default()) {
-                Ok(len) => {
-                    *written += len;
-                    self.written += len as u64;
-                    if *written >= bytes.len() {
-                        self.unsent = None;
-                    }
-                }
-                Err(error) if error.kind() == ErrorKind::WouldBlock => self.writable = false,
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
+            let rest = bytes.get(*written..).unwrap_or_default();
+            let Some(len) = attempt(|| self.socket.write(rest))? else {
+                self.writable = false;
+                break;
+            };
+            *written += len;
+            self.written += len as u64;
+            if *written >= bytes.len() {
+                self.unsent = None;
             }
         }
         Ok(())

@@ -5,6 +5,7 @@ use villein_core::log::Level;
 use super::{Client, RpcServer};
 use crate::limits::CLIENTS_OWED_BYTES_MAX;
 use crate::log::Journal;
+use crate::log::pace::Pace;
 use crate::rpc::socket::Peer;
 
 impl RpcServer {
@@ -21,12 +22,17 @@ impl RpcServer {
         }
     }
 
-    fn make_room_for_records(&mut self, journal: &mut Journal) {
-        // Update the sizes first, because data may have been written since.
+    /// Updates the size of the data queued for each client, and their sum.
+    pub(super) fn count_owed(&mut self) {
         for client in self.clients.values_mut() {
             client.owed = client.owed_bytes();
         }
         self.owed = self.clients.values().map(|client| client.owed).sum();
+    }
+
+    fn make_room_for_records(&mut self, journal: &mut Journal) {
+        // Update the sizes first, because data may have been written since.
+        self.count_owed();
         while self.owed > CLIENTS_OWED_BYTES_MAX
             && let Some((&id, client)) = self
                 .clients
@@ -52,11 +58,7 @@ impl RpcServer {
                 return;
             }
             let problem = "there is no room for all that clients have not read";
-            journal.warn(format_args!(
-                "agent.ipc: Closing client: {}: {problem}",
-                client.peer
-            ));
-            self.forget(id);
+            self.dismiss(id, problem, journal);
         }
     }
 }
@@ -70,16 +72,8 @@ impl Client {
 
 /// Logs that `words` query records were dropped.
 pub(super) fn say_dropped_words(peer: Peer, words: u64, journal: &mut Journal) {
-    let place = (
-        crate::log::pace::Kind::Place(std::panic::Location::caller()),
-        crate::log::pace::Pace::of_level(Level::Warn),
-    );
-    journal.log_at(
-        place,
-        Level::Warn,
-        words,
-        format_args!("agent.ipc: Dropping query record to ipc.client: {peer}"),
-    );
+    let line = format_args!("agent.ipc: Dropping query record to ipc.client: {peer}");
+    journal.log_at(Pace::of_level(Level::Warn).here(), Level::Warn, words, line);
 }
 
 #[cfg(test)]

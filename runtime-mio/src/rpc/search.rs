@@ -12,8 +12,8 @@ use crate::limits::{SEARCH_MAX, SEARCH_PER_TURN};
 use crate::rpc::filter::Filter;
 use crate::rpc::views;
 
-/// Work of a client that is postponed to a later turn.
-pub(crate) enum Postponed {
+/// Work for a client, which can be postponed to a later turn.
+pub(crate) enum Work {
     /// A request that has not been started.
     Request(Request),
     /// A search in progress.

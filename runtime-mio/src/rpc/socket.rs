@@ -17,9 +17,10 @@ use mio::Registry;
 use mio::event::Source;
 use mio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use rustix::io::Errno;
-use rustix::net::sockopt::{Timeout, set_socket_timeout, socket_peercred};
-use rustix::net::{AddressFamily, SocketAddrUnix, SocketFlags, SocketType, connect, socket_with};
+use rustix::net::sockopt::socket_peercred;
+use rustix::net::{SocketAddrUnix, UCred, connect};
 use rustix::process::{Pid, Uid, geteuid};
+use socket2::{Domain, Socket, Type};
 
 use crate::os::errors::os_error;
 use crate::os::listener::{Listener, accept_tcp};
@@ -50,15 +51,6 @@ pub(crate) struct SocketFile {
     path: PathBuf,
     /// Device and inode number. No other file gets the same ones while the socket exists.
     id: (u64, u64),
-}
-
-impl SocketFile {
-    fn of(path: &Path) -> io::Result<Self> {
-        Ok(Self {
-            path: path.to_owned(),
-            id: id_of(path)?,
-        })
-    }
 }
 
 impl Drop for SocketFile {
@@ -93,12 +85,7 @@ impl fmt::Display for Peer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Addr(addr) => addr.fmt(f),
-            Self::Process { uid, pid } => write!(
-                f,
-                "process {} of user {}",
-                pid.as_raw_nonzero(),
-                uid.as_raw()
-            ),
+            Self::Process { uid, pid } => write!(f, "process {pid} of user {uid}"),
         }
     }
 }
@@ -136,14 +123,8 @@ fn accept_by_tcp(socket: &TcpListener) -> io::Result<(Box<dyn Connection>, Peer)
 
 fn accept_by_file(socket: &UnixListener) -> io::Result<(Box<dyn Connection>, Peer)> {
     let (client, _) = socket.accept()?;
-    let peer = socket_peercred(&client)?;
-    Ok((
-        Box::new(client),
-        Peer::Process {
-            uid: peer.uid,
-            pid: peer.pid,
-        },
-    ))
+    let UCred { uid, pid, .. } = socket_peercred(&client)?;
+    Ok((Box::new(client), Peer::Process { uid, pid }))
 }
 
 impl RpcListener {
@@ -154,30 +135,23 @@ impl RpcListener {
     pub(crate) fn open(addr: &str, registry: &Registry) -> Result<Self, String> {
         let token = tokens::Source::RpcListener.token();
         let failed = |error: io::Error| os_error(&error);
-        if addr == OFF {
-            return Ok(Self {
-                _file: None,
-                addr: None,
-                socket: Listener::closed(),
-            });
-        }
-        if let Some(path) = addr.strip_prefix(UNIX) {
+        let (socket, addr, file) = if addr == OFF {
+            (Ok(Listener::closed()), None, None)
+        } else if let Some(path) = addr.strip_prefix(UNIX) {
             let (socket, file) = listen_at(Path::new(path))
                 .map_err(|error| format!("listen unix {path}: {error}"))?;
-            let socket = Listener::new(socket, accept_by_file, registry, token).map_err(failed)?;
-            return Ok(Self {
-                _file: Some(file),
-                addr: None,
-                socket,
-            });
-        }
-        let socket = TcpListener::from_std(sockets::tcp_listener(addr)?);
-        let addr = Some(socket.local_addr().map_err(failed)?);
-        let socket = Listener::new(socket, accept_by_tcp, registry, token).map_err(failed)?;
+            let socket = Listener::new(socket, accept_by_file, registry, token);
+            (socket, None, Some(file))
+        } else {
+            let socket = TcpListener::from_std(sockets::tcp_listener(addr)?);
+            let addr = socket.local_addr().map_err(failed)?;
+            let socket = Listener::new(socket, accept_by_tcp, registry, token);
+            (socket, Some(addr), None)
+        };
         Ok(Self {
-            _file: None,
+            _file: file,
             addr,
-            socket,
+            socket: socket.map_err(failed)?,
         })
     }
 }
@@ -193,7 +167,10 @@ fn listen_at(path: &Path) -> Result<(UnixListener, SocketFile), String> {
         result => result,
     };
     let socket = socket.map_err(call("bind"))?;
-    let file = SocketFile::of(path).map_err(call("lstat"))?;
+    let file = SocketFile {
+        path: path.to_owned(),
+        id: id_of(path).map_err(call("lstat"))?,
+    };
     fs::set_permissions(path, Permissions::from_mode(FILE_MODE)).map_err(call("chmod"))?;
     Ok((socket, file))
 }
@@ -212,13 +189,8 @@ fn is_stale(path: &Path, timeout: Duration) -> bool {
 pub fn connect_unix(path: &Path, timeout: Duration) -> io::Result<std::os::unix::net::UnixStream> {
     // Go returns this error for a path that is too long.
     let addr = SocketAddrUnix::new(path).map_err(|_| Errno::INVAL)?;
-    let socket = socket_with(
-        AddressFamily::UNIX,
-        SocketType::STREAM,
-        SocketFlags::CLOEXEC,
-        None,
-    )?;
-    set_socket_timeout(&socket, Timeout::Send, Some(timeout))?;
+    let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
+    socket.set_write_timeout(Some(timeout))?;
     connect(&socket, &addr)?;
     Ok(socket.into())
 }

@@ -2,6 +2,7 @@ use super::*;
 use crate::limits::LOG_LINES_MAX;
 use mio::{Events, Poll};
 use villein_core::lamport::LamportTime;
+use villein_core::log::Level;
 use villein_core::rpc::{self, Request, SessionAction};
 use villein_core::types::QueryId;
 

@@ -1,6 +1,7 @@
 //! Converts values of the core to their RPC form (rpc.md 6).
 
 use serde_json::{Value, json};
+use villein_core::Node;
 use villein_core::command::KeyOutcome;
 use villein_core::coordinate::Coordinate;
 use villein_core::event::{Event, MemberInfo};
@@ -21,6 +22,11 @@ pub(crate) fn listed(view: &MemberView, encodings: bool) -> rpc::Member {
         encoding: encodings.then(|| encoding.name().into()),
         ..member(&view.info)
     }
+}
+
+/// Converts the whole member list, without encodings.
+pub(crate) fn members(node: &Node) -> impl Iterator<Item = rpc::Member> {
+    node.members().into_iter().map(|view| member(&view.info))
 }
 
 /// Converts a member.
@@ -71,17 +77,11 @@ pub fn member_json(member: &rpc::Member) -> Value {
 
 /// Converts a network coordinate.
 pub(crate) fn coordinate(coordinate: Coordinate) -> rpc::Coordinate {
-    let Coordinate {
-        vec,
-        error,
-        adjustment,
-        height,
-    } = coordinate;
     rpc::Coordinate {
-        adjustment,
-        error,
-        height,
-        vec: vec.to_vec(),
+        adjustment: coordinate.adjustment,
+        error: coordinate.error,
+        height: coordinate.height,
+        vec: coordinate.vec.to_vec(),
     }
 }
 

@@ -24,21 +24,17 @@ use crate::driver::options::StartError;
 use crate::limits::CLIENT_ACTIONS_PER_TURN;
 use crate::log::Journal;
 use crate::os::tokens::Source;
-use crate::rpc::filter::Filter;
-use crate::rpc::search::{Postponed, Search, Stage};
+use crate::rpc::filter::{Compiled, Filter};
+use crate::rpc::search::{Search, Stage, Work};
 use crate::rpc::socket::RpcListener;
-use crate::rpc::{Input, RpcServer, views};
+use crate::rpc::{Client, Input, RpcServer, views};
 
 /// Serves the RPC clients.
 pub(super) struct Clients {
     rpc: RpcServer,
-    /// The rest of a round that waits for the reply to a command.
-    round: Option<Round>,
-}
-
-/// The clients that are still to be served in this turn.
-struct Round {
-    clients: VecDeque<u64>,
+    /// The clients that are still to be served in this turn. Empty, except while the round waits
+    /// for the reply to a command.
+    round: VecDeque<u64>,
     /// Number of requests that the first of them has had.
     actions: usize,
 }
@@ -52,33 +48,14 @@ pub(crate) struct Pending {
     request: Request,
 }
 
-/// The next step for a request.
-enum Plan {
-    /// Run a command of the core.
-    Command(Box<Command>),
-    /// Leave the cluster, then stop the agent.
-    Leave,
-    /// Send this reply.
-    Reply(rpc::Reply),
-    /// Search the member list.
-    Search(Box<Search>),
-    /// Close the connection without a reply.
-    Close,
-}
-
-impl Plan {
-    fn command(command: Command) -> Self {
-        Self::Command(Box::new(command))
-    }
-}
-
 impl Clients {
     /// Opens the listener. An empty token disables authentication.
     pub(super) fn open(addr: &str, auth: Vec<u8>, registry: &Registry) -> Result<Self, StartError> {
         let listener = RpcListener::open(addr, registry).map_err(StartError::Rpc)?;
         Ok(Self {
             rpc: RpcServer::new(listener, auth),
-            round: None,
+            round: VecDeque::new(),
+            actions: 0,
         })
     }
 
@@ -106,42 +83,36 @@ impl Clients {
         metrics: &mut Metrics,
         stats: &dyn Fn() -> Stats,
     ) -> bool {
-        let mut round = match self.round.take() {
-            Some(round) => round,
-            None => self.begin_round(desk, metrics),
-        };
-        while let Some(&id) = round.clients.front() {
-            if round.actions == 0 {
+        if self.round.is_empty() {
+            let accepted = self.rpc.accept(desk.now, desk.registry, desk.journal);
+            if accepted > 0 {
+                metrics.count(desk.now, "agent.ipc.accept", accepted);
+            }
+            self.rpc.begin_turn();
+            self.round = self.rpc.ids().into();
+        }
+        while let Some(&id) = self.round.front() {
+            if self.actions == 0 {
                 self.read(id, desk);
             }
-            while self.serve_next(id, round.actions, desk, metrics, stats) {
-                round.actions += 1;
+            while let Some(work) = self.next_work(id, desk, metrics) {
+                match work {
+                    Work::Request(request) => self.serve(id, request, desk, stats),
+                    Work::Search(search) => self.search(id, search, desk),
+                }
                 if desk.has_commands() {
-                    self.round = Some(round);
                     return true;
                 }
             }
             self.rpc.settle(id, desk.journal);
-            round.clients.pop_front();
-            round.actions = 0;
+            self.round.pop_front();
+            self.actions = 0;
         }
         self.rpc.shed(desk.journal);
         self.rpc.tell_missed(desk.journal);
         self.flush(desk);
         self.end_queries(desk);
         false
-    }
-
-    fn begin_round(&mut self, desk: &mut Desk<'_>, metrics: &mut Metrics) -> Round {
-        let accepted = self.rpc.accept(desk.now, desk.registry, desk.journal);
-        if accepted > 0 {
-            metrics.count(desk.now, "agent.ipc.accept", accepted);
-        }
-        self.rpc.begin_turn();
-        Round {
-            clients: self.rpc.ids().into(),
-            actions: 0,
-        }
     }
 
     /// Sends queued data. Returns `true` if some of it is left.
@@ -189,236 +160,100 @@ impl Clients {
         }
     }
 
-    /// Executes a client's next request, if it reads its replies. `turn` is the number of requests
-    /// that it has had in this turn. Returns `false` if the other clients are next.
-    fn serve_next(
-        &mut self,
-        id: u64,
-        turn: usize,
-        desk: &mut Desk<'_>,
-        metrics: &mut Metrics,
-        stats: &dyn Fn() -> Stats,
-    ) -> bool {
+    /// Returns a client's next request or search, if it reads its replies. Handles the other
+    /// actions of its session on the way. Returns `None` if the other clients are next.
+    fn next_work(&mut self, id: u64, desk: &mut Desk<'_>, metrics: &mut Metrics) -> Option<Work> {
         let has_compiled = self.rpc.has_compiled();
-        let Some(client) = self.rpc.client(id) else {
-            return false;
-        };
-        // A request that was postponed in this turn waits for the next one.
-        let waits = |postponed: &Postponed| {
-            has_compiled || (turn > 0 && matches!(postponed, Postponed::Request(_)))
-        };
-        client.busy =
-            turn == CLIENT_ACTIONS_PER_TURN || client.postponed.as_ref().is_some_and(waits);
-        if client.busy {
-            return false;
-        }
-        // Continue a search even if the client does not read its replies, because only a few
-        // searches can run at a time.
-        if let Some(Postponed::Search(search)) = client
-            .postponed
-            .take_if(|postponed| matches!(postponed, Postponed::Search(_)))
-        {
-            self.search(id, search, desk);
-            return true;
-        }
-        if client.flush().is_err() {
-            self.rpc.forget(id);
-            return false;
-        }
-        if client.is_owed() {
-            return false;
-        }
-        if let Some(Postponed::Request(request)) = client.postponed.take() {
-            self.serve(id, request, desk, stats);
-            return true;
-        }
-        let action = client.session.next_action();
-        if action.is_some() || client.is_owed() {
-            client.note_request();
-        }
-        let Some(action) = action else { return false };
-        if matches!(
-            action,
-            SessionAction::Request(_) | SessionAction::MonitorStarted
-        ) {
-            metrics.count(desk.now, "agent.ipc.command", 1);
-        }
-        self.act_for(id, action, desk, stats);
-        true
-    }
-
-    fn act_for(
-        &mut self,
-        id: u64,
-        action: SessionAction,
-        desk: &mut Desk<'_>,
-        stats: &dyn Fn() -> Stats,
-    ) {
-        match action {
-            SessionAction::Request(request) => self.serve(id, request, desk, stats),
-            SessionAction::MonitorStarted => {
-                let first = desk.journal.first();
-                self.rpc
-                    .client(id)
-                    .into_iter()
-                    .for_each(|client| client.start_monitor(first));
+        let client = self.rpc.client(id)?;
+        loop {
+            // A request that was postponed in this turn waits for the next one.
+            let waits = match client.postponed {
+                Some(Work::Request(_)) => has_compiled || self.actions > 0,
+                Some(Work::Search(_)) => has_compiled,
+                None => false,
+            };
+            client.busy = waits || self.actions == CLIENT_ACTIONS_PER_TURN;
+            if client.busy {
+                return None;
             }
-            SessionAction::Unauthenticated => {
-                desk.journal.warn(format_args!(
+            self.actions += 1;
+            // Continue a search even if the client does not read its replies, because only a few
+            // searches can run at a time.
+            if let Some(Work::Search(_)) = client.postponed {
+                return client.postponed.take();
+            }
+            if client.flush().is_err() {
+                self.rpc.forget(id);
+                return None;
+            }
+            if client.is_owed() {
+                return None;
+            }
+            if client.postponed.is_some() {
+                return client.postponed.take();
+            }
+            let action = client.session.next_action();
+            if action.is_some() || client.is_owed() {
+                client.note_request();
+            }
+            match action? {
+                SessionAction::Request(request) => {
+                    metrics.count(desk.now, "agent.ipc.command", 1);
+                    return Some(Work::Request(request));
+                }
+                SessionAction::MonitorStarted => {
+                    metrics.count(desk.now, "agent.ipc.command", 1);
+                    client.start_monitor(desk.journal.first());
+                }
+                SessionAction::Unauthenticated => desk.journal.warn(format_args!(
                     "agent.ipc: Client sending commands before auth"
-                ));
-            }
-            SessionAction::Close(reason) => {
-                match reason {
-                    CloseReason::EndOfInput => {}
-                    CloseReason::Refused(refusal) => {
-                        desk.journal.error(format_args!(
-                            "agent.ipc: Failed to evaluate request: {refusal}"
-                        ));
-                    }
-                    CloseReason::BadHeader(error) => desk.journal.error(format_args!(
-                        "agent.ipc: failed to decode request header: {error}"
-                    )),
-                    CloseReason::BadBody(error) => desk.journal.error(format_args!(
-                        "agent.ipc: Failed to evaluate request: decode failed: {error}"
-                    )),
+                )),
+                SessionAction::Close(reason) => {
+                    log_close(&reason, desk.journal);
+                    client.close(desk.now);
                 }
-                self.close(id, desk.now);
             }
         }
     }
 
-    fn close(&mut self, id: u64, now: Time) {
-        if let Some(client) = self.rpc.client(id) {
-            client.close(now);
-        }
-    }
-
+    /// Executes a request, or passes it to the core. Log lines match upstream's (cli.md 8).
     fn serve(&mut self, id: u64, request: Request, desk: &mut Desk<'_>, stats: &dyn Fn() -> Stats) {
-        if matches!(request, Request::MembersFiltered { .. })
-            && (self.rpc.has_compiled() || self.rpc.is_searching())
-        {
-            if let Some(client) = self.rpc.client(id) {
-                client.postponed = Some(Postponed::Request(request));
-            }
+        let must_wait = matches!(request, Request::MembersFiltered { .. })
+            && (self.rpc.has_compiled() || self.rpc.is_searching());
+        let Some(client) = self.rpc.client(id) else {
             return;
-        }
-        let reply = match self.plan(id, &request, desk, stats) {
-            Plan::Command(command) => {
-                let ticket = self.ticket(id, request);
-                return desk.command(ticket, *command);
-            }
-            Plan::Leave => {
-                desk.journal
-                    .info(format_args!("agent.ipc: Graceful leave triggered"));
-                let ticket = self.ticket(id, request);
-                return desk.leave(Asker::Part(ticket));
-            }
-            Plan::Reply(reply) => reply,
-            Plan::Search(search) => return self.search(id, search, desk),
-            // As upstream does, refuse an invalid pattern without a reply.
-            Plan::Close => return self.close(id, desk.now),
         };
-        self.reply(id, &reply);
-    }
-
-    /// Determines the next step for a request. Log lines match upstream's (cli.md 8).
-    fn plan(
-        &mut self,
-        id: u64,
-        request: &Request,
-        desk: &mut Desk<'_>,
-        stats: &dyn Fn() -> Stats,
-    ) -> Plan {
-        match request {
-            Request::Join { existing, replay } => plan_join(request, existing, *replay),
-            Request::Leave => Plan::Leave,
-            Request::ForceLeave { node, prune } => {
-                let node = Name::new(node.as_slice());
-                let how = if *prune { " (prune)" } else { "" };
-                desk.journal
-                    .info(format_args!("agent: Force leaving node{how}: {node}"));
-                Plan::command(Command::ForceLeave {
-                    node,
-                    prune: *prune,
-                })
-            }
-            Request::Event {
-                name,
-                payload,
-                coalesce,
-            } => plan_event(
-                name,
-                payload.as_deref().unwrap_or_default(),
-                *coalesce,
-                desk.journal,
-            ),
-            Request::Query(query) => Plan::command(Command::Query(Box::new(question(query)))),
-            Request::Respond { id: query, payload } => {
-                match self.rpc.client(id).and_then(|client| client.query(*query)) {
-                    Some(query) => {
-                        let payload = payload.as_deref().unwrap_or_default().into();
-                        Plan::command(Command::Respond { query, payload })
-                    }
-                    None => Plan::Reply(rpc::Reply::error(request, rpc::texts::NO_PENDING_QUERY)),
-                }
-            }
-            Request::Tags { tags, delete } => Plan::command(Command::SetTags {
-                set: tags.iter().cloned().collect(),
-                delete: delete.clone(),
-            }),
-            Request::Key { operation, key } => plan_key(request, *operation, key, desk.journal),
-            Request::Members => {
-                let members = desk.node.members();
-                Plan::Reply(rpc::Reply::with(Body::Members(
-                    members
-                        .iter()
-                        .map(|member| views::listed(member, false))
-                        .collect(),
-                )))
+        let body = match &request {
+            _ if must_wait => {
+                client.postponed = Some(Work::Request(request));
+                return;
             }
             Request::MembersFiltered {
                 tags,
                 status,
                 name,
                 encodings,
-            } => self.plan_filtered(id, Filter::new(tags, status, name), *encodings, desk),
-            Request::Stats => Plan::Reply(rpc::Reply::with(Body::Stats(stats()))),
+            } => return self.begin_search(id, Filter::new(tags, status, name), *encodings, desk),
+            Request::Members => Body::Members(views::members(desk.node).collect()),
+            Request::Stats => Body::Stats(stats()),
             Request::GetCoordinate { node } => {
-                let coordinate = desk
-                    .node
-                    .coordinate(&Name::new(node.as_slice()))
-                    .map(views::coordinate);
-                Plan::Reply(rpc::Reply::with(Body::Coordinate(coordinate)))
+                let coordinate = desk.node.coordinate(&Name::new(node.as_slice()));
+                Body::Coordinate(coordinate.map(views::coordinate))
             }
-            // The session handles these requests itself.
-            Request::Handshake { .. }
-            | Request::Auth { .. }
-            | Request::Stream { .. }
-            | Request::Monitor { .. }
-            | Request::Stop { .. } => {
-                Plan::Reply(rpc::Reply::error(request, rpc::texts::UNSUPPORTED_COMMAND))
-            }
-        }
+            Request::Join { existing, .. } if existing.is_empty() => Body::Joined(0),
+            _ => return pass_on(id, client, request, desk),
+        };
+        client.session.reply(&rpc::Reply::with(body));
     }
 
-    /// Plans a search for the members that match the filter.
-    fn plan_filtered(
-        &mut self,
-        id: u64,
-        (filter, bytes): crate::rpc::filter::Compiled,
-        encodings: bool,
-        desk: &mut Desk<'_>,
-    ) -> Plan {
+    /// Starts a search for the members that match the filter.
+    fn begin_search(&mut self, id: u64, compiled: Compiled, encodings: bool, desk: &mut Desk<'_>) {
+        let (filter, bytes) = compiled;
         self.rpc.note_programs(id, bytes);
-        match filter {
-            Ok(filter) => Plan::Search(Search::new(filter, desk.node.members(), encodings)),
-            Err(error) => {
-                let problem =
-                    format_args!("Failed to evaluate request: Failed to compile regex: {error}");
-                desk.journal.error(format_args!("agent.ipc: {problem}"));
-                Plan::Close
-            }
+        match filter.map(|filter| Search::new(filter, desk.node.members(), encodings)) {
+            Ok(search) => self.search(id, search, desk),
+            // As upstream does, refuse an invalid pattern without a reply.
+            Err(error) => self.refuse(id, &format!("Failed to compile regex: {error}"), desk),
         }
     }
 
@@ -426,76 +261,125 @@ impl Clients {
     fn search(&mut self, id: u64, search: Box<Search>, desk: &mut Desk<'_>) {
         let (stage, taken) = search.go_on(|| desk.clock.now());
         self.rpc.note_search(id, taken);
-        match stage {
-            Stage::Over(reply) => self.reply(id, &reply),
-            Stage::UnderWay(search) => {
-                if let Some(client) = self.rpc.client(id) {
-                    client.postponed = Some(Postponed::Search(search));
-                }
+        match (stage, self.rpc.client(id)) {
+            (Stage::Over(reply), Some(client)) => client.session.reply(&reply),
+            (Stage::UnderWay(search), Some(client)) => {
+                client.postponed = Some(Work::Search(search))
             }
-            Stage::TooLong => {
-                let problem = "Failed to evaluate request: the patterns take too long to match";
-                desk.journal.error(format_args!("agent.ipc: {problem}"));
-                self.close(id, desk.now);
-            }
+            (Stage::TooLong, _) => self.refuse(id, "the patterns take too long to match", desk),
+            (_, None) => {}
         }
     }
 
-    fn ticket(&mut self, client: u64, request: Request) -> Ticket {
-        let seq = self
-            .rpc
-            .client(client)
-            .and_then(|client| client.session.outstanding())
-            .unwrap_or_default();
-        Ticket::Client(Box::new(Pending {
-            client,
-            seq,
-            request,
-        }))
-    }
-
-    fn reply(&mut self, id: u64, reply: &rpc::Reply) {
+    /// Closes a connection without a reply, and logs why. Each caller has its own rate limit.
+    #[track_caller]
+    fn refuse(&mut self, id: u64, problem: &str, desk: &mut Desk<'_>) {
+        let line = format_args!("agent.ipc: Failed to evaluate request: {problem}");
+        desk.journal.error(line);
         if let Some(client) = self.rpc.client(id) {
-            client.session.reply(reply);
+            client.close(desk.now);
         }
     }
 }
 
-fn plan_join(request: &Request, existing: &[Vec<u8>], replay: bool) -> Plan {
-    if existing.is_empty() {
-        return Plan::Reply(rpc::Reply::with(Body::Joined(0)));
+fn log_close(reason: &CloseReason, journal: &mut Journal) {
+    match reason {
+        CloseReason::EndOfInput => {}
+        CloseReason::Refused(refusal) => journal.error(format_args!(
+            "agent.ipc: Failed to evaluate request: {refusal}"
+        )),
+        CloseReason::BadHeader(error) => journal.error(format_args!(
+            "agent.ipc: failed to decode request header: {error}"
+        )),
+        CloseReason::BadBody(error) => journal.error(format_args!(
+            "agent.ipc: Failed to evaluate request: decode failed: {error}"
+        )),
     }
-    if existing.len() > limits::JOIN_TARGETS_MAX {
-        let problem = format!(
-            "{} addresses: at most {} are joined at once",
-            existing.len(),
-            limits::JOIN_TARGETS_MAX
-        );
-        return Plan::Reply(rpc::Reply::error(request, problem));
-    }
-    let targets = existing
-        .iter()
-        .map(|target| JoinTarget::new(target.as_slice()))
-        .collect();
-    Plan::command(Command::Join { targets, replay })
 }
 
-fn plan_event(name: &[u8], payload: &[u8], coalesce: bool, journal: &mut Journal) -> Plan {
-    journal.debug(format_args!(
-        "agent: Requesting user event send: {}. Coalesced: {coalesce}. Payload: {}",
-        String::from_utf8_lossy(name),
-        GoQuoted(payload)
-    ));
-    Plan::command(Command::UserEvent {
-        name: name.into(),
-        payload: payload.into(),
-        coalesce,
+/// Gives the command for a request to the core, or replies with an error.
+fn pass_on(id: u64, client: &mut Client, request: Request, desk: &mut Desk<'_>) {
+    let command = match command(&request, client, desk.journal) {
+        Ok(command) => command,
+        Err(problem) => return client.session.reply(&rpc::Reply::error(&request, problem)),
+    };
+    let ticket = Ticket::Client(Box::new(Pending {
+        client: id,
+        seq: client.session.outstanding().unwrap_or_default(),
+        request,
+    }));
+    match command {
+        // The agent stops after the leave.
+        Command::Leave => desk.leave(Asker::Part(ticket)),
+        command => desk.command(ticket, command),
+    }
+}
+
+/// Converts a request to a command of the core. The error is the text for the client.
+fn command(request: &Request, client: &Client, journal: &mut Journal) -> Result<Command, String> {
+    Ok(match request {
+        Request::Join { existing, replay } => {
+            let (count, most) = (existing.len(), limits::JOIN_TARGETS_MAX);
+            if count > most {
+                return Err(format!(
+                    "{count} addresses: at most {most} are joined at once"
+                ));
+            }
+            let targets = existing.iter().map(Vec::as_slice).map(JoinTarget::new);
+            Command::Join {
+                targets: targets.collect(),
+                replay: *replay,
+            }
+        }
+        Request::Leave => {
+            journal.info(format_args!("agent.ipc: Graceful leave triggered"));
+            Command::Leave
+        }
+        Request::ForceLeave { node, prune } => {
+            let (node, prune) = (Name::new(node.as_slice()), *prune);
+            let how = if prune { " (prune)" } else { "" };
+            journal.info(format_args!("agent: Force leaving node{how}: {node}"));
+            Command::ForceLeave { node, prune }
+        }
+        Request::Event {
+            name,
+            payload,
+            coalesce,
+        } => {
+            let payload = payload.as_deref().unwrap_or_default();
+            journal.debug(format_args!(
+                "agent: Requesting user event send: {}. Coalesced: {coalesce}. Payload: {}",
+                String::from_utf8_lossy(name),
+                GoQuoted(payload)
+            ));
+            Command::UserEvent {
+                name: name.as_slice().into(),
+                payload: payload.into(),
+                coalesce: *coalesce,
+            }
+        }
+        Request::Query(query) => Command::Query(Box::new(question(query))),
+        Request::Respond { id, payload } => Command::Respond {
+            query: client.query(*id).ok_or(rpc::texts::NO_PENDING_QUERY)?,
+            payload: payload.as_deref().unwrap_or_default().into(),
+        },
+        Request::Tags { tags, delete } => Command::SetTags {
+            set: tags.iter().cloned().collect(),
+            delete: delete.clone(),
+        },
+        Request::Key { operation, key } => Command::Key(key_request(*operation, key, journal)?),
+        // The session and `Clients::serve` handle the other requests themselves.
+        _ => return Err(rpc::texts::UNSUPPORTED_COMMAND.to_owned()),
     })
 }
 
-/// Plans a key operation. The text of the key is checked here, before any member receives the
-/// request.
-fn plan_key(request: &Request, operation: KeyOperation, key: &[u8], journal: &mut Journal) -> Plan {
+/// Converts a key operation. The text of the key is checked here, before any member receives
+/// the request.
+fn key_request(
+    operation: KeyOperation,
+    key: &[u8],
+    journal: &mut Journal,
+) -> Result<KeyRequest, String> {
     let task = match operation {
         KeyOperation::Install => "key installation",
         KeyOperation::Use => "primary key change",
@@ -511,10 +395,7 @@ fn plan_key(request: &Request, operation: KeyOperation, key: &[u8], journal: &mu
         KeyOperation::List => Ok(KeyRequest::List),
         KeyOperation::Status => Ok(KeyRequest::Status),
     };
-    match wanted {
-        Ok(wanted) => Plan::command(Command::Key(wanted)),
-        Err(error) => Plan::Reply(rpc::Reply::error(request, error.to_string())),
-    }
+    wanted.map_err(|error| error.to_string())
 }
 
 /// Converts a client's query to the core's type.

@@ -21,16 +21,14 @@ impl Clients {
         pending: &Pending,
         reply: Reply,
     ) {
-        let request = &pending.request;
+        let (id, seq, request) = (pending.client, pending.seq, &pending.request);
+        let mut record = |record| self.rpc.query_record(id, seq, &record, desk.journal);
         let reply = match reply {
             Reply::Joined {
                 contacted: 0,
                 errors,
             } => rpc::Reply::error(request, JoinErrors(&errors).to_string()),
-            Reply::Joined {
-                contacted,
-                errors: _,
-            } => rpc::Reply::with(Body::Joined(contacted.into())),
+            Reply::Joined { contacted, .. } => rpc::Reply::with(Body::Joined(contacted.into())),
             Reply::Left => {
                 desk.finish(End::GRACEFUL);
                 rpc::Reply::ok()
@@ -41,27 +39,15 @@ impl Clients {
             }
             Reply::QueryAck { from } => {
                 metrics.count(desk.now, "serf.query_acks", 1);
-                return self.record(
-                    pending,
-                    &QueryRecord::Ack {
-                        from: from.as_bytes().to_vec(),
-                    },
-                    desk.journal,
-                );
+                let from = from.as_bytes().to_vec();
+                return record(QueryRecord::Ack { from });
             }
             Reply::QueryResponse { from, payload } => {
                 metrics.count(desk.now, "serf.query_responses", 1);
-                let payload = views::payload(&payload);
-                return self.record(
-                    pending,
-                    &QueryRecord::Response {
-                        from: from.as_bytes().to_vec(),
-                        payload,
-                    },
-                    desk.journal,
-                );
+                let (from, payload) = (from.as_bytes().to_vec(), views::payload(&payload));
+                return record(QueryRecord::Response { from, payload });
             }
-            Reply::QueryDone => return self.record(pending, &QueryRecord::Done, desk.journal),
+            Reply::QueryDone => return record(QueryRecord::Done),
             Reply::Keys(outcome) => {
                 let error = outcome.error().unwrap_or_default().into_bytes();
                 let Request::Key { operation, .. } = request else {
@@ -83,13 +69,10 @@ impl Clients {
                 rpc::Reply::error(request, refusal(request, &error, desk.journal))
             }
         };
-        self.reply(pending.client, &reply);
-        self.rpc.settle(pending.client, desk.journal);
-    }
-
-    fn record(&mut self, pending: &Pending, record: &QueryRecord, journal: &mut Journal) {
-        self.rpc
-            .query_record(pending.client, pending.seq, record, journal);
+        if let Some(client) = self.rpc.client(id) {
+            client.session.reply(&reply);
+        }
+        self.rpc.settle(id, desk.journal);
     }
 
     /// Sends an event to the subscribed clients.

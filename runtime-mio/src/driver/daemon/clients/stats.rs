@@ -19,7 +19,7 @@ pub(in crate::driver::daemon) fn sections(
     (running, waiting): (Vec<&str>, usize),
 ) -> Stats {
     let stats = node.stats();
-    let serf = [
+    let mut serf = vec![
         ("members", stats.members.to_string()),
         ("failed", stats.failed.to_string()),
         ("left", stats.left.to_string()),
@@ -32,53 +32,45 @@ pub(in crate::driver::daemon) fn sections(
         ("query_queue", stats.query_queue.to_string()),
         ("encrypted", stats.encrypted.to_string()),
     ];
-    let resets = stats
-        .coordinate_resets
-        .map(|resets| ("coordinate_resets", resets.to_string()));
+    if let Some(resets) = stats.coordinate_resets {
+        serf.push(("coordinate_resets", resets.to_string()));
+    }
     let config = node.config();
-    let label = (!config.label.is_empty())
-        .then(|| ("label", String::from_utf8_lossy(&config.label).into_owned()));
-    // Because of these members, the cluster uses the memberlist encoding.
-    let because_of =
-        (stats.without_native > 0).then(|| ("because_of", shown(&node.without_native())));
-    let gossip = [
+    let mut gossip = vec![
         ("encoding", stats.encoding.to_string()),
         ("wire", config.wire.to_string()),
     ];
-    let budget = stats
-        .encrypted
-        .then(|| ("key_budget", key_budget(stats.sealed, stats.sealed_by_all)));
-    // Programs know upstream's sections, so this one exists only while there is something to see.
-    let busy = [
-        ("running", running.join("; ")),
-        ("events_waiting", waiting.to_string()),
-    ]
-    .map(text);
-    let busy = (!running.is_empty()).then(|| (b"running_handlers".to_vec(), busy.into()));
+    if stats.without_native > 0 {
+        // Because of these members, the cluster uses the memberlist encoding.
+        gossip.push(("because_of", shown(&node.without_native())));
+    }
+    if !config.label.is_empty() {
+        gossip.push(("label", String::from_utf8_lossy(&config.label).into_owned()));
+    }
+    if stats.encrypted {
+        gossip.push(("key_budget", key_budget(stats.sealed, stats.sealed_by_all)));
+    }
+    let mut sections: Stats = vec![
+        ("agent".into(), pairs([("name", config.name.as_bytes())])),
+        ("runtime".into(), runtime()),
+        ("gossip".into(), pairs(gossip)),
+        ("serf".into(), pairs(serf)),
+        ("tags".into(), pairs(node.tags())),
+        ("event_handlers".into(), handlers(scripts)),
+    ];
+    // Programs know upstream's sections, so these exist only while there is something to see.
     let reach = reachability(&node.reach(), config.advertise.to_string());
-    let reach = (!reach.is_empty()).then(|| (b"reachability".to_vec(), reach));
-    let sections = [
-        (
-            "agent",
-            vec![(b"name".to_vec(), config.name.as_bytes().to_vec())],
-        ),
-        ("runtime", runtime().map(text).into()),
-        (
-            "gossip",
-            gossip
-                .into_iter()
-                .chain(because_of)
-                .chain(label)
-                .chain(budget)
-                .map(text)
-                .collect(),
-        ),
-        ("serf", serf.into_iter().chain(resets).map(text).collect()),
-        ("tags", node.tags().into_iter().collect()),
-        ("event_handlers", handlers(scripts)),
-    ]
-    .map(|(name, section)| (name.as_bytes().to_vec(), section));
-    sections.into_iter().chain(reach).chain(busy).collect()
+    if !reach.is_empty() {
+        sections.push(("reachability".into(), reach));
+    }
+    if !running.is_empty() {
+        let busy = [
+            ("running", running.join("; ")),
+            ("events_waiting", waiting.to_string()),
+        ];
+        sections.push(("running_handlers".into(), pairs(busy)));
+    }
+    sections
 }
 
 /// Returns the signs that this agent and its cluster do not reach each other. `serf health` turns
@@ -102,7 +94,7 @@ fn reachability(reach: &Reach, address: String) -> Pairs {
     ];
     let signs: Vec<_> = signs.into_iter().flatten().collect();
     let address = (!signs.is_empty()).then_some(("address", address));
-    address.into_iter().chain(signs).map(text).collect()
+    pairs(address.into_iter().chain(signs))
 }
 
 /// Lists the first items and counts the rest.
@@ -130,29 +122,25 @@ fn key_budget(sealed: u64, all: u64) -> String {
     )
 }
 
-fn text((key, value): (&'static str, String)) -> (Vec<u8>, Vec<u8>) {
-    (key.as_bytes().to_vec(), value.into_bytes())
+fn pairs(entries: impl IntoIterator<Item = (impl Into<Vec<u8>>, impl Into<Vec<u8>>)>) -> Pairs {
+    let entries = entries.into_iter();
+    entries
+        .map(|(key, text)| (key.into(), text.into()))
+        .collect()
 }
 
 /// Returns the section that upstream fills from Go's runtime. This agent does all its work in one
 /// thread.
-fn runtime() -> [(&'static str, String); 6] {
-    [
-        ("os", std::env::consts::OS.to_owned()),
-        ("arch", go_arch(std::env::consts::ARCH).to_owned()),
-        (
-            "version",
-            concat!("villein", env!("CARGO_PKG_VERSION")).to_owned(),
-        ),
-        ("max_procs", "1".to_owned()),
-        ("goroutines", "1".to_owned()),
-        (
-            "cpu_count",
-            thread::available_parallelism()
-                .map_or(1, usize::from)
-                .to_string(),
-        ),
-    ]
+fn runtime() -> Pairs {
+    let processors = thread::available_parallelism().map_or(1, usize::from);
+    pairs([
+        ("os", std::env::consts::OS),
+        ("arch", go_arch(std::env::consts::ARCH)),
+        ("version", concat!("villein", env!("CARGO_PKG_VERSION"))),
+        ("max_procs", "1"),
+        ("goroutines", "1"),
+        ("cpu_count", &processors.to_string()),
+    ])
 }
 
 /// Returns Go's name for a processor architecture.
@@ -172,14 +160,8 @@ fn go_arch(arch: &str) -> &str {
 fn handlers(scripts: &[EventScript]) -> Pairs {
     // The colon is there even if the name is empty.
     let filter = |script: &EventScript| format!("{}:{}", script.event.as_str(), script.name);
-    let shown: BTreeMap<String, &String> = scripts
-        .iter()
-        .map(|script| (filter(script), &script.script))
-        .collect();
-    shown
-        .into_iter()
-        .map(|(filter, script)| (filter.into_bytes(), script.clone().into_bytes()))
-        .collect()
+    let entry = |script: &EventScript| (filter(script), script.script.clone());
+    pairs(scripts.iter().map(entry).collect::<BTreeMap<_, _>>())
 }
 
 #[cfg(test)]

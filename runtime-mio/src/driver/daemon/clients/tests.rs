@@ -102,7 +102,7 @@ fn so_many_searches_are_under_way_at_one_time_and_others_wait_but_nobody_waits_w
             .rpc
             .client(id)
             .expect("is there")
-            .postponed = Some(Postponed::Search(among(10_000)));
+            .postponed = Some(Work::Search(among(10_000)));
     }
     agent
         .parts
@@ -110,7 +110,7 @@ fn so_many_searches_are_under_way_at_one_time_and_others_wait_but_nobody_waits_w
         .rpc
         .client(last)
         .expect("is there")
-        .postponed = Some(Postponed::Request(filtered));
+        .postponed = Some(Work::Request(filtered));
     let other = client_of(&mut agent, &[Request::Stats]);
     let mut turns = 0;
     loop {
@@ -124,8 +124,8 @@ fn so_many_searches_are_under_way_at_one_time_and_others_wait_but_nobody_waits_w
             .expect("is there")
             .postponed
         {
-            Some(Postponed::Search(_)) => true,
-            Some(Postponed::Request(_)) | None => false,
+            Some(Work::Search(_)) => true,
+            Some(Work::Request(_)) | None => false,
         };
         let under_way = searching.iter().filter(|&&id| is_under_way(id)).count();
         if turns == 1 {
