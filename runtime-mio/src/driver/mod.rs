@@ -30,9 +30,9 @@ use crate::driver::desk::{Asker, Commands};
 use crate::driver::options::{Control, Controls, Exit, Listener, Options, StartError};
 use crate::driver::own_address::OwnAddress;
 use crate::driver::parts::{Installed, Parts as _, Polled};
-use crate::files::Files;
 #[cfg(feature = "record")]
 use crate::files::recorder::Recorder;
+use crate::files::{Files, KeptFile};
 use crate::gossip::resolver::Resolver;
 use crate::gossip::{Arrival, Network};
 use crate::limits::{
@@ -137,9 +137,7 @@ impl Driver {
     /// Fails if an address is in use or not local, if the configuration is invalid, or if the
     /// system has no entropy.
     pub fn start(options: Options) -> Result<Self, StartError> {
-        let Options {
-            mut config, bind, ..
-        } = options;
+        let (mut config, bind) = (options.config, options.bind);
         let mut journal = Journal::new(options.sink, options.log_level);
         #[cfg(feature = "daemon")]
         let mut daemon = options.daemon;
@@ -153,12 +151,7 @@ impl Driver {
         let waker = Arc::new(Waker::new(poll.registry(), Source::Waker.token())?);
         journal.set_waker(Arc::clone(&waker));
         config.serf.keyring_file = options.files.keyring.is_some();
-        let public_keyring = options
-            .files
-            .keyring
-            .as_ref()
-            .filter(|file| file.is_public())
-            .map(|file| file.path.clone());
+        let public_keyring = options.files.keyring.clone().filter(KeptFile::is_public);
         config.serf.tags_file = options.files.tags.is_some();
         if options.files.snapshot.is_none() {
             config.serf.snapshot = None;
@@ -171,7 +164,6 @@ impl Driver {
         config.advertise = advertise;
         config.sends_from_advertise =
             bind.ip() == config.advertise.ip() && gossip.port == config.advertise.port();
-        let in_the_clear = config.keys.is_empty();
         let clock = Clock::start();
         let now = clock.now();
         let mut seed = [0; 32];
@@ -191,14 +183,8 @@ impl Driver {
         #[cfg(feature = "daemon")]
         daemon.log_first_lines(&mut journal);
         journal.info(format_args!("agent: Serf agent starting"));
-        if let Some(DefaultAddress {
-            ip,
-            reason,
-            is_doubtful,
-            ..
-        }) = &chosen
-        {
-            let level = if *is_doubtful {
+        if let Some(chosen @ DefaultAddress { ip, reason, .. }) = &chosen {
+            let level = if chosen.is_doubtful {
                 Level::Warn
             } else {
                 Level::Info
@@ -208,7 +194,7 @@ impl Driver {
             );
             journal.log(level, line);
         }
-        if in_the_clear && address::is_public(advertise.ip()) {
+        if node.keys().len() == 0 && address::is_public(advertise.ip()) {
             journal.warn(format_args!(
                 "memberlist: Binding to public address without encryption!"
             ));
@@ -246,7 +232,7 @@ impl Driver {
             clock,
             poll,
         };
-        if let Some(path) = public_keyring {
+        if let Some(KeptFile { path, .. }) = public_keyring {
             let path = path.display();
             let problem = format_args!(
                 "agent: Every user of this host can read the keys in '{path}'. Give it the mode 0600."
@@ -328,11 +314,7 @@ impl Driver {
         // meanwhile. Otherwise a stall of this process would look like a silent peer
         // (ARCHITECTURE.md: the contract, 2).
         self.take_network(now);
-        if self
-            .node
-            .next_deadline()
-            .is_some_and(|deadline| deadline.at <= now)
-        {
+        if self.core_deadline().is_some_and(|at| at <= now) {
             self.feed(now, Stimulus::Tick);
         }
         for answer in self.network.flush(self.poll.registry(), &mut self.journal) {
@@ -402,11 +384,13 @@ impl Driver {
         if self.network.is_ready() {
             return Some(Duration::ZERO);
         }
-        let core = self.node.next_deadline().map(|deadline| deadline.at);
-        core.into_iter()
-            .chain([self.look_at, self.entropy_at])
-            .min()
-            .map(|at| at.since(now))
+        let own = self.look_at.min(self.entropy_at);
+        let at = self.core_deadline().map_or(own, |at| at.min(own));
+        Some(at.since(now))
+    }
+
+    fn core_deadline(&self) -> Option<Time> {
+        self.node.next_deadline().map(|deadline| deadline.at)
     }
 
     /// Returns the time of the next housekeeping if nothing happens before.
@@ -459,10 +443,7 @@ impl Driver {
             if let Arrival::Bytes(_, len) = arrival {
                 bytes += len;
             }
-            let at = self
-                .node
-                .next_deadline()
-                .map_or(now, |deadline| now.min(deadline.at.previous()));
+            let at = self.core_deadline().map_or(now, Time::previous).min(now);
             self.parts.measure_arrival(&arrival, now);
             self.feed(at, arrival.stimulus(&buffer));
         }
@@ -573,20 +554,15 @@ pub fn advertised(
     advertise: Option<SocketAddr>,
     port: u16,
 ) -> Result<(GossipAddr, Option<DefaultAddress>), StartError> {
-    match advertise {
-        Some(addr) => Ok((addr.into(), None)),
-        None if !bind.ip().is_unspecified() => Ok((SocketAddr::new(bind.ip(), port).into(), None)),
-        None => match interfaces::default_address() {
-            // Like upstream's, it has 16 bytes even for IPv4 (rpc.md 6).
-            Some(chosen) => Ok((
-                GossipAddr::in_16_bytes(SocketAddr::new(chosen.ip, port)),
-                Some(chosen),
-            )),
-            None => Err(memberlist_error(
-                "Failed to get final advertise address: No private IP address found, and explicit IP not provided",
-            )),
-        },
+    if advertise.is_some() || !bind.ip().is_unspecified() {
+        let bound = SocketAddr::new(bind.ip(), port);
+        return Ok((advertise.unwrap_or(bound).into(), None));
     }
+    let problem = "Failed to get final advertise address: No private IP address found, and explicit IP not provided";
+    let chosen = interfaces::default_address().ok_or_else(|| memberlist_error(problem))?;
+    // Like upstream's, it has 16 bytes even for IPv4 (rpc.md 6).
+    let addr = GossipAddr::in_16_bytes(SocketAddr::new(chosen.ip, port));
+    Ok((addr, Some(chosen)))
 }
 
 #[cfg(all(test, feature = "daemon"))]

@@ -20,45 +20,22 @@ impl Driver {
                 to,
                 bytes,
             } => self.network.send(self.poll.registry(), activity, to, bytes),
-            Output::Stream {
-                activity: _,
-                id,
-                action,
-            } => {
+            Output::Stream { id, action, .. } => {
                 let finish_by = self.last + self.node.config().swim.stream_timeout;
                 self.network
                     .act(self.poll.registry(), id, action, finish_by)
             }
             Output::Resolve { id, host } => {
-                self.resolver
-                    .ask(id, host)
-                    .err()
-                    .map(|error| Stimulus::Resolved {
-                        id,
-                        result: Err(error),
-                    })
+                let refusal = self.resolver.ask(id, host).err().map(Err);
+                refusal.map(|result| Stimulus::Resolved { id, result })
             }
             Output::Persist { id, record } => {
-                self.files
-                    .keep(id, *record)
-                    .err()
-                    .map(|error| Stimulus::Persisted {
-                        id,
-                        result: Err(error),
-                    })
+                let refusal = self.files.keep(id, *record).err().map(Err);
+                refusal.map(|result| Stimulus::Persisted { id, result })
             }
-            Output::Event(event) => {
-                self.happened(&event);
-                None
-            }
-            Output::Reply { id, reply } => {
-                self.replied(id, *reply);
-                None
-            }
-            Output::Log(log) => {
-                self.journal.log_record(&log);
-                None
-            }
+            Output::Event(event) => return self.happened(&event),
+            Output::Reply { id, reply } => return self.replied(id, *reply),
+            Output::Log(log) => return self.journal.log_record(&log),
         };
         self.answers.extend(answer);
     }

@@ -78,12 +78,9 @@ impl OwnAddress {
         let better = chosen.filter(|chosen| chosen.ip != ip);
         let is_news = better
             .as_ref()
-            .is_some_and(|better| self.better != Some(better.ip));
+            .is_some_and(|better| self.better.replace(better.ip) != Some(better.ip));
         let has_changed = self.is_lost == has_it;
         self.is_lost = !has_it;
-        if let Some(better) = &better {
-            self.better = Some(better.ip);
-        }
         if has_it && has_changed {
             journal.info(format_args!(
                 "agent: This host has the announced address {ip} again"

@@ -32,25 +32,20 @@ impl Exposition {
 
     /// Adds values of a metric, each with the suffix of its name.
     pub(crate) fn add(&mut self, name: &str, kind: &str, values: &[(&str, f64)]) {
-        let labelled = LABELLED
-            .iter()
-            .find_map(|(start, family, label)| Some((family, label, name.strip_prefix(start)?)));
-        match labelled {
-            Some((family, label, word)) => {
-                self.add_labelled(family, kind, &[(label, word)], values)
+        for (start, family, label) in LABELLED {
+            if let Some(word) = name.strip_prefix(start) {
+                return self.write(family, kind, &labelled(label, word), values);
             }
-            None => self.add_labelled(name, kind, &[], values),
         }
+        self.write(name, kind, "", values);
     }
 
-    /// Same as [`Exposition::add`], with labels. All values of one metric must follow one another.
-    pub(crate) fn add_labelled(
-        &mut self,
-        name: &str,
-        kind: &str,
-        labels: &[(&str, &str)],
-        values: &[(&str, f64)],
-    ) {
+    /// Adds the value of a gauge with a label. All values of one metric must follow one another.
+    pub(crate) fn add_gauge(&mut self, name: &str, (label, word): (&str, &str), value: f64) {
+        self.write(name, "gauge", &labelled(label, word), &[("", value)]);
+    }
+
+    fn write(&mut self, name: &str, kind: &str, labels: &str, values: &[(&str, f64)]) {
         let mut name =
             format!("{PREFIX}_{name}").replace(|c: char| !c.is_ascii_alphanumeric(), "_");
         if kind == "counter" {
@@ -60,15 +55,6 @@ impl Exposition {
         if name != self.last {
             let _ = writeln!(self.text, "# TYPE {name} {kind}");
         }
-        let labels: Vec<String> = labels
-            .iter()
-            .map(|(label, word)| format!("{label}=\"{}\"", escaped(word)))
-            .collect();
-        let labels = if labels.is_empty() {
-            String::new()
-        } else {
-            format!("{{{}}}", labels.join(","))
-        };
         for (suffix, value) in values {
             let _ = writeln!(self.text, "{name}{suffix}{labels} {value}");
         }
@@ -76,13 +62,12 @@ impl Exposition {
     }
 }
 
-/// Returns a label's value for its quotes. Control characters are shown as in the log, because not
-/// every program that reads the page accepts them.
-fn escaped(word: &str) -> String {
+/// Returns a label and its value in braces. Control characters are shown as in the log, because
+/// not every program that reads the page accepts them.
+fn labelled(label: &str, word: &str) -> String {
     let word = LogText(format_args!("{word}"), Breaks::All).to_string();
-    word.replace('\\', "\\\\")
-        .replace('"', "\\\"")
-        .replace('\n', "\\n")
+    let word = word.replace('\\', "\\\\").replace('"', "\\\"");
+    format!("{{{label}=\"{}\"}}", word.replace('\n', "\\n"))
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! SIGHUP: reads the configuration again, in a thread, because a disk that hangs must not stop the
 //! agent.
 
-use std::io;
 use std::mem;
 use std::sync::mpsc::TryRecvError;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -32,17 +31,6 @@ pub(super) struct Configuration {
     is_stale: bool,
 }
 
-/// Result of a request to read the configuration.
-#[derive(Debug, PartialEq, Eq)]
-enum Requested {
-    /// A read has started.
-    Started,
-    /// A read is in progress, and another one follows it.
-    Queued,
-    /// This agent has no configuration to read.
-    Nothing,
-}
-
 impl Configuration {
     pub(super) fn new(reloader: Option<Reloader>, live: LiveOptions, waker: Arc<Waker>) -> Self {
         let reloader = reloader.map(|reloader| Arc::new(Mutex::new(reloader)));
@@ -54,83 +42,47 @@ impl Configuration {
         }
     }
 
-    /// Requests a read. Any number of requests during a read lead to one more.
-    ///
-    /// # Errors
-    /// Fails if no thread can be started.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the lock is taken in the thread that reads"
-    )]
-    fn request(&mut self) -> io::Result<Requested> {
-        let Some(reloader) = &self.reloader else {
-            return Ok(Requested::Nothing);
-        };
+    /// Starts to read the configuration; [`Self::poll`] applies it. Any number of requests during a
+    /// read lead to one more.
+    #[expect(clippy::disallowed_methods, reason = "locks in the thread that reads")]
+    pub(super) fn reload(&mut self, journal: &mut Journal) {
         if self.reading.is_busy() {
             self.is_stale = true;
-            return Ok(Requested::Queued);
-        }
-        let reloader = Arc::clone(reloader);
-        self.reading.start(move || {
-            let read = reloader.lock().unwrap_or_else(PoisonError::into_inner)();
-            // The configuration may contain a key, and the system may reuse the memory of this
-            // stack for the next thread.
-            keyring::wipe_stack();
-            read
-        })?;
-        Ok(Requested::Started)
-    }
-
-    /// Returns the result of a finished read, and whether another one must follow.
-    fn take(&mut self) -> Option<(Read, bool)> {
-        let read = match self.reading.take() {
-            Ok(read) => read,
-            Err(TryRecvError::Empty) => return None,
-            Err(TryRecvError::Disconnected) => Err(vec![
-                "The thread that reads the configuration has failed".to_owned(),
-            ]),
-        };
-        Some((read, mem::take(&mut self.is_stale)))
-    }
-
-    /// Starts to read the configuration; [`Self::poll`] applies it.
-    pub(super) fn reload(&mut self, journal: &mut Journal) {
-        match self.request() {
-            Ok(Requested::Started | Requested::Nothing) => {
-                journal.print(format_args!("==> Reloading configuration..."));
-            }
-            Ok(Requested::Queued) => journal.print(format_args!(
+            return journal.print(format_args!(
                 "==> The configuration is still being read; it will be read once more after that"
-            )),
-            Err(error) => {
-                journal.print(format_args!(
-                    "==> No thread to read the configuration: {}",
-                    os_error(&error)
-                ));
-                journal.print(format_args!("==> Failed to reload configs"));
-            }
+            ));
         }
+        let started = self.reloader.clone().map(|reloader| {
+            self.reading.start(move || {
+                let read = reloader.lock().unwrap_or_else(PoisonError::into_inner)();
+                // The configuration may contain a key, and the system may reuse the memory of this
+                // stack for the next thread.
+                keyring::wipe_stack();
+                read
+            })
+        });
+        if let Some(Err(error)) = started {
+            let problem = format!("No thread to read the configuration: {}", os_error(&error));
+            return print_failure(&[problem], journal);
+        }
+        journal.print(format_args!("==> Reloading configuration..."));
     }
 
     /// Applies a configuration that was read.
     pub(super) fn poll(&mut self, desk: &mut Desk<'_>, scripts: &mut Scripts) {
-        let Some((read, is_stale)) = self.take() else {
-            return;
+        let read = match self.reading.take() {
+            Ok(read) => read,
+            Err(TryRecvError::Empty) => return,
+            Err(TryRecvError::Disconnected) => Err(vec![
+                "The thread that reads the configuration has failed".to_owned(),
+            ]),
         };
-        if desk.stage() != Stage::Running {
-            return;
-        }
         match read {
+            _ if desk.stage() != Stage::Running => return,
             Ok(reload) => self.apply(reload, desk, scripts),
-            Err(problems) => {
-                for problem in problems {
-                    desk.journal.print(format_args!("==> {problem}"));
-                }
-                desk.journal
-                    .print(format_args!("==> Failed to reload configs"));
-            }
+            Err(problems) => print_failure(&problems, desk.journal),
         }
-        if is_stale {
+        if mem::take(&mut self.is_stale) {
             self.reload(desk.journal);
         }
     }
@@ -169,4 +121,11 @@ pub(super) fn tags_set(desk: &mut Desk<'_>, reply: &Reply) {
         desk.journal
             .print(format_args!("==> Failed to update tags: {error}"));
     }
+}
+
+fn print_failure(problems: &[String], journal: &mut Journal) {
+    for problem in problems {
+        journal.print(format_args!("==> {problem}"));
+    }
+    journal.print(format_args!("==> Failed to reload configs"));
 }

@@ -1,16 +1,15 @@
 //! Joins the agents found by multicast DNS.
 
-use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use mio::Waker;
-use villein_core::command::{Command, JoinErrors, Reply};
+use villein_core::command::{Command, Reply};
 use villein_core::log::Level;
 use villein_core::types::JoinTarget;
 use villein_core::{Node, Time};
 
-use crate::driver::daemon::Ticket;
+use crate::driver::daemon::{Ticket, join_failure};
 use crate::driver::desk::Desk;
 use crate::driver::options::StartError;
 use crate::log::Journal;
@@ -71,32 +70,18 @@ impl Joiner {
 
     /// Records the result of a join.
     pub(super) fn joined(&mut self, desk: &mut Desk<'_>, hosts: &[SocketAddr], reply: &Reply) {
-        let discovery = &mut self.discovery;
-        let journal = &mut *desk.journal;
-        let failed = |problem: fmt::Arguments<'_>, journal: &mut Journal| {
-            journal.log_lines(
-                Level::Err,
-                Breaks::List,
-                format_args!("agent.mdns: Failed to join: {problem}"),
-            );
-        };
-        match reply {
-            Reply::Joined {
-                contacted: 0,
-                errors,
-            } => {
-                discovery.joined(hosts, |_| true);
-                failed(format_args!("{}", JoinErrors(errors)), journal);
-            }
+        self.discovery.joined(hosts, |host| match reply {
             Reply::Joined { contacted, errors } => {
-                discovery.joined(hosts, |host| errors.iter().any(|error| is_of(error, host)));
-                journal.info(format_args!("agent.mdns: Joined {contacted} hosts"));
+                *contacted == 0 || errors.iter().any(|error| is_of(error, host))
             }
-            Reply::Failed(error) => {
-                discovery.joined(hosts, |_| true);
-                failed(format_args!("{error}"), journal);
-            }
-            _ => discovery.joined(hosts, |_| true),
+            _ => true,
+        });
+        if let Some(problem) = join_failure(reply) {
+            let line = format_args!("agent.mdns: Failed to join: {problem}");
+            desk.journal.log_lines(Level::Err, Breaks::List, line);
+        } else if let Reply::Joined { contacted, .. } = reply {
+            desk.journal
+                .info(format_args!("agent.mdns: Joined {contacted} hosts"));
         }
     }
 }

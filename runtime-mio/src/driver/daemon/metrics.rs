@@ -44,52 +44,38 @@ impl Metrics {
 
     /// Records what the core measured while it handled the last input.
     pub(super) fn on_core(&mut self, node: &Node, now: Time, clock: &Clock) {
-        let telemetry = &mut self.telemetry;
-        let millis = |time: Duration| time.as_secs_f64() * 1_000.0;
+        let bytes = |bytes: usize| Some(to_float(bytes as u64));
+        let time = |time| Some(millis(time));
         for measurement in node.measurements() {
-            let counter = match *measurement {
-                Measurement::Alive => "memberlist.msg.alive",
-                Measurement::Suspect => "memberlist.msg.suspect",
-                Measurement::Dead => "memberlist.msg.dead",
-                Measurement::DegradedProbe => "memberlist.degraded.probe",
-                Measurement::DegradedTimeout => "memberlist.degraded.timeout",
-                Measurement::Member(MemberEventKind::Join) => "serf.member.join",
-                Measurement::Member(MemberEventKind::Leave) => "serf.member.left",
-                Measurement::Member(MemberEventKind::Failed) => "serf.member.failed",
-                Measurement::Member(MemberEventKind::Update) => "serf.member.update",
+            // A measurement without a value is counted.
+            let (name, value) = match *measurement {
+                Measurement::Alive => ("memberlist.msg.alive", None),
+                Measurement::Suspect => ("memberlist.msg.suspect", None),
+                Measurement::Dead => ("memberlist.msg.dead", None),
+                Measurement::DegradedProbe => ("memberlist.degraded.probe", None),
+                Measurement::DegradedTimeout => ("memberlist.degraded.timeout", None),
+                Measurement::Member(MemberEventKind::Join) => ("serf.member.join", None),
+                Measurement::Member(MemberEventKind::Leave) => ("serf.member.left", None),
+                Measurement::Member(MemberEventKind::Failed) => ("serf.member.failed", None),
+                Measurement::Member(MemberEventKind::Update) => ("serf.member.update", None),
                 Measurement::Member(MemberEventKind::Reap) => continue,
-                Measurement::Flap => "serf.member.flap",
-                Measurement::CoordinateRejected => "serf.coordinate.rejected",
-                Measurement::QueryAck => "serf.query_acks",
-                Measurement::QueryAckAgain => "serf.query_duplicate_acks",
-                Measurement::QueryResponse => "serf.query_responses",
-                Measurement::QueryResponseAgain => "serf.query_duplicate_responses",
-                Measurement::Probe(time) => {
-                    telemetry.sample(now, "memberlist.probeNode", millis(time));
-                    continue;
-                }
-                Measurement::PushPull(time) => {
-                    telemetry.sample(now, "memberlist.pushPullNode", millis(time));
-                    continue;
-                }
-                Measurement::GossipRound => {
-                    telemetry.sample(now, "memberlist.gossip", millis(clock.now().since(now)));
-                    continue;
-                }
-                Measurement::CoordinateMoved(distance) => {
-                    telemetry.sample(now, "serf.coordinate.adjustment-ms", millis(distance));
-                    continue;
-                }
-                Measurement::SerfReceived(bytes) => {
-                    telemetry.sample(now, "serf.msgs.received", to_float(bytes as u64));
-                    continue;
-                }
-                Measurement::SerfSent(bytes) => {
-                    telemetry.sample(now, "serf.msgs.sent", to_float(bytes as u64));
-                    continue;
-                }
+                Measurement::Flap => ("serf.member.flap", None),
+                Measurement::CoordinateRejected => ("serf.coordinate.rejected", None),
+                Measurement::QueryAck => ("serf.query_acks", None),
+                Measurement::QueryAckAgain => ("serf.query_duplicate_acks", None),
+                Measurement::QueryResponse => ("serf.query_responses", None),
+                Measurement::QueryResponseAgain => ("serf.query_duplicate_responses", None),
+                Measurement::Probe(took) => ("memberlist.probeNode", time(took)),
+                Measurement::PushPull(took) => ("memberlist.pushPullNode", time(took)),
+                Measurement::GossipRound => ("memberlist.gossip", time(clock.now().since(now))),
+                Measurement::CoordinateMoved(by) => ("serf.coordinate.adjustment-ms", time(by)),
+                Measurement::SerfReceived(len) => ("serf.msgs.received", bytes(len)),
+                Measurement::SerfSent(len) => ("serf.msgs.sent", bytes(len)),
             };
-            telemetry.count(now, counter, 1);
+            match value {
+                Some(value) => self.telemetry.sample(now, name, value),
+                None => self.count(now, name, 1),
+            }
         }
     }
 
@@ -147,17 +133,15 @@ impl Metrics {
             .pop_front_if(|(waiting, ..)| *waiting <= id)
         {
             if written == id {
-                let millis = now.since(since).as_secs_f64() * 1_000.0;
-                self.telemetry.sample(now, name, millis);
+                self.telemetry.sample(now, name, millis(now.since(since)));
             }
         }
     }
 
     /// Records the run time of a script.
     pub(super) fn on_script(&mut self, line: &str, took: Duration, now: Time) {
-        let millis = took.as_secs_f64() * 1_000.0;
         self.telemetry
-            .sample(now, format!("agent.invoke.{line}"), millis);
+            .sample(now, format!("agent.invoke.{line}"), millis(took));
     }
 
     fn count_named(&mut self, kind: &'static str, name: &[u8], now: Time) {
@@ -213,28 +197,22 @@ impl Metrics {
             ("event", stats.event_queue),
             ("query", stats.query_queue),
         ] {
-            page.add_labelled(
-                "queue_length",
-                "gauge",
-                &[("queue", queue)],
-                &[("", length as f64)],
-            );
+            page.add_gauge("queue_length", ("queue", queue), length as f64);
         }
         if self.telemetry.lists_members {
             for MemberView { info, .. } in desk.node.members() {
                 if matches!(info.status, Status::Alive | Status::Failed) {
                     let is_up = f64::from(u8::from(info.status == Status::Alive));
-                    page.add_labelled(
-                        "member_up",
-                        "gauge",
-                        &[("member", &info.name.to_string())],
-                        &[("", is_up)],
-                    );
+                    page.add_gauge("member_up", ("member", &info.name.to_string()), is_up);
                 }
             }
         }
         page.text
     }
+}
+
+fn millis(time: Duration) -> f64 {
+    time.as_secs_f64() * 1_000.0
 }
 
 #[cfg(test)]

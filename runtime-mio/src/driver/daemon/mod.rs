@@ -14,7 +14,6 @@ mod ready;
 mod scripts;
 mod signals;
 
-use std::fmt;
 use std::mem;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -158,39 +157,24 @@ impl Daemon {
 
     /// Handles the result of the start-up join.
     fn start_joined(&self, desk: &mut Desk<'_>, reply: Reply) {
-        let mut refuse = |problem: fmt::Arguments<'_>| {
-            desk.journal
-                .print(format_args!("==> {}", LogText(problem, Breaks::List)));
-            desk.stop(End::ABRUPT);
-        };
-        match reply {
-            Reply::Joined {
-                contacted: 0,
-                errors,
-            } => refuse(format_args!("{}", JoinErrors(&errors))),
-            Reply::Joined {
-                contacted,
-                errors: _,
-            } => {
-                desk.journal.print(format_args!(
-                    "    Join completed. Synced with {contacted} initial agents"
-                ));
-                self.open_gate(desk);
-            }
-            Reply::Failed(error) => refuse(format_args!("{error}")),
-            reply => refuse(format_args!("the join was answered with {reply:?}")),
+        if let Reply::Joined { contacted, .. } = reply
+            && contacted > 0
+        {
+            desk.journal.print(format_args!(
+                "    Join completed. Synced with {contacted} initial agents"
+            ));
+            return self.open_gate(desk);
         }
-    }
-
-    fn poll_signals(&mut self, desk: &mut Desk<'_>) {
-        for signal in self.signals.take() {
-            self.on_signal(desk, signal);
-        }
+        let problem =
+            join_failure(&reply).unwrap_or_else(|| format!("the join was answered with {reply:?}"));
+        let problem = LogText(format_args!("{problem}"), Breaks::List);
+        desk.journal.print(format_args!("==> {problem}"));
+        desk.stop(End::ABRUPT);
     }
 
     fn serve_clients(&mut self, desk: &mut Desk<'_>) -> Polled {
         let (node, handlers) = (desk.node, &self.configuration.live().event_handlers);
-        let stats = || stats::sections(node, handlers, self.scripts.state());
+        let stats = || stats::sections(node, handlers, self.scripts.handlers().state());
         if self.clients.poll(desk, &mut self.metrics, &stats) {
             Polled::GoesOn
         } else {
@@ -216,21 +200,15 @@ impl Parts for Daemon {
     }
 
     fn on_ready(&mut self, source: Source, readable: bool, writable: bool) {
-        match source {
-            Source::RpcListener | Source::Client(_) => {
+        match (source, &mut self.http) {
+            (Source::RpcListener | Source::Client(_), _) => {
                 self.clients.on_ready(source, readable, writable);
             }
-            Source::HttpListener => self.http.iter_mut().for_each(HttpServer::listener_ready),
-            Source::HttpClient(client) => self
-                .http
-                .iter_mut()
-                .for_each(|http| http.client_ready(client)),
-            Source::Script(pipe) => self.scripts.on_ready(pipe),
-            Source::Waker
-            | Source::Signals
-            | Source::Udp
-            | Source::Listener
-            | Source::Stream(_) => {}
+            (Source::HttpListener, Some(http)) => http.listener_ready(),
+            (Source::HttpClient(client), Some(http)) => http.client_ready(client),
+            (Source::Script(pipe), _) => self.scripts.on_ready(pipe),
+            // Signals are read in each housekeeping. The other sources belong to the loop.
+            _ => {}
         }
     }
 
@@ -267,7 +245,9 @@ impl Parts for Daemon {
                 self.joiner
                     .iter_mut()
                     .for_each(|joiner| joiner.poll(desk, self.replay));
-                self.poll_signals(desk);
+                for signal in self.signals.take() {
+                    self.on_signal(desk, signal);
+                }
                 self.configuration.poll(desk, &mut self.scripts);
                 "signals and the configuration"
             }
@@ -309,7 +289,7 @@ impl Parts for Daemon {
             self.joiner
                 .as_ref()
                 .and_then(|joiner| joiner.deadline(desk)),
-            self.scripts.deadline(now),
+            self.scripts.handlers().deadline(now),
             self.clients.deadline(now),
             self.http.as_ref().and_then(|http| http.deadline(now)),
             self.supervisor.as_ref().and_then(Supervisor::deadline),
@@ -319,11 +299,11 @@ impl Parts for Daemon {
     }
 
     fn is_busy(&self) -> bool {
-        self.scripts.is_busy()
+        self.scripts.handlers().is_busy()
     }
 
     fn log_undone(&mut self, desk: &mut Desk<'_>) {
-        self.scripts.log_unhandled(desk.journal);
+        self.scripts.handlers().log_unhandled(desk.journal);
         self.clients.log_missed(desk.journal);
     }
 
@@ -349,5 +329,16 @@ impl Parts for Daemon {
 
     fn measure_persisted(&mut self, id: PersistId, now: Time) {
         self.metrics.on_persisted(id, now);
+    }
+}
+
+/// Returns the reason if a join has reached nobody.
+fn join_failure(reply: &Reply) -> Option<String> {
+    match reply {
+        Reply::Joined { contacted, errors } => {
+            (*contacted == 0).then(|| JoinErrors(errors).to_string())
+        }
+        Reply::Failed(error) => Some(error.to_string()),
+        _ => None,
     }
 }

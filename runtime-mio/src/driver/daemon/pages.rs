@@ -1,13 +1,13 @@
 //! The pages of the HTTP server: `/metrics`, `/healthz`, `/readyz`, `/members`, and `/`, which
 //! lists them.
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::driver::daemon::metrics::Metrics;
-use crate::driver::daemon::ready::{Readiness, obstacle, summary};
+use crate::driver::daemon::ready::Readiness;
 use crate::driver::desk::Desk;
 use crate::http::Page;
-use crate::rpc::views::{listed, member_json};
+use crate::rpc::views::{member_json, members};
 
 /// The page `/`. Many health checks request it unless they are given a path.
 const INDEX: &str = "/metrics  metrics for Prometheus\n\
@@ -24,48 +24,25 @@ pub(super) fn page(
     readiness: &mut Readiness,
     metrics: &mut Metrics,
 ) -> Option<Page> {
-    let text = |is_well, body| Page {
-        is_well,
-        content_type: "text/plain",
-        body,
-    };
-    Some(match path {
-        "/" => text(true, INDEX.to_owned()),
-        "/metrics" => Page {
-            is_well: true,
-            content_type: EXPOSITION,
-            body: metrics.page(desk),
-        },
+    let (is_well, content_type, body) = match path {
+        "/" => (true, "text/plain", INDEX.to_owned()),
+        "/metrics" => (true, EXPOSITION, metrics.page(desk)),
         // Only a running poll loop gets here.
-        "/healthz" => text(true, "ok\n".to_owned()),
+        "/healthz" => (true, "text/plain", "ok\n".to_owned()),
         "/readyz" => {
-            let is_ready = readiness.is_ready(desk);
-            text(
-                is_ready,
-                format!(
-                    "{}\n",
-                    if is_ready {
-                        summary(desk.node)
-                    } else {
-                        obstacle(desk.stage()).to_owned()
-                    }
-                ),
-            )
+            let (is_ready, status) = readiness.status(desk);
+            (is_ready, "text/plain", status + "\n")
         }
         "/members" => {
-            let members: Vec<Value> = desk
-                .node
-                .members()
-                .iter()
-                .map(|member| member_json(&listed(member, false)))
-                .collect();
-            let body = json!({ "members": members }).to_string() + "\n";
-            Page {
-                is_well: true,
-                content_type: "application/json",
-                body,
-            }
+            let members = members(desk.node).map(|member| member_json(&member));
+            let body = Value::from_iter([("members", Value::from_iter(members))]);
+            (true, "application/json", format!("{body}\n"))
         }
         _ => return None,
+    };
+    Some(Page {
+        is_well,
+        content_type,
+        body,
     })
 }

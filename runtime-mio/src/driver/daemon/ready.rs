@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-use villein_core::{Node, Time};
+use villein_core::Time;
 
 use crate::driver::Stage;
 use crate::driver::desk::Desk;
@@ -82,12 +82,7 @@ impl Supervisor {
             self.next = Some(self.next.map_or(next, |due| due.min(next)));
             return;
         }
-        let is_ready = readiness.is_ready(desk);
-        let status = if is_ready {
-            summary(desk.node)
-        } else {
-            obstacle(desk.stage()).to_owned()
-        };
+        let (is_ready, status) = readiness.status(desk);
         let is_stopping = !matches!(desk.stage(), Stage::Starting | Stage::Running);
         let is_starting = !is_ready && !is_stopping;
         self.looked_at = Some(now);
@@ -154,36 +149,25 @@ impl Readiness {
     }
 
     /// Returns `true` once the agent has joined other members, if it should, or has waited for them
-    /// long enough.
-    pub(super) fn is_ready(&mut self, desk: &Desk<'_>) -> bool {
-        let is_running = desk.stage() == Stage::Running;
-        if is_running && !self.was_ready {
-            let stats = desk.node.stats();
-            let joins = self.discovers || desk.node.config().serf.retry_join.is_some();
-            let has_joined = stats.members - stats.failed - stats.left > 1;
-            self.was_ready = !joins || has_joined || desk.now >= Time::ZERO + JOIN_WAIT;
+    /// long enough. The text has the number of members, as in `12 members, 1 failed`, or the reason
+    /// why the agent is not ready.
+    pub(super) fn status(&mut self, desk: &Desk<'_>) -> (bool, String) {
+        let stats = desk.node.stats();
+        let (members, failed) = (stats.members - stats.left, stats.failed);
+        let joins = self.discovers || desk.node.config().serf.retry_join.is_some();
+        let has_joined = !joins || members - failed > 1 || desk.now >= Time::ZERO + JOIN_WAIT;
+        match desk.stage() {
+            Stage::Running if self.was_ready || has_joined => self.was_ready = true,
+            Stage::Starting | Stage::Running => return (false, "joining the cluster".to_owned()),
+            Stage::Leaving(_) | Stage::Finishing { .. } | Stage::Stopping(_) => {
+                return (false, "leaving the cluster".to_owned());
+            }
         }
-        is_running && self.was_ready
-    }
-}
-
-/// Returns why the agent is not ready.
-pub(super) const fn obstacle(stage: Stage) -> &'static str {
-    match stage {
-        Stage::Starting | Stage::Running => "joining the cluster",
-        Stage::Leaving(_) | Stage::Finishing { .. } | Stage::Stopping(_) => "leaving the cluster",
-    }
-}
-
-/// Returns the number of members, for example `12 members, 1 failed`.
-pub(super) fn summary(node: &Node) -> String {
-    let stats = node.stats();
-    let members = stats.members - stats.left;
-    let noun = if members == 1 { "member" } else { "members" };
-    if stats.failed == 0 {
-        format!("{members} {noun}")
-    } else {
-        format!("{members} {noun}, {} failed", stats.failed)
+        let noun = if members == 1 { "member" } else { "members" };
+        match failed {
+            0 => (true, format!("{members} {noun}")),
+            _ => (true, format!("{members} {noun}, {failed} failed")),
+        }
     }
 }
 

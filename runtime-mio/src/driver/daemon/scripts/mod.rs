@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use mio::Waker;
 use rustix::process::geteuid;
-use villein_core::Time;
 use villein_core::command::{Command, CommandError, Reply};
 use villein_core::event::Event;
 use villein_core::log::Level;
@@ -69,10 +68,9 @@ impl Scripts {
             );
             if let Err(error) = started {
                 // System errors are worded as in Go. Our own errors keep their text.
-                let reason = if error.raw_os_error().is_some() {
-                    os_error(&error)
-                } else {
-                    error.to_string()
+                let reason = match error.raw_os_error() {
+                    Some(_) => os_error(&error),
+                    None => error.to_string(),
                 };
                 let problem = format_args!("agent: Error invoking script '{line}': {reason}");
                 desk.journal.error(problem);
@@ -104,12 +102,7 @@ impl Scripts {
         let Reply::Failed(error) = reply else { return };
         // One log line is enough for a process that goes on writing.
         self.handlers.discard_output(cause);
-        let Cause {
-            line,
-            name: query,
-            is_late,
-            ..
-        } = cause;
+        let (line, query) = (&cause.line, &cause.name);
         // The core removes a query some time after its deadline.
         let error = if *error == CommandError::UnknownQuery {
             &CommandError::PastDeadline
@@ -120,7 +113,7 @@ impl Scripts {
             CommandError::ResponseTooLong { .. } => {
                 ". Print less, or raise query_response_size_limit".to_owned()
             }
-            _ if *is_late => {
+            _ if cause.is_late => {
                 format!(". A background process wrote it after script '{line}' had ended")
             }
             _ => String::new(),
@@ -136,23 +129,9 @@ impl Scripts {
         self.handlers.ready(pipe);
     }
 
-    pub(super) fn deadline(&self, now: Time) -> Option<Time> {
-        self.handlers.deadline(now)
-    }
-
-    /// Returns `true` while event handlers run or wait for their turn.
-    pub(super) fn is_busy(&self) -> bool {
-        self.handlers.is_busy()
-    }
-
-    /// Returns the command lines that are running, and the number of events that wait.
-    pub(super) fn state(&self) -> (Vec<&str>, usize) {
-        self.handlers.state()
-    }
-
-    /// Logs at shutdown which events no handler has seen.
-    pub(super) fn log_unhandled(&self, journal: &mut Journal) {
-        self.handlers.log_unhandled(journal);
+    /// Returns the handlers, to read their state.
+    pub(super) const fn handlers(&self) -> &Handlers {
+        &self.handlers
     }
 }
 
