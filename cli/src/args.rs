@@ -18,24 +18,11 @@ use crate::go::number::parse_bool;
 /// Error for an invalid command line. `Display` is Go's message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum FlagError {
-    /// An argument that starts like a flag but is malformed, such as `---x` or `-=x`.
-    Syntax(String),
     /// An unknown flag.
     Undefined(String),
-    /// A flag without its value at the end of the line.
-    MissingValue(String),
-    /// An invalid value for the flag's type.
-    Value {
-        flag: String,
-        value: String,
-        reason: String,
-    },
-    /// An invalid value for a boolean flag.
-    Boolean {
-        flag: String,
-        value: String,
-        reason: String,
-    },
+    /// The message about a malformed flag such as `---x` or `-=x`, a flag without its value at the
+    /// end of the line, or an invalid value for the flag's type.
+    Invalid(String),
     /// A request for help, such as `-help=...`. It is the only variant without an error message.
     Help,
 }
@@ -43,37 +30,19 @@ pub(crate) enum FlagError {
 impl fmt::Display for FlagError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Syntax(word) => write!(f, "bad flag syntax: {word}"),
             Self::Undefined(flag) => write!(f, "flag provided but not defined: -{flag}"),
-            Self::MissingValue(flag) => write!(f, "flag needs an argument: -{flag}"),
-            Self::Value {
-                flag,
-                value,
-                reason,
-            } => {
-                write!(
-                    f,
-                    "invalid value {} for flag -{flag}: {reason}",
-                    go::quote(value.as_bytes())
-                )
-            }
-            Self::Boolean {
-                flag,
-                value,
-                reason,
-            } => {
-                write!(
-                    f,
-                    "invalid boolean value {} for -{flag}: {reason}",
-                    go::quote(value.as_bytes())
-                )
-            }
+            Self::Invalid(message) => f.write_str(message),
             Self::Help => f.write_str("flag: help requested"),
         }
     }
 }
 
 impl FlagError {
+    fn value(flag: &str, value: &str, reason: &str) -> Self {
+        let value = go::quote(value.as_bytes());
+        Self::Invalid(format!("invalid value {value} for flag -{flag}: {reason}"))
+    }
+
     /// Returns the message for stderr. Returns `None` for a request for help.
     pub(crate) fn line(&self) -> Option<String> {
         (*self != Self::Help).then(|| self.to_string())
@@ -83,10 +52,8 @@ impl FlagError {
 /// Parses the arguments after a command's name. Returns the flags and the operands.
 pub(crate) fn parse<T: Parser>(words: &[OsString]) -> Result<(T, Vec<OsString>), FlagError> {
     let (matches, operands) = matches(T::command(), words)?;
-    Ok((
-        T::from_arg_matches(&matches).map_err(|error| in_go_words(&error))?,
-        operands,
-    ))
+    let flags = T::from_arg_matches(&matches).map_err(|error| in_go_words(&error))?;
+    Ok((flags, operands))
 }
 
 /// Like [`parse`], for a command without a struct for its flags.
@@ -94,7 +61,19 @@ pub(crate) fn matches(
     command: Command,
     words: &[OsString],
 ) -> Result<(ArgMatches, Vec<OsString>), FlagError> {
-    let line = Line::read(&command, words);
+    // The program's name and arguments of the form `--flag=value`.
+    let mut for_clap = vec![OsString::from(command.get_name())];
+    let mut words = words.iter();
+    let operands = loop {
+        let Some(word) = words.next().filter(|word| *word != "--") else {
+            break Ok(words.cloned().collect());
+        };
+        match flag(&command, word, &mut words) {
+            Ok(Some(flag)) => for_clap.push(flag),
+            Ok(None) => break Ok(std::iter::once(word).chain(words).cloned().collect()),
+            Err(error) => break Err(error),
+        }
+    };
     let boolean = |arg: Arg| {
         let default = arg
             .get_default_values()
@@ -110,127 +89,63 @@ pub(crate) fn matches(
         .args_override_self(true)
         .mut_args(|arg| if is_boolean(&arg) { boolean(arg) } else { arg });
     let matches = command
-        .try_get_matches_from(line.for_clap)
+        .try_get_matches_from(for_clap)
         .map_err(|error| in_go_words(&error))?;
     // As in Go, an invalid value before this point takes precedence over the error that stopped the
     // parser.
-    line.stop.map_or(Ok((matches, line.operands)), Err)
+    Ok((matches, operands?))
 }
 
 /// Returns the flags among arguments that Go's parser would not reach, in the form `--flag=value`.
 /// Unknown flags are returned as they are.
 pub(crate) fn flags_in(command: &Command, words: &[OsString]) -> Vec<OsString> {
-    let mut line = Line {
-        for_clap: Vec::new(),
-        operands: Vec::new(),
-        stop: None,
-    };
+    let mut flags = Vec::new();
     let mut words = words.iter();
     while let Some(word) = words.next() {
-        if line.flag(command, word, &mut words).is_err() {
-            line.for_clap.push(word.clone());
-        }
+        flags.extend(flag(command, word, &mut words).unwrap_or_else(|_| Some(word.clone())));
     }
-    line.for_clap
+    flags
 }
 
-/// A command line, split into arguments for clap and operands.
-struct Line {
-    /// The program's name and arguments of the form `--flag=value`.
-    for_clap: Vec<OsString>,
-    operands: Vec<OsString>,
-    stop: Option<FlagError>,
-}
-
-impl Line {
-    fn read(command: &Command, words: &[OsString]) -> Self {
-        let mut line = Self {
-            for_clap: vec![command.get_name().into()],
-            operands: Vec::new(),
-            stop: None,
-        };
-        let mut words = words.iter();
-        while let Some(word) = words.next() {
-            match line.flag(command, word, &mut words) {
-                Ok(Taken::Flag) => {}
-                Ok(Taken::Terminator) => {
-                    line.operands = words.cloned().collect();
-                    break;
-                }
-                Ok(Taken::Operand) => {
-                    line.operands = std::iter::once(word).chain(words).cloned().collect();
-                    break;
-                }
-                Err(stop) => {
-                    line.stop = Some(stop);
-                    break;
-                }
-            }
-        }
-        line
+/// Converts an argument, and the next one if the flag needs a value, to the form `--flag=value`.
+/// Returns `None` for an operand and for `--`.
+fn flag<'a>(
+    command: &Command,
+    word: &OsStr,
+    rest: &mut impl Iterator<Item = &'a OsString>,
+) -> Result<Option<OsString>, FlagError> {
+    let body = match word.as_encoded_bytes() {
+        b"-" | b"--" => return Ok(None),
+        [b'-', b'-', body @ ..] | [b'-', body @ ..] => body,
+        _ => return Ok(None),
+    };
+    if let [b'-' | b'=', ..] = body {
+        let word = word.to_string_lossy();
+        return Err(FlagError::Invalid(format!("bad flag syntax: {word}")));
     }
-
-    /// Handles one argument, and the next one if the flag needs a value.
-    fn flag<'a>(
-        &mut self,
-        command: &Command,
-        word: &OsStr,
-        rest: &mut impl Iterator<Item = &'a OsString>,
-    ) -> Result<Taken, FlagError> {
-        let bytes = word.as_encoded_bytes();
-        if bytes.len() < 2 || bytes[0] != b'-' {
-            return Ok(Taken::Operand);
-        }
-        if bytes == b"--" {
-            return Ok(Taken::Terminator);
-        }
-        let body = bytes.strip_prefix(b"--").unwrap_or_else(|| &bytes[1..]);
-        if body.is_empty() || matches!(body[0], b'-' | b'=') {
-            return Err(FlagError::Syntax(word.to_string_lossy().into_owned()));
-        }
-        let equals = body.iter().position(|byte| *byte == b'=');
-        let name = String::from_utf8_lossy(&body[..equals.unwrap_or(body.len())]).into_owned();
-        let Some(arg) = command
-            .get_arguments()
-            .find(|arg| names(arg).contains(&name.as_str()))
-        else {
-            return Err(if name == "help" || name == "h" {
-                FlagError::Help
-            } else {
-                FlagError::Undefined(name)
-            });
-        };
-        let value = if let Some(at) = equals {
-            OsString::from_vec(body[at + 1..].to_vec())
-        } else if is_boolean(arg) {
-            "true".into()
-        } else {
-            rest.next()
-                .ok_or_else(|| FlagError::MissingValue(name.clone()))?
-                .clone()
-        };
-        // Go accepts any bytes. We accept invalid UTF-8 only for flags such as names, tags and
-        // files, because addresses and numbers cannot contain it.
-        if value.to_str().is_none() && !takes_any_bytes(arg) {
-            let value = value.to_string_lossy().into_owned();
-            return Err(FlagError::Value {
-                flag: name,
-                value,
-                reason: "not valid UTF-8".into(),
-            });
-        }
-        let mut clap_word = OsString::from(format!("--{name}="));
-        clap_word.push(value);
-        self.for_clap.push(clap_word);
-        Ok(Taken::Flag)
+    let mut parts = body.splitn(2, |byte| *byte == b'=');
+    let name = String::from_utf8_lossy(parts.next().unwrap_or_default());
+    let mut args = command.get_arguments();
+    let arg = match args.find(|arg| names(arg).contains(&&*name)) {
+        Some(arg) => arg,
+        None if name == "help" || name == "h" => return Err(FlagError::Help),
+        None => return Err(FlagError::Undefined(name.into())),
+    };
+    let missing = || FlagError::Invalid(format!("flag needs an argument: -{name}"));
+    let value = match parts.next() {
+        Some(value) => OsString::from_vec(value.to_vec()),
+        None if is_boolean(arg) => "true".into(),
+        None => rest.next().ok_or_else(missing)?.clone(),
+    };
+    // Go accepts any bytes. We accept invalid UTF-8 only for flags such as names, tags and files,
+    // because addresses and numbers cannot contain it.
+    if value.to_str().is_none() && !takes_any_bytes(arg) {
+        let value = value.to_string_lossy();
+        return Err(FlagError::value(&name, &value, "not valid UTF-8"));
     }
-}
-
-/// The kind of an argument.
-enum Taken {
-    Flag,
-    Terminator,
-    Operand,
+    let mut flag = OsString::from(format!("--{name}="));
+    flag.push(value);
+    Ok(Some(flag))
 }
 
 /// Returns the flag's name and its aliases.
@@ -257,28 +172,18 @@ fn in_go_words(error: &clap::Error) -> FlagError {
     };
     // clap names the flag as `--name <PLACEHOLDER>`. Every boolean flag has the placeholder BOOL.
     let arg = text(ContextKind::InvalidArg);
-    let flag = arg
-        .trim_start_matches('-')
-        .split([' ', '='])
-        .next()
-        .unwrap_or_default()
-        .to_string();
+    let flag = arg.split([' ', '=']).next().unwrap_or_default();
+    let flag = flag.trim_start_matches('-');
     let value = text(ContextKind::InvalidValue);
     let reason = std::error::Error::source(error)
         .map_or_else(|| error.kind().to_string(), ToString::to_string);
-    if arg.ends_with("<BOOL>") {
-        FlagError::Boolean {
-            flag,
-            value,
-            reason,
-        }
-    } else {
-        FlagError::Value {
-            flag,
-            value,
-            reason,
-        }
+    if !arg.ends_with("<BOOL>") {
+        return FlagError::value(flag, &value, &reason);
     }
+    let value = go::quote(value.as_bytes());
+    FlagError::Invalid(format!(
+        "invalid boolean value {value} for -{flag}: {reason}"
+    ))
 }
 
 #[cfg(test)]

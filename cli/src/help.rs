@@ -46,12 +46,9 @@ pub(crate) fn command(command: &Command) -> String {
     }
     if let Some(examples) = command.get_after_help() {
         text.push_str("\nExamples:\n\n");
-        text.extend(
-            examples
-                .to_string()
-                .lines()
-                .map(|example| format!("  {example}\n")),
-        );
+        for example in examples.to_string().lines() {
+            text.push_str(&format!("  {example}\n"));
+        }
     }
     text.trim_end().into()
 }

@@ -19,6 +19,8 @@ mod ui;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use crate::commands::ENTRIES;
+
 /// Returns the manual pages and shell completions of a package: each with its path below
 /// `/usr/share` and its content.
 #[doc(hidden)]
@@ -29,32 +31,38 @@ pub fn pages() -> Vec<(String, String)> {
 /// Runs the command given by the process's arguments.
 pub fn main() -> ExitCode {
     let words: Vec<OsString> = std::env::args_os().skip(1).collect();
-    match Invocation::read(&words) {
-        Invocation::Version => commands::version::print(),
-        Invocation::Usage { asked_for } => {
-            ui::complain(help::usage(&commands::ENTRIES));
-            let names = || commands::ENTRIES.iter().map(|entry| entry.name);
-            let word = words
-                .first()
-                .map(|word| word.to_string_lossy())
-                .filter(|word| !word.starts_with('-'));
-            let meant = word.and_then(|word| nearest::nearest(&word, names()));
-            if let Some(name) = meant {
-                ui::complain(format!("Did you mean 'serf {name}'?"));
-            }
-            ExitCode::from(if asked_for { 0 } else { NO_SUCH_COMMAND })
-        }
-        Invocation::Help(command) => {
-            ui::complain(help::command(&(command.table)()));
-            ExitCode::SUCCESS
-        }
-        Invocation::MisplacedFlags(command) => {
-            ui::complain(MISPLACED_FLAGS);
-            ui::complain(help::command(&(command.table)()));
-            ExitCode::FAILURE
-        }
-        Invocation::Run(command, words) => (command.run)(words),
+    // `-v` and `--version` count anywhere, even after `--`, because scripts rely on it.
+    if words.iter().any(|word| word == "-v" || word == "--version") {
+        return commands::version::run(&[]);
     }
+    let is_flag = |word: &OsString| word.as_encoded_bytes().starts_with(b"-");
+    let is_help = |word: &OsString| word == "-h" || word == "-help" || word == "--help";
+    let mut flags = words.iter().take_while(|word| *word != "--");
+    let wants_help = flags.clone().any(is_help);
+    let at = flags.position(|word| !word.is_empty() && !is_flag(word));
+    let found = at.and_then(|at| ENTRIES.iter().find(|entry| words[at] == entry.name));
+    let (Some(at), Some(command)) = (at, found) else {
+        ui::complain(help::usage(&ENTRIES));
+        let names = ENTRIES.map(|entry| entry.name);
+        if let Some(word) = words.first().filter(|word| !is_flag(word))
+            && let Some(name) = nearest::nearest(&word.to_string_lossy(), names)
+        {
+            ui::complain(format!("Did you mean 'serf {name}'?"));
+        }
+        // An unknown command is an error, even with a request for help.
+        let is_asked_for = wants_help && at.is_none();
+        return ExitCode::from(if is_asked_for { 0 } else { NO_SUCH_COMMAND });
+    };
+    if wants_help {
+        ui::complain(help::command(&(command.table)()));
+        return ExitCode::SUCCESS;
+    }
+    if words[..at].iter().any(is_flag) {
+        ui::complain(MISPLACED_FLAGS);
+        ui::complain(help::command(&(command.table)()));
+        return ExitCode::FAILURE;
+    }
+    (command.run)(&words[at + 1..])
 }
 
 /// Exit code for an unknown command, as in a shell.
@@ -63,50 +71,3 @@ const NO_SUCH_COMMAND: u8 = 127;
 const MISPLACED_FLAGS: &str = "Invalid flags before the subcommand. If these flags are for
 the subcommand, please put them after the subcommand.
 ";
-
-/// The parsed arguments before the command's own flags.
-enum Invocation<'a> {
-    Version,
-    /// The command is missing or unknown.
-    Usage {
-        asked_for: bool,
-    },
-    Help(commands::Entry),
-    /// There are flags before the command.
-    MisplacedFlags(commands::Entry),
-    Run(commands::Entry, &'a [OsString]),
-}
-
-impl<'a> Invocation<'a> {
-    fn read(words: &'a [OsString]) -> Self {
-        // `-v` and `--version` count anywhere, even after `--`, because scripts rely on it.
-        if words.iter().any(|word| word == "-v" || word == "--version") {
-            return Self::Version;
-        }
-        let flags = words.iter().take_while(|word| *word != "--");
-        let asked_for = flags
-            .clone()
-            .any(|word| word == "-h" || word == "-help" || word == "--help");
-        let is_command = |word: &&OsString| !word.is_empty() && word.as_encoded_bytes()[0] != b'-';
-        let at = flags
-            .clone()
-            .position(|word| is_command(&word))
-            .unwrap_or(words.len());
-        let found = words
-            .get(at)
-            .and_then(|name| commands::ENTRIES.iter().find(|entry| name == entry.name));
-        let is_help = |word: &OsString| word == "-h" || word == "-help" || word == "--help";
-        let misplaced = words[..at]
-            .iter()
-            .any(|word| word.as_encoded_bytes().starts_with(b"-") && !is_help(word));
-        match found {
-            // An unknown command is an error, even with a request for help.
-            None => Self::Usage {
-                asked_for: asked_for && at == words.len(),
-            },
-            Some(command) if asked_for => Self::Help(*command),
-            Some(command) if misplaced => Self::MisplacedFlags(*command),
-            Some(command) => Self::Run(*command, &words[at + 1..]),
-        }
-    }
-}

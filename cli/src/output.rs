@@ -1,6 +1,7 @@
 //! Output formats of commands: text and JSON.
 
 use serde_json::Value;
+use villein::daemon::escape_line;
 
 use crate::{go, ui};
 
@@ -18,6 +19,15 @@ pub(crate) trait Output {
 pub(crate) enum Form {
     Text,
     Json,
+}
+
+impl Form {
+    /// Prints a line about the progress of a command. JSON has only the result.
+    pub(crate) fn progress(self, line: impl AsRef<[u8]>) {
+        if self == Self::Text {
+            ui::print(line);
+        }
+    }
 }
 
 /// The flag `-format`.
@@ -67,4 +77,9 @@ pub(crate) fn object(pairs: &[(Vec<u8>, Vec<u8>)]) -> Value {
 /// Converts bytes to a string for JSON. Invalid UTF-8 is replaced.
 pub(crate) fn lossy(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
+}
+
+/// Converts text from a peer to one line that is safe to print.
+pub(crate) fn shown(bytes: &[u8]) -> String {
+    lossy(&escape_line(bytes))
 }

@@ -1,7 +1,7 @@
 //! A blocking RPC connection to an agent. It sends one request at a time and receives records in
 //! between.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::fmt;
 use std::io::{self, ErrorKind, Read, Write};
@@ -13,7 +13,7 @@ use std::time::Duration;
 use villein::daemon::{connect_unix, keep_alive, untrusted_listener};
 use villein_core::msgpack::Value;
 use villein_core::rpc::{
-    self, Body, Coordinate, Incoming, KeyOperation, KeyReport, Member, Pairs, Request, Stats,
+    self, Body, Coordinate, Incoming, KeyOperation, KeyReport, Member, Request, Stats,
 };
 
 use crate::go;
@@ -119,19 +119,12 @@ pub(crate) enum Record {
 
 /// A message of a member about a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Word {
-    /// An acknowledgement that the member has received the query.
-    Ack {
-        /// Name of the member.
-        from: Vec<u8>,
-    },
-    /// The member's response.
-    Response {
-        /// Name of the member.
-        from: Vec<u8>,
-        /// Content of the response.
-        payload: Vec<u8>,
-    },
+pub(crate) struct Word {
+    /// Name of the member.
+    pub(crate) from: Vec<u8>,
+    /// Content of the member's response. `None` for an acknowledgement that the member has received
+    /// the query.
+    pub(crate) payload: Option<Vec<u8>>,
 }
 
 /// A TCP or Unix socket connection.
@@ -178,15 +171,10 @@ fn socket_error(error: &io::Error) -> String {
 /// Connects to `host:port` or `unix:PATH`. A Unix socket is used only if its listener belongs to a
 /// trusted user. The error is worded as that of Go's `net.Dial`.
 fn dial(address: &str) -> Result<Box<dyn Stream>, String> {
-    let set_up = |result: io::Result<()>| result.map_err(|error| go::os_error(&error));
     if let Some(path) = address.strip_prefix("unix:") {
-        let failed = |error: io::Error| {
-            let call = if error.kind() == ErrorKind::WouldBlock {
-                ""
-            } else {
-                "connect: "
-            };
-            format!("dial unix {path}: {call}{}", socket_error(&error))
+        let failed = |error: io::Error| match error.kind() {
+            ErrorKind::WouldBlock => format!("dial unix {path}: {}", socket_error(&error)),
+            _ => format!("dial unix {path}: connect: {}", socket_error(&error)),
         };
         let agent = connect_unix(Path::new(path), TIMEOUT).map_err(failed)?;
         if let Some(user) = untrusted_listener(&agent).map_err(failed)? {
@@ -201,11 +189,10 @@ fn dial(address: &str) -> Result<Box<dyn Stream>, String> {
     let agent = go::net::dial_tcp(address, TIMEOUT)?;
     // Otherwise `serf monitor` would not notice that the agent's host has vanished.
     keep_alive(&agent);
-    set_up(
-        agent
-            .set_write_timeout(Some(TIMEOUT))
-            .and_then(|()| agent.set_nodelay(true)),
-    )?;
+    agent
+        .set_write_timeout(Some(TIMEOUT))
+        .and_then(|()| agent.set_nodelay(true))
+        .map_err(|error| go::os_error(&error))?;
     Ok(Box::new(agent))
 }
 
@@ -237,41 +224,32 @@ impl Client {
 
     /// Connects, performs the handshake and authenticates. The error is a complete message.
     pub(crate) fn connect(args: &RpcArgs) -> Result<Self, String> {
-        let failed = |error: &dyn fmt::Display| format!("Error connecting to Serf agent: {error}");
+        let doing = "connecting to Serf agent";
         let token = args.token()?;
         let address = args.address();
-        let agent = dial(&address).map_err(|error| failed(&error))?;
+        let agent = dial(&address).map_err(|error| format!("Error {doing}: {error}"))?;
         let mut client = Self::new(address, agent);
-        client
-            .ask(&Request::Handshake {
-                version: rpc::VERSION,
-            })
-            .map_err(|error| failed(&error))?;
+        let version = rpc::VERSION;
+        client.perform(doing, &Request::Handshake { version })?;
         if let Some(key) = token {
-            client
-                .ask(&Request::Auth { key })
-                .map_err(|error| failed(&error))?;
+            client.perform(doing, &Request::Auth { key })?;
         }
         Ok(client)
     }
 
-    /// Returns the members that match the filters, which are regular expressions evaluated by the
-    /// agent. An empty status or name matches all. `encodings` also requests the encodings that
-    /// each member supports, which only our agents report.
-    pub(crate) fn members_filtered(
-        &mut self,
-        tags: BTreeMap<Vec<u8>, Vec<u8>>,
-        status: Vec<u8>,
-        name: Vec<u8>,
-        encodings: bool,
-    ) -> Result<Vec<Member>, RpcError> {
-        let tags = tags.into_iter().collect();
-        self.ask_members(&Request::MembersFiltered {
-            tags,
-            status,
-            name,
-            encodings,
-        })
+    /// Sends a request whose reply has no content, and waits for it. The error is a complete
+    /// message that names what the command was `doing`.
+    pub(crate) fn perform(&mut self, doing: &str, request: &Request) -> Result<(), String> {
+        let reply = self.ask(request).map(drop);
+        reply.map_err(|error| format!("Error {doing}: {error}"))
+    }
+
+    /// Returns the members that match the filters of a request, which are regular expressions
+    /// evaluated by the agent. An empty status or name matches all. Only our agents report the
+    /// encodings that each member supports. The error is a complete message.
+    pub(crate) fn members_filtered(&mut self, request: &Request) -> Result<Vec<Member>, String> {
+        self.ask_members(request)
+            .map_err(|error| format!("Error retrieving members: {error}"))
     }
 
     /// Returns all members.
@@ -286,12 +264,14 @@ impl Client {
         Ok(members)
     }
 
-    /// Returns the agent's statistics, by section.
-    pub(crate) fn stats(&mut self) -> Result<Stats, RpcError> {
-        let Body::Stats(stats) = self.ask(&Request::Stats)? else {
-            return Err(RpcError::Closed);
+    /// Returns the agent's statistics, by section. The error is a complete message.
+    pub(crate) fn stats(&mut self) -> Result<Stats, String> {
+        let error = match self.ask(&Request::Stats) {
+            Ok(Body::Stats(stats)) => return Ok(stats),
+            Ok(_) => RpcError::Closed,
+            Err(error) => error,
         };
-        Ok(stats)
+        Err(format!("Error querying agent: {error}"))
     }
 
     /// Joins through the given addresses. Returns the number of contacted members.
@@ -303,49 +283,11 @@ impl Client {
         Ok(contacted)
     }
 
-    /// Makes the agent leave its cluster and waits until it has left.
-    pub(crate) fn leave(&mut self) -> Result<(), RpcError> {
-        self.ask(&Request::Leave).map(drop)
-    }
-
-    /// Marks a failed member as left.
-    pub(crate) fn force_leave(&mut self, node: Vec<u8>, prune: bool) -> Result<(), RpcError> {
-        self.ask(&Request::ForceLeave { node, prune }).map(drop)
-    }
-
-    /// Subscribes to all events.
-    pub(crate) fn stream(&mut self) -> Result<(), RpcError> {
-        self.ask(&Request::Stream {
-            kind: b"*".to_vec(),
-        })
-        .map(drop)
-    }
-
     /// Subscribes to the agent's log.
     pub(crate) fn monitor(&mut self, level: Vec<u8>) -> Result<(), RpcError> {
         let seq = self.send(&Request::Monitor { level })?;
         self.monitor_seq = Some(seq);
         self.reply(seq).map(drop)
-    }
-
-    /// Sends a user event.
-    pub(crate) fn event(
-        &mut self,
-        name: Vec<u8>,
-        payload: Option<Vec<u8>>,
-        coalesce: bool,
-    ) -> Result<(), RpcError> {
-        self.ask(&Request::Event {
-            name,
-            payload,
-            coalesce,
-        })
-        .map(drop)
-    }
-
-    /// Changes the agent's tags.
-    pub(crate) fn tags(&mut self, tags: Pairs, delete: Vec<Vec<u8>>) -> Result<(), RpcError> {
-        self.ask(&Request::Tags { tags, delete }).map(drop)
     }
 
     /// Performs a key operation on all members. Returns the error message, empty on success, and
@@ -373,8 +315,8 @@ impl Client {
     }
 
     /// Sends a query to the cluster. [`Client::next_word`] returns its results.
-    pub(crate) fn query(&mut self, query: rpc::Query) -> Result<(), RpcError> {
-        self.ask(&Request::Query(query)).map(drop)
+    pub(crate) fn query(&mut self, query: rpc::Query) -> Result<(), String> {
+        self.perform("sending query", &Request::Query(query))
     }
 
     /// Returns the next acknowledgement or response. Returns `None` when the query is finished, the
@@ -386,20 +328,15 @@ impl Client {
                 Some(Value::Text(bytes) | Value::Blob(bytes)) => bytes.clone(),
                 _ => Vec::new(),
             };
-            let word = match &bytes("Type")[..] {
-                b"ack" => Word::Ack {
-                    from: bytes("From"),
-                },
-                b"response" => Word::Response {
-                    from: bytes("From"),
-                    payload: bytes("Payload"),
-                },
+            let payload = match &bytes("Type")[..] {
+                b"ack" => None,
+                b"response" => Some(bytes("Payload")),
                 b"done" => return None,
                 // A message type of a newer agent.
                 _ => continue,
             };
-            let (Word::Ack { from } | Word::Response { from, .. }) = &word;
-            return (!from.is_empty()).then_some(word);
+            let from = bytes("From");
+            return (!from.is_empty()).then_some(Word { from, payload });
         }
     }
 
@@ -511,6 +448,13 @@ impl Client {
     }
 }
 
+/// Returns a value of a section of the statistics.
+pub(crate) fn statistic<'a>(stats: &'a Stats, section: &str, key: &str) -> Option<&'a [u8]> {
+    let (_, entries) = stats.iter().find(|(name, _)| name == section.as_bytes())?;
+    let (_, value) = entries.iter().find(|(name, _)| name == key.as_bytes())?;
+    Some(value)
+}
+
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
@@ -564,7 +508,7 @@ mod tests {
             String::new(),
             Box::new(Told(Cursor::new(said), Rc::default())),
         );
-        client.stream().unwrap();
+        client.ask(&Request::Stream { kind: "*".into() }).unwrap();
         (client.monitor(b"info".to_vec()), client)
     }
 
@@ -601,13 +545,14 @@ mod tests {
             String::new(),
             Box::new(Told(Cursor::new(said), Rc::clone(&patience))),
         );
-        client.leave().unwrap();
+        client.ask(&Request::Leave).unwrap();
         assert_eq!(patience.get(), None);
-        client.stream().unwrap();
+        client.ask(&Request::Stream { kind: "*".into() }).unwrap();
         assert_eq!(patience.get(), Some(TIMEOUT));
-        client.force_leave(b"n1".to_vec(), false).unwrap();
+        let (node, prune) = (b"n1".to_vec(), false);
+        client.ask(&Request::ForceLeave { node, prune }).unwrap();
         assert_eq!(patience.get(), None);
-        client.stream().unwrap();
+        client.ask(&Request::Stream { kind: "*".into() }).unwrap();
         assert_eq!(client.next_record(), None);
         assert_eq!(patience.get(), None, "the next event may come in a year");
     }

@@ -7,27 +7,15 @@ use villein::daemon::escape_line;
 ///
 /// Cells are bytes because names may be invalid UTF-8. Each invalid byte counts as one column.
 pub(crate) fn columns(rows: &[Vec<Vec<u8>>]) -> Vec<u8> {
-    let rows: Vec<Vec<Vec<u8>>> = rows
-        .iter()
-        .map(|row| {
-            row.iter()
-                .map(|cell| escape_line(cell.trim_ascii()))
-                .collect()
-        })
-        .collect();
-    let count = rows.iter().map(Vec::len).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..count)
-        .map(|column| {
-            rows.iter()
-                .filter_map(|row| row.get(column))
-                .map(|cell| width(cell))
-                .max()
-        })
-        .map(Option::unwrap_or_default)
-        .collect();
+    let shown = |cell: &[u8]| escape_line(cell.trim_ascii());
+    let mut widths = vec![0; rows.iter().map(Vec::len).max().unwrap_or(0)];
+    for (column, cell) in rows.iter().flat_map(|row| row.iter().enumerate()) {
+        widths[column] = widths[column].max(width(&shown(cell)));
+    }
     let mut lines = Vec::new();
-    for row in &rows {
+    for row in rows {
         for (column, cell) in row.iter().enumerate() {
+            let cell = &shown(cell);
             lines.extend_from_slice(cell);
             if column + 1 < row.len() {
                 lines.resize(lines.len() + widths[column] - width(cell) + 2, b' ');

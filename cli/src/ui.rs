@@ -3,9 +3,7 @@
 
 use std::io::{self, Write};
 
-use signal_hook::consts::SIGPIPE;
-use signal_hook::low_level::emulate_default_handler;
-use villein::daemon::escape_lines;
+use villein::daemon::{die_of_broken_pipe, escape_lines};
 
 /// Prints text and a newline on stdout. Control characters other than line breaks and tabs are
 /// escaped, because much of the text comes from peers. Names must go through `escape_line` first.
@@ -15,31 +13,23 @@ pub(crate) fn print(text: impl AsRef<[u8]>) {
 
 /// Prints text unchanged, and a newline, on stdout. For output that programs read.
 pub(crate) fn print_exact(text: impl AsRef<[u8]>) {
-    let mut out = io::stdout().lock();
-    finish(
-        out.write_all(text.as_ref())
-            .and_then(|()| out.write_all(b"\n"))
-            .and_then(|()| out.flush()),
-    );
+    write_line(io::stdout().lock(), text.as_ref());
 }
 
 /// Prints text and a newline on stderr.
 pub(crate) fn complain(text: impl AsRef<[u8]>) {
-    let mut err = io::stderr().lock();
-    finish(
-        err.write_all(text.as_ref())
-            .and_then(|()| err.write_all(b"\n")),
-    );
+    write_line(io::stderr().lock(), text.as_ref());
 }
 
-/// Ends the process with SIGPIPE if the reader has closed the pipe, as other programs do. Other
-/// errors are ignored, because they cannot be reported.
-fn finish(written: io::Result<()>) {
-    if let Err(error) = written
+/// Writes a line. Ends the process with SIGPIPE if the reader has closed the pipe, as other
+/// programs do. Other errors are ignored, because they cannot be reported.
+fn write_line(mut out: impl Write, text: &[u8]) {
+    let written = out.write_all(text).and_then(|()| out.write_all(b"\n"));
+    if let Err(error) = written.and_then(|()| out.flush())
         && error.kind() == io::ErrorKind::BrokenPipe
     {
         // Rust's runtime ignores SIGPIPE, so it is raised here. If that fails, the output is only
         // left unread.
-        let _ = emulate_default_handler(SIGPIPE);
+        die_of_broken_pipe();
     }
 }

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
 use clap::Parser;
+use villein_core::rpc::Request;
 
 use super::{ClientCommand, Failure, name_and_payload};
 use crate::rpc::{Client, RpcArgs};
@@ -27,14 +28,12 @@ impl ClientCommand for Event {
     fn run(self, operands: Vec<OsString>) -> Result<(), Failure> {
         let (name, payload) = name_and_payload(operands, "An event name must be specified.")?;
         let shown = name.to_string_lossy().into_owned();
-        let mut client = Client::connect(&self.rpc)?;
-        client
-            .event(
-                name.into_vec(),
-                payload.map(OsString::into_vec),
-                self.coalesce,
-            )
-            .map_err(|error| format!("Error sending event: {error}"))?;
+        let event = Request::Event {
+            name: name.into_vec(),
+            payload: payload.map(OsString::into_vec),
+            coalesce: self.coalesce,
+        };
+        Client::connect(&self.rpc)?.perform("sending event", &event)?;
         ui::print(format!(
             "Event '{shown}' dispatched! Coalescing enabled: {}",
             self.coalesce

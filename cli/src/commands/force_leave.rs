@@ -4,10 +4,10 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
 use clap::Parser;
+use villein_core::rpc::Request;
 
-use super::{ClientCommand, Failure};
+use super::{ClientCommand, Failure, explain_strangers};
 use crate::rpc::{Client, RpcArgs};
-use crate::ui;
 
 /// Changes a failed member to "left", so that the other members hardly ever try to reconnect to it.
 /// A running member rejects this and stays in the cluster, also after an outage.
@@ -34,19 +34,8 @@ impl ClientCommand for ForceLeave {
             ));
         };
         let mut client = Client::connect(&self.rpc)?;
-        if client.members().is_ok_and(|members| {
-            members
-                .iter()
-                .all(|member| member.name != name.as_encoded_bytes())
-        }) {
-            ui::complain(format!(
-                "No member has the name '{}'",
-                name.to_string_lossy()
-            ));
-        }
-        client
-            .force_leave(name.into_vec(), self.prune)
-            .map_err(|error| format!("Error force leaving: {error}"))?;
-        Ok(())
+        let (node, prune) = (name.into_vec(), self.prune);
+        explain_strangers(&mut client, std::slice::from_ref(&node));
+        Ok(client.perform("force leaving", &Request::ForceLeave { node, prune })?)
     }
 }

@@ -1,6 +1,5 @@
 //! The `serf health` command.
 
-use std::borrow::Cow;
 use std::ffi::OsString;
 use std::process::ExitCode;
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};
@@ -9,9 +8,10 @@ use std::time::Duration;
 
 use clap::{CommandFactory, Parser};
 use villein::daemon::escape_line;
-use villein_core::rpc::{Member, Stats};
+use villein_core::rpc::{Member, Request, Stats};
 
-use crate::rpc::{Client, RpcArgs};
+use crate::output::lossy;
+use crate::rpc::{Client, RpcArgs, statistic};
 use crate::{args, go, help, ui};
 
 /// Checks the agent and its cluster, for monitoring systems. Prints one line. The exit code is 0 if
@@ -60,23 +60,17 @@ const NAMES_SHOWN: usize = 3;
 
 /// Runs the command.
 pub(crate) fn run(words: &[OsString]) -> ExitCode {
-    let (state, line) = match args::parse::<Health>(words) {
+    let checked = match args::parse::<Health>(words) {
         Ok((health, _)) => health.check(),
         Err(error) => {
-            if let Some(line) = error.line() {
-                ui::complain(line);
-            }
+            error.line().into_iter().for_each(ui::complain);
             ui::complain(help::command(&Health::command()));
-            (State::Unknown, "invalid flags".to_owned())
+            Err("invalid flags".to_owned())
         }
     };
-    ui::print(
-        [
-            format!("{state:?}: ").to_uppercase().as_bytes(),
-            &escape_line(line.as_bytes()),
-        ]
-        .concat(),
-    );
+    let (state, line) = checked.unwrap_or_else(|problem| (State::Unknown, problem));
+    let name = format!("{state:?}").to_uppercase();
+    ui::print(escape_line(format!("{name}: {line}").as_bytes()));
     ExitCode::from(state as u8)
 }
 
@@ -87,16 +81,13 @@ struct Answer {
 }
 
 impl Health {
-    fn check(self) -> (State, String) {
-        let timeout = match go::duration::parse(&self.timeout).map(u64::try_from) {
+    /// Asks the agent and judges its answer. Returns an error if the check itself fails.
+    fn check(self) -> Result<(State, String), String> {
+        let text = self.timeout;
+        let timeout = match go::duration::parse(&text).map(u64::try_from) {
             Ok(Ok(nanos)) if nanos > 0 => Duration::from_nanos(nanos),
-            Ok(_) => {
-                return (
-                    State::Unknown,
-                    format!("invalid -timeout '{}': must be positive", self.timeout),
-                );
-            }
-            Err(error) => return (State::Unknown, format!("invalid -timeout: {error}")),
+            Ok(_) => return Err(format!("invalid -timeout '{text}': must be positive")),
+            Err(error) => return Err(format!("invalid -timeout: {error}")),
         };
         let limits = [
             self.min_alive,
@@ -109,46 +100,33 @@ impl Health {
         // A thread, because connecting and reading can each take longer than the whole check may.
         let (sender, answer) = sync_channel(1);
         let asked = thread::Builder::new().spawn(move || sender.send(ask(&rpc)));
-        if let Err(error) = asked {
-            return (State::Unknown, error.to_string());
-        }
-        match answer.recv_timeout(timeout) {
-            Ok(Ok(answer)) => judge(&answer, limits),
-            Ok(Err(problem)) => (State::Critical, problem),
-            Err(RecvTimeoutError::Timeout) => (
-                State::Critical,
-                format!("no answer from the agent in {timeout:?}"),
-            ),
-            Err(RecvTimeoutError::Disconnected) => {
-                (State::Unknown, "the check has failed".to_owned())
-            }
-        }
+        asked.map_err(|error| error.to_string())?;
+        let problem = match answer.recv_timeout(timeout) {
+            Ok(Ok(answer)) => return Ok(judge(&answer, limits)),
+            Ok(Err(problem)) => problem,
+            Err(RecvTimeoutError::Timeout) => format!("no answer from the agent in {timeout:?}"),
+            Err(RecvTimeoutError::Disconnected) => return Err("the check has failed".to_owned()),
+        };
+        Ok((State::Critical, problem))
     }
 }
 
 fn ask(rpc: &RpcArgs) -> Result<Answer, String> {
     let mut client = Client::connect(rpc)?;
-    let stats = client
-        .stats()
-        .map_err(|error| format!("Error querying agent: {error}"))?;
-    let failed = client.members_filtered(Default::default(), b"failed".to_vec(), Vec::new(), false);
-    Ok(Answer {
-        stats,
-        failed: failed.map_err(|error| format!("Error retrieving members: {error}"))?,
-    })
-}
-
-/// Returns a value of a section of the statistics.
-fn value<'a>(stats: &'a Stats, section: &str, key: &str) -> Option<Cow<'a, str>> {
-    let (_, entries) = stats.iter().find(|(name, _)| name == section.as_bytes())?;
-    let (_, value) = entries.iter().find(|(name, _)| name == key.as_bytes())?;
-    Some(String::from_utf8_lossy(value))
+    let stats = client.stats()?;
+    let failed = client.members_filtered(&Request::MembersFiltered {
+        tags: Vec::new(),
+        status: b"failed".to_vec(),
+        name: Vec::new(),
+        encodings: false,
+    })?;
+    Ok(Answer { stats, failed })
 }
 
 /// Describes why the agent and live members do not reach each other. `None` if they do, as far as
 /// the agent can see.
 fn unreached(stats: &Stats, max_silent: u64) -> Option<String> {
-    let sign = |key| value(stats, "reachability", key);
+    let sign = |key| statistic(stats, "reachability", key).map(lossy);
     let address = sign("address")?;
     if let Some(missed) = sign("missed") {
         return Some(format!(
@@ -187,8 +165,8 @@ fn judge(
     [min_alive, max_failed, max_score, max_queue, max_silent]: [u64; 5],
 ) -> (State, String) {
     let number = |name| {
-        value(&answer.stats, "serf", name)
-            .and_then(|value| value.parse::<u64>().ok())
+        statistic(&answer.stats, "serf", name)
+            .and_then(|value| lossy(value).parse::<u64>().ok())
             .unwrap_or_default()
     };
     let (failed, score) = (answer.failed.len() as u64, number("health_score"));
@@ -213,20 +191,11 @@ fn judge(
     }
     let mut problems = Vec::new();
     if failed > max_failed {
-        let names = answer
-            .failed
-            .iter()
-            .take(NAMES_SHOWN)
-            .map(|member| String::from_utf8_lossy(&member.name));
-        let more = if answer.failed.len() > NAMES_SHOWN {
-            ", ..."
-        } else {
-            ""
-        };
-        problems.push(format!(
-            "{failed} of {members} members failed ({}{more})",
-            names.collect::<Vec<_>>().join(", ")
-        ));
+        let shown = answer.failed.iter().take(NAMES_SHOWN);
+        let mut names: Vec<_> = shown.map(|member| lossy(&member.name)).collect();
+        names.extend((answer.failed.len() > NAMES_SHOWN).then(|| "...".to_owned()));
+        let names = names.join(", ");
+        problems.push(format!("{failed} of {members} members failed ({names})"));
     }
     problems.extend(unreached(&answer.stats, max_silent));
     // HashiCorp's agents keep the last score when no other member is left to probe.

@@ -25,27 +25,15 @@ pub(crate) struct Info {
 
 impl ClientCommand for Info {
     fn run(self, _operands: Vec<OsString>) -> Result<(), Failure> {
-        let mut client = Client::connect(&self.rpc)?;
-        let stats = client
-            .stats()
-            .map_err(|error| format!("Error querying agent: {error}"))?;
-        output::show(&Sections::new(stats), self.output.form()?)?;
-        Ok(())
+        let mut stats = Client::connect(&self.rpc)?.stats()?;
+        stats.sort();
+        stats.iter_mut().for_each(|(_, entries)| entries.sort());
+        Ok(output::show(&Sections(stats), self.output.form()?)?)
     }
 }
 
 /// The agent's statistics, with sorted sections and entries.
 struct Sections(Stats);
-
-impl Sections {
-    fn new(mut stats: Stats) -> Self {
-        stats.sort();
-        for (_, entries) in &mut stats {
-            entries.sort();
-        }
-        Self(stats)
-    }
-}
 
 impl Output for Sections {
     fn text(&self) -> Vec<u8> {

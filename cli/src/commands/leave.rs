@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 
 use clap::Parser;
+use villein_core::rpc::Request;
 
 use super::{ClientCommand, Failure};
 use crate::rpc::{Client, RpcArgs};
@@ -26,10 +27,7 @@ pub(crate) struct Leave {
 
 impl ClientCommand for Leave {
     fn run(self, _operands: Vec<OsString>) -> Result<(), Failure> {
-        let mut client = Client::connect(&self.rpc)?;
-        client
-            .leave()
-            .map_err(|error| format!("Error leaving: {error}"))?;
+        Client::connect(&self.rpc)?.perform("leaving", &Request::Leave)?;
         ui::print("Graceful leave complete");
         Ok(())
     }

@@ -6,7 +6,7 @@ use std::os::unix::ffi::OsStringExt;
 use clap::Parser;
 use serde_json::{Value, json};
 use villein::daemon::member_json;
-use villein_core::rpc::Member;
+use villein_core::rpc::{Member, Request};
 
 use super::{ClientCommand, Failure, explain_pattern, explain_tag_patterns, tag_map};
 use crate::output::{self, Output, OutputArgs};
@@ -70,18 +70,16 @@ impl ClientCommand for Members {
         explain_tag_patterns(&tags);
         explain_pattern("-status", self.status.as_encoded_bytes());
         explain_pattern("-name", self.name.as_encoded_bytes());
-        let members = client
-            .members_filtered(
-                tags,
-                self.status.into_vec(),
-                self.name.into_vec(),
-                self.detailed,
-            )
-            .map_err(|error| format!("Error retrieving members: {error}"))?;
-        output::show(
-            &MemberList::new(members, self.detailed),
-            self.output.form()?,
-        )?;
+        let detailed = self.detailed;
+        let mut members = client.members_filtered(&Request::MembersFiltered {
+            tags: tags.into_iter().collect(),
+            status: self.status.into_vec(),
+            name: self.name.into_vec(),
+            encodings: detailed,
+        })?;
+        members.sort_by(|a, b| a.name.cmp(&b.name));
+        members.iter_mut().for_each(|member| member.tags.sort());
+        output::show(&MemberList { members, detailed }, self.output.form()?)?;
         Ok(())
     }
 }
@@ -95,24 +93,10 @@ struct MemberList {
     detailed: bool,
 }
 
-impl MemberList {
-    fn new(mut members: Vec<Member>, detailed: bool) -> Self {
-        members.sort_by(|a, b| a.name.cmp(&b.name));
-        for member in &mut members {
-            member.tags.sort();
-        }
-        Self { members, detailed }
-    }
-}
-
 impl Output for MemberList {
     fn text(&self) -> Vec<u8> {
-        let rows: Vec<Vec<Vec<u8>>> = self
-            .members
-            .iter()
-            .map(|member| row(member, self.detailed))
-            .collect();
-        table::columns(&rows)
+        let rows = self.members.iter().map(|member| row(member, self.detailed));
+        table::columns(&rows.collect::<Vec<_>>())
     }
 
     fn json(&self) -> Value {
@@ -150,12 +134,9 @@ fn row(member: &Member, detailed: bool) -> Vec<Vec<u8>> {
     if detailed {
         row.push(format!("Protocol Version: {spoken}").into_bytes());
         row.push(format!("Available Protocol Range: [{least}, {most}]").into_bytes());
-        row.extend(
-            member
-                .encoding
-                .as_ref()
-                .map(|encoding| [b"Encoding: ", &encoding[..]].concat()),
-        );
+        if let Some(encoding) = &member.encoding {
+            row.push([b"Encoding: ", &encoding[..]].concat());
+        }
     }
     row
 }

@@ -23,40 +23,27 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Instant;
 
 use clap::{Command, CommandFactory, Parser};
 use signal_hook::consts::SIGINT;
 use villein_core::go_regex::GoRegex;
 
 use crate::agent::tag_pair;
+use crate::output::lossy;
+use crate::rpc::Client;
 use crate::{args, help, ui};
 
 /// All commands, sorted by name.
 pub(crate) const ENTRIES: [Entry; 17] = [
-    Entry {
-        name: "agent",
-        table: crate::agent::command,
-        run: agent::run_command,
-    },
-    Entry {
-        name: "demo",
-        table: demo::Demo::command,
-        run: demo::run,
-    },
+    entry("agent", crate::agent::command, agent::run_command),
+    entry("demo", demo::Demo::command, demo::run),
     client::<event::Event>("event"),
     client::<force_leave::ForceLeave>("force-leave"),
-    Entry {
-        name: "health",
-        table: health::Health::command,
-        run: health::run,
-    },
+    entry("health", health::Health::command, health::run),
     client::<info::Info>("info"),
     client::<join::Join>("join"),
-    Entry {
-        name: "keygen",
-        table: keygen::Keygen::command,
-        run: keygen::run,
-    },
+    entry("keygen", keygen::Keygen::command, keygen::run),
     client::<keys::Keys>("keys"),
     client::<leave::Leave>("leave"),
     client::<members::Members>("members"),
@@ -65,11 +52,7 @@ pub(crate) const ENTRIES: [Entry; 17] = [
     client::<reachability::Reachability>("reachability"),
     client::<rtt::Rtt>("rtt"),
     client::<tags::Tags>("tags"),
-    Entry {
-        name: "version",
-        table: version::Version::command,
-        run: version::run,
-    },
+    entry("version", version::Version::command, version::run),
 ];
 
 /// A command: its name, clap definition and function.
@@ -77,15 +60,18 @@ pub(crate) const ENTRIES: [Entry; 17] = [
 pub(crate) struct Entry {
     pub(crate) name: &'static str,
     pub(crate) table: fn() -> Command,
-    pub(crate) run: fn(&[OsString]) -> ExitCode,
+    pub(crate) run: Run,
+}
+
+/// Runs a command with the arguments after its name.
+type Run = fn(&[OsString]) -> ExitCode;
+
+const fn entry(name: &'static str, table: fn() -> Command, run: Run) -> Entry {
+    Entry { name, table, run }
 }
 
 const fn client<T: ClientCommand>(name: &'static str) -> Entry {
-    Entry {
-        name,
-        table: T::command,
-        run: run_client::<T>,
-    }
+    entry(name, T::command, run_client::<T>)
 }
 
 /// A command that prints a result and ends. All but `demo` connect to a running agent.
@@ -101,7 +87,7 @@ enum Failure {
     Said(String),
     /// An error message about the operands, followed by the help text.
     Misused(&'static str),
-    /// No operation was requested, so the help text is printed.
+    /// The flags are invalid or request no operation, so the help text is printed.
     Lost,
     /// The error has already been printed.
     Shown,
@@ -119,9 +105,7 @@ fn name_and_payload(
     missing: &'static str,
 ) -> Result<(OsString, Option<OsString>), Failure> {
     let mut operands = operands.into_iter();
-    let Some(name) = operands.next() else {
-        return Err(Failure::Misused(missing));
-    };
+    let name = operands.next().ok_or(Failure::Misused(missing))?;
     let payload = operands.next();
     if operands.next().is_some() {
         return Err(Failure::Misused(
@@ -129,6 +113,12 @@ fn name_and_payload(
         ));
     }
     Ok((name, payload))
+}
+
+/// Returns the current time, for the person who waits for a command.
+#[expect(clippy::disallowed_methods, reason = "no rule depends on it")]
+fn stopwatch() -> Instant {
+    Instant::now()
 }
 
 /// Makes an interrupt end the process with this exit code.
@@ -163,19 +153,25 @@ fn explain_tag_patterns(tags: &BTreeMap<Vec<u8>, Vec<u8>>) {
     }
 }
 
+/// Prints on stderr which of the names belong to no member.
+fn explain_strangers(client: &mut Client, names: &[Vec<u8>]) {
+    if !names.is_empty()
+        && let Ok(members) = client.members()
+    {
+        let is_stranger = |name: &&Vec<u8>| members.iter().all(|member| member.name != **name);
+        for name in names.iter().filter(is_stranger) {
+            ui::complain(format!("No member has the name '{}'", lossy(name)));
+        }
+    }
+}
+
 /// Parses the flags of a command and runs it.
 fn run_client<T: ClientCommand>(words: &[OsString]) -> ExitCode {
-    let (flags, operands) = match args::parse::<T>(words) {
-        Ok(parsed) => parsed,
-        Err(error) => {
-            if let Some(line) = error.line() {
-                ui::complain(line);
-            }
-            ui::print(help::command(&T::command()));
-            return ExitCode::FAILURE;
-        }
-    };
-    match flags.run(operands) {
+    let parsed = args::parse::<T>(words).map_err(|error| {
+        error.line().into_iter().for_each(ui::complain);
+        Failure::Lost
+    });
+    match parsed.and_then(|(flags, operands)| flags.run(operands)) {
         Ok(()) => return ExitCode::SUCCESS,
         Err(Failure::Said(sentence)) => ui::print(sentence),
         Err(Failure::Shown) => {}

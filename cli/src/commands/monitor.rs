@@ -5,6 +5,7 @@ use std::os::unix::ffi::OsStringExt;
 
 use clap::Parser;
 use villein_core::msgpack::Value;
+use villein_core::rpc::Request;
 
 use super::{ClientCommand, Failure, exit_on_interrupt};
 use crate::go::literal::literal;
@@ -33,9 +34,7 @@ impl ClientCommand for Monitor {
         let mut client = Client::connect(&self.rpc)?;
         // An interrupt is the normal way to end this command, so the exit code is 0.
         exit_on_interrupt(0)?;
-        client
-            .stream()
-            .map_err(|error| format!("Error starting stream: {error}"))?;
+        client.perform("starting stream", &Request::Stream { kind: "*".into() })?;
         client
             .monitor(self.log_level.into_vec())
             .map_err(|error| format!("Error starting monitor: {error}"))?;

@@ -5,18 +5,18 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
 use clap::Parser;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use villein::daemon::escape_line;
 use villein_core::rpc;
 
 use super::{
-    ClientCommand, Failure, exit_on_interrupt, explain_tag_patterns, name_and_payload, tag_map,
+    ClientCommand, Failure, exit_on_interrupt, explain_strangers, explain_tag_patterns,
+    name_and_payload, tag_map,
 };
 use crate::go::duration::parse_flag;
 use crate::go::number::parse_int;
 use crate::output::{self, Form, Output, OutputArgs, lossy};
 use crate::rpc::{Client, RpcArgs, Word};
-use crate::ui;
 
 /// Sends a query to all members, or to those that match the filters. Prints acknowledgements and
 /// responses until the timeout. The regular expression of a tag may match any part of its value.
@@ -59,7 +59,7 @@ impl ClientCommand for Query {
             .map_err(|_| format!("Invalid format: {}", self.output.format))?;
         let shown = name.to_string_lossy().into_owned();
         explain_tag_patterns(&tags);
-        let nodes: Vec<Vec<u8>> = self.node.into_iter().map(OsString::into_vec).collect();
+        let mut nodes: Vec<Vec<u8>> = self.node.into_iter().map(OsString::into_vec).collect();
         let query = rpc::Query {
             filter_nodes: nodes.clone(),
             filter_tags: tags.into_iter().collect(),
@@ -71,48 +71,25 @@ impl ClientCommand for Query {
         };
         // An interrupt ends the command without totals.
         exit_on_interrupt(1)?;
-        client
-            .query(query)
-            .map_err(|error| format!("Error sending query: {error}"))?;
+        client.query(query)?;
+        form.progress(format!("Query '{shown}' dispatched"));
         let mut outcome = Outcome {
-            is_told: form == Form::Text,
             no_ack: self.no_ack,
             ..Outcome::default()
         };
-        if outcome.is_told {
-            ui::print(format!("Query '{shown}' dispatched"));
-        }
         while let Some(word) = client.next_word() {
-            outcome.take(word);
+            outcome.take(word, form);
         }
         output::show(&outcome, form)?;
-        explain_silence(
-            &mut client,
-            nodes.iter().filter(|node| !outcome.has_heard(node)),
-        );
+        nodes.retain(|node| !outcome.acks.contains(node) && !outcome.responses.contains_key(node));
+        explain_strangers(&mut client, &nodes);
         Ok(())
-    }
-}
-
-/// Names those of the silent nodes that are no members.
-fn explain_silence<'a>(client: &mut Client, silent: impl Iterator<Item = &'a Vec<u8>>) {
-    let mut silent = silent.peekable();
-    if silent.peek().is_none() {
-        return;
-    }
-    let Ok(members) = client.members() else {
-        return;
-    };
-    for node in silent.filter(|node| members.iter().all(|member| member.name != **node)) {
-        ui::complain(format!("No member has the name '{}'", lossy(node)));
     }
 }
 
 /// Results of a query.
 #[derive(Default)]
 struct Outcome {
-    /// `true` to print each result when it arrives.
-    is_told: bool,
     no_ack: bool,
     acks: Vec<Vec<u8>>,
     responses: BTreeMap<Vec<u8>, Vec<u8>>,
@@ -120,31 +97,17 @@ struct Outcome {
 }
 
 impl Outcome {
-    fn has_heard(&self, node: &Vec<u8>) -> bool {
-        self.acks.contains(node) || self.responses.contains_key(node)
-    }
-
-    fn take(&mut self, word: Word) {
-        match word {
-            Word::Ack { from } => {
-                if self.is_told {
-                    ui::print([b"Ack from '", &escape_line(&from)[..], b"'"].concat());
-                }
-                self.acks.push(from);
-            }
-            Word::Response { from, payload } => {
-                if self.is_told {
-                    // The payload keeps its line breaks, because it is often the output of a
-                    // script.
-                    let shown = payload.strip_suffix(b"\n").unwrap_or(&payload);
-                    ui::print(
-                        [b"Response from '", &escape_line(&from)[..], b"': ", shown].concat(),
-                    );
-                }
-                self.count += 1;
-                self.responses.insert(from, payload);
-            }
-        }
+    /// Stores a result, and prints it when it arrives.
+    fn take(&mut self, Word { from, payload }: Word, form: Form) {
+        let Some(payload) = payload else {
+            form.progress([b"Ack from '", &escape_line(&from)[..], b"'"].concat());
+            return self.acks.push(from);
+        };
+        // The payload keeps its line breaks, because it is often the output of a script.
+        let shown = payload.strip_suffix(b"\n").unwrap_or(&payload);
+        form.progress([b"Response from '", &escape_line(&from)[..], b"': ", shown].concat());
+        self.count += 1;
+        self.responses.insert(from, payload);
     }
 }
 
@@ -160,11 +123,8 @@ impl Output for Outcome {
 
     fn json(&self) -> Value {
         let acks: Vec<Value> = self.acks.iter().map(|from| lossy(from).into()).collect();
-        let responses: Map<String, Value> = self
-            .responses
-            .iter()
-            .map(|(from, payload)| (lossy(from), lossy(payload).into()))
-            .collect();
+        let response = |(from, payload): (&Vec<u8>, &Vec<u8>)| (lossy(from), lossy(payload));
+        let responses: Value = self.responses.iter().map(response).collect();
         // An empty list is printed as null, because existing programs expect it.
         json!({ "Acks": if acks.is_empty() { Value::Null } else { acks.into() }, "Responses": responses })
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Parser;
 use serde_json::{Value, json};
@@ -12,9 +12,9 @@ use signal_hook::iterator::Signals;
 use villein::daemon::escape_line;
 use villein_core::rpc;
 
-use super::{ClientCommand, Failure};
+use super::{ClientCommand, Failure, stopwatch};
 use crate::output::{self, Form, Output, OutputArgs, lossy};
-use crate::rpc::{Client, RpcArgs, Word};
+use crate::rpc::{Client, RpcArgs};
 use crate::ui;
 
 /// Sends a query to all members, and compares the acknowledgements with the list of live members.
@@ -58,50 +58,29 @@ impl ClientCommand for Reachability {
             .collect();
         exit_when_interrupted()?;
         let query = rpc::Query {
-            filter_nodes: Vec::new(),
-            filter_tags: Vec::new(),
             request_ack: true,
-            relay_factor: 0,
-            timeout: 0,
             name: b"_serf_ping".to_vec(),
-            payload: None,
+            ..rpc::Query::default()
         };
-        #[expect(
-            clippy::disallowed_methods,
-            reason = "a stopwatch for the person who waits; no rule depends on it"
-        )]
-        let start = Instant::now();
-        client
-            .query(query)
-            .map_err(|error| format!("Error sending query: {error}"))?;
-        if form == Form::Text {
-            ui::print(format!(
-                "Total members: {total}, live members: {}",
-                live.len()
-            ));
-            ui::print("Starting reachability test...");
-        }
+        let start = stopwatch();
+        client.query(query)?;
+        let alive = live.len();
+        form.progress(format!("Total members: {total}, live members: {alive}"));
+        form.progress("Starting reachability test...");
         let mut test = Test {
             total,
             live,
             is_verbose: self.verbose,
             ..Test::default()
         };
-        while let Some(word) = client.next_word() {
-            let Word::Ack { from } = word else { continue };
+        for ack in std::iter::from_fn(|| client.next_word()).filter(|word| word.payload.is_none()) {
             test.last = start.elapsed();
-            if self.verbose && form == Form::Text {
-                ui::print([b"\tAck from '", &escape_line(&from)[..], b"'"].concat());
-            }
-            test.take(from, form);
+            test.take(ack.from, form);
         }
         test.took = start.elapsed();
         output::show(&test, form)?;
-        if test.passes() {
-            Ok(())
-        } else {
-            Err(Failure::Shown)
-        }
+        let passes = test.acks == alive && test.twice.is_empty();
+        if passes { Ok(()) } else { Err(Failure::Shown) }
     }
 }
 
@@ -134,21 +113,16 @@ struct Test {
 impl Test {
     fn take(&mut self, from: Vec<u8>, form: Form) {
         self.acks += 1;
-        if self.answered.contains(&from) {
-            if form == Form::Text {
-                ui::print([b"Duplicate response from '", &escape_line(&from)[..], b"'"].concat());
-                ui::print(
-                    "Duplicate responses means there is a misconfiguration. Verify that node names are unique.",
-                );
-            }
-            self.twice.insert(from);
-        } else {
-            self.answered.insert(from);
+        if self.is_verbose {
+            form.progress([b"\tAck from '", &escape_line(&from)[..], b"'"].concat());
         }
-    }
-
-    fn passes(&self) -> bool {
-        self.acks == self.live.len() && self.twice.is_empty()
+        if let Some(from) = self.answered.replace(from) {
+            form.progress([b"Duplicate response from '", &escape_line(&from)[..], b"'"].concat());
+            form.progress(
+                "Duplicate responses means there is a misconfiguration. Verify that node names are unique.",
+            );
+            self.twice.insert(from);
+        }
     }
 }
 
@@ -156,10 +130,9 @@ impl Output for Test {
     fn text(&self) -> Vec<u8> {
         let mut text = Vec::new();
         if self.is_verbose {
-            let (took, last) = (seconds(self.took), seconds(self.last));
-            text.extend(
-                format!("Query time: {took} sec, time to last response: {last} sec\n").into_bytes(),
-            );
+            let (took, last) = (self.took.as_secs_f64(), self.last.as_secs_f64());
+            let line = format!("Query time: {took:.2} sec, time to last response: {last:.2} sec\n");
+            text.extend(line.bytes());
         }
         let (heading, names, meaning) = match self.acks.cmp(&self.live.len()) {
             std::cmp::Ordering::Equal => {
@@ -196,17 +169,8 @@ impl Output for Test {
             "missing": names(&mut self.live.difference(&self.answered)),
             "unexpected": names(&mut self.answered.difference(&self.live)),
             "duplicates": names(&mut self.twice.iter()),
-            "query_ms": millis(self.took),
-            "last_response_ms": millis(self.last),
+            "query_ms": self.took.as_millis(),
+            "last_response_ms": self.last.as_millis(),
         })
     }
-}
-
-/// Formats a duration in seconds with two decimals.
-fn seconds(time: Duration) -> String {
-    format!("{:.2}", time.as_secs_f64())
-}
-
-fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

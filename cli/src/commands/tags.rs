@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
 use clap::Parser;
+use villein_core::rpc::Request;
 
 use super::{ClientCommand, Failure, tag_map};
 use crate::rpc::{Client, RpcArgs};
@@ -31,11 +32,9 @@ impl ClientCommand for Tags {
             return Err(Failure::Lost);
         }
         let mut client = Client::connect(&self.rpc)?;
-        let tags = tag_map(self.set)?;
+        let tags = tag_map(self.set)?.into_iter().collect();
         let delete = self.delete.into_iter().map(OsString::into_vec).collect();
-        client
-            .tags(tags.into_iter().collect(), delete)
-            .map_err(|error| format!("Error setting tags: {error}"))?;
+        client.perform("setting tags", &Request::Tags { tags, delete })?;
         ui::print("Successfully updated agent tags");
         Ok(())
     }

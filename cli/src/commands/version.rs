@@ -15,18 +15,13 @@ use crate::ui;
 #[command(after_help = "serf version\nserf --version")]
 pub(crate) struct Version {}
 
-/// Runs the command. All arguments are ignored.
-pub(crate) fn run(_words: &[OsString]) -> ExitCode {
-    print()
-}
-
 /// The release of HashiCorp's Serf whose commands, flags and outputs this program has.
 const SERF_RELEASE: &str = "0.9.4";
 
 /// Prints the versions of Serf and of this program, and the protocol versions. Scripts parse both
 /// lines: configuration tools install HashiCorp's program if the first one does not begin with
-/// `Serf v` and a number.
-pub(crate) fn print() -> ExitCode {
+/// `Serf v` and a number. All arguments are ignored.
+pub(crate) fn run(_words: &[OsString]) -> ExitCode {
     ui::print(format!(
         "Serf v{SERF_RELEASE} (villein {})",
         env!("CARGO_PKG_VERSION")

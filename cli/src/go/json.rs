@@ -31,11 +31,9 @@ pub(crate) fn render<T: Serialize>(value: &T) -> Result<Vec<u8>, serde_json::Err
 
 /// Returns `true` for characters that are written as `\u....`.
 fn is_special(c: char) -> bool {
-    // The second line goes beyond Go, because these characters can control a terminal or hide text.
-    matches!(
-        c,
-        '<' | '>' | '&' | '\u{2028}' | '\u{2029}' | char::REPLACEMENT_CHARACTER
-    ) || (c != '\n' && is_hidden(c))
+    // Of the hidden characters, Go escapes only U+2028 and U+2029. The others can control a
+    // terminal or hide text.
+    matches!(c, '<' | '>' | '&' | char::REPLACEMENT_CHARACTER) || (c != '\n' && is_hidden(c))
 }
 
 #[cfg(test)]

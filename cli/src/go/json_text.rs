@@ -8,16 +8,11 @@ pub(crate) const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 /// Replaces invalid UTF-8 and escaped lone surrogates by U+FFFD, as Go does. Positions before the
 /// first invalid byte do not change, so error positions stay correct.
 pub(crate) fn readable(text: &[u8]) -> Cow<'_, str> {
-    let text = String::from_utf8_lossy(text);
-    let lone = lone_surrogates(text.as_bytes());
-    if lone.is_empty() {
-        return text;
+    let mut text = String::from_utf8_lossy(text);
+    for at in lone_surrogates(text.as_bytes()) {
+        text.to_mut().replace_range(at..at + ESCAPE.len(), ESCAPE);
     }
-    let mut readable = text.into_owned();
-    for at in lone {
-        readable.replace_range(at..at + ESCAPE.len(), ESCAPE);
-    }
-    Cow::Owned(readable)
+    text
 }
 
 /// Replacement for a lone surrogate. It has the same length as the escape that it replaces.

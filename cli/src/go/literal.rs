@@ -1,7 +1,5 @@
 //! Formats RPC values in Go's literal syntax, like `%#v`.
 
-use std::fmt::Write;
-
 use villein_core::msgpack::Value;
 
 use super::quote;
@@ -11,76 +9,46 @@ const BYTES_SHOWN: usize = 32;
 
 /// Returns the literal of a top-level value.
 pub(crate) fn literal(value: &Value) -> String {
-    let mut text = String::new();
     match value {
-        Value::Nil => text.push_str("<nil>"),
-        Value::Blob(bytes) => put_bytes(&mut text, "[]byte", bytes),
-        Value::Bool(_)
-        | Value::Int(_)
-        | Value::Uint(_)
-        | Value::Float(_)
-        | Value::Text(_)
-        | Value::Array(_)
-        | Value::Map(_) => put(&mut text, value),
+        Value::Nil => "<nil>".to_owned(),
+        Value::Blob(bytes) => byte_slice("[]byte", bytes),
+        other => inner(other),
     }
-    text
 }
 
-/// Appends the literal of a nested value. Unsigned numbers are hexadecimal, and maps are sorted by
+/// Returns the literal of a nested value. Unsigned numbers are hexadecimal, and maps are sorted by
 /// key.
-fn put(out: &mut String, value: &Value) {
+fn inner(value: &Value) -> String {
     match value {
-        Value::Nil => out.push_str("interface {}(nil)"),
-        Value::Bool(value) => out.push_str(&value.to_string()),
-        Value::Int(value) => out.push_str(&value.to_string()),
-        Value::Uint(value) => {
-            let _ = write!(out, "{value:#x}");
-        }
-        Value::Float(value) => out.push_str(&super::number::show_float(*value)),
-        Value::Text(text) => out.push_str(&quote(text)),
-        Value::Blob(bytes) => put_bytes(out, "[]uint8", bytes),
-        Value::Array(values) => {
-            let values: Vec<String> = values.iter().map(inner).collect();
-            let _ = write!(out, "[]interface {{}}{{{}}}", values.join(", "));
-        }
+        Value::Nil => "interface {}(nil)".to_owned(),
+        Value::Bool(value) => value.to_string(),
+        Value::Int(value) => value.to_string(),
+        Value::Uint(value) => format!("{value:#x}"),
+        Value::Float(value) => super::number::show_float(*value),
+        Value::Text(text) => quote(text),
+        Value::Blob(bytes) => byte_slice("[]uint8", bytes),
+        Value::Array(values) => composite("[]interface {}", values.iter().map(inner)),
         Value::Map(entries) => {
-            let mut entries: Vec<(String, String)> = entries
-                .iter()
-                .map(|(key, value)| (inner(key), inner(value)))
-                .collect();
+            let entry = |(key, value): &(Value, Value)| [inner(key), inner(value)];
+            let mut entries: Vec<_> = entries.iter().map(entry).collect();
             entries.sort_unstable();
-            let entries: Vec<String> = entries
-                .iter()
-                .map(|(key, value)| format!("{key}:{value}"))
-                .collect();
-            let _ = write!(
-                out,
-                "map[interface {{}}]interface {{}}{{{}}}",
-                entries.join(", ")
-            );
+            let entries = entries.iter().map(|entry| entry.join(":"));
+            composite("map[interface {}]interface {}", entries)
         }
     }
 }
 
-fn inner(value: &Value) -> String {
-    let mut text = String::new();
-    put(&mut text, value);
-    text
+fn composite(type_name: &str, items: impl Iterator<Item = String>) -> String {
+    format!("{type_name}{{{}}}", items.collect::<Vec<_>>().join(", "))
 }
 
-/// Appends the literal of a byte slice. A long one is shortened, because a payload of 1 kB would
+/// Returns the literal of a byte slice. A long one is shortened, because a payload of 1 kB would
 /// fill the screen.
-fn put_bytes(out: &mut String, type_name: &str, bytes: &[u8]) {
-    let shown: Vec<String> = bytes
-        .iter()
-        .take(BYTES_SHOWN)
-        .map(|byte| format!("{byte:#x}"))
-        .collect();
-    let more = match bytes.len().saturating_sub(BYTES_SHOWN) {
-        0 => String::new(),
-        more => format!(", ... ({more} more bytes)"),
-    };
-    let _ = write!(out, "{type_name}{{{}{more}}}", shown.join(", "));
+fn byte_slice(type_name: &str, bytes: &[u8]) -> String {
+    let (shown, rest) = bytes.split_at(bytes.len().min(BYTES_SHOWN));
+    let shown = shown.iter().map(|byte| format!("{byte:#x}"));
+    let more = (!rest.is_empty()).then(|| format!("... ({} more bytes)", rest.len()));
+    composite(type_name, shown.chain(more))
 }
 
 #[cfg(test)]

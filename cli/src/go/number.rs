@@ -34,21 +34,13 @@ pub(crate) fn parse_bool(text: &str) -> Result<bool, ValueError> {
 /// Parses an integer: decimal, with the prefix `0x`, `0o` or `0b`, or octal with a leading zero.
 /// Underscores are allowed between digits.
 pub(crate) fn parse_int(text: &str) -> Result<i64, ValueError> {
-    let (negative, unsigned) = match text.as_bytes().first() {
-        Some(b'-') => (true, &text[1..]),
-        Some(b'+') => (false, &text[1..]),
-        _ => (false, text),
-    };
-    let prefix: String = unsigned
-        .chars()
-        .take(2)
-        .collect::<String>()
-        .to_ascii_lowercase();
-    let (radix, digits) = match prefix.as_str() {
-        "0x" => (16, &unsigned[2..]),
-        "0o" => (8, &unsigned[2..]),
-        "0b" => (2, &unsigned[2..]),
-        _ if unsigned.len() > 1 && unsigned.starts_with('0') => (8, &unsigned[1..]),
+    let negative = text.starts_with('-');
+    let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
+    let (radix, digits) = match unsigned.as_bytes() {
+        [b'0', b'x' | b'X', ..] => (16, &unsigned[2..]),
+        [b'0', b'o' | b'O', ..] => (8, &unsigned[2..]),
+        [b'0', b'b' | b'B', ..] => (2, &unsigned[2..]),
+        [b'0', _, ..] => (8, &unsigned[1..]),
         _ => (10, unsigned),
     };
     // An underscore must be between digits, or between a base prefix and a digit. A leading zero is

@@ -4,7 +4,7 @@ use std::io::{self, BufRead, BufReader};
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
-use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -13,6 +13,7 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use super::AGENT;
+use crate::commands::stopwatch;
 use crate::ui;
 
 /// Maximum time for the agents to see what a step waits for. They need about 5 s for a failure.
@@ -80,14 +81,9 @@ impl Cluster {
         let (first_port, reserved) = free_ports().map_err(|error| {
             Stop::Failed(format!("no free ports on {}: {error}", Ipv4Addr::LOCALHOST))
         })?;
-        #[expect(
-            clippy::disallowed_methods,
-            reason = "shown to the user; no rule depends on it"
-        )]
-        let began = Instant::now();
         let (agents, ending, lines) = Default::default();
         Ok(Self {
-            began,
+            began: stopwatch(),
             first_port,
             _reserved: reserved,
             agents,
@@ -175,12 +171,9 @@ impl Cluster {
         let mut wanted = wanted.to_vec();
         while let Some(missing) = wanted.first() {
             let left = deadline.saturating_sub(self.began.elapsed());
-            let message = match self.messages.recv_timeout(left) {
-                Ok(message) => message,
-                Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => {
-                    let patience = PATIENCE.as_secs();
-                    return Err(Stop::Failed(format!("not within {patience} s: {missing}")));
-                }
+            let Ok(message) = self.messages.recv_timeout(left) else {
+                let patience = PATIENCE.as_secs();
+                return Err(Stop::Failed(format!("not within {patience} s: {missing}")));
             };
             if let Some(seen) = self.take(message)? {
                 wanted.retain(|wanted| *wanted != seen);
@@ -274,32 +267,27 @@ fn free_ports() -> io::Result<(u16, UdpSocket)> {
         }
         Ok((first, reserved))
     };
-    let mut found = Err(io::ErrorKind::AddrInUse.into());
-    for first in PORTS.step_by(BLOCK.into()) {
-        found = block(first);
-        if found.is_ok() {
-            break;
-        }
-    }
-    found
+    let none = Err(io::ErrorKind::AddrInUse.into());
+    let firsts = PORTS.step_by(BLOCK.into());
+    firsts.fold(none, |found, first| found.or_else(|_| block(first)))
 }
 
 /// Returns what a log line reports, in words that follow the name of the agent.
 fn seen(line: &str) -> Option<String> {
     let (_, text) = line.split_once("] ")?;
-    let member = |kind: &str| Some(text.strip_prefix(kind)?.rsplit_once(' ')?.0);
-    let event = |kind: &str| text.strip_prefix(kind);
-    None.or_else(|| member("serf: EventMemberJoin: ").map(|name| format!("sees {name} join")))
-        .or_else(|| member("serf: EventMemberFailed: ").map(|name| format!("sees {name} fail")))
-        .or_else(|| member("serf: EventMemberLeave: ").map(|name| format!("sees {name} leave")))
-        .or_else(|| {
-            event("serf: EventMemberUpdate: ").map(|name| format!("sees {name} change its tags"))
-        })
-        .or_else(|| {
-            event("agent: Received event: user-event: ")
-                .map(|name| format!("receives the event {name}"))
-        })
-        .or_else(|| {
-            event("agent: Received event: query: ").map(|name| format!("receives the query {name}"))
-        })
+    let text = text
+        .strip_prefix("serf: EventMember")
+        .or_else(|| text.strip_prefix("agent: Received event: "))?;
+    let (kind, rest) = text.split_once(": ")?;
+    // The address follows the name.
+    let member = rest.rsplit_once(' ').map(|(name, _)| name);
+    Some(match kind {
+        "Join" => format!("sees {} join", member?),
+        "Failed" => format!("sees {} fail", member?),
+        "Leave" => format!("sees {} leave", member?),
+        "Update" => format!("sees {rest} change its tags"),
+        "user-event" => format!("receives the event {rest}"),
+        "query" => format!("receives the query {rest}"),
+        _ => return None,
+    })
 }

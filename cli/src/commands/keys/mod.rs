@@ -9,7 +9,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
 
 use clap::Parser;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use villein_core::keyring::Key;
 use villein_core::rpc::{KeyOperation, KeyReport};
 
@@ -19,7 +19,7 @@ use super::{ClientCommand, Failure};
 use crate::go::duration::parse_flag;
 use crate::output::{self, Form, Output, OutputArgs, lossy, object};
 use crate::rpc::{Client, RpcArgs};
-use crate::{table, ui};
+use crate::table;
 
 /// Changes or lists the encryption keys of all members. To replace a key, install the new one, use
 /// it, and remove the old one; -rotate does all three. Every operation can be repeated, and
@@ -100,72 +100,59 @@ const REMOVE: Sentences = Sentences {
 
 impl ClientCommand for Keys {
     fn run(self, _operands: Vec<OsString>) -> Result<(), Failure> {
-        if self.status || !self.rotate.is_empty() {
-            return self.all_of_it();
-        }
         let mut wanted = Vec::new();
         for (sentences, operation, key) in [
-            (INSTALL, KeyOperation::Install, self.install),
-            (USE, KeyOperation::Use, self.primary),
-            (REMOVE, KeyOperation::Remove, self.remove),
+            (INSTALL, KeyOperation::Install, &self.install),
+            (USE, KeyOperation::Use, &self.primary),
+            (REMOVE, KeyOperation::Remove, &self.remove),
         ] {
             if !key.is_empty() {
-                wanted.push((sentences, operation, key.into_vec()));
+                wanted.push((sentences, operation, key.clone().into_vec()));
             }
         }
         if self.list {
             wanted.push((LIST, KeyOperation::List, Vec::new()));
+        }
+        // `-status` and `-rotate` cannot be combined with other operations.
+        match (self.status, !self.rotate.is_empty()) {
+            (false, false) => {}
+            (true, false) if wanted.is_empty() => {
+                return show_status(&self.rpc, self.output.form()?);
+            }
+            (false, true) if wanted.is_empty() => return self.rotate(self.output.form()?),
+            _ => {
+                let problem = "-rotate and -status go with no other operation";
+                return Err(Failure::Said(problem.into()));
+            }
         }
         if wanted.len() > 1 {
             return Err(Failure::Said(
                 "Only one of -install, -use, -remove, or -list allowed".into(),
             ));
         }
-        let Some((sentences, operation, key)) = wanted.pop() else {
-            return Err(Failure::Lost);
-        };
+        let (sentences, operation, key) = wanted.pop().ok_or(Failure::Lost)?;
         let form = self.output.form()?;
         let mut client = Client::connect(&self.rpc)?;
-        if form == Form::Text {
-            ui::print(sentences.begins);
-        }
-        let (error, report) = match client.keys(operation, key) {
+        form.progress(sentences.begins);
+        let (error, mut report) = match client.keys(operation, key) {
             Ok((error, report)) => ((!error.is_empty()).then(|| lossy(&error)), report),
             Err(error) => (Some(error.to_string()), KeyReport::default()),
         };
-        let report = Outcome {
+        report.messages.sort();
+        report.keys.iter_mut().for_each(|keys| keys.sort());
+        let outcome = Outcome {
+            report,
+            error,
+            sentences,
+            lists: self.list,
             fingerprints: self.fingerprints,
-            ..Outcome::new(report, error, sentences, operation)
         };
-        output::show(&report, form)?;
-        if report.error.is_some() {
-            Err(Failure::Shown)
-        } else {
-            Ok(())
-        }
+        output::show(&outcome, form)?;
+        outcome.error.map_or(Ok(()), |_| Err(Failure::Shown))
     }
 }
 
 impl Keys {
-    /// Runs `-status` or `-rotate`, which cannot be combined with other operations.
-    fn all_of_it(self) -> Result<(), Failure> {
-        let single = [&self.install, &self.primary, &self.remove]
-            .iter()
-            .any(|key| !key.is_empty())
-            || self.list;
-        if single || (self.status && !self.rotate.is_empty()) {
-            return Err(Failure::Said(
-                "-rotate and -status go with no other operation".into(),
-            ));
-        }
-        let form = self.output.form()?;
-        if self.status {
-            show_status(&self.rpc, form)
-        } else {
-            self.rotate(form)
-        }
-    }
-
     fn rotate(&self, form: Form) -> Result<(), Failure> {
         let failed = |error: String| Failure::Said(format!("Error rotating keys: {error}"));
         let key = Key::from_base64(&lossy(self.rotate.as_encoded_bytes()))
@@ -174,32 +161,21 @@ impl Keys {
             Ok(nanos) => Ok(Duration::from_nanos(nanos)),
             Err(_) => Err(Failure::Said(format!("-{name} must not be negative"))),
         };
-        let (patience, grace) = (
-            positive("patience", self.patience)?,
-            positive("grace", self.grace)?,
-        );
-        let mut client = Client::connect(&self.rpc)?;
-        let rotated = Rotation {
-            client: &mut client,
+        let mut rotation = Rotation {
+            patience: positive("patience", self.patience)?,
+            grace: positive("grace", self.grace)?,
+            client: Client::connect(&self.rpc)?,
             form,
-            patience,
-            grace,
-        }
-        .run(&key)
-        .map_err(failed)?;
-        Ok(output::show(&rotated, form)?)
+        };
+        Ok(output::show(&rotation.run(&key).map_err(failed)?, form)?)
     }
 }
 
 fn show_status(rpc: &RpcArgs, form: Form) -> Result<(), Failure> {
     let mut client = Client::connect(rpc)?;
-    if form == Form::Text {
-        ui::print(LIST.begins);
-    }
+    form.progress(LIST.begins);
     let status = KeyStatus::ask(&mut client).map_err(|error| format!("{}: {error}", LIST.fails))?;
-    if form == Form::Text {
-        ui::print("==> Keys gathered, listing the keys of each member...\n");
-    }
+    form.progress("==> Keys gathered, listing the keys of each member...\n");
     output::show(&status, form)?;
     match status.error() {
         None => Ok(()),
@@ -218,48 +194,20 @@ struct Outcome {
     fingerprints: bool,
 }
 
-impl Outcome {
-    fn new(
-        mut report: KeyReport,
-        error: Option<String>,
-        sentences: Sentences,
-        operation: KeyOperation,
-    ) -> Self {
-        report.messages.sort();
-        report.keys.iter_mut().for_each(|keys| keys.sort());
-        Self {
-            report,
-            error,
-            sentences,
-            lists: operation == KeyOperation::List,
-            fingerprints: false,
-        }
-    }
-}
-
 impl Output for Outcome {
     fn text(&self) -> Vec<u8> {
+        let Sentences { works, fails, .. } = self.sentences;
         if let Some(error) = &self.error {
             let row = |(node, message): &(Vec<u8>, Vec<u8>)| {
                 vec![b"failed: ".to_vec(), node.clone(), message.clone()]
             };
             let rows: Vec<Vec<Vec<u8>>> = self.report.messages.iter().map(row).collect();
-            let rows = if rows.is_empty() {
-                Vec::new()
-            } else {
-                [table::columns(&rows), b"\n".to_vec()].concat()
-            };
-            return [
-                &rows[..],
-                b"\n",
-                self.sentences.fails.as_bytes(),
-                b": ",
-                error.as_bytes(),
-            ]
-            .concat();
+            let gap = if rows.is_empty() { "\n" } else { "\n\n" };
+            let sentence = format!("{gap}{fails}: {error}");
+            return [table::columns(&rows), sentence.into()].concat();
         }
         if !self.lists {
-            return self.sentences.works.into();
+            return works.into();
         }
         let keys = self.report.keys.iter().flatten();
         let row = |(key, nodes): &(Vec<u8>, u64)| {
@@ -272,22 +220,14 @@ impl Output for Outcome {
             row
         };
         let rows: Vec<Vec<Vec<u8>>> = keys.map(row).collect();
-        [
-            self.sentences.works.as_bytes(),
-            b"\n\n",
-            &table::columns(&rows),
-        ]
-        .concat()
+        [works.as_bytes(), b"\n\n", &table::columns(&rows)].concat()
     }
 
     fn json(&self) -> Value {
         let mut object = report_json(&self.report, self.error.as_deref());
         if self.lists {
             let keys = self.report.keys.iter().flatten();
-            object["keys"] = keys
-                .map(|(key, nodes)| (lossy(key), Value::from(*nodes)))
-                .collect::<Map<_, _>>()
-                .into();
+            object["keys"] = keys.map(|(key, nodes)| (lossy(key), *nodes)).collect();
         }
         object
     }

@@ -2,17 +2,16 @@
 
 use std::cmp::Reverse;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::{Value, json};
-use villein::daemon::escape_line;
 use villein_core::keyring::Key;
 use villein_core::rpc::KeyOperation;
 
 use super::status::KeyStatus;
-use crate::output::{Form, Output, lossy};
+use crate::commands::stopwatch;
+use crate::output::{Form, Output, shown};
 use crate::rpc::{Client, RpcError};
-use crate::ui;
 
 /// Delay before members that did not respond are asked again.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -21,8 +20,8 @@ const AGAIN: Duration = Duration::from_secs(1);
 const KEYS_PER_PASS: usize = 32;
 
 /// A key rotation in progress.
-pub(super) struct Rotation<'a> {
-    pub(super) client: &'a mut Client,
+pub(super) struct Rotation {
+    pub(super) client: Client,
     pub(super) form: Form,
     /// Maximum time that a step waits for members that do not respond.
     pub(super) patience: Duration,
@@ -36,7 +35,7 @@ pub(super) struct Rotated {
     removed: usize,
 }
 
-impl Rotation<'_> {
+impl Rotation {
     /// Installs `key` on all members, makes it the primary key and removes every other key. Skips
     /// steps that are already done.
     ///
@@ -46,29 +45,18 @@ impl Rotation<'_> {
     pub(super) fn run(&mut self, key: &Key) -> Result<Rotated, String> {
         let text = key.to_base64().into_bytes();
         let fingerprint = key.fingerprint();
-        self.print(&format!(
+        self.form.progress(format!(
             "==> Rotating to key {fingerprint} (fingerprint); if this is interrupted, repeat the command"
         ));
-        let installed = self.step(
-            "Installing it",
-            KeyOperation::Install,
-            &text,
-            |status, done| {
-                if done {
-                    status.without_though_installed(&text)
-                } else {
-                    status.without(&text, false)
-                }
-            },
-        )?;
-        if !installed.without(&text, true).is_empty() {
+        let lacking = |status: &KeyStatus, is_confirmed| status.lacking(&text, is_confirmed);
+        let installed = self.step("Installing it", KeyOperation::Install, &text, lacking)?;
+        if !installed.not_using(&text).is_empty() {
             self.nobody_is_away()?;
         }
-        let primary = self.step("Using it", KeyOperation::Use, &text, |status, _| {
-            status.without(&text, true)
-        })?;
+        let not_using = |status: &KeyStatus, _| status.not_using(&text);
+        let primary = self.step("Using it", KeyOperation::Use, &text, not_using)?;
         if !self.grace.is_zero() && !primary.others(&text).is_empty() {
-            self.print(&format!(
+            self.form.progress(format!(
                 "==> Keeping the old for {:?}: what is on its way may need it",
                 self.grace
             ));
@@ -88,11 +76,7 @@ impl Rotation<'_> {
         before: &KeyStatus,
         mut status: KeyStatus,
     ) -> Result<Rotated, String> {
-        #[expect(
-            clippy::disallowed_methods,
-            reason = "patience of the person who waits; no rule depends on it"
-        )]
-        let start = Instant::now();
+        let start = stopwatch();
         let mut removed = 0;
         while !status.has_only(key) {
             let others = status.others(key);
@@ -100,26 +84,26 @@ impl Rotation<'_> {
             by_use.sort_by_key(|one| Reverse(before.uses(one)));
             for one in by_use.into_iter().take(KEYS_PER_PASS) {
                 let left = status.with(one).len();
-                self.print(&format!(
+                self.form.progress(format!(
                     "==> Removing an old key: {left} of {} members to go",
                     status.asked()
                 ));
                 match self.change(KeyOperation::Remove, one) {
                     // A reported key may be invalid.
                     Err(RpcError::Refused(why)) => {
-                        self.print(&format!("    {}", lossy(&escape_line(&why))))
+                        self.form.progress(format!("    {}", shown(&why)))
                     }
                     changed => drop(changed.map_err(|error| error.to_string())?),
                 }
             }
-            status = KeyStatus::ask(self.client)?;
+            status = KeyStatus::ask(&mut self.client)?;
             removed += others.difference(&status.others(key)).count();
             if !status.has_only(key) {
                 if start.elapsed() + AGAIN > self.patience {
                     return Err(format!(
                         "the new key is in use and {removed} old {} removed, but some members have other keys or did \
                          not answer: {}; see serf keys -status",
-                        if removed == 1 { "key was" } else { "keys were" },
+                        keys_were(removed),
                         status.leftovers(key).join(", ")
                     ));
                 }
@@ -142,36 +126,28 @@ impl Rotation<'_> {
         key: &[u8],
         missing: impl Fn(&KeyStatus, bool) -> Vec<String>,
     ) -> Result<KeyStatus, String> {
-        #[expect(
-            clippy::disallowed_methods,
-            reason = "patience of the person who waits; no rule depends on it"
-        )]
-        let start = Instant::now();
+        let start = stopwatch();
         let mut last = None;
         loop {
-            let status = KeyStatus::ask(self.client)?;
+            let status = KeyStatus::ask(&mut self.client)?;
             let waits_for = missing(&status, last == Some(true));
             if waits_for.is_empty() && status.error().is_none() {
                 return Ok(status);
             }
             if last.is_some() && start.elapsed() >= self.patience {
-                let why = status
-                    .error()
-                    .map(|error| format!(" ({error})"))
-                    .unwrap_or_default();
-                let named = if waits_for.is_empty() {
-                    String::new()
-                } else {
-                    format!(": {}", waits_for.join(", "))
-                };
-                return Err(format!("{what}: not all members have done it{named}{why}"));
+                let mut problem = format!("{what}: not all members have done it");
+                if !waits_for.is_empty() {
+                    problem += &format!(": {}", waits_for.join(", "));
+                }
+                problem.extend(status.error().map(|error| format!(" ({error})")));
+                return Err(problem);
             }
             // Waits even after a successful attempt, because the next status may not show its
             // effect yet.
             if last.is_some() {
                 pause(AGAIN);
             }
-            self.print(&format!(
+            self.form.progress(format!(
                 "==> {what}: {} of {} members to go",
                 waits_for.len(),
                 status.asked()
@@ -188,11 +164,8 @@ impl Rotation<'_> {
     fn change(&mut self, operation: KeyOperation, key: &[u8]) -> Result<bool, RpcError> {
         let (error, report) = self.client.keys(operation, key.to_vec())?;
         for (node, words) in &report.messages {
-            self.print(&format!(
-                "    {}: {}",
-                lossy(&escape_line(node)),
-                lossy(&escape_line(words))
-            ));
+            self.form
+                .progress(format!("    {}: {}", shown(node), shown(words)));
         }
         Ok(error.is_empty())
     }
@@ -203,9 +176,7 @@ impl Rotation<'_> {
         let members = self.client.members().map_err(|error| error.to_string())?;
         let with_status = |status: &[u8]| {
             let found = members.iter().filter(|member| member.status == status);
-            let mut names: Vec<String> = found
-                .map(|member| lossy(&escape_line(&member.name)))
-                .collect();
+            let mut names: Vec<String> = found.map(|member| shown(&member.name)).collect();
             names.sort();
             names
         };
@@ -213,7 +184,7 @@ impl Rotation<'_> {
         if away.is_empty() {
             if !left.is_empty() {
                 let left = left.join(", ");
-                self.print(&format!(
+                self.form.progress(format!(
                     "==> Not running: {left}. To come back, copy the keyring file of another member"
                 ));
             }
@@ -225,12 +196,10 @@ impl Rotation<'_> {
             away.join(", ")
         ))
     }
+}
 
-    fn print(&self, line: &str) {
-        if self.form == Form::Text {
-            ui::print(line);
-        }
-    }
+const fn keys_were(count: usize) -> &'static str {
+    if count == 1 { "key was" } else { "keys were" }
 }
 
 fn pause(duration: Duration) {
@@ -243,16 +212,9 @@ fn pause(duration: Duration) {
 
 impl Output for Rotated {
     fn text(&self) -> Vec<u8> {
-        let removed = if self.removed == 1 {
-            "key was"
-        } else {
-            "keys were"
-        };
-        format!(
-            "==> Rotated: {} members have this key alone; {} other {removed} removed",
-            self.members, self.removed
-        )
-        .into()
+        let (members, count, noun) = (self.members, self.removed, keys_were(self.removed));
+        format!("==> Rotated: {members} members have this key alone; {count} other {noun} removed")
+            .into()
     }
 
     fn json(&self) -> Value {

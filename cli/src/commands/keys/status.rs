@@ -2,12 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Map, Value, json};
-use villein::daemon::escape_line;
+use serde_json::{Value, json};
 use villein_core::keyring::Key;
 use villein_core::rpc::{KeyOperation, KeyReport, texts};
 
-use crate::output::{Output, lossy};
+use crate::output::{Output, lossy, shown};
 use crate::rpc::{Client, RpcError};
 use crate::table;
 
@@ -75,37 +74,21 @@ impl KeyStatus {
         self.error.as_deref()
     }
 
-    /// Returns the members that are not known to have `key`, or to use it as primary key if
-    /// `primary` is set.
-    pub(super) fn without(&self, key: &[u8], primary: bool) -> Vec<String> {
-        self.names(|keys| {
-            let mut counted = keys.iter().take(if primary { 1 } else { keys.len() });
-            !counted.any(|other| other == key)
-        })
+    /// Returns the members that are not known to have `key`. After all have confirmed its
+    /// installation, members with a truncated list are not included, because the key may be in the
+    /// missing part.
+    pub(super) fn lacking(&self, key: &[u8], is_confirmed: bool) -> Vec<String> {
+        self.names(|answer| !(answer.has(key) || is_confirmed && matches!(answer, Answer::Cut(..))))
     }
 
-    /// Returns the members that lack `key` after all have confirmed its installation. Members with
-    /// a truncated list are not included, because the key may be in the missing part.
-    pub(super) fn without_though_installed(&self, key: &[u8]) -> Vec<String> {
-        let cut = self.cut();
-        self.without(key, false)
-            .into_iter()
-            .filter(|name| !cut.contains(name))
-            .collect()
-    }
-
-    /// Returns the members with a truncated key list.
-    pub(super) fn cut(&self) -> Vec<String> {
-        let cut = self
-            .members
-            .iter()
-            .filter(|(_, answer)| matches!(answer, Answer::Cut(..)));
-        cut.map(|(node, _)| lossy(&escape_line(node))).collect()
+    /// Returns the members that are not known to use `key` as primary key.
+    pub(super) fn not_using(&self, key: &[u8]) -> Vec<String> {
+        self.names(|answer| answer.keys().first().is_none_or(|first| first != key))
     }
 
     /// Returns the members that report `key`.
     pub(super) fn with(&self, key: &[u8]) -> Vec<String> {
-        self.names(|keys| keys.iter().any(|other| other == key))
+        self.names(|answer| answer.has(key))
     }
 
     /// Returns all reported keys except `key`.
@@ -120,11 +103,8 @@ impl KeyStatus {
 
     /// Returns how many members use `key` as primary key, and how many have it.
     pub(super) fn uses(&self, key: &[u8]) -> (usize, usize) {
-        let sealing = self
-            .members
-            .values()
-            .filter(|answer| answer.keys().first().is_some_and(|first| first == key));
-        (sealing.count(), self.with(key).len())
+        let sealing = self.members.len() - self.not_using(key).len();
+        (sealing, self.with(key).len())
     }
 
     /// Returns `true` if every member has responded that `key` is its only key.
@@ -144,17 +124,14 @@ impl KeyStatus {
                 Answer::Cut(..) => "more keys than it shows".to_owned(),
                 Answer::Words(_) | Answer::Nothing => "no answer".to_owned(),
             };
-            Some(format!("{} ({what})", lossy(&escape_line(node))))
+            Some(format!("{} ({what})", shown(node)))
         };
         self.members.iter().filter_map(left).collect()
     }
 
-    fn names(&self, is_one: impl Fn(&[Vec<u8>]) -> bool) -> Vec<String> {
-        self.members
-            .iter()
-            .filter(|(_, answer)| is_one(answer.keys()))
-            .map(|(node, _)| lossy(&escape_line(node)))
-            .collect()
+    fn names(&self, is_one: impl Fn(&Answer) -> bool) -> Vec<String> {
+        let members = self.members.iter().filter(|(_, answer)| is_one(answer));
+        members.map(|(node, _)| shown(node)).collect()
     }
 
     /// Returns the number of members that were asked.
@@ -164,6 +141,10 @@ impl KeyStatus {
 }
 
 impl Answer {
+    fn has(&self, key: &[u8]) -> bool {
+        self.keys().iter().any(|other| other == key)
+    }
+
     /// Returns the reported keys.
     fn keys(&self) -> &[Vec<u8>] {
         match self {
@@ -187,20 +168,14 @@ impl Output for KeyStatus {
             let mut row = |key: &[u8], what: &[u8]| {
                 rows.push(vec![node.clone(), key.to_vec(), what.to_vec()])
             };
+            for (index, key) in answer.keys().iter().enumerate() {
+                let role = if index == 0 { "primary" } else { "installed" };
+                row(&fingerprint(key), role.as_bytes());
+            }
             match answer {
                 Answer::Nothing => row(b"-", b"no answer"),
-                Answer::Words(words) => row(b"-", words),
-                Answer::Keys(keys) | Answer::Cut(keys, _) => {
-                    for (index, key) in keys.iter().enumerate() {
-                        row(
-                            &fingerprint(key),
-                            if index == 0 { b"primary" } else { b"installed" },
-                        );
-                    }
-                }
-            }
-            if let Answer::Cut(_, words) = answer {
-                rows.push(vec![node.clone(), b"-".to_vec(), words.clone()]);
+                Answer::Words(words) | Answer::Cut(_, words) => row(b"-", words),
+                Answer::Keys(_) => {}
             }
         }
         table::columns(&rows)
@@ -214,13 +189,10 @@ impl Output for KeyStatus {
             }),
             Answer::Words(_) | Answer::Nothing => Value::Null,
         };
-        let members: Map<String, Value> = self
-            .members
-            .iter()
-            .map(|(node, answer)| (lossy(node), shown(answer)))
-            .collect();
+        let members = self.members.iter();
+        let members = members.map(|(node, answer)| (lossy(node), shown(answer)));
         let mut object = super::report_json(&self.report, self.error());
-        object["members"] = members.into();
+        object["members"] = members.collect();
         object
     }
 }
