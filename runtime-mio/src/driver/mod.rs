@@ -290,6 +290,9 @@ impl Driver {
         let now = self.clock.now();
         let timeout = self.timeout(now);
         self.pauses.sleep(now, timeout);
+        if let Some(turn) = self.pauses.slow_turn() {
+            self.journal.debug(format_args!("agent: {turn}"));
+        }
         if let Err(error) = self.poll.poll(events, timeout)
             && error.kind() != ErrorKind::Interrupted
         {

@@ -11,6 +11,9 @@ use villein_core::Time;
 /// about this long.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
+/// Longest turn of the loop that is not logged.
+const TURN_MAX: Duration = Duration::from_millis(100);
+
 /// Compares when the poll loop should have run with when it did run, and finds the part of a turn
 /// that took longest.
 #[derive(Debug, Default)]
@@ -77,6 +80,16 @@ impl PauseDetector {
         self.due = timeout.map(|timeout| now + timeout);
     }
 
+    /// Describes the turn before the current wait and its longest part, if it took longer than
+    /// [`TURN_MAX`]. A wait that ended too late does not count, because the process did not run.
+    pub(crate) fn slow_turn(&self) -> Option<String> {
+        let (took, part) = self.longest;
+        (self.busy > TURN_MAX).then(|| {
+            let (busy, took) = (self.busy.as_millis(), took.as_millis());
+            format!("the loop was busy for {busy} ms: {part} ({took} ms)")
+        })
+    }
+
     /// Records the end of a wait. Returns the pause if it has at least [`PAUSE_MIN`].
     ///
     /// `suspended` is time that `now` does not include, because the clock stops during suspension.
@@ -101,6 +114,21 @@ impl PauseDetector {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_slow_turn_names_its_longest_part_and_a_late_wake_up_is_no_slow_turn() {
+        let at = Time::from_millis;
+        let mut detector = PauseDetector::default();
+        detector.sleep(at(0), Some(Duration::ZERO));
+        detector.wake(at(900), Duration::ZERO);
+        detector.sleep(at(1_000), None);
+        assert_eq!(detector.slow_turn(), None);
+        detector.wake(at(2_000), Duration::ZERO);
+        detector.lap(at(2_090), "RPC clients");
+        detector.sleep(at(2_101), None);
+        let line = "the loop was busy for 101 ms: RPC clients (90 ms)";
+        assert_eq!(detector.slow_turn().as_deref(), Some(line));
+    }
 
     #[test]
     fn a_pause_counts_whether_it_comes_during_a_wait_a_turn_or_with_the_clock() {
