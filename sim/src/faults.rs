@@ -2,6 +2,8 @@
 
 use serde_json::{Value, json};
 
+use crate::units::join;
+
 /// Returns how often a fault happened.
 pub type Counter = fn(&Faults) -> u64;
 
@@ -104,13 +106,13 @@ counters! {
 impl Faults {
     /// Returns the counts as one line of text, without those that are zero.
     pub fn line(&self) -> String {
-        let parts: Vec<String> = self
-            .list()
-            .iter()
-            .filter(|(_, count)| *count > 0)
-            .map(|(name, count)| format!("{name} {count}"))
-            .collect();
-        parts.join(", ")
+        let text = |(name, count)| format!("{name} {count}");
+        join(self.happened().map(text), ", ")
+    }
+
+    /// Returns the names and counts that are not zero.
+    pub(crate) fn happened(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        self.list().into_iter().filter(|(_, count)| *count > 0)
     }
 
     /// Returns all counts as one JSON object.

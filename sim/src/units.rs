@@ -4,6 +4,17 @@ use std::fmt;
 
 use crate::draw::Draw;
 
+/// A millisecond in nanoseconds.
+pub(crate) const MILLISECOND: u64 = 1_000_000;
+/// A second in nanoseconds.
+pub(crate) const SECOND: u64 = 1_000 * MILLISECOND;
+
+/// Returns the texts of the items with a separator between them.
+pub(crate) fn join(items: impl IntoIterator<Item: ToString>, separator: &str) -> String {
+    let texts: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
+    texts.join(separator)
+}
+
 /// Parses a duration such as `90s`, `1.5s`, `250ms`, `1m30s` or `2h`. Returns nanoseconds.
 ///
 /// # Errors
@@ -90,14 +101,7 @@ impl Chance {
 /// Shown as a scenario writes it: `0.5%`.
 impl fmt::Display for Chance {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let rest = format!("{:04}", self.0 % 10_000);
-        let point = if self.0.is_multiple_of(10_000) {
-            ""
-        } else {
-            "."
-        };
-        let (whole, rest) = (self.0 / 10_000, rest.trim_end_matches('0'));
-        write!(f, "{whole}{point}{rest}%")
+        write!(f, "{}%", fraction(self.0.into(), 4))
     }
 }
 
@@ -125,29 +129,16 @@ impl Delay {
                 "invalid delay \"{text}\": expected \"20ms\", \"1ms..5ms\" (uniform), \"20ms~5ms\" (normal) or \"20ms+5ms\" (exponential)"
             )
         };
-        if let Some((low, high)) = text.split_once("..") {
-            let (low, high) = (nanos(low).map_err(wrong)?, nanos(high).map_err(wrong)?);
-            return if low <= high {
-                Ok(Self::Uniform(low, high))
-            } else {
-                Err(format!(
-                    "invalid delay \"{text}\": the minimum exceeds the maximum"
-                ))
-            };
+        let time = |text| nanos(text).map_err(wrong);
+        match ["..", "~", "+"].map(|sign| text.split_once(sign)) {
+            [Some((low, high)), ..] if time(low)? > time(high)? => Err(format!(
+                "invalid delay \"{text}\": the minimum exceeds the maximum"
+            )),
+            [Some((low, high)), ..] => Ok(Self::Uniform(time(low)?, time(high)?)),
+            [_, Some((middle, deviation)), _] => Ok(Self::Bell(time(middle)?, time(deviation)?)),
+            [.., Some((least, mean))] => Ok(Self::Tail(time(least)?, time(mean)?)),
+            [None, None, None] => time(text).map(Self::Fixed),
         }
-        if let Some((middle, deviation)) = text.split_once('~') {
-            return Ok(Self::Bell(
-                nanos(middle).map_err(wrong)?,
-                nanos(deviation).map_err(wrong)?,
-            ));
-        }
-        if let Some((least, mean)) = text.split_once('+') {
-            return Ok(Self::Tail(
-                nanos(least).map_err(wrong)?,
-                nanos(mean).map_err(wrong)?,
-            ));
-        }
-        nanos(text).map(Self::Fixed).map_err(wrong)
     }
 
     /// Returns a delay that is practically never exceeded, in nanoseconds. Only one tail in 32,768
@@ -190,14 +181,15 @@ pub(crate) struct Length(pub(crate) u64);
 
 impl fmt::Display for Length {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match (self.0 / 1_000_000, self.0 % 1_000_000 / 10_000) {
-            (whole, 0) => write!(f, "{whole}ms"),
-            (whole, rest) => {
-                let rest = format!("{rest:02}");
-                write!(f, "{whole}.{}ms", rest.trim_end_matches('0'))
-            }
-        }
+        write!(f, "{}ms", fraction(self.0 / 10_000, 2))
     }
+}
+
+/// Formats a number whose last `places` digits are decimals, without trailing zeros.
+fn fraction(number: u64, places: usize) -> String {
+    let unit = 10_u64.pow(places as u32);
+    let text = format!("{}.{:0places$}", number / unit, number % unit);
+    text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
 /// Draws from an approximate normal distribution. The sum of twelve uniform numbers between 0 and 1

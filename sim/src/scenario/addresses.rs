@@ -11,10 +11,7 @@ const FIRST: u32 = 0x0a00_0001;
 
 /// Returns the address of a host, starting with 10.0.0.1. No socket is opened.
 pub(crate) fn addr(host: HostId) -> SocketAddr {
-    SocketAddr::new(
-        IpAddr::V4(Ipv4Addr::from(FIRST.saturating_add(host.0))),
-        PORT,
-    )
+    (Ipv4Addr::from(FIRST.saturating_add(host.0)), PORT).into()
 }
 
 /// Returns the host at an address. Returns `None` if the port is not the agent's, or if the cluster

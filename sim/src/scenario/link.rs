@@ -3,19 +3,21 @@
 
 use super::HostId;
 use super::parse::Names;
-use super::parse::read::{ScenarioError, Table, Value};
+use super::parse::read::{Parsed, Table, Value};
 use crate::faults::Counter;
 use crate::units::{Chance, Delay, Length, nanos};
 
 /// The value of a property.
 trait Property: Copy {
-    fn read(value: &Value<'_>) -> Result<Self, ScenarioError>;
+    fn read(value: &Value<'_>) -> Parsed<Self>;
 
     /// Returns the text for reports.
     fn text(self, name: &str) -> String;
 
     /// Returns `true` if the value can do harm.
-    fn is_fault(self) -> bool;
+    fn is_fault(self) -> bool {
+        false
+    }
 }
 
 /// Declares the properties of a link once: type, value in a perfect network, and the counter in
@@ -62,7 +64,7 @@ macro_rules! properties {
             }
 
             /// Parses a rule.
-            pub(super) fn read(table: &Table<'_>, names: &Names<'_>) -> Result<Self, ScenarioError> {
+            pub(super) fn read(table: &Table<'_>, names: &Names<'_>) -> Parsed<Self> {
                 let hosts = |key| table.read(key, |value| names.list(&value, key));
                 let rule = Self {
                     from: hosts("from")?,
@@ -124,7 +126,7 @@ pub enum Block {
 }
 
 impl Property for Chance {
-    fn read(value: &Value<'_>) -> Result<Self, ScenarioError> {
+    fn read(value: &Value<'_>) -> Parsed<Self> {
         value.parsed(Self::read)
     }
 
@@ -138,22 +140,18 @@ impl Property for Chance {
 }
 
 impl Property for Delay {
-    fn read(value: &Value<'_>) -> Result<Self, ScenarioError> {
+    fn read(value: &Value<'_>) -> Parsed<Self> {
         value.parsed(Self::read)
     }
 
     fn text(self, name: &str) -> String {
         format!("{name} {self}")
     }
-
-    fn is_fault(self) -> bool {
-        false
-    }
 }
 
 /// The interval of `clog`.
 impl Property for u64 {
-    fn read(value: &Value<'_>) -> Result<Self, ScenarioError> {
+    fn read(value: &Value<'_>) -> Parsed<Self> {
         value.parsed(nanos)
     }
 
@@ -168,7 +166,7 @@ impl Property for u64 {
 
 /// A number of bytes, or `"none"`.
 impl Property for Option<u32> {
-    fn read(value: &Value<'_>) -> Result<Self, ScenarioError> {
+    fn read(value: &Value<'_>) -> Parsed<Self> {
         if value.is_text() {
             return value.word(&[("none", None)]);
         }
@@ -185,7 +183,7 @@ impl Property for Option<u32> {
 }
 
 impl Property for Block {
-    fn read(value: &Value<'_>) -> Result<Self, ScenarioError> {
+    fn read(value: &Value<'_>) -> Parsed<Self> {
         value.word(&[
             ("none", Self::Nothing),
             ("udp", Self::Datagrams),
@@ -201,14 +199,10 @@ impl Property for Block {
         };
         format!("{what} blocked")
     }
-
-    /// Each filter has a counter of its own, so [`Self::fault`] reports it.
-    fn is_fault(self) -> bool {
-        false
-    }
 }
 
 impl Block {
+    /// Returns the fault that the filter causes. Each filter has a counter of its own.
     fn fault(self) -> Option<(&'static str, Counter)> {
         match self {
             Self::Nothing => None,
@@ -220,18 +214,12 @@ impl Block {
 
 /// Parses the links. `[link]` applies to all of them, and so do entries of `[[link]]` without
 /// `from` and `to`.
-pub(super) fn links(
-    value: &Value<'_>,
-    names: &Names<'_>,
-) -> Result<(Link, Vec<LinkRule>), ScenarioError> {
+pub(super) fn links(value: &Value<'_>, names: &Names<'_>) -> Parsed<(Link, Vec<LinkRule>)> {
     let mut link = Link::PERFECT;
     if value.is_table() {
         LinkRule::read(&value.table()?, names)?.apply(&mut link);
         return Ok((link, Vec::new()));
     }
-    let items = value.items()?;
-    let rules = items
-        .iter()
-        .map(|item| LinkRule::read(&item.table()?, names));
-    Ok((link, rules.collect::<Result<_, _>>()?))
+    let rules = value.each(|item| LinkRule::read(&item.table()?, names))?;
+    Ok((link, rules))
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use villein_core::config::{Profile, SerfConfig, SwimConfig, Wire};
 use villein_core::log::Level;
-use villein_core::types::Tags;
+use villein_core::types::{Name, Tags};
 
 use crate::faults::{Counter, Faults};
 use crate::units::Delay;
@@ -24,11 +24,11 @@ pub use link::{Block, Link, LinkRule};
 pub(crate) use node::{config, key, seed};
 pub use parse::ScenarioError;
 pub(crate) use parse::{ACTIVITIES, settings};
-pub(crate) use step::across;
 pub use step::{Answer, DiskFault, KeyOperation, Step, Verb};
+pub(crate) use step::{across, one_way};
 
 /// A host, identified by its index in the cluster's list.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize)]
 pub struct HostId(pub u32);
 
 impl HostId {
@@ -122,6 +122,12 @@ pub struct HandlerAnswer {
     pub after: Delay,
 }
 
+/// Returns the number of the line that contains an offset, starting with 1.
+fn line_at(text: &[u8], offset: usize) -> usize {
+    let before = text.iter().take(offset);
+    before.filter(|byte| **byte == b'\n').count() + 1
+}
+
 /// Returns the text of a file without its byte-order mark, or the line with the problem.
 pub(crate) fn utf8(bytes: &[u8]) -> Result<&str, (usize, &'static str)> {
     if bytes.starts_with(b"\xff\xfe")
@@ -131,12 +137,7 @@ pub(crate) fn utf8(bytes: &[u8]) -> Result<&str, (usize, &'static str)> {
         return Err((1, "the file is UTF-16: save it as UTF-8"));
     }
     let text = str::from_utf8(bytes).map_err(|error| {
-        let line = bytes
-            .iter()
-            .take(error.valid_up_to())
-            .filter(|byte| **byte == b'\n')
-            .count()
-            + 1;
+        let line = line_at(bytes, error.valid_up_to());
         (line, "a character is not UTF-8: save the file as UTF-8")
     })?;
     Ok(text.strip_prefix('\u{feff}').unwrap_or(text))
@@ -168,6 +169,21 @@ impl Scenario {
         parse::scenario(file, text)
     }
 
+    /// Parses a scenario that the simulator has written for a measurement.
+    pub(crate) fn generated(text: &str) -> Self {
+        Self::parse("experiment", text).unwrap_or_else(|error| panic!("{error}"))
+    }
+
+    /// Returns the names of all hosts in their order.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.nodes.iter().map(|node| node.name.as_str())
+    }
+
+    /// Returns the hosts by their names.
+    pub(crate) fn places(&self) -> BTreeMap<Name, HostId> {
+        self.names().map(Name::from).zip(self.hosts()).collect()
+    }
+
     /// Returns the name of a host.
     pub fn name(&self, host: HostId) -> &str {
         &self.nodes[host.index()].name
@@ -192,12 +208,9 @@ impl Scenario {
             rule.apply(&mut link);
             asked.extend(link.faults());
         }
-        let silent = asked.iter().filter(|(_, count)| count(faults) == 0);
-        silent
-            .map(|(name, _)| {
-                format!("warning: the scenario asks for {name}, but it never happened")
-            })
-            .collect()
+        asked.retain(|_, count| count(faults) == 0);
+        let warn = |name| format!("warning: the scenario asks for {name}, but it never happened");
+        asked.keys().map(warn).collect()
     }
 
     /// Returns `true` if a step sends forged packets.

@@ -147,6 +147,19 @@ pub enum Verb {
 }
 
 impl Verb {
+    /// Returns a step that gives nodes a command.
+    pub(super) const fn order(nodes: Vec<HostId>, command: Command) -> Self {
+        Self::Command { nodes, command }
+    }
+
+    /// Returns the command of a [`Verb::Command`].
+    pub(crate) const fn command(&self) -> Option<&Command> {
+        match self {
+            Self::Command { command, .. } => Some(command),
+            _ => None,
+        }
+    }
+
     /// Returns the name and the counter of the fault that the step causes.
     pub(super) fn fault(&self) -> Option<(&'static str, Counter)> {
         Some(match self {
@@ -163,10 +176,7 @@ impl Verb {
                 DiskFault::Full => ("disk_full", |faults| faults.unwritten),
                 DiskFault::Slow(_) => ("disk_slow", |faults| faults.slow_writes),
             },
-            Self::Command {
-                command: Command::Stop,
-                ..
-            } => ("stop", |faults| faults.stops),
+            _ if self.command() == Some(&Command::Stop) => ("stop", |faults| faults.stops),
             Self::Heal(_)
             | Self::Resume(_)
             | Self::Command { .. }
@@ -225,13 +235,15 @@ impl Verb {
 /// Returns every pair of a sender and a receiver from two different groups.
 pub(crate) fn across(groups: &[Vec<HostId>]) -> impl Iterator<Item = (HostId, HostId)> {
     groups.iter().enumerate().flat_map(move |(place, group)| {
-        let others = groups
-            .iter()
-            .enumerate()
-            .filter(move |(other, _)| *other != place)
-            .flat_map(|(_, group)| group);
+        let others = groups[..place].iter().chain(&groups[place + 1..]).flatten();
         others.flat_map(move |to| group.iter().map(move |from| (*from, *to)))
     })
+}
+
+/// Returns every pair of a sender and a different receiver.
+pub(crate) fn one_way(from: &[HostId], to: &[HostId]) -> impl Iterator<Item = (HostId, HostId)> {
+    let links = |&from| to.iter().map(move |&to| (from, to));
+    from.iter().flat_map(links).filter(|(from, to)| from != to)
 }
 
 /// A disk fault.

@@ -8,11 +8,11 @@ use villein_core::config::{Profile, RetryJoin, SerfConfig, SnapshotConfig, SwimC
 use villein_core::log::Level;
 use villein_core::types::Tags;
 
-use super::read::{ScenarioError, Source, Table, Value};
+use super::read::{Parsed, Source, Table, Value};
 use super::{Names, expects, knobs, steps};
 use crate::scenario::link::links;
 use crate::scenario::{HandlerAnswer, Link, NodeSpec, Scenario, Start};
-use crate::units::{Delay, nanos};
+use crate::units::{Delay, SECOND, nanos};
 
 /// The gossip encodings by name.
 pub(super) const WIRES: [(&str, Wire); 3] = [
@@ -27,7 +27,9 @@ const FIRST_KEY: &str = "first";
 /// Maximum number of nodes.
 const NODES_MAX: i64 = 20_000;
 
-pub(super) fn scenario(source: &Source<'_>) -> Result<Scenario, ScenarioError> {
+/// Parses a scenario. Errors refer to it as `file`.
+pub(crate) fn scenario(file: &str, text: &str) -> Parsed<Scenario> {
+    let source = &Source { file, text };
     let root = DeTable::parse(source.text).map_err(|error| {
         let span = error.span().unwrap_or(0..0);
         source.error(&span, error.message())
@@ -41,54 +43,38 @@ pub(super) fn scenario(source: &Source<'_>) -> Result<Scenario, ScenarioError> {
         ("joined", Start::Joined),
         ("apart", Start::Apart),
     ];
-    let start = cluster
-        .read("start", |value| value.word(&starts))?
-        .unwrap_or(Start::Join);
+    let start = cluster.word("start", &starts)?.unwrap_or(Start::Join);
     cluster.finish()?;
     overrides(&root, &mut nodes)?;
-    let names = Names(&nodes);
     let (link, rules) = root
-        .read("link", |value| links(&value, &names))?
+        .read("link", |value| links(&value, &Names(&nodes)))?
         .unwrap_or((Link::PERFECT, Vec::new()));
-    let (title, seed, plays, until, logs) = (
-        run.read("title", |value| value.text())?
-            .unwrap_or_default()
-            .to_owned(),
-        run.read("seed", |value| value.number(0, i64::MAX))?
-            .unwrap_or(1)
-            .unsigned_abs(),
-        run.read("plays", |value| value.number(1, 2))?
-            .map_or(2, |plays| if plays == 1 { 1 } else { 2 }),
-        run.need("until")?.parsed(nanos)?,
-        run.read("logs", |value| logs(&value))?.flatten(),
-    );
-    run.read("description", |value| value.text())?;
-    run.finish()?;
-    let steps = steps::steps(root.take("step"), &names, until)?;
-    let expects = expects::expects(root.take("expect"), &names, &steps, until)?;
-    root.finish()?;
-    let file = source.file.to_owned();
-    let scenario = Scenario {
-        file,
-        title,
-        seed,
-        plays,
-        until,
-        logs,
+    let mut scenario = Scenario {
+        file: file.to_owned(),
+        title: run.text("title")?.unwrap_or_default(),
+        seed: run.number("seed", 0, i64::MAX)?.unwrap_or(1),
+        plays: run.number("plays", 1, 2)?.unwrap_or(2),
+        until: run.need("until")?.parsed(nanos)?,
+        logs: run.read("logs", |value| logs(&value))?.flatten(),
         profile,
         start,
         nodes,
         link,
         rules,
-        steps,
-        expects,
+        steps: Vec::new(),
+        expects: Vec::new(),
     };
-    check(source, &cluster, &scenario)?;
+    run.text("description")?;
+    run.finish()?;
+    scenario.steps = steps::steps(&root, &scenario)?;
+    scenario.expects = expects::expects(&root, &scenario)?;
+    root.finish()?;
+    check(&cluster, &scenario)?;
     Ok(scenario)
 }
 
 /// Parses `logs`: a level, or `true` for WARN and ERR.
-fn logs(value: &Value<'_>) -> Result<Option<Level>, ScenarioError> {
+fn logs(value: &Value<'_>) -> Parsed<Option<Level>> {
     if value.is_text() {
         let levels = [
             ("debug", Level::Debug),
@@ -102,21 +88,15 @@ fn logs(value: &Value<'_>) -> Result<Option<Level>, ScenarioError> {
 }
 
 /// Parses the nodes of `[cluster]`, with the settings that apply to all of them.
-fn nodes(cluster: &Table<'_>) -> Result<(Profile, Vec<NodeSpec>), ScenarioError> {
+fn nodes(cluster: &Table<'_>) -> Parsed<(Profile, Vec<NodeSpec>)> {
     let profiles = [
         ("lan", Profile::Lan),
         ("wan", Profile::Wan),
         ("local", Profile::Local),
     ];
-    let profile = cluster
-        .read("profile", |value| value.word(&profiles))?
-        .unwrap_or(Profile::Lan);
+    let profile = cluster.word("profile", &profiles)?.unwrap_or(Profile::Lan);
     let names: Vec<String> = match (cluster.take("nodes"), cluster.take("count")) {
-        (Some(list), None) => list
-            .texts()?
-            .into_iter()
-            .map(|(name, _)| name.to_owned())
-            .collect(),
+        (Some(list), None) => list.texts(|name, _| Ok(name.to_owned()))?,
         (None, Some(count)) => (1..=count.number(1, NODES_MAX)?)
             .map(|number| format!("n{number}"))
             .collect(),
@@ -128,10 +108,9 @@ fn nodes(cluster: &Table<'_>) -> Result<(Profile, Vec<NodeSpec>), ScenarioError>
         }
     };
     let mut seen = std::collections::BTreeSet::new();
-    if let Some(name) = names
-        .iter()
-        .find(|name| name.is_empty() || name.as_str() == "*" || !seen.insert(name.as_str()))
-    {
+    let is_invalid =
+        |name: &&String| name.is_empty() || *name == "*" || !seen.insert((*name).clone());
+    if let Some(name) = names.iter().find(is_invalid) {
         return Err(cluster.error(format!(
             "invalid node name \"{name}\" in [cluster]: names must be unique, and neither empty nor \"*\""
         )));
@@ -155,13 +134,10 @@ fn nodes(cluster: &Table<'_>) -> Result<(Profile, Vec<NodeSpec>), ScenarioError>
     if cluster.flag("encrypt", false)? {
         node.key = Some(FIRST_KEY.to_owned());
     }
-    let mut nodes: Vec<NodeSpec> = names
-        .into_iter()
-        .map(|name| NodeSpec {
-            name,
-            ..node.clone()
-        })
-        .collect();
+    let mut nodes = vec![node; names.len()];
+    for (node, name) in nodes.iter_mut().zip(names) {
+        node.name = name;
+    }
     if let Some(value) = cluster.take("retry_join") {
         let retry = retry_join(&value, &Names(&nodes))?;
         for node in &mut nodes {
@@ -172,15 +148,17 @@ fn nodes(cluster: &Table<'_>) -> Result<(Profile, Vec<NodeSpec>), ScenarioError>
 }
 
 /// Parses the settings that `[cluster]` and `[[node]]` have in common.
-fn settings(table: &Table<'_>, node: &mut NodeSpec) -> Result<(), ScenarioError> {
+fn settings(table: &Table<'_>, node: &mut NodeSpec) -> Parsed<()> {
     if let Some(config) = table.take("config") {
         knobs::apply(&config.table()?, &mut node.swim, &mut node.serf)?;
     }
     files(table, &mut node.serf)?;
-    node.answers.extend(answers(table)?);
-    node.wire = table
-        .read("wire", |value| value.word(&WIRES))?
-        .unwrap_or(node.wire);
+    if let Some(answers) = table.take("answers") {
+        for (query, value) in answers.table()?.entries() {
+            node.answers.insert(query, answer(&value)?);
+        }
+    }
+    node.wire = table.word("wire", &WIRES)?.unwrap_or(node.wire);
     node.any_address = table.flag("any_address", node.any_address)?;
     node.persist = table.flag("persist", node.persist)?;
     if let Some(label) = table.take("label") {
@@ -190,109 +168,73 @@ fn settings(table: &Table<'_>, node: &mut NodeSpec) -> Result<(), ScenarioError>
 }
 
 /// Parses `[[node]]`, which overrides the settings of some nodes.
-fn overrides(root: &Table<'_>, nodes: &mut [NodeSpec]) -> Result<(), ScenarioError> {
-    let Some(list) = root.take("node") else {
-        return Ok(());
-    };
-    for item in list.items()? {
+fn overrides(root: &Table<'_>, nodes: &mut [NodeSpec]) -> Parsed<()> {
+    for item in root.items("node")? {
         let table = item.table()?.named("[[node]]");
         let names = Names(nodes);
         let hosts = names.list(&table.need("name")?, "[[node]]")?;
         let retry = table.read("retry_join", |value| retry_join(&value, &names))?;
-        let drift = table.read("drift_ppm", |value| value.number(-100_000, 100_000))?;
+        let drift = table.number("drift_ppm", -100_000, 100_000)?;
         for host in hosts {
             let node = &mut nodes[host.index()];
             settings(&table, node)?;
             node.serf.retry_join = retry.clone().or_else(|| node.serf.retry_join.take());
             node.down = table.flag("down", node.down)?;
-            node.drift_ppm = drift
-                .and_then(|ppm| i32::try_from(ppm).ok())
-                .unwrap_or(node.drift_ppm);
+            node.drift_ppm = drift.unwrap_or(node.drift_ppm);
             if let Some(value) = table.take("tags") {
                 node.tags = tags(&value)?;
             }
-            if let Some(key) = table.take("key") {
-                node.key = Some(key.text()?.to_owned());
-            }
+            node.key = table.text("key")?.or_else(|| node.key.take());
         }
         table.finish()?;
     }
     Ok(())
 }
 
-fn retry_join(value: &Value<'_>, names: &Names<'_>) -> Result<RetryJoin, ScenarioError> {
+fn retry_join(value: &Value<'_>, names: &Names<'_>) -> Parsed<RetryJoin> {
     value.whole(|table| {
         Ok(RetryJoin {
             targets: names.targets(&table.need("targets")?)?,
-            interval: Duration::from_nanos(
-                table
-                    .read("interval", |value| value.parsed(nanos))?
-                    .unwrap_or(30_000_000_000),
-            ),
-            max: table
-                .read("max", |value| knobs::small(&value))?
-                .unwrap_or(0),
+            interval: Duration::from_nanos(table.time("interval")?.unwrap_or(30 * SECOND)),
+            max: table.number("max", 0, u32::MAX.into())?.unwrap_or(0),
             replay: table.flag("replay", false)?,
         })
     })
 }
 
 /// Parses the settings for the agent's files.
-fn files(table: &Table<'_>, serf: &mut SerfConfig) -> Result<(), ScenarioError> {
+fn files(table: &Table<'_>, serf: &mut SerfConfig) -> Parsed<()> {
     if let Some(value) = table.take("snapshot") {
-        serf.snapshot = if value.is_table() {
-            let rejoin_after_leave =
-                value.whole(|table| table.need("rejoin_after_leave")?.flag())?;
-            Some(SnapshotConfig { rejoin_after_leave })
+        let rejoins = if value.is_table() {
+            Some(value.whole(|table| table.need("rejoin_after_leave")?.flag())?)
         } else {
-            value.flag()?.then_some(SnapshotConfig {
-                rejoin_after_leave: false,
-            })
+            value.flag()?.then_some(false)
         };
+        serf.snapshot = rejoins.map(|rejoin_after_leave| SnapshotConfig { rejoin_after_leave });
     }
-    knobs::set(
-        table,
-        [
-            ("tags_file", &mut serf.tags_file),
-            ("keyring_file", &mut serf.keyring_file),
-        ],
-        |value| value.flag(),
-    )
+    let files = [
+        ("tags_file", &mut serf.tags_file),
+        ("keyring_file", &mut serf.keyring_file),
+    ];
+    knobs::set(table, files, |value| value.flag())
 }
 
-/// Parses `answers`: for each query a payload, or a table with the payload and the handler's delay.
-fn answers(table: &Table<'_>) -> Result<BTreeMap<String, HandlerAnswer>, ScenarioError> {
-    let Some(value) = table.take("answers") else {
-        return Ok(BTreeMap::new());
+/// Parses the answer to a query: a payload, or a table with the payload and the handler's delay.
+fn answer(value: &Value<'_>) -> Parsed<HandlerAnswer> {
+    let (after, payload) = match value.text() {
+        Ok(payload) => (None, payload),
+        Err(_) => value.whole(|table| {
+            let after = table.read("after", |value| value.parsed(Delay::read))?;
+            Ok((after, table.need("payload")?.text()?))
+        })?,
     };
-    let at_once = Delay::Uniform(1_000_000, 5_000_000);
-    let answer = |(name, value): (String, Value<'_>)| {
-        if value.is_text() {
-            return Ok((
-                name,
-                HandlerAnswer {
-                    payload: value.text()?.to_owned(),
-                    after: at_once,
-                },
-            ));
-        }
-        value.whole(|table| {
-            let after = table
-                .read("after", |value| value.parsed(Delay::read))?
-                .unwrap_or(at_once);
-            Ok((
-                name,
-                HandlerAnswer {
-                    payload: table.need("payload")?.text()?.to_owned(),
-                    after,
-                },
-            ))
-        })
-    };
-    value.table()?.entries().into_iter().map(answer).collect()
+    Ok(HandlerAnswer {
+        payload: payload.to_owned(),
+        after: after.unwrap_or(Delay::Uniform(1_000_000, 5_000_000)),
+    })
 }
 
-pub(super) fn tags(value: &Value<'_>) -> Result<Tags, ScenarioError> {
+pub(super) fn tags(value: &Value<'_>) -> Parsed<Tags> {
     let mut tags = Tags::new();
     for (key, value) in value.table()?.entries() {
         tags.insert(key.into_bytes(), value.text()?.as_bytes().to_vec());
@@ -301,13 +243,9 @@ pub(super) fn tags(value: &Value<'_>) -> Result<Tags, ScenarioError> {
 }
 
 /// Validates each node's configuration with the core before anything runs.
-fn check(
-    source: &Source<'_>,
-    cluster: &Table<'_>,
-    scenario: &Scenario,
-) -> Result<(), ScenarioError> {
+fn check(cluster: &Table<'_>, scenario: &Scenario) -> Parsed<()> {
     if scenario.until == 0 {
-        return Err(source.error(&cluster.span, "[run] until must be later than 0s"));
+        return Err(cluster.error("[run] until must be later than 0s"));
     }
     for host in scenario.hosts() {
         let node = &scenario.nodes[host.index()];

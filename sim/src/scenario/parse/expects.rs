@@ -8,9 +8,9 @@ use villein_core::event::{MemberEventKind, Status};
 
 use super::Names;
 use super::cluster::tags;
-use super::read::{ScenarioError, Table, Value, hint};
-use crate::scenario::{Counted, Expect, Expectation, HostId, Step, Verb};
-use crate::units::{Seconds, nanos};
+use super::read::{Parsed, Table, Value, hint};
+use crate::scenario::{Counted, Expect, Expectation, HostId, Scenario, Step, Verb};
+use crate::units::Seconds;
 
 const KINDS: [&str; 12] = [
     "sees",
@@ -47,64 +47,49 @@ const EVENTS: [(&str, MemberEventKind); 5] = [
 /// Expectations about one moment. All others are about a window.
 const AT_ONCE: [&str; 5] = ["sees", "addresses", "tags", "keys", "converged"];
 
-pub(super) fn expects(
-    list: Option<Value<'_>>,
-    names: &Names<'_>,
-    steps: &[Step],
-    until: u64,
-) -> Result<Vec<Expect>, ScenarioError> {
+pub(super) fn expects(root: &Table<'_>, scenario: &Scenario) -> Parsed<Vec<Expect>> {
+    let (names, until) = (&Names(&scenario.nodes), scenario.until);
     let mut expects = Vec::new();
-    let Some(list) = list else { return Ok(expects) };
-    for item in list.items()? {
+    for item in root.items("expect")? {
         let table = item.table()?.named("[[expect]]");
-        let by = table
-            .read("by", |value| value.parsed(nanos))?
-            .unwrap_or(until);
-        let begin = table.read("from", |value| value.parsed(nanos))?;
+        let by = table.time("by")?.unwrap_or(until);
+        let begin = table.time("from")?;
         let from = begin.unwrap_or(0);
         if by > until || from > by {
             return Err(table
                 .error("from must not be after by, and by must not be after the end of the run"));
         }
         let at = table.read("at", |value| names.list(&value, "at"))?;
-        let found: Vec<_> = KINDS
-            .iter()
-            .filter_map(|kind| table.take(kind).map(|value| (*kind, value)))
-            .collect();
-        let kind = match <[_; 1]>::try_from(found) {
-            Ok([kind]) => kind,
-            Err(found) if found.is_empty() => {
-                table.finish()?;
-                return Err(table.error(format!(
-                    "[[expect]] has no expectation; expected: {}",
-                    KINDS.join(", ")
-                )));
-            }
-            Err(found) => {
-                return Err(found[1]
-                    .1
-                    .error("[[expect]] has two expectations; use one [[expect]] for each"));
-            }
+        let mut found = KINDS.iter().filter_map(|kind| table.take(kind));
+        let Some(value) = found.next() else {
+            table.finish()?;
+            let known = KINDS.join(", ");
+            return Err(table.error(format!("[[expect]] has no expectation; expected: {known}")));
         };
-        let (kind, value) = kind;
+        if let Some(other) = found.next() {
+            return Err(other.error("[[expect]] has two expectations; use one [[expect]] for each"));
+        }
+        let kind = value.what.as_str();
         if AT_ONCE.contains(&kind) && begin.is_some() {
             return Err(value.error(format!(
                 "{kind} is checked only once, at \"by\"; remove \"from\""
             )));
         }
         if !AT_ONCE.contains(&kind) && from == by {
-            return Err(value.error(format!(
-                "the window from {} to {} is empty",
-                Seconds(from),
-                Seconds(by)
-            )));
+            let at = Seconds(by);
+            return Err(value.error(format!("the window from {at} to {at} is empty")));
         }
         if ["converged", "shutdown"].contains(&kind) && at.is_some() {
             return Err(value.error(format!("{kind} applies to all nodes; remove \"at\"")));
         }
         let line = value.source.line(&value.span);
         for what in what(kind, &value, names)? {
-            can_be_sent(&what, &value, steps)?;
+            if let Expectation::Count { what, max: 0, .. } = &what
+                && let Counted::Received { query, name, .. } = what
+                && let Some(name) = name
+            {
+                can_be_sent(*query, name, &value, &scenario.steps)?;
+            }
             expects.push(Expect {
                 line,
                 from,
@@ -120,54 +105,32 @@ pub(super) fn expects(
 
 /// Returns an error if an expectation excludes a user event or query that no step sends, because
 /// its name is probably misspelt.
-fn can_be_sent(what: &Expectation, value: &Value<'_>, steps: &[Step]) -> Result<(), ScenarioError> {
-    let Expectation::Count {
-        what:
-            Counted::Received {
-                query,
-                name: Some(name),
-                ..
-            },
-        max: 0,
-        ..
-    } = what
-    else {
-        return Ok(());
-    };
+fn can_be_sent(query: bool, excluded: &str, value: &Value<'_>, steps: &[Step]) -> Parsed<()> {
     let mut known = BTreeSet::new();
     for step in steps {
+        if query && let Some(Command::Query(question)) = step.verb.command() {
+            known.insert(String::from_utf8_lossy(&question.name).into());
+        }
         match &step.verb {
-            Verb::Event {
-                name: sent,
-                numbers,
-                ..
-            } if !query => {
-                if is_numbered(sent, numbers, name) {
+            Verb::Event { name, numbers, .. } if !query => {
+                if is_numbered(name, numbers, excluded) {
                     return Ok(());
                 }
-                known.insert(sent.clone());
-            }
-            Verb::Command {
-                command: Command::Query(question),
-                ..
-            } if *query => {
-                known.insert(String::from_utf8_lossy(&question.name).into());
+                known.insert(name.clone());
             }
             Verb::Forge { .. } => _ = known.insert("forged".to_owned()),
             _ => {}
         }
     }
-    if known.contains(name) {
+    if known.contains(excluded) {
         return Ok(());
     }
-    let known: Vec<&str> = known.iter().map(String::as_str).collect();
-    let hint = if known.is_empty() {
-        String::new()
-    } else {
-        hint(name, &known)
-    };
-    let what = if *query { "query" } else { "user event" };
-    Err(value.error(format!("no step sends the {what} \"{name}\"{hint}")))
+    let what = if query { "query" } else { "user event" };
+    let mut problem = format!("no step sends the {what} \"{excluded}\"");
+    if !known.is_empty() {
+        problem += &hint(excluded, known.iter().map(String::as_str));
+    }
+    Err(value.error(problem))
 }
 
 /// Returns `true` if `name` is `sent` with one of the numbers in place of each `{}`. Reads the
@@ -187,11 +150,7 @@ fn is_numbered(sent: &str, numbers: &Range<u64>, name: &str) -> bool {
         })
 }
 
-fn what(
-    kind: &str,
-    value: &Value<'_>,
-    names: &Names<'_>,
-) -> Result<Vec<Expectation>, ScenarioError> {
+fn what(kind: &str, value: &Value<'_>, names: &Names<'_>) -> Parsed<Vec<Expectation>> {
     Ok(vec![match kind {
         "sees" => {
             let (mut sees, alone) = sees(value, names)?;
@@ -199,23 +158,17 @@ fn what(
             sees.retain(|(host, status)| alone.get(host).is_none_or(|alone| alone == status));
             Expectation::Sees(sees)
         }
-        "addresses" => {
-            let mut members = Vec::new();
-            for (name, value) in some_entries(value)? {
-                members.push((
-                    names.one(&name, &value, kind)?,
-                    names.one(value.text()?, &value, kind)?,
-                ));
-            }
-            Expectation::Addresses(members)
-        }
+        "addresses" => Expectation::Addresses(by_member(value, names, |host| {
+            names.one(host.text()?, host, kind)
+        })?),
         "never" => {
             let (sees, _) = value.whole(|table| sees(&table.need("sees")?, names))?;
             Expectation::NeverSees(sees)
         }
         "events" => events(value, names)?,
         "never_events" => {
-            if value.texts()?.is_empty() {
+            let kinds = value.texts(|_, item| item.word(&EVENTS))?;
+            if kinds.is_empty() {
                 return Err(value.error("never_events needs at least one event"));
             }
             let never = |kind| Expectation::Count {
@@ -223,52 +176,34 @@ fn what(
                 min: 0,
                 max: 0,
             };
-            return value
-                .texts()?
-                .iter()
-                .map(|(_, item)| item.word(&EVENTS).map(never))
-                .collect();
+            return Ok(kinds.into_iter().map(never).collect());
         }
         "logs" => texts(value, Counted::Logs)?,
         "replies" => texts(value, Counted::Replies)?,
-        "in_order" => {
-            if !value.flag()? {
-                return Err(value.error("in_order must be true"));
-            }
-            Expectation::Ordered
+        "in_order" | "converged" if !value.flag()? => {
+            return Err(value.error(format!("{kind} must be true")));
         }
-        "tags" => {
-            let mut members = Vec::new();
-            for (name, value) in some_entries(value)? {
-                members.push((names.one(&name, &value, "tags")?, tags(&value)?));
-            }
-            Expectation::Tags(members)
+        "in_order" => Expectation::Ordered,
+        "converged" => Expectation::Converged,
+        "tags" => Expectation::Tags(by_member(value, names, tags)?),
+        "keys" => Expectation::Keys(value.texts(|word, _| Ok(word.to_owned()))?),
+        "shutdown" if value.is_list() && value.each(Ok)?.is_empty() => {
+            Expectation::Shutdown(Vec::new())
         }
-        "keys" => Expectation::Keys(
-            value
-                .texts()?
-                .into_iter()
-                .map(|(word, _)| word.to_owned())
-                .collect(),
-        ),
-        "shutdown" => Expectation::Shutdown(if value.is_list() && value.items()?.is_empty() {
-            Vec::new()
-        } else {
-            names.list(value, "shutdown")?
-        }),
-        "converged" => {
-            if !value.flag()? {
-                return Err(value.error("converged must be true"));
-            }
-            Expectation::Converged
-        }
-        other => {
-            return Err(value.error(format!(
-                "unknown key \"{other}\" in [[expect]]{}",
-                hint(other, &KINDS)
-            )));
-        }
+        "shutdown" => Expectation::Shutdown(names.list(value, kind)?),
+        other => unreachable!("{other} is not in KINDS"),
     }])
+}
+
+/// Parses a table with a value for each of some members.
+fn by_member<T>(
+    table: &Value<'_>,
+    names: &Names<'_>,
+    read: impl Fn(&Value<'_>) -> Parsed<T>,
+) -> Parsed<Vec<(HostId, T)>> {
+    let entry =
+        |(name, value): &(String, _)| Ok((names.one(name, value, &table.what)?, read(value)?));
+    some_entries(table)?.iter().map(entry).collect()
 }
 
 /// Members with statuses.
@@ -276,18 +211,12 @@ type Seen = Vec<(HostId, Status)>;
 
 /// Returns all members with their statuses, and separately those that are not named as part of a
 /// group.
-fn sees(
-    value: &Value<'_>,
-    names: &Names<'_>,
-) -> Result<(Seen, BTreeMap<HostId, Status>), ScenarioError> {
+fn sees(value: &Value<'_>, names: &Names<'_>) -> Parsed<(Seen, BTreeMap<HostId, Status>)> {
     let (mut sees, mut alone) = (Vec::new(), BTreeMap::new());
     for (name, value) in some_entries(value)? {
         let status = value.word(&STATUSES)?;
-        sees.extend(
-            names
-                .some(&name, &value, "sees")?
-                .map(|host| (host, status)),
-        );
+        let hosts = names.some(&name, &value, "sees")?;
+        sees.extend(hosts.into_iter().map(|host| (host, status)));
         alone.extend(names.find(&name).map(|host| (host, status)));
     }
     Ok((sees, alone))
@@ -295,7 +224,7 @@ fn sees(
 
 /// Returns the entries of a table that names members. An empty table is an error, because its
 /// expectation would always be met.
-fn some_entries<'a>(value: &Value<'a>) -> Result<Vec<(String, Value<'a>)>, ScenarioError> {
+fn some_entries<'a>(value: &Value<'a>) -> Parsed<Vec<(String, Value<'a>)>> {
     let entries = value.table()?.entries();
     if entries.is_empty() {
         Err(value.error(format!("{} needs at least one member", value.what)))
@@ -304,9 +233,8 @@ fn some_entries<'a>(value: &Value<'a>) -> Result<Vec<(String, Value<'a>)>, Scena
     }
 }
 
-fn events(value: &Value<'_>, names: &Names<'_>) -> Result<Expectation, ScenarioError> {
+fn events(value: &Value<'_>, names: &Names<'_>) -> Parsed<Expectation> {
     let table = value.table()?;
-    let text = |key| table.read(key, |value| value.text().map(ToOwned::to_owned));
     let (min, max) = counts(&table)?;
     let mut kinds = EVENTS.map(|(word, kind)| (word, Some(kind))).to_vec();
     kinds.extend([("user", None), ("query", None)]);
@@ -314,54 +242,37 @@ fn events(value: &Value<'_>, names: &Names<'_>) -> Result<Expectation, ScenarioE
     let what = match kind.word(&kinds)? {
         Some(kind) => {
             let of = table.read("of", |value| names.list(&value, "of"))?;
-            Counted::Members {
-                kind,
-                of: of.map(BTreeSet::from_iter),
+            let of = of.map(BTreeSet::from_iter);
+            Counted::Members { kind, of }
+        }
+        None => {
+            let query = kind.text()? == "query";
+            Counted::Received {
+                query,
+                name: table.text("name")?,
+                payload: if query { None } else { table.text("payload")? },
             }
         }
-        None if kind.text() == Ok("query") => Counted::Received {
-            query: true,
-            name: text("name")?,
-            payload: None,
-        },
-        None => Counted::Received {
-            query: false,
-            name: text("name")?,
-            payload: text("payload")?,
-        },
     };
     table.finish()?;
     Ok(Expectation::Count { what, min, max })
 }
 
 /// Parses a text that must occur at least once, or a table with a text and a count.
-fn texts(value: &Value<'_>, what: fn(String) -> Counted) -> Result<Expectation, ScenarioError> {
-    if !value.is_table() {
-        return Ok(Expectation::Count {
-            what: what(value.text()?.to_owned()),
-            min: 1,
-            max: u64::MAX,
-        });
-    }
-    value.whole(|table| {
-        let (min, max) = counts(table)?;
-        Ok(Expectation::Count {
-            what: what(table.need("contains")?.text()?.to_owned()),
-            min,
-            max,
-        })
-    })
+fn texts(value: &Value<'_>, what: fn(String) -> Counted) -> Parsed<Expectation> {
+    let ((min, max), text) = if value.is_table() {
+        value.whole(|table| Ok((counts(table)?, table.need("contains")?.text()?)))?
+    } else {
+        ((1, u64::MAX), value.text()?)
+    };
+    let what = what(text.to_owned());
+    Ok(Expectation::Count { what, min, max })
 }
 
 /// Parses `count`, or `min` and `max`. The default is at least one.
-fn counts(table: &Table<'_>) -> Result<(u64, u64), ScenarioError> {
-    let number = |key| {
-        table.read(key, |value| {
-            value.number(0, i64::MAX).map(i64::unsigned_abs)
-        })
-    };
-    let (count, min, max) = (number("count")?, number("min")?, number("max")?);
-    match (count, min, max) {
+fn counts(table: &Table<'_>) -> Parsed<(u64, u64)> {
+    let number = |key| table.number(key, 0, i64::MAX);
+    match (number("count")?, number("min")?, number("max")?) {
         (Some(count), None, None) => Ok((count, count)),
         (Some(_), _, _) => Err(table.error("use either \"count\" or \"min\" and \"max\"")),
         (None, None, None) => Ok((1, u64::MAX)),

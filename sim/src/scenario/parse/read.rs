@@ -6,8 +6,13 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
 
-use toml::Spanned;
 use toml::de::{DeTable, DeValue};
+
+use crate::scenario::line_at;
+use crate::units::nanos;
+
+/// A part of a scenario, or the reason why it is invalid.
+pub(crate) type Parsed<T> = Result<T, ScenarioError>;
 
 /// Why a scenario cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,26 +35,17 @@ impl fmt::Display for ScenarioError {
 }
 
 /// The text of a scenario.
-pub(in crate::scenario) struct Source<'a> {
-    pub(in crate::scenario) file: &'a str,
-    pub(in crate::scenario) text: &'a str,
+pub(crate) struct Source<'a> {
+    pub(crate) file: &'a str,
+    pub(crate) text: &'a str,
 }
 
 impl Source<'_> {
-    pub(in crate::scenario) fn line(&self, span: &Range<usize>) -> usize {
-        let end = span.start.min(self.text.len());
-        self.text.as_bytes()[..end]
-            .iter()
-            .filter(|&&byte| byte == b'\n')
-            .count()
-            + 1
+    pub(crate) fn line(&self, span: &Range<usize>) -> usize {
+        line_at(self.text.as_bytes(), span.start)
     }
 
-    pub(in crate::scenario) fn error(
-        &self,
-        span: &Range<usize>,
-        problem: impl Into<String>,
-    ) -> ScenarioError {
+    pub(crate) fn error(&self, span: &Range<usize>, problem: impl Into<String>) -> ScenarioError {
         ScenarioError {
             file: self.file.to_owned(),
             line: self.line(span),
@@ -60,24 +56,24 @@ impl Source<'_> {
 
 /// A value with its position and the key that it belongs to.
 #[derive(Clone)]
-pub(in crate::scenario) struct Value<'a> {
-    pub(in crate::scenario) source: &'a Source<'a>,
-    pub(in crate::scenario) what: String,
-    pub(in crate::scenario) span: Range<usize>,
-    pub(in crate::scenario) value: &'a DeValue<'a>,
+pub(crate) struct Value<'a> {
+    pub(crate) source: &'a Source<'a>,
+    pub(crate) what: String,
+    pub(crate) span: Range<usize>,
+    pub(crate) value: &'a DeValue<'a>,
 }
 
 /// A table whose keys are read one by one. Keys that are never read are unknown.
-pub(in crate::scenario) struct Table<'a> {
-    pub(in crate::scenario) source: &'a Source<'a>,
-    pub(in crate::scenario) what: String,
-    pub(in crate::scenario) span: Range<usize>,
+pub(crate) struct Table<'a> {
+    pub(crate) source: &'a Source<'a>,
+    pub(crate) what: String,
+    pub(crate) span: Range<usize>,
     table: &'a DeTable<'a>,
     asked: RefCell<BTreeSet<&'static str>>,
 }
 
 impl<'a> Table<'a> {
-    pub(in crate::scenario) fn new(
+    pub(crate) fn new(
         source: &'a Source<'a>,
         what: impl Into<String>,
         span: Range<usize>,
@@ -92,46 +88,67 @@ impl<'a> Table<'a> {
         }
     }
 
-    pub(in crate::scenario) fn named(mut self, what: &str) -> Self {
+    pub(crate) fn named(mut self, what: &str) -> Self {
         what.clone_into(&mut self.what);
         self
     }
 
     /// Returns the value of `key`, if there is one, and marks the key as known.
-    pub(in crate::scenario) fn take(&self, key: &'static str) -> Option<Value<'a>> {
+    pub(crate) fn take(&self, key: &'static str) -> Option<Value<'a>> {
         self.asked.borrow_mut().insert(key);
-        self.table
-            .iter()
-            .find(|(name, _)| name.get_ref() == key)
-            .map(|(name, value)| self.value(name, value))
+        self.values().find(|value| value.what == key)
     }
 
     /// Returns what `read` makes of the value of `key`, or `None` if there is no value.
-    pub(in crate::scenario) fn read<T>(
+    pub(crate) fn read<T>(
         &self,
         key: &'static str,
-        read: impl FnOnce(Value<'a>) -> Result<T, ScenarioError>,
-    ) -> Result<Option<T>, ScenarioError> {
+        read: impl FnOnce(Value<'a>) -> Parsed<T>,
+    ) -> Parsed<Option<T>> {
         self.take(key).map(read).transpose()
     }
 
     /// Returns the flag `key`, or the default if it is missing.
-    pub(in crate::scenario) fn flag(
-        &self,
-        key: &'static str,
-        default: bool,
-    ) -> Result<bool, ScenarioError> {
+    pub(crate) fn flag(&self, key: &'static str, default: bool) -> Parsed<bool> {
         Ok(self.read(key, |value| value.flag())?.unwrap_or(default))
     }
 
+    /// Returns the text of `key`, if there is one.
+    pub(crate) fn text(&self, key: &'static str) -> Parsed<Option<String>> {
+        self.read(key, |value| value.text().map(str::to_owned))
+    }
+
+    /// Returns the time of `key` in nanoseconds, if there is one.
+    pub(crate) fn time(&self, key: &'static str) -> Parsed<Option<u64>> {
+        self.read(key, |value| value.parsed(nanos))
+    }
+
+    /// Returns the number of `key`, if there is one. The type must hold the whole range.
+    pub(crate) fn number<T: TryFrom<i64>>(
+        &self,
+        key: &'static str,
+        least: i64,
+        most: i64,
+    ) -> Parsed<Option<T>> {
+        let number = self.read(key, |value| value.number(least, most))?;
+        Ok(number.and_then(|number| number.try_into().ok()))
+    }
+
+    /// Returns the value that belongs to the word of `key`, if there is one.
+    pub(crate) fn word<T: Copy>(&self, key: &'static str, all: &[(&str, T)]) -> Parsed<Option<T>> {
+        self.read(key, |value| value.word(all))
+    }
+
+    /// Returns the items of the list `key`. A missing list is empty.
+    pub(crate) fn items(&self, key: &'static str) -> Parsed<Vec<Value<'a>>> {
+        Ok(self.read(key, |list| list.each(Ok))?.unwrap_or_default())
+    }
+
     /// Returns the value of `key`, or an error if it is missing.
-    pub(in crate::scenario) fn need(&self, key: &'static str) -> Result<Value<'a>, ScenarioError> {
+    pub(crate) fn need(&self, key: &'static str) -> Parsed<Value<'a>> {
         self.take(key).ok_or_else(|| {
-            let written = self
-                .entries()
-                .into_iter()
-                .find(|(name, _)| name.eq_ignore_ascii_case(key));
-            match written {
+            let mut entries = self.entries().into_iter();
+            match entries.find(|(name, _)| name.eq_ignore_ascii_case(key)) {
                 Some((name, value)) => value.error(format!(
                     "unknown key \"{name}\" in {}; did you mean \"{key}\"?",
                     self.what
@@ -142,79 +159,62 @@ impl<'a> Table<'a> {
     }
 
     /// Returns every entry, for tables with arbitrary keys.
-    pub(in crate::scenario) fn entries(&self) -> Vec<(String, Value<'a>)> {
-        let mut entries: Vec<_> = self
-            .table
-            .iter()
-            .map(|(name, value)| (name.get_ref().to_string(), self.value(name, value)))
-            .collect();
+    pub(crate) fn entries(&self) -> Vec<(String, Value<'a>)> {
+        let entry = |value: Value<'a>| (value.what.clone(), value);
+        let mut entries: Vec<_> = self.values().map(entry).collect();
         entries.sort_by_key(|(_, value)| value.span.start);
         entries
     }
 
-    pub(in crate::scenario) fn error(&self, problem: impl Into<String>) -> ScenarioError {
+    pub(crate) fn error(&self, problem: impl Into<String>) -> ScenarioError {
         self.source.error(&self.span, problem)
     }
 
     /// Returns an error for the first key that was never read.
-    pub(in crate::scenario) fn finish(&self) -> Result<(), ScenarioError> {
+    pub(crate) fn finish(&self) -> Parsed<()> {
         let asked = self.asked.borrow();
         for (name, value) in self.entries() {
             if !asked.contains(name.as_str()) {
-                let known: Vec<&str> = asked.iter().copied().collect();
-                return Err(value.error(format!(
-                    "unknown key \"{name}\" in {}{}",
-                    self.what,
-                    hint(&name, &known)
-                )));
+                let (table, hint) = (&self.what, hint(&name, asked.iter().copied()));
+                return Err(value.error(format!("unknown key \"{name}\" in {table}{hint}")));
             }
         }
         Ok(())
     }
 
-    fn value(
-        &self,
-        name: &Spanned<std::borrow::Cow<'a, str>>,
-        value: &'a Spanned<DeValue<'a>>,
-    ) -> Value<'a> {
+    fn values(&self) -> impl Iterator<Item = Value<'a>> {
         // Errors point to the key, because a value such as a table can have its position further
         // away.
-        Value {
+        self.table.iter().map(|(name, value)| Value {
             source: self.source,
             what: name.get_ref().to_string(),
             span: name.span(),
             value: value.get_ref(),
-        }
+        })
     }
 }
 
 impl<'a> Value<'a> {
-    pub(in crate::scenario) fn error(&self, problem: impl Into<String>) -> ScenarioError {
+    pub(crate) fn error(&self, problem: impl Into<String>) -> ScenarioError {
         self.source.error(&self.span, problem)
     }
 
     fn wanted(&self, wanted: &str) -> ScenarioError {
-        self.error(format!(
-            "{} must be {wanted}, not {}",
-            self.what,
-            kind(self.value)
-        ))
+        let kind = kind(self.value);
+        self.error(format!("{} must be {wanted}, not {kind}", self.what))
     }
 
-    pub(in crate::scenario) fn text(&self) -> Result<&'a str, ScenarioError> {
-        match self.value {
-            DeValue::String(text) => Ok(text),
-            _ => Err(self.wanted("a string")),
-        }
+    pub(crate) fn text(&self) -> Parsed<&'a str> {
+        self.value.as_str().ok_or_else(|| self.wanted("a string"))
     }
 
-    pub(in crate::scenario) fn flag(&self) -> Result<bool, ScenarioError> {
+    pub(crate) fn flag(&self) -> Parsed<bool> {
         self.value
             .as_bool()
             .ok_or_else(|| self.wanted("true or false"))
     }
 
-    pub(in crate::scenario) fn number(&self, least: i64, most: i64) -> Result<i64, ScenarioError> {
+    pub(crate) fn number(&self, least: i64, most: i64) -> Parsed<i64> {
         let DeValue::Integer(number) = self.value else {
             return Err(self.wanted("an integer"));
         };
@@ -225,10 +225,7 @@ impl<'a> Value<'a> {
     }
 
     /// Parses the text with `read`.
-    pub(in crate::scenario) fn parsed<T>(
-        &self,
-        read: impl Fn(&str) -> Result<T, String>,
-    ) -> Result<T, ScenarioError> {
+    pub(crate) fn parsed<T>(&self, read: impl Fn(&str) -> Result<T, String>) -> Parsed<T> {
         // For a number without its unit, the error of `read` has an example.
         let number = match self.value {
             DeValue::Integer(number) => Some(number.as_str()),
@@ -236,36 +233,23 @@ impl<'a> Value<'a> {
             _ => None,
         };
         if let Some(Err(problem)) = number.map(&read) {
-            return Err(self.error(format!(
-                "{} must be a string, not {}: {problem}",
-                self.what,
-                kind(self.value)
-            )));
+            let wanted = self.wanted("a string").problem;
+            return Err(self.error(format!("{wanted}: {problem}")));
         }
         read(self.text()?).map_err(|problem| self.error(format!("{}: {problem}", self.what)))
     }
 
     /// Returns the value that belongs to one of the `words`.
-    pub(in crate::scenario) fn word<T: Copy>(
-        &self,
-        words: &[(&str, T)],
-    ) -> Result<T, ScenarioError> {
+    pub(crate) fn word<T: Copy>(&self, words: &[(&str, T)]) -> Parsed<T> {
         let text = self.text()?;
-        words
-            .iter()
-            .find(|(word, _)| *word == text)
-            .map(|&(_, value)| value)
-            .ok_or_else(|| {
-                let known: Vec<&str> = words.iter().map(|&(word, _)| word).collect();
-                self.error(format!(
-                    "invalid value \"{text}\" of {}{}",
-                    self.what,
-                    hint(text, &known)
-                ))
-            })
+        if let Some(&(_, value)) = words.iter().find(|(word, _)| *word == text) {
+            return Ok(value);
+        }
+        let hint = hint(text, words.iter().map(|&(word, _)| word));
+        Err(self.error(format!("invalid value \"{text}\" of {}{hint}", self.what)))
     }
 
-    pub(in crate::scenario) fn table(&self) -> Result<Table<'a>, ScenarioError> {
+    pub(crate) fn table(&self) -> Parsed<Table<'a>> {
         self.value
             .as_table()
             .map(|table| Table::new(self.source, self.what.clone(), self.span.clone(), table))
@@ -273,50 +257,43 @@ impl<'a> Value<'a> {
     }
 
     /// Parses a table in which only the keys that `read` takes are valid.
-    pub(in crate::scenario) fn whole<T>(
-        &self,
-        read: impl FnOnce(&Table<'a>) -> Result<T, ScenarioError>,
-    ) -> Result<T, ScenarioError> {
+    pub(crate) fn whole<T>(&self, read: impl FnOnce(&Table<'a>) -> Parsed<T>) -> Parsed<T> {
         let table = self.table()?;
         let result = read(&table)?;
         table.finish()?;
         Ok(result)
     }
 
-    pub(in crate::scenario) fn is_text(&self) -> bool {
+    pub(crate) fn is_text(&self) -> bool {
         self.value.is_str()
     }
 
-    pub(in crate::scenario) fn is_list(&self) -> bool {
+    pub(crate) fn is_list(&self) -> bool {
         self.value.is_array()
     }
 
-    pub(in crate::scenario) fn is_table(&self) -> bool {
+    pub(crate) fn is_table(&self) -> bool {
         self.value.is_table()
     }
 
-    pub(in crate::scenario) fn items(&self) -> Result<Vec<Self>, ScenarioError> {
+    /// Returns what `read` makes of each item of a list.
+    pub(crate) fn each<T>(&self, read: impl Fn(Self) -> Parsed<T>) -> Parsed<Vec<T>> {
         let array = self.value.as_array().ok_or_else(|| self.wanted("a list"))?;
-        Ok(array
-            .iter()
-            .map(|item| Self {
-                source: self.source,
-                what: self.what.clone(),
-                span: item.span(),
-                value: item.get_ref(),
-            })
-            .collect())
+        let items = array.iter().map(|item| Self {
+            span: item.span(),
+            value: item.get_ref(),
+            ..self.clone()
+        });
+        items.map(read).collect()
     }
 
-    /// Returns a list of texts. A single text counts as a list of one.
-    pub(in crate::scenario) fn texts(&self) -> Result<Vec<(&'a str, Self)>, ScenarioError> {
-        if self.value.is_str() {
-            return Ok(vec![(self.text()?, self.clone())]);
+    /// Returns what `read` makes of each text of a list. A single text counts as a list of one.
+    pub(crate) fn texts<T>(&self, read: impl Fn(&'a str, &Self) -> Parsed<T>) -> Parsed<Vec<T>> {
+        if self.is_text() {
+            return Ok(vec![read(self.text()?, self)?]);
         }
-        self.items()?
-            .into_iter()
-            .map(|item| Ok((item.text()?, item)))
-            .collect()
+        let texts = self.each(|item| Ok((item.text()?, item)))?;
+        texts.iter().map(|(text, item)| read(text, item)).collect()
     }
 }
 
@@ -333,7 +310,8 @@ fn kind(value: &DeValue<'_>) -> &'static str {
 }
 
 /// Returns a hint for an error: the most similar valid word, if there is one, and all valid words.
-pub(in crate::scenario) fn hint(wrong: &str, known: &[&str]) -> String {
+pub(crate) fn hint<'a>(wrong: &str, known: impl IntoIterator<Item = &'a str>) -> String {
+    let known = Vec::from_iter(known);
     let wrong = wrong.to_lowercase();
     let near = known
         .iter()

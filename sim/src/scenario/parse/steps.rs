@@ -1,184 +1,96 @@
 //! Parses `[[step]]`: a verb and its time.
 
-use std::net::IpAddr;
-
 use villein_core::command::Command;
 use villein_core::io::Activity;
 
-use super::read::{ScenarioError, Table, Value, hint};
+use self::Form::{Any, Keys, Nodes, NodesOrKeys};
+use super::read::{Parsed, Table, Value, hint};
 use super::{Names, cluster, commands};
-use crate::scenario::{Answer, DiskFault, HostId, LinkRule, Step, Verb};
-use crate::units::{Delay, nanos};
+use crate::scenario::{Answer, DiskFault, HostId, LinkRule, Scenario, Step, Verb, addr};
+use crate::units::{Delay, Seconds, join, nanos};
 
-/// Parses the value of a verb.
-type ReadVerb = fn(&Value<'_>, &Names<'_>) -> Result<Verb, ScenarioError>;
+/// The form of a verb's value, with the function that makes a step of it.
+#[derive(Clone, Copy)]
+enum Form {
+    /// A list of nodes.
+    Nodes(fn(Vec<HostId>) -> Verb),
+    /// A table with the keys that the function takes.
+    Keys(fn(&Table<'_>, &Names<'_>) -> Parsed<Verb>),
+    /// A list of nodes, or a table with `nodes` and the keys that the function takes.
+    NodesOrKeys(fn(Vec<HostId>, &Table<'_>, &Names<'_>) -> Parsed<Verb>),
+    /// A value that the function checks itself.
+    Any(fn(&Value<'_>, &Names<'_>) -> Parsed<Verb>),
+}
+
+impl Form {
+    /// Parses the value of a verb.
+    fn read(self, value: &Value<'_>, names: &Names<'_>) -> Parsed<Verb> {
+        match self {
+            Nodes(verb) => names.list(value, &value.what).map(verb),
+            Keys(read) => value.whole(|table| read(table, names)),
+            NodesOrKeys(read) if value.is_table() => {
+                value.whole(|table| read(names.nodes(table)?, table, names))
+            }
+            NodesOrKeys(read) => {
+                let no_keys = toml::de::DeTable::new();
+                let table = Table::new(value.source, &value.what, value.span.clone(), &no_keys);
+                read(names.list(value, &value.what)?, &table, names)
+            }
+            Any(read) => read(value, names),
+        }
+    }
+}
 
 /// The verbs by name.
-const VERBS: &[(&str, ReadVerb)] = &[
-    ("cut", cut),
-    ("cut_one_way", |value, names| {
-        value.whole(|table| {
-            let hosts = |key| names.list(&table.need(key)?, "cut_one_way");
-            Ok(Verb::CutOneWay {
-                from: hosts("from")?,
-                to: hosts("to")?,
-            })
-        })
-    }),
-    ("heal", |value, names| match value.text() {
-        Ok("all") => Ok(Verb::Heal(None)),
-        Ok(_) => Err(value.error(
-            "invalid value of heal: expected \"all\" or groups such as [[\"a\"], [\"b\", \"c\"]]",
-        )),
-        Err(_) => Ok(Verb::Heal(Some(groups(value, names, "heal")?))),
-    }),
-    ("crash", |value, names| {
-        nodes_and(value, names, |nodes, table| {
-            Ok(Verb::Crash {
-                nodes,
-                power: has(table, "power")?,
-            })
-        })
-    }),
-    ("stop", |value, names| {
-        Ok(Verb::Command {
-            nodes: hosts(value, names)?,
-            command: Command::Stop,
-        })
-    }),
-    ("restart", |value, names| {
-        nodes_and(value, names, |nodes, table| restart(nodes, table, names))
-    }),
-    ("pause", |value, names| hosts(value, names).map(Verb::Pause)),
-    ("resume", |value, names| {
-        hosts(value, names).map(Verb::Resume)
-    }),
-    ("join", |value, names| {
-        value.whole(|table| commands::join(table, names))
-    }),
-    ("leave", |value, names| {
-        nodes_and(value, names, |nodes, table| {
-            Ok(Verb::Leave {
-                nodes,
-                stay: has(table, "stay")?,
-            })
-        })
-    }),
-    ("rejoin", |value, names| {
-        Ok(Verb::Command {
-            nodes: hosts(value, names)?,
-            command: Command::Rejoin,
-        })
-    }),
-    ("force_leave", |value, names| {
-        value.whole(|table| commands::force_leave(table, names))
-    }),
-    ("event", |value, names| {
-        value.whole(|table| commands::event(table, names))
-    }),
-    ("query", |value, names| {
-        value.whole(|table| commands::query(table, names))
-    }),
-    ("tags", |value, names| {
-        value.whole(|table| commands::change_tags(table, names))
-    }),
-    ("key", |value, names| {
-        value.whole(|table| commands::key(table, names))
-    }),
-    ("unplug", |value, names| {
-        hosts(value, names).map(Verb::Unplug)
-    }),
-    ("plug", |value, names| hosts(value, names).map(Verb::Plug)),
-    ("disk_full", |value, names| {
-        Ok(Verb::Disk {
-            nodes: hosts(value, names)?,
-            disk: DiskFault::Full,
-        })
-    }),
-    ("disk_slow", |value, names| {
-        value.whole(|table| {
-            let disk = DiskFault::Slow(table.need("by")?.parsed(Delay::read)?);
-            Ok(Verb::Disk {
-                nodes: names.nodes(table)?,
-                disk,
-            })
-        })
-    }),
-    ("disk_freed", |value, names| {
-        Ok(Verb::Disk {
-            nodes: hosts(value, names)?,
-            disk: DiskFault::None,
-        })
-    }),
-    ("clock", |value, names| {
-        value.whole(|table| {
-            Ok(Verb::Clock {
-                nodes: names.nodes(table)?,
-                forward: table.need("forward")?.parsed(nanos)?,
-            })
-        })
-    }),
-    ("forge", |value, names| {
-        value.whole(|table| {
-            let count = table
-                .read("count", |value| value.number(1, TIMES_MAX))?
-                .unwrap_or(1);
-            let key = table.flag("key", true)?;
-            Ok(Verb::Forge {
-                nodes: names.nodes(table)?,
-                count: count.unsigned_abs(),
-                key,
-            })
-        })
-    }),
-    ("link", |value, names| {
-        LinkRule::read(&value.table()?, names).map(Verb::Link)
-    }),
-    ("dns", dns),
-    ("stall", |value, names| {
-        nodes_and(value, names, |nodes, table| {
-            Ok(Verb::Stall {
-                nodes,
-                activities: activities(table)?,
-            })
-        })
-    }),
-    ("unstall", |value, names| {
-        nodes_and(value, names, |nodes, table| {
-            Ok(Verb::Unstall {
-                nodes,
-                activities: activities(table)?,
-            })
-        })
-    }),
+const VERBS: &[(&str, Form)] = &[
+    ("cut", Any(cut)),
+    ("cut_one_way", Keys(cut_one_way)),
+    ("heal", Any(heal)),
+    ("crash", NodesOrKeys(crash)),
+    ("stop", Nodes(|nodes| Verb::order(nodes, Command::Stop))),
+    ("restart", NodesOrKeys(restart)),
+    ("pause", Nodes(Verb::Pause)),
+    ("resume", Nodes(Verb::Resume)),
+    ("join", Keys(commands::join)),
+    ("leave", NodesOrKeys(leave)),
+    ("rejoin", Nodes(|nodes| Verb::order(nodes, Command::Rejoin))),
+    ("force_leave", Keys(commands::force_leave)),
+    ("event", Keys(commands::event)),
+    ("query", Keys(commands::query)),
+    ("tags", Keys(commands::change_tags)),
+    ("key", Keys(commands::key)),
+    ("unplug", Nodes(Verb::Unplug)),
+    ("plug", Nodes(Verb::Plug)),
+    ("disk_full", Nodes(|nodes| disk(nodes, DiskFault::Full))),
+    ("disk_slow", Keys(disk_slow)),
+    ("disk_freed", Nodes(|nodes| disk(nodes, DiskFault::None))),
+    ("clock", Keys(clock)),
+    ("forge", Keys(forge)),
+    ("link", Keys(link)),
+    ("dns", Any(dns)),
+    ("stall", NodesOrKeys(stall)),
+    ("unstall", NodesOrKeys(unstall)),
 ];
 
 /// Maximum number of repetitions of a step, and of packets per `forge`.
 const TIMES_MAX: i64 = 100_000;
 
-pub(super) fn steps(
-    list: Option<Value<'_>>,
-    names: &Names<'_>,
-    until: u64,
-) -> Result<Vec<Step>, ScenarioError> {
+pub(super) fn steps(root: &Table<'_>, scenario: &Scenario) -> Parsed<Vec<Step>> {
     let mut steps = Vec::new();
-    let Some(list) = list else { return Ok(steps) };
-    for item in list.items()? {
+    for item in root.items("step")? {
         let table = item.table()?.named("[[step]]");
         let at_value = table.need("at")?;
         let at = at_value.parsed(nanos)?;
         let (every, times) = repeats(&table)?;
-        let (value, read) = one_verb(&table)?;
+        let (value, form) = one_verb(&table)?;
         let line = value.source.line(&value.span);
-        let verb = read(&value, names)?;
+        let verb = form.read(&value, &Names(&scenario.nodes))?;
         table.finish()?;
         for round in 0..times {
             let at = at.saturating_add(every.saturating_mul(round));
-            if at > until {
-                return Err(at_value.error(format!(
-                    "at: {} is after the end of the run",
-                    crate::units::Seconds(at)
-                )));
+            if at > scenario.until {
+                let at = Seconds(at);
+                return Err(at_value.error(format!("at: {at} is after the end of the run")));
             }
             let mut verb = verb.clone();
             if let Verb::Event { numbers, .. } = &mut verb {
@@ -193,7 +105,7 @@ pub(super) fn steps(
     Ok(steps)
 }
 
-fn repeats(table: &Table<'_>) -> Result<(u64, u64), ScenarioError> {
+fn repeats(table: &Table<'_>) -> Parsed<(u64, u64)> {
     match (table.take("every"), table.take("times")) {
         (None, None) => Ok((0, 1)),
         (Some(every), Some(times)) => Ok((
@@ -205,72 +117,32 @@ fn repeats(table: &Table<'_>) -> Result<(u64, u64), ScenarioError> {
     }
 }
 
-fn one_verb<'a>(table: &Table<'a>) -> Result<(Value<'a>, ReadVerb), ScenarioError> {
-    let verbs: Vec<_> = VERBS
-        .iter()
-        .filter_map(|&(verb, read)| Some((table.take(verb)?, read)))
-        .collect();
-    match <[_; 1]>::try_from(verbs) {
-        Ok([verb]) => Ok(verb),
-        Err(verbs) if verbs.is_empty() => {
-            let known = VERBS.iter().map(|&(verb, _)| verb).collect::<Vec<_>>();
-            let other = table
-                .entries()
-                .into_iter()
-                .find(|(name, _)| !["at", "every", "times"].contains(&name.as_str()));
-            Err(match other {
-                Some((name, value)) => value.error(format!(
-                    "unknown verb \"{name}\" in [[step]]{}",
-                    hint(&name, &known)
-                )),
-                None => table.error(format!(
-                    "[[step]] has no verb; expected: {}",
-                    known.join(", ")
-                )),
-            })
+fn one_verb<'a>(table: &Table<'a>) -> Parsed<(Value<'a>, Form)> {
+    let take = |&(verb, form)| Some((table.take(verb)?, form));
+    let verbs: Vec<_> = VERBS.iter().filter_map(take).collect();
+    let known = VERBS.iter().map(|&(verb, _)| verb);
+    match &verbs[..] {
+        [verb] => Ok(verb.clone()),
+        [] => {
+            for (name, value) in table.entries() {
+                if !["at", "every", "times"].contains(&name.as_str()) {
+                    let hint = hint(&name, known);
+                    return Err(value.error(format!("unknown verb \"{name}\" in [[step]]{hint}")));
+                }
+            }
+            let known = join(known, ", ");
+            Err(table.error(format!("[[step]] has no verb; expected: {known}")))
         }
-        Err(verbs) => {
-            let names: Vec<&str> = verbs.iter().map(|(value, _)| value.what.as_str()).collect();
-            let (count, names) = (names.len(), names.join(", "));
-            Err(verbs[1].0.error(format!(
-                "[[step]] has {count} verbs ({names}); use one step for each"
-            )))
-        }
+        [_, (second, _), ..] => Err(second.error(format!(
+            "[[step]] has {} verbs ({}); use one step for each",
+            verbs.len(),
+            join(verbs.iter().map(|(value, _)| &value.what), ", ")
+        ))),
     }
 }
 
-/// Parses a list of nodes, or a table with `nodes` and the keys that `read` takes.
-fn nodes_and(
-    value: &Value<'_>,
-    names: &Names<'_>,
-    read: impl Fn(Vec<HostId>, Option<&Table<'_>>) -> Result<Verb, ScenarioError>,
-) -> Result<Verb, ScenarioError> {
-    if value.is_table() {
-        value.whole(|table| read(names.nodes(table)?, Some(table)))
-    } else {
-        read(hosts(value, names)?, None)
-    }
-}
-
-fn hosts(value: &Value<'_>, names: &Names<'_>) -> Result<Vec<HostId>, ScenarioError> {
-    names.list(value, &value.what)
-}
-
-/// Returns a flag of the optional table.
-fn has(table: Option<&Table<'_>>, key: &'static str) -> Result<bool, ScenarioError> {
-    table.map_or(Ok(false), |table| table.flag(key, false))
-}
-
-fn groups(
-    value: &Value<'_>,
-    names: &Names<'_>,
-    verb: &str,
-) -> Result<Vec<Vec<HostId>>, ScenarioError> {
-    let groups: Vec<Vec<HostId>> = value
-        .items()?
-        .iter()
-        .map(|group| names.list(group, verb))
-        .collect::<Result<_, _>>()?;
+fn groups(value: &Value<'_>, names: &Names<'_>, verb: &str) -> Parsed<Vec<Vec<HostId>>> {
+    let groups = value.each(|group| names.list(&group, verb))?;
     let mut seen = std::collections::BTreeSet::new();
     if groups.len() < 2 || groups.iter().flatten().any(|host| !seen.insert(*host)) {
         return Err(value.error(format!(
@@ -280,49 +152,89 @@ fn groups(
     Ok(groups)
 }
 
-fn cut(value: &Value<'_>, names: &Names<'_>) -> Result<Verb, ScenarioError> {
-    if !value.is_table() {
-        return Ok(Verb::Cut {
-            groups: groups(value, names, "cut")?,
-            reset: false,
-        });
-    }
-    value.whole(|table| {
-        Ok(Verb::Cut {
-            groups: groups(&table.need("groups")?, names, "cut")?,
-            reset: table.flag("reset", false)?,
-        })
-    })
+fn cut(value: &Value<'_>, names: &Names<'_>) -> Parsed<Verb> {
+    let (groups, reset) = if value.is_table() {
+        value.whole(|table| {
+            let groups = groups(&table.need("groups")?, names, "cut")?;
+            Ok((groups, table.flag("reset", false)?))
+        })?
+    } else {
+        (groups(value, names, "cut")?, false)
+    };
+    Ok(Verb::Cut { groups, reset })
 }
 
-fn restart(
-    nodes: Vec<HostId>,
-    table: Option<&Table<'_>>,
-    names: &Names<'_>,
-) -> Result<Verb, ScenarioError> {
-    let Some(table) = table else {
-        return Ok(Verb::Restart {
-            nodes,
-            disk: true,
-            join: None,
-            name: None,
-            wire: None,
-        });
-    };
-    let disk = table.read("disk", |value| {
-        value.word(&[("kept", true), ("lost", false)])
-    })?;
+fn cut_one_way(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+    let from = names.list(&table.need("from")?, "cut_one_way")?;
+    let to = names.list(&table.need("to")?, "cut_one_way")?;
+    Ok(Verb::CutOneWay { from, to })
+}
+
+fn heal(value: &Value<'_>, names: &Names<'_>) -> Parsed<Verb> {
+    match value.text() {
+        Ok("all") => Ok(Verb::Heal(None)),
+        Ok(_) => Err(value.error(
+            "invalid value of heal: expected \"all\" or groups such as [[\"a\"], [\"b\", \"c\"]]",
+        )),
+        Err(_) => Ok(Verb::Heal(Some(groups(value, names, "heal")?))),
+    }
+}
+
+fn crash(nodes: Vec<HostId>, table: &Table<'_>, _: &Names<'_>) -> Parsed<Verb> {
+    let power = table.flag("power", false)?;
+    Ok(Verb::Crash { nodes, power })
+}
+
+fn leave(nodes: Vec<HostId>, table: &Table<'_>, _: &Names<'_>) -> Parsed<Verb> {
+    let stay = table.flag("stay", false)?;
+    Ok(Verb::Leave { nodes, stay })
+}
+
+const fn disk(nodes: Vec<HostId>, disk: DiskFault) -> Verb {
+    Verb::Disk { nodes, disk }
+}
+
+fn disk_slow(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+    let by = table.need("by")?.parsed(Delay::read)?;
+    Ok(disk(names.nodes(table)?, DiskFault::Slow(by)))
+}
+
+fn clock(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+    let (nodes, forward) = (names.nodes(table)?, table.need("forward")?.parsed(nanos)?);
+    Ok(Verb::Clock { nodes, forward })
+}
+
+fn forge(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+    let count = table.number("count", 1, TIMES_MAX)?.unwrap_or(1);
+    let (key, nodes) = (table.flag("key", true)?, names.nodes(table)?);
+    Ok(Verb::Forge { nodes, count, key })
+}
+
+fn link(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+    LinkRule::read(table, names).map(Verb::Link)
+}
+
+fn stall(nodes: Vec<HostId>, table: &Table<'_>, _: &Names<'_>) -> Parsed<Verb> {
+    activities(table).map(|activities| Verb::Stall { nodes, activities })
+}
+
+fn unstall(nodes: Vec<HostId>, table: &Table<'_>, _: &Names<'_>) -> Parsed<Verb> {
+    activities(table).map(|activities| Verb::Unstall { nodes, activities })
+}
+
+fn restart(nodes: Vec<HostId>, table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+    let disk = table.word("disk", &[("kept", true), ("lost", false)])?;
     let name = table.read("as", |value| names.one(value.text()?, &value, "as"))?;
     Ok(Verb::Restart {
         nodes,
         disk: disk.unwrap_or(true),
         join: table.read("join", |value| names.targets(&value))?,
         name: name.map(|host| names.0[host.index()].name.clone()),
-        wire: table.read("wire", |value| value.word(&cluster::WIRES))?,
+        wire: table.word("wire", &cluster::WIRES)?,
     })
 }
 
-fn dns(value: &Value<'_>, names: &Names<'_>) -> Result<Verb, ScenarioError> {
+fn dns(value: &Value<'_>, names: &Names<'_>) -> Parsed<Verb> {
     let mut answers = Vec::new();
     for (name, value) in value.table()?.entries() {
         if names.find(&name).is_some() || !name.contains('.') {
@@ -332,26 +244,14 @@ fn dns(value: &Value<'_>, names: &Names<'_>) -> Result<Verb, ScenarioError> {
         }
         let answer = match value.text() {
             Ok(text) => Answer::Error(text.to_owned()),
-            Err(_) => Answer::Addresses(
-                value
-                    .texts()?
-                    .iter()
-                    .map(|(text, item)| address(text, item, names))
-                    .collect::<Result<_, _>>()?,
-            ),
+            Err(_) => Answer::Addresses(value.texts(|text, item| {
+                let of_node = |_| names.one(text, item, "dns").map(|host| addr(host).ip());
+                text.parse().or_else(of_node)
+            })?),
         };
         answers.push((name, answer));
     }
     Ok(Verb::Dns(answers))
-}
-
-fn address(text: &str, item: &Value<'_>, names: &Names<'_>) -> Result<IpAddr, ScenarioError> {
-    match text.parse() {
-        Ok(ip) => Ok(ip),
-        Err(_) => names
-            .one(text, item, "dns")
-            .map(|host| crate::scenario::addr(host).ip()),
-    }
 }
 
 /// The activities that can be stalled: all except `Upkeep`.
@@ -366,13 +266,9 @@ pub(crate) const ACTIVITIES: [(&str, Activity); 7] = [
 ];
 
 /// Parses `activities`. By default these are all of them.
-fn activities(table: Option<&Table<'_>>) -> Result<Vec<Activity>, ScenarioError> {
-    match table.and_then(|table| table.take("activities")) {
-        Some(value) => value
-            .texts()?
-            .iter()
-            .map(|(_, item)| item.word(&ACTIVITIES))
-            .collect(),
+fn activities(table: &Table<'_>) -> Parsed<Vec<Activity>> {
+    match table.take("activities") {
+        Some(value) => value.texts(|_, item| item.word(&ACTIVITIES)),
         None => Ok(ACTIVITIES.iter().map(|&(_, activity)| activity).collect()),
     }
 }
