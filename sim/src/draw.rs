@@ -61,8 +61,8 @@ impl Draw {
     }
 
     /// Returns one of the items, which must not be empty.
-    pub(crate) fn one_of<T: Copy>(&mut self, all: &[T]) -> T {
-        all[self.index(all.len())]
+    pub(crate) fn one_of<T: Clone>(&mut self, all: &[T]) -> T {
+        all[self.index(all.len())].clone()
     }
 
     /// Returns a uniform index for a list of this length, or 0 if the list is empty.

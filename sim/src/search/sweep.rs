@@ -50,7 +50,7 @@ pub struct Tally {
 }
 
 /// Result of one seed.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Played {
     /// The seed.
     pub seed: u64,
@@ -89,12 +89,7 @@ impl Tally {
         let mut line = self.faults.json(0);
         line["kind"] = "sweep".into();
         line["seeds"] = self.played.into();
-        line["failed"] = self
-            .failed
-            .iter()
-            .map(|(seed, _)| *seed)
-            .collect::<Vec<_>>()
-            .into();
+        line["failed"] = self.failed.iter().map(|(seed, _)| *seed).collect();
         line["kinds"] = json!(self.kinds);
         line["inputs"] = self.inputs.into();
         line["simulated_s"] = u64::try_from(self.simulated_ns / 1_000_000_000)
@@ -118,16 +113,8 @@ pub fn sweep(
     let (part, parts) = plan.shard;
     let mut seeds = plan.seeds.clone().filter(|seed| seed % parts == part);
     let (mut tally, mut result) = (Tally::default(), Ok(()));
-    let one = |seed| {
-        let played = play(seed);
-        let kept = if played.failure.is_some() {
-            keep(plan, &played)
-        } else {
-            Ok(())
-        };
-        (played, kept)
-    };
-    work(&mut seeds, plan.jobs, stop, one, |(played, kept)| {
+    work(&mut seeds, plan.jobs, stop, play, |played| {
+        let kept = keep(plan, &played);
         tally.add(&played);
         each(&played, &tally);
         if kept.is_err() {
@@ -141,12 +128,16 @@ pub fn sweep(
 
 /// Plays the random scenario of one seed.
 pub fn play(seed: u64) -> Played {
+    let broken = |failure| Played {
+        seed,
+        failure: Some(failure),
+        kind: "broken".to_owned(),
+        ..Played::default()
+    };
     let text = random::scenario(seed);
     let scenario = match Scenario::parse("random", &text) {
         Ok(scenario) => scenario,
-        Err(error) => {
-            return Played::broken(seed, format!("the random scenario cannot be read: {error}"));
-        }
+        Err(error) => return broken(format!("the random scenario cannot be read: {error}")),
     };
     let twice = seed.is_multiple_of(TWICE_EVERY);
     match play_caught(&scenario, seed, twice) {
@@ -159,30 +150,18 @@ pub fn play(seed: u64) -> Played {
             simulated_ns: scenario.until,
             faults: outcome.faults,
         },
-        None => Played::broken(seed, "the core panicked".to_owned()),
-    }
-}
-
-impl Played {
-    fn broken(seed: u64, failure: String) -> Self {
-        let (kind, faults) = ("broken".to_owned(), Faults::default());
-        Self {
-            seed,
-            failure: Some(failure),
-            digest: None,
-            kind,
-            faults,
-            inputs: 0,
-            simulated_ns: 0,
-        }
+        None => broken("the core panicked".to_owned()),
     }
 }
 
 /// Writes the scenario of a failing seed to a file, with the failure as a comment at the top.
 fn keep(plan: &Plan, played: &Played) -> std::io::Result<()> {
+    let Some(failure) = &played.failure else {
+        return Ok(());
+    };
     std::fs::create_dir_all(&plan.out)?;
     let mut file = std::fs::File::create(plan.out.join(format!("seed-{}.toml", played.seed)))?;
-    for line in played.failure.iter().flat_map(|failure| failure.lines()) {
+    for line in failure.lines() {
         writeln!(file, "# {line}")?;
     }
     file.write_all(random::scenario(played.seed).as_bytes())

@@ -1,6 +1,6 @@
 //! The calm phase of a random scenario: every fault ends and every member returns.
 
-use super::{Doing, Profile, RandomScenario, SPARE, Start, list, seconds};
+use super::{Doing, Profile, RandomScenario, SPARE, Start, others};
 
 impl RandomScenario {
     /// Ends every fault, restarts every missing member, and adds the expectations for the calm
@@ -12,98 +12,63 @@ impl RandomScenario {
         self.script.expect("shutdown = []");
         let converged = at + profile.converges;
         if !self.slandered {
-            self.script.expect(&format!(
-                "by = \"{}\"\nconverged = true",
-                seconds(converged)
-            ));
+            self.script.expect_by(converged, "converged = true");
         }
         if profile.name != "wan" {
             self.disturb(converged, profile);
         }
         let quiet = at + profile.calm / 2;
-        self.script.step(
-            quiet,
-            &format!(
-                "event = {{ nodes = [\"{}\"], name = \"calm\" }}",
-                self.there[0]
-            ),
-        );
-        let (from, there) = (seconds(quiet), list(&self.there));
-        self.script.expect(&format!(
-            "from = \"{from}\"\nat = {there}\nevents = {{ kind = \"user\", name = \"calm\", count = 1 }}"
-        ));
+        let (script, there) = (&mut self.script, &self.there);
+        script.with(quiet, "event", [&there[0]], "name = \"calm\"");
+        let events = "events = { kind = \"user\", name = \"calm\", count = 1 }";
+        script.expect_from(quiet, &format!("at = {there:?}\n{events}"));
         for line in ["no acks received", "but other probes failed"] {
-            self.script.expect(&format!(
-                "from = \"{from}\"\nlogs = {{ contains = \"{line}\", count = 0 }}"
-            ));
+            let logs = format!("logs = {{ contains = {line:?}, count = 0 }}");
+            script.expect_from(quiet, &logs);
         }
     }
 
     /// Crashes one member in the calm phase. If it is back within 2 s, no member may report it as
     /// failed. If it returns at another address, all members must list the new address soon.
     fn disturb(&mut self, at: u64, profile: Profile) {
-        let unmoved: Vec<usize> = (0..self.names.len())
-            .filter(|&node| self.doing[node] != Doing::Moved)
-            .collect();
-        let node = unmoved[self.draw.index(unmoved.len())];
-        let name = self.names[node].clone();
-        let others: Vec<String> = self
-            .there
-            .iter()
-            .filter(|host| **host != name)
-            .cloned()
-            .collect();
-        let others = list(&others);
-        self.script.step(at, &format!("crash = [\"{name}\"]"));
+        let node = self.draw.one_of(&self.all(|doing| doing != Doing::Moved));
+        let (script, name) = (&mut self.script, &self.names[node]);
+        let others = others(&self.there, std::slice::from_ref(name));
+        script.on(at, "crash", [name]);
         if self.spare {
             self.there[node] = SPARE.to_owned();
             let back = at + self.draw.below(10_000);
-            self.script.step(
-                back,
-                &format!("restart = {{ nodes = [\"{SPARE}\"], as = \"{name}\" }}"),
-            );
-            let (by, tags) = (
-                seconds(back + profile.moves),
-                format!("{{ {name} = {{ host = \"{SPARE}\" }} }}"),
-            );
-            self.script
-                .expect(&format!("by = \"{by}\"\nat = {others}\ntags = {tags}"));
+            script.restart_as(back, SPARE, name);
+            let tags = format!("at = {others:?}\ntags = {{ {name} = {{ host = {SPARE:?} }} }}");
+            script.expect_by(back + profile.moves, &tags);
         } else {
-            let back = at + self.draw.below(2_000);
-            self.script.step(back, &format!("restart = [\"{name}\"]"));
-            let events = format!("{{ kind = \"member-failed\", of = [\"{name}\"], count = 0 }}");
-            self.script.expect(&format!(
-                "from = \"{}\"\nat = {others}\nevents = {events}",
-                seconds(at)
-            ));
+            script.on(at + self.draw.below(2_000), "restart", [name]);
+            let events = format!("{{ kind = \"member-failed\", of = [{name:?}], count = 0 }}");
+            script.expect_from(at, &format!("at = {others:?}\nevents = {events}"));
         }
     }
 
     fn end_faults(&mut self, at: u64) {
-        self.script.step(at, "heal = \"all\"");
+        self.script.on(at, "heal", "all");
         let perfect = "delay = \"1ms..5ms\", loss = \"0%\", duplicate = \"0%\", reorder = \"0%\", corrupt = \"0%\", \
             truncate = \"0%\", refuse = \"0%\", reset = \"0%\", mtu = \"none\", clog = \"0s\", block = \"none\"";
-        self.script.step(at, &format!("link = {{ {perfect} }}"));
+        self.script.table(at, "link", perfect);
         for verb in ["plug", "resume", "unstall", "disk_freed"] {
-            self.script.step(at, &format!("{verb} = \"*\""));
+            self.script.on(at, verb, "*");
         }
         if self.named {
-            self.answer(at, &list(&self.there[..2]));
+            self.answer(at, &format!("{:?}", &self.there[..2]));
         }
-        for node in 0..self.names.len() {
-            let name = self.names[node].clone();
+        for (node, name) in self.names.iter().enumerate() {
             match self.doing[node] {
                 Doing::Moved => (),
                 Doing::Running if !self.taken_back[node] => (),
-                Doing::Down => self
-                    .script
-                    .step(at + 500, &format!("restart = [\"{name}\"]")),
+                Doing::Down => self.script.on(at + 500, "restart", [name]),
                 Doing::Running | Doing::Out => {
                     // A process that was paused starts its leave only now, and refuses to rejoin
                     // until it is complete.
                     for later in [500, 9_000] {
-                        self.script
-                            .step(at + later, &format!("rejoin = [\"{name}\"]"));
+                        self.script.on(at + later, "rejoin", [name]);
                     }
                 }
             }
@@ -121,20 +86,11 @@ impl RandomScenario {
             .chain(&lost)
             .find(|&&node| self.doing[node] != Doing::Down)
             .map_or(0, |&node| node);
-        let lost: Vec<String> = lost
-            .iter()
-            .filter(|&&node| node != target)
-            .map(|&node| self.there[node].clone())
-            .collect();
+        let lost = lost.into_iter().filter(|&node| node != target);
+        let lost: Vec<&String> = lost.map(|node| &self.there[node]).collect();
         if !lost.is_empty() {
-            let target = self.there[target].clone();
-            self.script.step(
-                at,
-                &format!(
-                    "join = {{ nodes = {}, targets = [\"{target}\"] }}",
-                    list(&lost)
-                ),
-            );
+            let keys = format!("targets = [{:?}]", self.there[target]);
+            self.script.with(at, "join", lost, &keys);
         }
     }
 

@@ -1,22 +1,14 @@
 //! The faults of a random scenario.
 
-use super::{Doing, LASTS, RandomScenario, SEEDS, SPARE, list, lists};
+use super::{Doing, LASTS, RandomScenario, SEEDS, SPARE, others};
 
 impl RandomScenario {
     pub(super) fn fault(&mut self, at: u64) {
         match self.draw.below(35) {
             0..3 => self.cut(at),
             3 => {
-                let from = self.some();
-                let to = self.others(&from);
-                self.script.step(
-                    at,
-                    &format!(
-                        "cut_one_way = {{ from = {}, to = {} }}",
-                        list(&from),
-                        list(&to)
-                    ),
-                );
+                let ends = self.ends();
+                self.script.table(at, "cut_one_way", &ends);
                 self.heal_later(at);
             }
             4..6 => self.crash(at),
@@ -29,67 +21,26 @@ impl RandomScenario {
             15 => self.force_leave(at),
             16 => {
                 let link = self.link().trim_end().replace('\n', ", ");
-                self.script.step(at, &format!("link = {{ {link} }}"));
+                self.script.table(at, "link", &link);
             }
-            17..19 => {
-                if let Some(node) = self.one(Doing::Running) {
-                    let (name, count) = (self.names[node].clone(), 1 + self.draw.below(20));
-                    let event = format!(
-                        "event = {{ nodes = [\"{name}\"], name = \"storm\", payload = \"{{}}\", count = {count} }}"
-                    );
-                    self.script.step(at, &event);
-                }
-            }
-            19 => {
-                if let Some(node) = self.one(Doing::Running) {
-                    let (name, relay) = (self.names[node].clone(), self.draw.below(3));
-                    let query = format!(
-                        "query = {{ nodes = [\"{name}\"], name = \"load\", ack = true, relay_factor = {relay} }}"
-                    );
-                    self.script.step(at, &query);
-                }
-            }
-            20..22 => {
-                if let Some(node) = self.one(Doing::Running) {
-                    let (name, value) = (self.names[node].clone(), self.draw.below(100));
-                    self.script.step(
-                        at,
-                        &format!("tags = {{ nodes = [\"{name}\"], set = {{ v = \"{value}\" }} }}"),
-                    );
-                }
-            }
+            17..19 => self.command(at, "event", 20, |more| {
+                format!("name = \"storm\", payload = \"{{}}\", count = {}", 1 + more)
+            }),
+            19 => self.command(at, "query", 3, |relay| {
+                format!("name = \"load\", ack = true, relay_factor = {relay}")
+            }),
+            20..22 => self.command(at, "tags", 100, |tag| format!("set = {{ v = \"{tag}\" }}")),
             22 => self.block(at),
             23 => self.flap(at),
-            24 => {
-                let (some, forward) =
-                    (self.some(), self.draw.one_of(&["300ms", "5s", "90s", "3h"]));
-                self.script.step(
-                    at,
-                    &format!(
-                        "clock = {{ nodes = {}, forward = \"{forward}\" }}",
-                        list(&some)
-                    ),
-                );
-            }
-            25 => {
-                let (some, by) = (self.some(), self.draw.one_of(&["200ms", "1s..5s"]));
-                self.script.step(
-                    at,
-                    &format!("disk_slow = {{ nodes = {}, by = \"{by}\" }}", list(&some)),
-                );
-            }
+            24 => self.afflict(at, "clock", "forward", &["300ms", "5s", "90s", "3h"]),
+            25 => self.afflict(at, "disk_slow", "by", &["200ms", "1s..5s"]),
             26 => {
                 let (some, count, key) =
                     (self.some(), 1 + self.draw.below(30), self.draw.chance(70));
                 self.slandered |= key;
                 self.attacked |= key;
-                self.script.step(
-                    at,
-                    &format!(
-                        "forge = {{ nodes = {}, count = {count}, key = {key} }}",
-                        list(&some)
-                    ),
-                );
+                let keys = format!("count = {count}, key = {key}");
+                self.script.with(at, "forge", some, &keys);
             }
             27..29 => self.misdirect(at),
             29..32 => self.short_cut(at),
@@ -97,14 +48,35 @@ impl RandomScenario {
         }
     }
 
+    /// Gives a running member a command, whose keys depend on a random number below `count`.
+    fn command(&mut self, at: u64, verb: &str, count: u64, keys: fn(u64) -> String) {
+        if let Some(node) = self.one(Doing::Running) {
+            let keys = keys(self.draw.below(count));
+            self.script.with(at, verb, [&self.names[node]], &keys);
+        }
+    }
+
+    /// Gives some members a fault, whose `key` has one of the values.
+    fn afflict(&mut self, at: u64, verb: &str, key: &str, values: &[&str]) {
+        let some = self.some();
+        let keys = format!("{key} = {:?}", self.draw.one_of(values));
+        self.script.with(at, verb, some, &keys);
+    }
+
+    /// Draws the senders and receivers of some links.
+    fn ends(&mut self) -> String {
+        let [from, to] = self.sides();
+        format!("from = {from:?}, to = {to:?}")
+    }
+
     fn cut(&mut self, at: u64) {
-        let groups = lists(&self.groups());
-        let verb = if self.draw.chance(30) {
-            format!("cut = {{ groups = {groups}, reset = true }}")
+        let groups = self.groups();
+        if self.draw.chance(30) {
+            let keys = format!("groups = {groups:?}, reset = true");
+            self.script.table(at, "cut", &keys);
         } else {
-            format!("cut = {groups}")
-        };
-        self.script.step(at, &verb);
+            self.script.on(at, "cut", groups);
+        }
         self.heal_later(at);
     }
 
@@ -112,38 +84,29 @@ impl RandomScenario {
     pub(super) fn heal_later(&mut self, at: u64) {
         if self.draw.chance(50) {
             let at = at + self.draw.below(20_000);
-            self.script.step(at, "heal = \"all\"");
+            self.script.on(at, "heal", "all");
         }
     }
 
     /// One member is cut off for a moment: a cable, a switch or a virtual machine that is being
     /// moved.
     fn short_cut(&mut self, at: u64) {
-        let one = vec![self.names[self.draw.index(self.names.len())].clone()];
-        let groups = format!("[{}, {}]", list(&one), list(&self.others(&one)));
-        self.script.step(at, &format!("cut = {groups}"));
+        let one = vec![self.draw.one_of(&self.names)];
+        let groups = [&one, &others(&self.names, &one)];
+        self.script.on(at, "cut", groups);
         let lasts = 500 + self.draw.below(3_500);
-        self.script.step(at + lasts, &format!("heal = {groups}"));
+        self.script.on(at + lasts, "heal", groups);
     }
 
     /// A firewall between two groups rejects everything for a while: datagrams are dropped,
     /// connections refused at once.
     fn reject(&mut self, at: u64) {
-        let from = self.some();
-        let ends = format!(
-            "from = {}, to = {}, both = true",
-            list(&from),
-            list(&self.others(&from))
-        );
-        self.script.step(
-            at,
-            &format!("link = {{ {ends}, block = \"udp\", refuse = \"100%\" }}"),
-        );
+        let ends = self.ends();
         let lasts = 1_000 + self.draw.below(LASTS - 1_000);
-        self.script.step(
-            at + lasts,
-            &format!("link = {{ {ends}, block = \"none\", refuse = \"0%\" }}"),
-        );
+        for (at, block, refuse) in [(at, "udp", "100%"), (at + lasts, "none", "0%")] {
+            let keys = format!("{ends}, both = true, block = {block:?}, refuse = {refuse:?}");
+            self.script.table(at, "link", &keys);
+        }
     }
 
     /// Cuts the cluster for longer than the reconnect timeout, if the scenario sets one. Returns
@@ -152,8 +115,8 @@ impl RandomScenario {
         let Some(timeout) = self.forgets else {
             return at;
         };
-        let groups = lists(&self.groups());
-        self.script.step(at, &format!("cut = {groups}"));
+        let groups = self.groups();
+        self.script.on(at, "cut", groups);
         // Most members are marked failed within 30 s of the cut. They are removed at most 5 s after
         // the timeout.
         at + timeout + 40_000
@@ -161,30 +124,24 @@ impl RandomScenario {
 
     /// A filter that drops all datagrams or all streams.
     fn block(&mut self, at: u64) {
-        let (from, kind) = (self.some(), self.draw.one_of(&["udp", "tcp"]));
-        let (to, both) = (self.others(&from), self.draw.chance(50));
-        let ends = format!("from = {}, to = {}, both = {both}", list(&from), list(&to));
-        self.script
-            .step(at, &format!("link = {{ {ends}, block = \"{kind}\" }}"));
+        let (ends, kind) = (self.ends(), self.draw.one_of(&["udp", "tcp"]));
+        let both = self.draw.chance(50);
+        let keys = |kind| format!("{ends}, both = {both}, block = \"{kind}\"");
+        self.script.table(at, "link", &keys(kind));
         if self.draw.chance(50) {
             let at = at + self.draw.below(20_000);
-            self.script
-                .step(at, &format!("link = {{ {ends}, block = \"none\" }}"));
+            self.script.table(at, "link", &keys("none"));
         }
     }
 
     /// A cut that repeats several times.
     fn flap(&mut self, at: u64) {
-        let one = self.some();
-        let (other, period) = (self.others(&one), 500 + self.draw.below(3_000));
+        let (sides, period) = (self.sides(), 500 + self.draw.below(3_000));
         let most = (LASTS / (period * 2)).min(5);
         for round in 0..2 + self.draw.below(most - 1) {
-            self.script.step(
-                at + round * period * 2,
-                &format!("cut = [{}, {}]", list(&one), list(&other)),
-            );
-            self.script
-                .step(at + round * period * 2 + period, "heal = \"all\"");
+            let at = at + round * period * 2;
+            self.script.on(at, "cut", &sides);
+            self.script.on(at + period, "heal", "all");
         }
     }
 
@@ -195,45 +152,29 @@ impl RandomScenario {
         self.spare = false;
         self.doing[node] = Doing::Moved;
         (self.blank[node], self.gone[node]) = (true, true);
-        let name = self.names[node].clone();
+        let name = &self.names[node];
         if self.draw.chance(50) {
             self.there[node] = SPARE.to_owned();
             let power = self.draw.chance(50);
-            self.script.step(
-                at,
-                &format!("crash = {{ nodes = [\"{name}\"], power = {power} }}"),
-            );
+            self.script
+                .with(at, "crash", [name], &format!("power = {power}"));
             let most = self.draw.one_of(&[2_000, LASTS]);
             let at = at + self.draw.below(most);
-            self.script.step(
-                at,
-                &format!("restart = {{ nodes = [\"{SPARE}\"], as = \"{name}\" }}"),
-            );
+            self.script.restart_as(at, SPARE, name);
         } else if self.draw.chance(50) {
             self.there[node] = SPARE.to_owned();
-            self.script.step(
-                at,
-                &format!("leave = {{ nodes = [\"{name}\"], stay = false }}"),
-            );
+            self.script.with(at, "leave", [name], "stay = false");
             // A paused process has not left yet when the spare host takes its name, and would keep
             // it.
             for later in [0, LASTS / 2] {
-                self.script
-                    .step(at + later, &format!("resume = [\"{name}\"]"));
+                self.script.on(at + later, "resume", [name]);
             }
-            self.script
-                .step(at + LASTS, &format!("crash = [\"{name}\"]"));
-            self.script.step(
-                at + LASTS,
-                &format!("restart = {{ nodes = [\"{SPARE}\"], as = \"{name}\" }}"),
-            );
+            self.script.on(at + LASTS, "crash", [name]);
+            self.script.restart_as(at + LASTS, SPARE, name);
         } else {
-            self.script.step(at, &format!("crash = [\"{name}\"]"));
+            self.script.on(at, "crash", [name]);
             let at = at + self.draw.below(LASTS);
-            self.script.step(
-                at,
-                &format!("restart = {{ nodes = [\"{name}\"], as = \"{SPARE}\" }}"),
-            );
+            self.script.restart_as(at, name, SPARE);
         }
     }
 
@@ -242,49 +183,38 @@ impl RandomScenario {
         if !self.named {
             return;
         }
-        let one = list(&self.some());
-        let answer = self
-            .draw
-            .one_of(&[
-                "[]",
-                "\"server misbehaving\"",
-                "[\"10.0.0.200\"]",
-                one.as_str(),
-            ])
-            .to_owned();
-        self.answer(at, &answer);
+        let some = format!("{:?}", self.some());
+        let answers = ["[]", "\"server misbehaving\"", "[\"10.0.0.200\"]", &some];
+        let answer = self.draw.one_of(&answers);
+        self.answer(at, answer);
     }
 
     pub(super) fn answer(&mut self, at: u64, answer: &str) {
         self.script
-            .step(at, &format!("dns = {{ \"{SEEDS}\" = {answer} }}"));
+            .table(at, "dns", &format!("{SEEDS:?} = {answer}"));
     }
 
     fn for_a_while(&mut self, at: u64, begin: &str, end: &str) {
         let some = self.some();
-        self.script.step(at, &format!("{begin} = {}", list(&some)));
+        self.script.on(at, begin, &some);
         if self.draw.chance(80) {
             let at = at + self.draw.one_of(&[20, 300, 2_000, 10_000]) + self.draw.below(1_000);
-            self.script.step(at, &format!("{end} = {}", list(&some)));
+            self.script.on(at, end, &some);
         }
     }
 
     fn crash(&mut self, at: u64) {
         let Some(node) = self.victim() else { return };
         self.doing[node] = Doing::Down;
-        let name = self.names[node].clone();
+        let name = &self.names[node];
         let power = self.draw.chance(50);
         if power && self.draw.chance(50) {
             // A slow disk has writes in progress when the power fails, so that they are torn.
-            self.script.step(
-                at - 3_000,
-                &format!("disk_slow = {{ nodes = [\"{name}\"], by = \"1s..5s\" }}"),
-            );
+            self.script
+                .with(at - 3_000, "disk_slow", [name], "by = \"1s..5s\"");
         }
-        self.script.step(
-            at,
-            &format!("crash = {{ nodes = [\"{name}\"], power = {power} }}"),
-        );
+        self.script
+            .with(at, "crash", [name], &format!("power = {power}"));
     }
 
     /// Starts a process that is down, or replaces one that is running.
@@ -293,7 +223,7 @@ impl RandomScenario {
             return;
         };
         self.doing[node] = Doing::Running;
-        let name = self.names[node].clone();
+        let name = &self.names[node];
         let lost = self.draw.chance(20);
         // A process that has left does not use its snapshot.
         self.blank[node] = lost || !self.snapshot || self.gone[node];
@@ -303,18 +233,16 @@ impl RandomScenario {
             1 if !self.native => ", wire = \"memberlist\"",
             _ => "",
         };
-        self.script.step(
-            at,
-            &format!("restart = {{ nodes = [\"{name}\"]{disk}{wire} }}"),
-        );
+        let keys = format!("nodes = [{name:?}]{disk}{wire}");
+        self.script.table(at, "restart", &keys);
     }
 
     fn leave(&mut self, at: u64) {
         if let Some(node) = self.one(Doing::Out).filter(|_| self.draw.below(2) == 0) {
             self.doing[node] = Doing::Running;
             self.taken_back[node] = true;
-            let name = self.names[node].clone();
-            return self.script.step(at, &format!("rejoin = [\"{name}\"]"));
+            let name = &self.names[node];
+            return self.script.on(at, "rejoin", [name]);
         }
         let Some(node) = self.victim() else { return };
         let stay = self.draw.chance(40);
@@ -322,11 +250,8 @@ impl RandomScenario {
         // If it rejoins while it is cut off, the others do not learn that, and its snapshot lists
         // nobody.
         self.gone[node] = true;
-        let name = self.names[node].clone();
-        self.script.step(
-            at,
-            &format!("leave = {{ nodes = [\"{name}\"], stay = {stay} }}"),
-        );
+        let keys = format!("stay = {stay}");
+        self.script.with(at, "leave", [&self.names[node]], &keys);
     }
 
     fn force_leave(&mut self, at: u64) {
@@ -337,13 +262,10 @@ impl RandomScenario {
         if name != target[0] {
             let target = &target[0];
             self.slandered = true;
-            self.gone[self
-                .names
-                .iter()
-                .position(|name| name == target)
-                .unwrap_or_default()] = true;
-            self.script
-                .step(at, &format!("force_leave = {{ nodes = [\"{name}\"], target = \"{target}\", prune = {prune} }}"));
+            let place = self.names.iter().position(|name| name == target);
+            self.gone[place.unwrap_or_default()] = true;
+            let keys = format!("target = {target:?}, prune = {prune}");
+            self.script.with(at, "force_leave", [name], &keys);
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::{BEGIN, PROFILES, Profile, RandomScenario, SEEDS, SPARE, Start, list, lists, seconds};
+use super::{BEGIN, PROFILES, Profile, RandomScenario, SEEDS, SPARE, Start};
 
 impl RandomScenario {
     /// Draws everything that comes before the steps.
@@ -12,16 +12,12 @@ impl RandomScenario {
             12..19 => PROFILES[1],
             _ => PROFILES[2],
         };
-        let wire = self.draw.one_of(&[
-            "native",
-            "native",
-            "native",
-            "auto",
-            "auto",
-            "memberlist",
-            "mixed",
-            "mixed",
-        ]);
+        let wire = match self.draw.below(8) {
+            0..3 => "native",
+            3..5 => "auto",
+            5 => "memberlist",
+            _ => "mixed",
+        };
         self.native = wire == "native";
         self.encrypted = self.draw.chance(30);
         self.start = match self.draw.below(20) {
@@ -34,9 +30,8 @@ impl RandomScenario {
         let mut names = self.names.clone();
         names.extend(self.spare.then(|| SPARE.to_owned()));
         let mut text = format!(
-            "# Drawn by `sim sweep`, seed {seed}.\n[run]\ntitle = \"any faults\"\nseed = {seed}\nuntil = \"UNTIL\"\n\n[cluster]\nnodes = {}\nprofile = \
+            "# Drawn by `sim sweep`, seed {seed}.\n[run]\ntitle = \"any faults\"\nseed = {seed}\nuntil = \"UNTIL\"\n\n[cluster]\nnodes = {names:?}\nprofile = \
              \"{}\"\nstart = \"{}\"\nwire = \"{}\"\n",
-            list(&names),
             profile.name,
             match self.start {
                 Start::Joined => "joined",
@@ -46,18 +41,15 @@ impl RandomScenario {
             if wire == "mixed" { "auto" } else { wire },
         );
         self.snapshot = self.draw.chance(30);
-        let tags_file = self.draw.chance(30);
-        for (key, wanted) in [
-            ("encrypt", self.encrypted),
-            ("snapshot", self.snapshot),
-            ("tags_file", tags_file),
+        for (line, wanted) in [
+            ("encrypt = true\n", self.encrypted),
+            ("snapshot = true\n", self.snapshot),
+            ("tags_file = true\n", self.draw.chance(30)),
+            ("persist = false\n", self.draw.chance(30)),
         ] {
             if wanted {
-                let _ = writeln!(text, "{key} = true");
+                text += line;
             }
-        }
-        if self.draw.chance(30) {
-            text.push_str("persist = false\n");
         }
         self.seeded = self.start == Start::Islands || self.draw.chance(60);
         if self.seeded {
@@ -67,14 +59,11 @@ impl RandomScenario {
             let least = if self.spare { 2 } else { 1 };
             let seeds = least + self.draw.index(self.names.len() + 1 - least);
             let targets = if self.named {
-                format!("[\"{SEEDS}\"]")
+                vec![SEEDS.to_owned()]
             } else {
-                list(&self.names[..seeds])
+                self.names[..seeds].to_vec()
             };
-            let _ = writeln!(
-                text,
-                "retry_join = {{ targets = {targets}, interval = \"5s\" }}"
-            );
+            text += &format!("retry_join = {{ targets = {targets:?}, interval = \"5s\" }}\n");
         }
         let (config, link) = (self.config(), self.link());
         let _ = writeln!(text, "config = {{ {config} }}");
@@ -82,7 +71,7 @@ impl RandomScenario {
             // A first join that fails is not repeated: the links stay perfect until all have
             // joined.
             let link = link.trim_end().replace('\n', ", ");
-            self.script.step(BEGIN, &format!("link = {{ {link} }}"));
+            self.script.table(BEGIN, "link", &link);
         } else {
             let _ = write!(text, "\n[link]\n{link}");
         }
@@ -93,32 +82,23 @@ impl RandomScenario {
             );
         }
         if self.named {
-            self.answer(0, &list(&self.names[..2]));
+            self.answer(0, &format!("{:?}", &self.names[..2]));
         }
         if self.start == Start::Islands {
             let islands = self.groups();
-            self.script.step(0, &format!("cut = {}", lists(&islands)));
+            self.script.on(0, "cut", islands);
             self.heal_later(10_000);
         }
         // Agents without `bind` announce their address in another form. Drawing that would change
         // all other draws.
         if seed.is_multiple_of(4) {
-            let some = list(
-                &self.names[..self.names.len().div_ceil(if seed.is_multiple_of(8) {
-                    1
-                } else {
-                    2
-                })],
-            );
-            let _ = write!(text, "\n[[node]]\nname = {some}\nany_address = true\n");
+            let parts = if seed.is_multiple_of(8) { 1 } else { 2 };
+            let some = &self.names[..self.names.len().div_ceil(parts)];
+            let _ = write!(text, "\n[[node]]\nname = {some:?}\nany_address = true\n");
         }
         if wire == "mixed" {
             let some = self.some();
-            let _ = write!(
-                text,
-                "\n[[node]]\nname = {}\nwire = \"memberlist\"\n",
-                list(&some)
-            );
+            text += &format!("\n[[node]]\nname = {some:?}\nwire = \"memberlist\"\n");
         }
         (text, profile)
     }
@@ -135,11 +115,7 @@ impl RandomScenario {
         if self.draw.chance(10) {
             let timeout = 20_000 + self.draw.below(20_000);
             self.forgets = Some(timeout);
-            let _ = write!(
-                text,
-                ", reconnect_timeout = \"{}\", reap_interval = \"5s\"",
-                seconds(timeout)
-            );
+            text += &format!(", reconnect_timeout = \"{timeout}ms\", reap_interval = \"5s\"");
             text.push_str(", gossip_to_dead = \"10s\", tombstone = \"20s\"");
         }
         text
@@ -176,11 +152,7 @@ impl RandomScenario {
             let _ = writeln!(text, "mtu = {}", 60 + self.draw.below(600));
         }
         if self.draw.chance(10) {
-            let _ = writeln!(
-                text,
-                "clog = \"{}\"",
-                self.draw.one_of(&["50ms", "400ms", "3s"])
-            );
+            text += &format!("clog = {:?}\n", self.draw.one_of(&["50ms", "400ms", "3s"]));
         }
         // Plain memberlist packets have no checksum of their own, so a flipped bit would be
         // accepted.

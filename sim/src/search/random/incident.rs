@@ -3,8 +3,8 @@
 
 use std::fmt::Write as _;
 
-use super::script::{Script, seconds};
-use super::{list, lists};
+use super::script::Script;
+use super::{SPARE, others};
 use crate::draw::{Draw, Purpose};
 
 /// Time of the first step, in milliseconds.
@@ -46,38 +46,33 @@ const KINDS: [(&str, DrawSteps); 4] = [
 struct Incident {
     draw: Draw,
     names: Vec<String>,
-    /// Tables after the head of the scenario.
-    nodes: String,
+    /// `true` if the cluster has a spare host.
+    spare: bool,
     script: Script,
 }
 
 /// Returns the text of the incident for `seed`.
 pub(super) fn scenario(seed: u64) -> String {
     let mut draw = Draw::new(seed, Purpose::RandomScenario);
-    let count = SIZES[draw.index(SIZES.len())];
+    let count = draw.one_of(&SIZES);
     let names = (1..=count).map(|number| format!("n{number}")).collect();
     let mut incident = Incident {
         draw,
         names,
-        nodes: String::new(),
+        spare: false,
         script: Script::default(),
     };
-    let head = incident.head();
-    let (title, draw_steps) = KINDS[incident.draw.index(KINDS.len())];
+    let mut head = incident.head();
+    let (title, draw_steps) = incident.draw.one_of(&KINDS);
     let until = draw_steps(&mut incident);
-    let Incident {
-        names,
-        nodes,
-        script,
-        ..
-    } = &incident;
-    let mut hosts = names.clone();
-    hosts.extend((!nodes.is_empty()).then(|| super::SPARE.to_owned()));
+    let (mut hosts, script) = (incident.names, incident.script);
+    if incident.spare {
+        hosts.push(SPARE.to_owned());
+        head += &format!("\n[[node]]\nname = {SPARE:?}\ndown = true\n");
+    }
     format!(
-        "# Drawn by `sim sweep`, seed {seed}.\n[run]\ntitle = \"{title}\"\nseed = {seed}\nuntil = \"{}\"\n\n[cluster]\nnodes = {}\n\
-         start = \"joined\"\n{head}{nodes}{script}",
-        seconds(until),
-        list(&hosts),
+        "# Drawn by `sim sweep`, seed {seed}.\n[run]\ntitle = {title:?}\nseed = {seed}\nuntil = \"{until}ms\"\n\n\
+        [cluster]\nnodes = {hosts:?}\nstart = \"joined\"\n{head}{script}"
     )
 }
 
@@ -101,57 +96,38 @@ impl Incident {
     fn planned_restarts(&mut self) -> u64 {
         let mut at = BEGIN;
         for _ in 0..1 + self.draw.below(6) {
-            let most = self.names.len().div_ceil(4);
-            let some = self.some(most);
-            for name in some {
+            for name in &self.some(self.names.len().div_ceil(4)) {
                 let back = at + self.draw.below(RESTART_MAX);
-                self.script.step(at, &format!("stop = [\"{name}\"]"));
-                self.script.step(back, &format!("restart = [\"{name}\"]"));
+                self.script.on(at, "stop", [name]);
+                self.script.on(back, "restart", [name]);
             }
             at += RESTART_MAX + 3_000 + self.draw.below(5_000);
         }
-        let by = seconds(at);
-        self.script.expect(&format!(
-            "by = \"{by}\"\nnever_events = [\"member-failed\"]"
-        ));
         self.script
-            .expect(&format!("by = \"{by}\"\nconverged = true"));
+            .expect_by(at, "never_events = [\"member-failed\"]");
+        self.script.expect_by(at, "converged = true");
         let killed = self.some(1);
-        self.script.step(at, &format!("crash = {}", list(&killed)));
+        self.script.on(at, "crash", &killed);
+        let (others, killed) = (others(&self.names, &killed), &killed[0]);
+        let sees = format!("at = {others:?}\nsees = {{ {killed} = \"failed\" }}");
+        self.script.expect(&sees);
         // Gossip may miss one of many members, which then learns it by push/pull.
-        let end = at
-            + if self.names.len() > 20 {
-                120_000
-            } else {
-                25_000
-            };
-        let at = list(&self.others(&killed));
-        self.script.expect(&format!(
-            "at = {at}\nsees = {{ {} = \"failed\" }}",
-            killed[0]
-        ));
-        end
+        let is_large = self.names.len() > 20;
+        at + if is_large { 120_000 } else { 25_000 }
     }
 
     /// The cluster is cut in two. Members of one side or of both force some or all members of the
     /// other side to leave.
     fn removed_in_an_outage(&mut self) -> u64 {
         let one = self.some(self.names.len() - 1);
-        let other = self.others(&one);
-        self.script.step(
-            BEGIN,
-            &format!("cut = {}", lists(&[one.clone(), other.clone()])),
-        );
+        let other = others(&self.names, &one);
+        self.script.on(BEGIN, "cut", [&one, &other]);
         // By then, both sides list the other as failed.
         let at = BEGIN + 60_000 + self.draw.below(30_000);
         let all = self.draw.chance(50);
-        let sides = if self.draw.chance(60) {
-            vec![(&one, &other), (&other, &one)]
-        } else {
-            vec![(&one, &other)]
-        };
-        for (here, there) in sides {
-            let by = here[self.draw.index(here.len())].clone();
+        let sides = if self.draw.chance(60) { 2 } else { 1 };
+        for (here, there) in [(&one, &other), (&other, &one)].into_iter().take(sides) {
+            let by = self.draw.one_of(here);
             let removed = if all {
                 there.len()
             } else {
@@ -159,48 +135,36 @@ impl Incident {
             };
             for name in &there[..removed] {
                 let at = at + self.draw.below(3_000);
-                self.script.step(
-                    at,
-                    &format!("force_leave = {{ nodes = [\"{by}\"], target = \"{name}\" }}"),
-                );
+                let keys = format!("target = {name:?}");
+                self.script.with(at, "force_leave", [&by], &keys);
             }
         }
         let heals = at + 5_000 + self.draw.below(60_000);
-        self.script.step(heals, "heal = \"all\"");
+        self.script.on(heals, "heal", "all");
         self.converges_by(heals + SETTLES)
     }
 
     /// A member is cut off or frozen, and replaced by an agent with its name on another host. Then
     /// it comes back. One of the two stops.
     fn replaced_member_returns(&mut self) -> u64 {
-        let spare = super::SPARE;
-        let _ = write!(self.nodes, "\n[[node]]\nname = \"{spare}\"\ndown = true\n");
+        self.spare = true;
         let old = self.some(1);
-        let name = old[0].clone();
-        let mut others = self.others(&old);
-        let target = others[self.draw.index(others.len())].clone();
-        others.push(spare.to_owned());
-        let (begin, end) = if self.draw.chance(50) {
-            (
-                format!("cut = {}", lists(&[old, others])),
-                "heal = \"all\"".to_owned(),
-            )
-        } else {
-            (
-                format!("pause = [\"{name}\"]"),
-                format!("resume = [\"{name}\"]"),
-            )
-        };
-        self.script.step(BEGIN, &begin);
+        let mut others = others(&self.names, &old);
+        let target = self.draw.one_of(&others);
+        others.push(SPARE.to_owned());
+        let is_cut = self.draw.chance(50);
         let replaced = BEGIN + self.draw.below(60_000);
-        self.script.step(
-            replaced,
-            &format!(
-                "restart = {{ nodes = [\"{spare}\"], as = \"{name}\", join = [\"{target}\"] }}"
-            ),
-        );
         let back = replaced + 5_000 + self.draw.below(60_000);
-        self.script.step(back, &end);
+        let keys = format!("as = {:?}, join = [{target:?}]", old[0]);
+        if is_cut {
+            self.script.on(BEGIN, "cut", [old, others]);
+            self.script.with(replaced, "restart", [SPARE], &keys);
+            self.script.on(back, "heal", "all");
+        } else {
+            self.script.on(BEGIN, "pause", &old);
+            self.script.with(replaced, "restart", [SPARE], &keys);
+            self.script.on(back, "resume", &old);
+        }
         self.converges_by(back + SETTLES)
     }
 
@@ -208,11 +172,9 @@ impl Incident {
     /// all, so no member is reported.
     fn partial_links(&mut self) -> u64 {
         let count = 3 + self.draw.index(self.names.len().min(6) - 2);
-        let mut sites: Vec<Vec<String>> = self.names[..count]
-            .iter()
-            .map(|name| vec![name.clone()])
-            .collect();
-        for name in self.names[count..].iter().cloned() {
+        let (first, rest) = self.names.split_at(count);
+        let mut sites: Vec<_> = first.iter().map(|name| vec![name]).collect();
+        for name in rest {
             sites[self.draw.index(count)].push(name);
         }
         let pairs: Vec<(usize, usize)> = (1..count)
@@ -222,17 +184,11 @@ impl Incident {
         for (number, (one, other)) in pairs.into_iter().enumerate() {
             if number == sure || self.draw.chance(50) {
                 let at = BEGIN + self.draw.below(10_000);
-                self.script.step(
-                    at,
-                    &format!(
-                        "cut = {}",
-                        lists(&[sites[one].clone(), sites[other].clone()])
-                    ),
-                );
+                self.script.on(at, "cut", [&sites[one], &sites[other]]);
             }
         }
         let heals = BEGIN + 30_000 + self.draw.below(90_000);
-        self.script.step(heals, "heal = \"all\"");
+        self.script.on(heals, "heal", "all");
         self.script.expect("never_events = [\"member-failed\"]");
         self.converges_by(heals + SETTLES)
     }
@@ -240,8 +196,7 @@ impl Incident {
     /// Expects that the cluster has converged at this time, and stays so. Returns the end of the
     /// run.
     fn converges_by(&mut self, at: u64) -> u64 {
-        self.script
-            .expect(&format!("by = \"{}\"\nconverged = true", seconds(at)));
+        self.script.expect_by(at, "converged = true");
         self.script.expect("converged = true");
         at + 10_000
     }
@@ -252,14 +207,5 @@ impl Incident {
         let mut names = self.names.clone();
         (0..names.len() - count).for_each(|_| _ = names.remove(self.draw.index(names.len())));
         names
-    }
-
-    /// All members except `some`.
-    fn others(&self, some: &[String]) -> Vec<String> {
-        self.names
-            .iter()
-            .filter(|name| !some.contains(name))
-            .cloned()
-            .collect()
     }
 }

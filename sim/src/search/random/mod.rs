@@ -5,7 +5,7 @@
 //! The result is the text of a scenario file, so a failing seed can be replayed, read and shrunk.
 
 use crate::draw::{Draw, Purpose};
-use crate::search::random::script::{Script, seconds};
+use crate::search::random::script::Script;
 
 mod calm;
 mod faults;
@@ -147,7 +147,7 @@ pub fn scenario(seed: u64) -> String {
     // A fault that starts last can still last this long.
     let end = random.long_cut(BEGIN + length + LASTS);
     random.calm(end, profile);
-    let until = seconds(end + profile.calm);
+    let until = format!("{}ms", end + profile.calm);
     format!("{}{}", head.replace("UNTIL", &until), random.script)
 }
 
@@ -155,7 +155,7 @@ impl RandomScenario {
     fn new(seed: u64) -> Self {
         let mut draw = Draw::new(seed, Purpose::RandomScenario);
         // Most races need only a small cluster; a few defects need a larger one.
-        let count = [3, 3, 4, 5, 5, 6, 7, 9][draw.index(8)];
+        let count = draw.one_of(&[3, 3, 4, 5, 5, 6, 7, 9]);
         let names: Vec<String> = (0..count)
             .map(|number| char::from(b'a' + number).to_string())
             .collect();
@@ -196,6 +196,13 @@ impl RandomScenario {
         names
     }
 
+    /// Divides the members into at most half of them and the others.
+    fn sides(&mut self) -> [Vec<String>; 2] {
+        let some = self.some();
+        let others = others(&self.names, &some);
+        [some, others]
+    }
+
     /// Divides the members into two or more groups.
     fn groups(&mut self) -> Vec<Vec<String>> {
         let count = 2 + self.draw.index(self.names.len().min(4) - 1);
@@ -211,60 +218,29 @@ impl RandomScenario {
         }
     }
 
-    /// All members except `some`.
-    fn others(&self, some: &[String]) -> Vec<String> {
-        self.names
-            .iter()
-            .filter(|name| !some.contains(name))
-            .cloned()
-            .collect()
+    /// Returns the members whose process is in a state that `fits`.
+    fn all(&self, fits: impl Fn(Doing) -> bool) -> Vec<usize> {
+        let nodes = 0..self.names.len();
+        nodes.filter(|&node| fits(self.doing[node])).collect()
     }
 
     /// Draws a member whose process is in the given state.
     fn one(&mut self, doing: Doing) -> Option<usize> {
-        let fitting: Vec<usize> = (0..self.names.len())
-            .filter(|&at| self.doing[at] == doing)
-            .collect();
-        (!fitting.is_empty()).then(|| fitting[self.draw.index(fitting.len())])
+        let fitting = self.all(|other| other == doing);
+        (!fitting.is_empty()).then(|| self.draw.one_of(&fitting))
     }
 
     /// Draws a running member to stop, if two others keep running.
     fn victim(&mut self) -> Option<usize> {
-        let running = self
-            .doing
-            .iter()
-            .filter(|doing| **doing == Doing::Running)
-            .count();
-        if running < 3 {
-            None
-        } else {
-            self.one(Doing::Running)
-        }
+        let running = self.all(|doing| doing == Doing::Running);
+        (running.len() >= 3).then(|| self.draw.one_of(&running))
     }
 }
 
-/// Formats groups of hosts as a scenario's cut has them.
-fn lists(groups: &[Vec<String>]) -> String {
-    format!(
-        "[{}]",
-        groups
-            .iter()
-            .map(|group| list(group))
-            .collect::<Vec<_>>()
-            .join(", ")
-    )
-}
-
-/// Formats names as a scenario's list.
-fn list(names: &[String]) -> String {
-    format!(
-        "[{}]",
-        names
-            .iter()
-            .map(|name| format!("\"{name}\""))
-            .collect::<Vec<_>>()
-            .join(", ")
-    )
+/// Returns all names except `some`.
+fn others(all: &[String], some: &[String]) -> Vec<String> {
+    let others = all.iter().filter(|name| !some.contains(name));
+    others.cloned().collect()
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 //! The steps and expectations of a random scenario, as text.
+//!
+//! Names are plain ASCII, so their `Debug` form is valid TOML, and so is that of lists of them.
 
-use std::fmt::{self, Write as _};
+use std::fmt::{self, Debug, Write as _};
 
 /// Steps and expectations in the order in which they were drawn.
 #[derive(Default)]
@@ -11,8 +13,38 @@ pub(super) struct Script {
 
 impl Script {
     /// Adds a step at this time in milliseconds.
-    pub(super) fn step(&mut self, at: u64, verb: &str) {
-        let _ = write!(self.steps, "\n[[step]]\nat = \"{}\"\n{verb}\n", seconds(at));
+    fn step(&mut self, at: u64, verb: &str) {
+        let _ = write!(self.steps, "\n[[step]]\nat = \"{at}ms\"\n{verb}\n");
+    }
+
+    /// Adds a step whose value is a word, a list of nodes, or a list of groups.
+    pub(super) fn on(&mut self, at: u64, verb: &str, value: impl Debug) {
+        self.step(at, &format!("{verb} = {value:?}"));
+    }
+
+    /// Adds a step whose value is a table with these keys.
+    pub(super) fn table(&mut self, at: u64, verb: &str, keys: &str) {
+        self.step(at, &format!("{verb} = {{ {keys} }}"));
+    }
+
+    /// Adds a step whose value is a table with a list of nodes and more keys.
+    pub(super) fn with(&mut self, at: u64, verb: &str, nodes: impl Debug, keys: &str) {
+        self.table(at, verb, &format!("nodes = {nodes:?}, {keys}"));
+    }
+
+    /// Starts a process on a host under another name.
+    pub(super) fn restart_as(&mut self, at: u64, host: &str, name: &str) {
+        self.with(at, "restart", [host], &format!("as = {name:?}"));
+    }
+
+    /// Adds an expectation whose window ends at this time in milliseconds.
+    pub(super) fn expect_by(&mut self, by: u64, text: &str) {
+        self.expect(&format!("by = \"{by}ms\"\n{text}"));
+    }
+
+    /// Adds an expectation whose window begins at this time in milliseconds.
+    pub(super) fn expect_from(&mut self, from: u64, text: &str) {
+        self.expect(&format!("from = \"{from}ms\"\n{text}"));
     }
 
     /// Adds an expectation.
@@ -25,9 +57,4 @@ impl fmt::Display for Script {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{}", self.steps, self.expects)
     }
-}
-
-/// Formats milliseconds as a time of a scenario.
-pub(super) fn seconds(millis: u64) -> String {
-    format!("{millis}ms")
 }

@@ -12,7 +12,7 @@ use toml::{Table, Value};
 
 use crate::play::{self, play_caught};
 use crate::scenario::{Scenario, ScenarioError};
-use crate::units::nanos;
+use crate::units::{SECOND, nanos};
 use needs::Needs;
 
 /// The way in which a scenario fails. Texts are kept without their digits, so that similar failures
@@ -70,13 +70,10 @@ pub fn shrink(
     let seed = seed.unwrap_or(scenario.seed);
     let (failure, at) = judge(&scenario, seed).ok_or(ShrinkError::Passes)?;
     let mut root: Table = toml::from_str(text).expect("the scenario's reader has read it");
-    if let Some(run) = root.get_mut("run").and_then(Value::as_table_mut) {
-        run.insert("seed".to_owned(), Value::Integer(seed.cast_signed()));
-    }
-    let needs = if let Failure::Missing(expected) = &failure {
-        Some(Needs::of(&scenario, expected))
-    } else {
-        None
+    set(&mut root, &["run", "seed"], seed.cast_signed());
+    let needs = match &failure {
+        Failure::Missing(expected) => Some(Needs::of(&scenario, expected)),
+        _ => None,
     };
     let mut shrinker = Shrinker {
         root,
@@ -151,19 +148,18 @@ impl Shrinker<'_> {
         }
     }
 
-    /// Accepts a candidate if it fails in the same way. Returns `true` if it was accepted.
-    fn accept(&mut self, candidate: Table) -> bool {
+    /// Applies a change to a copy of the scenario and accepts the copy if it fails in the same way.
+    /// Returns `true` if it was accepted.
+    fn try_with(&mut self, change: impl FnOnce(&mut Table)) -> bool {
+        let mut candidate = self.root.clone();
+        change(&mut candidate);
         if self.plays >= PLAYS_MAX || candidate == self.root {
             return false;
         }
         let Ok(scenario) = Scenario::parse("candidate", &write(&candidate)) else {
             return false;
         };
-        if self
-            .needs
-            .as_ref()
-            .is_some_and(|needs| !needs.are_met_by(&scenario))
-        {
+        if matches!(&self.needs, Some(needs) if !needs.are_met_by(&scenario)) {
             return false;
         }
         self.plays += 1;
@@ -184,21 +180,10 @@ impl Shrinker<'_> {
         true
     }
 
-    /// Applies a change to a copy of the scenario and accepts the copy if it fails in the same way.
-    fn try_with(&mut self, change: impl FnOnce(&mut Table)) -> bool {
-        let mut candidate = self.root.clone();
-        change(&mut candidate);
-        self.accept(candidate)
-    }
-
     /// Ends the run right after the failure.
     fn end_early(&mut self) {
-        let second = 1_000_000_000;
-        let end = self.at.div_ceil(second);
-        if self
-            .until()
-            .is_some_and(|until| until >= end.saturating_mul(second))
-        {
+        let end = self.at.div_ceil(SECOND);
+        if self.until() >= Some(end.saturating_mul(SECOND)) {
             self.end_at(end);
         }
     }
@@ -207,19 +192,14 @@ impl Shrinker<'_> {
     fn end_at(&mut self, seconds: u64) -> bool {
         let end = seconds.saturating_mul(1_000_000_000);
         self.try_with(|root| {
-            set(
-                root,
-                &["run", "until"],
-                Value::String(format!("{seconds}s")),
-            );
+            set(root, &["run", "until"], format!("{seconds}s"));
             for list in ["step", "expect"] {
                 if let Some(items) = root.get_mut(list).and_then(Value::as_array_mut) {
                     items.retain(|item| {
                         // A window that begins at the end is empty.
-                        !["at", "by"]
-                            .iter()
-                            .any(|key| time(item, key).is_some_and(|at| at > end))
-                            && time(item, "from").is_none_or(|from| from < end)
+                        let [at, by, from] = ["at", "by", "from"].map(|key| time(item, key));
+                        at.max(by).is_none_or(|last| last <= end)
+                            && from.is_none_or(|from| from < end)
                     });
                 }
             }
@@ -243,7 +223,7 @@ impl Shrinker<'_> {
 
     /// Removes entries of a list: halves first, then smaller and smaller parts.
     fn fewer(&mut self, list: &str) {
-        let length = |root: &Table| root.get(list).and_then(Value::as_array).map_or(0, Vec::len);
+        let length = |root: &Table| items(root.get(list)).len();
         let mut part = length(&self.root).div_ceil(2);
         while part > 0 {
             let mut start = 0;
@@ -266,43 +246,30 @@ impl Shrinker<'_> {
 
     /// Removes nodes, the last first, with everything that refers to them.
     fn fewer_nodes(&mut self) {
-        if let Some(count) = self
-            .root
-            .get("cluster")
-            .and_then(|cluster| cluster.get("count"))
-            .and_then(Value::as_integer)
-        {
+        let cluster = self.root["cluster"].clone();
+        if let Some(&Value::Integer(count)) = cluster.get("count") {
             for fewer in (1..count).filter(|fewer| count / 2 == *fewer || count - 1 == *fewer) {
-                self.try_with(|root| set(root, &["cluster", "count"], Value::Integer(fewer)));
+                self.try_with(|root| set(root, &["cluster", "count"], fewer));
             }
         }
-        let nodes = self
-            .root
-            .get("cluster")
-            .and_then(|cluster| cluster.get("nodes"))
-            .and_then(Value::as_array)
-            .cloned();
-        for name in nodes.into_iter().flatten().rev() {
-            let Some(name) = name.as_str().map(str::to_owned) else {
-                continue;
-            };
-            self.try_with(|root| {
-                *root = without(Value::Table(core::mem::take(root)), &name, true)
-                    .and_then(|value| {
-                        if let Value::Table(root) = value {
-                            Some(root)
-                        } else {
-                            None
-                        }
-                    })
-                    .unwrap_or_default();
-            });
+        let names = items(cluster.get("nodes")).iter().filter_map(Value::as_str);
+        for name in names.rev() {
+            if let Some(Value::Table(smaller)) = without(self.root.clone().into(), name, true) {
+                self.try_with(|root| *root = smaller);
+            }
         }
     }
 
     /// Removes optional settings, one by one.
     fn fewer_settings(&mut self) {
-        for path in settings(&self.root) {
+        let mut paths = Vec::new();
+        for (name, section) in self.root.iter().filter(|(name, _)| *name != "run") {
+            settings(section, std::slice::from_ref(name), &mut paths);
+            for (place, item) in items(Some(section)).iter().enumerate() {
+                settings(item, &[name.clone(), place.to_string()], &mut paths);
+            }
+        }
+        for path in paths {
             // With another window it would be another expectation.
             if self.needs.is_some() && path.first().is_some_and(|section| section == "expect") {
                 continue;
@@ -313,32 +280,19 @@ impl Shrinker<'_> {
 
     /// Returns how many expectation windows have begun or ended by a time.
     fn windows_by(&self, at: u64) -> usize {
-        let expects = self
-            .root
-            .get("expect")
-            .and_then(Value::as_array)
-            .into_iter()
-            .flatten();
+        let expects = items(self.root.get("expect")).iter();
         let times = expects.flat_map(|expect| ["from", "by"].map(|key| time(expect, key)));
         times.flatten().filter(|window| *window <= at).count()
     }
 
     /// Rounds the times of steps to 10 s, 1 s or 0.1 s.
     fn simpler_times(&mut self) {
-        let count = self
-            .root
-            .get("step")
-            .and_then(Value::as_array)
-            .map_or(0, Vec::len);
-        for place in 0..count {
-            let step = self.root.get("step").and_then(|steps| steps.get(place));
-            let Some(now) = step.and_then(|step| time(step, "at")) else {
+        let steps = items(self.root.get("step")).to_vec();
+        for (place, step) in steps.iter().enumerate() {
+            let Some(now) = time(step, "at") else {
                 continue;
             };
-            let length = step
-                .and_then(|step| step.get("at"))
-                .and_then(Value::as_str)
-                .map_or(0, str::len);
+            let length = step["at"].as_str().map_or(0, str::len);
             for (unit, factor, name) in [
                 (10_000_000_000, 10, "s"),
                 (1_000_000_000, 1, "s"),
@@ -352,15 +306,7 @@ impl Shrinker<'_> {
                 if simple.len() >= length || is_another {
                     continue;
                 }
-                if self.try_with(|root| {
-                    if let Some(step) = root
-                        .get_mut("step")
-                        .and_then(|steps| steps.get_mut(place))
-                        .and_then(Value::as_table_mut)
-                    {
-                        step.insert("at".to_owned(), Value::String(simple));
-                    }
-                }) {
+                if self.try_with(|root| root["step"][place]["at"] = simple.into()) {
                     break;
                 }
             }
@@ -388,48 +334,28 @@ impl Shrinker<'_> {
 
 /// Returns a time of a table, in nanoseconds.
 fn time(table: &Value, key: &str) -> Option<u64> {
-    table
-        .get(key)
-        .and_then(Value::as_str)
-        .and_then(|text| nanos(text).ok())
+    nanos(table.get(key)?.as_str()?).ok()
 }
 
-fn set(root: &mut Table, [table, key]: &[&str; 2], value: Value) {
+/// Returns the items of a list. Any other value has none.
+fn items(list: Option<&Value>) -> &[Value] {
+    list.and_then(Value::as_array).map_or(&[], Vec::as_slice)
+}
+
+fn set(root: &mut Table, [table, key]: &[&str; 2], value: impl Into<Value>) {
     if let Some(table) = root.get_mut(*table).and_then(Value::as_table_mut) {
-        table.insert((*key).to_owned(), value);
+        table.insert((*key).to_owned(), value.into());
     }
 }
 
 /// A path to a setting: keys of tables and indices in lists.
 type Path = Vec<String>;
 
-/// Returns the paths of all settings that may be removed.
-fn settings(root: &Table) -> Vec<Path> {
-    let mut paths = Vec::new();
-    for (name, value) in root {
-        match value {
-            Value::Table(table) if name != "run" => {
-                collect(table, core::slice::from_ref(name), &mut paths)
-            }
-            Value::Array(items) => {
-                for (place, item) in items.iter().enumerate() {
-                    if let Value::Table(table) = item {
-                        collect(table, &[name.clone(), place.to_string()], &mut paths);
-                    }
-                }
-            }
-            _ => (),
-        }
-    }
-    paths
-}
-
-fn collect(table: &Table, at: &[String], paths: &mut Vec<Path>) {
-    for (key, value) in table {
-        let path = [at, core::slice::from_ref(key)].concat();
-        if let Value::Table(inner) = value {
-            collect(inner, &path, paths);
-        }
+/// Collects the paths of all settings in the table at `at`, including those of inner tables.
+fn settings(table: &Value, at: &[String], paths: &mut Vec<Path>) {
+    for (key, value) in table.as_table().into_iter().flatten() {
+        let path = [at, std::slice::from_ref(key)].concat();
+        settings(value, &path, paths);
         paths.push(path);
     }
 }
@@ -487,12 +413,8 @@ fn without(value: Value, name: &str, top: bool) -> Option<Value> {
 /// Formats a scenario: sections in the usual order, and one line for each setting.
 fn write(root: &Table) -> String {
     let mut text = String::new();
-    let order = ["run", "cluster", "node", "link", "step", "expect"];
-    let rest = root
-        .keys()
-        .map(String::as_str)
-        .filter(|key| !order.contains(key));
-    for name in order.into_iter().chain(rest) {
+    // The scenario parser accepts no other sections.
+    for name in ["run", "cluster", "node", "link", "step", "expect"] {
         match root.get(name) {
             Some(Value::Table(table)) if table.is_empty() => (),
             Some(Value::Table(table)) => section(&format!("[{name}]"), table, &mut text),
@@ -513,14 +435,7 @@ fn section(head: &str, table: &Table, text: &mut String) {
     }
     let _ = writeln!(text, "{head}");
     for (key, value) in table {
-        let key = if key
-            .bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
-        {
-            key.clone()
-        } else {
-            format!("{key:?}")
-        };
+        // The parser accepts only its own keys here, and none of them needs quotes.
         let _ = writeln!(text, "{key} = {value}");
     }
 }

@@ -1,22 +1,22 @@
 //! Parts that shrinking must keep if a scenario fails because an expected event is missing. Without
 //! them, the result would be a scenario in which the event cannot happen.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use villein_core::command::Command;
 
 use crate::record::words;
-use crate::scenario::{HostId, Link, NodeSpec, Scenario, Start, Verb, across};
+use crate::scenario::{HostId, Link, NodeSpec, Scenario, Verb, across, one_way};
 use crate::world::network::Links;
 
 /// The parts that must be kept.
 pub(super) struct Needs {
-    start: Start,
+    /// The scenario before it was shrunk.
+    whole: Scenario,
     /// Faults that are still in effect after the last step.
     standing: BTreeSet<String>,
     /// Commands that cause the expected event, each with the node that runs it.
     deeds: BTreeSet<(String, String)>,
-    nodes: BTreeMap<String, NodeSpec>,
     expected: String,
 }
 
@@ -24,14 +24,9 @@ impl Needs {
     /// Collects the needs of `scenario`, in which `expected` does not happen.
     pub(super) fn of(scenario: &Scenario, expected: &str) -> Self {
         Self {
-            start: scenario.start,
+            whole: scenario.clone(),
             standing: standing(scenario),
             deeds: deeds(scenario, expected),
-            nodes: scenario
-                .nodes
-                .iter()
-                .map(|node| (node.name.clone(), node.clone()))
-                .collect(),
             expected: expected.to_owned(),
         }
     }
@@ -42,7 +37,7 @@ impl Needs {
         let now = deeds(scenario, &self.expected);
         let is_here = |name: &String| scenario.nodes.iter().any(|node| node.name == *name);
         let kinds: BTreeSet<&String> = now.iter().map(|(what, _)| what).collect();
-        self.start == scenario.start
+        self.whole.start == scenario.start
             && self.deeds.iter().all(|(what, _)| kinds.contains(what))
             && standing(scenario).is_subset(&self.standing)
             && self
@@ -50,9 +45,8 @@ impl Needs {
                 .iter()
                 .all(|deed| !is_here(&deed.1) || now.contains(deed))
             && scenario.nodes.iter().all(|node| {
-                self.nodes
-                    .get(&node.name)
-                    .is_some_and(|before| means(before, node))
+                let mut before = self.whole.nodes.iter();
+                before.any(|before| before.name == node.name && means(before, node))
             })
     }
 }
@@ -70,21 +64,15 @@ fn deeds(scenario: &Scenario, expected: &str) -> BTreeSet<(String, String)> {
     let mut deeds = BTreeSet::new();
     for step in &scenario.steps {
         let (what, nodes) = match &step.verb {
-            Verb::Command {
-                nodes,
-                command: Command::Join { .. },
-            } => ("join".to_owned(), nodes),
+            Verb::Command { nodes, command } => match command {
+                Command::Join { .. } => ("join".to_owned(), nodes),
+                Command::SetTags { .. } if expected.contains("tags") => ("tags".to_owned(), nodes),
+                Command::Query(_) | Command::Rejoin => (words::command(scenario, command), nodes),
+                _ => continue,
+            },
             Verb::Event { nodes, name, .. } if expected.contains(&format!("\"{name}\"")) => {
                 (format!("event {name}"), nodes)
             }
-            Verb::Command {
-                nodes,
-                command: Command::SetTags { .. },
-            } if expected.contains("tags") => ("tags".to_owned(), nodes),
-            Verb::Command {
-                nodes,
-                command: command @ (Command::Query(_) | Command::Rejoin),
-            } => (words::command(scenario, command), nodes),
             // A member that is expected at another address, or at all, must still be started under
             // its name.
             Verb::Restart {
@@ -97,11 +85,9 @@ fn deeds(scenario: &Scenario, expected: &str) -> BTreeSet<(String, String)> {
             }
             _ => continue,
         };
-        deeds.extend(
-            nodes
-                .iter()
-                .map(|node| (what.clone(), scenario.name(*node).to_owned())),
-        );
+        for node in nodes {
+            deeds.insert((what.clone(), scenario.name(*node).to_owned()));
+        }
     }
     deeds
 }
@@ -112,34 +98,40 @@ fn standing(scenario: &Scenario) -> BTreeSet<String> {
     let mut faults = BTreeSet::new();
     let mut network = Links::new(scenario.seed, scenario.nodes.len(), Link::PERFECT);
     network.begin(scenario.link, &scenario.rules);
-    let down: Vec<HostId> = scenario
-        .hosts()
-        .filter(|host| scenario.nodes[host.index()].down)
-        .collect();
-    mark(scenario, &mut faults, &down, "crash", true);
+    let mut mark = |nodes: &[HostId], what: &str, is_wrong: bool| {
+        for node in nodes {
+            let fault = format!("{what} {}", scenario.name(*node));
+            if is_wrong {
+                faults.insert(fault);
+            } else {
+                faults.remove(&fault);
+            }
+        }
+    };
+    for (host, node) in scenario.hosts().zip(&scenario.nodes) {
+        mark(&[host], "crash", node.down);
+    }
     for step in &scenario.steps {
         if let Some((fault, nodes, begins)) = step.verb.lasting() {
-            mark(scenario, &mut faults, nodes, fault, begins.is_some());
+            mark(nodes, fault, begins.is_some());
         }
         match &step.verb {
             Verb::Cut { groups, .. } => across(groups).for_each(|(from, to)| network.cut(from, to)),
             Verb::CutOneWay { from, to } => {
-                for from in from {
-                    to.iter().for_each(|to| network.cut(*from, *to));
-                }
+                one_way(from, to).for_each(|(from, to)| network.cut(from, to))
             }
             Verb::Heal(None) => network.heal_all(),
             Verb::Heal(Some(groups)) => {
                 across(groups).for_each(|(from, to)| network.heal(from, to))
             }
-            Verb::Leave { nodes, .. } => mark(scenario, &mut faults, nodes, "out", true),
+            Verb::Leave { nodes, .. } => mark(nodes, "out", true),
             Verb::Restart { nodes, .. }
             | Verb::Command {
                 nodes,
                 command: Command::Rejoin,
-            } => mark(scenario, &mut faults, nodes, "out", false),
-            Verb::Stall { nodes, .. } => mark(scenario, &mut faults, nodes, "stalled", true),
-            Verb::Unstall { nodes, .. } => mark(scenario, &mut faults, nodes, "stalled", false),
+            } => mark(nodes, "out", false),
+            Verb::Stall { nodes, .. } => mark(nodes, "stalled", true),
+            Verb::Unstall { nodes, .. } => mark(nodes, "stalled", false),
             Verb::Link(rule) => network.add_rule(rule),
             _ => {}
         }
@@ -157,23 +149,6 @@ fn standing(scenario: &Scenario) -> BTreeSet<String> {
         }
     }
     faults
-}
-
-fn mark(
-    scenario: &Scenario,
-    faults: &mut BTreeSet<String>,
-    nodes: &[HostId],
-    what: &str,
-    is_wrong: bool,
-) {
-    for node in nodes {
-        let fault = format!("{what} {}", scenario.name(*node));
-        if is_wrong {
-            _ = faults.insert(fault)
-        } else {
-            _ = faults.remove(&fault)
-        }
-    }
 }
 
 #[cfg(test)]
