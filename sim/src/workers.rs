@@ -31,6 +31,23 @@ pub(crate) fn work<J, R>(
     });
 }
 
+/// Runs the jobs like [`work`] and returns their results. `each` receives the number of finished
+/// jobs.
+pub(crate) fn results<J: Send, R: Send>(
+    jobs: Vec<J>,
+    threads: usize,
+    stop: &AtomicBool,
+    each: &(dyn Fn(u64) + Sync),
+    one: impl Fn(J) -> R + Sync,
+) -> Vec<R> {
+    let mut results = Vec::new();
+    work(jobs.into_iter(), threads, stop, one, |result| {
+        results.push(result);
+        each(results.len() as u64);
+    });
+    results
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

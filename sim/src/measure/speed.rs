@@ -59,29 +59,21 @@ pub fn measure(
     seconds: u64,
     cpu: &dyn Fn() -> Duration,
 ) -> Result<Speed, ScenarioError> {
-    let (forming, quiet, inputs) = quiet(nodes, seconds, "", cpu)?;
-    let (_, without_push_pull, _) = self::quiet(
-        nodes,
-        seconds,
-        "config = { push_pull_interval = \"0s\" }\n",
-        cpu,
-    )?;
+    let with = quiet(nodes, seconds, "", cpu)?;
+    let config = "config = { push_pull_interval = \"0s\" }\n";
     Ok(Speed {
-        nodes,
-        seconds,
-        forming,
-        quiet,
-        without_push_pull,
-        inputs,
+        without_push_pull: quiet(nodes, seconds, config, cpu)?.quiet,
+        ..with
     })
 }
 
+/// Measures one cluster. Leaves `without_push_pull` at zero.
 fn quiet(
     nodes: u64,
     seconds: u64,
     config: &str,
     cpu: &dyn Fn() -> Duration,
-) -> Result<(Duration, Duration, u64), ScenarioError> {
+) -> Result<Speed, ScenarioError> {
     let text = format!(
         "[run]\nuntil = \"{seconds}s\"\n[cluster]\ncount = {nodes}\nstart = \"joined\"\n{config}[link]\ndelay = \"0.2ms..2ms\"\n"
     );
@@ -95,11 +87,14 @@ fn quiet(
     world.run_until(start);
     let (begun, before) = (cpu(), world.inputs());
     world.run_until(start + scenario.until);
-    Ok((
+    Ok(Speed {
+        nodes,
+        seconds,
         forming,
-        cpu().saturating_sub(begun),
-        world.inputs() - before,
-    ))
+        quiet: cpu().saturating_sub(begun),
+        without_push_pull: Duration::ZERO,
+        inputs: world.inputs() - before,
+    })
 }
 
 /// Formats the results as a table.

@@ -7,7 +7,7 @@ use villein_core::types::{JoinTarget, Name};
 
 use crate::record::timeline::Entry;
 use crate::record::words;
-use crate::scenario::{HostId, KeyOperation, Start, Verb, across, addr};
+use crate::scenario::{HostId, KeyOperation, Start, Verb, across, addr, one_way};
 use crate::world::World;
 use crate::world::agenda::ProcessEvent;
 use crate::world::hosts::{Down, Gate, Inbound};
@@ -34,11 +34,7 @@ impl World<'_> {
         match verb {
             Verb::Cut { groups, reset } => self.part(groups, *reset),
             Verb::CutOneWay { from, to } => {
-                let links = from
-                    .iter()
-                    .flat_map(|from| to.iter().map(|to| (*from, *to)))
-                    .filter(|(from, to)| from != to);
-                self.network.cut(links, false, &mut self.agenda);
+                self.network.cut(one_way(from, to), false, &mut self.agenda);
             }
             Verb::Heal(None) => self.network.links.heal_all(),
             Verb::Heal(Some(groups)) => {
@@ -173,7 +169,7 @@ impl World<'_> {
         self.start(host);
         match join {
             Some([]) => {}
-            Some(targets) => self.join(host, targets.to_vec(), false),
+            Some(targets) => self.join(host, targets.to_vec()),
             None if self.scenario.start == Start::Apart => {}
             None if self.scenario.nodes[host.index()].serf.retry_join.is_some() => {}
             None => self.first_join(host),
@@ -235,19 +231,15 @@ impl World<'_> {
     pub(super) fn first_join(&mut self, host: HostId) {
         if let Some(other) = self.scene().first_other(host) {
             let target = JoinTarget::from(addr(other).to_string().as_str());
-            self.join(host, vec![target], false);
+            self.join(host, vec![target]);
         }
     }
 
     /// Gives a node the command to join others.
-    pub(crate) fn join(&mut self, host: HostId, targets: Vec<JoinTarget>, replay: bool) {
+    pub(crate) fn join(&mut self, host: HostId, targets: Vec<JoinTarget>) {
+        let replay = false;
         let command = Command::Join { targets, replay };
-        self.command(
-            host,
-            words::command(self.scenario, &command),
-            false,
-            command,
-        );
+        self.commands(&[host], &words::command(self.scenario, &command), &command);
     }
 
     fn commands(&mut self, nodes: &[HostId], text: &str, command: &Command) {

@@ -6,7 +6,7 @@ use std::fs::{File, OpenOptions};
 use std::io::Write as _;
 use std::path::Path;
 
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
 
 use super::{Job, Sample};
 
@@ -68,48 +68,30 @@ impl ResultStore {
     /// The file cannot be written.
     pub fn add(&mut self, job: &Job, sample: Sample) -> std::io::Result<()> {
         if let Some(file) = &mut self.file {
-            writeln!(file, "{}", line(job, &sample))?;
+            let (run, seed, sample) = (job.key(), job.seed(), sample.clone());
+            let line = serde_json::to_string(&Line { run, seed, sample })?;
+            writeln!(file, "{line}")?;
         }
         self.samples.insert(job.key(), sample);
         Ok(())
     }
 }
 
-fn line(job: &Job, sample: &Sample) -> Value {
-    json!({
-        "kind": "run",
-        "run": job.key(),
-        "seed": job.seed(),
-        "fp": sample.false_positives,
-        "fp_healthy": sample.at_healthy,
-        "packets": sample.packets,
-        "bytes": sample.bytes,
-        "first_ms": sample.first_ms,
-        "full_ms": sample.full_ms,
-    })
+/// A line of the file.
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "kind", rename = "run")]
+struct Line {
+    run: String,
+    #[serde(skip_deserializing)]
+    seed: u64,
+    #[serde(flatten)]
+    sample: Sample,
 }
 
 /// Parses a line. Returns `None` if it is incomplete, so that its run is played again.
 fn read(line: &str) -> Option<(String, Sample)> {
-    let value: Value = serde_json::from_str(line).ok()?;
-    let number = |key: &str| value.get(key).and_then(Value::as_u64);
-    let numbers = |key: &str| {
-        value
-            .get(key)?
-            .as_array()?
-            .iter()
-            .map(Value::as_u64)
-            .collect::<Option<Vec<u64>>>()
-    };
-    let sample = Sample {
-        false_positives: number("fp")?,
-        at_healthy: number("fp_healthy")?,
-        packets: number("packets")?,
-        bytes: number("bytes")?,
-        first_ms: numbers("first_ms")?,
-        full_ms: numbers("full_ms")?,
-    };
-    Some((value.get("run")?.as_str()?.to_owned(), sample))
+    let Line { run, sample, .. } = serde_json::from_str(line).ok()?;
+    Some((run, sample))
 }
 
 #[cfg(test)]

@@ -25,12 +25,9 @@ impl Times {
     /// Returns the time at a quantile, which is given in thousandths. Returns `None` if there are
     /// no times.
     pub fn at(&self, permille: u64) -> Option<u64> {
-        let last = self.0.len().checked_sub(1)?;
-        let rank = (self.0.len() as u128 * u128::from(permille))
-            .div_ceil(1_000)
-            .max(1)
-            - 1;
-        self.0.get(usize::try_from(rank).ok()?.min(last)).copied()
+        let count = self.0.len() as u128;
+        let rank = (count * u128::from(permille)).div_ceil(1_000).min(count);
+        self.0.get(rank.saturating_sub(1) as usize).copied()
     }
 
     /// Returns the 95 % confidence interval of that quantile. It is based on ranks and assumes no
@@ -41,17 +38,9 @@ impl Times {
         let spread =
             (count * u128::from(permille) * u128::from(1_000 - permille)).isqrt() * 1_960 / 1_000;
         let rank = count * u128::from(permille);
-        let place = |rank: u128| {
-            usize::try_from(rank / 1_000)
-                .unwrap_or(usize::MAX)
-                .min(self.0.len() - 1)
-        };
-        (count > 0).then(|| {
-            (
-                self.0[place(rank.saturating_sub(spread))],
-                self.0[place(rank + spread)],
-            )
-        })
+        let last = count.checked_sub(1)?;
+        let time = |rank: u128| self.0[(rank / 1_000).min(last) as usize];
+        Some((time(rank.saturating_sub(spread)), time(rank + spread)))
     }
 
     /// Returns the number of times.
@@ -82,37 +71,23 @@ pub struct Figures {
 impl Figures {
     /// Collects the results of a row.
     pub fn gather(book: &ResultStore, plan: &Plan, row: Row) -> Self {
-        let plan = Plan {
-            rows: vec![row],
-            ..plan.clone()
-        };
-        let one = Plan {
-            repetitions: 0..1,
-            ..plan.clone()
-        };
-        let repeated = |job: &Job| -> Vec<Sample> {
-            let jobs = plan
-                .repetitions
-                .clone()
-                .map(|repetition| Job { repetition, ..*job });
-            jobs.filter_map(|job| book.sample(&job)).cloned().collect()
-        };
-        let (once, again): (Vec<Job>, Vec<Job>) = one
-            .jobs()
-            .into_iter()
-            .partition(|job| job.interval_ms.is_none());
-        let cells: Vec<(u32, Vec<Sample>)> = again
-            .iter()
-            .map(|job| (job.concurrent, repeated(job)))
-            .collect();
-        let once: Vec<Sample> = once.iter().flat_map(repeated).collect();
+        let cases = plan.cases(row, 0);
+        let (mut once, mut cells) = (Vec::new(), Vec::<(u32, Vec<Sample>)>::new());
+        for &job in &cases {
+            let sample = |repetition| book.sample(&Job { repetition, ..job }).cloned();
+            let samples = plan.repetitions.clone().filter_map(sample);
+            match job.interval_ms {
+                None => once.extend(samples),
+                Some(_) => cells.push((job.concurrent, samples.collect())),
+            }
+        }
         let times =
             |of: fn(&Sample) -> &Vec<u64>| Times::new(once.iter().flat_map(of).copied().collect());
         Self {
             row,
             interval_runs: cells.iter().map(|(_, samples)| samples.len()).sum(),
             threshold_runs: once.len(),
-            is_whole: one.jobs().len() == Plan::whole(0..1, vec![row], plan.model).jobs().len(),
+            is_whole: cases.len() == Plan::whole(0..1, vec![row], plan.model).jobs().len(),
             cells,
             first: times(|sample| &sample.first_ms),
             full: times(|sample| &sample.full_ms),

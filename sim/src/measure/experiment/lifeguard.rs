@@ -1,17 +1,16 @@
 //! Plays one run: the cluster forms and settles for 15 s, then an anomaly blocks some members.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
 
 use villein_core::event::MemberEventKind;
 
 use super::{Job, Model, NODES, Sample};
 use crate::draw::{Draw, Purpose};
 use crate::scenario::{ACTIVITIES, HostId, Scenario};
+use crate::units::SECOND;
 use crate::world::World;
 use crate::world::hosts::Gate;
 
-const SECOND: u64 = 1_000_000_000;
 /// Time between the forming of the cluster and the first anomaly.
 const QUIET: u64 = 15 * SECOND;
 /// Length of a run. An interval run continues to the end of the current anomaly; a threshold run
@@ -25,12 +24,9 @@ const LENGTH: u64 = 120 * SECOND;
 /// number of bytes: packets are filled before they are compressed.
 fn scenario(job: &Job) -> Scenario {
     let row = &job.row;
-    let mut text = format!(
-        "[run]\nuntil = \"1000s\"\n[cluster]\ncount = {NODES}\nprofile = \"lan\"\nstart = \"joined\"\n"
-    );
-    let _ = write!(
-        text,
-        "wire = \"memberlist\"\ncompress = false\npersist = false\nconfig = {{ lifeguard = \"{}\", confirmations_needed = 3, awareness = {}, \
+    let text = format!(
+        "[run]\nuntil = \"1000s\"\n[cluster]\ncount = {NODES}\nprofile = \"lan\"\nstart = \"joined\"\n\
+        wire = \"memberlist\"\ncompress = false\npersist = false\nconfig = {{ lifeguard = \"{}\", confirmations_needed = 3, awareness = {}, \
          confirmations = {}, buddy = {}, suspicion_mult = {}, suspicion_max_mult = {} }}\n[link]\ndelay = \"80us..140us\"\n",
         if row.mended { "ours" } else { "upstream" },
         row.probe,
@@ -39,7 +35,7 @@ fn scenario(job: &Job) -> Scenario {
         row.alpha,
         row.beta
     );
-    Scenario::parse("experiment", &text).unwrap_or_else(|error| panic!("{error}"))
+    Scenario::generated(&text)
 }
 
 /// Plays one run.
@@ -76,9 +72,7 @@ fn chosen(seed: u64, count: u32) -> BTreeSet<HostId> {
     let mut draw = Draw::new(seed, Purpose::RandomScenario);
     let mut hit = BTreeSet::new();
     while hit.len() < count as usize {
-        hit.insert(HostId(
-            u32::try_from(draw.below(u64::from(NODES))).unwrap_or_default(),
-        ));
+        hit.insert(HostId(draw.below(NODES.into()) as u32));
     }
     hit
 }
@@ -95,8 +89,7 @@ fn settle(world: &mut World<'_>) {
 
 fn sample(world: &World<'_>, hit: &BTreeSet<HostId>, begin: u64) -> Sample {
     let meter = world.observer.meter();
-    let hosts = world.scene().scenario.hosts();
-    let place: BTreeMap<_, _> = hosts.map(|host| (world.hosts[host].name(), host)).collect();
+    let place = world.scene().scenario.places();
     let mut sample = Sample {
         packets: world.network.faults().packets + meter.frames,
         bytes: meter.bytes,
@@ -104,31 +97,24 @@ fn sample(world: &World<'_>, hit: &BTreeSet<HostId>, begin: u64) -> Sample {
     };
     // For each blocked member: the first report of every other member.
     let mut reports: BTreeMap<HostId, BTreeMap<HostId, u64>> = BTreeMap::new();
-    for (at, host, kind, name) in &meter.events {
-        let Some(&member) = place.get(name).filter(|_| *kind == MemberEventKind::Failed) else {
+    for (at, host, name) in meter.reports(MemberEventKind::Failed) {
+        let Some(&member) = place.get(name) else {
             continue;
         };
         if !hit.contains(&member) {
             sample.false_positives += 1;
-            sample.at_healthy += u64::from(!hit.contains(host));
-        } else if *host != member && *at >= begin {
-            reports
-                .entry(member)
-                .or_default()
-                .entry(*host)
-                .or_insert((at - begin) / 1_000_000);
+            sample.at_healthy += u64::from(!hit.contains(&host));
+        } else if host != member && at >= begin {
+            let seen = reports.entry(member).or_default();
+            seen.entry(host).or_insert((at - begin) / 1_000_000);
         }
     }
     let healthy = NODES as usize - hit.len();
-    for seen in reports.values() {
+    for mut seen in reports.into_values() {
         sample.first_ms.extend(seen.values().min());
-        let at_healthy: Vec<u64> = seen
-            .iter()
-            .filter(|(host, _)| !hit.contains(host))
-            .map(|(_, at)| *at)
-            .collect();
-        if at_healthy.len() == healthy {
-            sample.full_ms.extend(at_healthy.iter().max());
+        seen.retain(|host, _| !hit.contains(host));
+        if seen.len() == healthy {
+            sample.full_ms.extend(seen.values().max());
         }
     }
     sample
@@ -140,12 +126,9 @@ impl World<'_> {
         let hit: Vec<HostId> = hit.iter().copied().collect();
         let all = ACTIVITIES.map(|(_, activity)| activity);
         match (model, begins) {
-            (Model::ActorGate, _) => {
-                self.gates(&hit, &all, if begins { Gate::Closed } else { Gate::Open })
-            }
-            (Model::IoGate, _) => {
-                self.gates(&hit, &all, if begins { Gate::Buffered } else { Gate::Open })
-            }
+            (Model::ActorGate, true) => self.gates(&hit, &all, Gate::Closed),
+            (Model::IoGate, true) => self.gates(&hit, &all, Gate::Buffered),
+            (Model::ActorGate | Model::IoGate, false) => self.gates(&hit, &all, Gate::Open),
             (Model::ProcessFreeze, true) => self.pause(&hit),
             (Model::ProcessFreeze, false) => self.resume(&hit),
         }

@@ -149,19 +149,9 @@ impl Job {
         let interval = self
             .interval_ms
             .map_or_else(|| "once".to_owned(), |interval| interval.to_string());
-        let Self {
-            repetition,
-            row,
-            model,
-            concurrent,
-            duration_ms,
-            ..
-        } = self;
-        format!(
-            "{}/{}/{concurrent}/{duration_ms}/{interval}/{repetition}",
-            row.name,
-            model.name()
-        )
+        let case = format!("{}/{}/{interval}", self.concurrent, self.duration_ms);
+        let (row, model) = (self.row.name, self.model.name());
+        format!("{row}/{model}/{case}/{}", self.repetition)
     }
 
     /// Returns the seed. It does not depend on the row, so that all rows are compared under the
@@ -180,11 +170,13 @@ impl Job {
 }
 
 /// Result of one run.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Sample {
     /// Failure reports about healthy members.
+    #[serde(rename = "fp")]
     pub false_positives: u64,
     /// Those of these reports that healthy members made.
+    #[serde(rename = "fp_healthy")]
     pub at_healthy: u64,
     /// Number of datagrams and stream frames sent.
     pub packets: u64,
@@ -246,23 +238,26 @@ impl Plan {
         let mut jobs = Vec::new();
         for repetition in self.repetitions.clone() {
             for &row in &self.rows {
-                for &concurrent in &self.concurrent {
-                    for &duration_ms in &self.durations_ms {
-                        let job = Job {
-                            repetition,
-                            row,
-                            model: self.model,
-                            concurrent,
-                            duration_ms,
-                            interval_ms: None,
-                        };
-                        jobs.push(job);
-                        jobs.extend(self.intervals_ms.iter().map(|&interval| Job {
-                            interval_ms: Some(interval),
-                            ..job
-                        }));
-                    }
-                }
+                jobs.extend(self.cases(row, repetition));
+            }
+        }
+        jobs
+    }
+
+    /// Returns the runs of one row in one repetition.
+    fn cases(&self, row: Row, repetition: u32) -> Vec<Job> {
+        let mut jobs = Vec::new();
+        for &concurrent in &self.concurrent {
+            for &duration_ms in &self.durations_ms {
+                let intervals = self.intervals_ms.iter().copied().map(Some);
+                jobs.extend([None].into_iter().chain(intervals).map(|interval_ms| Job {
+                    repetition,
+                    row,
+                    model: self.model,
+                    concurrent,
+                    duration_ms,
+                    interval_ms,
+                }));
             }
         }
         jobs
@@ -283,20 +278,15 @@ pub fn run(
 ) -> std::io::Result<()> {
     let todo: Vec<&Job> = jobs.iter().filter(|job| !book.has(job)).collect();
     let (mut done, mut result) = (jobs.len() - todo.len(), Ok(()));
-    work(
-        todo.iter(),
-        threads,
-        stop,
-        |job| (job, lifeguard::play(job)),
-        |(job, sample)| {
-            if let Err(error) = book.add(job, sample) {
-                result = Err(error);
-                stop.store(true, Ordering::Relaxed);
-            }
-            done += 1;
-            each(done);
-        },
-    );
+    let one = |job| (job, lifeguard::play(job));
+    work(todo.into_iter(), threads, stop, one, |(job, sample)| {
+        if let Err(error) = book.add(job, sample) {
+            result = Err(error);
+            stop.store(true, Ordering::Relaxed);
+        }
+        done += 1;
+        each(done);
+    });
     result
 }
 

@@ -18,13 +18,13 @@ use villein_core::time::nanos;
 use villein_core::types::JoinTarget;
 
 use super::figures::Times;
-use super::tables::{Table, hundredths};
+use super::tables::{Table, hundredths, or_dash};
 use crate::scenario::{HostId, Scenario};
-use crate::workers::work;
+use crate::units::SECOND;
+use crate::workers::results;
 use crate::world::World;
 use crate::world::hosts::Down;
 
-const SECOND: u64 = 1_000_000_000;
 /// The protocol period.
 const PERIOD: u64 = 2 * SECOND;
 /// Time between the forming of the cluster and the measurement.
@@ -98,21 +98,14 @@ enum Point {
 impl SwimPlan {
     fn points(self) -> Vec<(u64, Point)> {
         // One crash gives a sample for both.
-        let sizes: BTreeSet<u32> = DETECTION
-            .iter()
-            .chain(&INFECTION)
-            .map(|(size, _)| *size)
-            .collect();
-        let crashes = sizes.into_iter().map(Point::Crash);
-        let points: Vec<Point> = LOAD
-            .iter()
-            .map(|(size, _)| Point::Load(*size))
-            .chain(crashes)
-            .chain([Point::Joins])
-            .collect();
-        (1..=self.repetitions)
-            .flat_map(|seed| points.clone().into_iter().map(move |point| (seed, point)))
-            .collect()
+        let sizes = BTreeSet::from_iter(DETECTION.iter().chain(&INFECTION).map(|(size, _)| *size));
+        let mut points = Vec::new();
+        for seed in 1..=self.repetitions {
+            points.extend(LOAD.map(|(size, _)| (seed, Point::Load(size))));
+            points.extend(sizes.iter().map(|&size| (seed, Point::Crash(size))));
+            points.push((seed, Point::Joins));
+        }
+        points
     }
 
     /// Returns the number of clusters to simulate.
@@ -129,22 +122,14 @@ pub fn swim(
     stop: &AtomicBool,
     each: &(dyn Fn(u64) + Sync),
 ) -> SwimFigures {
-    let (mut figures, mut done) = (SwimFigures::default(), 0);
-    work(plan.points().into_iter(), threads, stop, measure, |found| {
-        figures.add(found);
-        done += 1;
-        each(done);
-    });
-    figures
-}
-
-impl SwimFigures {
-    fn add(&mut self, other: Self) {
-        self.load.extend(other.load);
-        self.detection.extend(other.detection);
-        self.infection.extend(other.infection);
-        self.group.extend(other.group);
+    let mut figures = SwimFigures::default();
+    for found in results(plan.points(), threads, stop, each, measure) {
+        figures.load.extend(found.load);
+        figures.detection.extend(found.detection);
+        figures.infection.extend(found.infection);
+        figures.group.extend(found.group);
     }
+    figures
 }
 
 fn scenario(nodes: u32, start: &str, loss: &str) -> Scenario {
@@ -154,7 +139,7 @@ fn scenario(nodes: u32, start: &str, loss: &str) -> Scenario {
          \"60s\", stream_ping = false, awareness = false, confirmations = false, buddy = false, suspicion_mult = {SUSPICION_MULT}, \
          retransmit_mult = {RETRANSMIT_MULT} }}\n[link]\ndelay = \"0.2ms..2ms\"\nloss = \"{loss}\"\n"
     );
-    Scenario::parse("experiment", &text).unwrap_or_else(|error| panic!("{error}"))
+    Scenario::generated(&text)
 }
 
 fn measure((seed, point): (u64, Point)) -> SwimFigures {
@@ -188,21 +173,14 @@ fn crash(seed: u64, nodes: u32) -> SwimFigures {
     world.stop(HostId(nodes - 1), Down::Power);
     world.run_until(begun + 120 * SECOND);
     let failed = world.observer.meter().reports(MemberEventKind::Failed);
-    let reports: Vec<u64> = failed.map(|(at, ..)| at - begun).collect();
-    let suspicion = nanos(suspicion_min(
-        SUSPICION_MULT,
-        u64::from(nodes),
-        std::time::Duration::from_nanos(PERIOD),
-    ));
+    let reports = Times::new(failed.map(|(at, ..)| at - begun).collect());
+    let period = std::time::Duration::from_nanos(PERIOD);
+    let suspicion = nanos(suspicion_min(SUSPICION_MULT, nodes.into(), period));
+    let sample = |time| vec![(nodes, time * 100 / PERIOD)];
     let mut found = SwimFigures::default();
-    if let (Some(first), Some(median)) = (reports.iter().min(), Times::new(reports.clone()).at(500))
-    {
-        found
-            .detection
-            .push((nodes, first.saturating_sub(suspicion) * 100 / PERIOD));
-        found
-            .infection
-            .push((nodes, (median - first) * 100 / PERIOD));
+    if let (Some(first), Some(median)) = (reports.at(0), reports.at(500)) {
+        found.detection = sample(first.saturating_sub(suspicion));
+        found.infection = sample(median - first);
     }
     found
 }
@@ -216,7 +194,7 @@ fn joins(seed: u64) -> SwimFigures {
     let target = JoinTarget::from(crate::scenario::addr(HostId(0)).to_string().as_str());
     for host in 1..JOINS.0 {
         world.run_until(world.zero() + u64::from(host) * 10 * SECOND);
-        world.join(HostId(host), vec![target.clone()], false);
+        world.join(HostId(host), vec![target.clone()]);
     }
     world.run_until(world.zero() + 175 * SECOND);
     let stats = world.hosts[HostId(0)].node().map(villein_core::Node::stats);
@@ -229,53 +207,16 @@ fn joins(seed: u64) -> SwimFigures {
 
 /// Formats the tables in Markdown, each figure beside the published one.
 pub fn swim_text(plan: SwimPlan, figures: &SwimFigures) -> String {
-    let mut text = format!(
-        "{} clusters a point, seeds 1 to {}\n\n",
-        plan.repetitions, plan.repetitions
-    );
-    for (title, known, found, median) in [
-        (
-            "Messages that a member sends a period (figure 2)",
-            LOAD.as_slice(),
-            &figures.load,
-            false,
-        ),
-        (
-            "Mean time to the first detection, in periods; 2.00 by the law of independent phases (figure 3 a)",
-            &DETECTION,
-            &figures.detection,
-            false,
-        ),
-        (
-            "Median time from the first report to that of the median member, in periods (figure 3 b)",
-            &INFECTION,
-            &figures.infection,
-            true,
-        ),
-    ] {
-        let mut table = Table::new(title, &["members", "measured", "published", "samples"]);
-        for (size, known) in known {
-            let samples: Vec<u64> = found
-                .iter()
-                .filter(|(nodes, _)| nodes == size)
-                .map(|(_, value)| *value)
-                .collect();
-            let value = if median {
-                Times::new(samples.clone()).at(500)
-            } else {
-                mean(&samples)
-            };
-            let value = value.map_or_else(|| "-".to_owned(), |value| hundredths(value.into()));
-            table.row([
-                size.to_string(),
-                value,
-                hundredths((*known).into()),
-                samples.len().to_string(),
-            ]);
-        }
-        let _ = writeln!(text, "{}", table.finish());
-    }
-    let group = mean(&figures.group).map_or_else(|| "-".to_owned(), |size| hundredths(size.into()));
+    let mut text = format!("{0} clusters a point, seeds 1 to {0}\n\n", plan.repetitions);
+    let title = "Messages that a member sends a period (figure 2)";
+    text += &table(title, &LOAD, &figures.load, mean);
+    let title = "Mean time to the first detection, in periods; 2.00 by the law of independent phases (figure 3 a)";
+    text += &table(title, &DETECTION, &figures.detection, mean);
+    let title =
+        "Median time from the first report to that of the median member, in periods (figure 3 b)";
+    let median = |samples: &[u64]| Times::new(samples.to_vec()).at(500);
+    text += &table(title, &INFECTION, &figures.infection, median);
+    let group = or_dash(mean(&figures.group).map(hundredths));
     let (joins, known) = JOINS;
     let _ = writeln!(
         text,
@@ -286,6 +227,21 @@ pub fn swim_text(plan: SwimPlan, figures: &SwimFigures) -> String {
          suspected by themselves\nreport without having heard, so the time to the median report is shorter than that of news alone. Updates are sent 6 ceil(log10(N + 1)) times."
     );
     text
+}
+
+/// Values by cluster size.
+type BySize = [(u32, u64)];
+
+/// Formats the `average` of the samples of each cluster size beside the published value.
+fn table(title: &str, known: &BySize, all: &BySize, average: fn(&[u64]) -> Option<u64>) -> String {
+    let mut table = Table::new(title, "members | measured | published | samples");
+    for &(size, known) in known {
+        let samples = all.iter().filter(|(nodes, _)| *nodes == size);
+        let samples: Vec<u64> = samples.map(|(_, value)| *value).collect();
+        let value = or_dash(average(&samples).map(hundredths));
+        table.row(size, [value, hundredths(known), samples.len().to_string()]);
+    }
+    table.finish() + "\n"
 }
 
 fn mean(samples: &[u64]) -> Option<u64> {

@@ -1,20 +1,24 @@
 //! Formats the results as tables, each figure beside the published one.
 
-use std::fmt::Write as _;
-
 use super::figures::{Figure, Figures, Times};
 use super::published;
-use super::{CONCURRENT, REPETITIONS, Sample};
+use super::{CONCURRENT, REPETITIONS, ROWS, Sample};
+use crate::units::join;
 
-const FALSE_POSITIVES: fn(&Sample) -> u64 = |sample| sample.false_positives;
-const AT_HEALTHY: fn(&Sample) -> u64 = |sample| sample.at_healthy;
-const PACKETS: fn(&Sample) -> u64 = |sample| sample.packets;
-const BYTES: fn(&Sample) -> u64 = |sample| sample.bytes;
+/// Selects one count of a run.
+type Count = fn(&Sample) -> u64;
+
+const FALSE_POSITIVES: Count = |sample| sample.false_positives;
+const AT_HEALTHY: Count = |sample| sample.at_healthy;
+const PACKETS: Count = |sample| sample.packets;
+const BYTES: Count = |sample| sample.bytes;
+
+/// The quantiles of the paper's times, in thousandths.
+const QUANTILES: [u64; 3] = [500, 990, 999];
 
 /// Formats all tables in Markdown, with aligned columns.
 pub fn text(rows: &[Figures]) -> String {
-    let mut text = String::new();
-    for table in [
+    let tables = [
         runs,
         false_positives,
         by_concurrent,
@@ -22,237 +26,117 @@ pub fn text(rows: &[Figures]) -> String {
         load,
         tuned,
         acceptance_table,
-    ] {
-        let table = table(rows);
-        if !table.is_empty() {
-            let _ = writeln!(text, "{table}");
-        }
-    }
-    text
+    ];
+    let tables = tables.map(|table| table(rows));
+    let filled = tables.into_iter().filter(|table| !table.is_empty());
+    filled.map(|table| table + "\n").collect()
 }
 
 fn runs(rows: &[Figures]) -> String {
-    let mut table = Table::new(
-        "Runs",
-        &["row", "interval runs", "threshold runs", "detections"],
-    );
+    let mut table = Table::new("Runs", "row | interval runs | threshold runs | detections");
     for row in rows {
-        let counts = [row.interval_runs, row.threshold_runs, row.first.count()]
-            .map(|count| thousands(count as u128));
-        table.row([row.row.name.to_owned()].into_iter().chain(counts));
+        let counts = [row.interval_runs, row.threshold_runs, row.first.count()];
+        table.row(row.row.name, counts.map(|count| thousands(count as u128)));
     }
     table.finish()
 }
 
 fn false_positives(rows: &[Figures]) -> String {
     let title = "False positives (table IV), scaled to 4,320 interval runs; published in brackets";
-    let mut table = Table::new(
-        title,
-        &[
-            "row",
-            "FP",
-            "FP at healthy",
-            "FP % of SWIM",
-            "FP at healthy % of SWIM",
-        ],
-    );
+    let heads = "row | FP | FP at healthy | FP % of SWIM | FP at healthy % of SWIM";
+    let (counts, paper) = ([FALSE_POSITIVES, AT_HEALTHY], published::FALSE_POSITIVES);
+    let mut table = Table::new(title, heads);
     for row in rows {
-        let known = published::FALSE_POSITIVES
-            .iter()
-            .find(|(name, ..)| *name == row.row.name);
-        let known_swim = published::FALSE_POSITIVES[0];
-        let cell = |of, known: Option<u64>| {
-            beside(
-                total(row, of),
-                known.map(|known| thousands(u128::from(known))),
-            )
-        };
-        let share = |of, known: Option<(u64, u64)>| {
-            let share = share(row, swim(rows), of);
-            beside(
-                share,
-                known.map(|(known, swim)| percent(known.into(), swim.into())),
-            )
-        };
-        table.row([
-            row.row.name.to_owned(),
-            cell(FALSE_POSITIVES, known.map(|known| known.1)),
-            cell(AT_HEALTHY, known.map(|known| known.2)),
-            share(FALSE_POSITIVES, known.map(|known| (known.1, known_swim.1))),
-            share(AT_HEALTHY, known.map(|known| (known.2, known_swim.2))),
-        ]);
+        let totals = [0, 1].map(|column| {
+            let known = known(row, paper).map(|known| thousands(known[column]));
+            beside(total(row, counts[column]).map(with_interval), known)
+        });
+        let shares = shares(rows, row, counts, paper);
+        table.row(row.row.name, [totals, shares].concat());
     }
     table.finish()
 }
 
 fn by_concurrent(rows: &[Figures]) -> String {
-    let title = "False positives by concurrent anomalies (figure 2), scaled to 480 runs a column";
-    let mut text = String::new();
-    for (title, of, known) in [
-        (title, FALSE_POSITIVES, published::BY_CONCURRENT),
-        (
-            "The same at healthy members (figure 3)",
-            AT_HEALTHY,
-            published::HEALTHY_BY_CONCURRENT,
-        ),
-    ] {
-        let heads: Vec<String> = CONCURRENT
-            .iter()
-            .map(|count| format!("C={count}"))
-            .collect();
-        let heads: Vec<&str> = ["row"]
-            .into_iter()
-            .chain(heads.iter().map(String::as_str))
-            .collect();
+    let heads = format!("row | C={}", join(CONCURRENT, " | C="));
+    let table = |title, of, paper: [[u64; 9]; 5]| {
         let mut table = Table::new(title, &heads);
         for row in rows.iter().filter(|row| !row.row.tuned) {
-            let counts = CONCURRENT.map(|count| {
-                let total = row.total(of, REPETITIONS, Some(count));
-                total.map_or_else(
-                    || "-".to_owned(),
-                    |total| thousands((total.milli + 500) / 1_000),
-                )
-            });
-            table.row([row.row.name.to_owned()].into_iter().chain(counts));
-            if let Some((_, known)) = known.iter().find(|(name, _)| *name == row.row.name) {
-                let known = known.map(|known| format!("({})", thousands(u128::from(known))));
-                table.row(["".to_owned()].into_iter().chain(known));
+            let totals = CONCURRENT.map(|count| row.total(of, REPETITIONS, Some(count)));
+            let cells = totals.map(|total| or_dash(total.map(|total| rounded(total.milli))));
+            table.row(row.row.name, cells);
+            if let Some(known) = known(row, paper) {
+                table.row("", known.map(|known| format!("({})", thousands(known))));
             }
         }
-        let _ = writeln!(text, "{}", table.finish());
-    }
-    text.trim_end().to_owned() + "\n"
+        table.finish()
+    };
+    let title = "False positives by concurrent anomalies (figure 2), scaled to 480 runs a column";
+    let all = table(title, FALSE_POSITIVES, published::BY_CONCURRENT);
+    let title = "The same at healthy members (figure 3)";
+    all + "\n" + &table(title, AT_HEALTHY, published::HEALTHY_BY_CONCURRENT)
 }
 
 fn latency(rows: &[Figures]) -> String {
     let title = "Seconds from the anomaly to the first report and to that of the last healthy member (table V)";
-    let heads = [
-        "row",
-        "first median",
-        "first 99 %",
-        "first 99.9 %",
-        "full median",
-        "full 99 %",
-        "full 99.9 %",
-    ];
-    let mut table = Table::new(title, &heads);
+    let heads =
+        "row | first median | first 99 % | first 99.9 % | full median | full 99 % | full 99.9 %";
+    let mut table = Table::new(title, heads);
     for row in rows.iter().filter(|row| !row.row.tuned) {
-        let known = published::LATENCY_MS
-            .iter()
-            .find(|(name, ..)| *name == row.row.name);
-        let mut cells = vec![row.row.name.to_owned()];
-        for (times, known) in [
-            (&row.first, known.map(|known| known.1)),
-            (&row.full, known.map(|known| known.2)),
-        ] {
-            for (place, permille) in [500, 990, 999].into_iter().enumerate() {
-                cells.push(beside(
-                    timed(times, permille),
-                    known.map(|known| seconds(known[place])),
-                ));
+        let known = known(row, published::LATENCY_MS);
+        let mut cells = Vec::new();
+        for (report, times) in [&row.first, &row.full].into_iter().enumerate() {
+            for (rank, permille) in QUANTILES.into_iter().enumerate() {
+                let known = known.map(|known| seconds(known[report][rank]));
+                cells.push(beside(timed(times, permille), known));
             }
         }
-        table.row(cells);
+        table.row(row.row.name, cells);
     }
     table.finish()
 }
 
 fn load(rows: &[Figures]) -> String {
     let title = "Message load (table VI), scaled to 4,320 interval runs";
-    let mut table = Table::new(
-        title,
-        &[
-            "row",
-            "packets (M)",
-            "bytes (GiB)",
-            "packets % of SWIM",
-            "bytes % of SWIM",
-        ],
-    );
+    let heads = "row | packets (M) | bytes (GiB) | packets % of SWIM | bytes % of SWIM";
+    let mut table = Table::new(title, heads);
     for row in rows.iter().filter(|row| !row.row.tuned) {
-        let known = published::LOAD
-            .iter()
-            .find(|(name, ..)| *name == row.row.name);
-        let swims = published::LOAD[0];
-        table.row([
-            row.row.name.to_owned(),
-            beside(
-                row.total(PACKETS, REPETITIONS, None)
-                    .map(|total| hundredths(total.milli / 10_000_000)),
-                known.map(|known| hundredths(known.1.into())),
-            ),
-            beside(
-                row.total(BYTES, REPETITIONS, None)
-                    .map(|total| hundredths(total.milli / 10 / (1 << 30))),
-                known.map(|known| hundredths(known.2.into())),
-            ),
-            beside(
-                share(row, swim(rows), PACKETS),
-                known.map(|known| percent(known.1.into(), swims.1.into())),
-            ),
-            beside(
-                share(row, swim(rows), BYTES),
-                known.map(|known| percent(known.2.into(), swims.2.into())),
-            ),
-        ]);
+        let totals = [(0, PACKETS, 1_000_000), (1, BYTES, 1 << 30)].map(|(column, of, unit)| {
+            let measured = total(row, of).map(|total| hundredths(total.milli / 10 / unit));
+            let known = known(row, published::LOAD).map(|known| hundredths(known[column]));
+            beside(measured, known)
+        });
+        let shares = shares(rows, row, [PACKETS, BYTES], published::LOAD);
+        table.row(row.row.name, [totals, shares].concat());
     }
     table.finish()
 }
 
 fn tuned(rows: &[Figures]) -> String {
     let title = "Lifeguard with other α, β, in percent of SWIM (table VII)";
-    let heads = [
-        "row",
-        "median first",
-        "median full",
-        "99 % first",
-        "99 % full",
-        "99.9 % first",
-        "99.9 % full",
-        "FP",
-        "FP healthy",
-    ];
-    let mut table = Table::new(title, &heads);
-    let Some(swim) = swim(rows) else {
-        return String::new();
-    };
-    for (name, known) in published::TUNED {
-        let Some(row) = rows.iter().find(|row| row.row.name == name) else {
-            continue;
+    let heads = "row | median first | median full | 99 % first | 99 % full | 99.9 % first | \
+    99.9 % full | FP | FP healthy";
+    let mut table = Table::new(title, heads);
+    for (row, swim, known) in tuned_rows(rows) {
+        let times = QUANTILES.into_iter().flat_map(|permille| {
+            let part =
+                |ours: &Times, its: &Times| Some(percent(ours.at(permille)?, its.at(permille)?));
+            [part(&row.first, &swim.first), part(&row.full, &swim.full)]
+        });
+        let counts = [FALSE_POSITIVES, AT_HEALTHY].map(|of| share(rows, row, of, None));
+        let cell = |(part, known): (Option<u128>, u64)| {
+            beside(part.map(hundredths), Some(hundredths(known)))
         };
-        let mut cells = vec![name.to_owned()];
-        for (place, (permille, full)) in [
-            (500, false),
-            (500, true),
-            (990, false),
-            (990, true),
-            (999, false),
-            (999, true),
-        ]
-        .into_iter()
-        .enumerate()
-        {
-            let of = |row: &Figures| {
-                if full {
-                    row.full.at(permille)
-                } else {
-                    row.first.at(permille)
-                }
-            };
-            let part = of(row)
-                .zip(of(swim))
-                .map(|(time, swim)| percent(time.into(), swim.into()));
-            cells.push(beside(part, Some(hundredths(known[place].into()))));
-        }
-        for (place, of) in [(6, FALSE_POSITIVES), (7, AT_HEALTHY)] {
-            cells.push(beside(
-                share(row, Some(swim), of),
-                Some(hundredths(known[place].into())),
-            ));
-        }
-        table.row(cells);
+        table.row(row.row.name, times.chain(counts).zip(known).map(cell));
     }
     table.finish()
+}
+
+/// Returns the measured rows of table VII, each with SWIM's row and the published figures.
+fn tuned_rows(rows: &[Figures]) -> impl Iterator<Item = (&Figures, &Figures, [u64; 8])> {
+    let names = ROWS.iter().filter(|row| row.tuned).map(|row| row.name);
+    let paper = names.chain(["Lifeguard"]).zip(published::TUNED);
+    paper.filter_map(|(name, known)| Some((find(rows, name)?, find(rows, "SWIM")?, known)))
 }
 
 /// An acceptance band (protocol.md 4.8).
@@ -276,193 +160,154 @@ impl Band {
 
 /// Returns the acceptance bands of the reproduction (protocol.md 4.8) for which there are runs.
 pub fn acceptance(rows: &[Figures]) -> Vec<Band> {
-    let find = |name: &str| rows.iter().find(|row| row.row.name == name);
     let mut bands = Vec::new();
+    // The limits are in whole units.
     let mut add = |quantity: String, low: u128, high: u128, measured: Option<u128>| {
-        if measured.is_some() {
-            bands.push(Band {
-                quantity,
-                band: (low, high),
-                measured,
-            });
-        }
+        bands.extend(measured.is_some().then_some(Band {
+            quantity,
+            band: (low * 100, high * 100),
+            measured,
+        }));
     };
-    for (name, first, full) in published::LATENCY_MS {
-        let Some(row) = find(name) else { continue };
-        for (what, times, known) in [("first", &row.first, first), ("full", &row.full, full)] {
-            for (rank, permille, place, off) in [("median", 500, 0, 3), ("99 %", 990, 1, 6)] {
-                if off > 3 && !row.is_whole {
-                    continue;
-                }
-                let part = times
-                    .at(permille)
-                    .map(|time| u128::from(time) * 10_000 / u128::from(known[place]));
-                let quantity = format!("{name}: {what} {rank}, % of the published");
-                add(quantity, (100 - off) * 100, (100 + off) * 100, part);
-            }
-        }
-    }
-    for (name, known) in published::TUNED {
-        let (Some(row), Some(swim)) = (find(name), swim(rows)) else {
+    for (name, [first, full]) in ROWS.iter().map(|row| row.name).zip(published::LATENCY_MS) {
+        let Some(row) = find(rows, name) else {
             continue;
         };
-        for (what, of, place) in [
-            ("first", (&row.first, &swim.first), 0),
-            ("full", (&row.full, &swim.full), 1),
-        ] {
-            let part = of.0.at(500).zip(of.1.at(500)).map(|(time, swim)| {
-                u128::from(time) * 10_000 * 10_000 / u128::from(swim) / u128::from(known[place])
-            });
-            add(
-                format!("{name}: {what} median / SWIM, % of the published"),
-                9_700,
-                10_300,
-                part,
-            );
+        for (what, times, known) in [("first", &row.first, first), ("full", &row.full, full)] {
+            let quantity = |rank| format!("{name}: {what} {rank}, % of the published");
+            let part = |rank: usize| Some(percent(times.at(QUANTILES[rank])?, known[rank]));
+            add(quantity("median"), 97, 103, part(0));
+            add(quantity("99 %"), 94, 106, part(1).filter(|_| row.is_whole));
         }
     }
-    let part = |name, of: fn(&Sample) -> u64| {
-        let (row, swim) = (
-            find(name)?.total(of, REPETITIONS, None)?,
-            swim(rows)?.total(of, REPETITIONS, None)?,
-        );
-        (row.milli * 10_000).checked_div(swim.milli)
-    };
+    for (row, swim, known) in tuned_rows(rows) {
+        for (what, ours, its, known) in [
+            ("first", &row.first, &swim.first, known[0]),
+            ("full", &row.full, &swim.full, known[1]),
+        ] {
+            let medians = ours.at(500).zip(its.at(500));
+            let part = medians.map(|(ours, its)| {
+                u128::from(ours) * 10_000 * 10_000 / u128::from(its) / u128::from(known)
+            });
+            let quantity = format!("{}: {what} median / SWIM, % of the published", row.row.name);
+            add(quantity, 97, 103, part);
+        }
+    }
+    let part = |name, of, concurrent| share(rows, find(rows, name)?, of, concurrent);
     for count in CONCURRENT {
-        let total = |name| find(name)?.total(FALSE_POSITIVES, REPETITIONS, Some(count));
-        let part = total("Lifeguard").zip(total("SWIM"));
-        let part = part.and_then(|(row, swim)| (row.milli * 10_000).checked_div(swim.milli));
-        add(
-            format!("FP: Lifeguard / SWIM at C={count}, %"),
-            0,
-            1_000,
-            part,
-        );
+        let part = part("Lifeguard", FALSE_POSITIVES, Some(count));
+        add(format!("FP: Lifeguard / SWIM at C={count}, %"), 0, 10, part);
     }
     if !rows.iter().all(|row| row.is_whole) {
         return bands;
     }
-    add(
-        "FP: LHA-Suspicion / SWIM, %".to_owned(),
-        200,
-        500,
-        part("LHA-Suspicion", FALSE_POSITIVES),
-    );
-    add(
-        "FP: Lifeguard / SWIM, %".to_owned(),
-        100,
-        400,
-        part("Lifeguard", FALSE_POSITIVES),
-    );
-    add(
-        "FP at healthy: Lifeguard / SWIM, %".to_owned(),
-        0,
-        500,
-        part("Lifeguard", AT_HEALTHY),
-    );
     for (name, of, what, low, high) in [
-        ("LHA-Probe", PACKETS, "packets", 9_700, 10_100),
-        ("LHA-Suspicion", PACKETS, "packets", 10_800, 11_800),
-        ("Buddy System", PACKETS, "packets", 9_900, 10_100),
-        ("Lifeguard", PACKETS, "packets", 10_800, 11_800),
-        ("LHA-Probe", BYTES, "bytes", 8_300, 9_300),
-        ("Lifeguard", BYTES, "bytes", 9_500, 10_200),
+        ("LHA-Suspicion", FALSE_POSITIVES, "FP", 2, 5),
+        ("Lifeguard", FALSE_POSITIVES, "FP", 1, 4),
+        ("Lifeguard", AT_HEALTHY, "FP at healthy", 0, 5),
+        ("LHA-Probe", PACKETS, "packets", 97, 101),
+        ("LHA-Suspicion", PACKETS, "packets", 108, 118),
+        ("Buddy System", PACKETS, "packets", 99, 101),
+        ("Lifeguard", PACKETS, "packets", 108, 118),
+        ("LHA-Probe", BYTES, "bytes", 83, 93),
+        ("Lifeguard", BYTES, "bytes", 95, 102),
     ] {
-        add(
-            format!("{what}: {name} / SWIM, %"),
-            low,
-            high,
-            part(name, of),
-        );
+        let part = part(name, of, None);
+        add(format!("{what}: {name} / SWIM, %"), low, high, part);
     }
-    let absolute = swim(rows).and_then(|row| row.total(FALSE_POSITIVES, REPETITIONS, None));
-    add(
-        "FP of SWIM over 4,320 runs".to_owned(),
-        20_000_000,
-        60_000_000,
-        absolute.map(|total| total.milli / 10),
-    );
+    let all = find(rows, "SWIM").and_then(|row| Some(total(row, FALSE_POSITIVES)?.milli / 10));
+    add("FP of SWIM over 4,320 runs".into(), 200_000, 600_000, all);
     bands
 }
 
 fn acceptance_table(rows: &[Figures]) -> String {
-    let mut table = Table::new(
-        "Acceptance (the bands of the reference)",
-        &["quantity", "band", "measured", ""],
-    );
+    let title = "Acceptance (the bands of the reference)";
+    let mut table = Table::new(title, "quantity | band | measured | ");
     for band in acceptance(rows) {
         let (low, high) = band.band;
         let range = format!("{} to {}", hundredths(low), hundredths(high));
         let word = if band.is_met() { "met" } else { "NOT MET" };
-        table.row([
-            band.quantity.clone(),
-            range,
-            band.measured.map_or_else(String::new, hundredths),
-            word.to_owned(),
-        ]);
+        let measured = or_dash(band.measured.map(hundredths));
+        table.row(&band.quantity, [range, measured, word.to_owned()]);
     }
     table.finish()
 }
 
-fn swim(rows: &[Figures]) -> Option<&Figures> {
-    rows.iter().find(|row| row.row.name == "SWIM")
+fn find<'a>(rows: &'a [Figures], name: &str) -> Option<&'a Figures> {
+    rows.iter().find(|row| row.row.name == name)
 }
 
-fn total(row: &Figures, of: fn(&Sample) -> u64) -> Option<String> {
-    let Figure { milli, off_milli } = row.total(of, REPETITIONS, None)?;
-    let off = if off_milli > 0 {
-        format!(" ±{}", thousands((off_milli + 500) / 1_000))
-    } else {
-        String::new()
-    };
-    Some(thousands((milli + 500) / 1_000) + &off)
+/// Returns a row's line of a published table. Returns `None` if the paper has no such row.
+fn known<T: Copy>(row: &Figures, paper: [T; 5]) -> Option<T> {
+    let place = ROWS.iter().position(|other| other.name == row.row.name)?;
+    paper.get(place).copied()
 }
 
-fn share(row: &Figures, swim: Option<&Figures>, of: fn(&Sample) -> u64) -> Option<String> {
-    let (row, swim) = (
-        row.total(of, REPETITIONS, None)?,
-        swim?.total(of, REPETITIONS, None)?,
-    );
-    (swim.milli > 0).then(|| percent(row.milli, swim.milli))
+fn total(row: &Figures, of: Count) -> Option<Figure> {
+    row.total(of, REPETITIONS, None)
+}
+
+/// Returns a row's total in hundredths of a percent of SWIM's.
+fn share(rows: &[Figures], row: &Figures, of: Count, concurrent: Option<u32>) -> Option<u128> {
+    let total = |row: &Figures| row.total(of, REPETITIONS, concurrent);
+    (total(row)?.milli * 10_000).checked_div(total(find(rows, "SWIM")?)?.milli)
+}
+
+/// Formats two totals of a row in percent of SWIM's, each beside the published share.
+fn shares(rows: &[Figures], row: &Figures, of: [Count; 2], paper: [[u64; 2]; 5]) -> [String; 2] {
+    [0, 1].map(|column| {
+        let measured = share(rows, row, of[column], None);
+        let known = known(row, paper).map(|known| percent(known[column], paper[0][column]));
+        beside(measured.map(hundredths), known.map(hundredths))
+    })
+}
+
+fn with_interval(figure: Figure) -> String {
+    match figure.off_milli {
+        0 => rounded(figure.milli),
+        off => format!("{} ±{}", rounded(figure.milli), rounded(off)),
+    }
 }
 
 fn timed(times: &Times, permille: u64) -> Option<String> {
-    let ((low, high), time) = (times.interval(permille)?, times.at(permille)?);
-    Some(format!(
-        "{} [{}, {}]",
-        seconds(time),
-        seconds(low),
-        seconds(high)
-    ))
+    let (low, high) = times.interval(permille)?;
+    let [time, low, high] = [times.at(permille)?, low, high].map(seconds);
+    Some(format!("{time} [{low}, {high}]"))
 }
 
 fn beside(measured: Option<String>, known: Option<String>) -> String {
-    let known = known.map_or_else(String::new, |known| format!(" ({known})"));
-    measured.unwrap_or_else(|| "-".to_owned()) + &known
+    or_dash(measured) + &known.map_or_else(String::new, |known| format!(" ({known})"))
 }
 
-fn percent(part: u128, whole: u128) -> String {
-    hundredths((part * 10_000).checked_div(whole).unwrap_or_default())
+pub(super) fn or_dash(cell: Option<String>) -> String {
+    cell.unwrap_or_else(|| "-".to_owned())
 }
 
-pub(super) fn hundredths(number: u128) -> String {
+/// Returns `part / whole` in hundredths of a percent.
+fn percent(part: u64, whole: u64) -> u128 {
+    let share = (u128::from(part) * 10_000).checked_div(whole.into());
+    share.unwrap_or_default()
+}
+
+pub(super) fn hundredths(number: impl Into<u128>) -> String {
+    let number = number.into();
     format!("{}.{:02}", thousands(number / 100), number % 100)
 }
 
-fn seconds(millis: u64) -> String {
-    hundredths(u128::from(millis + 5) / 10)
+pub(super) fn seconds(millis: u64) -> String {
+    hundredths((millis + 5) / 10)
 }
 
-fn thousands(number: u128) -> String {
-    let digits = number.to_string();
-    let mut text = String::new();
-    for (place, digit) in digits.chars().enumerate() {
-        if place > 0 && (digits.len() - place).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
+/// Formats thousandths as a whole number.
+fn rounded(milli: u128) -> String {
+    thousands((milli + 500) / 1_000)
+}
+
+fn thousands(number: impl Into<u128>) -> String {
+    match number.into() {
+        small @ ..1_000 => small.to_string(),
+        large => format!("{},{:03}", thousands(large / 1_000), large % 1_000),
     }
-    text
 }
 
 /// A Markdown table with aligned columns.
@@ -472,15 +317,17 @@ pub(super) struct Table {
 }
 
 impl Table {
-    pub(super) fn new(title: &str, heads: &[&str]) -> Self {
+    /// Creates a table. Its headings are separated by ` | `, as in Markdown.
+    pub(super) fn new(title: &str, heads: &str) -> Self {
         Self {
             title: title.to_owned(),
-            rows: vec![heads.iter().map(|head| (*head).to_owned()).collect()],
+            rows: vec![heads.split(" | ").map(str::to_owned).collect()],
         }
     }
 
-    pub(super) fn row(&mut self, cells: impl IntoIterator<Item = String>) {
-        self.rows.push(cells.into_iter().collect());
+    pub(super) fn row(&mut self, name: impl ToString, cells: impl IntoIterator<Item = String>) {
+        let row = [name.to_string()].into_iter().chain(cells);
+        self.rows.push(row.collect());
     }
 
     /// Formats the table. Returns an empty string if there are no rows.
@@ -492,29 +339,15 @@ impl Table {
             let cells = self.rows.iter().filter_map(|row| row.get(place));
             cells.map(|cell| cell.chars().count()).max().unwrap_or(0)
         };
-        let mut text = format!("### {}\n\n", self.title);
-        for (number, row) in self.rows.iter().enumerate() {
-            for (place, cell) in row.iter().enumerate() {
-                let gap = " ".repeat(length(place) - cell.chars().count());
-                let _ = if place == 0 {
-                    write!(text, "| {cell}{gap} ")
-                } else {
-                    write!(text, "| {gap}{cell} ")
-                };
-            }
-            text.push_str("|\n");
-            if number == 0 {
-                for place in 0..row.len() {
-                    let dashes = "-".repeat(length(place));
-                    let _ = if place == 0 {
-                        write!(text, "|-{dashes}-")
-                    } else {
-                        write!(text, "|-{dashes}:")
-                    };
-                }
-                text.push_str("|\n");
-            }
-        }
-        text
+        // The first column is aligned to the left, the others to the right.
+        let line = |row: &Vec<String>| {
+            let cells = (1..row.len()).map(|place| format!("{:>1$}", row[place], length(place)));
+            format!("| {:<2$} | {} |\n", row[0], join(cells, " | "), length(0))
+        };
+        let dashes = |place| "-".repeat(length(place) + 1);
+        let right = join((1..self.rows[0].len()).map(dashes), ":|");
+        let mut lines: Vec<String> = self.rows.iter().map(line).collect();
+        lines.insert(1, format!("|{}-|{right}:|\n", dashes(0)));
+        format!("### {}\n\n{}", self.title, lines.concat())
     }
 }

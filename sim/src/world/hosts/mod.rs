@@ -222,6 +222,12 @@ impl<'a> Hosts<'a> {
         self.list.len()
     }
 
+    /// Returns the hosts on which a process runs or is frozen.
+    pub(crate) fn started(&self) -> Vec<HostId> {
+        let hosts = self.scenario.hosts();
+        hosts.filter(|host| self[*host].node.is_some()).collect()
+    }
+
     /// Returns all running nodes.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = &Node> + Clone {
         self.list.iter().filter_map(Host::node)

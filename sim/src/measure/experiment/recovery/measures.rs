@@ -8,13 +8,11 @@ use villein_core::event::{MemberEventKind, Status};
 use villein_core::types::{JoinTarget, Name};
 
 use crate::draw::{Draw, Purpose};
-use crate::scenario::addr;
-use crate::scenario::{HostId, Scenario};
+use crate::scenario::{HostId, Scenario, addr};
+use crate::units::{MILLISECOND, SECOND};
 use crate::world::hosts::Down;
 use crate::world::{Meter, World};
 
-const MILLISECOND: u64 = 1_000_000;
-const SECOND: u64 = 1_000 * MILLISECOND;
 /// Time between the forming of the cluster and the failure.
 const SETTLE: u64 = 15 * SECOND;
 /// Time for which false reports are counted after a disturbance has ended.
@@ -36,6 +34,16 @@ pub(super) struct Sample {
     pub(super) counts: Vec<u64>,
 }
 
+impl Sample {
+    fn new(times_ms: &[Option<u64>], counts: &[u64]) -> Self {
+        let (times_ms, counts) = (times_ms.to_vec(), counts.to_vec());
+        Self { times_ms, counts }
+    }
+}
+
+/// Causes a failure and measures its effects.
+pub(super) type Measure = fn(&mut Cluster<'_>) -> Sample;
+
 /// A settled cluster, and one member of it that the failure may hit.
 pub(super) struct Cluster<'a> {
     world: World<'a>,
@@ -48,27 +56,18 @@ pub(super) struct Cluster<'a> {
 }
 
 /// Runs one measurement on a cluster of its own.
-pub(super) fn play(
-    nodes: u32,
-    mixed: bool,
-    seed: u64,
-    measure: fn(&mut Cluster<'_>) -> Sample,
-) -> Sample {
+pub(super) fn play(nodes: u32, mixed: bool, seed: u64, measure: Measure) -> Sample {
     let mut draw = Draw::new(seed, Purpose::RandomScenario);
     let members: Vec<HostId> = (0..nodes).map(HostId).collect();
-    let victim = members[draw.index(members.len())];
+    let victim = draw.one_of(&members);
     let scenario = scenario(nodes, mixed, victim);
     // The failure must not always hit the same point of the probe interval.
     let world = World::settled(&scenario, seed, SETTLE + draw.below(SECOND));
-    let names = members
-        .iter()
-        .map(|&host| (Name::from(scenario.name(host)), host))
-        .collect();
     measure(&mut Cluster {
         world,
         draw,
         members,
-        names,
+        names: scenario.places(),
         victim,
         spare: HostId(nodes),
     })
@@ -94,26 +93,22 @@ fn scenario(nodes: u32, mixed: bool, victim: HostId) -> Scenario {
             host + 1
         );
     }
-    Scenario::parse("experiment", &text).unwrap_or_else(|error| panic!("{error}"))
+    Scenario::generated(&text)
 }
 
 impl Cluster<'_> {
     /// One member crashes.
     pub(super) fn kill(&mut self, down: Down) -> Sample {
-        let (begun, name) = (
-            self.world.now(),
-            self.world.hosts[self.victim].name().clone(),
-        );
+        let begun = self.world.now();
+        let name = self.world.hosts[self.victim].name().clone();
         self.world.stop(self.victim, down);
-        let all =
-            self.wait(|world| running(world).all(|node| node.status(&name) == Status::Failed));
+        let has_reported = |node: &Node| node.status(&name) == Status::Failed;
+        let all = self.wait(|world| world.hosts.nodes().all(has_reported));
         let first = self
             .reports(MemberEventKind::Failed)
             .find(|report| report.about == self.victim);
-        Sample {
-            times_ms: vec![first.map(|report| (report.at - begun) / MILLISECOND), all],
-            counts: vec![],
-        }
+        let first = first.map(|report| (report.at - begun) / MILLISECOND);
+        Sample::new(&[first, all], &[])
     }
 
     /// One member crashes and starts again on the same address after some milliseconds.
@@ -122,10 +117,7 @@ impl Cluster<'_> {
         self.pass(after_ms * MILLISECOND);
         self.start(self.victim);
         self.pass(AFTERMATH);
-        Sample {
-            times_ms: vec![],
-            counts: vec![self.failures(|_| true)],
-        }
+        Sample::new(&[], &[self.failures(|_| true)])
     }
 
     /// The cluster is cut into halves.
@@ -140,10 +132,8 @@ impl Cluster<'_> {
             .reports(MemberEventKind::Join)
             .find(|report| (report.by < half) != (report.about < half));
         let late = self.failures(|report| report.at < begun + AFTERMATH);
-        Sample {
-            times_ms: vec![first.map(|report| (report.at - begun) / MILLISECOND), all],
-            counts: vec![late],
-        }
+        let first = first.map(|report| (report.at - begun) / MILLISECOND);
+        Sample::new(&[first, all], &[late])
     }
 
     /// One member's host is lost, and another host takes its name a second later.
@@ -160,13 +150,10 @@ impl Cluster<'_> {
             })
         };
         let has_stopped = |world: &World<'_>| world.hosts[spare].node().is_none();
-        let all = self.wait(|world| has_stopped(world) || running(world).all(is_listed));
+        let all = self.wait(|world| has_stopped(world) || world.hosts.nodes().all(is_listed));
         // Nothing else ends a process here.
         let stopped = has_stopped(&self.world);
-        Sample {
-            times_ms: vec![all.filter(|_| !stopped)],
-            counts: vec![u64::from(stopped)],
-        }
+        Sample::new(&[all.filter(|_| !stopped)], &[u64::from(stopped)])
     }
 
     /// One member is cut off for some seconds.
@@ -177,10 +164,7 @@ impl Cluster<'_> {
         let about_it = self.failures(|report| report.about == victim);
         let by_it = self.failures(|report| report.by == victim);
         let others = self.failures(|report| report.about != victim && report.by != victim);
-        Sample {
-            times_ms: vec![],
-            counts: vec![about_it, by_it, others],
-        }
+        Sample::new(&[], &[about_it, by_it, others])
     }
 
     /// A fifth of the members is cut off together.
@@ -188,10 +172,8 @@ impl Cluster<'_> {
         let fifth = HostId(self.spare.0 / 5);
         self.partition(|host| host < fifth);
         self.pass(AFTERMATH);
-        Sample {
-            times_ms: vec![],
-            counts: vec![self.failures(|report| report.by >= fifth && report.about >= fifth)],
-        }
+        let within = self.failures(|report| report.by >= fifth && report.about >= fifth);
+        Sample::new(&[], &[within])
     }
 
     fn pass(&mut self, time: u64) {
@@ -200,14 +182,8 @@ impl Cluster<'_> {
 
     /// Starts a process with an empty disk that joins a random running member.
     fn start(&mut self, host: HostId) {
-        let hosts = &self.world.hosts;
-        let running: Vec<HostId> = self
-            .members
-            .iter()
-            .copied()
-            .filter(|host| hosts[*host].node().is_some())
-            .collect();
-        let target = addr(running[self.draw.index(running.len())]).to_string();
+        let running = self.world.hosts.started();
+        let target = addr(self.draw.one_of(&running)).to_string();
         self.world
             .restart(host, false, Some(&[JoinTarget::from(target.as_str())]));
     }
@@ -244,11 +220,8 @@ impl Cluster<'_> {
     fn reports(&self, wanted: MemberEventKind) -> impl Iterator<Item = Report> {
         let events = self.world.observer.meter().reports(wanted);
         events.filter_map(|(at, by, name)| {
-            Some(Report {
-                at,
-                by,
-                about: *self.names.get(name)?,
-            })
+            let about = *self.names.get(name)?;
+            Some(Report { at, by, about })
         })
     }
 
@@ -264,10 +237,6 @@ struct Report {
     at: u64,
     by: HostId,
     about: HostId,
-}
-
-fn running<'a>(world: &'a World<'_>) -> impl Iterator<Item = &'a Node> {
-    world.hosts.nodes()
 }
 
 #[cfg(test)]

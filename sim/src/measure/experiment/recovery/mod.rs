@@ -6,13 +6,14 @@ use std::fmt::Write as _;
 use std::sync::atomic::AtomicBool;
 
 use super::figures::Times;
-use super::tables::{Table, hundredths};
-use crate::workers::work;
+use super::tables::{Table, or_dash, seconds};
+use crate::units::join;
+use crate::workers::results;
 use crate::world::hosts::Down;
 
 mod measures;
 
-use measures::{Cluster, LIMIT_MS, Sample};
+use measures::{LIMIT_MS, Measure, Sample};
 
 /// The cluster sizes that are measured by default.
 pub const SIZES: [u32; 4] = [5, 25, 100, 500];
@@ -31,12 +32,8 @@ pub struct Part {
     counts: &'static [&'static str],
 }
 
-/// A variant of a failure.
-#[derive(Debug)]
-struct Case {
-    label: &'static str,
-    measure: fn(&mut Cluster<'_>) -> Sample,
-}
+/// A variant of a failure, with its label.
+type Case = (&'static str, Measure);
 
 /// All parts, in the order of their tables.
 pub static PARTS: [Part; 6] = [
@@ -45,14 +42,8 @@ pub static PARTS: [Part; 6] = [
         title: "Kill: time from a crash to its first report and until all other members have reported it",
         case_head: Some("connections"),
         cases: &[
-            Case {
-                label: "refused",
-                measure: |cluster| cluster.kill(Down::Process),
-            },
-            Case {
-                label: "time out",
-                measure: |cluster| cluster.kill(Down::Power),
-            },
+            ("refused", |cluster| cluster.kill(Down::Process)),
+            ("time out", |cluster| cluster.kill(Down::Power)),
         ],
         times: &["first", "all"],
         counts: &[],
@@ -62,18 +53,9 @@ pub static PARTS: [Part; 6] = [
         title: "Restart: failure reports when a process is killed and soon started again on the same address",
         case_head: Some("down for"),
         cases: &[
-            Case {
-                label: "0.5 s",
-                measure: |cluster| cluster.restart(500),
-            },
-            Case {
-                label: "1 s",
-                measure: |cluster| cluster.restart(1_000),
-            },
-            Case {
-                label: "2 s",
-                measure: |cluster| cluster.restart(2_000),
-            },
+            ("0.5 s", |cluster| cluster.restart(500)),
+            ("1 s", |cluster| cluster.restart(1_000)),
+            ("2 s", |cluster| cluster.restart(2_000)),
         ],
         times: &[],
         counts: &["reports (runs)"],
@@ -82,10 +64,7 @@ pub static PARTS: [Part; 6] = [
         name: "heal",
         title: "Heal: time from the end of a partition into halves (60-90 s) to the first contact and until all see all alive",
         case_head: None,
-        cases: &[Case {
-            label: "",
-            measure: |cluster| cluster.heal(),
-        }],
+        cases: &[("", |cluster| cluster.heal())],
         times: &["first", "all"],
         counts: &["false reports (runs)"],
     },
@@ -93,10 +72,7 @@ pub static PARTS: [Part; 6] = [
         name: "replace",
         title: "Replace: time from the start of a lost member on another host until all list it there",
         case_head: None,
-        cases: &[Case {
-            label: "",
-            measure: |cluster| cluster.replace(),
-        }],
+        cases: &[("", |cluster| cluster.replace())],
         times: &["all"],
         counts: &["shut down (runs)"],
     },
@@ -105,14 +81,8 @@ pub static PARTS: [Part; 6] = [
         title: "Blip: failure reports when one member is cut off for a short time",
         case_head: Some("cut off for"),
         cases: &[
-            Case {
-                label: "2 s",
-                measure: |cluster| cluster.blip(2),
-            },
-            Case {
-                label: "8 s",
-                measure: |cluster| cluster.blip(8),
-            },
+            ("2 s", |cluster| cluster.blip(2)),
+            ("8 s", |cluster| cluster.blip(8)),
         ],
         times: &[],
         counts: &[
@@ -125,30 +95,19 @@ pub static PARTS: [Part; 6] = [
         name: "minority",
         title: "Minority: false failure reports within the majority when a fifth of the members is cut off for 60-90 s",
         case_head: None,
-        cases: &[Case {
-            label: "",
-            measure: |cluster| cluster.minority(),
-        }],
+        cases: &[("", |cluster| cluster.minority())],
         times: &[],
         counts: &["reports (runs)"],
     },
 ];
 
 impl Part {
-    fn heads(&self) -> Vec<String> {
-        let times = self
-            .times
-            .iter()
-            .flat_map(|time| [format!("{time} median"), format!("{time} 99 %")]);
-        let texts = ["members"]
-            .into_iter()
-            .chain(self.case_head)
-            .chain(["runs"])
-            .map(str::to_owned);
-        texts
-            .chain(times)
-            .chain(self.counts.iter().map(|&count| count.to_owned()))
-            .collect()
+    fn heads(&self) -> String {
+        let mut heads = join(["members"].iter().chain(&self.case_head), " | ") + " | runs";
+        for time in self.times {
+            heads += &format!(" | {time} median | {time} 99 %");
+        }
+        join([&*heads].iter().chain(self.counts), " | ")
     }
 }
 
@@ -174,7 +133,7 @@ fn default_repetitions(nodes: u32) -> u64 {
 #[derive(Clone, Copy, Debug)]
 struct Row {
     part: &'static Part,
-    case: usize,
+    case: Case,
     nodes: u32,
 }
 
@@ -189,37 +148,25 @@ impl RecoveryPlan {
     }
 
     fn rows(&self) -> Vec<Row> {
-        let sizes = |part| self.nodes.iter().map(move |&nodes| (part, nodes));
-        let cases = |(part, nodes): (&'static Part, u32)| {
-            (0..part.cases.len()).map(move |case| Row { part, case, nodes })
-        };
-        self.parts
-            .iter()
-            .copied()
-            .flat_map(sizes)
-            .flat_map(cases)
-            .collect()
+        let mut rows = Vec::new();
+        for &part in &self.parts {
+            for &nodes in &self.nodes {
+                rows.extend(part.cases.iter().map(|&case| Row { part, case, nodes }));
+            }
+        }
+        rows
     }
 
     /// Every run, as a row's index and a seed. The first run of all rows comes first, so that an
     /// early end leaves figures for each row. A run's seed is its number within the row, so it does
     /// not depend on what else is measured.
     fn jobs(&self) -> Vec<(usize, u64)> {
-        let rows = self.rows();
-        let most = self
-            .nodes
-            .iter()
-            .map(|&nodes| self.repetitions(nodes))
-            .max()
-            .unwrap_or(0);
-        let round = |seed| {
-            let due = rows
-                .iter()
-                .enumerate()
-                .filter(move |(_, row)| seed <= self.repetitions(row.nodes));
-            due.map(move |(place, _)| (place, seed))
-        };
-        (1..=most).flat_map(round).collect()
+        let mut jobs = Vec::new();
+        for (place, row) in self.rows().iter().enumerate() {
+            jobs.extend((1..=self.repetitions(row.nodes)).map(|seed| (place, seed)));
+        }
+        jobs.sort_by_key(|&(_, seed)| seed);
+        jobs
     }
 
     /// The number of clusters that are simulated.
@@ -239,34 +186,18 @@ pub fn recovery(
     let rows = plan.rows();
     let mut samples: Vec<Vec<Sample>> = rows.iter().map(|_| Vec::new()).collect();
     let one = |(place, seed): (usize, u64)| {
-        let Row { part, case, nodes } = rows[place];
-        (
-            place,
-            measures::play(nodes, plan.mixed, seed, part.cases[case].measure),
-        )
+        let ((_, measure), nodes) = (rows[place].case, rows[place].nodes);
+        (place, measures::play(nodes, plan.mixed, seed, measure))
     };
-    let mut done = 0;
-    work(
-        plan.jobs().into_iter(),
-        threads,
-        stop,
-        one,
-        |(place, sample)| {
-            samples[place].push(sample);
-            done += 1;
-            each(done);
-        },
-    );
+    for (place, sample) in results(plan.jobs(), threads, stop, each, one) {
+        samples[place].push(sample);
+    }
     RecoveryFigures(rows.into_iter().zip(samples).collect())
 }
 
 /// The tables in Markdown, with a header that states the options.
 pub fn recovery_text(plan: &RecoveryPlan, figures: &RecoveryFigures) -> String {
-    let sizes: Vec<String> = plan
-        .nodes
-        .iter()
-        .map(|&nodes| format!("{nodes} ({} runs a row)", plan.repetitions(nodes)))
-        .collect();
+    let size = |&nodes| format!("{nodes} ({} runs a row)", plan.repetitions(nodes));
     let members = if plan.mixed {
         "every second member behaves like a HashiCorp agent (`--mixed`)"
     } else {
@@ -275,21 +206,15 @@ pub fn recovery_text(plan: &RecoveryPlan, figures: &RecoveryFigures) -> String {
     let mut text = format!(
         "Cluster sizes: {}; {members}. Profile lan, links of 0.2-2 ms without loss, seeds from 1.\nTimes are in seconds; \
          \"> {}\" means not within that time. Counts are totals, with the number of affected runs in brackets.\n\n",
-        sizes.join(", "),
+        join(plan.nodes.iter().map(size), ", "),
         LIMIT_MS / 1_000,
     );
     for part in &plan.parts {
-        let rows = figures
-            .0
-            .iter()
-            .filter(|(row, samples)| row.part.name == part.name && !samples.is_empty());
-        let heads = part.heads();
-        let mut table = Table::new(
-            part.title,
-            &heads.iter().map(String::as_str).collect::<Vec<_>>(),
-        );
-        for (row, samples) in rows {
-            table.row(cells(row, samples));
+        let mut table = Table::new(part.title, &part.heads());
+        for (row, samples) in &figures.0 {
+            if row.part.name == part.name && !samples.is_empty() {
+                table.row(row.nodes, cells(row, samples));
+            }
         }
         let _ = writeln!(text, "{}", table.finish());
     }
@@ -297,38 +222,22 @@ pub fn recovery_text(plan: &RecoveryPlan, figures: &RecoveryFigures) -> String {
 }
 
 fn cells(row: &Row, samples: &[Sample]) -> Vec<String> {
-    let mut cells = vec![row.nodes.to_string()];
-    cells.extend(
-        row.part
-            .case_head
-            .map(|_| row.part.cases[row.case].label.to_owned()),
-    );
+    let (label, _) = row.case;
+    let mut cells = Vec::from_iter(row.part.case_head.map(|_| label.to_owned()));
     cells.push(samples.len().to_string());
     for place in 0..row.part.times.len() {
         // A run that did not finish ranks behind all others.
-        let times = Times::new(
-            samples
-                .iter()
-                .map(|sample| sample.times_ms[place].unwrap_or(u64::MAX))
-                .collect(),
-        );
-        cells.extend([500, 990].map(|permille| seconds(times.at(permille))));
+        let time = |sample: &Sample| sample.times_ms[place].unwrap_or(u64::MAX);
+        let times = Times::new(samples.iter().map(time).collect());
+        cells.extend([500, 990].map(|permille| match times.at(permille) {
+            Some(u64::MAX) => format!("> {}", LIMIT_MS / 1_000),
+            millis => or_dash(millis.map(seconds)),
+        }));
     }
     for place in 0..row.part.counts.len() {
         let counts = || samples.iter().map(|sample| sample.counts[place]);
-        cells.push(format!(
-            "{} ({})",
-            counts().sum::<u64>(),
-            counts().filter(|count| *count > 0).count()
-        ));
+        let runs = counts().filter(|count| *count > 0).count();
+        cells.push(format!("{} ({runs})", counts().sum::<u64>()));
     }
     cells
-}
-
-fn seconds(millis: Option<u64>) -> String {
-    match millis {
-        None => "-".to_owned(),
-        Some(u64::MAX) => format!("> {}", LIMIT_MS / 1_000),
-        Some(millis) => hundredths(u128::from(millis + 5) / 10),
-    }
 }
