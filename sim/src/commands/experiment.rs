@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::builder::PossibleValuesParser;
 
@@ -98,22 +98,11 @@ struct Swim {
 
 impl Swim {
     fn execute(self) -> Result<ExitCode, String> {
-        let (plan, stop) = (
-            SwimPlan {
-                repetitions: self.repetitions,
-            },
-            super::interrupted(),
-        );
-        let progress = Progress::new(plan.runs(), "clusters");
-        let figures = swim(plan, super::threads(self.jobs), &stop, &|done| {
-            progress.reach(done)
-        });
-        progress.finish();
-        super::print(&swim_text(plan, &figures));
-        if stop.load(Ordering::Relaxed) {
-            eprintln!("interrupted: the tables contain the clusters so far");
-        }
-        Ok(ExitCode::SUCCESS)
+        let repetitions = self.repetitions;
+        let (plan, threads) = (SwimPlan { repetitions }, super::threads(self.jobs));
+        Ok(print_tables(plan.runs(), "clusters", |stop, each| {
+            swim_text(plan, &swim(plan, threads, stop, each))
+        }))
     }
 }
 
@@ -156,110 +145,85 @@ impl Recovery {
             repetitions: self.repetitions,
             mixed: self.mixed,
         };
-        let stop = super::interrupted();
-        let progress = Progress::new(plan.runs(), "runs");
-        let figures = recovery(&plan, super::threads(self.jobs), &stop, &|done| {
-            progress.reach(done)
-        });
-        progress.finish();
-        super::print(&recovery_text(&plan, &figures));
-        if stop.load(Ordering::Relaxed) {
-            eprintln!("interrupted: the tables contain the runs so far");
-        }
-        Ok(ExitCode::SUCCESS)
+        let threads = super::threads(self.jobs);
+        Ok(print_tables(plan.runs(), "runs", |stop, each| {
+            recovery_text(&plan, &recovery(&plan, threads, stop, each))
+        }))
     }
+}
+
+/// Prints the tables of a measurement that shows its progress and that Ctrl-C can end early.
+fn print_tables(
+    runs: u64,
+    what: &'static str,
+    measure: impl FnOnce(&AtomicBool, &(dyn Fn(u64) + Sync)) -> String,
+) -> ExitCode {
+    let (stop, progress) = (super::interrupted(), Progress::new(runs, what));
+    let tables = measure(&stop, &|done| progress.reach(done));
+    progress.finish();
+    super::print(&tables);
+    if stop.load(Ordering::Relaxed) {
+        eprintln!("interrupted: the tables contain the {what} so far");
+    }
+    ExitCode::SUCCESS
 }
 
 impl Lifeguard {
     fn execute(self) -> Result<ExitCode, String> {
-        let rows = self.rows()?;
-        let plan = if self.quick {
+        let mut plan = Plan::whole(self.repetitions.clone(), self.rows()?, self.model);
+        if self.quick {
             let quick = Plan::quick();
-            let rows = if self.rows.is_empty() {
-                quick.rows
-            } else {
-                rows
-            };
-            Plan {
-                repetitions: self.repetitions.clone(),
-                rows,
-                model: self.model,
-                ..quick
+            plan.concurrent = quick.concurrent;
+            plan.durations_ms = quick.durations_ms;
+            plan.intervals_ms = quick.intervals_ms;
+            if self.rows.is_empty() {
+                plan.rows = quick.rows;
             }
-        } else {
-            Plan::whole(self.repetitions.clone(), rows, self.model)
-        };
-        let default = (!self.quick || self.tables).then(|| PathBuf::from("lifeguard.jsonl"));
-        let (mut book, name) = match self.out.clone().or(default) {
-            None => (ResultStore::in_memory(), "memory".to_owned()),
-            Some(path) if self.tables && !path.exists() => {
-                (ResultStore::in_memory(), path.display().to_string())
-            }
-            Some(path) => {
-                let name = path.display().to_string();
-                (
-                    ResultStore::open(&path).map_err(|error| format!("{name}: {error}"))?,
-                    name,
-                )
-            }
+        }
+        let default = (!self.quick || self.tables).then(|| Path::new("lifeguard.jsonl"));
+        let path = self.out.as_deref().or(default);
+        let name = path.map_or_else(|| "memory".into(), Path::to_string_lossy);
+        let failed = |error| format!("{name}: {error}");
+        let mut book = match path.filter(|path| !self.tables || path.exists()) {
+            Some(path) => ResultStore::open(path).map_err(failed)?,
+            None => ResultStore::in_memory(),
         };
         if !self.tables {
-            self.play(&plan, &mut book)
-                .map_err(|error| format!("{name}: {error}"))?;
+            self.play(&plan, &mut book).map_err(failed)?;
         }
-        let rows: Vec<Figures> = plan
-            .rows
-            .iter()
-            .map(|&row| Figures::gather(&book, &plan, row))
-            .collect();
+        let gather = |&row| Figures::gather(&book, &plan, row);
+        let rows: Vec<Figures> = plan.rows.iter().map(gather).collect();
+        let model = self.model.name();
         if rows
             .iter()
             .all(|row| row.interval_runs + row.threshold_runs == 0)
         {
-            let names: Vec<&str> = rows.iter().map(|row| row.row.name).collect();
-            let Plan {
-                repetitions: Range { start, end },
-                model,
-                ..
-            } = plan;
-            let (names, model) = (names.join("; "), model.name());
+            let names = Vec::from_iter(plan.rows.iter().map(|row| row.name)).join("; ");
+            let Range { start, end } = self.repetitions;
             return Err(format!(
                 "nothing was measured: {name} has no run of {names} with --repetitions {start}..{end} --model {model}"
             ));
         }
-        super::print(&format!(
-            "model of the anomaly: {}\n\n{}",
-            plan.model.name(),
-            text(&rows)
-        ));
+        super::print(&format!("model of the anomaly: {model}\n\n{}", text(&rows)));
         let bands = acceptance(&rows);
         if bands.is_empty() {
             eprintln!("no results were checked: the reference has no range for these runs");
         }
-        Ok(if bands.iter().all(Band::is_met) {
-            ExitCode::SUCCESS
-        } else {
-            ExitCode::FAILURE
-        })
+        Ok(super::exit_code(bands.iter().all(Band::is_met)))
     }
 
     fn rows(&self) -> Result<Vec<Row>, String> {
-        if let Some(unknown) = self
-            .rows
-            .iter()
-            .find(|name| !ROWS.iter().any(|row| row.name.starts_with(name.as_str())))
-        {
-            let known = ROWS.map(|row| row.name);
-            return Err(format!(
-                "unknown row \"{unknown}\": expected one of {}",
-                known.join("; ")
-            ));
+        let known = ROWS.map(|row| row.name);
+        for name in &self.rows {
+            if !known.iter().any(|row| row.starts_with(name)) {
+                let known = known.join("; ");
+                return Err(format!("unknown row \"{name}\": expected one of {known}"));
+            }
         }
         // A complete name selects only that row, because "Lifeguard" is also the beginning of other
         // names.
-        let is_whole = |name: &str| ROWS.iter().any(|row| row.name == name);
         let is_meant = |row: &Row, name: &str| {
-            row.name == name || (!is_whole(name) && row.name.starts_with(name))
+            row.name == name || (!known.contains(&name) && row.name.starts_with(name))
         };
         let wanted =
             |row: &Row| self.rows.is_empty() || self.rows.iter().any(|name| is_meant(row, name));

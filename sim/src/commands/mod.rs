@@ -2,6 +2,7 @@
 
 use std::io::Write as _;
 use std::ops::Range;
+use std::process::ExitCode;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -41,4 +42,9 @@ fn range<T: FromStr + PartialOrd>(text: &str, example: &str) -> Result<Range<T>,
 /// Writes to stdout. Errors are ignored, because a reader may close the pipe early.
 fn print(text: &str) {
     let _ = std::io::stdout().write_all(text.as_bytes());
+}
+
+/// Returns the exit code 0 if everything has passed, and 1 otherwise.
+fn exit_code(passed: bool) -> ExitCode {
+    ExitCode::from(u8::from(!passed))
 }

@@ -1,8 +1,7 @@
 //! Progress of long commands: a bar on a terminal, otherwise a line from time to time.
 
-use std::io::IsTerminal as _;
 use std::sync::Mutex;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressStyle};
 
@@ -14,33 +13,22 @@ pub(crate) struct Progress {
     bar: ProgressBar,
     length: u64,
     what: &'static str,
-    begun: Instant,
-    told: Mutex<Instant>,
+    /// Time of the last progress line, since the command began.
+    told: Mutex<Duration>,
 }
 
 impl Progress {
     /// Creates a display for `length` items. `what` is their name in the plural.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the time that a person waits, not the simulated one"
-    )]
     pub(crate) fn new(length: u64, what: &'static str) -> Self {
-        let bar = if std::io::stderr().is_terminal() {
-            let style = ProgressStyle::with_template(&format!(
-                "{{bar:40}} {{pos}}/{{len}} {what}, {{eta}} to go"
-            ));
-            ProgressBar::new(length)
-                .with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
-        } else {
-            ProgressBar::hidden()
-        };
-        let begun = Instant::now();
+        let template = format!("{{bar:40}} {{pos}}/{{len}} {what}, {{eta}} to go");
+        let style = ProgressStyle::with_template(&template).expect("the template is valid");
+        // indicatif hides the bar if stderr is not a terminal.
+        let bar = ProgressBar::new(length).with_style(style);
         Self {
             bar,
             length,
             what,
-            begun,
-            told: Mutex::new(begun),
+            told: Mutex::default(),
         }
     }
 
@@ -48,7 +36,7 @@ impl Progress {
     pub(crate) fn reach(&self, done: u64) {
         self.bar.set_position(done);
         let mut told = self.told.lock().expect("no thread panics while it tells");
-        let silent = told.elapsed();
+        let silent = self.elapsed() - *told;
         if self.bar.is_hidden() && silent >= LINE_EVERY {
             *told += silent;
             eprintln!("{done} of {} {}", self.length, self.what);
@@ -62,7 +50,7 @@ impl Progress {
 
     /// Returns the time since the command began.
     pub(crate) fn elapsed(&self) -> Duration {
-        self.begun.elapsed()
+        self.bar.elapsed()
     }
 
     /// Removes the bar.

@@ -1,7 +1,6 @@
 //! `sim replay`.
 
 use std::cell::Cell;
-use std::fmt::Write as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -49,10 +48,8 @@ impl Replay {
             set: self.set.clone(),
         };
         let segments = segments(&self.paths).map_err(|error| error.to_string())?;
-        let (progress, done) = (
-            Progress::new(segments.len() as u64, "segments"),
-            Cell::new(0),
-        );
+        let progress = Progress::new(segments.len() as u64, "segments");
+        let done = Cell::new(0);
         let runs = replay(&plan, &segments, &|_| {
             done.set(done.get() + 1);
             progress.reach(done.get());
@@ -68,67 +65,41 @@ impl Replay {
                 Format::Json => self.json(run),
             });
         }
-        Ok(ExitCode::from(
-            runs.iter()
-                .map(|run| exit_code(&run.end))
-                .max()
-                .unwrap_or_default(),
-        ))
+        let worst = runs.iter().map(|run| exit_code(&run.end)).max();
+        Ok(ExitCode::from(worst.unwrap_or_default()))
     }
 
     fn text(&self, run: &Run) -> String {
-        let mut text = String::new();
-        let _ = writeln!(
-            text,
-            "node      {}, recorded by villein {}",
-            run.name, run.build
-        );
-        let _ = writeln!(text, "started   {} (Unix time)", Seconds(run.started));
+        let Run { name, build, .. } = run;
+        let mut text = format!("node      {name}, recorded by villein {build}\n");
+        text += &format!("started   {} (Unix time)\n", Seconds(run.started));
         for (path, inputs) in &run.segments {
-            let _ = writeln!(text, "segment   {}: {inputs} inputs", path.display());
+            text += &format!("segment   {}: {inputs} inputs\n", path.display());
         }
-        let _ = writeln!(
-            text,
-            "replayed  {} inputs over {}",
-            run.inputs(),
-            Seconds(span(run))
-        );
-        if self.prints(run) {
-            text.push_str(&state(run.changed.as_ref().unwrap_or(&run.node)));
-        }
+        let span = Seconds(span(run));
+        text += &format!("replayed  {} inputs over {span}\n", run.inputs());
+        text.extend(self.shown(run).map(state));
         if !self.set.is_empty() {
-            let _ = writeln!(text, "what if   {}", self.set.join(", "));
             let (before, after) = run.events;
-            let _ = writeln!(
-                text,
-                "events    {before} member events as recorded, {after} with the change"
-            );
+            text += &format!("what if   {}\n", self.set.join(", "));
+            text +=
+                &format!("events    {before} member events as recorded, {after} with the change\n");
             match &run.first {
-                None => text.push_str("          all outputs are equal\n"),
-                Some(first) => {
-                    text.push_str(&parting(run, first, &["as recorded", "with the change"]))
-                }
+                None => text += "          all outputs are equal\n",
+                Some(first) => text += &parting(run, first, &["as recorded", "with the change"]),
             }
         }
-        let _ = writeln!(text, "digest    {}", run.digest());
         let verdict = match &run.end {
             End::Equal => "replays exactly".to_owned(),
             End::Cut => "replays exactly, up to where the recording was cut off".to_owned(),
-            End::Differs(difference) => {
-                text.push_str(&parting(run, difference, &["replayed"]));
-                "DIFFERS from what was recorded".to_owned()
-            }
-            End::Panicked(difference) => {
-                text.push_str(&parting(run, difference, &[]));
-                "the core PANICKED at this input".to_owned()
-            }
-            End::ChangedPanicked(difference) => {
-                text.push_str(&parting(run, difference, &[]));
-                "the core PANICKED at this input under the changed configuration".to_owned()
+            End::Differs(at) => parting(run, at, &["replayed"]) + "DIFFERS from what was recorded",
+            End::Panicked(at) => parting(run, at, &[]) + "the core PANICKED at this input",
+            End::ChangedPanicked(at) => {
+                parting(run, at, &[])
+                    + "the core PANICKED at this input under the changed configuration"
             }
         };
-        let _ = writeln!(text, "{verdict}\n");
-        text
+        format!("{text}digest    {}\n{verdict}\n\n", run.digest())
     }
 
     fn json(&self, run: &Run) -> String {
@@ -140,14 +111,11 @@ impl Replay {
             "inputs": run.inputs(),
             "span_ns": span(run),
         })];
-        lines.extend(
-            run.segments.iter().map(
-                |(path, inputs)| json!({ "kind": "segment", "path": path.display().to_string(), "inputs": inputs }),
-            ),
-        );
-        if self.prints(run) {
-            lines.extend(members(run.changed.as_ref().unwrap_or(&run.node)));
+        for (path, inputs) in &run.segments {
+            let path = path.to_string_lossy();
+            lines.push(json!({ "kind": "segment", "path": path, "inputs": inputs }));
         }
+        lines.extend(self.shown(run).into_iter().flat_map(members));
         if !self.set.is_empty() {
             lines.push(json!({ "kind": "what-if", "set": self.set, "events": [run.events.0, run.events.1] }));
             lines.extend(run.first.as_ref().map(|first| difference(run, first)));
@@ -167,10 +135,10 @@ impl Replay {
         lines.iter().map(|line| format!("{line}\n")).collect()
     }
 
-    /// Returns `true` if the node's state is shown. After a panic it may be inconsistent, so it is
-    /// not.
-    const fn prints(&self, run: &Run) -> bool {
-        self.print && !matches!(run.end, End::Panicked(_) | End::ChangedPanicked(_))
+    /// Returns the node whose state is shown. After a panic it may be inconsistent, so it is not.
+    fn shown<'a>(&self, run: &'a Run) -> Option<&'a Node> {
+        let panicked = matches!(run.end, End::Panicked(_) | End::ChangedPanicked(_));
+        (self.print && !panicked).then(|| run.changed.as_ref().unwrap_or(&run.node))
     }
 }
 
@@ -194,42 +162,27 @@ fn since(run: &Run, difference: &Difference) -> u64 {
 }
 
 fn parting(run: &Run, difference: &Difference, names: &[&str]) -> String {
-    let Difference {
-        path,
-        input,
-        stimulus,
-        outputs,
-        ..
-    } = difference;
+    let (input, path) = (difference.input, difference.path.display());
     let at = Seconds(since(run, difference));
-    let mut text = format!(
-        "differs   at {at}, input {input} of {}\n  input: {}\n",
-        path.display(),
-        short(stimulus)
-    );
+    let mut text = format!("differs   at {at}, input {input} of {path}\n");
+    text += &format!("  input: {}\n", short(&difference.stimulus));
     if let Some([recorded, now]) = difference.hashes {
-        let _ = writeln!(
-            text,
-            "  recorded: hash {recorded:016x}\n  now: hash {now:016x}"
-        );
+        text += &format!("  recorded: hash {recorded:016x}\n  now: hash {now:016x}\n");
     }
-    for (name, outputs) in names.iter().zip(outputs) {
-        let _ = writeln!(text, "  {name}: {} outputs", outputs.len());
+    for (name, outputs) in names.iter().zip(&difference.outputs) {
+        text += &format!("  {name}: {} outputs\n", outputs.len());
         for output in outputs.iter().take(OUTPUTS_MAX) {
-            let _ = writeln!(text, "    {}", short(output));
+            text += &format!("    {}\n", short(output));
         }
     }
     text
 }
 
 fn short(text: &str) -> String {
-    if text.chars().count() <= OUTPUT_CHARS_MAX {
-        return text.to_owned();
+    match text.char_indices().nth(OUTPUT_CHARS_MAX) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
     }
-    text.chars()
-        .take(OUTPUT_CHARS_MAX)
-        .chain("…".chars())
-        .collect()
 }
 
 fn difference(run: &Run, difference: &Difference) -> Value {
@@ -258,39 +211,26 @@ fn state(node: &Node) -> String {
         stats.health_score,
         node.keys().len()
     );
-    let rows: Vec<[String; 5]> = node
-        .members()
-        .into_iter()
-        .map(|member| {
-            // Peers choose names and tags, which must not command the terminal.
-            let text =
-                |bytes: &[u8]| String::from_utf8_lossy(bytes).replace(char::is_control, "\u{fffd}");
-            let tags = member.info.tags();
-            let tags = tags
-                .iter()
-                .map(|(key, value)| format!("{}={}", text(key), text(value)));
-            [
-                text(member.info.name.as_bytes()),
-                member.info.status.to_string(),
-                member.incarnation.0.to_string(),
-                member.info.addr.to_string(),
-                tags.collect::<Vec<_>>().join(","),
-            ]
-        })
-        .collect();
-    let width = |column: usize| {
-        rows.iter()
-            .map(|row| row[column].chars().count())
-            .max()
-            .unwrap_or(0)
-    };
+    // Peers choose names and tags, which must not command the terminal.
+    let safe = |bytes: &[u8]| String::from_utf8_lossy(bytes).replace(char::is_control, "\u{fffd}");
+    let (mut rows, mut widths) = (Vec::new(), [0; 5]);
+    for member in node.members() {
+        let tags = member.info.tags().into_iter();
+        let tags = tags.map(|(key, value)| format!("{}={}", safe(&key), safe(&value)));
+        let row = [
+            safe(member.info.name.as_bytes()),
+            member.info.status.to_string(),
+            member.incarnation.0.to_string(),
+            member.info.addr.to_string(),
+            tags.collect::<Vec<_>>().join(","),
+        ];
+        widths = std::array::from_fn(|column| row[column].chars().count().max(widths[column]));
+        rows.push(row);
+    }
     for row in &rows {
-        let cells: Vec<String> = row
-            .iter()
-            .enumerate()
-            .map(|(column, cell)| format!("{cell:<0$}", width(column)))
-            .collect();
-        let _ = writeln!(text, "member    {}", cells.join("  ").trim_end());
+        let cell = |(cell, width)| format!("{cell:<width$}  ");
+        let cells: String = row.iter().zip(widths).map(cell).collect();
+        text += &format!("member    {}\n", cells.trim_end());
     }
     text
 }

@@ -46,14 +46,8 @@ impl Run {
         // Only the records are used after a panic.
         let played = catch_unwind(AssertUnwindSafe(|| {
             let entries = json.as_mut().map(JsonReport::sink);
-            play(
-                &scenario,
-                seed,
-                Records {
-                    history: history.as_mut(),
-                    entries,
-                },
-            )
+            let history = history.as_mut();
+            play(&scenario, seed, Records { history, entries })
         }));
         let code = match &played {
             Ok(outcome) => {

@@ -1,6 +1,5 @@
 //! `sim shrink`.
 
-use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -29,11 +28,7 @@ impl Shrink {
         let file = self.file.display().to_string();
         let text = std::fs::read_to_string(&self.file)
             .map_err(|error| format!("{file}: cannot be read: {error}"))?;
-        let bar = if std::io::stderr().is_terminal() {
-            ProgressBar::new_spinner()
-        } else {
-            ProgressBar::hidden()
-        };
+        let bar = ProgressBar::new_spinner();
         let shrunk = shrink(&file, &text, self.seed, &|plays, steps, nodes| {
             bar.set_message(format!("{plays} plays: {steps} steps, {nodes} nodes"));
             bar.tick();

@@ -80,13 +80,8 @@ impl Sweep {
                 progress.print(&format!("seed {} failed: {failure}", played.seed));
             }
             progress.reach(known.played);
-            if self.fail_fast && played.failure.is_some() {
-                stop.store(true, Ordering::Relaxed);
-            }
-            if self
-                .time_limit
-                .is_some_and(|limit| progress.elapsed() >= limit)
-            {
+            let is_late = |limit| progress.elapsed() >= limit;
+            if self.fail_fast && played.failure.is_some() || self.time_limit.is_some_and(is_late) {
                 stop.store(true, Ordering::Relaxed);
             }
         });
@@ -100,52 +95,33 @@ impl Sweep {
             ));
         }
         self.report(&tally, progress.elapsed());
-        Ok(if tally.failed.is_empty() {
-            ExitCode::SUCCESS
-        } else {
-            ExitCode::FAILURE
-        })
+        Ok(super::exit_code(tally.failed.is_empty()))
     }
 
     fn report(&self, tally: &Tally, took: Duration) {
         if self.format == Format::Json {
             return super::print(&format!("{}\n", tally.json()));
         }
-        let mut text = format!(
-            "seeds     {} played, {} failed\n",
-            tally.played,
-            tally.failed.len()
-        );
-        text.push_str(&format!("faults    {}\n", tally.faults.line()));
-        let kinds: Vec<String> = tally
-            .kinds
-            .iter()
-            .map(|(kind, count)| format!("{kind} {count}"))
-            .collect();
-        text.push_str(&format!("scenarios {}\n", kinds.join(", ")));
-        let simulated = tally.simulated_ns / 1_000_000_000;
-        text.push_str(&format!(
-            "simulated {simulated} s, {} inputs, in {} s\n",
-            tally.inputs,
-            took.as_secs()
-        ));
+        let (played, failed, inputs) = (tally.played, tally.failed.len(), tally.inputs);
+        let kind = |(kind, count)| format!("{kind} {count}");
+        let kinds: Vec<String> = tally.kinds.iter().map(kind).collect();
+        let (simulated, took) = (tally.simulated_ns / 1_000_000_000, took.as_secs());
+        let mut text = format!("seeds     {played} played, {failed} failed\n");
+        text += &format!("faults    {}\n", tally.faults.line());
+        text += &format!("scenarios {}\n", kinds.join(", "));
+        text += &format!("simulated {simulated} s, {inputs} inputs, in {took} s\n");
         for (seed, failure) in &tally.failed {
-            let file = self.out.join(format!("seed-{seed}.toml"));
-            text.push_str(&format!(
-                "seed {seed}: {failure}\n  sim run {0}\n  sim shrink {0}\n",
-                file.display()
-            ));
+            let path = self.out.join(format!("seed-{seed}.toml"));
+            let file = path.display();
+            text += &format!("seed {seed}: {failure}\n  sim run {file}\n  sim shrink {file}\n");
         }
         if let Some(next) = tally.next {
-            let shard = if self.shard == (0, 1) {
-                String::new()
-            } else {
-                format!(" --shard {}/{}", self.shard.0, self.shard.1)
+            let shard = match self.shard {
+                (0, 1) => String::new(),
+                (part, parts) => format!(" --shard {part}/{parts}"),
             };
-            text.push_str(&format!(
-                "interrupted; to continue: sim sweep --seeds {next}..{}{shard}\n",
-                self.seeds.end
-            ));
+            let end = self.seeds.end;
+            text += &format!("interrupted; to continue: sim sweep --seeds {next}..{end}{shard}\n");
         }
         super::print(&text);
     }

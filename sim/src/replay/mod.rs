@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use villein_core::event::Event;
-use villein_core::record::{EXTENSION, Entry, Head, OutputHash, Problem, Reader, RecordError};
+use villein_core::record::{EXTENSION, Entry, Head, OutputHash, Problem, Reader};
 use villein_core::{Config, Input, Node, Output, Time};
 
 use crate::record::trace::Digest;
@@ -87,6 +87,20 @@ pub struct Difference {
     pub hashes: Option<[u64; 2]>,
 }
 
+impl Difference {
+    /// Returns a difference that comes before the first input of a segment.
+    fn at_start(path: &Path, at: Time, stimulus: &str) -> Self {
+        Self {
+            path: path.to_owned(),
+            input: 0,
+            at,
+            stimulus: stimulus.to_owned(),
+            outputs: Default::default(),
+            hashes: None,
+        }
+    }
+}
+
 /// Result of a replay.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
@@ -153,23 +167,21 @@ pub fn replay(
     for path in segments {
         let bytes = std::fs::read(path).map_err(|error| refused(path, error))?;
         let opened = match Reader::open(&bytes) {
-            Err(RecordError {
-                problem: problem @ Problem::Format(_),
-                ..
-            }) => Err(problem.to_string()),
-            opened => match opened.map_err(|error| refused(path, error))? {
-                Some((head, reader)) => head
-                    .check_build()
-                    .map(|()| (head, reader))
-                    .map_err(|error| error.to_string()),
-                None => {
-                    // The process was killed while it started this segment.
-                    if let Some(run) = runs.last_mut() {
-                        run.ends_torn(path);
-                    }
-                    continue;
-                }
+            Err(error) if matches!(error.problem, Problem::Format(_)) => {
+                Err(error.problem.to_string())
+            }
+            Err(error) => return Err(refused(path, error)),
+            Ok(Some((head, reader))) => match head.check_build() {
+                Ok(()) => Ok((head, reader)),
+                Err(error) => Err(error.to_string()),
             },
+            Ok(None) => {
+                // The process was killed while it started this segment.
+                if let Some(run) = runs.last_mut() {
+                    run.ends_torn(path);
+                }
+                continue;
+            }
         };
         let (head, mut reader) = match opened {
             Ok(opened) => opened,
@@ -212,15 +224,11 @@ impl Run {
         let changed = if plan.set.is_empty() {
             None
         } else {
-            let Config {
-                mut swim, mut serf, ..
-            } = node.config().clone();
+            let (mut swim, mut serf) = (node.config().swim.clone(), node.config().serf.clone());
             crate::scenario::settings(&plan.set, &mut swim, &mut serf).map_err(ReplayError)?;
             let change = |config: &mut Config| (config.swim, config.serf) = (swim, serf);
-            Some(
-                Node::restore_exact_with(&head.checkpoint, change)
-                    .map_err(|error| refused(path, error))?,
-            )
+            let changed = Node::restore_exact_with(&head.checkpoint, change);
+            Some(changed.map_err(|error| refused(path, error))?)
         };
         Ok(Self {
             name: node.config().name.to_string(),
@@ -254,17 +262,8 @@ impl Run {
         self.hash = OutputHash::new((0, 0));
         let at = self.span.map_or(Time::ZERO, |(_, last)| last);
         if !self.is_over && self.node.checkpoint() != head.checkpoint {
-            let stimulus = "the checkpoint of the segment".to_owned();
-            let outputs = [vec!["the node is in another state".to_owned()], Vec::new()];
-            let path = path.to_owned();
-            let difference = Difference {
-                path,
-                input: 0,
-                at,
-                stimulus,
-                outputs,
-                hashes: None,
-            };
+            let mut difference = Difference::at_start(path, at, "the checkpoint of the segment");
+            difference.outputs[0].push("the node is in another state".to_owned());
             self.ends(End::Differs(Box::new(difference)));
         }
     }
@@ -317,17 +316,7 @@ impl Run {
         }
         let mut difference = match last {
             Some(last) => last.difference(path, &[]),
-            None => {
-                let (stimulus, outputs) = ("nothing yet".to_owned(), [Vec::new(), Vec::new()]);
-                Difference {
-                    path: path.to_owned(),
-                    input: 0,
-                    at: Time::ZERO,
-                    stimulus,
-                    outputs,
-                    hashes: None,
-                }
-            }
+            None => Difference::at_start(path, Time::ZERO, "nothing yet"),
         };
         difference.hashes = Some([recorded, now]);
         self.ends(End::Differs(Box::new(difference)));
