@@ -11,8 +11,8 @@ use crate::record::history::History;
 use crate::record::timeline::{EntrySink, Timeline};
 use crate::record::trace::Digest;
 use crate::scenario::{HostId, Scenario};
-use crate::units::Seconds;
-use crate::world::{Played, World};
+use crate::units::{Seconds, join};
+use crate::world::World;
 
 /// The result of a run.
 #[derive(Clone, Debug)]
@@ -68,11 +68,10 @@ impl Outcome {
         if let Verdict::Differs { from, .. } = self.verdict {
             return Some(Failure::Differs(from));
         }
-        let broken = self
-            .broken
-            .as_ref()
-            .map(|(at, _, broken)| Failure::Broken(*at, broken));
-        broken.or_else(|| self.unmet.first().map(Failure::Unmet))
+        match &self.broken {
+            Some((at, _, broken)) => Some(Failure::Broken(*at, broken)),
+            None => self.unmet.first().map(Failure::Unmet),
+        }
     }
 }
 
@@ -155,62 +154,45 @@ fn run(
     records: Records<'_>,
     progress: &dyn Fn(u8, u64),
 ) -> Outcome {
-    let world = World::new(
-        scenario,
-        seeds[0],
-        Purpose::RestoreFirst,
-        None,
-        records.history,
-    );
-    let first = world.play(records.entries, &|now| progress(0, now));
+    let restores = [Purpose::RestoreFirst, Purpose::RestoreSecond];
+    let world = World::new(scenario, seeds[0], restores[0], None, records.history);
+    let played = world.play(records.entries, &|now| progress(0, now));
     let again = |place: usize, window, tick: &dyn Fn(u64)| {
-        let restores = [Purpose::RestoreFirst, Purpose::RestoreSecond][place];
-        let world = World::new(scenario, seeds[place], restores, window, None);
+        let world = World::new(scenario, seeds[place], restores[place], window, None);
         world.play(None, tick).seen.trace
     };
-    let mut differs = None;
+    let seen = played.seen;
+    let mut verdict = match (&seen.broken, &seen.unmet[..]) {
+        (None, []) => Verdict::AsExpected,
+        _ => Verdict::Failed,
+    };
     if plays == 2 {
-        let (trace, second) = (&first.seen.trace, again(1, None, &|now| progress(1, now)));
+        let (trace, second) = (&seen.trace, again(1, None, &|now| progress(1, now)));
         if trace.digest() != second.digest() {
             let from = trace.parting(&second);
             let window = Some((from.0, from.0.saturating_add(1_000_000_001)));
             let [one, other] = [0, 1].map(|place| again(place, window, &|_| {}));
             let first = one.first_difference(&other);
             let first = first.map(|(one, other)| (one.to_owned(), other.to_owned()));
-            differs = Some(Verdict::Differs { from, first });
+            verdict = Verdict::Differs { from, first };
         }
     }
-    let outcome = outcome(scenario, seeds[0], plays, first);
-    Outcome {
-        verdict: differs.unwrap_or(outcome.verdict),
-        ..outcome
-    }
-}
-
-fn outcome(scenario: &Scenario, seed: u64, plays: u8, played: Played) -> Outcome {
-    let seen = played.seen;
-    let as_expected = seen.broken.is_none() && seen.unmet.is_empty();
     let mut warnings = scenario.silent(&played.faults);
     // `plug` does not end a cut, and `heal` plugs nobody in.
     if !seen.unmet.is_empty() {
         for (step, how) in [("plug", "unplugged"), ("heal", "cut from others")] {
-            let apart: Vec<&str> = played
-                .links
-                .still_apart(scenario)
-                .filter(|(_, ends)| *ends == step)
-                .map(|(name, _)| name)
-                .take(10)
-                .collect();
+            let hosts = scenario.hosts();
+            let apart = hosts.filter(|&host| played.links.apart_until(host) == Some(step));
+            let apart = join(apart.take(10).map(|host| scenario.name(host)), ", ");
             if !apart.is_empty() {
                 warnings.push(format!(
-                    "warning: still {how} at the end: {}; only the step {step} ends that",
-                    apart.join(", ")
+                    "warning: still {how} at the end: {apart}; only the step {step} ends that"
                 ));
             }
         }
     }
     Outcome {
-        seed,
+        seed: seeds[0],
         plays,
         digest: seen.trace.digest(),
         timeline: seen.timeline,
@@ -220,11 +202,7 @@ fn outcome(scenario: &Scenario, seed: u64, plays: u8, played: Played) -> Outcome
         unmet: seen.unmet,
         broken: seen.broken,
         inputs: played.inputs,
-        verdict: if as_expected {
-            Verdict::AsExpected
-        } else {
-            Verdict::Failed
-        },
+        verdict,
     }
 }
 

@@ -39,16 +39,11 @@ pub(crate) struct Watch<'a> {
 
 impl<'a> Watch<'a> {
     fn new(expect: &'a Expect, hosts: usize) -> Self {
-        let (counts, possible, last) = (
-            vec![0; hosts],
-            vec![false; hosts],
-            vec![LamportTime(0); hosts],
-        );
         Self {
             expect,
-            counts,
-            possible,
-            last,
+            counts: vec![0; hosts],
+            possible: vec![false; hosts],
+            last: vec![LamportTime(0); hosts],
             spoiled: None,
         }
     }
@@ -73,21 +68,11 @@ pub(crate) struct Judge<'a> {
 
 impl<'a> Judge<'a> {
     pub(crate) fn new(scenario: &'a Scenario) -> Self {
-        let names: Vec<Name> = scenario
-            .nodes
-            .iter()
-            .map(|node| Name::from(node.name.as_str()))
-            .collect();
-        let watches = scenario
-            .expects
-            .iter()
-            .map(|expect| Watch::new(expect, names.len()))
-            .collect();
-        let places = names.iter().cloned().zip(scenario.hosts()).collect();
+        let watch = |expect| Watch::new(expect, scenario.nodes.len());
         Self {
-            watches,
-            names,
-            places,
+            watches: scenario.expects.iter().map(watch).collect(),
+            names: scenario.names().map(Name::from).collect(),
+            places: scenario.places(),
             unmet: Vec::new(),
             met: 0,
         }
@@ -103,14 +88,8 @@ impl<'a> Judge<'a> {
     /// Records that a process runs on a host.
     pub(crate) fn runs(&mut self, now: u64, host: HostId) {
         for watch in open(&mut self.watches, now) {
-            let counts_replies = matches!(
-                watch.expect.what,
-                Expectation::Count {
-                    what: Counted::Replies(_),
-                    ..
-                }
-            );
-            if !counts_replies && !matches!(watch.expect.what, Expectation::Ordered) {
+            let what = &watch.expect.what;
+            if what.reply().is_none() && !matches!(what, Expectation::Ordered) {
                 watch.possible[host.index()] = true;
             }
         }
@@ -130,12 +109,12 @@ impl<'a> Judge<'a> {
                 .get(name)
                 .is_some_and(|member| of.contains(member))
         };
-        count(
-            &mut self.watches,
-            now,
-            host,
-            |what| matches!(what, Counted::Members { kind: wanted, of } if *wanted == kind && of.as_ref().map_or(!own, is_one_of)),
-        );
+        count(&mut self.watches, now, host, |what| match what {
+            Counted::Members { kind: its, of } => {
+                *its == kind && of.as_ref().map_or(!own, is_one_of)
+            }
+            _ => false,
+        });
     }
 
     pub(crate) fn user_event(&mut self, now: u64, host: HostId, event: &UserEvent) {
@@ -173,11 +152,7 @@ impl<'a> Judge<'a> {
 
     pub(crate) fn reply(&mut self, now: u64, host: HostId, line: &str) {
         for watch in open(&mut self.watches, now) {
-            if let Expectation::Count {
-                what: Counted::Replies(text),
-                ..
-            } = &watch.expect.what
-            {
+            if let Some(text) = watch.expect.what.reply() {
                 watch.possible[host.index()] = true;
                 watch.counts[host.index()] += u64::from(line.contains(text));
             }
@@ -185,12 +160,10 @@ impl<'a> Judge<'a> {
     }
 
     pub(crate) fn log(&mut self, now: u64, host: HostId, log: &Log) {
-        count(
-            &mut self.watches,
-            now,
-            host,
-            |what| matches!(what, Counted::Logs(text) if log.to_string().contains(text)),
-        );
+        count(&mut self.watches, now, host, |what| match what {
+            Counted::Logs(text) => log.to_string().contains(text),
+            _ => false,
+        });
     }
 
     pub(crate) fn shutdown(&mut self, now: u64, host: HostId) {
@@ -232,14 +205,8 @@ impl<'a> Judge<'a> {
                 .iter()
                 .find(|(member, never)| status(&names[member.index()]) == Some(*never));
             watch.spoiled = bad.map(|(member, status)| {
-                (
-                    now,
-                    format!(
-                        "{} sees {} {status}",
-                        names[host.index()],
-                        names[member.index()]
-                    ),
-                )
+                let (name, member) = (&names[host.index()], &names[member.index()]);
+                (now, format!("{name} sees {member} {status}"))
             });
         }
     }

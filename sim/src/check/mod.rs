@@ -48,13 +48,14 @@ impl fmt::Display for Broken {
     }
 }
 
+/// Returns the error for a broken rule.
+const fn broken(rule: &'static str, seen: String) -> Result<(), Broken> {
+    Err(Broken { rule, seen })
+}
+
 /// Returns an error unless a rule `holds`.
 fn rule(holds: bool, rule: &'static str, seen: impl FnOnce() -> String) -> Result<(), Broken> {
-    if holds {
-        Ok(())
-    } else {
-        Err(Broken { rule, seen: seen() })
-    }
+    if holds { Ok(()) } else { broken(rule, seen()) }
 }
 
 /// The last entry of one node for one member.
@@ -157,13 +158,11 @@ impl Checkers {
 
     /// Records that a command was given.
     pub fn command(&mut self, host: HostId, id: RequestId, is_query: bool) {
-        self.lives[host.index()].pending.insert(
-            id,
-            Asked {
-                is_query,
-                ..Asked::default()
-            },
-        );
+        let asked = Asked {
+            is_query,
+            ..Asked::default()
+        };
+        self.lives[host.index()].pending.insert(id, asked);
     }
 
     /// Checks a reply. Each command has exactly one. A query has a start, then acks and responses,
@@ -171,9 +170,8 @@ impl Checkers {
     pub fn reply(&mut self, host: HostId, id: RequestId, reply: &Reply) -> Result<(), Broken> {
         let pending = &mut self.lives[host.index()].pending;
         let Some(asked) = pending.get_mut(&id) else {
-            return rule(false, "each command has one reply", || {
-                format!("{reply:?} to {id:?}, which is not open")
-            });
+            let seen = format!("{reply:?} to {id:?}, which is not open");
+            return broken("each command has one reply", seen);
         };
         let (name, fits) = match reply {
             Reply::QueryStarted => (
@@ -214,12 +212,9 @@ impl Checkers {
 
     /// Checks that a process receives each user event only once.
     pub fn user_event(&mut self, host: HostId, event: &UserEvent) -> Result<(), Broken> {
-        let heard = &mut self.lives[host.index()].clocks.heard[0];
-        *heard = event.ltime.max(*heard);
-        let told = self.lives[host.index()]
-            .user_events
-            .entry(event.ltime)
-            .or_default();
+        let life = &mut self.lives[host.index()];
+        life.clocks.heard[0] = event.ltime.max(life.clocks.heard[0]);
+        let told = life.user_events.entry(event.ltime).or_default();
         let is_new = !told
             .iter()
             .any(|other| (&other.name, &other.payload) == (&event.name, &event.payload));
@@ -313,14 +308,9 @@ impl Checkers {
             life.listed.extend_from_slice(members);
         }
         let is_known = |name: &Name| self.names.binary_search(name).is_ok() || is_invented(name);
-        let stranger = members
-            .iter()
-            .map(|member| &member.info.name)
-            .find(|name| !is_known(name));
-        if let Some(stranger) = stranger {
-            return rule(false, "only members of the cluster are listed", || {
-                format!("{stranger} is listed")
-            });
+        if let Some(stranger) = members.iter().find(|member| !is_known(&member.info.name)) {
+            let seen = format!("{} is listed", stranger.info.name);
+            return broken("only members of the cluster are listed", seen);
         }
         let mut now = BTreeMap::new();
         for member in members {
@@ -345,12 +335,10 @@ impl Checkers {
             let own = life.name.as_ref() == Some(name);
             match (before, life.saved) {
                 (Some(before), _) => succession(name, own, before, &seen)?,
-                (None, Some(saved)) if own => {
-                    rule(
-                        seen.incarnation > saved,
-                        "the own incarnation strictly increases",
-                        || format!("{name} begins at {} with {saved} on disk", seen.incarnation),
-                    )?;
+                (None, Some(saved)) if own && seen.incarnation <= saved => {
+                    let seen =
+                        format!("{name} begins at {} with {saved} on disk", seen.incarnation);
+                    return broken("the own incarnation strictly increases", seen);
                 }
                 (None, _) => {}
             }
@@ -362,9 +350,8 @@ impl Checkers {
         // Coalescing delays the event about a forgotten member, which has already left the list.
         let gone = life.events.keys().find(|name| !now.contains_key(*name));
         if let Some(gone) = gone.filter(|_| !life.coalesces) {
-            return rule(false, "a member is listed until it is forgotten", || {
-                format!("{gone} is not listed any more")
-            });
+            let seen = format!("{gone} is not listed any more");
+            return broken("a member is listed until it is forgotten", seen);
         }
         life.seen = now;
         Ok(())
@@ -373,44 +360,31 @@ impl Checkers {
 
 /// Checks two successive entries for a member in the list of one process.
 fn succession(name: &Name, own: bool, before: &Seen, now: &Seen) -> Result<(), Broken> {
+    let (old, new) = (before.incarnation, now.incarnation);
     let moved = before.addr != now.addr;
     // A forged incarnation that is far too high can be replaced by the member's real one.
-    let jump = before.incarnation.0.saturating_sub(now.incarnation.0);
+    let jump = old.0.saturating_sub(new.0);
     let moved = moved || (!own && jump > limits::INCARNATION_JUMP_MAX);
     let increases = if own {
         "the own incarnation strictly increases"
     } else {
         "the incarnation of a member never decreases"
     };
-    rule(
-        now.incarnation >= before.incarnation || (moved && !own),
-        increases,
-        || {
-            format!(
-                "{name} went from {} to {}",
-                before.incarnation, now.incarnation
-            )
-        },
-    )?;
+    if new < old && (own || !moved) {
+        return broken(increases, format!("{name} went from {old} to {new}"));
+    }
     // Tags that are set after a leave are announced by a rejoin.
     let is_silent = own && now.status == Status::Left;
-    let is_new = now.incarnation != before.incarnation || moved;
+    if new == old && !moved && !is_silent && now.tags != before.tags {
+        let seen = format!("those of {name} changed at incarnation {new}");
+        return broken("tags change with a higher incarnation only", seen);
+    }
+    let was = before.status;
+    let is_back = matches!(was, Status::Left | Status::Failed) && now.status == Status::Alive;
     rule(
-        is_new || is_silent || now.tags == before.tags,
-        "tags change with a higher incarnation only",
-        || format!("those of {name} changed at incarnation {}", now.incarnation),
-    )?;
-    let was_gone = matches!(before.status, Status::Left | Status::Failed);
-    let is_back = was_gone && now.status == Status::Alive;
-    rule(
-        !is_back || moved || now.incarnation > before.incarnation,
+        !is_back || moved || new > old,
         "nobody comes back without a higher incarnation",
-        || {
-            format!(
-                "{name} went from {} to alive at incarnation {}",
-                before.status, now.incarnation
-            )
-        },
+        || format!("{name} went from {was} to alive at incarnation {new}"),
     )
 }
 
@@ -437,35 +411,23 @@ fn agreement(name: &Name, status: Status, last: Option<MemberEventKind>) -> Resu
 }
 
 fn bounds(life: &Life, members: &[MemberView], stats: &Stats) -> Result<(), Broken> {
-    for (what, count, below) in [
-        (
-            "health score",
-            usize::from(stats.health_score),
-            usize::from(life.health_limit),
-        ),
-        (
-            "intent queue",
-            stats.intent_queue,
-            limits::INTENTS_QUEUED_MAX + 1,
-        ),
-    ] {
+    let bound = |what, count: usize, below: usize| {
         rule(count < below, "nothing grows beyond its bound", || {
             format!("{what} {count}, which must be below {below}")
-        })?;
-    }
-    for (what, status, count) in [
-        ("failed", Status::Failed, stats.failed),
-        ("left", Status::Left, stats.left),
-    ] {
+        })
+    };
+    let (health, intents) = (stats.health_score.into(), stats.intent_queue);
+    bound("health score", health, life.health_limit.into())?;
+    bound("intent queue", intents, limits::INTENTS_QUEUED_MAX + 1)?;
+    for (status, count) in [(Status::Failed, stats.failed), (Status::Left, stats.left)] {
         let listed = members
             .iter()
             .filter(|member| member.info.status == status)
             .count();
-        rule(
-            listed == count,
-            "the numbers agree with the listing",
-            || format!("{count} {what}, {listed} listed"),
-        )?;
+        if listed != count {
+            let seen = format!("{count} {status}, {listed} listed");
+            return broken("the numbers agree with the listing", seen);
+        }
     }
     Ok(())
 }

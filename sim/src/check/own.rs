@@ -82,16 +82,11 @@ impl Checkers {
             Status::Left => remembered.left,
             Status::Alive | Status::Leaving | Status::None => return Ok(()),
         };
-        let since = at.since(seen.since);
+        let (status, since) = (seen.status, at.since(seen.since));
         rule(
             since >= long,
             "a member that is gone is remembered long enough",
-            || {
-                format!(
-                    "{name}, {} for {since:?}, is forgotten before {long:?}",
-                    seen.status
-                )
-            },
+            || format!("{name}, {status} for {since:?}, is forgotten before {long:?}"),
         )
     }
 
@@ -107,20 +102,14 @@ impl Checkers {
 fn clocks(life: &mut Life, stats: &Stats) -> Result<(), Broken> {
     let now = [stats.member_time, stats.event_time, stats.query_time];
     let before = std::mem::replace(&mut life.clocks.now, now);
-    for ((what, before), now) in ["member", "event", "query"]
-        .into_iter()
-        .zip(before)
-        .zip(now)
-    {
+    for (clock, what) in ["member", "event", "query"].iter().enumerate() {
+        let (before, now) = (before[clock], now[clock]);
         rule(now >= before, "a Lamport clock never goes back", || {
             format!("the {what} clock from {before} to {now}")
         })?;
     }
-    for ((what, heard), now) in ["event", "query"]
-        .into_iter()
-        .zip(life.clocks.heard)
-        .zip([now[1], now[2]])
-    {
+    let [event, query] = life.clocks.heard;
+    for (what, heard, now) in [("event", event, now[1]), ("query", query, now[2])] {
         rule(
             heard < now || heard == LamportTime(0),
             "what was heard is in the past",

@@ -6,13 +6,15 @@
 
 use std::collections::BTreeMap;
 
-use villein_core::event::{QueryKey, Status, UserEvent};
+use villein_core::event::Status;
+use villein_core::lamport::LamportTime;
 use villein_core::node::MemberView;
-use villein_core::types::Name;
+use villein_core::types::{Name, QueryId};
 use villein_core::wire::SwimState;
 
 use crate::record::timeline::{Entry, Timeline};
 use crate::scenario::{HostId, Scenario};
+use crate::units::MILLISECOND;
 
 /// Largest cluster with a history. Every pair of nodes is checked once per simulated second and
 /// takes a cell on the page.
@@ -28,8 +30,6 @@ const INTERVALS_MAX: u64 = 600;
 /// Time between two checks of a node in a large cluster, in nanoseconds. Events are recorded in
 /// addition.
 const LOOK_EVERY: u64 = 1_000_000_000;
-
-const MILLISECOND: u64 = 1_000_000;
 
 /// A node's view of a member. The page uses the numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,16 +62,16 @@ impl Belief {
     }
 }
 
-/// State of a process.
+/// State of a process. The page uses the numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Process {
     /// No process runs. Its views are discarded.
     #[default]
-    Down,
+    Down = 10,
     /// The process runs.
-    Up,
+    Up = 11,
     /// The process is frozen.
-    Frozen,
+    Frozen = 12,
 }
 
 /// A recorded change.
@@ -88,7 +88,7 @@ pub(crate) enum Change {
 }
 
 /// The last recorded state of one node.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Watched {
     process: Process,
     beliefs: Vec<(Belief, u32)>,
@@ -96,21 +96,19 @@ struct Watched {
     next: u64,
 }
 
-/// Number of packets, their bytes, and bytes written to streams.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+/// Number of packets, their bytes, and bytes written to streams, for each interval.
+#[derive(Debug, Default, serde::Serialize)]
 pub(crate) struct Traffic {
-    pub(crate) packets: u64,
-    pub(crate) bytes: u64,
-    pub(crate) stream_bytes: u64,
+    packets: Vec<u64>,
+    bytes: Vec<u64>,
+    stream_bytes: Vec<u64>,
 }
 
-/// A user event or query, and the nodes that received it.
-#[derive(Debug)]
-pub(crate) struct Spread {
-    pub(crate) text: String,
-    /// Times in milliseconds, with the receiving nodes.
-    pub(crate) heard: Vec<(u64, HostId)>,
-}
+/// The text of a user event or query, and the times in milliseconds with the receiving nodes.
+pub(crate) type Spread = (String, Vec<(u64, HostId)>);
+
+/// The Lamport time of a user event or query, and the id of a query.
+pub(crate) type SpreadId = (LamportTime, Option<QueryId>);
 
 /// Numbers of records dropped because a limit was reached.
 #[derive(Clone, Copy, Debug, Default)]
@@ -123,7 +121,7 @@ pub(crate) struct LeftOut {
 /// The history of a run. Times are in milliseconds of the scenario's own time.
 #[derive(Debug)]
 pub struct History {
-    places: BTreeMap<Name, u32>,
+    places: BTreeMap<Name, HostId>,
     watched: Vec<Watched>,
     /// Length of an interval of traffic, in milliseconds.
     pub(crate) interval: u64,
@@ -132,9 +130,9 @@ pub struct History {
     pub(crate) health: Vec<(u64, HostId, u8)>,
     /// Names of processes that run under another name than their host's.
     pub(crate) aliases: Vec<(u64, HostId, String)>,
-    pub(crate) traffic: Vec<Traffic>,
+    pub(crate) traffic: Traffic,
     pub(crate) spreads: Vec<Spread>,
-    spread_of: BTreeMap<(bool, u64, u64, String), usize>,
+    spread_of: BTreeMap<(SpreadId, String), usize>,
     heard: usize,
     pub(crate) timeline: Timeline,
     /// Time of the last record.
@@ -146,22 +144,19 @@ pub struct History {
 impl History {
     /// Creates an empty history. Returns `None` if the cluster is larger than [`NODES_MAX`].
     pub fn new(scenario: &Scenario) -> Option<Self> {
-        let names = scenario
-            .hosts()
-            .map(|host| (Name::from(scenario.name(host)), host.0));
         let interval = interval(scenario.until / MILLISECOND);
-        (scenario.nodes.len() <= NODES_MAX).then(|| Self::empty(names.collect(), interval))
+        (scenario.nodes.len() <= NODES_MAX).then(|| Self::empty(scenario.places(), interval))
     }
 
-    fn empty(places: BTreeMap<Name, u32>, interval: u64) -> Self {
+    fn empty(places: BTreeMap<Name, HostId>, interval: u64) -> Self {
         Self {
-            watched: places.iter().map(|_| Watched::new(places.len())).collect(),
+            watched: vec![Watched::new(places.len()); places.len()],
             places,
             interval,
             changes: Vec::new(),
             health: Vec::new(),
             aliases: Vec::new(),
-            traffic: Vec::new(),
+            traffic: Traffic::default(),
             spreads: Vec::new(),
             spread_of: BTreeMap::new(),
             heard: 0,
@@ -174,10 +169,8 @@ impl History {
 
     /// Starts the history together with the scenario's own time. Discards earlier records.
     pub(crate) fn begin(&mut self) {
-        *self = Self {
-            has_begun: true,
-            ..Self::empty(std::mem::take(&mut self.places), self.interval)
-        };
+        *self = Self::empty(std::mem::take(&mut self.places), self.interval);
+        self.has_begun = true;
     }
 
     /// Returns `true` if a node of a large cluster is due for a check. Always `false` while the
@@ -194,7 +187,7 @@ impl History {
         for (name, &place) in &self.places {
             while members.next_if(|member| member.info.name < *name).is_some() {}
             if let Some(member) = members.next_if(|member| member.info.name == *name) {
-                beliefs[place as usize] = (Belief::of(member), member.incarnation.0);
+                beliefs[place.index()] = (Belief::of(member), member.incarnation.0);
             }
         }
         for (place, belief) in (0..).zip(beliefs) {
@@ -220,7 +213,7 @@ impl History {
         name: &Name,
         member: Option<&MemberView>,
     ) {
-        if let Some(&place) = self.places.get(name) {
+        if let Some(&HostId(place)) = self.places.get(name) {
             let belief = member.map_or((Belief::Unknown, 0), |member| {
                 (Belief::of(member), member.incarnation.0)
             });
@@ -231,17 +224,13 @@ impl History {
     /// Records a node's view of one member, with the member's incarnation.
     pub(crate) fn believe(&mut self, now: u64, host: HostId, of: u32, belief: (Belief, u32)) {
         let last = &mut self.watched[host.index()].beliefs[of as usize];
-        if *last != belief {
-            *last = belief;
-            self.change(
-                now,
-                host,
-                Change::Belief {
-                    of,
-                    belief: belief.0,
-                    incarnation: belief.1,
-                },
-            );
+        if std::mem::replace(last, belief) != belief {
+            let change = Change::Belief {
+                of,
+                belief: belief.0,
+                incarnation: belief.1,
+            };
+            self.change(now, host, change);
         }
     }
 
@@ -258,7 +247,7 @@ impl History {
         }
         watched.process = process;
         self.change(now, host, Change::Process(process));
-        if starts && self.places.get(name) != Some(&host.0) {
+        if starts && self.places.get(name) != Some(&host) {
             self.aliases
                 .push((now / MILLISECOND, host, name.to_string()));
         }
@@ -272,47 +261,24 @@ impl History {
         }
     }
 
-    /// Counts a sent packet.
-    pub(crate) fn packet(&mut self, now: u64, bytes: usize) {
-        if let Some(traffic) = self.traffic_at(now) {
-            traffic.packets += 1;
-            traffic.bytes += bytes as u64;
-        }
-    }
-
-    /// Counts bytes written to a stream.
-    pub(crate) fn written(&mut self, now: u64, bytes: usize) {
-        if let Some(traffic) = self.traffic_at(now) {
-            traffic.stream_bytes += bytes as u64;
-        }
-    }
-
-    fn traffic_at(&mut self, now: u64) -> Option<&mut Traffic> {
+    /// Counts sent packets, their bytes, and bytes written to streams.
+    pub(crate) fn sent(&mut self, now: u64, packets: usize, bytes: usize, stream_bytes: usize) {
         // A cluster that does not form in time runs on beyond the end of the scenario.
-        let place = usize::try_from(now / MILLISECOND / self.interval)
-            .ok()
-            .filter(|&place| place < 10_000)?;
-        if self.traffic.len() <= place {
-            self.traffic.resize(place + 1, Traffic::default());
-        }
-        Some(&mut self.traffic[place])
+        let Ok(place @ ..10_000) = usize::try_from(now / MILLISECOND / self.interval) else {
+            return;
+        };
+        let add = |counts: &mut Vec<u64>, more| {
+            counts.resize(counts.len().max(place + 1), 0);
+            counts[place] += more as u64;
+        };
+        add(&mut self.traffic.packets, packets);
+        add(&mut self.traffic.bytes, bytes);
+        add(&mut self.traffic.stream_bytes, stream_bytes);
     }
 
-    /// Records that a node received a user event. The timeline shows it as `text`.
-    pub(crate) fn user_event(&mut self, now: u64, host: HostId, event: &UserEvent, text: &str) {
-        self.hear(now, host, (false, event.ltime.0, 0, text.to_owned()));
-    }
-
-    /// Records that a node received a query.
-    pub(crate) fn query(&mut self, now: u64, host: HostId, key: QueryKey, text: &str) {
-        self.hear(
-            now,
-            host,
-            (true, key.ltime.0, u64::from(key.id.0), text.to_owned()),
-        );
-    }
-
-    fn hear(&mut self, now: u64, host: HostId, key: (bool, u64, u64, String)) {
+    /// Records that a node received a user event or a query. The timeline shows it as `text`.
+    pub(crate) fn hear(&mut self, now: u64, host: HostId, id: SpreadId, text: &str) {
+        let key = (id, text.to_owned());
         let known = self.spread_of.get(&key).copied();
         if self.heard == HEARD_MAX || known.is_none() && self.spreads.len() == SPREADS_MAX {
             self.left_out.heard += 1;
@@ -320,14 +286,11 @@ impl History {
         }
         self.heard += 1;
         let place = known.unwrap_or_else(|| {
-            self.spreads.push(Spread {
-                text: key.3.clone(),
-                heard: Vec::new(),
-            });
+            self.spreads.push((text.to_owned(), Vec::new()));
             self.spread_of.insert(key, self.spreads.len() - 1);
             self.spreads.len() - 1
         });
-        self.spreads[place].heard.push((now / MILLISECOND, host));
+        self.spreads[place].1.push((now / MILLISECOND, host));
     }
 
     /// Adds a timeline entry.

@@ -102,11 +102,6 @@ impl Timeline {
         self.left_out += 1;
     }
 
-    pub(crate) fn clear(&mut self) {
-        self.entries.clear();
-        self.left_out = 0;
-    }
-
     /// Returns the kept entries with their times in nanoseconds.
     pub fn entries(&self) -> &[(u64, Entry)] {
         &self.entries
@@ -136,27 +131,8 @@ impl Timeline {
             .first()
             .map(|told| told.at)
             .or_else(|| self.entries.last().map(|(at, _)| *at));
-        let lines = shown
-            .iter()
-            .map(|told| {
-                let who = if told.hosts.is_empty() {
-                    String::new()
-                } else {
-                    format!("{}: ", hosts(scenario, &told.hosts))
-                };
-                let what = match &told.what {
-                    What::Step(text) | What::Reply(text) | What::Log(text) => (*text).to_owned(),
-                    What::Shutdown(reason) => format!("asks to be stopped ({})", why(*reason)),
-                    What::Received(texts) => few(texts),
-                    What::Member(kind, names) => format!("{} {}", short(names), word(*kind)),
-                };
-                format!("{:>9}  {who}{what}", Seconds(told.at))
-            })
-            .collect();
-        (
-            lines,
-            from.filter(|_| left_out > 0).map(|from| (left_out, from)),
-        )
+        let lines = shown.iter().map(|group| group.line(scenario)).collect();
+        (lines, (left_out > 0).then_some(left_out).zip(from))
     }
 
     /// Returns the entries grouped for display. Equal events at several nodes within 10 ms form one
@@ -180,25 +156,32 @@ pub(crate) struct EntryGroup<'a> {
 }
 
 impl EntryGroup<'_> {
+    /// Returns the line of the text report.
+    fn line(&self, scenario: &Scenario) -> String {
+        let who = hosts(scenario, &self.hosts) + if self.hosts.is_empty() { "" } else { ": " };
+        let what = match &self.what {
+            What::Single(_, text) => text.clone(),
+            What::Shared(None, texts) => few(texts),
+            What::Shared(Some(kind), names) => format!("{} {}", short(names), word(*kind)),
+        };
+        format!("{:>9}  {who}{what}", Seconds(self.at))
+    }
+
     /// Returns the number of entries in the group.
     fn entries(&self) -> usize {
         match &self.what {
-            What::Step(_) | What::Reply(_) | What::Log(_) | What::Shutdown(_) => 1,
-            What::Received(texts) | What::Member(_, texts) => self.hosts.len() * texts.len(),
+            What::Single(..) => 1,
+            What::Shared(_, texts) => self.hosts.len() * texts.len(),
         }
     }
 }
 
 /// Content of a group.
 pub(crate) enum What<'a> {
-    Step(&'a str),
-    Reply(&'a str),
-    Log(&'a str),
-    Shutdown(ShutdownReason),
-    /// User events and queries.
-    Received(Vec<&'a str>),
-    /// The same event for each of these members.
-    Member(MemberEventKind, Vec<&'a str>),
+    /// One entry: its kind and its text.
+    Single(&'static str, String),
+    /// The same event for each of these members. Without a kind: user events and queries.
+    Shared(Option<MemberEventKind>, Vec<&'a str>),
 }
 
 /// Groups the entries of one moment by event, then by the nodes that report it.
@@ -225,10 +208,13 @@ fn moment(moment: &[(u64, Entry)]) -> Vec<EntryGroup<'_>> {
     };
     for (_, entry) in moment {
         match entry {
-            Entry::Step { text } => tell(Vec::new(), What::Step(text)),
-            Entry::Reply { host, text } => tell(vec![*host], What::Reply(text)),
-            Entry::Log { host, text } => tell(vec![*host], What::Log(text)),
-            Entry::Shutdown { host, reason } => tell(vec![*host], What::Shutdown(*reason)),
+            Entry::Step { text } => tell(Vec::new(), What::Single("step", text.clone())),
+            Entry::Reply { host, text } => tell(vec![*host], What::Single("reply", text.clone())),
+            Entry::Log { host, text } => tell(vec![*host], What::Single("log", text.clone())),
+            Entry::Shutdown { host, reason } => {
+                let text = format!("asks to be stopped ({})", why(*reason));
+                tell(vec![*host], What::Single("shutdown", text));
+            }
             Entry::Received { host, text } => report(None, text.as_str(), *host),
             Entry::Member { host, kind, name } => report(Some(*kind), name.as_str(), *host),
         }
@@ -249,14 +235,7 @@ fn moment(moment: &[(u64, Entry)]) -> Vec<EntryGroup<'_>> {
         }
     }
     for (kind, hosts, texts) in merged {
-        tell(
-            hosts,
-            if let Some(kind) = kind {
-                What::Member(kind, texts)
-            } else {
-                What::Received(texts)
-            },
-        );
+        tell(hosts, What::Shared(kind, texts));
     }
     all
 }

@@ -24,7 +24,7 @@ pub(crate) struct Trace {
     /// The digest at each whole second.
     marks: Vec<Digest>,
     /// Outputs in this window are kept as text.
-    window: Option<(u64, u64)>,
+    window: std::ops::Range<u64>,
     lines: Vec<String>,
 }
 
@@ -34,7 +34,7 @@ impl Trace {
         Self {
             hash: OutputHash::new(key),
             marks: Vec::new(),
-            window,
+            window: window.map_or(0..0, |(from, to)| from..to),
             lines: Vec::new(),
         }
     }
@@ -48,16 +48,10 @@ impl Trace {
             self.hash.number(now);
             self.hash.number(u64::from(host.0));
             self.hash.output(output);
-        }
-        if self
-            .window
-            .is_some_and(|(from, to)| (from..to).contains(&now))
-        {
-            self.lines.extend(
-                outputs
-                    .iter()
-                    .map(|output| format!("{now} ns, host {}: {output:?}", host.0)),
-            );
+            if self.window.contains(&now) {
+                let line = format!("{now} ns, host {}: {output:?}", host.0);
+                self.lines.push(line);
+            }
         }
     }
 

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use villein_core::command::{Command, JoinError, KeyOutcome, Reply};
+use villein_core::command::{Command, KeyOutcome, Reply};
 use villein_core::event::{MemberEventKind, ShutdownReason};
-use villein_core::types::{JoinTarget, Name, Tags};
+use villein_core::types::{JoinTarget, Tags};
 
 use crate::scenario::{Answer, DiskFault, HostId, KeyOperation, Scenario, Verb, host_at};
-use crate::units::Seconds;
+use crate::units::{Seconds, join};
 
 /// Maximum length of a tag value that is shown in full, in characters.
 const VALUE_MAX: usize = 32;
@@ -17,8 +17,8 @@ const NAMES_MAX: usize = 8;
 /// Acks and responses to a query so far.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct QueryTally {
-    pub(crate) acks: Vec<Name>,
-    pub(crate) answers: Vec<(Name, Box<[u8]>)>,
+    pub(crate) acks: Vec<String>,
+    pub(crate) answers: Vec<String>,
 }
 
 pub(crate) const fn word(kind: MemberEventKind) -> &'static str {
@@ -45,8 +45,7 @@ pub(crate) fn answer(reply: &Reply) -> String {
             format!("contacted {contacted}")
         }
         Reply::Joined { contacted, errors } => {
-            let errors: Vec<String> = errors.iter().map(JoinError::to_string).collect();
-            format!("contacted {contacted}; {}", errors.join("; "))
+            format!("contacted {contacted}; {}", join(errors, "; "))
         }
         Reply::Left => "has left".to_owned(),
         Reply::Rejoined => "is a member again".to_owned(),
@@ -72,12 +71,7 @@ fn tags(set: &Tags, delete: &[Vec<u8>]) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let set = set.iter().map(|(key, value)| match text(value) {
         long if long.chars().count() > VALUE_MAX => {
-            format!(
-                " -set {}={}… ({} bytes)",
-                text(key),
-                long.chars().take(8).collect::<String>(),
-                value.len()
-            )
+            format!(" -set {}={long:.8}… ({} bytes)", text(key), value.len())
         }
         value => format!(" -set {}={value}", text(key)),
     });
@@ -91,18 +85,12 @@ fn key_outcome(outcome: &KeyOutcome) -> String {
     let list = |counts: &BTreeMap<String, u32>| {
         let mut counts: Vec<u32> = counts.values().copied().collect();
         counts.sort_unstable_by(|one, other| other.cmp(one));
-        counts
-            .iter()
-            .map(u32::to_string)
-            .collect::<Vec<_>>()
-            .join(", ")
+        join(counts, ", ")
     };
     if !outcome.keys.is_empty() {
         let (keys, primaries) = (list(&outcome.keys), list(&outcome.primaries));
-        text = format!(
-            "{text}; {} keys on {keys} nodes, primary on {primaries}",
-            outcome.keys.len()
-        );
+        let count = outcome.keys.len();
+        text += &format!("; {count} keys on {keys} nodes, primary on {primaries}");
     }
     if let Some(error) = outcome.error() {
         text = format!("{text}; {error}");
@@ -111,40 +99,35 @@ fn key_outcome(outcome: &KeyOutcome) -> String {
         text = format!("{text}; {from}: {message}");
     }
     if !outcome.missing.is_empty() {
-        let missing: Vec<String> = outcome.missing.iter().map(ToString::to_string).collect();
-        text = format!("{text}; silent: {}", missing.join(","));
+        text += &format!("; silent: {}", join(&outcome.missing, ","));
     }
     text
 }
 
 /// Summarizes a query that has ended. Members are sorted by name.
-pub(crate) fn words(words: &QueryTally, took: u64) -> String {
-    let count =
-        |count: usize, what: &str| format!("{count} {what}{}", if count == 1 { "" } else { "s" });
-    let mut acks: Vec<String> = words.acks.iter().map(ToString::to_string).collect();
-    acks.sort();
-    let mut answers: Vec<String> = words
-        .answers
-        .iter()
-        .map(|(from, payload)| format!("{from} \"{}\"", String::from_utf8_lossy(payload)))
-        .collect();
-    answers.sort();
-    let listed = |list: &[String]| {
-        let list: Vec<&str> = list.iter().map(String::as_str).collect();
-        if list.is_empty() {
-            String::new()
-        } else {
-            format!(" ({})", short(&list))
+pub(crate) fn words(words: QueryTally, took: u64) -> String {
+    let listed = |mut list: Vec<String>, what| {
+        list.sort();
+        match list.len() {
+            0 => format!("0 {what}s"),
+            count => format!("{} ({})", counted(count, what), short(&list)),
         }
     };
-    format!(
-        "{}{}, {}{}, over after {}",
-        count(acks.len(), "ack"),
-        listed(&acks),
-        count(answers.len(), "answer"),
-        listed(&answers),
-        Seconds(took)
-    )
+    let (acks, answers) = (listed(words.acks, "ack"), listed(words.answers, "answer"));
+    format!("{acks}, {answers}, over after {}", Seconds(took))
+}
+
+/// Returns a number with its noun in the singular or plural.
+pub(crate) fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Returns the text for a user event.
+pub(crate) fn event(name: &str, payload: &str) -> String {
+    match payload {
+        "" => format!("event {name}"),
+        _ => format!("event {name} \"{payload}\""),
+    }
 }
 
 /// Returns the names of hosts. Long lists are shortened.
@@ -161,7 +144,7 @@ pub(crate) fn few(texts: &[&str]) -> String {
     }
 }
 
-pub(crate) fn short(names: &[&str]) -> String {
+pub(crate) fn short(names: &[impl std::borrow::Borrow<str>]) -> String {
     if names.len() <= NAMES_MAX {
         return names.join(",");
     }
@@ -209,32 +192,17 @@ pub(crate) fn keys(operation: &KeyOperation) -> String {
 /// Returns a short text for a step.
 pub(crate) fn verb(scenario: &Scenario, verb: &Verb) -> String {
     let named = |list: &[HostId]| hosts(scenario, list);
-    let groups = |groups: &[Vec<HostId>]| {
-        groups
-            .iter()
-            .map(|group| named(group))
-            .collect::<Vec<_>>()
-            .join(" | ")
-    };
+    let sides = |groups: &[Vec<HostId>]| join(groups.iter().map(|group| named(group)), " | ");
     match verb {
-        Verb::Cut {
-            groups: list,
-            reset,
-        } => {
-            format!(
-                "cut {}{}",
-                groups(list),
-                if *reset { ", streams are reset" } else { "" }
-            )
+        Verb::Cut { groups, reset } => {
+            let reset = if *reset { ", streams are reset" } else { "" };
+            format!("cut {}{reset}", sides(groups))
         }
         Verb::CutOneWay { from, to } => format!("cut {} -> {}", named(from), named(to)),
         Verb::Heal(None) => "heal all".to_owned(),
-        Verb::Heal(Some(list)) => format!("heal {}", groups(list)),
-        Verb::Crash { nodes, power } => format!(
-            "crash {}{}",
-            named(nodes),
-            if *power { " (power)" } else { "" }
-        ),
+        Verb::Heal(Some(list)) => format!("heal {}", sides(list)),
+        Verb::Crash { nodes, power: true } => format!("crash {} (power)", named(nodes)),
+        Verb::Crash { nodes, .. } => format!("crash {}", named(nodes)),
         Verb::Restart {
             nodes,
             disk,
@@ -242,36 +210,24 @@ pub(crate) fn verb(scenario: &Scenario, verb: &Verb) -> String {
             wire,
             ..
         } => {
-            let name = name
-                .as_ref()
-                .map_or_else(String::new, |name| format!(" as {name}"));
-            let wire = wire.map_or_else(String::new, |wire| format!(" with wire {wire}"));
-            format!(
-                "restart {}{name}{wire}{}",
-                named(nodes),
-                if *disk { "" } else { " with an empty disk" }
-            )
+            let mut text = format!("restart {}", named(nodes));
+            text.extend(name.iter().map(|name| format!(" as {name}")));
+            text.extend(wire.map(|wire| format!(" with wire {wire}")));
+            text + if *disk { "" } else { " with an empty disk" }
         }
         Verb::Pause(nodes) => format!("pause {}", named(nodes)),
         Verb::Resume(nodes) => format!("resume {}", named(nodes)),
         Verb::Link(rule) => {
-            let end = |list: &Option<Vec<HostId>>| {
-                list.as_ref()
-                    .map_or_else(|| "all".to_owned(), |list| named(list))
-            };
-            format!(
-                "link {} {} {}",
-                end(&rule.from),
-                if rule.both { "<->" } else { "->" },
-                end(&rule.to)
-            )
+            let end = |list: &Option<Vec<_>>| list.as_deref().map_or_else(|| "all".into(), named);
+            let arrow = if rule.both { "<->" } else { "->" };
+            format!("link {} {arrow} {}", end(&rule.from), end(&rule.to))
         }
         Verb::Dns(answers) => {
-            let parts: Vec<String> = answers
-                .iter()
-                .map(|(name, answer)| format!("{name} = {}", dns(answer)))
-                .collect();
-            format!("dns {}", parts.join(", "))
+            let parts = answers.iter().map(|(name, answer)| match answer {
+                Answer::Addresses(ips) => format!("{name} = [{}]", join(ips, " ")),
+                Answer::Error(text) => format!("{name} = \"{text}\""),
+            });
+            format!("dns {}", join(parts, ", "))
         }
         Verb::Stall { nodes, activities } => {
             format!("stall {} ({})", named(nodes), activity_names(activities))
@@ -292,16 +248,10 @@ pub(crate) fn verb(scenario: &Scenario, verb: &Verb) -> String {
         Verb::Clock { nodes, forward } => {
             format!("clock {} forward by {}", named(nodes), Seconds(*forward))
         }
-        Verb::Forge {
-            nodes,
-            count,
-            key: true,
-        } => format!("forge {count} to {}", named(nodes)),
-        Verb::Forge {
-            nodes,
-            count,
-            key: false,
-        } => format!("repeat {count} recorded packets to {}", named(nodes)),
+        Verb::Forge { nodes, count, key } if *key => format!("forge {count} to {}", named(nodes)),
+        Verb::Forge { nodes, count, .. } => {
+            format!("repeat {count} recorded packets to {}", named(nodes))
+        }
         Verb::Event {
             nodes,
             name,
@@ -309,19 +259,11 @@ pub(crate) fn verb(scenario: &Scenario, verb: &Verb) -> String {
             numbers,
             ..
         } => {
-            let payload = if payload.is_empty() {
-                String::new()
-            } else {
-                format!(" \"{payload}\"")
-            };
-            let (first, many) = (numbers.start, numbers.end - numbers.start);
-            let text = format!("event {name}{payload}").replace("{}", &first.to_string());
-            let more = if many == 1 {
-                String::new()
-            } else {
-                format!(" and {} more", many - 1)
-            };
-            format!("{text}{more} at {}", named(nodes))
+            let text = event(name, payload).replace("{}", &numbers.start.to_string());
+            match numbers.end - numbers.start - 1 {
+                0 => format!("{text} at {}", named(nodes)),
+                more => format!("{text} and {more} more at {}", named(nodes)),
+            }
         }
         Verb::Command {
             nodes,
@@ -332,23 +274,10 @@ pub(crate) fn verb(scenario: &Scenario, verb: &Verb) -> String {
     }
 }
 
-fn dns(answer: &Answer) -> String {
-    match answer {
-        Answer::Addresses(ips) => {
-            let ips: Vec<String> = ips.iter().map(ToString::to_string).collect();
-            format!("[{}]", ips.join(" "))
-        }
-        Answer::Error(text) => format!("\"{text}\""),
-    }
-}
-
 pub(crate) fn activity_names(activities: &[villein_core::Activity]) -> String {
     if activities.len() == crate::scenario::ACTIVITIES.len() {
         return "all".to_owned();
     }
-    activities
-        .iter()
-        .map(|activity| format!("{activity:?}").to_lowercase())
-        .collect::<Vec<_>>()
-        .join(",")
+    let name = |activity| format!("{activity:?}").to_lowercase();
+    join(activities.iter().map(name), ",")
 }

@@ -9,7 +9,7 @@ use super::{repeat, start, verdict};
 use crate::play::{Outcome, Verdict};
 use crate::record::timeline::{Entry, EntrySink};
 use crate::record::words::why;
-use crate::scenario::{HostId, Scenario};
+use crate::scenario::Scenario;
 
 /// Writer for the JSON report of one run.
 #[derive(Debug)]
@@ -79,31 +79,18 @@ impl<'a, W: Write> JsonReport<'a, W> {
     }
 
     fn line(&mut self, line: &Value) {
-        self.out = self
-            .out
-            .take()
-            .and_then(|mut out| writeln!(out, "{line}").is_ok().then_some(out));
+        self.out.take_if(|out| writeln!(out, "{line}").is_err());
     }
 }
 
 fn entry_json(scenario: &Scenario, at: u64, entry: &Entry) -> Value {
-    let node = |host: &HostId| scenario.name(*host).to_owned();
-    match entry {
-        Entry::Step { text } => json!({ "t_ns": at, "kind": "step", "text": text }),
-        Entry::Member { host, kind, name } => {
-            json!({ "t_ns": at, "kind": kind.to_string(), "node": node(host), "member": name })
-        }
-        Entry::Received { host, text } => {
-            json!({ "t_ns": at, "kind": "heard", "node": node(host), "text": text })
-        }
-        Entry::Reply { host, text } => {
-            json!({ "t_ns": at, "kind": "reply", "node": node(host), "text": text })
-        }
-        Entry::Shutdown { host, reason } => {
-            json!({ "t_ns": at, "kind": "shutdown", "node": node(host), "reason": why(*reason) })
-        }
-        Entry::Log { host, text } => {
-            json!({ "t_ns": at, "kind": "log", "node": node(host), "text": text })
-        }
-    }
+    let (kind, host, key, text): (&str, _, _, &str) = match entry {
+        Entry::Step { text } => return json!({ "t_ns": at, "kind": "step", "text": text }),
+        Entry::Member { host, kind, name } => (&kind.to_string(), host, "member", name),
+        Entry::Received { host, text } => ("heard", host, "text", text),
+        Entry::Reply { host, text } => ("reply", host, "text", text),
+        Entry::Shutdown { host, reason } => ("shutdown", host, "reason", why(*reason)),
+        Entry::Log { host, text } => ("log", host, "text", text),
+    };
+    json!({ "t_ns": at, "kind": kind, "node": scenario.name(*host), key: text })
 }

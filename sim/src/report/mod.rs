@@ -1,9 +1,9 @@
 //! Reports about a run: header, timeline, counters, digest and verdict.
 
-use std::fmt::Write as _;
 use std::path::Path;
 
-use crate::play::{Outcome, Verdict};
+use crate::play::{Failure, Outcome, Verdict};
+use crate::record::words::counted;
 use crate::scenario::{Scenario, Start};
 use crate::units::Seconds;
 
@@ -17,47 +17,30 @@ const LINES_MAX: usize = 200;
 
 /// Formats the text report. The last line of a failed run is the command that repeats it.
 pub fn text(scenario: &Scenario, outcome: &Outcome) -> String {
-    let mut text = header(scenario, outcome.seed);
-    let (lines, left_out) = outcome.timeline.lines(scenario, LINES_MAX);
-    for line in lines {
-        let _ = writeln!(text, "{line}");
-    }
-    if let Some((count, from)) = left_out {
+    let (mut lines, left_out) = outcome.timeline.lines(scenario, LINES_MAX);
+    lines.extend(left_out.map(|(count, from)| {
         let from = Seconds(from);
-        let _ = writeln!(
-            text,
-            "           … {count} more entries from {from} on; --format=json writes them all"
-        );
-    }
-    let _ = writeln!(text, "\nfaults    {}", outcome.faults.line());
-    for warning in &outcome.warnings {
-        let _ = writeln!(text, "{warning}");
-    }
-    let _ = writeln!(text, "digest    {}", outcome.digest);
+        format!("           … {count} more entries from {from} on; --format=json writes them all")
+    }));
+    lines.push(format!("\nfaults    {}", outcome.faults.line()));
+    lines.extend_from_slice(&outcome.warnings);
+    lines.push(format!("digest    {}", outcome.digest));
     for (_, line) in findings(scenario, outcome) {
-        let _ = writeln!(text, "{line}");
+        lines.push(line);
     }
-    let _ = writeln!(text, "{}", verdict(outcome));
+    lines.push(verdict(outcome));
     if outcome.verdict != Verdict::AsExpected {
-        let _ = writeln!(text, "{}", repeat(scenario, outcome.seed));
+        lines.push(repeat(scenario, outcome.seed));
     }
-    text
+    header(scenario, outcome.seed) + &lines.join("\n") + "\n"
 }
 
 /// Returns the command that repeats a run, with the program as it was called.
 pub fn repeat(scenario: &Scenario, seed: u64) -> String {
-    let called = std::env::args().next().filter(|path| {
-        Path::new(path)
-            .file_name()
-            .is_some_and(|name| name == "sim")
-    });
-    let words = [
-        &*called.unwrap_or_else(|| "sim".to_owned()),
-        "run",
-        &scenario.file,
-    ]
-    .map(quoted);
-    format!("{} --seed {seed}", words.join(" "))
+    let is_sim = |path: &String| Path::new(path).ends_with("sim");
+    let called = std::env::args().next().filter(is_sim);
+    let program = quoted(called.as_deref().unwrap_or("sim"));
+    format!("{program} run {} --seed {seed}", quoted(&scenario.file))
 }
 
 /// Returns a word as a shell reads it.
@@ -73,35 +56,26 @@ fn quoted(word: &str) -> String {
 }
 
 fn header(scenario: &Scenario, seed: u64) -> String {
-    let title = if scenario.title.is_empty() {
-        String::new()
-    } else {
-        format!(" ({})", scenario.title)
-    };
-    format!(
-        "scenario  {}{title}\nseed      {seed}\noptions   {}\n\n",
-        scenario.file,
-        options(scenario)
-    )
+    let mut text = format!("scenario  {}", scenario.file);
+    if !scenario.title.is_empty() {
+        text += &format!(" ({})", scenario.title);
+    }
+    text + &format!("\nseed      {seed}\noptions   {}\n\n", options(scenario))
 }
 
 /// Describes the options of a run in one line.
 pub(crate) fn options(scenario: &Scenario) -> String {
     let count = scenario.nodes.len();
-    let sealed = match scenario
-        .nodes
-        .iter()
-        .filter(|node| node.key.is_some())
-        .count()
-    {
+    let with_key = scenario.nodes.iter().filter(|node| node.key.is_some());
+    let sealed = match with_key.count() {
         0 => "plain",
         keys if keys == count => "encrypted",
         _ => "partly encrypted",
     };
     format!(
-        "{}, {count} node{}, start {}, {sealed}, until {}",
+        "{}, {}, start {}, {sealed}, until {}",
         scenario.profile,
-        if count == 1 { "" } else { "s" },
+        counted(count, "node"),
         start(scenario.start),
         Seconds(scenario.until),
     )
@@ -117,62 +91,44 @@ const fn start(start: Start) -> &'static str {
 
 /// Returns a line for each failure, with its time in nanoseconds.
 pub(crate) fn findings(scenario: &Scenario, outcome: &Outcome) -> Vec<(u64, String)> {
-    let mut lines: Vec<(u64, String)> = outcome
-        .unmet
-        .iter()
-        .map(|unmet| {
-            let (file, line, at) = (&scenario.file, unmet.line, Seconds(unmet.at));
-            (
-                unmet.at,
-                format!(
-                    "{file}:{line}: at {at} expected {}; {}",
-                    unmet.expected, unmet.seen
-                ),
-            )
-        })
-        .collect();
+    let mut lines = Vec::new();
+    for unmet in &outcome.unmet {
+        let (file, line, at) = (&scenario.file, unmet.line, Seconds(unmet.at));
+        let failure = Failure::Unmet(unmet);
+        lines.push((unmet.at, format!("{file}:{line}: at {at} {failure}")));
+    }
     if let Some((at, host, broken)) = &outcome.broken {
         let node = host.map_or_else(String::new, |host| format!(" at {}", scenario.name(host)));
-        lines.push((
-            *at,
-            format!("broken rule: at {}{node}: {broken}", Seconds(*at)),
-        ));
+        let line = format!("broken rule: at {}{node}: {broken}", Seconds(*at));
+        lines.push((*at, line));
     }
     if let Verdict::Differs { from, first } = &outcome.verdict {
         let end = Seconds(from.0 + 1_000_000_000);
-        lines.push((
-            from.0,
-            format!("two plays of one seed differ within the second that ends at {end}"),
-        ));
-        let plays = first.iter().flat_map(|(one, other)| {
-            [
-                format!("  first play:  {one}"),
-                format!("  second play: {other}"),
-            ]
-        });
-        lines.extend(plays.map(|line| (from.0, line)));
+        let line = format!("two plays of one seed differ within the second that ends at {end}");
+        lines.push((from.0, line));
+        if let Some((one, other)) = first {
+            lines.push((from.0, format!("  first play:  {one}")));
+            lines.push((from.0, format!("  second play: {other}")));
+        }
     }
     lines
 }
 
-pub(crate) fn verdict(outcome: &Outcome) -> String {
-    let all = outcome.met + outcome.unmet.len();
-    let plural = if all == 1 { "" } else { "s" };
+fn verdict(outcome: &Outcome) -> String {
+    let ok = outcome.verdict == Verdict::AsExpected;
+    format!("{:10}{}", if ok { "ok" } else { "FAILED" }, reason(outcome))
+}
+
+/// Returns a verdict without its first word, which the HTML page shows separately.
+fn reason(outcome: &Outcome) -> String {
+    let all = counted(outcome.met + outcome.unmet.len(), "expectation");
+    let plays = if outcome.plays == 1 { "once" } else { "twice" };
     match &outcome.verdict {
-        Verdict::AsExpected => {
-            let plays = if outcome.plays == 1 { "once" } else { "twice" };
-            format!("ok        {all} expectation{plural} met, every rule held, played {plays}")
-        }
-        Verdict::Failed if outcome.broken.is_some() => {
-            "FAILED    a rule of the protocol is broken".to_owned()
-        }
-        Verdict::Failed => format!(
-            "FAILED    {} of {all} expectation{plural} not met",
-            outcome.unmet.len()
-        ),
+        Verdict::AsExpected => format!("{all} met, every rule held, played {plays}"),
+        Verdict::Failed if outcome.broken.is_some() => "a rule of the protocol is broken".into(),
+        Verdict::Failed => format!("{} of {all} not met", outcome.unmet.len()),
         Verdict::Differs { .. } => {
-            "FAILED    the run is not deterministic, or a checkpoint does not hold everything"
-                .to_owned()
+            "the run is not deterministic, or a checkpoint does not hold everything".into()
         }
     }
 }

@@ -54,6 +54,19 @@ pub enum Expectation {
     Converged,
 }
 
+impl Expectation {
+    /// Returns the text that replies must contain. Returns `None` if no replies are counted.
+    pub(crate) fn reply(&self) -> Option<&str> {
+        match self {
+            Self::Count {
+                what: Counted::Replies(text),
+                ..
+            } => Some(text),
+            _ => None,
+        }
+    }
+}
+
 /// Something that is counted at each node.
 #[derive(Clone, Debug)]
 pub enum Counted {

@@ -207,11 +207,9 @@ impl<'a> World<'a> {
             WorldEvent::Step(index) => self.step(index),
             WorldEvent::Judge { expect, verdict } => self.observe(|observer, scene| {
                 if verdict {
-                    observer.look_at_all(scene);
-                }
-                observer.look_at_window(scene, expect);
-                if verdict {
                     observer.judge(scene, expect);
+                } else {
+                    observer.look_at_window(scene, expect);
                 }
             }),
             WorldEvent::Process { host, what, .. } => self.process(host, what),

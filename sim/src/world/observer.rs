@@ -12,9 +12,10 @@ use villein_core::{Output, Time};
 use crate::check::expectations::{Judge, Unmet};
 use crate::check::{Broken, Checkers, Remembered};
 use crate::draw::{Draw, Purpose};
-use crate::record::history::{History, Process};
+use crate::record::history::{History, Process, SpreadId};
 use crate::record::timeline::{Entry, EntrySink, Timeline};
 use crate::record::trace::Trace;
+use crate::record::words;
 use crate::scenario::{Expectation, HostId, Scenario, Step, Verb};
 use crate::world::agenda::Agenda;
 use crate::world::meter::Meter;
@@ -115,7 +116,7 @@ impl<'a> Observer<'a> {
 
     /// Forgets what happened before the scenario's own time.
     pub(crate) fn begin(&mut self, scene: Scene<'_>) {
-        self.timeline.clear();
+        self.timeline = Timeline::new();
         self.judge.clear();
         if self.measures() {
             self.measure(Meter::default());
@@ -287,7 +288,7 @@ impl<'a> Observer<'a> {
         let checked = self.checkers.datagram(bytes.len(), most);
         self.check(agenda, host, checked);
         if let Some(history) = &mut self.history {
-            history.packet(agenda.time(), bytes.len());
+            history.sent(agenda.time(), 1, bytes.len(), 0);
         }
     }
 
@@ -298,7 +299,7 @@ impl<'a> Observer<'a> {
             meter.bytes += bytes as u64;
         }
         if let Some(history) = self.history.as_mut().filter(|_| is_open) {
-            history.written(agenda.time(), bytes);
+            history.sent(agenda.time(), 0, 0, bytes);
         }
     }
 
@@ -334,12 +335,10 @@ impl<'a> Observer<'a> {
                 MemberEventKind::Reap => self.check_reap(scene, host, &member.name),
                 _ => {}
             }
-        }
-        let MemberInfo { name, status, .. } = member;
-        if self.watches(host) {
-            let checked = self.checkers.event(host, kind, &name, status);
+            let checked = self.checkers.event(host, kind, &member.name, member.status);
             self.check(agenda, host, checked);
         }
+        let name = member.name;
         if kind == MemberEventKind::Join && self.scenario.has_attacker() {
             let joined = self.joined.entry(host).or_default();
             joined.insert(name.clone(), agenda.now());
@@ -379,13 +378,12 @@ impl<'a> Observer<'a> {
     /// Checks that a member was not forgotten before its timeout. Skipped if the scenario prunes
     /// members or has an attacker with the key.
     fn check_reap(&mut self, scene: Scene<'_>, host: HostId, name: &Name) {
-        let prunes = |step: &Step| match step.verb {
-            Verb::Command {
-                command: Command::ForceLeave { prune, .. },
-                ..
-            } => prune,
-            Verb::Forge { key, .. } => key,
-            _ => false,
+        let prunes = |Step { verb, .. }: &Step| {
+            matches!(verb, Verb::Forge { key: true, .. })
+                || matches!(
+                    verb.command(),
+                    Some(Command::ForceLeave { prune: true, .. })
+                )
         };
         if self.scenario.steps.iter().any(prunes) {
             return;
@@ -408,14 +406,9 @@ impl<'a> Observer<'a> {
         let checked = self.checkers.user_event(host, event);
         self.check(agenda, host, checked);
         self.judge.user_event(agenda.time(), host, event);
-        let mut text = format!("event {}", String::from_utf8_lossy(&event.name));
-        if !event.payload.is_empty() {
-            text = format!("{text} \"{}\"", String::from_utf8_lossy(&event.payload));
-        }
-        if let Some(history) = &mut self.history {
-            history.user_event(agenda.time(), host, event, &text);
-        }
-        self.record(agenda, Entry::Received { host, text });
+        let [name, payload] = [&*event.name, &*event.payload].map(String::from_utf8_lossy);
+        let text = words::event(&name, &payload);
+        self.received(agenda, host, (event.ltime, None), text);
     }
 
     /// Records and checks a query that a node receives.
@@ -424,8 +417,13 @@ impl<'a> Observer<'a> {
         self.check(agenda, host, checked);
         self.judge.asked(agenda.time(), host, &query.name);
         let text = format!("query {}", String::from_utf8_lossy(&query.name));
+        self.received(agenda, host, (query.key.ltime, Some(query.key.id)), text);
+    }
+
+    /// Adds a user event or a query to the history and the timeline.
+    fn received(&mut self, agenda: &Agenda, host: HostId, id: SpreadId, text: String) {
         if let Some(history) = &mut self.history {
-            history.query(agenda.time(), host, query.key, &text);
+            history.hear(agenda.time(), host, id, &text);
         }
         self.record(agenda, Entry::Received { host, text });
     }
@@ -453,14 +451,8 @@ impl<'a> Observer<'a> {
 
     /// Checks a reply to a command. Acknowledged tags must be on the disk. That is skipped during a
     /// backlog, because the node may not have read yet that newer tags were stored.
-    pub(crate) fn reply(
-        &mut self,
-        Scene { hosts, agenda, .. }: Scene<'_>,
-        host: HostId,
-        id: RequestId,
-        reply: &Reply,
-    ) {
-        let state = &hosts[host];
+    pub(crate) fn reply(&mut self, scene: Scene<'_>, host: HostId, id: RequestId, reply: &Reply) {
+        let (agenda, state) = (scene.agenda, &scene.hosts[host]);
         let checked = self.checkers.reply(host, id, reply);
         self.check(agenda, host, checked);
         if let Some(node) = state.node().filter(|_| !state.has_backlog()) {
@@ -511,6 +503,8 @@ impl<'a> Observer<'a> {
 
     /// Judges an expectation.
     pub(crate) fn judge(&mut self, scene: Scene<'_>, expect: usize) {
+        self.look_at_all(scene);
+        self.look_at_window(scene, expect);
         match Verdict::on(scene, &self.judge, expect) {
             None => self.judge.met += 1,
             Some(unmet) => self.judge.unmet.push(unmet),

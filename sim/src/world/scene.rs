@@ -64,11 +64,8 @@ impl Scene<'_> {
     /// each other must list the same members with the same statuses, and each other as alive
     /// (protocol.md 5.5).
     pub(crate) fn disagreement(&self) -> Option<String> {
-        let running: Vec<HostId> = self
-            .scenario
-            .hosts()
-            .filter(|host| self.is_member(*host))
-            .collect();
+        let mut running = self.hosts.started();
+        running.retain(|host| self.is_member(*host));
         if running.is_empty() {
             return Some("no member runs".to_owned());
         }
@@ -89,82 +86,57 @@ impl Scene<'_> {
             }
         }
         // Compares every node of a part of the network with the first node of that part.
-        let mut first: BTreeMap<usize, (HostId, Vec<Listed>)> = BTreeMap::new();
+        let mut first: BTreeMap<usize, (&str, Listed)> = BTreeMap::new();
         for &host in &running {
-            let Some(node) = self.hosts[host].node() else {
-                continue;
-            };
+            let members = self.hosts[host].node().into_iter().flat_map(Node::members);
             // An attacker may show its invented members to some nodes only.
-            let members = node
-                .members()
-                .into_iter()
-                .filter(|member| !is_invented(&member.info.name));
-            let own: Vec<Listed> = members.map(Listed::from).collect();
+            let own: Listed = members
+                .filter(|member| !is_invented(&member.info.name))
+                .map(|MemberView { info, .. }| (info.name, (info.status, info.addr)))
+                .collect();
+            let name = self.scenario.name(host);
             let (other, theirs) = first
                 .entry(part[host.index()])
-                .or_insert_with(|| (host, own.clone()));
-            if let Some(seen) = difference(
-                self.scenario.name(host),
-                &own,
-                self.scenario.name(*other),
-                theirs,
-            ) {
+                .or_insert_with(|| (name, own.clone()));
+            if let Some(seen) = difference(name, &own, other, theirs) {
                 return Some(seen);
             }
         }
         running.iter().find_map(|&host| {
             let (watcher, listed) = first.get(&part[host.index()])?;
             let name = self.hosts[host].name();
-            let seen = listed.iter().find(|member| member.name == *name);
-            let status = seen.map_or(Status::None, |seen| seen.status);
-            (status != Status::Alive)
-                .then(|| format!("{} sees {name} {status}", self.scenario.name(*watcher)))
+            let status = status(listed, name);
+            (status != Status::Alive).then(|| format!("{watcher} sees {name} {status}"))
         })
     }
 }
 
-/// An entry of a node's member list.
-#[derive(Clone, PartialEq, Eq)]
-struct Listed {
-    name: Name,
-    status: Status,
-    addr: GossipAddr,
-}
+/// A node's member list.
+type Listed = BTreeMap<Name, (Status, GossipAddr)>;
 
-impl From<MemberView> for Listed {
-    fn from(MemberView { info, .. }: MemberView) -> Self {
-        Self {
-            name: info.name,
-            status: info.status,
-            addr: info.addr,
-        }
-    }
+fn status(listed: &Listed, name: &Name) -> Status {
+    listed.get(name).map_or(Status::None, |(status, _)| *status)
 }
 
 /// Returns the first difference between two member lists. A missing member agrees with "left" and
 /// "failed", because a node drops dead messages about names that it does not list.
-fn difference(one: &str, left: &[Listed], other: &str, right: &[Listed]) -> Option<String> {
+fn difference(one: &str, left: &Listed, other: &str, right: &Listed) -> Option<String> {
     if left == right {
         return None;
     }
-    let find =
-        |list: &[Listed], name: &Name| list.iter().find(|member| member.name == *name).cloned();
     let agree = |here, there| match (here, there) {
         (Status::None, Status::Left | Status::Failed)
         | (Status::Left | Status::Failed, Status::None) => true,
         (here, there) => here == there,
     };
-    left.iter().chain(right).find_map(|Listed { name, .. }| {
-        let (here, there) = (find(left, name), find(right, name));
-        if let (Some(here), Some(there)) = (&here, &there)
-            && (here.status, there.status) == (Status::Alive, Status::Alive)
+    left.keys().chain(right.keys()).find_map(|name| {
+        if let Some((Status::Alive, here)) = left.get(name)
+            && let Some((Status::Alive, there)) = right.get(name)
         {
-            let (here, there) = (here.addr, there.addr);
             return (here != there)
                 .then(|| format!("{one} sees {name} at {here}, {other} sees it at {there}"));
         }
-        let status = |seen: Option<Listed>| seen.map_or(Status::None, |seen| seen.status);
-        let (here, there) = (status(here), status(there));
+        let (here, there) = (status(left, name), status(right, name));
         (!agree(here, there)).then(|| format!("{one} sees {name} {here}, {other} sees it {there}"))
     })
 }

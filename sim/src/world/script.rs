@@ -25,6 +25,9 @@ struct Pending {
     words: QueryTally,
 }
 
+/// The text of a command and its reply, and `true` if the process ends.
+type Answered = (String, bool);
+
 /// The commands of a run.
 pub(crate) struct Script<'a> {
     scenario: &'a Scenario,
@@ -56,17 +59,14 @@ impl<'a> Script<'a> {
         let given = self.given.entry(host).or_default();
         let id = RequestId(*given);
         *given += 1;
-        let words = QueryTally::default();
-        self.pending.insert(
-            (host, id),
-            Pending {
-                text,
-                stay,
-                until,
-                since,
-                words,
-            },
-        );
+        let pending = Pending {
+            text,
+            stay,
+            until,
+            since,
+            words: QueryTally::default(),
+        };
+        self.pending.insert((host, id), pending);
         id
     }
 
@@ -78,28 +78,27 @@ impl<'a> Script<'a> {
         id: RequestId,
         reply: Reply,
         now: u64,
-    ) -> Option<(String, bool)> {
-        let words = &mut self.pending.get_mut(&(host, id))?.words;
-        match reply {
-            Reply::QueryStarted => return None,
-            Reply::QueryAck { from } => {
-                words.acks.push(from);
-                return None;
-            }
-            Reply::QueryResponse { from, payload } => {
-                words.answers.push((from, payload));
-                return None;
-            }
-            _ => {}
+    ) -> Option<Answered> {
+        let tally = &mut self.pending.get_mut(&(host, id))?.words;
+        match &reply {
+            Reply::QueryStarted => {}
+            Reply::QueryAck { from } => tally.acks.push(from.to_string()),
+            Reply::QueryResponse { .. } => tally.answers.push(words::answer(&reply)),
+            _ => return self.end(host, id, reply, now),
         }
+        None
+    }
+
+    /// Handles the last reply to a command.
+    fn end(&mut self, host: HostId, id: RequestId, last: Reply, now: u64) -> Option<Answered> {
         let pending = self.pending.remove(&(host, id))?;
-        let answer = match &reply {
+        let answer = match &last {
             // The asker's timeline entry shows the response.
             Reply::Responded => return None,
-            Reply::QueryDone => words::words(&pending.words, now - pending.since),
+            Reply::QueryDone => words::words(pending.words, now - pending.since),
             other => words::answer(other),
         };
-        let ends = reply == Reply::Stopping || reply == Reply::Left && !pending.stay;
+        let ends = last == Reply::Stopping || last == Reply::Left && !pending.stay;
         Some((format!("{}: {answer}", pending.text), ends))
     }
 

@@ -1,109 +1,112 @@
 //! The verdict on each expectation, with its text.
 
 use villein_core::Node;
-use villein_core::event::Status;
+use villein_core::event::{MemberInfo, Status};
 use villein_core::keyring::Key;
 use villein_core::types::{Name, Tags};
 
-use crate::check::expectations::{Judge, Unmet};
-use crate::scenario::{Counted, Expectation, HostId, host_at};
-use crate::units::Seconds;
+use crate::check::expectations::{Judge, Unmet, Watch};
+use crate::record::words;
+use crate::scenario::{Counted, Expect, Expectation, HostId, addr, host_at};
+use crate::units::{Seconds, join};
 use crate::world::scene::Scene;
+
+/// Maximum number of members that the text of an expectation lists with their statuses.
+const LISTED_MAX: usize = 8;
 
 /// The basis of a verdict: the nodes at this moment, and the counts so far.
 pub(crate) struct Verdict<'w> {
     scene: Scene<'w>,
-    judge: &'w Judge<'w>,
+    expect: &'w Expect,
+    watch: &'w Watch<'w>,
+    /// The names of the members that an expectation means, whichever hosts they run on.
+    members: &'w [Name],
 }
 
 impl<'w> Verdict<'w> {
     /// Judges an expectation. Returns `None` if it is met.
     pub(crate) fn on(scene: Scene<'w>, judge: &'w Judge<'w>, index: usize) -> Option<Unmet> {
-        let verdict = Self { scene, judge };
-        let mut at = scene.agenda.time();
-        let (expected, seen) = verdict.compare(index, &mut at);
-        let (seen, missing) = match seen {
-            Some(seen) => (seen, verdict.is_missing(index)),
-            None => (verdict.impossible(index)?, true),
+        let verdict = Self {
+            scene,
+            expect: &scene.scenario.expects[index],
+            watch: &judge.watches[index],
+            members: &judge.names,
+        };
+        // If something forbidden happened, the verdict has its time.
+        let (at, (seen, missing)) = match verdict.watch.spoiled.clone() {
+            Some((at, seen)) => (at, (seen, false)),
+            None => (scene.agenda.time(), verdict.compare()?),
         };
         Some(Unmet {
-            line: scene.scenario.expects[index].line,
+            line: verdict.expect.line,
             at,
-            expected,
+            expected: verdict.expected(),
             seen,
             missing,
         })
     }
 
-    /// Returns the text of an expectation, and how the run differs from it, if it does. If
-    /// something forbidden happened, sets `at` to its time.
-    fn compare(&self, index: usize, at: &mut u64) -> (String, Option<String>) {
-        let expect = &self.scene.scenario.expects[index];
-        match &expect.what {
-            Expectation::Sees(sees) => (
-                self.listed("to see", sees),
-                self.unseen(sees, expect.at.as_deref()),
-            ),
+    /// Returns how the run differs from the expectation, if it does, and `true` if the expectation
+    /// got too little of what it waits for.
+    fn compare(&self) -> Option<(String, bool)> {
+        let missing = match &self.expect.what {
+            Expectation::Sees(sees) => self.unseen(sees),
+            Expectation::Addresses(members) => self.wrong_entry(members, |host, member| {
+                let seen = member.addr.socket_addr();
+                (seen != addr(*host)).then(|| match host_at(seen, self.members.len()) {
+                    Some(host) => format!(" at the address of {}", self.name(host)),
+                    None => format!(" at {seen}"),
+                })
+            }),
+            Expectation::Tags(members) => self.wrong_entry(members, |tags, member| {
+                let seen = member.tags();
+                (seen != *tags).then(|| format!(":{}", shown(&seen)))
+            }),
+            Expectation::Keys(words) => self.wrong_keys(words),
+            Expectation::Converged => self.scene.disagreement(),
+            Expectation::NeverSees(_) | Expectation::Ordered => self.impossible(),
+            Expectation::Count { min, max, .. } => match self.miscounted(*min, *max) {
+                Some(seen) => return Some((seen, self.miscounted(0, *max).is_none())),
+                None => self.impossible(),
+            },
+            Expectation::Shutdown(nodes) => match self.wrong_shutdown(nodes) {
+                Some(seen) => return Some((seen, !nodes.is_empty())),
+                None => self.impossible(),
+            },
+        };
+        missing.map(|seen| (seen, true))
+    }
+
+    /// Returns the text of the expectation.
+    fn expected(&self) -> String {
+        let (from, by) = (Seconds(self.expect.from), Seconds(self.expect.by));
+        match &self.expect.what {
+            Expectation::Sees(sees) => format!("to see {}", self.listed(sees)),
             Expectation::Addresses(members) => {
-                let index = |(member, host): &(HostId, HostId)| {
-                    format!(
-                        "{} at the address of {}",
-                        self.scene.scenario.name(*member),
-                        self.scene.scenario.name(*host)
-                    )
-                };
-                let expected = format!(
-                    "to see {}",
-                    members.iter().map(index).collect::<Vec<_>>().join(", ")
-                );
-                (expected, self.misplaced(members, expect.at.as_deref()))
+                let text =
+                    |&(of, at)| format!("{} at the address of {}", self.name(of), self.name(at));
+                format!("to see {}", join(members.iter().map(text), ", "))
             }
             Expectation::NeverSees(sees) => {
-                let expected = self.listed(
-                    &format!("from {} on, never to see", Seconds(expect.from)),
-                    sees,
-                );
-                (expected, self.spoiled(index, at))
+                format!("from {from} on, never to see {}", self.listed(sees))
             }
             Expectation::Ordered => {
-                let expected = format!(
-                    "from {} on, user events in the order of their times",
-                    Seconds(expect.from)
-                );
-                (expected, self.spoiled(index, at))
+                format!("from {from} on, user events in the order of their times")
             }
             Expectation::Count { what, min, max } => {
-                let window = format!(
-                    "between {} and {}",
-                    Seconds(expect.from),
-                    Seconds(expect.by)
-                );
-                let expected = format!("{} {} {window}", range(*min, *max), self.counted(what));
-                (expected, self.miscounted(index, *min, *max))
+                let (range, what) = (range(*min, *max), self.counted(what));
+                format!("{range} {what} between {from} and {by}")
             }
             Expectation::Tags(members) => {
-                let shown = members.iter().map(|(host, tags)| {
-                    format!("{}:{}", self.scene.scenario.name(*host), shown(tags))
-                });
-                let expected = format!("to see the tags {}", shown.collect::<Vec<_>>().join(", "));
-                (expected, self.untagged(members, expect.at.as_deref()))
+                let text = |(host, tags): &(_, _)| format!("{}:{}", self.name(*host), shown(tags));
+                format!("to see the tags {}", join(members.iter().map(text), ", "))
             }
-            Expectation::Keys(words) => (
-                format!("the keys {}", words.join(", ")),
-                self.wrong_keys(words, expect.at.as_deref()),
-            ),
-            Expectation::Shutdown(nodes) => {
-                let expected = if nodes.is_empty() {
-                    "no node to ask to be stopped".to_owned()
-                } else {
-                    format!("{} and nobody else to ask to be stopped", self.named(nodes))
-                };
-                (expected, self.wrong_shutdown(index, nodes))
-            }
-            Expectation::Converged => (
-                "all running nodes that reach each other to agree".to_owned(),
-                self.scene.disagreement(),
-            ),
+            Expectation::Keys(words) => format!("the keys {}", words.join(", ")),
+            Expectation::Shutdown(nodes) => match nodes[..] {
+                [] => "no node to ask to be stopped".to_owned(),
+                _ => format!("{} and nobody else to ask to be stopped", self.named(nodes)),
+            },
+            Expectation::Converged => "all running nodes that reach each other to agree".to_owned(),
         }
     }
 
@@ -112,21 +115,15 @@ impl<'w> Verdict<'w> {
         match what {
             Counted::Members { kind, of: None } => kind.to_string(),
             Counted::Members { kind, of: Some(of) } => {
-                format!(
-                    "{kind} of {}",
-                    self.named(&of.iter().copied().collect::<Vec<_>>())
-                )
+                format!("{kind} of {}", self.named(&Vec::from_iter(of.clone())))
             }
             Counted::Received {
                 query,
                 name,
                 payload,
             } => {
-                let texts: String = name
-                    .iter()
-                    .chain(payload)
-                    .map(|text| format!(" \"{text}\""))
-                    .collect();
+                let quoted = |text| format!(" \"{text}\"");
+                let texts: String = name.iter().chain(payload).map(quoted).collect();
                 format!("{}{texts}", if *query { "queries" } else { "user events" })
             }
             Counted::Replies(text) => format!("replies with \"{text}\""),
@@ -137,138 +134,56 @@ impl<'w> Verdict<'w> {
     /// Returns the reason why an expectation about a window could not fail, if there is one.
     /// Nothing that it counts was possible at a node that it names, or at any node if it names
     /// none.
-    fn impossible(&self, index: usize) -> Option<String> {
-        let (expect, possible) = (
-            &self.scene.scenario.expects[index],
-            &self.judge.watches[index].possible,
-        );
-        let idle = match &expect.at {
-            Some(at) => at
-                .iter()
-                .find(|host| !possible[host.index()])
-                .map(|host| Some(self.scene.scenario.name(*host))),
-            None => (!possible.contains(&true)).then_some(None),
-        }?;
+    fn impossible(&self) -> Option<String> {
+        let possible = &self.watch.possible;
+        let idle = match &self.expect.at {
+            Some(at) => Some(self.name(*at.iter().find(|host| !possible[host.index()])?)),
+            None if possible.contains(&true) => return None,
+            None => None,
+        };
         let on = idle.map_or_else(String::new, |name| format!(" on {name}"));
-        match &expect.what {
-            Expectation::Sees(_)
-            | Expectation::Addresses(_)
-            | Expectation::Tags(_)
-            | Expectation::Keys(_)
-            | Expectation::Converged => None,
-            Expectation::Ordered => Some(format!(
-                "{} gets fewer than two user events",
-                idle.unwrap_or("every node")
-            )),
-            Expectation::Count {
-                what: Counted::Replies(_),
-                ..
-            } => Some(format!("no command is answered{on}")),
-            Expectation::Count { .. } | Expectation::NeverSees(_) | Expectation::Shutdown(_) => {
-                Some(format!("no process runs{on}"))
-            }
-        }
+        let who = idle.unwrap_or("every node");
+        Some(match &self.expect.what {
+            Expectation::Ordered => format!("{who} gets fewer than two user events"),
+            what if what.reply().is_some() => format!("no command is answered{on}"),
+            _ => format!("no process runs{on}"),
+        })
     }
 
-    /// Returns `true` if an unmet expectation got too little of what it waits for.
-    fn is_missing(&self, index: usize) -> bool {
-        match &self.scene.scenario.expects[index].what {
-            Expectation::NeverSees(_) | Expectation::Ordered => false,
-            Expectation::Count { max, .. } => self.miscounted(index, 0, *max).is_none(),
-            Expectation::Shutdown(nodes) => !nodes.is_empty(),
-            Expectation::Sees(_)
-            | Expectation::Addresses(_)
-            | Expectation::Converged
-            | Expectation::Tags(_)
-            | Expectation::Keys(_) => true,
-        }
-    }
-
-    /// Returns the first forbidden event of an expectation, and sets `at` to its time.
-    fn spoiled(&self, index: usize, at: &mut u64) -> Option<String> {
-        let (when, seen) = self.judge.watches[index].spoiled.clone()?;
-        *at = when;
-        Some(seen)
-    }
-
-    /// Returns the nodes to check. By default these are the running ones.
-    fn watchers(&self, at: Option<&[HostId]>) -> Vec<HostId> {
-        match at {
-            Some(hosts) => hosts.to_vec(),
-            None => {
-                let Scene {
-                    scenario, hosts, ..
-                } = self.scene;
-                let running = scenario.hosts();
-                running
-                    .filter(|host| hosts[*host].node().is_some())
-                    .collect()
-            }
-        }
-    }
-
-    /// Returns the first problem at one of the nodes. `look` receives the name of the host and its
-    /// node.
-    fn wrong_at(
-        &self,
-        at: Option<&[HostId]>,
-        look: impl Fn(&str, &Node) -> Option<String>,
-    ) -> Option<String> {
-        let watchers = self.watchers(at);
+    /// Returns the first problem at one of the nodes to check. By default these are the running
+    /// ones. `look` receives the name of the host and its node.
+    fn wrong_at(&self, look: impl Fn(&str, &Node) -> Option<String>) -> Option<String> {
+        let hosts = self.scene.hosts;
+        let watchers = self.expect.at.clone().unwrap_or_else(|| hosts.started());
         if watchers.is_empty() {
             return Some("no process runs".to_owned());
         }
-        watchers.iter().find_map(|&host| {
-            let name = self.scene.scenario.name(host);
-            match self.scene.hosts[host].node() {
-                Some(node) => look(name, node),
-                None => Some(format!("no process runs on {name}")),
-            }
+        watchers.iter().find_map(|&host| match hosts[host].node() {
+            Some(node) => look(self.name(host), node),
+            None => Some(format!("no process runs on {}", self.name(host))),
         })
     }
 
-    /// Returns the name of the member that an expectation means, whichever host it runs on.
-    fn member(&self, named: HostId) -> &Name {
-        &self.judge.names[named.index()]
-    }
-
-    fn untagged(&self, wanted: &[(HostId, Tags)], at: Option<&[HostId]>) -> Option<String> {
-        self.wrong_at(at, |name, node| {
-            wanted.iter().find_map(|(member, tags)| {
-                let member = self.member(*member);
-                let Some(view) = node.member(member) else {
-                    return Some(format!("{name} does not list {member}"));
-                };
-                let seen = view.info.tags();
-                (seen != *tags).then(|| format!("{name} sees {member}:{}", shown(&seen)))
+    /// Returns the first member that a node does not list, or whose entry `differs`.
+    fn wrong_entry<T>(
+        &self,
+        wanted: &[(HostId, T)],
+        differs: impl Fn(&T, &MemberInfo) -> Option<String>,
+    ) -> Option<String> {
+        self.wrong_at(|name, node| {
+            wanted.iter().find_map(|(member, wanted)| {
+                let member = &self.members[member.index()];
+                Some(match node.member(member) {
+                    Some(view) => format!("{name} sees {member}{}", differs(wanted, &view.info)?),
+                    None => format!("{name} does not list {member}"),
+                })
             })
         })
     }
 
-    fn misplaced(&self, wanted: &[(HostId, HostId)], at: Option<&[HostId]>) -> Option<String> {
-        self.wrong_at(at, |name, node| {
-            wanted.iter().find_map(|(member, host)| {
-                let member = self.member(*member);
-                let Some(view) = node.member(member) else {
-                    return Some(format!("{name} does not list {member}"));
-                };
-                let addr = view.info.addr.socket_addr();
-                let seen = host_at(addr, self.scene.hosts.len()).map_or_else(
-                    || addr.to_string(),
-                    |host| format!("the address of {}", self.scene.scenario.name(host)),
-                );
-                (addr != crate::scenario::addr(*host))
-                    .then(|| format!("{name} sees {member} at {seen}"))
-            })
-        })
-    }
-
-    fn wrong_keys(&self, words: &[String], at: Option<&[HostId]>) -> Option<String> {
-        let wanted: Vec<Key> = words
-            .iter()
-            .map(|word| self.scene.hosts.key(word))
-            .collect();
-        self.wrong_at(at, |name, node| {
+    fn wrong_keys(&self, words: &[String]) -> Option<String> {
+        let wanted = Vec::from_iter(words.iter().map(|word| self.scene.hosts.key(word)));
+        self.wrong_at(|name, node| {
             let word = |key: &Key| {
                 let index = wanted
                     .iter()
@@ -279,70 +194,49 @@ impl<'w> Verdict<'w> {
             let has_all =
                 ring.len() == words.len() && words.iter().all(|word| ring.contains(&word.as_str()));
             let fits = has_all && ring.first().copied() == words.first().map(String::as_str);
-            (!fits).then(|| {
-                format!(
-                    "{name} has {}",
-                    if ring.is_empty() {
-                        "none".to_owned()
-                    } else {
-                        ring.join(", ")
-                    }
-                )
-            })
+            let shown = if ring.is_empty() { vec!["none"] } else { ring };
+            (!fits).then(|| format!("{name} has {}", shown.join(", ")))
         })
     }
 
+    fn name(&self, host: HostId) -> &str {
+        self.scene.scenario.name(host)
+    }
+
     fn named(&self, hosts: &[HostId]) -> String {
-        crate::record::words::hosts(self.scene.scenario, hosts)
+        words::hosts(self.scene.scenario, hosts)
     }
 
-    fn listed(&self, verb: &str, sees: &[(HostId, Status)]) -> String {
-        let parts: Vec<String> = sees
-            .iter()
-            .take(8)
-            .map(|(host, status)| format!("{} {status}", self.scene.scenario.name(*host)))
-            .collect();
-        let more = if sees.len() > parts.len() {
-            ", …"
-        } else {
-            ""
-        };
-        format!("{verb} {}{more}", parts.join(", "))
+    fn listed(&self, sees: &[(HostId, Status)]) -> String {
+        let text = |&(host, status)| format!("{} {status}", self.name(host));
+        let more = if sees.len() > LISTED_MAX { ", …" } else { "" };
+        join(sees.iter().take(LISTED_MAX).map(text), ", ") + more
     }
 
-    fn unseen(&self, sees: &[(HostId, Status)], at: Option<&[HostId]>) -> Option<String> {
-        self.wrong_at(at, |name, node| {
+    fn unseen(&self, sees: &[(HostId, Status)]) -> Option<String> {
+        self.wrong_at(|name, node| {
             sees.iter().find_map(|(member, wanted)| {
-                let member = self.member(*member);
+                let member = &self.members[member.index()];
                 let status = node.status(member);
                 (status != *wanted).then(|| format!("{name} sees {member} {status}"))
             })
         })
     }
 
-    fn miscounted(&self, index: usize, min: u64, max: u64) -> Option<String> {
-        let hosts = self.scene.scenario.expects[index]
-            .at
-            .clone()
-            .unwrap_or_else(|| self.scene.scenario.hosts().collect());
+    fn miscounted(&self, min: u64, max: u64) -> Option<String> {
+        let all = || self.scene.scenario.hosts().collect();
+        let hosts = self.expect.at.clone().unwrap_or_else(all);
         hosts.into_iter().find_map(|host| {
-            let count = self.judge.watches[index].counts[host.index()];
-            (!(min..=max).contains(&count))
-                .then(|| format!("{count} at {}", self.scene.scenario.name(host)))
+            let count = self.watch.counts[host.index()];
+            (!(min..=max).contains(&count)).then(|| format!("{count} at {}", self.name(host)))
         })
     }
 
-    fn wrong_shutdown(&self, index: usize, wanted: &[HostId]) -> Option<String> {
-        let counts = &self.judge.watches[index].counts;
+    fn wrong_shutdown(&self, wanted: &[HostId]) -> Option<String> {
         self.scene.scenario.hosts().find_map(|host| {
-            let asked = counts[host.index()] > 0;
-            (asked != wanted.contains(&host)).then(|| {
-                format!(
-                    "{} {}",
-                    self.scene.scenario.name(host),
-                    if asked { "asked" } else { "did not ask" }
-                )
-            })
+            let asked = self.watch.counts[host.index()] > 0;
+            let what = if asked { "asked" } else { "did not ask" };
+            (asked != wanted.contains(&host)).then(|| format!("{} {what}", self.name(host)))
         })
     }
 }

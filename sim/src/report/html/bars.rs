@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 
 use serde::Serialize;
+use villein_core::Activity;
 use villein_core::command::Command;
 
 use crate::record::words;
-use crate::scenario::{HostId, LinkRule, Scenario, Verb, across};
+use crate::scenario::{HostId, Scenario, Verb, across, one_way};
 
 /// Maximum number of bars and marks.
 const BARS_MAX: usize = 4_000;
@@ -24,15 +25,28 @@ pub(super) struct Bar {
     text: String,
 }
 
-/// A fault in progress. Each of its parts can end separately.
-struct Open {
-    lane: &'static str,
-    from: u64,
-    text: String,
-    parts: BTreeSet<(u32, u32)>,
-    /// `true` if the parts are nodes. Bars then name the nodes that end together.
-    named: bool,
-    rule: Option<LinkRule>,
+/// A part of a fault that can end separately.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Part<'a> {
+    /// A node, and the index of its activity if that is stalled.
+    Node(HostId, Option<usize>),
+    /// The link from one host to another.
+    Link(HostId, HostId),
+    /// The senders and receivers of a link rule, and its flag `both`.
+    Rule(&'a Option<Vec<HostId>>, &'a Option<Vec<HostId>>, bool),
+}
+
+impl Part<'_> {
+    const fn node(self) -> Option<HostId> {
+        match self {
+            Self::Node(host, _) => Some(host),
+            Self::Link(..) | Self::Rule(..) => None,
+        }
+    }
+
+    fn is_on(self, nodes: &[HostId]) -> bool {
+        self.node().is_some_and(|host| nodes.contains(&host))
+    }
 }
 
 /// Returns the bars and marks of all steps up to `end` (in milliseconds), and the number of those
@@ -40,16 +54,18 @@ struct Open {
 pub(super) fn bars(scenario: &Scenario, end: u64) -> (Vec<Bar>, usize) {
     let mut drawn = Drawn {
         scenario,
+        now: 0,
         bars: Vec::new(),
         open: Vec::new(),
     };
     for step in &scenario.steps {
-        let now = step.at / 1_000_000;
-        if now <= end {
-            drawn.step(now, &step.verb);
+        drawn.now = step.at / 1_000_000;
+        if drawn.now <= end {
+            drawn.step(&step.verb);
         }
     }
-    drawn.close(end, |_, _| true);
+    drawn.now = end;
+    drawn.close(|_, _| true);
     let mut bars = drawn.bars;
     bars.sort_by_key(|bar| bar.from);
     let left_out = bars.len().saturating_sub(BARS_MAX);
@@ -59,190 +75,122 @@ pub(super) fn bars(scenario: &Scenario, end: u64) -> (Vec<Bar>, usize) {
 
 struct Drawn<'a> {
     scenario: &'a Scenario,
+    /// Time of the current step, in milliseconds.
+    now: u64,
     bars: Vec<Bar>,
-    open: Vec<Open>,
+    /// The faults in progress, each with the parts that have not ended.
+    open: Vec<(Bar, BTreeSet<Part<'a>>)>,
 }
 
-impl Drawn<'_> {
-    fn step(&mut self, now: u64, verb: &Verb) {
+impl<'a> Drawn<'a> {
+    fn step(&mut self, verb: &'a Verb) {
         let text = words::verb(self.scenario, verb);
         if let Some((lane, nodes, begins)) = verb.lasting() {
             // The end of a process also ends what happened to it, and one disk fault the other.
-            self.close(now, |open, part| {
-                let ends = lane == open.lane && (lane == "disk" || begins.is_none())
-                    || lane == "crash" && matches!(open.lane, "pause" | "stall");
-                ends && has(nodes, part.0)
+            self.close(|open, part| {
+                let ends = lane == open && (lane == "disk" || begins.is_none())
+                    || lane == "crash" && matches!(open, "pause" | "stall");
+                ends && part.is_on(nodes)
             });
             if let Some(text) = begins {
-                self.open(now, lane, text, each(nodes), true);
+                self.open(lane, text, nodes.iter().map(|&host| Part::Node(host, None)));
             }
         }
+        let link = |(from, to)| Part::Link(from, to);
         match verb {
-            Verb::Cut { groups, .. } => self.open(now, "cut", text, pairs(groups), false),
-            Verb::CutOneWay { from, to } => {
-                let pairs = from
-                    .iter()
-                    .flat_map(|from| to.iter().map(|to| (from.0, to.0)));
-                self.open(
-                    now,
-                    "cut",
-                    text,
-                    pairs.filter(|(from, to)| from != to).collect(),
-                    false,
-                );
-            }
-            Verb::Heal(None) => self.close(now, |open, _| open.lane == "cut"),
-            Verb::Heal(Some(groups)) => {
-                let pairs = pairs(groups);
-                self.close(now, |open, part| {
-                    open.lane == "cut" && pairs.contains(&part)
-                });
-            }
+            Verb::Cut { groups, .. } => self.open("cut", text, across(groups).map(link)),
+            Verb::CutOneWay { from, to } => self.open("cut", text, one_way(from, to).map(link)),
+            Verb::Heal(None) => self.close(|lane, _| lane == "cut"),
+            Verb::Heal(Some(groups)) => self.end(across(groups).map(link)),
             Verb::Restart { nodes, disk, .. } => {
-                self.close(now, |open, part| {
-                    open.lane == "disk" && !disk && has(nodes, part.0)
-                });
-                self.mark(now, "crash", text);
+                self.close(|lane, part| lane == "disk" && !disk && part.is_on(nodes));
+                self.mark("crash", text);
             }
             Verb::Crash { .. }
             | Verb::Pause(_)
             | Verb::Resume(_)
             | Verb::Unplug(_)
             | Verb::Plug(_)
-            | Verb::Disk { .. }
-            | Verb::Command {
-                command: Command::Stop,
-                ..
-            } => {}
-            Verb::Clock { .. } => self.mark(now, "clock", text),
-            Verb::Forge { .. } => self.mark(now, "forged", text),
+            | Verb::Disk { .. } => {}
+            Verb::Clock { .. } => self.mark("clock", text),
+            Verb::Forge { .. } => self.mark("forged", text),
             Verb::Stall { nodes, activities } => {
                 let text = format!("stall ({})", words::activity_names(activities));
-                let parts = nodes
-                    .iter()
-                    .flat_map(|host| activities.iter().map(|activity| (host.0, place(*activity))));
-                self.open(now, "stall", text, parts.collect(), true);
+                self.open("stall", text, stalls(nodes, activities));
             }
-            Verb::Unstall { nodes, activities } => {
-                let stalled: Vec<u32> =
-                    activities.iter().map(|activity| place(*activity)).collect();
-                self.close(now, |open, (host, activity)| {
-                    open.lane == "stall" && has(nodes, host) && stalled.contains(&activity)
-                });
+            Verb::Unstall { nodes, activities } => self.end(stalls(nodes, activities)),
+            // The bar of a link rule lasts until the next rule for the same links.
+            Verb::Link(rule) => {
+                let links = [Part::Rule(&rule.from, &rule.to, rule.both)];
+                self.end(links);
+                self.open("link", format!("{text}: {}", rule.text()), links);
             }
-            Verb::Link(rule) => self.link(now, rule, format!("{text}: {}", rule.text())),
-            Verb::Dns(_) => self.mark(now, "dns", text),
-            Verb::Event { .. }
-            | Verb::Command {
-                command: Command::Query(_),
-                ..
-            } => self.mark(now, "asked", text),
-            Verb::Key { .. }
-            | Verb::Command {
-                command: Command::SetTags { .. },
-                ..
-            } => {
-                self.mark(now, "settings", text);
-            }
-            Verb::Leave { .. } | Verb::Command { .. } => self.mark(now, "members", text),
+            Verb::Dns(_) => self.mark("dns", text),
+            Verb::Event { .. } => self.mark("asked", text),
+            Verb::Key { .. } => self.mark("settings", text),
+            Verb::Leave { .. } => self.mark("members", text),
+            Verb::Command { command, .. } => match command {
+                Command::Stop => {}
+                Command::Query(_) => self.mark("asked", text),
+                Command::SetTags { .. } => self.mark("settings", text),
+                _ => self.mark("members", text),
+            },
         }
     }
 
-    /// Starts the bar of a link rule. It lasts until the next rule for the same links.
-    fn link(&mut self, now: u64, rule: &LinkRule, text: String) {
-        let ends = |rule: &LinkRule| (rule.from.clone(), rule.to.clone(), rule.both);
-        self.close(now, |open, _| {
-            open.rule
-                .as_ref()
-                .is_some_and(|other| ends(other) == ends(rule))
-        });
-        let parts = BTreeSet::from([(0, 0)]);
-        self.open.push(Open {
-            lane: "link",
-            from: now,
-            text,
-            parts,
-            named: false,
-            rule: Some(rule.clone()),
-        });
-    }
-
-    fn mark(&mut self, now: u64, lane: &'static str, text: String) {
-        self.bars.push(Bar {
+    /// Returns a bar that begins now and has no end.
+    const fn bar(&self, lane: &'static str, text: String) -> Bar {
+        Bar {
             lane,
-            from: now,
+            from: self.now,
             until: None,
             text,
-        });
+        }
     }
 
-    fn open(
-        &mut self,
-        now: u64,
-        lane: &'static str,
-        text: String,
-        parts: BTreeSet<(u32, u32)>,
-        named: bool,
-    ) {
-        self.open.push(Open {
-            lane,
-            from: now,
-            text,
-            parts,
-            named,
-            rule: None,
-        });
+    fn mark(&mut self, lane: &'static str, text: String) {
+        self.bars.push(self.bar(lane, text));
     }
 
-    /// Ends the matching parts. If parts are named, those that end now get a bar of their own.
-    /// Otherwise the bar is drawn when no part is left.
-    fn close(&mut self, now: u64, ends: impl Fn(&Open, (u32, u32)) -> bool) {
-        for open in &mut self.open {
-            let ended: BTreeSet<(u32, u32)> = open
-                .parts
-                .iter()
-                .copied()
-                .filter(|part| ends(open, *part))
-                .collect();
-            if ended.is_empty() {
-                continue;
-            }
-            open.parts.retain(|part| !ended.contains(part));
-            if !open.named && !open.parts.is_empty() {
-                continue;
-            }
-            let mut text = open.text.clone();
-            if open.named {
-                let mut hosts: Vec<HostId> = ended.iter().map(|(host, _)| HostId(*host)).collect();
-                hosts.dedup();
-                text = format!("{text} {}", words::hosts(self.scenario, &hosts));
-            }
+    fn open(&mut self, lane: &'static str, text: String, all: impl IntoIterator<Item = Part<'a>>) {
+        let parts = BTreeSet::from_iter(all);
+        self.open.push((self.bar(lane, text), parts));
+    }
+
+    /// Ends exactly these parts.
+    fn end(&mut self, parts: impl IntoIterator<Item = Part<'a>>) {
+        let parts = BTreeSet::from_iter(parts);
+        self.close(|_, part| parts.contains(&part));
+    }
+
+    /// Ends the parts that match, given their lane. Nodes that end now get a bar of their own,
+    /// which names them. Any other bar is drawn when no part is left.
+    fn close(&mut self, ends: impl Fn(&str, Part<'a>) -> bool) {
+        for (bar, parts) in &mut self.open {
+            let ended: Vec<_> = parts.extract_if(.., |part| ends(bar.lane, *part)).collect();
+            let mut hosts: Vec<HostId> = ended.iter().filter_map(|part| part.node()).collect();
+            hosts.dedup();
+            let text = match hosts[..] {
+                [] if ended.is_empty() || !parts.is_empty() => continue,
+                [] => bar.text.clone(),
+                _ => format!("{} {}", bar.text, words::hosts(self.scenario, &hosts)),
+            };
             self.bars.push(Bar {
-                lane: open.lane,
-                from: open.from,
-                until: Some(now),
+                until: Some(self.now),
                 text,
+                ..*bar
             });
         }
-        self.open.retain(|open| !open.parts.is_empty());
+        self.open.retain(|(_, parts)| !parts.is_empty());
     }
 }
 
-fn has(nodes: &[HostId], host: u32) -> bool {
-    nodes.contains(&HostId(host))
-}
-
-fn each(nodes: &[HostId]) -> BTreeSet<(u32, u32)> {
-    nodes.iter().map(|host| (host.0, 0)).collect()
-}
-
-fn place(activity: villein_core::Activity) -> u32 {
-    u32::try_from(activity.index()).unwrap_or(u32::MAX)
-}
-
-/// Returns both directions between all groups.
-fn pairs(groups: &[Vec<HostId>]) -> BTreeSet<(u32, u32)> {
-    across(groups).map(|(from, to)| (from.0, to.0)).collect()
+/// Returns each of the activities at each of the nodes.
+fn stalls<'a>(nodes: &[HostId], activities: &[Activity]) -> impl Iterator<Item = Part<'a>> {
+    nodes.iter().flat_map(|&host| {
+        let part = move |activity: &Activity| Part::Node(host, Some(activity.index()));
+        activities.iter().map(part)
+    })
 }
 
 #[cfg(test)]

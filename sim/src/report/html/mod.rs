@@ -8,11 +8,11 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::play::{Outcome, Verdict};
-use crate::record::history::{Change, History, Process};
+use crate::record::history::{Change, History, Spread, Traffic};
 use crate::record::timeline::What;
 use crate::record::words;
 use crate::report;
-use crate::scenario::Scenario;
+use crate::scenario::{HostId, Scenario};
 
 mod bars;
 
@@ -86,16 +86,15 @@ struct Data<'a> {
     bars: Vec<Bar>,
     /// See [`changes`].
     changes: Vec<Vec<i64>>,
-    aliases: Vec<(u64, u32, &'a str)>,
-    health: Vec<(u64, u32, u8)>,
+    aliases: &'a [(u64, HostId, String)],
+    health: &'a [(u64, HostId, u8)],
     interval: u64,
-    packets: Vec<u64>,
-    bytes: Vec<u64>,
-    stream_bytes: Vec<u64>,
+    #[serde(flatten)]
+    traffic: &'a Traffic,
     /// Events and queries: the text, and the time and node of each delivery.
-    spreads: Vec<(&'a str, Vec<(u64, u32)>)>,
+    spreads: &'a [Spread],
     /// Timeline entries: end time, kind, nodes, and a text or members.
-    entries: Vec<(u64, String, Vec<u32>, Value)>,
+    entries: Vec<(u64, &'static str, Vec<HostId>, Value)>,
 }
 
 fn data<'a>(
@@ -109,111 +108,39 @@ fn data<'a>(
     if bars_left_out > 0 {
         notes.push(format!("{bars_left_out} steps are not shown"));
     }
-    let (ok, verdict, findings, digest, faults) = match ending {
-        Ending::Played(outcome) => {
-            notes.extend(outcome.warnings.iter().cloned());
-            (
-                outcome.verdict == Verdict::AsExpected,
-                report::verdict(outcome),
-                report::findings(scenario, outcome),
-                Some(outcome.digest.to_string()),
-                outcome
-                    .faults
-                    .list()
-                    .into_iter()
-                    .filter(|(_, count)| *count > 0)
-                    .collect(),
-            )
-        }
+    let (outcome, mut findings) = match ending {
+        Ending::Played(outcome) => (Some(outcome), report::findings(scenario, outcome)),
         Ending::Panicked(words) => {
-            let finding = (
-                history.end * 1_000_000,
-                format!("the core panicked: {words}"),
-            );
-            (
-                false,
-                "FAILED    the core panicked".to_owned(),
-                vec![finding],
-                None,
-                Vec::new(),
-            )
+            let finding = format!("the core panicked: {words}");
+            (None, vec![(history.end * 1_000_000, finding)])
         }
     };
+    findings.iter_mut().for_each(|(at, _)| *at /= 1_000_000);
+    notes.extend(outcome.iter().flat_map(|outcome| outcome.warnings.clone()));
     Data {
         scenario: &scenario.file,
         title: &scenario.title,
         // JavaScript numbers have 53 bits.
         seed: seed.to_string(),
         options: report::options(scenario),
-        digest,
-        ok,
-        verdict: words_of(&verdict),
+        digest: outcome.map(|outcome| outcome.digest.to_string()),
+        ok: outcome.is_some_and(|outcome| outcome.verdict == Verdict::AsExpected),
+        verdict: outcome.map_or_else(|| "the core panicked".to_owned(), report::reason),
         repeat: report::repeat(scenario, seed),
         end: history.end.max(1),
-        nodes: scenario
-            .nodes
-            .iter()
-            .map(|node| node.name.as_str())
-            .collect(),
-        findings: findings
-            .into_iter()
-            .map(|(at, text)| (at / 1_000_000, text))
-            .collect(),
+        nodes: scenario.names().collect(),
+        findings,
         notes,
-        faults,
+        faults: outcome.map_or_else(Vec::new, |outcome| outcome.faults.happened().collect()),
         bars,
         changes: changes(history),
-        aliases: history
-            .aliases
-            .iter()
-            .map(|(at, host, name)| (*at, host.0, name.as_str()))
-            .collect(),
-        health: history
-            .health
-            .iter()
-            .map(|&(at, host, score)| (at, host.0, score))
-            .collect(),
+        aliases: &history.aliases,
+        health: &history.health,
         interval: history.interval,
-        packets: history
-            .traffic
-            .iter()
-            .map(|traffic| traffic.packets)
-            .collect(),
-        bytes: history
-            .traffic
-            .iter()
-            .map(|traffic| traffic.bytes)
-            .collect(),
-        stream_bytes: history
-            .traffic
-            .iter()
-            .map(|traffic| traffic.stream_bytes)
-            .collect(),
-        spreads: history
-            .spreads
-            .iter()
-            .map(|spread| {
-                (
-                    spread.text.as_str(),
-                    spread
-                        .heard
-                        .iter()
-                        .map(|&(at, host)| (at, host.0))
-                        .collect(),
-                )
-            })
-            .collect(),
+        traffic: &history.traffic,
+        spreads: &history.spreads,
         entries: entries(scenario, history),
     }
-}
-
-/// Returns a verdict without its first word, which the page shows separately.
-fn words_of(verdict: &str) -> String {
-    verdict
-        .split_once("  ")
-        .map_or(verdict, |(_, words)| words)
-        .trim_start()
-        .to_owned()
 }
 
 /// Describes what the page omits.
@@ -249,12 +176,7 @@ fn changes(history: &History) -> Vec<Vec<i64>> {
                 incarnation,
             } => (of, belief as i64, i64::from(incarnation)),
             Change::Process(process) => {
-                let code = match process {
-                    Process::Down => 10,
-                    Process::Up => 11,
-                    Process::Frozen => 12,
-                };
-                groups.push(vec![since, node, code]);
+                groups.push(vec![since, node, process as i64]);
                 (last, key) = (at, None);
                 continue;
             }
@@ -275,41 +197,25 @@ fn changes(history: &History) -> Vec<Vec<i64>> {
     groups
 }
 
-fn entries(scenario: &Scenario, history: &History) -> Vec<(u64, String, Vec<u32>, Value)> {
-    let place = |name: &str| scenario.nodes.iter().position(|node| node.name == name);
-    history
-        .timeline
-        .told()
-        .map(|told| {
-            let (kind, what) = match told.what {
-                What::Step(text) => ("step".to_owned(), text.into()),
-                What::Reply(text) => ("reply".to_owned(), text.into()),
-                What::Log(text) => ("log".to_owned(), text.into()),
-                What::Shutdown(reason) => (
-                    "shutdown".to_owned(),
-                    format!("asks to be stopped ({})", words::why(reason)).into(),
-                ),
-                What::Received(texts) => ("heard".to_owned(), texts.join(", ").into()),
-                What::Member(kind, names) => {
-                    let places: Vec<usize> = names.iter().filter_map(|name| place(name)).collect();
-                    (words::word(kind).to_owned(), places.into())
-                }
-            };
-            (
-                told.until / 1_000_000,
-                kind,
-                told.hosts.iter().map(|host| host.0).collect(),
-                what,
-            )
-        })
-        .collect()
+fn entries(scenario: &Scenario, history: &History) -> Vec<(u64, &'static str, Vec<HostId>, Value)> {
+    let place = |name: &&str| scenario.names().position(|other| other == *name);
+    let entries = history.timeline.told().map(|told| {
+        let (kind, what) = match told.what {
+            What::Single(kind, text) => (kind, text.into()),
+            What::Shared(None, texts) => ("heard", texts.join(", ").into()),
+            What::Shared(Some(kind), names) => {
+                (words::word(kind), names.iter().filter_map(place).collect())
+            }
+        };
+        (told.until / 1_000_000, kind, told.hosts, what)
+    });
+    entries.collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::history::Belief;
-    use crate::scenario::HostId;
+    use crate::record::history::{Belief, Process};
     use villein_core::types::Name;
 
     fn scenario() -> Scenario {

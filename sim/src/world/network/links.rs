@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use super::past::Past;
 use crate::draw::{Draw, Purpose};
 use crate::faults::Faults;
-use crate::scenario::{Block, HostId, Link, LinkRule, Scenario};
+use crate::scenario::{Block, HostId, Link, LinkRule};
 
 /// A set of hosts.
 #[derive(Clone, Debug)]
@@ -179,9 +179,8 @@ impl Links {
         }
         faults.corrupted += 1;
         for _ in 0..=self.fault.below(3) {
-            let bit = self.fault.below(bytes.len() as u64 * 8);
-            let place = usize::try_from(bit / 8).unwrap_or_default();
-            bytes[place] ^= 1 << (bit % 8);
+            let bit = self.fault.index(bytes.len() * 8);
+            bytes[bit / 8] ^= 1 << (bit % 8);
         }
     }
 
@@ -271,24 +270,14 @@ impl Links {
         self.cut = Vec::new();
     }
 
-    /// Returns for each host that is still unplugged or cut from another one: its name, and the
-    /// step that ends that.
-    pub(crate) fn still_apart<'a>(
-        &'a self,
-        scenario: &'a Scenario,
-    ) -> impl Iterator<Item = (&'a str, &'static str)> {
-        let hosts = || (0..u32::try_from(self.hosts).unwrap_or(u32::MAX)).map(HostId);
-        hosts().filter_map(move |host| {
-            let is_cut = || hosts().any(|other| self.is_cut_in(&self.cut, host, other));
-            let ends = if self.is_unplugged(host) {
-                "plug"
-            } else if is_cut() {
-                "heal"
-            } else {
-                return None;
-            };
-            Some((scenario.name(host), ends))
-        })
+    /// Returns the step that would reconnect a host. Returns `None` if it is neither unplugged nor
+    /// cut from another one.
+    pub(crate) fn apart_until(&self, host: HostId) -> Option<&'static str> {
+        if self.is_unplugged(host) {
+            return Some("plug");
+        }
+        let is_cut = |other| self.is_cut_in(&self.cut, host, HostId(other));
+        (0..self.hosts as u32).any(is_cut).then_some("heal")
     }
 
     /// Returns `true` if the host's network interface is down.
