@@ -82,6 +82,13 @@ fn play_all(directory: &str, snapshot: &str, check: fn(&str, &Outcome, &str)) {
 }
 
 #[test]
+fn all_nodes_of_an_empty_cluster_are_an_error_with_its_line() {
+    let text = "[run]\nuntil = \"1s\"\n[cluster]\nnodes = []\n[[node]]\nname = \"*\"\n";
+    let error = Scenario::parse("x", text).expect_err("no nodes");
+    assert_eq!(error.to_string(), "x:6: [[node]] needs at least one node");
+}
+
+#[test]
 fn every_key_of_a_scenario_is_documented() {
     let page = std::fs::read_to_string(super::shipped().join("README.md")).expect("the page");
     for wrong in [

@@ -118,7 +118,7 @@ fn nodes(cluster: &Table<'_>) -> Parsed<(Profile, Vec<NodeSpec>)> {
     let mut node = NodeSpec {
         name: String::new(),
         swim: SwimConfig::new(profile),
-        serf: SerfConfig::default(),
+        serf: SerfConfig::new(profile),
         tags: Tags::new(),
         label: String::new(),
         key: None,
@@ -212,11 +212,9 @@ fn files(table: &Table<'_>, serf: &mut SerfConfig) -> Parsed<()> {
         };
         serf.snapshot = rejoins.map(|rejoin_after_leave| SnapshotConfig { rejoin_after_leave });
     }
-    let files = [
-        ("tags_file", &mut serf.tags_file),
-        ("keyring_file", &mut serf.keyring_file),
-    ];
-    knobs::set(table, files, |value| value.flag())
+    serf.tags_file = table.flag("tags_file", serf.tags_file)?;
+    serf.keyring_file = table.flag("keyring_file", serf.keyring_file)?;
+    Ok(())
 }
 
 /// Parses the answer to a query: a payload, or a table with the payload and the handler's delay.

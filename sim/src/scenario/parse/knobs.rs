@@ -34,7 +34,7 @@ pub(super) fn apply(
                 (_, Range::Within(min, max)) => {
                     value.number(min as i64, max as i64)?.unsigned_abs()
                 }
-                _ => small(&value)?.into(),
+                _ => value.number(0, i64::MAX)?.unsigned_abs(),
             };
             (tunable.set)(swim, serf, number);
         }
@@ -66,25 +66,6 @@ pub(crate) fn settings(
         apply(&table, swim, serf).map_err(|error| format!("--set {line}: {}", error.problem))?;
     }
     Ok(())
-}
-
-/// Parses the value of each key that the table has into its field.
-pub(super) fn set<T, const N: usize>(
-    table: &Table<'_>,
-    fields: [(&'static str, &mut T); N],
-    read: fn(&Value<'_>) -> Result<T, ScenarioError>,
-) -> Result<(), ScenarioError> {
-    for (key, field) in fields {
-        if let Some(value) = table.take(key) {
-            *field = read(&value)?;
-        }
-    }
-    Ok(())
-}
-
-/// Parses a number of 32 bits.
-pub(super) fn small(value: &Value<'_>) -> Result<u32, ScenarioError> {
-    Ok(u32::try_from(value.number(0, i64::from(u32::MAX))?).unwrap_or(u32::MAX))
 }
 
 fn nack_timing(table: &Table<'_>, swim: &mut SwimConfig) -> Result<(), ScenarioError> {

@@ -46,7 +46,7 @@ impl Names<'_> {
     fn some(&self, word: &str, value: &Value<'_>, place: &str) -> Parsed<Vec<HostId>> {
         let one = |name| self.one(name, value, place);
         let (first, last) = match word.split_once("..") {
-            _ if word == "*" => (HostId(0), HostId(self.0.len().saturating_sub(1) as u32)),
+            _ if word == "*" => return Ok((0..self.0.len() as u32).map(HostId).collect()),
             Some((first, last)) if self.find(word).is_none() => (one(first)?, one(last)?),
             Some(_) | None => return Ok(vec![one(word)?]),
         };
