@@ -120,8 +120,7 @@ impl Suspects {
 
     /// Returns the time between two refused probes that prove a member's failure. Returns `None` if
     /// refusals prove nothing: the rule is off, or the member may be restarting. It has announced
-    /// its stop, or its announcement may be lost like earlier datagrams, or it runs HashiCorp's Serf
-    /// and announces nothing.
+    /// its stop, or its announcement may be lost like earlier datagrams.
     pub(super) fn refused_grace(
         &self,
         ctx: &Ctx<'_>,
@@ -133,8 +132,7 @@ impl Suspects {
             Some(suspicion) => suspicion.was_silent(),
             None => ctx.table.find(slot).is_some_and(was_silent),
         };
-        let may_announce = ctx.table.find(slot).is_some_and(Member::announces_native);
-        let may_restart = was_silent || !may_announce || stopping.contains(slot);
+        let may_restart = was_silent || stopping.contains(slot);
         (!grace.is_zero() && !may_restart).then_some(grace)
     }
 

@@ -162,7 +162,7 @@ fn refused_probes_prove_nothing_about_a_member_that_did_not_answer_datagrams_bef
 }
 
 #[test]
-fn refused_probes_prove_nothing_about_an_agent_that_cannot_announce_a_restart() {
+fn a_killed_agent_of_another_make_is_dead_after_two_refused_probes_too() {
     // HashiCorp's agents have no marker for the native encoding.
     let plain = Alive {
         meta: Alive::new(name(1), addr(1)).meta,
@@ -170,9 +170,9 @@ fn refused_probes_prove_nothing_about_an_agent_that_cannot_announce_a_restart() 
     };
     let mut lone = node(4);
     lone.hear(2, &[Message::Alive(plain)]);
-    for _ in 0..3 {
+    for state in [SwimState::Suspect, SwimState::Dead] {
         refused_probe(&mut lone, true);
-        assert_ne!(lone.belief(1), Some((SwimState::Dead, 2)));
+        assert_eq!(lone.belief(1), Some((state, 2)));
     }
 }
 
