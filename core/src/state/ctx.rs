@@ -249,7 +249,8 @@ impl Ctx<'_> {
     }
 
     /// Returns the address and encoding for the member in `slot`. The native encoding is only used
-    /// while the member is alive or suspect.
+    /// while the member is alive or suspect. The slot must not be free.
+    #[track_caller]
     pub(crate) fn to_slot(&self, slot: Slot) -> Option<To> {
         let member = self.table.entry(slot)?;
         let encoding = if member.is_live() {

@@ -32,7 +32,8 @@ impl Defects {
     #[track_caller]
     pub(crate) fn expect<T>(&self, found: Option<T>) -> Option<T> {
         if found.is_none() {
-            *self.current.0.lock() = Some(Location::caller());
+            let place = Location::caller();
+            self.current.0.lock().get_or_insert(place);
         }
         found
     }

@@ -305,6 +305,11 @@ impl<'a> Observer<'a> {
 
     /// Records a log record of a node.
     pub(crate) fn log(&mut self, agenda: &Agenda, host: HostId, log: &Log) {
+        // In a large cluster, the next check of this node may never come.
+        if let Log::Defect(_) = log {
+            let (rule, seen) = ("the node's own invariants hold", log.to_string());
+            self.fail(agenda, Some(host), Broken { rule, seen });
+        }
         if let Some(meter) = &mut self.meter {
             meter.suspicions += u64::from(matches!(log, Log::Suspect(_)));
             return;

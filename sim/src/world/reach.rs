@@ -363,6 +363,15 @@ mod tests {
         broken.is_some_and(|(_, _, broken)| broken.rule == rule)
     }
 
+    #[test]
+    fn a_defect_that_a_node_logs_is_caught_at_once() {
+        let scenario = scenario(r#"["a"]"#, "");
+        let mut world = run_for(&scenario, 1);
+        let defect = villein_core::Log::Defect("somewhere".into());
+        world.observer.log(&world.agenda, HostId(0), &defect);
+        assert!(is_broken(&world, "the node's own invariants hold"));
+    }
+
     fn step(at: &str, verb: &str) -> String {
         format!("[[step]]\nat = \"{at}\"\n{verb}\n")
     }

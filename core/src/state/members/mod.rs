@@ -470,6 +470,7 @@ impl Table {
     }
 
     /// Sets the failure detector's state of `slot` and updates the lists.
+    #[track_caller]
     pub(crate) fn set_state(&mut self, slot: Slot, state: Option<SwimState>, now: Time) {
         let Some(member) = self.entry_mut(slot) else {
             return;
@@ -511,6 +512,7 @@ impl Table {
     }
 
     /// Sets the Serf status of `slot`.
+    #[track_caller]
     pub(crate) fn set_status(&mut self, slot: Slot, status: Status, now: Time) {
         let Some(member) = self.entry_mut(slot) else {
             return;
