@@ -20,6 +20,7 @@ pub(crate) fn listing(settings: &Settings, origins: &Origins, profile: Profile) 
             let Some(value) = value else {
                 let tunable = setting.tunable().filter(|_| setting.follows_profile())?;
                 let value = match tunable.default(profile) {
+                    // Like the other settings that are off, it is not listed.
                     off if off.number() == 0 => return None,
                     Value::Time(time) => format!("\"{time:?}\""),
                     other => other.to_string(),
@@ -116,6 +117,21 @@ that are marked with \"yes\". For the others, restart the agent. HashiCorp's Ser
             ));
         }
         text
+    }
+
+    #[test]
+    fn the_values_of_the_profile_are_listed_unless_a_key_replaces_them() {
+        let mut settings = Settings::default();
+        settings.gossip.insert("gossip_suspicion_mult", 7);
+        let text = String::from_utf8(listing(&settings, &Origins::new(), Profile::Wan)).unwrap();
+        let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        for row in [
+            r#"gossip.probe_interval "5s" profile wan"#,
+            r#"refused_grace "4.5s" profile wan"#,
+            "gossip.suspicion_mult 7 ",
+        ] {
+            assert!(text.contains(row), "{text}");
+        }
     }
 
     #[test]

@@ -87,7 +87,7 @@ impl Settings {
 
     fn gossip_slot(&mut self, setting: &Setting) -> Slot<'_> {
         let place = self.gossip.entry(setting.key).or_default();
-        match setting.tunable().map(Tunable::example) {
+        match setting.tunable().map(Tunable::lan_default) {
             Some(settings::Value::Time(_)) => Slot::Duration(place),
             _ => Slot::Integer(place),
         }
@@ -224,6 +224,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn every_secret_is_a_text_that_the_agent_can_hide() {
+        for setting in Setting::all().filter(|setting| setting.is(Mark::Secret)) {
+            assert!(
+                matches!(Settings::default().slot(&setting), Slot::Text(_)),
+                "{}",
+                setting.key
+            );
+        }
+    }
+
+    #[test]
     fn the_simulator_knows_every_key() {
         let refused = |setting: &Setting| {
             let mut settings = Settings::default();
@@ -234,10 +245,10 @@ mod tests {
                 Slot::Text(_) | Slot::Bytes(_) | Slot::File(_) => "\"x\"".into(),
                 Slot::Switch(_) | Slot::Toggle(_) => "true".into(),
                 Slot::Integer(_) if let Some(tunable) = setting.tunable() => {
-                    tunable.example().number().to_string()
+                    (tunable.lan_default().number() + 1).to_string()
                 }
                 Slot::Duration(_) if let Some(tunable) = setting.tunable() => {
-                    format!("\"{}ns\"", tunable.example().number())
+                    format!("\"{}ns\"", tunable.lan_default().number() + 1)
                 }
                 Slot::Integer(_) | Slot::Positive(_) => "5".into(),
 

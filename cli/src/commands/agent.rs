@@ -371,7 +371,9 @@ fn targets(texts: Vec<String>) -> Vec<JoinTarget> {
 fn hide_secrets(settings: &Settings, hasher: &RandomState) -> Settings {
     let mut hidden = settings.clone();
     for setting in Setting::all().filter(|setting| setting.is(Mark::Secret)) {
-        if let Slot::Text(secret) = hidden.slot(&setting) {
+        if let Slot::Text(secret) = hidden.slot(&setting)
+            && !secret.is_empty()
+        {
             *secret = hasher.hash_one(&*secret).to_string();
         }
     }

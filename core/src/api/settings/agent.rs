@@ -230,7 +230,7 @@ impl Setting {
     /// Returns the default as a flag would have it. It is empty if there is none, or if the setting
     /// follows the profile.
     pub fn default(&self) -> String {
-        match self.tunable().map(Tunable::example) {
+        match self.tunable().map(Tunable::lan_default) {
             Some(Value::Flag(_)) | None => self.default.into(),
             Some(value) if value.number() == 0 || self.follows_profile() => String::new(),
             Some(value) => value.to_string(),
@@ -246,10 +246,11 @@ impl Setting {
         let is_gossip = tunable.key == self.key;
         // A negative time is the only way to write zero, which switches something off.
         let positive = u64::try_from(value).unwrap_or(0);
-        let number = match (tunable.example(), tunable.range) {
+        let number = match (tunable.lan_default(), tunable.range) {
             (Value::Flag(default), _) => u64::from(!default),
             (Value::Time(_), _) if is_gossip => positive,
-            // HashiCorp's Serf has no limits for its keys, so their values are moved into range.
+            // HashiCorp's Serf accepts any value for most of its keys, so these are moved into range.
+            // `serf agent` refuses a size of user events above the limit before, as that one does.
             (Value::Time(_), _) => positive.min(nanos(limits::DURATION_MAX)),
             (_, Range::Within(min, max)) if !is_gossip => positive.clamp(min as u64, max as u64),
             _ => u64::try_from(value).unwrap_or(u64::MAX),
@@ -295,6 +296,11 @@ mod tests {
     fn every_row_has_help_and_names_an_existing_tunable() {
         for setting in Setting::all() {
             let key = setting.key;
+            let is_flag = |tunable: &Tunable| matches!(tunable.lan_default(), Value::Flag(_));
+            assert!(
+                !(setting.tunable().is_some_and(is_flag) && setting.follows_profile()),
+                "{key}: a switch can only turn a default around that is the same in all profiles"
+            );
             assert!(!setting.help().is_empty(), "{key} has no help");
             assert_eq!(
                 setting.tunable().is_none(),
@@ -311,7 +317,7 @@ mod tests {
     #[test]
     fn every_tunable_has_a_sentence_and_a_range_that_fits_its_type() {
         for tunable in Tunable::all() {
-            let (name, value) = (tunable.name, tunable.example());
+            let (name, value) = (tunable.name, tunable.lan_default());
             assert!(
                 tunable.help.ends_with('.'),
                 "{name}: end the first line with a full stop"
@@ -324,7 +330,7 @@ mod tests {
             );
             assert!(
                 tunable.key.is_empty() || !matches!(value, Value::Flag(_)),
-                "{name}: a flag needs a Switch in agent.rs instead of `gossip`"
+                "{name}: a flag needs a Switch in agent.rs instead of `in gossip`"
             );
         }
     }

@@ -43,8 +43,8 @@ impl Tunable {
         (self.get)(&SwimConfig::new(profile), &SerfConfig::new(profile))
     }
 
-    /// Returns a value of the setting's type.
-    pub fn example(&self) -> Value {
+    /// Returns the default in the profile `lan`, which also shows the setting's type.
+    pub fn lan_default(&self) -> Value {
         self.default(Profile::Lan)
     }
 

@@ -1,10 +1,12 @@
 //! The table of the protocol's settings.
 //!
-//! A row has the form `name: Type = [default], range, gossip;`. There is one default, or
+//! A row has the form `name: Type = [default], range, in gossip;`. There is one default, or
 //! `[lan, wan, local]`. The first line of its comment is the help text. From the row come the field,
 //! its range check, the key in `config = { … }` of scenarios and in `--set`, and a line of
-//! docs/reference/profiles.md. With `gossip`, a time or number is also a key of the object `gossip`
-//! in an agent's files. Fields under `other` get none of this.
+//! docs/reference/profiles.md. Fields under `other` get none of this.
+//!
+//! With `in gossip`, a time or number is also a key of the object `gossip` in an agent's files. There
+//! zero means "not set", and a negative time means zero. Any other key needs a row in `agent.rs`.
 
 use core::time::Duration;
 
@@ -23,7 +25,7 @@ macro_rules! tunables {
         $struct:ident = |$swim:pat_param, $serf:pat_param| $place:expr;
         rows { $(
             #[doc = $help:literal] $(#[doc = $more:literal])*
-            $name:ident: $type:ty = [$($default:expr),+], $range:expr $(, $object:ident)?;
+            $name:ident: $type:ty = [$($default:expr),+], $range:expr $(, in $object:ident)?;
         )* }
         other($profile:ident) { $($(#[doc = $doc:literal])* $other:ident: $other_type:ty = $value:expr;)* }
     ) => {
@@ -60,33 +62,33 @@ tunables! {
     SwimConfig = |swim, _| swim;
     rows {
         /// Time between two probes.
-        probe_interval: Duration = [secs(1), secs(5), secs(1)], Positive, gossip;
+        probe_interval: Duration = [secs(1), secs(5), secs(1)], Positive, in gossip;
         /// Time after which other members help with a probe.
         /// Must be shorter than `probe_interval`. At most half of it is recommended (U-02).
-        probe_timeout: Duration = [millis(500), secs(3), millis(200)], Positive, gossip;
+        probe_timeout: Duration = [millis(500), secs(3), millis(200)], Positive, in gossip;
         /// Number of members that help with a probe.
-        indirect_checks: u32 = [3, 3, 1], Within(0, 64), gossip;
+        indirect_checks: u32 = [3, 3, 1], Within(0, 64), in gossip;
         /// Factor of the time that a suspicion lasts.
         /// Its minimum is `suspicion_mult * max(1, log10(n)) * probe_interval`.
-        suspicion_mult: u32 = [4, 6, 3], Within(1, 64), gossip;
+        suspicion_mult: u32 = [4, 6, 3], Within(1, 64), in gossip;
         /// Factor between the shortest and the longest suspicion.
-        suspicion_max_mult: u32 = [6], Within(1, 64), gossip;
+        suspicion_max_mult: u32 = [6], Within(1, 64), in gossip;
         /// Time between two rounds of gossip.
-        gossip_interval: Duration = [millis(200), millis(500), millis(100)], Positive, gossip;
+        gossip_interval: Duration = [millis(200), millis(500), millis(100)], Positive, in gossip;
         /// Number of members that each round of gossip goes to.
-        gossip_nodes: u32 = [3, 4, 3], Within(0, 64), gossip;
+        gossip_nodes: u32 = [3, 4, 3], Within(0, 64), in gossip;
         /// Time during which a failed member still receives gossip.
         /// It is not forgotten earlier.
-        gossip_to_dead: Duration = [secs(30), secs(60), secs(15)], Any, gossip;
+        gossip_to_dead: Duration = [secs(30), secs(60), secs(15)], Any, in gossip;
         /// Factor of the number of times that each message is sent.
         /// Each node sends it `retransmit_mult * ceil(log10(n + 1))` times.
-        retransmit_mult: u32 = [4, 4, 2], Within(1, 64), gossip;
+        retransmit_mult: u32 = [4, 4, 2], Within(1, 64), in gossip;
         /// Time between two exchanges of the whole member list.
         /// It grows in clusters of more than 32 members. Zero disables these push/pulls.
-        push_pull_interval: Duration = [secs(30), secs(60), secs(15)], Any, gossip;
+        push_pull_interval: Duration = [secs(30), secs(60), secs(15)], Any, in gossip;
         /// Time after which another host may take the name of a failed member.
         /// Zero disables this.
-        dead_reclaim: Duration = [Duration::ZERO], Any, gossip;
+        dead_reclaim: Duration = [Duration::ZERO], Any, in gossip;
         /// Minimum time before a killed process is reported, if its host refuses connections.
         /// Zero disables this. A process that restarts within this time and one more probe interval
         /// is not reported. It is longer in `local` than in `lan`, because probes end earlier there.
@@ -143,6 +145,7 @@ tunables! {
     SerfConfig = |_, serf| serf;
     rows {
         /// Maximum time to announce a leave or changed tags.
+        /// It also applies to a force-leave.
         broadcast_timeout: Duration = [secs(5)], Positive;
         /// Time during which a node that has left still responds, so that its leave can spread.
         leave_propagate_delay: Duration = [secs(1)], Any;
@@ -160,11 +163,13 @@ tunables! {
         /// Time between two checks of the queue lengths.
         queue_check_interval: Duration = [secs(30)], Positive;
         /// Maximum size of a user event in bytes.
-        /// It applies to name and payload together, and to the encoded event.
+        /// It applies to those that this node sends: to name and payload, and to the encoded event.
         user_event_bytes: usize = [512], Within(0, limits::USER_EVENT_BYTES_MAX);
         /// Maximum size of an encoded query in bytes.
+        /// It applies to those that this node sends.
         query_bytes: usize = [1_024], Within(1, limits::QUERY_BYTES_MAX);
         /// Maximum size of an encoded query response in bytes.
+        /// It applies to those that this node sends.
         query_response_bytes: usize = [1_024], Within(1, limits::QUERY_BYTES_MAX);
         /// Factor of the default timeout of a query.
         /// That is `query_timeout_mult * max(1, ceil(log10(n + 1))) * gossip_interval`.

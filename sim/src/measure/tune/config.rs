@@ -108,7 +108,7 @@ impl AgentSettings {
     fn tune(&mut self, tunable: &Tunable, key: &str, value: &Value) -> Result<(), String> {
         let (name, words) = (tunable.name, tunable.name.replace('_', " "));
         let wrong = |form| format!("{key} must be {form}");
-        match tunable.example() {
+        match tunable.lan_default() {
             settings::Value::Time(_) => {
                 let time = value
                     .as_str()
@@ -120,12 +120,18 @@ impl AgentSettings {
             settings::Value::Flag(default) => {
                 if value.as_bool().ok_or_else(|| wrong("true or false"))? {
                     self.config.push(format!("{name} = {}", !default));
-                    self.shown.extend(default.then(|| format!("no {words}")));
+                    let key = key.to_ascii_lowercase().replace("disable_", "no ");
+                    self.shown.push(key.replace('_', " "));
                 }
             }
             _ => {
                 let number = value.as_u64().filter(|number| *number > 0);
-                let number = number.ok_or_else(|| wrong("a number above 0"))?;
+                let form = if name.ends_with("_bytes") {
+                    "a number of bytes"
+                } else {
+                    "a number above 0"
+                };
+                let number = number.ok_or_else(|| wrong(form))?;
                 self.config.push(format!("{name} = {number}"));
             }
         }

@@ -9,7 +9,7 @@ use villein_core::log::Level;
 use villein_core::types::Tags;
 
 use super::read::{Parsed, Source, Table, Value};
-use super::{Names, expects, knobs, steps};
+use super::{Names, expects, steps, tunables};
 use crate::scenario::link::links;
 use crate::scenario::{HandlerAnswer, Link, NodeSpec, Scenario, Start};
 use crate::units::{Delay, SECOND, nanos};
@@ -150,7 +150,7 @@ fn nodes(cluster: &Table<'_>) -> Parsed<(Profile, Vec<NodeSpec>)> {
 /// Parses the settings that `[cluster]` and `[[node]]` have in common.
 fn settings(table: &Table<'_>, node: &mut NodeSpec) -> Parsed<()> {
     if let Some(config) = table.take("config") {
-        knobs::apply(&config.table()?, &mut node.swim, &mut node.serf)?;
+        tunables::apply(&config.table()?, &mut node.swim, &mut node.serf)?;
     }
     files(table, &mut node.serf)?;
     if let Some(answers) = table.take("answers") {

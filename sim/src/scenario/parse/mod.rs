@@ -9,14 +9,14 @@ use crate::units::join;
 mod cluster;
 mod commands;
 mod expects;
-mod knobs;
 pub(super) mod read;
 mod steps;
+mod tunables;
 
 pub(super) use cluster::scenario;
-pub(crate) use knobs::settings;
 pub use read::ScenarioError;
 pub(crate) use steps::ACTIVITIES;
+pub(crate) use tunables::settings;
 
 /// Maximum number of node names in an error message.
 const NAMES_SHOWN: usize = 20;

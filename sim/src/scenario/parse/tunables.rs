@@ -28,7 +28,7 @@ pub(super) fn apply(
     }
     for tunable in Tunable::all() {
         if let Some(value) = table.take(tunable.name) {
-            let number = match (tunable.example(), tunable.range) {
+            let number = match (tunable.lan_default(), tunable.range) {
                 (settings::Value::Time(_), _) => value.parsed(nanos)?,
                 (settings::Value::Flag(_), _) => value.flag()?.into(),
                 (_, Range::Within(min, max)) => {
