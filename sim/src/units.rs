@@ -130,14 +130,20 @@ impl Delay {
             )
         };
         let time = |text| nanos(text).map_err(wrong);
-        match ["..", "~", "+"].map(|sign| text.split_once(sign)) {
-            [Some((low, high)), ..] if time(low)? > time(high)? => Err(format!(
-                "invalid delay \"{text}\": the minimum exceeds the maximum"
-            )),
-            [Some((low, high)), ..] => Ok(Self::Uniform(time(low)?, time(high)?)),
-            [_, Some((middle, deviation)), _] => Ok(Self::Bell(time(middle)?, time(deviation)?)),
-            [.., Some((least, mean))] => Ok(Self::Tail(time(least)?, time(mean)?)),
-            [None, None, None] => time(text).map(Self::Fixed),
+        if let Some((low, high)) = text.split_once("..") {
+            let (low, high) = (time(low)?, time(high)?);
+            if low > high {
+                return Err(format!(
+                    "invalid delay \"{text}\": the minimum exceeds the maximum"
+                ));
+            }
+            Ok(Self::Uniform(low, high))
+        } else if let Some((middle, deviation)) = text.split_once('~') {
+            Ok(Self::Bell(time(middle)?, time(deviation)?))
+        } else if let Some((least, mean)) = text.split_once('+') {
+            Ok(Self::Tail(time(least)?, time(mean)?))
+        } else {
+            time(text).map(Self::Fixed)
         }
     }
 

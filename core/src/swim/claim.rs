@@ -156,8 +156,8 @@ impl Claims {
                 step: Step::Asking(Vec::new()),
             },
         );
-        // The first step only pings.
-        _ = self.on_timer(ctx, shared, slot);
+        let ruling = self.on_timer(ctx, shared, slot);
+        debug_assert!(ruling.is_none(), "the first step only pings");
     }
 
     /// Returns `true` if there is a claim to the member's name.

@@ -355,9 +355,9 @@ impl Probe {
     /// Ends a refused probe early once every helper has reported that it got no answer either.
     fn end_refused(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, rules: &mut Rules) {
         let is_over = self.run.as_ref().is_some_and(|run| {
-            let is_seconded =
+            let all_nacked =
                 matches!(run.stage, Stage::Indirect { asked, nacks, .. } if nacks >= asked);
-            is_seconded && run.refusal(ctx, rules).is_some()
+            all_nacked && run.refusal(ctx, rules).is_some()
         });
         if is_over {
             self.on_deadline(ctx, shared, rules);

@@ -41,7 +41,7 @@ use crate::limits::{
 use crate::log::Journal;
 use crate::os::clock::Clock;
 use crate::os::interfaces::DefaultAddress;
-use crate::os::pause::PauseDetector;
+use crate::os::pause::{PROTOCOL, PauseDetector};
 #[cfg(feature = "daemon")]
 use crate::os::signals::Signal;
 use crate::os::sockets::Gossip;
@@ -292,6 +292,8 @@ impl Driver {
         self.pauses.sleep(now, timeout);
         if let Some(turn) = self.pauses.slow_turn() {
             self.journal.debug(format_args!("agent: {turn}"));
+            // Housekeeping passes the line on to `serf monitor`.
+            self.stirred = true;
         }
         if let Err(error) = self.poll.poll(events, timeout)
             && error.kind() != ErrorKind::Interrupted
@@ -342,7 +344,7 @@ impl Driver {
 
     /// Runs housekeeping: everything that datagram traffic does not need.
     fn housekeeping(&mut self, now: Time) -> Result<(), Exit> {
-        self.lap("gossip");
+        self.lap(PROTOCOL);
         self.network.log_problems(now, &mut self.journal);
         while let Some((id, result)) = self.resolver.take() {
             self.feed(now, Stimulus::Resolved { id, result });

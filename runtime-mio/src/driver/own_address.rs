@@ -76,9 +76,9 @@ impl OwnAddress {
         };
         let ip = self.ip;
         let better = chosen.filter(|chosen| chosen.ip != ip);
-        let is_news = better
-            .as_ref()
-            .is_some_and(|better| self.better.replace(better.ip) != Some(better.ip));
+        let better_ip = better.as_ref().map(|better| better.ip);
+        let is_news = better_ip.is_some() && better_ip != self.better;
+        self.better = better_ip.or(self.better);
         let has_changed = self.is_lost == has_it;
         self.is_lost = !has_it;
         if has_it && has_changed {

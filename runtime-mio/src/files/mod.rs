@@ -173,10 +173,10 @@ impl Files {
 
     /// Counts the oldest record as answered. The thread ends after the last one.
     fn count_answer(&mut self) {
-        self.worker.take_if(|worker| {
+        if let Some(worker) = &mut self.worker {
             worker.waiting_bytes -= worker.waiting.pop_front().unwrap_or_default();
-            worker.waiting.is_empty()
-        });
+        }
+        self.worker.take_if(|worker| worker.waiting.is_empty());
     }
 }
 

@@ -103,7 +103,10 @@ impl Network {
                 }
             }
             // The loop passes other sources to its parts.
-            _ => {}
+            Some(Source::Waker | Source::Signals | Source::Script(_))
+            | Some(Source::RpcListener | Source::Client(_))
+            | Some(Source::HttpListener | Source::HttpClient(_))
+            | None => {}
         }
     }
 

@@ -66,7 +66,9 @@ impl Resolver {
     pub(crate) fn take(&mut self) -> Option<Found> {
         let worker = self.worker.as_mut()?;
         let found = worker.found.try_recv();
-        worker.waiting -= usize::from(found.is_ok());
+        if found.is_ok() {
+            worker.waiting -= 1;
+        }
         if worker.waiting == 0 || found == Err(TryRecvError::Disconnected) {
             self.worker = None;
         }

@@ -212,8 +212,11 @@ impl Paces {
         if self.held == 0 {
             return None;
         }
-        let held = self.buckets.iter_mut().find_map(|bucket| {
-            bucket.held.as_ref()?;
+        let mut holding = self
+            .buckets
+            .iter_mut()
+            .filter(|bucket| bucket.held.is_some());
+        let held = holding.find_map(|bucket| {
             bucket.refill(second);
             if bucket.room == 0 && !all {
                 return None;

@@ -1,5 +1,5 @@
 //! Detects that the process did not run because it was stopped or swapped out, or because the
-//! machine was suspended.
+//! machine was suspended. Finds the longest part of a slow turn of the loop.
 
 use std::fmt;
 use std::mem;
@@ -13,6 +13,10 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// Longest turn of the loop that is not logged.
 const TURN_MAX: Duration = Duration::from_millis(100);
+
+/// The part of a turn outside housekeeping: the node's packets, streams and timers, with their
+/// outputs and their recording. It is one part, so that an idle turn reads the clock less often.
+pub(crate) const PROTOCOL: &str = "gossip";
 
 /// Compares when the poll loop should have run with when it did run, and finds the part of a turn
 /// that took longest.
@@ -75,7 +79,7 @@ impl PauseDetector {
 
     /// Records the start of a wait of at most `timeout`.
     pub(crate) fn sleep(&mut self, now: Time, timeout: Option<Duration>) {
-        self.lap(now, "gossip");
+        self.lap(now, PROTOCOL);
         self.busy = self.woke.map_or(Duration::ZERO, |woke| now.since(woke));
         self.due = timeout.map(|timeout| now + timeout);
     }

@@ -112,9 +112,11 @@ impl RpcServer {
     /// Stores how many events a disconnected client missed, until this can be logged. If the queue
     /// is full, the number is added to its last entry.
     pub(super) fn remember_gone(&mut self, client: &Client) {
+        if client.missed == 0 {
+            return;
+        }
         let full = self.gone.len() >= CLIENTS_GONE_MAX;
         match self.gone.back_mut() {
-            _ if client.missed == 0 => {}
             Some((_, missed)) if full => *missed += client.missed,
             Some(_) | None => self.gone.push_back((client.peer, client.missed)),
         }

@@ -15,9 +15,7 @@ trait Property: Copy {
     fn text(self, name: &str) -> String;
 
     /// Returns `true` if the value can do harm.
-    fn is_fault(self) -> bool {
-        false
-    }
+    fn is_fault(self) -> bool;
 }
 
 /// Declares the properties of a link once: type, value in a perfect network, and the counter in
@@ -147,9 +145,13 @@ impl Property for Delay {
     fn text(self, name: &str) -> String {
         format!("{name} {self}")
     }
+
+    fn is_fault(self) -> bool {
+        false
+    }
 }
 
-/// The interval of `clog`.
+/// A time in nanoseconds, such as the interval of `clog`.
 impl Property for u64 {
     fn read(value: &Value<'_>) -> Parsed<Self> {
         value.parsed(nanos)

@@ -176,7 +176,10 @@ impl Verb {
                 DiskFault::Full => ("disk_full", |faults| faults.unwritten),
                 DiskFault::Slow(_) => ("disk_slow", |faults| faults.slow_writes),
             },
-            _ if self.command() == Some(&Command::Stop) => ("stop", |faults| faults.stops),
+            Self::Command {
+                command: Command::Stop,
+                ..
+            } => ("stop", |faults| faults.stops),
             Self::Heal(_)
             | Self::Resume(_)
             | Self::Command { .. }

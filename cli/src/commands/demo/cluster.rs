@@ -267,9 +267,14 @@ fn free_ports() -> io::Result<(u16, UdpSocket)> {
         }
         Ok((first, reserved))
     };
-    let none = Err(io::ErrorKind::AddrInUse.into());
-    let firsts = PORTS.step_by(BLOCK.into());
-    firsts.fold(none, |found, first| found.or_else(|_| block(first)))
+    let mut problem = io::ErrorKind::AddrInUse.into();
+    for first in PORTS.step_by(BLOCK.into()) {
+        match block(first) {
+            Ok(found) => return Ok(found),
+            Err(error) => problem = error,
+        }
+    }
+    Err(problem)
 }
 
 /// Returns what a log line reports, in words that follow the name of the agent.

@@ -14,6 +14,9 @@
 /// `nil_if_empty(&self.payload)`. The arguments and the part from `=>` on are optional. Parameters
 /// after the name of the type become parameters of `read`. A missing field has its default value.
 macro_rules! structure {
+    // Does not compile if a field has no row. A type with several rows for one array is not checked.
+    (@has_all_fields $value:ident $($field:ident)*) => { let Self { $($field: _),* } = $value; };
+    (@has_all_fields $($with_array:tt)*) => {};
     ($type:ident $(($($parameter:ident: $parameter_type:ty),*))? {$(
         $position:literal $key:literal $field:ident $([$index:literal])?:
             $($read:ident)::+ $(($($argument:expr),*))? $(=> $convert:path)?,
@@ -34,6 +37,7 @@ macro_rules! structure {
 
         impl Encode for $type {
             fn encode(&self, writer: &mut Writer) {
+                structure!(@has_all_fields self $($field $([$index])?)*);
                 writer.structure()$(.field($key, $($convert)?(&self.$field $([$index])?)))*;
             }
         }

@@ -45,7 +45,7 @@ const RELAY_PROTOCOL: u8 = 5;
 /// Oldest Serf protocol version with queries (gossip-wire.md 5.3).
 const QUERY_PROTOCOL: u8 = 4;
 /// Number of members that can be scanned in the time that it takes to relay one response.
-const MEMBERS_PER_WORD: usize = 64;
+const MEMBERS_PER_RELAY: usize = 64;
 /// Maximum relay factor for a response to an address where no member has been proven to be.
 const STRANGER_RELAYS_MAX: u8 = 3;
 /// Acks, and responses, that one query accepts beyond the number of live members at its start. They
@@ -105,7 +105,7 @@ struct Running {
     /// if the members are not known.
     awaited: Option<SortedSet<Name>>,
     acks_wanted: bool,
-    words_max: usize,
+    senders_max: usize,
 }
 
 /// The sender of one of our own queries, which gets the responses.
@@ -245,7 +245,7 @@ impl Queries {
             responses: SortedSet::new(),
             awaited,
             acks_wanted: query.ack,
-            words_max: ctx.table.live().len().saturating_add(LATE_JOINERS_MAX),
+            senders_max: ctx.table.live().len().saturating_add(LATE_JOINERS_MAX),
         };
         self.running.insert(key, running);
         ctx.arm_in(TimerKind::QueryEnd(number), query.timeout);
@@ -468,7 +468,7 @@ impl Queries {
         // If too few members were found, all of them were scanned. That work counts against the
         // rate limit.
         let searched = if picked.len() < helpers {
-            ctx.table.live().len() / MEMBERS_PER_WORD
+            ctx.table.live().len() / MEMBERS_PER_RELAY
         } else {
             0
         };
@@ -527,23 +527,23 @@ impl Queries {
         let Some(running) = self.running.get_mut(&key) else {
             return ctx.log(Log::StrayResponse(from, key));
         };
-        let words = if ack {
+        let senders = if ack {
             &mut running.acks
         } else {
             &mut running.responses
         };
         // Relayed copies arrive beside the direct one.
-        if words.contains(&from) {
+        if senders.contains(&from) {
             return ctx.measure(if ack {
                 Measurement::QueryAckAgain
             } else {
                 Measurement::QueryResponseAgain
             });
         }
-        if words.len() >= running.words_max {
-            return ctx.dropped("words on one query", running.words_max, 1);
+        if senders.len() >= running.senders_max {
+            return ctx.dropped("words on one query", running.senders_max, 1);
         }
-        words.insert(from.clone());
+        senders.insert(from.clone());
         ctx.measure(if ack {
             Measurement::QueryAck
         } else {

@@ -77,8 +77,10 @@ impl Configuration {
                 "The thread that reads the configuration has failed".to_owned(),
             ]),
         };
+        if desk.stage() != Stage::Running {
+            return;
+        }
         match read {
-            _ if desk.stage() != Stage::Running => return,
             Ok(reload) => self.apply(reload, desk, scripts),
             Err(problems) => print_failure(&problems, desk.journal),
         }

@@ -208,7 +208,9 @@ impl Parts for Daemon {
             (Source::HttpClient(client), Some(http)) => http.client_ready(client),
             (Source::Script(pipe), _) => self.scripts.on_ready(pipe),
             // Signals are read in each housekeeping. The other sources belong to the loop.
-            _ => {}
+            (Source::Signals | Source::Waker, _)
+            | (Source::Udp | Source::Listener | Source::Stream(_), _)
+            | (Source::HttpListener | Source::HttpClient(_), None) => {}
         }
     }
 

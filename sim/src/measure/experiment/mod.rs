@@ -79,7 +79,8 @@ const fn tuned(name: &'static str, alpha: u32, beta: u32) -> Row {
     }
 }
 
-/// The rows of tables IV to VII, and this project's default.
+/// The rows of tables IV to VII, and this project's default. The figures in `published.rs` have
+/// the same order.
 pub const ROWS: [Row; 14] = [
     row("SWIM", [false; 3], 5, 1),
     row("LHA-Probe", [true, false, false], 5, 1),

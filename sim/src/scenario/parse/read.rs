@@ -123,15 +123,17 @@ impl<'a> Table<'a> {
         self.read(key, |value| value.parsed(nanos))
     }
 
-    /// Returns the number of `key`, if there is one. The type must hold the whole range.
+    /// Returns the number of `key`, if there is one.
     pub(crate) fn number<T: TryFrom<i64>>(
         &self,
         key: &'static str,
         least: i64,
         most: i64,
     ) -> Parsed<Option<T>> {
-        let number = self.read(key, |value| value.number(least, most))?;
-        Ok(number.and_then(|number| number.try_into().ok()))
+        self.read(key, |value| {
+            let number = value.number(least, most)?.try_into();
+            number.map_err(|_| value.error(format!("{key} is too large")))
+        })
     }
 
     /// Returns the value that belongs to the word of `key`, if there is one.

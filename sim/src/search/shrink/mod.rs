@@ -183,7 +183,10 @@ impl Shrinker<'_> {
     /// Ends the run right after the failure.
     fn end_early(&mut self) {
         let end = self.at.div_ceil(SECOND);
-        if self.until() >= Some(end.saturating_mul(SECOND)) {
+        if self
+            .until()
+            .is_some_and(|until| until >= end.saturating_mul(SECOND))
+        {
             self.end_at(end);
         }
     }

@@ -216,18 +216,18 @@ impl Clients {
         }
     }
 
-    /// Executes a request, or passes it to the core. Log lines match upstream's (cli.md 8).
+    /// Executes a request, or passes it to the core.
     fn serve(&mut self, id: u64, request: Request, desk: &mut Desk<'_>, stats: &dyn Fn() -> Stats) {
         let must_wait = matches!(request, Request::MembersFiltered { .. })
             && (self.rpc.has_compiled() || self.rpc.is_searching());
         let Some(client) = self.rpc.client(id) else {
             return;
         };
+        if must_wait {
+            client.postponed = Some(Work::Request(request));
+            return;
+        }
         let body = match &request {
-            _ if must_wait => {
-                client.postponed = Some(Work::Request(request));
-                return;
-            }
             Request::MembersFiltered {
                 tags,
                 status,
@@ -315,7 +315,8 @@ fn pass_on(id: u64, client: &mut Client, request: Request, desk: &mut Desk<'_>) 
     }
 }
 
-/// Converts a request to a command of the core. The error is the text for the client.
+/// Converts a request to a command of the core. The error is the text for the client. Log lines
+/// match upstream's (cli.md 8).
 fn command(request: &Request, client: &Client, journal: &mut Journal) -> Result<Command, String> {
     Ok(match request {
         Request::Join { existing, replay } => {
@@ -369,7 +370,15 @@ fn command(request: &Request, client: &Client, journal: &mut Journal) -> Result<
         },
         Request::Key { operation, key } => Command::Key(key_request(*operation, key, journal)?),
         // The session and `Clients::serve` handle the other requests themselves.
-        _ => return Err(rpc::texts::UNSUPPORTED_COMMAND.to_owned()),
+        Request::Handshake { .. }
+        | Request::Auth { .. }
+        | Request::Members
+        | Request::MembersFiltered { .. }
+        | Request::Stream { .. }
+        | Request::Monitor { .. }
+        | Request::Stop { .. }
+        | Request::Stats
+        | Request::GetCoordinate { .. } => return Err(rpc::texts::UNSUPPORTED_COMMAND.to_owned()),
     })
 }
 
