@@ -175,6 +175,7 @@ impl Builder {
     ///
     /// # Errors
     /// Fails if an address is in use or not local, or if a setting is invalid.
+    #[expect(clippy::disallowed_methods, reason = "runs in the program's threads")]
     pub fn start(self) -> Result<Agent, Error> {
         let bind = address::resolve(&self.bind)
             .map_err(|error| Error::Start(format!("bind address: {error}")))?;

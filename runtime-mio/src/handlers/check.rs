@@ -41,6 +41,7 @@ impl HandlerCheck {
         found.unwrap_or_default()
     }
 
+    #[expect(clippy::disallowed_methods, reason = "runs in a thread of its own")]
     fn start(&mut self) {
         if self.check.is_busy() || self.next.is_empty() {
             return;

@@ -93,6 +93,7 @@ impl EventScript {
     /// Returns why the script cannot run, if it begins with the path of a program that is missing
     /// or cannot be executed. A relative path starts in the working directory. This function can
     /// block, because it reads the program's file.
+    #[expect(clippy::disallowed_methods, reason = "its callers say why")]
     pub fn obstacle(&self) -> Option<String> {
         script_file::obstacle(self.program()?)
     }

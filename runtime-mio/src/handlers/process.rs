@@ -265,6 +265,7 @@ impl Script {
 
 impl ProcessEnd {
     /// Looks for the cause if the process could not start or has failed. This function can block.
+    #[expect(clippy::disallowed_methods, reason = "runs in the thread of a script")]
     fn new(status: io::Result<ExitStatus>, line: &str) -> Self {
         let cause = match status.as_ref().map(ExitStatus::code) {
             Ok(None | Some(0)) => None,

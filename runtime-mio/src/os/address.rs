@@ -29,6 +29,7 @@ pub fn resolve(address: &str) -> Result<SocketAddr, String> {
 
 /// Parses and resolves `host:port`. Prefers IPv4 addresses, as Go does. Blocks during name
 /// resolution.
+#[expect(clippy::disallowed_methods, reason = "its callers say why")]
 pub(crate) fn resolve_with_port(address: &str) -> Result<SocketAddr, String> {
     let (host, port) = split(address)?;
     if host.is_empty() {
