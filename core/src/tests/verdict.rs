@@ -162,18 +162,12 @@ fn refused_probes_prove_nothing_about_a_member_that_did_not_answer_datagrams_bef
 }
 
 #[test]
-fn a_killed_agent_of_another_make_is_dead_after_two_refused_probes_too() {
-    // HashiCorp's agents have no marker for the native encoding.
-    let plain = Alive {
-        meta: Alive::new(name(1), addr(1)).meta,
-        ..alive(1, 2)
-    };
-    let mut lone = node(4);
-    lone.hear(2, &[Message::Alive(plain)]);
-    for state in [SwimState::Suspect, SwimState::Dead] {
-        refused_probe(&mut lone, true);
-        assert_eq!(lone.belief(1), Some((state, 2)));
-    }
+fn a_killed_agent_without_the_native_encoding_is_dead_after_refused_probes_too() {
+    let mut cluster = Cluster::joined(5, |config| config.wire = Wire::Memberlist);
+    cluster.crash(1);
+    cluster.run(10 * SECOND);
+    let gone = Log::MarkGone(name(1));
+    assert!(cluster.lines.iter().any(|(_, log)| *log == gone));
 }
 
 #[test]

@@ -185,6 +185,11 @@ impl Property for Option<u32> {
 }
 
 impl Property for Block {
+    /// Each filter has a counter of its own, so [`Self::fault`] reports it.
+    fn is_fault(self) -> bool {
+        false
+    }
+
     fn read(value: &Value<'_>) -> Parsed<Self> {
         value.word(&[
             ("none", Self::Nothing),
