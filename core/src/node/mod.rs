@@ -276,12 +276,18 @@ impl Node {
 
     fn run_due_timers(&mut self, out: &mut Vec<Output>) {
         while let Some(timer) = self.timers.pop_due(self.now) {
-            self.with(out, |ctx, swim, serf| match timer.with_layer() {
-                Timer::Swim(timer) => swim.on_timer(ctx, timer),
-                Timer::Serf(timer) => serf.on_timer(ctx, swim, timer),
-            });
-            self.settle(out);
+            self.on_timer(timer.with_layer(), out);
         }
+    }
+
+    // Most inputs find no due timer. Inlined, this would cost each of them 100 instructions.
+    #[inline(never)]
+    fn on_timer(&mut self, timer: Timer, out: &mut Vec<Output>) {
+        self.with(out, |ctx, swim, serf| match timer {
+            Timer::Swim(timer) => swim.on_timer(ctx, timer),
+            Timer::Serf(timer) => serf.on_timer(ctx, swim, timer),
+        });
+        self.settle(out);
     }
 
     fn apply(&mut self, stimulus: Stimulus<'_>, out: &mut Vec<Output>) {

@@ -456,9 +456,12 @@ impl Ctx<'_> {
             to,
             bytes,
         });
+        if self.queues.scratch.picked.is_empty() {
+            return;
+        }
         let lengths = self.queues.picked_of_serf().map(<[u8]>::len);
         self.measured.extend(lengths.map(Measurement::SerfSent));
-        if counts && !self.queues.scratch.picked.is_empty() {
+        if counts {
             let limit = retransmit_limit(self.config.swim.retransmit_mult, self.members());
             self.queues.count_picked(limit);
         }
