@@ -70,7 +70,7 @@ impl Occurrence {
     }
 
     /// Returns `true` if the script handles this event.
-    pub(crate) fn starts(&self, script: &EventScript) -> bool {
+    pub(crate) fn matches(&self, script: &EventScript) -> bool {
         script.is_for(self.kind, &self.name)
     }
 

@@ -98,7 +98,7 @@ impl Handlers {
         let Some(occurrence) = Occurrence::of(event) else {
             return;
         };
-        if its_turn && !scripts.iter().any(|script| occurrence.starts(script)) {
+        if its_turn && !scripts.iter().any(|script| occurrence.matches(script)) {
             log_received(&occurrence, journal);
             return log_unmatched(&occurrence, scripts, journal);
         }
@@ -147,8 +147,11 @@ impl Handlers {
         self.waiting_bytes -= occurrence.bytes();
         self.say_dropped(journal);
         log_received(&occurrence, journal);
-        let started = scripts.iter().filter(|script| occurrence.starts(script));
-        let lines = started.map(|script| script.script.clone()).collect();
+        let started = scripts.iter().filter(|script| occurrence.matches(script));
+        let lines: VecDeque<_> = started.map(|script| script.script.clone()).collect();
+        if lines.is_empty() {
+            log_unmatched(&occurrence, scripts, journal);
+        }
         self.current.push(Current {
             occurrence,
             lines,
@@ -415,6 +418,15 @@ mod tests {
         handlers.add(&user("a", 0), &scripts, NonZeroUsize::MIN, &mut journal);
         handlers.add(&user("b", 0), &scripts, NonZeroUsize::MIN, &mut journal);
         assert_eq!(handlers.waiting.len(), 2);
+    }
+
+    #[test]
+    fn an_event_without_a_handler_is_logged_also_if_it_had_to_wait() {
+        let (mut handlers, mut journal, scripts) = make();
+        handlers.add(&user("a", 0), &scripts, NonZeroUsize::MIN, &mut journal);
+        handlers.add(&user("A", 0), &scripts, NonZeroUsize::MIN, &mut journal);
+        while handlers.take_up(&scripts, &mut journal).is_some() {}
+        assert_eq!(lines(&journal, "No handler for"), 1);
     }
 
     #[test]
