@@ -100,6 +100,7 @@ impl Agent {
     /// member that is alive, also for this one. When an event arrives, [`Agent::members`] already
     /// includes the change. The feed ends when the agent ends: after the last clone was dropped, or
     /// after [`Event::NameTaken`]. It does not end with [`Agent::leave`].
+    #[expect(clippy::disallowed_methods, reason = "runs in the program's threads")]
     pub fn events(&self) -> Feed<Event> {
         let (sender, feed) = event_feed();
         let readers = self.0.readers.clone();
@@ -276,6 +277,7 @@ impl Agent {
 
     /// Leaves the cluster and ends the agent, also if there are other clones. All feeds end when it
     /// has left, and later requests fail.
+    #[expect(clippy::disallowed_methods, reason = "runs in the program's threads")]
     pub fn stop(&self) {
         self.0.controls.send_waiting(Control::Leave);
     }
@@ -308,6 +310,7 @@ impl Agent {
     }
 
     /// Returns what a function reads from the node. Returns `None` if the agent has ended.
+    #[expect(clippy::disallowed_methods, reason = "runs in the program's threads")]
     fn look<T: Send + 'static>(
         &self,
         read: impl FnOnce(&villein_core::Node) -> T + Send + 'static,

@@ -26,6 +26,7 @@ impl Driver {
     }
 
     /// Finishes writing to disk, sends clients their remaining data and closes everything.
+    #[expect(clippy::disallowed_methods, reason = "runs only at the end")]
     pub(crate) fn shut_down(mut self, End { warned, exit }: End) -> Exit {
         self.journal
             .info(format_args!("agent: requesting serf shutdown"));

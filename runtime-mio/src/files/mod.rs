@@ -181,14 +181,11 @@ impl Files {
 }
 
 impl Worker {
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "waits in the thread that writes files"
-    )]
     fn start(writer: Arc<Mutex<Writer<RealDisk>>>, waker: &Arc<Waker>) -> io::Result<Self> {
         let (jobs, asked) = sync_channel::<(PersistId, Job)>(RECORDS_WAITING_MAX);
         let (answers, kept) = sync_channel(RECORDS_WAITING_MAX);
         let waker = Arc::clone(waker);
+        #[expect(clippy::disallowed_methods, reason = "runs in this new thread")]
         threads::spawn("files", STACK_BYTES, move || {
             let mut next = asked.recv().ok();
             while let Some((id, mut job)) = next.take() {

@@ -77,14 +77,11 @@ impl Resolver {
 }
 
 impl Worker {
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "waits in the thread of the lookup"
-    )]
     fn start(waker: &Arc<Waker>) -> io::Result<Self> {
         let (names, asked) = sync_channel::<(ResolveId, Box<Host>)>(NAMES_WAITING_MAX);
         let (answers, found) = sync_channel(NAMES_WAITING_MAX);
         let waker = Arc::clone(waker);
+        #[expect(clippy::disallowed_methods, reason = "runs in this new thread")]
         threads::spawn("resolver", STACK_BYTES, move || {
             let mut names = TargetNames::default();
             for (id, host) in asked {

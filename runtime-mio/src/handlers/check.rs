@@ -41,12 +41,12 @@ impl HandlerCheck {
         found.unwrap_or_default()
     }
 
-    #[expect(clippy::disallowed_methods, reason = "runs in a thread of its own")]
     fn start(&mut self) {
         if self.check.is_busy() || self.next.is_empty() {
             return;
         }
         let handlers = mem::take(&mut self.next);
+        #[expect(clippy::disallowed_methods, reason = "runs in a thread of its own")]
         let problem = |handler: &EventScript| {
             Some(format!(
                 "The event handler '{}' will fail: {}",

@@ -95,10 +95,6 @@ impl Script {
     ///
     /// # Errors
     /// Returns an error if no pipe or thread can be created, or if the line names no program.
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "waits in the thread of the script"
-    )]
     pub(crate) fn start(
         line: String,
         environment: Vec<(OsString, OsString)>,
@@ -133,6 +129,7 @@ impl Script {
         let process = Arc::new(Mutex::new(None));
         let started = Arc::clone(&process);
         let words = line.strip_prefix(ARGV).unwrap_or(&line).to_owned();
+        #[expect(clippy::disallowed_methods, reason = "runs in this new thread")]
         threads::spawn("script", STACK_BYTES, move || {
             let child = descriptors::spawn(&mut command, descriptor);
             // Closes our copies of the script's pipe ends. Otherwise its output would never
@@ -234,10 +231,10 @@ impl Script {
         match self.ended.try_recv() {
             Ok(end) => Some(end),
             Err(TryRecvError::Empty) => None,
-            Err(TryRecvError::Disconnected) => Some(ProcessEnd::new(
-                Err(io::Error::other("nobody waits for the process")),
-                "",
-            )),
+            Err(TryRecvError::Disconnected) => Some(ProcessEnd {
+                status: Err(io::Error::other("nobody waits for the process")),
+                cause: None,
+            }),
         }
     }
 

@@ -18,6 +18,7 @@ const MISSING_PORT: &str = "missing port in address";
 ///
 /// # Errors
 /// Returns Go's message, for example `address ::1: too many colons in address`.
+#[expect(clippy::disallowed_methods, reason = "its callers say why")]
 pub fn resolve(address: &str) -> Result<SocketAddr, String> {
     match resolve_with_port(address) {
         Err(error) if error.ends_with(MISSING_PORT) => {

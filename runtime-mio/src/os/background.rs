@@ -33,10 +33,10 @@ impl<T: Send + 'static> Background<T> {
     ///
     /// # Errors
     /// Fails if no thread can be started.
-    #[expect(clippy::disallowed_methods, reason = "waits in the thread of the job")]
     pub(crate) fn start(&mut self, job: impl FnOnce() -> T + Send + 'static) -> io::Result<()> {
         let waker = Arc::clone(&self.waker);
         let (sender, answer) = sync_channel(1);
+        #[expect(clippy::disallowed_methods, reason = "waits in the thread of the job")]
         let work = move || {
             // Both fail only if the agent has ended.
             if sender.send(job()).is_ok() {

@@ -44,7 +44,6 @@ impl Configuration {
 
     /// Starts to read the configuration; [`Self::poll`] applies it. Any number of requests during a
     /// read lead to one more.
-    #[expect(clippy::disallowed_methods, reason = "locks in the thread that reads")]
     pub(super) fn reload(&mut self, journal: &mut Journal) {
         if self.reading.is_busy() {
             self.is_stale = true;
@@ -54,6 +53,7 @@ impl Configuration {
         }
         let started = self.reloader.clone().map(|reloader| {
             self.reading.start(move || {
+                #[expect(clippy::disallowed_methods, reason = "runs in the thread that reads")]
                 let read = reloader.lock().unwrap_or_else(PoisonError::into_inner)();
                 // The configuration may contain a key, and the system may reuse the memory of this
                 // stack for the next thread.

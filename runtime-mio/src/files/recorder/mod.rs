@@ -246,6 +246,7 @@ impl Recorder {
 
     /// Ends the recording and waits up to `timeout` for the disk. Returns `true` if everything is
     /// written.
+    #[expect(clippy::disallowed_methods, reason = "runs only at the end")]
     pub(crate) fn finish(&mut self, timeout: Duration) -> bool {
         // After a panic the segment gets no end record, because the outputs of the last input are
         // unknown.
