@@ -1,4 +1,4 @@
-//! The links between hosts: all of a property except for its effect, which is in
+//! The links between hosts: the type, parser, text and counter of each property. Its effect is in
 //! `world/network/links.rs`.
 
 use super::HostId;
@@ -88,7 +88,7 @@ properties! {
     delay: Delay = Delay::Fixed(200_000);
     /// Probability that a packet is lost. Streams send the segment again, which delays them.
     loss: Chance = Chance(0), counted as lost;
-    /// Probability that a packet is delivered twice.
+    /// Probability that a packet gets a copy, which arrives even if the packet is lost.
     duplicate: Chance = Chance(0), counted as duplicated;
     /// Probability that a packet is held back.
     reorder: Chance = Chance(0), counted as reordered;
