@@ -745,6 +745,27 @@ mod tests {
     }
 
     #[test]
+    fn a_number_that_is_ignored_replaced_or_refused_is_named_with_its_line() {
+        let text = "{\"query_size_limit\": -1,\n\"gossip\": {\"indirect_checks\": 0,\n\"gossip_nodes\": 99}}";
+        let (_directory, paths) = files(&[text]);
+        let (path, config) = (&paths[0], load(&["-config-file", &paths[0]]).unwrap());
+        assert_eq!(
+            config.notes,
+            [
+                format!("{path}:1: 'query_size_limit' is out of range: 1 is used instead of -1"),
+                format!(
+                    "{path}:2: 'gossip.indirect_checks' keeps the value of the profile, because 0 replaces nothing: remove it"
+                )
+            ]
+        );
+        let refusal = "gossip_nodes is 99, must be 0 to 64";
+        assert_eq!(
+            cures::with_cure(refusal.into(), &config.settings, &config.origins),
+            format!("{refusal}\n    {path}:3: change 'gossip_nodes', or remove it")
+        );
+    }
+
+    #[test]
     fn paths_on_the_command_line_may_be_any_bytes() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join(OsStr::from_bytes(b"k\xf6ln.json"));

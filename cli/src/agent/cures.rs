@@ -11,7 +11,7 @@ use villein_core::keyring::decode_base64;
 use villein_core::types::JoinTarget;
 
 use super::merge::{Origin, Origins};
-use super::settings::Settings;
+use super::settings::{Setting, Settings};
 use crate::nearest::nearest;
 
 /// A part of an error message, the key of the setting that causes it, and the cure. The cure is
@@ -95,7 +95,7 @@ pub(crate) fn with_cure(refusal: String, settings: &Settings, origins: &Origins)
         .iter()
         .find(|(problem, key, _)| refusal.contains(problem) && origins.contains_key(key));
     let Some((_, key, cure)) = found else {
-        return refusal;
+        return of_gossip(refusal, origins);
     };
     let origin = origins.get(key);
     // A port in use is not the fault of the setting.
@@ -115,6 +115,20 @@ pub(crate) fn with_cure(refusal: String, settings: &Settings, origins: &Origins)
         cure if cure.is_empty() => refusal + &line(origin, "change this value"),
         cure => refusal + &line(origin, &cure),
     }
+}
+
+/// Appends the origin of each key of the object `gossip` that an error of the core names.
+fn of_gossip(mut refusal: String, origins: &Origins) -> String {
+    let words = refusal.replace(' ', "_");
+    for setting in Setting::all() {
+        if let ("gossip", name) = setting.place()
+            && words.contains(name)
+            && let Some(origin) = origins.get(setting.key)
+        {
+            refusal += &line(Some(origin), &format!("change '{name}', or remove it"));
+        }
+    }
+    refusal
 }
 
 /// Appends the origin and the cure to the error message about an event handler.

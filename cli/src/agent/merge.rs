@@ -59,13 +59,25 @@ impl Merged {
                 Settings::default().slot(&setting),
                 Slot::List(_) | Slot::Tags(_)
             );
-            if value.is_some() {
+            if let Some(value) = value {
+                if let Some(used) = value
+                    .as_i64()
+                    .and_then(|number| setting.moved_into_range(number))
+                {
+                    let path = setting.path();
+                    self.notes.push(format!(
+                        "{found}: '{path}' is out of range: {used} is used instead of {value}"
+                    ));
+                }
                 self.origins.insert(setting.key, found);
             } else if let Some(earlier) = self.origins.get(setting.key).filter(|_| !is_list) {
                 let path = setting.path();
                 self.notes.push(format!(
                     "{found}: '{path}' keeps its value from {earlier}, because false, 0 and empty text replace nothing: change it there"
                 ));
+            } else if setting.follows_profile() {
+                let path = setting.path();
+                self.notes.push(format!("{found}: '{path}' keeps the value of the profile, because 0 replaces nothing: remove it"));
             } else if found.line.is_none() && matches!(setting.key, "encrypt_key" | "keyring_file")
             {
                 self.notes.push(format!(

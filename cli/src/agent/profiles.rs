@@ -15,6 +15,9 @@ const HEAD: &str = "\
 All agents of a cluster should have the same profile. A key of the agent replaces a single value, and one that begins with `disable_` switches
 it off. The keys of scenarios belong into `config = { … }` (scenarios/README.md).
 
+`probe_timeout` must be below `probe_interval`, and `suspicion_mult` at most 10 unless a scenario sets `confirmations_needed`. A time of zero is shown as
+`off`. In an agent's files, 0 keeps the default, and a negative time sets zero (1 s for `reconnect_interval` and `broadcast_timeout`).
+
 | | Key of the agent | Key of scenarios | Range | lan | wan | local |
 |---|---|---|---|---|---|---|
 ";

@@ -237,6 +237,18 @@ impl Setting {
         }
     }
 
+    /// Returns the number that is used instead of one that is out of range, because HashiCorp's Serf
+    /// starts with it. Numbers in the object `gossip` are refused instead.
+    pub fn moved_into_range(&self, value: i64) -> Option<i64> {
+        let tunable = self.tunable().filter(|tunable| tunable.key != self.key)?;
+        let Range::Within(min, max) = tunable.range else {
+            return None;
+        };
+        // HashiCorp's Serf refuses this one, too.
+        let is_refused = self.key == "user_event_size_limit" && value > 0;
+        Some(value.clamp(min as i64, max as i64)).filter(|&moved| moved != value && !is_refused)
+    }
+
     /// Applies a value of a file or flag to the protocol's setting, if there is one. Times are in
     /// nanoseconds, and 0 means "not set".
     pub fn apply(&self, value: i64, config: &mut Config) {
@@ -246,14 +258,15 @@ impl Setting {
         let is_gossip = tunable.key == self.key;
         // A negative time is the only way to write zero, which switches something off.
         let positive = u64::try_from(value).unwrap_or(0);
-        let number = match (tunable.lan_default(), tunable.range) {
-            (Value::Flag(default), _) => u64::from(!default),
-            (Value::Time(_), _) if is_gossip => positive,
-            // HashiCorp's Serf accepts any value for most of its keys, so these are moved into range.
-            // `serf agent` refuses a size of user events above the limit before, as that one does.
-            (Value::Time(_), _) => positive.min(nanos(limits::DURATION_MAX)),
-            (_, Range::Within(min, max)) if !is_gossip => positive.clamp(min as u64, max as u64),
-            _ => u64::try_from(value).unwrap_or(u64::MAX),
+        let number = match tunable.lan_default() {
+            Value::Flag(default) => u64::from(!default),
+            Value::Time(_) if is_gossip => positive,
+            // HashiCorp's Serf has no longest time for its keys.
+            Value::Time(_) => positive.min(nanos(limits::DURATION_MAX)),
+            Value::Number(_) | Value::Unset => {
+                let value = self.moved_into_range(value).unwrap_or(value);
+                u64::try_from(value).unwrap_or(u64::MAX)
+            }
         };
         (tunable.set)(&mut config.swim, &mut config.serf, number);
     }
