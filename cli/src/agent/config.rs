@@ -78,10 +78,7 @@ impl AgentConfig {
         // An invalid flag takes precedence over an invalid file, so the flags are checked first and
         // merged last.
         Settings::default().merge_flags(matches)?;
-        let mut merged = Merged {
-            settings: Settings::defaults()?,
-            ..Merged::default()
-        };
+        let mut merged = Merged::new(Settings::defaults()?);
         for path in matches
             .get_many::<OsString>("config_file")
             .into_iter()
@@ -107,7 +104,8 @@ impl AgentConfig {
             origins,
             handlers,
             mut notes,
-        } = merged;
+            ..
+        } = merged.finish();
         let mut event_handlers = Vec::new();
         for (index, handler) in settings.event_handlers.iter().enumerate() {
             let origin = handlers.get(index).and_then(Option::as_ref);
@@ -763,6 +761,16 @@ mod tests {
             cures::with_cure(refusal.into(), &config.settings, &config.origins),
             format!("{refusal}\n    {path}:3: change 'gossip_nodes', or remove it")
         );
+    }
+
+    #[test]
+    fn a_number_that_a_later_file_replaces_gets_no_warning() {
+        let (_directory, paths) = files(&[
+            r#"{"query_size_limit": -1, "gossip": {"indirect_checks": 0}}"#,
+            r#"{"query_size_limit": 900, "gossip": {"indirect_checks": 2}}"#,
+        ]);
+        let config = load(&["-config-file", &paths[0], "-config-file", &paths[1]]).unwrap();
+        assert_eq!(config.notes, [""; 0]);
     }
 
     #[test]

@@ -33,9 +33,26 @@ pub(crate) struct Merged {
     pub(crate) handlers: Vec<Option<Origin>>,
     /// Warnings about values without effect.
     pub(crate) notes: Vec<String>,
+    /// The warnings that end when a later source sets their key.
+    passing: Vec<(&'static str, String)>,
 }
 
 impl Merged {
+    /// Starts with the defaults.
+    pub(crate) fn new(settings: Settings) -> Self {
+        Self {
+            settings,
+            ..Self::default()
+        }
+    }
+
+    /// Adds the warnings about values that no later source has replaced.
+    pub(crate) fn finish(mut self) -> Self {
+        self.notes
+            .extend(self.passing.drain(..).map(|(_, note)| note));
+        self
+    }
+
     /// Merges one source. `origin` returns where the source sets a setting, or an element of its
     /// list. Returns `None` if it does not set it.
     pub(crate) fn add(
@@ -59,25 +76,28 @@ impl Merged {
                 Settings::default().slot(&setting),
                 Slot::List(_) | Slot::Tags(_)
             );
+            let path = setting.path();
             if let Some(value) = value {
+                self.passing.retain(|(key, _)| *key != setting.key);
                 if let Some(used) = value
                     .as_i64()
                     .and_then(|number| setting.moved_into_range(number))
                 {
-                    let path = setting.path();
-                    self.notes.push(format!(
+                    let note = format!(
                         "{found}: '{path}' is out of range: {used} is used instead of {value}"
-                    ));
+                    );
+                    self.passing.push((setting.key, note));
                 }
                 self.origins.insert(setting.key, found);
             } else if let Some(earlier) = self.origins.get(setting.key).filter(|_| !is_list) {
-                let path = setting.path();
                 self.notes.push(format!(
                     "{found}: '{path}' keeps its value from {earlier}, because false, 0 and empty text replace nothing: change it there"
                 ));
             } else if setting.follows_profile() {
-                let path = setting.path();
-                self.notes.push(format!("{found}: '{path}' keeps the value of the profile, because 0 replaces nothing: remove it"));
+                let note = format!(
+                    "{found}: '{path}' keeps the value of the profile, because 0 replaces nothing: remove it"
+                );
+                self.passing.push((setting.key, note));
             } else if found.line.is_none() && matches!(setting.key, "encrypt_key" | "keyring_file")
             {
                 self.notes.push(format!(

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::ffi::OsStrExt;
 
 use serde_json::Value;
-use villein_core::Config;
 use villein_core::settings::{self, Tunable};
 pub(crate) use villein_core::settings::{Mark, OBJECTS, Setting};
+use villein_core::{Config, ConfigError, Profile};
 
 use crate::go;
 use crate::go::number::{parse_bool, parse_int};
@@ -16,11 +17,21 @@ use crate::go::number::{parse_bool, parse_int};
 macro_rules! declare {
     ($($key:ident: $kind:ident),*) => {
         /// The values of all settings.
-        #[derive(Clone, Debug, Default, PartialEq, Eq)]
+        #[derive(Clone, Debug, PartialEq, Eq)]
         pub(crate) struct Settings {
             $(pub(crate) $key: $kind,)*
             /// The numbers and durations of the object `gossip`.
             pub(crate) gossip: BTreeMap<&'static str, i64>,
+        }
+
+        impl Default for Settings {
+            fn default() -> Self {
+                let gossip = Setting::all().filter(Setting::is_in_gossip);
+                Self {
+                    $($key: $kind::default(),)*
+                    gossip: gossip.map(|setting| (setting.key, 0)).collect(),
+                }
+            }
         }
 
         impl Settings {
@@ -105,6 +116,14 @@ impl Settings {
                 _ => (),
             }
         }
+    }
+
+    /// Returns why an agent would not start with these settings of the protocol.
+    pub(crate) fn protocol_problem(&self) -> Option<ConfigError> {
+        let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, 1)).into();
+        let mut config = Config::new("any".into(), addr, Profile::from_name(&self.profile)?);
+        self.apply(&mut config);
+        config.validate().err()
     }
 
     /// Returns each setting with its value as it would be in a file, or `None` if it is not set.

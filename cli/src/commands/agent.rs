@@ -408,6 +408,9 @@ fn reloader(words: Vec<OsString>, started: &Settings, has_tags_file: bool) -> Re
                 "'{key}' has changed: restart the agent to apply it"
             ));
         }
+        if let Some(problem) = settings.protocol_problem() {
+            warnings.push(format!("The next start would fail: {problem}"));
+        }
         if has_tags_file && !settings.tags.is_empty() {
             warnings.push(format!("Failed to update tags: {TAGS_TWICE}"));
         }
@@ -491,6 +494,13 @@ mod tests {
             (changed.join(" "), warnings)
         });
         reloaded.collect()
+    }
+
+    #[test]
+    fn a_reload_warns_of_a_value_that_prevents_the_next_start() {
+        let (_, warnings) = &reloads(&["{}", r#"{"gossip": {"gossip_nodes": 99}}"#], None)[0];
+        let wanted = "The next start would fail: gossip_nodes is 99, must be 0 to 64";
+        assert_eq!(warnings.last().unwrap(), wanted);
     }
 
     #[test]

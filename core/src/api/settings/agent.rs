@@ -126,7 +126,7 @@ settings! {
     refused_grace: Duration [Own] => refused_grace;
 
     /// Maximum size of a user event in bytes. Events above about 1,300 bytes can take a minute to reach all members
-    user_event_size_limit: Integer => user_event_bytes;
+    user_event_size_limit: Integer [Capped] => user_event_bytes;
     /// Maximum size of an encoded query in bytes. Queries above about 1,300 bytes reach no other member
     query_size_limit: Integer => query_bytes;
     query_response_size_limit: Integer => query_response_bytes;
@@ -187,6 +187,8 @@ pub enum Mark {
     Own,
     /// It has no effect in HashiCorp's Serf (U-75), so a replaced agent may behave differently.
     IgnoredBySerf,
+    /// A value above its range is refused, as in HashiCorp's Serf.
+    Capped,
 }
 
 impl Setting {
@@ -213,6 +215,11 @@ impl Setting {
         Tunable::all().find(|tunable| tunable.name == self.tunable)
     }
 
+    /// Returns `true` if it is a key of the object `gossip`.
+    pub fn is_in_gossip(&self) -> bool {
+        self.place().0 == "gossip"
+    }
+
     /// Returns the help text, without a full stop.
     pub fn help(&self) -> &'static str {
         let inherited = self.tunable().filter(|_| self.help.is_empty());
@@ -223,7 +230,7 @@ impl Setting {
     pub fn follows_profile(&self) -> bool {
         self.tunable().is_some_and(|tunable| {
             let [lan, wan, local] = Profile::ALL.map(|profile| tunable.default(profile));
-            tunable.key == self.key || lan != wan || lan != local
+            self.is_in_gossip() || lan != wan || lan != local
         })
     }
 
@@ -240,12 +247,11 @@ impl Setting {
     /// Returns the number that is used instead of one that is out of range, because HashiCorp's Serf
     /// starts with it. Numbers in the object `gossip` are refused instead.
     pub fn moved_into_range(&self, value: i64) -> Option<i64> {
-        let tunable = self.tunable().filter(|tunable| tunable.key != self.key)?;
+        let tunable = self.tunable().filter(|_| !self.is_in_gossip())?;
         let Range::Within(min, max) = tunable.range else {
             return None;
         };
-        // HashiCorp's Serf refuses this one, too.
-        let is_refused = self.key == "user_event_size_limit" && value > 0;
+        let is_refused = self.is(Mark::Capped) && value > 0;
         Some(value.clamp(min as i64, max as i64)).filter(|&moved| moved != value && !is_refused)
     }
 
@@ -255,12 +261,12 @@ impl Setting {
         let Some(tunable) = self.tunable().filter(|_| value != 0) else {
             return;
         };
-        let is_gossip = tunable.key == self.key;
+
         // A negative time is the only way to write zero, which switches something off.
         let positive = u64::try_from(value).unwrap_or(0);
         let number = match tunable.lan_default() {
             Value::Flag(default) => u64::from(!default),
-            Value::Time(_) if is_gossip => positive,
+            Value::Time(_) if self.is_in_gossip() => positive,
             // HashiCorp's Serf has no longest time for its keys.
             Value::Time(_) => positive.min(nanos(limits::DURATION_MAX)),
             Value::Number(_) | Value::Unset => {
