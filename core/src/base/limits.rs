@@ -162,12 +162,15 @@ pub const AIMED_PINGS_PER_SECOND_MAX: u32 = 16;
 /// answered. An attacker without the key can replay recorded pings from forged addresses. Each ack
 /// uses up one of the 2^32 messages that a key may encrypt.
 pub const PINGS_PER_SECOND_MAX: u32 = 256;
-/// Further pings per second that a node answers if a live member is listed at their address,
+/// Further pings per second that a node answers if the member that they name has their address,
 /// although it has never answered there. [`AIMED_PINGS_PER_SECOND_MAX`] applies to each address.
 pub const LISTED_PINGS_PER_SECOND_MAX: u32 = 4_096;
 /// Average number of members that ping a suspect when they hear of the suspicion. The others rely
 /// on them. In smaller clusters all members do, because only one of them may reach the suspect.
 pub const SUSPECT_ASKERS: usize = 256;
+/// Maximum helpers of the last ping to a suspect that this node does not reach, if too few others
+/// have accused it. The fault is then likely a link, and only one helper may reach both.
+pub const LAST_HELPERS_MAX: usize = 16;
 /// Pings per second whose source is searched among all members. If it is not found, this node
 /// contacts it, because the sender lists this node as a member.
 pub const SOURCES_SEARCHED_PER_SECOND_MAX: u32 = 4;

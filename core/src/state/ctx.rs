@@ -270,8 +270,8 @@ impl Ctx<'_> {
     /// forms.
     pub(crate) fn is_proven(&self, name: &Name, addr: GossipAddr) -> bool {
         self.table
-            .named(name)
-            .is_some_and(|member| member.is_proven && member.identity.addr.is_same(addr))
+            .named_at(name, addr)
+            .is_some_and(|(_, member)| member.is_proven)
     }
 
     /// Returns the address and encoding for the node that a message names. An unknown node gets the

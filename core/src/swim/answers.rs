@@ -2,7 +2,7 @@
 
 use crate::api::io::Activity;
 use crate::base::limits;
-use crate::base::types::GossipAddr;
+use crate::base::types::{GossipAddr, Slot};
 use crate::state::ctx::{Ctx, Piggyback, To};
 use crate::state::members::Member;
 use crate::state::queues::BroadcastKey;
@@ -36,30 +36,42 @@ pub(super) fn on_ping(
         return ctx.send(Activity::Receiver, to, &[ack(None)]);
     }
     let ack = ack(ctx.coordinate());
+    let asker = GossipAddr::from(to.addr);
+    let named = ping
+        .source
+        .as_ref()
+        .and_then(|source| Some(ctx.table.named_at(&source.node, asker)?.0));
     match rules
         .suspects()
-        .accusation_of(ctx, to)
+        .accusation_of(ctx, to, named)
         .or_else(|| own_news(ctx))
     {
         Some(news) => ctx.send(Activity::Receiver, to, &[ack, news]),
         None => ctx.send_packet(Activity::Receiver, to, &[ack], piggyback),
     }
     if ping.node == ctx.config.name {
-        look_at_asker(ctx, shared, rules, GossipAddr::from(to.addr));
+        look_at_asker(ctx, shared, rules, asker, named);
     }
 }
 
 /// Looks up the member that pinged this node from this address. Serf contacts the address if
 /// there is none, or if this node has no other live members. Lookups are rate-limited, because
-/// each searches the whole table.
-fn look_at_asker(ctx: &mut Ctx<'_>, shared: &mut Shared, rules: &Rules, from: GossipAddr) {
+/// each searches the whole table unless the ping has `named` its sender.
+fn look_at_asker(
+    ctx: &mut Ctx<'_>,
+    shared: &mut Shared,
+    rules: &Rules,
+    from: GossipAddr,
+    named: Option<Slot>,
+) {
     let is_alone = !ctx.table.has_live_others();
     // An address that claims the name of a member or of this node is handled as a name
     // conflict.
     if !is_alone && (!shared.budgets.may_search(ctx) || rules.claims().is_claimant(from)) {
         return;
     }
-    let asker = ctx.table.at(from);
+    let named = named.and_then(|slot| Some((slot, ctx.table.entry(slot)?)));
+    let asker = named.or_else(|| ctx.table.at(from));
     if let Some((slot, _)) = asker.filter(|(_, member)| member.is_proven && member.is_live()) {
         shared.ways.note_pinger(slot);
     }

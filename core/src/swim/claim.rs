@@ -22,7 +22,7 @@ use crate::base::types::{GossipAddr, Incarnation, SeqNo, Slot};
 use crate::state::ctx::{Ctx, To};
 use crate::state::queues::{BroadcastKey, BroadcastKind};
 use crate::state::timers::Timers;
-use crate::swim::pings::Asked;
+use crate::swim::pings::{Asked, ping};
 use crate::swim::shared::{Shared, SwimEvent};
 use crate::wire::{Accused, Alive, Encoding, Message};
 
@@ -287,7 +287,15 @@ impl Claims {
             let seq = shared.ping_at(ctx, &claim.alive.node, to, asked);
             // Two agents of one name may not reach each other, although the others reach both.
             if slot == ctx.table.me() || (asked == Asked::Claimed(slot) && shared.ways.has(slot)) {
-                shared.ways.ask_helper(ctx, (slot, addr), seq, None);
+                shared.ways.ask_helpers(ctx, 1, (slot, addr), seq, None);
+            }
+            // This node may reach the member only over TCP.
+            let is_unreached = ctx
+                .table
+                .find(slot)
+                .is_some_and(|member| member.unanswered > 0);
+            if is_unreached && sent.is_empty() && !shared.pings.has_only_streams(ctx) {
+                shared.ping_by_stream(ctx, to.addr, ping(ctx, seq, &claim.alive.node));
             }
             sent.push((seq, asked));
         }

@@ -253,10 +253,15 @@ impl Pings {
 /// Returns the address for answers to this node. Returns `None` if it is the source address of the
 /// node's packets.
 pub(super) fn source(ctx: &Ctx<'_>) -> Option<ReplyTo> {
-    (!ctx.config.sends_from_advertise).then(|| ReplyTo {
+    (!ctx.config.sends_from_advertise).then(|| reply_to(ctx))
+}
+
+/// Returns the name and the address of this node.
+pub(super) fn reply_to(ctx: &Ctx<'_>) -> ReplyTo {
+    ReplyTo {
         addr: ctx.config.advertise,
         node: ctx.config.name.clone(),
-    })
+    }
 }
 
 /// Returns a ping that only the agent with the name `node` answers, or any if the name is empty.

@@ -1,7 +1,7 @@
 //! The probe cycle: direct ping, helpers, stream ping, verdict (protocol.md 1.4).
 
 use alloc::sync::Arc;
-use alloc::vec::Vec;
+
 use core::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
@@ -51,8 +51,7 @@ struct Run {
     sent_at: Time,
     deadline: Time,
     stage: Stage,
-    /// The members that were asked to ping the target.
-    helpers: Vec<Slot>,
+
     stream: Option<StreamId>,
     stream_acked: bool,
     /// `true` if the target's host refused the stream ping: nothing listens on the port.
@@ -99,7 +98,7 @@ impl Probe {
     }
 
     pub(super) fn on_tick(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, rules: &mut Rules) {
-        if ctx.table.probe_order_len() == 0 {
+        if ctx.table.probe_order.count() == 0 {
             return;
         }
         ctx.arm(TimerKind::ProbeTick, shared.next_probe(ctx));
@@ -128,8 +127,8 @@ impl Probe {
         let passes_over = ctx.table.is_misled() && !self.turns.is_multiple_of(UNPROVEN_SHARE);
         let mut passed_over = 0;
         let mut wrapped = false;
-        for _ in 0..=ctx.table.probe_order_len().saturating_mul(2) {
-            let Some(slot) = ctx.table.next_in_probe_order() else {
+        for _ in 0..=ctx.table.probe_order.count().saturating_mul(2) {
+            let Some(slot) = ctx.table.probe_order.advance() else {
                 if wrapped {
                     return;
                 }
@@ -192,7 +191,7 @@ impl Probe {
             sent_at: ctx.now,
             deadline,
             stage,
-            helpers: Vec::new(),
+
             stream: None,
             stream_acked: false,
             refused: false,
@@ -245,7 +244,7 @@ impl Probe {
                 == wanted;
         let helpers = shared.ways.draw(ctx, target, wanted, only_proven);
         let (mut asked, mut nacks_expected) = (0_u32, 0_u32);
-        for &helper in &helpers {
+        for helper in helpers {
             let Some(to) = ctx.to_slot(helper) else {
                 continue;
             };
@@ -274,7 +273,7 @@ impl Probe {
             );
         }
         let stream_ping = ctx.config.swim.stream_ping && run.identity.versions.protocol_max() >= 3;
-        run.helpers = helpers;
+
         run.stage = Stage::Indirect {
             asked,
             nacks_expected,
@@ -312,7 +311,7 @@ impl Probe {
             }
             let time = ctx.now.since(run.sent_at);
             ctx.trace(|| Log::PingAnswered(run.identity.name.clone(), time));
-            shared.ways.learn(ctx, run.slot, &run.helpers, from);
+            shared.ways.learn(ctx, run.slot, from);
             shared.learn_from_probe(ctx, run.slot, true);
             shared.awareness.judge(ctx, -1);
             self.end_probe(ctx, shared, rules);

@@ -98,6 +98,11 @@ pub(super) fn merge_members(
     if alone {
         ctx.table.reserve(nodes.len());
     }
+    // A suspect is not added as a new member, and the gossip of its refutation may miss this node.
+    let lacks_suspect = ctx.config.swim.lifeguard.ask_first
+        && nodes.iter().any(|node| {
+            node.state == SwimState::Suspect && ctx.table.slot(&node.alive.node).is_none()
+        });
     let mut any = false;
     for NodeState { mut alive, state } in nodes {
         if state == SwimState::Alive && !versions.accepts(alive.versions) {
@@ -116,6 +121,9 @@ pub(super) fn merge_members(
     }
     if any {
         shared.arm_periodic(ctx);
+    }
+    if lacks_suspect {
+        shared.schedule.advance(ctx);
     }
     Ok(())
 }

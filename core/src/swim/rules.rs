@@ -249,7 +249,7 @@ impl Rules {
             }
             Some(SwimState::Dead | SwimState::Left) => shared.events.push(SwimEvent::Join(slot)),
             None => {
-                ctx.table.enlist_for_probes(slot, ctx.rng);
+                ctx.table.probe_order.insert(slot, ctx.rng);
                 shared.events.push(SwimEvent::Join(slot));
             }
         }

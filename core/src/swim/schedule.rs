@@ -94,7 +94,7 @@ impl Schedule {
     }
 
     /// Brings the next push/pull forward with a probability of [`COMPARED_AFTER_RETURN`] / live
-    /// members, in the native encoding only.
+    /// members. Upstream does not.
     ///
     /// It is called when a member came back or its reported incarnation is implausible. After a
     /// partition many members come back at once, and gossip misses some of them.
@@ -102,7 +102,7 @@ impl Schedule {
         let soon = ctx.now + self.settling_time(ctx);
         let live = ctx.table.live().len() as u64;
         if is_earlier(ctx, soon)
-            && ctx.active_encoding() == Encoding::Native
+            && (ctx.config.swim.lifeguard.ask_first || ctx.active_encoding() == Encoding::Native)
             && ctx
                 .rng
                 .ratio(Purpose::PushPullPeer, COMPARED_AFTER_RETURN, live)

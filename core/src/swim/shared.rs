@@ -83,7 +83,7 @@ impl Shared {
 
     /// Arms the timers for probes, push/pull and gossip, each only if it has something to do.
     pub(super) fn arm_periodic(&mut self, ctx: &mut Ctx<'_>) {
-        if ctx.table.probe_order_len() > 0 {
+        if ctx.table.probe_order.count() > 0 {
             ctx.arm_if_idle(TimerKind::ProbeTick, self.next_probe(ctx));
         }
         self.schedule.begin(ctx);

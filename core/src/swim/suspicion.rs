@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::scale::suspicion_timeout;
 use crate::base::time::Time;
-use crate::base::types::{Name, SeqNo, Slot};
+use crate::base::types::{Name, SeqNo};
 
 /// Timing of the direct pings to a suspect.
 #[derive(Clone, Copy, Debug)]
@@ -51,8 +51,7 @@ pub(super) struct Suspicion {
     refusal: Option<Refusal>,
     /// Number of direct pings since the last answer.
     pings: u8,
-    /// The member that was last asked to ping the suspect.
-    helper: Option<Slot>,
+
     /// `true` if the suspect did not answer direct pings even before. Only streams or other members
     /// reached it.
     was_silent: bool,
@@ -190,18 +189,17 @@ impl Suspicion {
     /// ping, and for fewer and fewer pings to a silent suspect: the 1st (if this node's own probe
     /// has failed), 2nd, 4th, 8th and so on.
     pub(super) fn seeks_helper(&self, now: Time, timing: PingTiming) -> bool {
-        let is_last = self.end() < now + timing.patience * 2;
-        is_last || ((self.ours || self.pings > 1) && self.pings.is_power_of_two())
+        self.is_last(now, timing) || ((self.ours || self.pings > 1) && self.pings.is_power_of_two())
     }
 
-    /// Returns the member that was last asked to ping the suspect.
-    pub(super) const fn helper(&self) -> Option<Slot> {
-        self.helper
+    /// Returns `true` if only others accuse the suspect, and it was pinged once since.
+    pub(super) const fn is_first_check(&self) -> bool {
+        !self.ours && self.pings == 1
     }
 
-    /// Records the member that was asked to ping the suspect.
-    pub(super) const fn set_helper(&mut self, helper: Option<Slot>) {
-        self.helper = helper;
+    /// Returns `true` if no ping follows one that is sent now.
+    pub(super) fn is_last(&self, now: Time, timing: PingTiming) -> bool {
+        self.end() < now + timing.patience * 2
     }
 
     /// Restarts the suspicion because the suspect has answered. Returns `true` if it had answered

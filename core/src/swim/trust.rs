@@ -53,7 +53,7 @@ pub(super) const fn is_believable(incarnation: Incarnation) -> bool {
 pub(crate) struct Budgets {
     /// Pings that are answered in full, from any source.
     pings: TokenBucket,
-    /// Further pings from addresses at which a live member is listed.
+    /// Further pings from addresses at which a member is listed.
     listed_pings: TokenBucket,
     /// Sources of further pings, and whether proven members have these addresses.
     sources: Sources,
@@ -121,7 +121,7 @@ impl Budgets {
 
     /// Returns how detailed the answer to a ping may be, or `None` if the ping is not answered.
     ///
-    /// Beyond [`limits::PINGS_PER_SECOND_MAX`] only proven members get an answer, and a brief one.
+    /// Beyond [`limits::PINGS_PER_SECOND_MAX`] only members get an answer, and a brief one.
     /// A forged source address could otherwise aim many answers at a third party.
     pub(super) fn may_ask(
         &mut self,
@@ -133,12 +133,7 @@ impl Budgets {
         if self.pings.take_one(ctx.now) {
             return Some(Detail::Full);
         }
-        let table = &*ctx.table;
-        let is_proven = piggyback != Piggyback::None
-            || self.sources.count(ctx.now, from.addr.ip(), |network| {
-                table.has_proven_in(network)
-            });
-        if is_proven {
+        if piggyback != Piggyback::None {
             return Some(Detail::Brief);
         }
         // After an outage, all members may ping this node at once, and most of them for the first
@@ -146,6 +141,10 @@ impl Budgets {
         let is_listed = source.is_some_and(|source| is_listed(ctx, source, from));
         if is_listed && self.listed_pings.take_one(ctx.now) {
             return self.may_ping(ctx, from.addr).then_some(Detail::Brief);
+        }
+        let is_proven = |network| ctx.table.has_proven_in(network);
+        if self.sources.count(ctx.now, from.addr.ip(), is_proven) {
+            return Some(Detail::Brief);
         }
         ctx.dropped("pings", limits::PINGS_PER_SECOND_MAX as usize, 1);
         None
@@ -170,11 +169,9 @@ pub(super) enum Detail {
     Brief,
 }
 
-/// Returns `true` if a packet comes from the address of the live member that it names.
+/// Returns `true` if a packet comes from the address of the member that it names. After an outage
+/// this node may still list it as dead.
 fn is_listed(ctx: &Ctx<'_>, source: &ReplyTo, from: To) -> bool {
-    let member = ctx
-        .table
-        .named(&source.node)
-        .filter(|member| member.is_live());
+    let member = ctx.table.named(&source.node);
     member.is_some_and(|member| member.socket_addr().ip() == from.addr.ip())
 }

@@ -32,12 +32,12 @@ use crate::base::types::{SeqNo, Slot};
 use crate::state::ctx::{Ctx, To};
 use crate::state::members::Member;
 use crate::state::queues::{BroadcastKey, BroadcastKind};
-use crate::swim::pings::{Asked, Pings, ping};
+use crate::swim::pings::{Asked, Pings, reply_to};
 use crate::swim::shared::Shared;
 use crate::swim::stopping::Stopping;
 use crate::swim::stream::ExchangeKind;
 use crate::swim::suspicion::{PingTiming, Suspicion};
-use crate::wire::{Accused, Message, SwimState};
+use crate::wire::{Accused, Message, Ping, SwimState};
 
 /// The origin of a suspicion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -236,8 +236,17 @@ impl Suspects {
 
     /// Returns an accusation for a member that pings this node but is suspected, dead or has left
     /// here, so that it can refute it. It may have been cut off when that was gossiped, and members
-    /// that have left get no gossip.
-    pub(super) fn accusation_of(&self, ctx: &Ctx<'_>, to: To) -> Option<Message> {
+    /// that have left get no gossip. `named` is the member if its ping says who it is.
+    pub(super) fn accusation_of(
+        &self,
+        ctx: &Ctx<'_>,
+        to: To,
+        named: Option<Slot>,
+    ) -> Option<Message> {
+        let accuse = |member: &Member| Message::Suspect(member.accused_by(&ctx.config.name));
+        if let Some(member) = named.and_then(|slot| ctx.table.entry(slot)) {
+            return (member.state().is_some() && !member.is_alive()).then(|| accuse(member));
+        }
         let is_there = |member: &&Member| member.socket_addr() == to.addr;
         let suspects = self.0.keys().take(limits::SUSPECTS_SEARCHED_MAX);
         let suspect = suspects
@@ -251,8 +260,8 @@ impl Suspects {
             let members = ctx.table.entries().map(|(_, member)| member);
             let mut gone = members.filter(|member| member.state().is_some() && !member.is_live());
             gone.find(is_there)
-        })?;
-        Some(Message::Suspect(accused.accused_by(&ctx.config.name)))
+        });
+        accused.map(accuse)
     }
 
     /// Returns the pings whose acks restart a suspicion.
@@ -302,7 +311,14 @@ impl Suspects {
         let (Some(suspicion), Some(member)) = (self.0.get_mut(&slot), ctx.table.entry(slot)) else {
             return;
         };
-        let (addr, ping) = (member.identity.addr, ping(ctx, seq, member.name()));
+        let (addr, is_unreached) = (member.identity.addr, member.unanswered > 0);
+        // Thousands may ask at once. Beyond its budget for strangers, the suspect answers those that
+        // it finds by name.
+        let ping = Ping {
+            seq,
+            node: member.name().clone(),
+            source: Some(reply_to(ctx)),
+        };
         let accusation = Message::Suspect(member.accused_by(&ctx.config.name));
         if let Some(before) = suspicion.record_ping(seq, ctx.now, ping_timing(ctx)) {
             shared.pings.end(before);
@@ -315,8 +331,14 @@ impl Suspects {
         if !shared.budgets.may_ping(ctx, to.addr) {
             return;
         }
-        let seeks_helper = suspicion.seeks_helper(ctx.now, ping_timing(ctx));
-        if seeks_helper && (suspicion.was_silent() || shared.pings.has_only_streams(ctx)) {
+        // A verdict of another member can make the first ping the last one.
+        let may_decide = is_unreached && suspicion.is_first_check();
+        let seeks_helper = may_decide || suspicion.seeks_helper(ctx.now, ping_timing(ctx));
+        let tries_all = is_unreached
+            && !suspicion.is_confirmed()
+            && suspicion.is_last(ctx.now, ping_timing(ctx));
+        let needs_stream = suspicion.was_silent() || shared.pings.has_only_streams(ctx);
+        if may_decide || tries_all || (seeks_helper && needs_stream) {
             shared.ping_by_stream(ctx, to.addr, ping.clone());
         }
         // With the suspicion first, the ack can contain the refutation.
@@ -325,7 +347,12 @@ impl Suspects {
         if seeks_helper || shared.ways.has(slot) {
             // The helper may know a refutation that this node has missed.
             let news = Some(accusation);
-            suspicion.set_helper(shared.ways.ask_helper(ctx, (slot, addr), seq, news));
+            let count = if tries_all {
+                limits::LAST_HELPERS_MAX
+            } else {
+                1
+            };
+            shared.ways.ask_helpers(ctx, count, (slot, addr), seq, news);
         }
     }
 
@@ -343,8 +370,7 @@ impl Suspects {
         };
         let (name, to) = (member.name().clone(), member.socket_addr());
         if let Some(from) = from {
-            let helper = suspicion.helper();
-            shared.ways.learn(ctx, slot, helper.as_slice(), from);
+            shared.ways.learn(ctx, slot, from);
         }
         suspicion.pings().for_each(|seq| shared.pings.end(seq));
         let again = suspicion.answer(ctx.now);

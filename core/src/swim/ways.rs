@@ -58,13 +58,8 @@ impl Ways {
     ) -> Vec<Slot> {
         let me = ctx.table.me();
         let is_alive = |slot: Slot| ctx.table.find(slot).is_some_and(Member::is_alive);
-        let mut helpers: Vec<Slot> = self
-            .helpers
-            .get(&target)
-            .copied()
-            .filter(|&way| is_alive(way))
-            .into_iter()
-            .collect();
+        // A known way is tried even while its helper is suspected: it may be the only one.
+        let mut helpers: Vec<Slot> = self.helpers.get(&target).copied().into_iter().collect();
         let pinger = self
             .pinger
             .filter(|&slot| slot != target && !helpers.contains(&slot) && is_alive(slot));
@@ -81,46 +76,49 @@ impl Ways {
         helpers
     }
 
-    /// Lets one other member send the ping `seq` to the agent at `target` that has the name of the
-    /// member in `slot`. The helper receives `news` first. Returns the helper.
-    pub(super) fn ask_helper(
+    /// Lets up to `count` other members send the ping `seq` to the agent at `target` that has the
+    /// name of the member in `slot`. The helpers receive `news` first.
+    pub(super) fn ask_helpers(
         &self,
         ctx: &mut Ctx<'_>,
+        count: usize,
         (slot, target): (Slot, GossipAddr),
         seq: SeqNo,
         news: Option<Message>,
-    ) -> Option<Slot> {
-        let helper = self.draw(ctx, slot, 1, false).pop()?;
-        let to = ctx.to_slot(helper)?;
+    ) {
+        let Some(member) = ctx.table.entry(slot) else {
+            return;
+        };
         let ask = Message::IndirectPing(IndirectPing {
             seq,
-            node: ctx.table.entry(slot)?.name().clone(),
+            node: member.name().clone(),
             target,
             nack: false,
             source: source(ctx),
         });
         let messages: Vec<Message> = news.into_iter().chain([ask]).collect();
-        ctx.send(Activity::Probe, to, &messages);
-        Some(helper)
+        // Many packets must not go to the addresses of invented members.
+        let only_proven = count > 1 && ctx.table.is_misled();
+        for helper in self.draw(ctx, slot, count, only_proven) {
+            if let Some(to) = ctx.to_slot(helper) {
+                ctx.send(Activity::Probe, to, &messages);
+            }
+        }
     }
 
-    /// Records how an answer of `target` arrived: directly, or through one of the `helpers` that
-    /// were asked. Logs it once if the member has not answered directly for a while.
-    pub(super) fn learn(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        target: Slot,
-        helpers: &[Slot],
-        from: SocketAddr,
-    ) {
-        let live_at = |slot: Slot, at| {
+    /// Records how an answer of `target` arrived: directly, or through the helper at `from`. Logs it
+    /// once if the member has not answered directly for a while.
+    pub(super) fn learn(&mut self, ctx: &mut Ctx<'_>, target: Slot, from: SocketAddr) {
+        let is_sender = |slot: &Slot| {
             ctx.table
-                .find(slot)
-                .is_some_and(|member| member.is_live() && member.socket_addr() == at)
+                .find(*slot)
+                .is_some_and(|member| member.socket_addr() == from)
         };
-        let helper = helpers.iter().copied().find(|&slot| live_at(slot, from));
-        let is_live = ctx.table.find(target).is_some_and(Member::is_live);
-        let Some(helper) = helper.filter(|_| is_live && !live_at(target, from)) else {
+        let is_forwarded =
+            !is_sender(&target) && ctx.table.find(target).is_some_and(Member::is_live);
+        let known = self.helpers.get(&target).into_iter();
+        let helper = is_forwarded.then(|| known.chain(ctx.table.live()).copied().find(is_sender));
+        let Some(helper) = helper.flatten().filter(|&helper| helper != ctx.table.me()) else {
             self.helpers.remove(&target);
             return;
         };

@@ -208,3 +208,68 @@ fn an_accusation_with_a_higher_incarnation_restarts_the_suspicion() {
     let (same, higher) = (dies_after([1, 1, 1]), dies_after([1, 2, 3]));
     assert!(higher >= same + 5 * SECOND, "{same:?}, {higher:?}");
 }
+
+#[test]
+fn the_check_of_a_report_is_answered_by_a_member_that_a_thousand_others_ping() {
+    let mut asker = node(9);
+    asker.hear(2, &[Message::Dead(accused(1, 1, 2))]);
+    let is_check =
+        |(to, message): &(_, Message)| *to == addr(1) && matches!(message, Message::Ping(_));
+    let (_, check) = asker
+        .sent()
+        .into_iter()
+        .find(is_check)
+        .expect("n1 is pinged");
+    let mut reported = Lone::new(|config| {
+        (config.name, config.advertise) = (name(1), addr(1).into());
+    });
+    reported.hear(2, &[Message::Alive(alive(0, 1))]);
+    (2..1_000).for_each(|other| reported.hear(other, std::slice::from_ref(&check)));
+    reported.out.clear();
+    reported.hear(0, &[check]);
+    let sent = reported.sent();
+    assert!(
+        matches!(sent[..], [(to, Message::Ack(_))] if to == addr(0)),
+        "{sent:?}"
+    );
+}
+
+#[test]
+fn all_helpers_are_asked_before_a_member_is_reported_that_nobody_else_accuses() {
+    let mut lone = node(9);
+    let mut last_helpers = 0;
+    while lone.status(1) == Some(Status::Alive) {
+        lone.wait(10 * MILLISECOND);
+        let mut helpers = 0;
+        for (to, message) in lone.sent() {
+            match (message, (2..10).find(|&number| addr(number) == to)) {
+                (Message::Ping(ping), Some(number)) => lone.ack(number, ping.seq),
+                (Message::IndirectPing(ask), _) if !ask.nack => helpers += 1,
+                _ => (),
+            }
+        }
+        last_helpers = if helpers > 0 { helpers } else { last_helpers };
+    }
+    assert_eq!(last_helpers, 8);
+}
+
+#[test]
+fn a_report_and_a_claim_are_checked_over_tcp_if_the_member_missed_its_last_ping() {
+    let claim = Alive {
+        addr: addr(77).into(),
+        ..alive(1, 2)
+    };
+    for message in [Message::Dead(accused(1, 1, 2)), Message::Alive(claim)] {
+        let mut lone = node(9);
+        while !lone
+            .logs()
+            .iter()
+            .any(|log| matches!(log, Log::PingFailed(_)))
+        {
+            lone.live(10 * MILLISECOND, |number| number != 1);
+        }
+        lone.out.clear();
+        lone.hear(2, &[message]);
+        assert!(matches!(lone.dials()[..], [(_, to)] if to == addr(1)));
+    }
+}

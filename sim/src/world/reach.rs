@@ -46,9 +46,13 @@ impl Scene<'_> {
         let since = |time: Option<u64>| {
             Duration::from_nanos(time.unwrap_or_default()).saturating_sub(coalescing(node))
         };
+        // A forged report is checked within a second, which is too short to find the only helper
+        // around a link that has just broken.
+        let is_attacked = self.network.is_attacked(self.agenda.now());
+        let through_others = self.undisturbed_through_others(host, other);
         Some(Reach {
             directly: since(self.undisturbed(host, other, PROBES_PASS)),
-            through_others: since(self.undisturbed_through_others(host, other)),
+            through_others: since(through_others.filter(|_| !is_attacked)),
         })
     }
 

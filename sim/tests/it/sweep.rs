@@ -65,6 +65,22 @@ fn seeds_that_once_failed_stay_green() {
             &[5_230],
             "nobody stops for a namesake that the others list as failed",
         ),
+        (
+            &[623_403],
+            "a member that joins while another is suspected compares its list again soon",
+        ),
+        (
+            &[642_659],
+            "members compare their lists after a return, also in HashiCorp's encoding",
+        ),
+        (
+            &[656_218],
+            "an attacker can have a member reported whose direct link has just broken",
+        ),
+        (
+            &[623_464, 627_848],
+            "a member asks many helpers before it reports one that too few others accuse",
+        ),
     ] {
         for &seed in seeds {
             let tally = sweep(

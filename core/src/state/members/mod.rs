@@ -24,8 +24,10 @@ use crate::wire::SwimState;
 use crate::wire::tags::shows_native;
 
 mod entry;
+mod probe_order;
 
 pub(crate) use entry::Member;
+use probe_order::ProbeOrder;
 
 /// Number of silent unproven members from which most unproven members count as invented.
 const MISLED: u8 = 4;
@@ -50,8 +52,7 @@ pub(crate) struct Table {
     failed: SortedSet<Slot>,
     /// Members whose Serf status is left.
     left: SortedSet<Slot>,
-    probe_order: Vec<Slot>,
-    cursor: usize,
+    pub(crate) probe_order: ProbeOrder,
     /// Number of live members without support for the native encoding, not counting this node.
     without_native: usize,
     known: usize,
@@ -124,8 +125,7 @@ impl Table {
             tombstones: SortedSet::new(),
             failed: SortedSet::new(),
             left: SortedSet::new(),
-            probe_order: Vec::new(),
-            cursor: 0,
+            probe_order: ProbeOrder::default(),
             without_native: 0,
             known: 0,
             me: Slot(0),
@@ -425,7 +425,7 @@ impl Table {
         let (key, chunks) = (self.key, &self.chunks);
         self.index.reserve(more, |&slot| hash_of(key, chunks, slot));
         self.live.reserve_exact(more);
-        self.probe_order.reserve_exact(more);
+        self.probe_order.reserve(more);
     }
 
     /// Adds an entry for a new name, in the state "forgotten". Returns `None` if the table is full.
@@ -610,30 +610,10 @@ impl Table {
         true
     }
 
-    /// Inserts a new member at a random position of the probe list.
-    pub(crate) fn enlist_for_probes(&mut self, slot: Slot, rng: &mut Rng) {
-        self.probe_order.push(slot);
-        let last = self.probe_order.len().saturating_sub(1);
-        let place = rng.index(Purpose::ProbeInsert, self.probe_order.len());
-        self.probe_order.swap(place, last);
-    }
-
-    /// Returns the next entry of the probe list, or `None` at its end.
-    pub(crate) fn next_in_probe_order(&mut self) -> Option<Slot> {
-        let slot = self.probe_order.get(self.cursor).copied()?;
-        self.cursor = self.cursor.saturating_add(1);
-        Some(slot)
-    }
-
-    /// Returns the length of the probe list.
-    pub(crate) const fn probe_order_len(&self) -> usize {
-        self.probe_order.len()
-    }
-
     /// Ends a pass over the probe list: forgets members that have been gone since `before`, and
     /// shuffles the rest (protocol.md 1.4).
     pub(crate) fn end_probe_pass(&mut self, before: Time, now: Time, rng: &mut Rng) {
-        let mut order = core::mem::take(&mut self.probe_order);
+        let mut order = self.probe_order.take();
         let is_gone = |member: &Member| {
             member.state.is_some() && !member.is_live() && member.state_since <= before
         };
@@ -643,9 +623,7 @@ impl Table {
             }
         }
         order.retain(|&slot| self.find(slot).is_some_and(|member| member.state.is_some()));
-        self.probe_order = order;
-        rng.shuffle(Purpose::ProbeOrder, &mut self.probe_order);
-        self.cursor = 0;
+        self.probe_order = ProbeOrder::shuffled(order, rng);
     }
 
     /// Restores what a checkpoint omits: the name index, and the identities shared within the
@@ -823,20 +801,21 @@ mod tests {
                 .insert(identity(number), Time::ZERO)
                 .expect("there is room");
             table.set_state(slot, Some(SwimState::Alive), Time::ZERO);
-            table.enlist_for_probes(slot, &mut rng);
+            table.probe_order.insert(slot, &mut rng);
         }
         table
     }
 
     /// Returns the bytes of the entries, and those of the lists and the index including their spare
     /// capacity.
-    fn bytes(table: &Table) -> (usize, usize) {
+    fn bytes(mut table: Table) -> (usize, usize) {
         let entries = table
             .chunks
             .iter()
             .map(|chunk| chunk.len() * size_of::<Option<Member>>())
             .sum();
-        let slots = table.live.capacity() + table.dead.capacity() + table.probe_order.capacity();
+        let slots =
+            table.live.capacity() + table.dead.capacity() + table.probe_order.take().capacity();
         (
             entries,
             slots * size_of::<Slot>() + table.index.allocation_size(),
@@ -849,7 +828,7 @@ mod tests {
         // largest.
         for count in [1_026, 1_793, 2_050, 3_585, 4_098, 7_169, 8_194, 10_000] {
             let table = table(count);
-            let (entries, lists) = bytes(&table);
+            let (entries, lists) = bytes(table);
             assert!(
                 entries <= 64 * count,
                 "{count} members: {entries} bytes of entries"

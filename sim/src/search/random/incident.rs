@@ -103,6 +103,8 @@ impl Incident {
             }
             at += RESTART_MAX + 3_000 + self.draw.below(5_000);
         }
+        // A member that joined while another one was suspected learns of it by an early push/pull.
+        at += 4_000;
         self.script
             .expect_by(at, "never_events = [\"member-failed\"]");
         self.script.expect_by(at, "converged = true");

@@ -84,6 +84,11 @@ impl Network<'_> {
         }
     }
 
+    /// Returns `true` if the attacker has just forged messages with the key.
+    pub(crate) fn is_attacked(&self, now: u64) -> bool {
+        self.attacker_answers_at(attackers_addr(self.scenario.nodes.len()), now)
+    }
+
     /// Returns `true` if the attacker currently responds to packets for this address.
     pub(crate) fn attacker_answers_at(&self, to: SocketAddr, now: u64) -> bool {
         let attacker = self.attacker.as_ref();
