@@ -13,7 +13,7 @@ use std::time::Duration;
 use villein::daemon::{connect_unix, keep_alive, untrusted_listener};
 use villein_core::msgpack::Value;
 use villein_core::rpc::{
-    self, Body, Coordinate, Incoming, KeyOperation, KeyReport, Member, Request, Stats,
+    self, Body, Coordinate, Incoming, KeyOperation, KeyReport, Member, Request, Stats, WhyReport,
 };
 
 use crate::go;
@@ -155,6 +155,7 @@ const fn is_answered_at_once(request: &Request) -> bool {
             | Request::ForceLeave { .. }
             | Request::Tags { .. }
             | Request::Key { .. }
+            | Request::Why { .. }
     )
 }
 
@@ -272,6 +273,23 @@ impl Client {
             Err(error) => error,
         };
         Err(format!("Error querying agent: {error}"))
+    }
+
+    /// Lets the members test their links, and returns the findings about `node`, or all if it is
+    /// empty. The error is a complete message.
+    pub(crate) fn why(&mut self, node: Vec<u8>) -> Result<WhyReport, String> {
+        let error = match self.ask(&Request::Why { node }) {
+            Ok(Body::Why(report)) => return Ok(report),
+            Ok(_) => RpcError::Closed,
+            Err(error) => error,
+        };
+        let is_unknown = error == RpcError::Refused(rpc::texts::UNSUPPORTED_COMMAND.into());
+        let cure = if is_unknown {
+            ". This agent is HashiCorp's or an older Villein: ask another member"
+        } else {
+            ""
+        };
+        Err(format!("Error testing the cluster: {error}{cure}"))
     }
 
     /// Joins through the given addresses. Returns the number of contacted members.

@@ -109,6 +109,8 @@ pub mod node;
 
 mod serf;
 
+mod diagnosis;
+
 mod swim;
 
 #[cfg(feature = "rpc")]
@@ -136,6 +138,7 @@ pub use formats::{go_regex, msgpack, snapshot};
 pub use wire::keyring;
 
 pub use api::measurement::Measurement;
+pub use api::why::{Cause, Diagnosis, Failure, Finding, Reason};
 pub use base::rng::Seed;
 pub use command::{
     Command, CommandError, ExchangeError, JoinError, KeyOutcome, KeyRequest, Question, Reply,

@@ -198,6 +198,9 @@ fn judge(
         problems.push(format!("{failed} of {members} members failed ({names})"));
     }
     problems.extend(unreached(&answer.stats, max_silent));
+    if let Some(pause) = statistic(&answer.stats, "pauses", "longest_in_last_minute").map(lossy) {
+        problems.push(format!("this agent's process stood still for {pause} in the last minute: look for CPU limits or swapping"));
+    }
     // HashiCorp's agents keep the last score when no other member is left to probe.
     if score > max_score && alive > 1 {
         problems.push(format!(
@@ -240,6 +243,7 @@ mod tests {
             protocol: [2, 5, 5],
             delegate: [2, 5, 5],
             encoding: None,
+            failure: None,
         };
         let stats = vec![(b"serf".to_vec(), numbers.map(pair).into())];
         judge(

@@ -20,7 +20,7 @@ use crate::{table, ui};
 #[command(override_usage = "serf members [options]")]
 #[command(after_help = "serf members -status=alive\nserf members -tag role=web -format=json")]
 pub(crate) struct Members {
-    /// Also show protocol versions and gossip encodings
+    /// Also show protocol versions, gossip encodings and the last failure
     #[arg(long)]
     detailed: bool,
     #[command(flatten)]
@@ -136,6 +136,9 @@ fn row(member: &Member, detailed: bool) -> Vec<Vec<u8>> {
         row.push(format!("Available Protocol Range: [{least}, {most}]").into_bytes());
         if let Some(encoding) = &member.encoding {
             row.push([b"Encoding: ", &encoding[..]].concat());
+        }
+        if let Some(failure) = &member.failure {
+            row.push([b"Last Failure: ", &failure[..]].concat());
         }
     }
     row

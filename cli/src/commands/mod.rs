@@ -17,6 +17,7 @@ mod reachability;
 mod rtt;
 mod tags;
 pub(crate) mod version;
+mod why;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -35,7 +36,7 @@ use crate::rpc::Client;
 use crate::{args, help, ui};
 
 /// All commands, sorted by name.
-pub(crate) const ENTRIES: [Entry; 17] = [
+pub(crate) const ENTRIES: [Entry; 18] = [
     entry("agent", crate::agent::command, agent::run_command),
     entry("demo", demo::Demo::command, demo::run),
     client::<event::Event>("event"),
@@ -53,6 +54,7 @@ pub(crate) const ENTRIES: [Entry; 17] = [
     client::<rtt::Rtt>("rtt"),
     client::<tags::Tags>("tags"),
     entry("version", version::Version::command, version::run),
+    client::<why::Why>("why"),
 ];
 
 /// A command: its name, clap definition and function.
@@ -80,7 +82,7 @@ trait ClientCommand: Parser {
     fn run(self, operands: Vec<OsString>) -> Result<(), Failure>;
 }
 
-/// Reason for exit code 1. Messages go to stdout.
+/// Reason for an exit code other than 0. It is 1 unless noted. Messages go to stdout.
 #[derive(Debug)]
 enum Failure {
     /// An error message.
@@ -91,6 +93,8 @@ enum Failure {
     Lost,
     /// The error has already been printed.
     Shown,
+    /// The command has printed faults of the cluster: exit code 2.
+    Faults,
 }
 
 impl From<String> for Failure {
@@ -175,6 +179,7 @@ fn run_client<T: ClientCommand>(words: &[OsString]) -> ExitCode {
         Ok(()) => return ExitCode::SUCCESS,
         Err(Failure::Said(sentence)) => ui::print(sentence),
         Err(Failure::Shown) => {}
+        Err(Failure::Faults) => return ExitCode::from(2),
         Err(Failure::Lost) => ui::print(help::command(&T::command())),
         Err(Failure::Misused(complaint)) => {
             ui::print(complaint);

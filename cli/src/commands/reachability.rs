@@ -12,7 +12,7 @@ use signal_hook::iterator::Signals;
 use villein::daemon::escape_line;
 use villein_core::rpc;
 
-use super::{ClientCommand, Failure, stopwatch};
+use super::{ClientCommand, Failure, stopwatch, why};
 use crate::output::{self, Form, Output, OutputArgs, lossy};
 use crate::rpc::{Client, RpcArgs};
 use crate::ui;
@@ -21,10 +21,13 @@ use crate::ui;
 #[derive(Debug, Parser)]
 #[command(about = "Test network reachability", long_about)]
 #[command(override_usage = "serf reachability [options]")]
-#[command(after_help = "serf reachability\nserf reachability -verbose")]
+#[command(after_help = "serf reachability\nserf reachability -verbose\nserf reachability -matrix")]
 pub(crate) struct Reachability {
     #[command(flatten)]
     output: OutputArgs,
+    /// Let all members ping each other, and print the table of links
+    #[arg(long)]
+    matrix: bool,
     /// Print each acknowledgement and the total time
     #[arg(long)]
     verbose: bool,
@@ -47,6 +50,9 @@ impl ClientCommand for Reachability {
     fn run(self, _operands: Vec<OsString>) -> Result<(), Failure> {
         let form = self.output.form()?;
         let mut client = Client::connect(&self.rpc)?;
+        if self.matrix {
+            return why::show_matrix(&mut client, form);
+        }
         let members = client
             .members()
             .map_err(|error| format!("Error getting members: {error}"))?;

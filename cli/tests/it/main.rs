@@ -38,4 +38,5 @@ mod start;
 mod surroundings;
 mod transcripts;
 mod upgrade;
+mod why;
 mod words;

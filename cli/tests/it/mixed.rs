@@ -36,7 +36,7 @@ pub(crate) fn wait_for_encoding(agent: &Agent, encoding: &str) {
 }
 
 /// Checks that no agent has logged a warning or an error.
-fn no_complaints(agents: &[Agent]) {
+pub(crate) fn no_complaints(agents: &[Agent]) {
     for agent in agents {
         let text = agent.process.output.text();
         let complaint = text

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::event::QueryKey;
 use crate::api::io::RequestId;
+use crate::api::why::Diagnosis;
 use crate::base::types::{JoinTarget, Name, Tags};
 use crate::wire::Filter;
 use crate::wire::tags::TagCosts;
@@ -72,6 +73,9 @@ pub enum Command {
     /// timeout to return before it is reported as failed, even if its host refuses connections.
     /// Pass no further input after the reply.
     Stop,
+    /// Lets the members test their links, and finds the causes of faults: all, or those of the
+    /// member with this name or IP address. It takes 5 to 12 seconds.
+    Why(Option<Name>),
 }
 
 /// The parameters of a query.
@@ -155,6 +159,8 @@ pub enum Reply {
     QueryEnded,
     /// The stop has been announced.
     Stopping,
+    /// The diagnosis has ended.
+    Why(Box<Diagnosis>),
 }
 
 /// The result of a key operation on all members (protocol.md 2.9). It is a success only if it

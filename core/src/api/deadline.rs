@@ -147,6 +147,8 @@ timers! {
         UserCoalescePeriod => Upkeep,
         /// No user event has arrived during the quiet time.
         UserCoalesceQuiet => Upkeep,
+        /// The next round of a diagnosis is due.
+        Why => Serf,
     }
 }
 

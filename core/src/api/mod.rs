@@ -9,3 +9,4 @@ pub mod io;
 pub mod log;
 pub(crate) mod measurement;
 pub mod settings;
+pub(crate) mod why;

@@ -180,6 +180,30 @@ pub const UNPROVEN_ASKED_MAX: usize = 32;
 /// Maximum unproven members that a node pings at once after one of them has failed a probe. The
 /// result shows whether many members are invented.
 pub const ROLL_CALL_MAX: usize = 32;
+
+/// Maximum failures and leaves of members whose reasons a node keeps. Each takes 80 bytes.
+pub const EXITS_KEPT_MAX: usize = 256;
+/// Maximum pauses of its own process that a node keeps.
+pub const PAUSES_KEPT_MAX: usize = 32;
+/// Maximum hosts with another key or label that a node keeps.
+pub const STRANGERS_KEPT_MAX: usize = 8;
+/// Maximum members that test each other in a diagnosis. A larger cluster is sampled, because the
+/// tests grow with the square of this number.
+pub const PANEL_MAX: usize = 128;
+/// Maximum members of a sample that are chosen by name, and maximum join targets that are tested.
+pub const PANEL_NAMED_MAX: usize = 24;
+/// Maximum commands that wait for one diagnosis.
+pub const WHY_COMMANDS_MAX: usize = 16;
+/// Maximum outbound streams while a diagnosis opens more. The rest is reserved for the protocol.
+pub const STREAMS_FOR_CHECKS_MAX: usize = STREAMS_OUT_MAX / 2;
+/// Maximum bytes of one message of a diagnosis. A whole report on a stream is the largest.
+pub const NOTE_BYTES_MAX: usize = 16 << 10;
+/// Maximum bytes of such a message that a node forwards.
+pub const NOTE_FORWARDED_BYTES_MAX: usize = 512;
+/// Datagrams per second with which a node answers the members of a running diagnosis.
+pub const NOTES_PER_SECOND_MAX: u32 = 4_096;
+/// The same for all addresses at which no member has answered its tests.
+pub const UNPROVEN_NOTES_PER_SECOND_MAX: u32 = 32;
 /// Relay requests per second that name an address but no member, as old releases send them. Each
 /// costs a search of all members.
 pub const NAMELESS_RELAYS_PER_SECOND_MAX: u32 = 256;

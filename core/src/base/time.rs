@@ -89,6 +89,22 @@ impl fmt::Display for Time {
     }
 }
 
+/// Displays a duration roughly, for people: `80 ms`, `1.5 s`, `30 s`, `5 min`, `2 h`.
+#[derive(Clone, Copy, Debug)]
+pub struct About(pub Duration);
+
+impl fmt::Display for About {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0.as_secs() {
+            0 => write!(f, "{} ms", self.0.subsec_millis()),
+            seconds @ 1..10 => write!(f, "{seconds}.{} s", self.0.subsec_millis() / 100),
+            seconds @ 10..120 => write!(f, "{seconds} s"),
+            seconds @ 120..7_200 => write!(f, "{} min", seconds / 60),
+            seconds => write!(f, "{} h", seconds / 3_600),
+        }
+    }
+}
+
 /// Converts a duration to whole nanoseconds. Saturates at 584 years.
 pub fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)

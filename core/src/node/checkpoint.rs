@@ -7,7 +7,7 @@ use crate::base::identity::Interner;
 use crate::node::Node;
 
 /// Version of the checkpoint format. Checkpoints of other versions are refused.
-pub(crate) const CHECKPOINT_VERSION: u16 = 27;
+pub(crate) const CHECKPOINT_VERSION: u16 = 28;
 
 /// The reason why a checkpoint cannot be restored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -36,6 +36,7 @@ pub use crate::node::reach::Reach;
 pub use crate::node::views::{MemberView, Stats, Violation};
 use crate::serf::Serf;
 use crate::state::ctx::{Ctx, Phase, To};
+use crate::state::evidence::Evidence;
 use crate::state::junk::{Sources, network};
 use crate::state::members::{Bounds, Table};
 use crate::state::queues::Queues;
@@ -100,6 +101,7 @@ pub struct Node {
     phase: Phase,
     clock: LamportClock,
     snapshot: SnapshotLines,
+    evidence: Evidence,
     queues: Queues,
     swim: Swim,
     serf: Serf,
@@ -185,6 +187,7 @@ impl Node {
         let mut coordinates = Vivaldi::default();
         let (mut phase, mut clock) = (Phase::default(), LamportClock::default());
         let mut snapshot = SnapshotLines::default();
+        let mut evidence = Evidence::new(at);
         let mut out = Vec::new();
         let mut ctx = Ctx {
             now: at,
@@ -199,6 +202,7 @@ impl Node {
             phase: &mut phase,
             clock: &mut clock,
             snapshot: &mut snapshot,
+            evidence: &mut evidence,
             out: &mut out,
             measured: &mut Vec::new(),
         };
@@ -229,6 +233,7 @@ impl Node {
             clock,
             snapshot,
             queues,
+            evidence,
             swim,
             serf,
             now: at,
@@ -262,6 +267,8 @@ impl Node {
             });
             self.settle(out);
             self.with(out, |ctx, swim, serf| serf.contacts.begin_rejoin(ctx, swim));
+        } else if let Some(due) = self.timers.first_due(self.now) {
+            self.evidence.note_timer(self.now, due);
         }
         self.run_due_timers(out);
         self.apply(input.stimulus, out);
@@ -301,6 +308,7 @@ impl Node {
             Stimulus::Datagram { from, bytes } => self.on_datagram(from, bytes, out),
             Stimulus::Unusable { from, error } => self.on_unusable(from, error, out),
             Stimulus::SendFailed { to, activity } => {
+                self.evidence.note_send_error(self.now);
                 self.with(out, |ctx, swim, _| swim.on_send_failed(ctx, to, activity));
             }
             Stimulus::Stream { id, event } => self.on_stream(id, event, out),
@@ -343,6 +351,12 @@ impl Node {
             Err(error) => self.on_unusable(from, error, out),
         }
         let (source, from) = (from, To::new(from, encoding));
+        if self.serf.why.wants(&messages) {
+            self.with(out, |ctx, _, serf| {
+                serf.why
+                    .on_packet(ctx, serf.queries.seen().time(), from, &mut messages)
+            });
+        }
         for received in messages.drain(..) {
             let original = incoming.original(&received);
             let message = received.message;
@@ -372,6 +386,7 @@ impl Node {
     /// depend on its bytes, because recordings do not contain them.
     fn on_unusable(&mut self, from: SocketAddr, error: WireError, out: &mut Vec<Output>) {
         if error != WireError::Flood {
+            self.evidence.note_unreadable(self.now, from.ip(), &error);
             let table = &self.table;
             self.sources
                 .count(self.now, from.ip(), |network| table.has_live_in(network));
@@ -463,10 +478,16 @@ impl Node {
                     prove(ctx, speaker.as_ref(), exchange.to);
                     swim.streams().record_outcome(exchange, result);
                 }
-                StreamStep::User(from, bytes) => match memberlist::decode_serf(&bytes) {
-                    Ok(message) => serf.on_message(ctx, from, message, &[]),
-                    Err(error) => ctx.log(Log::StreamRejected(from, error)),
-                },
+                StreamStep::User(id, from, bytes) => {
+                    let answer = match memberlist::decode_serf(&bytes) {
+                        Ok(message) => serf.on_stream_message(ctx, from, message),
+                        Err(error) => {
+                            ctx.log(Log::StreamRejected(from, error));
+                            None
+                        }
+                    };
+                    swim.streams().end_user(ctx, id, answer);
+                }
             }
         });
     }
@@ -540,6 +561,7 @@ impl Node {
             phase: &mut self.phase,
             clock: &mut self.clock,
             snapshot: &mut self.snapshot,
+            evidence: &mut self.evidence,
             out,
             measured: &mut self.measured,
         };

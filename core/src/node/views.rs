@@ -2,11 +2,13 @@
 
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use crate::api::config::Config;
 use crate::api::deadline::TimerKind;
 use crate::api::event::{MemberInfo, Status};
 use crate::api::measurement::Measurement;
+use crate::api::why::Failure;
 use crate::base::coordinate::Coordinate;
 use crate::base::lamport::LamportTime;
 use crate::base::time::Time;
@@ -97,6 +99,18 @@ impl Node {
         self.table
             .named(name)
             .map_or(Status::None, |member| member.status)
+    }
+
+    /// Returns the last failure of the member with this name. Returns `None` if it has not failed,
+    /// or if 256 members have failed or left since.
+    pub fn failure(&self, name: &Name) -> Option<Failure> {
+        self.evidence.failure(self.now, name)
+    }
+
+    /// Returns the longest time for which this node got no input although one was due, among those
+    /// that ended `within` this time. Returns `None` unless that was long enough to fail probes.
+    pub fn longest_pause(&self, within: Duration) -> Option<Duration> {
+        Some(self.evidence.pauses(self.now, within)?.longest)
     }
 
     /// Returns the network coordinate of the member with this name. Returns `None` if it is unknown

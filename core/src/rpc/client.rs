@@ -170,7 +170,7 @@ enum Follows {
 /// Returns `true` if an error reply has no body, even if a successful one has (rpc.md 6).
 const fn has_no_error_body(kind: BodyKind) -> bool {
     match kind {
-        BodyKind::None | BodyKind::Members | BodyKind::Stats => true,
+        BodyKind::None | BodyKind::Members | BodyKind::Stats | BodyKind::Why => true,
         BodyKind::Joined | BodyKind::Keys | BodyKind::Coordinate => false,
     }
 }

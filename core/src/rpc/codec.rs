@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use super::{
     Body, Coordinate, KeyOperation, KeyReport, Member, Query, QueryRecord, REQUEST_BYTES_MAX,
-    Request, Rings, StreamEvent,
+    Request, Rings, StreamEvent, WhyFinding, WhyReport,
 };
 use crate::formats::msgpack::{
     Dialect, Encode, Limits, Optional, ReadError, Reader, Writer, WrittenBy, nil_if_empty,
@@ -164,6 +164,9 @@ commands! {
     "get-coordinate" => GetCoordinate {
         0 b"Node" node: text,
     },
+    "why" => Why {
+        0 b"Node" node: text,
+    },
 }
 
 impl CommandName {
@@ -193,6 +196,7 @@ structure! {
         9 b"DelegateMax" delegate[1]: version,
         8 b"DelegateMin" delegate[0]: version,
         11 b"Encoding" encoding: present(text) => omit_none,
+        12 b"Failure" failure: present(text) => omit_none,
         0 b"Name" name: text,
         2 b"Port" port: Reader::narrow("a port is wanted"),
         7 b"ProtocolCur" protocol[2]: version,
@@ -223,6 +227,28 @@ structure! {
     }
 }
 
+structure! {
+    WhyReport {
+        0 b"Answered" answered: Reader::uint,
+        1 b"Asked" asked: Reader::uint,
+        2 b"Evidence" evidence: Reader::list(text),
+        3 b"Findings" findings: Reader::list(WhyFinding::read),
+        4 b"Matrix" matrix: map(|row| row.list(text)),
+        5 b"Notes" notes: Reader::list(text),
+    }
+}
+
+structure! {
+    WhyFinding {
+        0 b"Cause" cause: text,
+        1 b"Evidence" evidence: Reader::list(text),
+        2 b"Member" member: text,
+        3 b"Since" since: text,
+        4 b"Text" text: text,
+        5 b"With" with: Reader::list(text),
+    }
+}
+
 /// Encodes a request: header and body.
 pub(super) fn write_request(seq: u64, request: &Request) -> Vec<u8> {
     let mut w = Writer::new(Dialect::Rpc);
@@ -242,6 +268,7 @@ pub(super) fn write_reply(seq: u64, error: &[u8], body: &Body) -> Vec<u8> {
         Body::Members(members) => _ = w.structure().field(b"Members", members),
         Body::Stats(stats) => stats.encode(&mut w),
         Body::Keys(report) => report.encode(&mut w),
+        Body::Why(report) => report.encode(&mut w),
         Body::Coordinate(coordinate) => {
             let zero = Coordinate::default();
             w.structure()
@@ -339,6 +366,8 @@ pub enum BodyKind {
     Keys,
     /// A coordinate.
     Coordinate,
+    /// The causes of faults.
+    Why,
 }
 
 impl BodyKind {
@@ -350,6 +379,7 @@ impl BodyKind {
             Request::Stats => Self::Stats,
             Request::Key { .. } => Self::Keys,
             Request::GetCoordinate { .. } => Self::Coordinate,
+            Request::Why { .. } => Self::Why,
             Request::Handshake { .. }
             | Request::Auth { .. }
             | Request::Event { .. }
@@ -374,6 +404,7 @@ impl BodyKind {
             }
             Self::Stats => Body::Stats(map(reader, |section| map(section, text))?),
             Self::Keys => Body::Keys(KeyReport::read(reader)?),
+            Self::Why => Body::Why(WhyReport::read(reader)?),
             Self::Coordinate => {
                 let (mut coordinate, mut known) = (Coordinate::default(), false);
                 read_fields!(reader,
@@ -400,7 +431,7 @@ impl Body {
                 })
             }
             BodyKind::Coordinate => Self::Coordinate(None),
-            BodyKind::None | BodyKind::Members | BodyKind::Stats => Self::None,
+            BodyKind::None | BodyKind::Members | BodyKind::Stats | BodyKind::Why => Self::None,
         }
     }
 }

@@ -124,7 +124,8 @@ pub enum Request {
         status: Vec<u8>,
         /// Pattern for the name.
         name: Vec<u8>,
-        /// Set if each member's encoding is requested too. Only our agents support this field.
+        /// Set if each member's encoding and last failure are requested too. Only our agents support
+        /// this field.
         encodings: bool,
     },
     /// Changes tags: deletes first, then sets.
@@ -172,6 +173,11 @@ pub enum Request {
     /// Requests the network coordinate of a member.
     GetCoordinate {
         /// The member's name.
+        node: Vec<u8>,
+    },
+    /// Finds the causes of faults. Only our agents support this command.
+    Why {
+        /// The name or IP address of one member; empty for all.
         node: Vec<u8>,
     },
 }
@@ -283,6 +289,42 @@ pub enum Body {
     Keys(KeyReport),
     /// A coordinate, or `None` if it is unknown.
     Coordinate(Option<Coordinate>),
+    /// The causes of faults.
+    Why(WhyReport),
+}
+
+/// The reply to [`Request::Why`]. It has the fields of [`Diagnosis`](crate::Diagnosis).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WhyReport {
+    /// Number of members that were tested.
+    pub asked: u64,
+    /// Number of members that sent their own results.
+    pub answered: u64,
+    /// The faults, worst first.
+    pub findings: Vec<WhyFinding>,
+    /// Sentences about what could not be tested.
+    pub notes: Vec<Vec<u8>>,
+    /// Sentences about the member that the request named.
+    pub evidence: Vec<Vec<u8>>,
+    /// Each member with the results of its pings.
+    pub matrix: Vec<(Vec<u8>, Vec<Vec<u8>>)>,
+}
+
+/// One fault.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WhyFinding {
+    /// The name of its cause.
+    pub cause: Vec<u8>,
+    /// The member to look at.
+    pub member: Vec<u8>,
+    /// The other members that it concerns.
+    pub with: Vec<Vec<u8>>,
+    /// The time of its first sign, as in RFC 3339.
+    pub since: Vec<u8>,
+    /// The fault and its cure.
+    pub text: Vec<u8>,
+    /// Sentences about the member.
+    pub evidence: Vec<Vec<u8>>,
 }
 
 /// Pairs of text, in the order received.
@@ -311,6 +353,8 @@ pub struct Member {
     /// The best encoding that the member supports, by name. `None` if it was not requested or is
     /// not known.
     pub encoding: Option<Vec<u8>>,
+    /// Time and reason of its last failure. It is sent with the encoding, if there was one.
+    pub failure: Option<Vec<u8>>,
 }
 
 impl Member {

@@ -361,6 +361,7 @@ impl Session {
             | Request::Respond { .. }
             | Request::Key { .. }
             | Request::Stats
+            | Request::Why { .. }
             | Request::GetCoordinate { .. }) => {
                 self.outstanding = Some(seq);
                 return Some(SessionAction::Request(request));

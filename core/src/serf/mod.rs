@@ -37,6 +37,7 @@ mod snapshot;
 mod tags;
 mod user_event;
 mod waits;
+mod why;
 
 use coalesce::Coalescer;
 use contacts::Contacts;
@@ -48,6 +49,7 @@ use snapshot::SnapshotFile;
 use tags::{TagChange, TagChanges};
 use user_event::UserEvents;
 use waits::Waits;
+use why::Why;
 
 /// A member that comes back within this time after it failed counts as flapping, as in upstream.
 const FLAP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -73,6 +75,7 @@ pub(crate) struct Serf {
     pub(crate) contacts: Contacts,
     pub(crate) events: UserEvents,
     pub(crate) queries: Queries,
+    pub(crate) why: Why,
 }
 
 impl Serf {
@@ -94,6 +97,7 @@ impl Serf {
             contacts: Contacts::new(ctx, snapshot),
             events: UserEvents::new(ctx.table.hash_key()),
             queries: Queries::new(ctx.table.hash_key()),
+            why: Why::new(),
         };
         if let Some(parsed) = snapshot {
             // The clocks must be set before any message can arrive (U-106).
@@ -143,6 +147,7 @@ impl Serf {
             }
             Command::Key(operation) => self.queries.change_keys(ctx, id, operation),
             Command::EndQuery(query) => self.queries.end_early(ctx, id, query),
+            Command::Why(focus) => self.why.on_command(ctx, &self.contacts, id, focus),
         }
     }
 
@@ -178,6 +183,20 @@ impl Serf {
             SerfMessage::Response(response) => self.queries.on_response(ctx, source, response),
             SerfMessage::Relay(relay) => self.queries.on_relay(ctx, relay),
         }
+    }
+
+    /// Handles a Serf message on a stream. Returns the encoded answer if it has one.
+    pub(crate) fn on_stream_message(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        source: SocketAddr,
+        message: SerfMessage,
+    ) -> Option<Box<[u8]>> {
+        if let Some(note) = why::payload(&message) {
+            return self.why.on_stream(ctx, self.queries.seen().time(), note);
+        }
+        self.on_message(ctx, source, message, &[]);
+        None
     }
 
     /// Handles the result of writing a record, and continues the work that waited for it.
@@ -216,6 +235,10 @@ impl Serf {
             SerfTimer::SnapshotClocks => snapshot::note_clock(ctx),
             SerfTimer::SnapshotRetry => self.snapshot.on_retry(ctx, self.contacts.former()),
             SerfTimer::SnapshotJoin => self.contacts.former().begin_round(ctx, swim),
+            SerfTimer::Why => {
+                self.why
+                    .on_timer(ctx, swim, &self.contacts, self.queries.seen().time())
+            }
         }
     }
 

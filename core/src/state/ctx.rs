@@ -24,6 +24,7 @@ use crate::base::token_bucket::TokenBucket;
 use crate::base::types::{GossipAddr, Name, Slot};
 use crate::formats::snapshot::Line;
 use crate::state::broadcasts::Waiter;
+use crate::state::evidence::Evidence;
 use crate::state::members::{Member, Table};
 use crate::state::queues::{BroadcastKey, BroadcastKind, Queues, transcode};
 use crate::state::snapshot_lines::SnapshotLines;
@@ -47,6 +48,7 @@ pub(crate) struct Ctx<'a> {
     /// The Lamport clock of join and leave intents.
     pub(crate) clock: &'a mut LamportClock,
     pub(crate) snapshot: &'a mut SnapshotLines,
+    pub(crate) evidence: &'a mut Evidence,
     pub(crate) out: &'a mut Vec<Output>,
     pub(crate) measured: &'a mut Vec<Measurement>,
 }

@@ -102,6 +102,11 @@ impl Timers {
         })
     }
 
+    /// Returns the earliest deadline that has passed and is not stalled.
+    pub(crate) fn first_due(&self, now: Time) -> Option<Time> {
+        self.first.map(|((at, _), _)| at).filter(|&at| at <= now)
+    }
+
     /// Removes and returns the earliest timer that is due at `now` and not stalled.
     pub(crate) fn pop_due(&mut self, now: Time) -> Option<TimerKind> {
         let ((at, _), kind) = self.first?;

@@ -34,6 +34,8 @@ mod verdict;
 
 mod suspicion;
 
+mod reason;
+
 mod claim;
 
 mod own;
@@ -57,7 +59,7 @@ mod awareness;
 mod stream;
 
 pub(crate) use shared::{SwimEvent, phase};
-pub(crate) use stream::{Exchange, ExchangeKind, StreamStep, Streams};
+pub(crate) use stream::{Check, Exchange, ExchangeKind, StreamStep, Streams};
 
 use pings::Asked;
 use probe::Probe;
@@ -200,9 +202,10 @@ impl Swim {
                     shared.arm_periodic(ctx);
                 }
             }
-            Message::Dead(accused) => {
+            Message::Dead(mut accused) => {
+                let is_refused = reason::take_mark(&mut accused);
                 answers::answer_accuser(ctx, from, &accused);
-                rules.on_dead(ctx, shared, accused);
+                rules.on_report(ctx, shared, accused, is_refused);
             }
             Message::Serf(_) => (),
         }

@@ -13,19 +13,23 @@ use crate::api::deadline::TimerKind;
 use crate::api::io::Activity;
 use crate::api::log::{Accusation, Log};
 use crate::api::measurement::Measurement;
+use crate::api::why::Reason;
 use crate::base::identity::Identity;
 use crate::base::limits;
 use crate::base::types::{Incarnation, Meta, SeqNo, Slot};
 use crate::state::broadcasts::Waiter;
 use crate::state::ctx::{Ctx, To};
+use crate::state::evidence::Exit;
 use crate::state::members::{Member, Table};
 use crate::state::queues::{BroadcastKey, BroadcastKind};
 use crate::state::timers::Timers;
 use crate::swim::claim::{Claims, Ruling, announce_leave};
 use crate::swim::own::Own;
 use crate::swim::pings::Asked;
+use crate::swim::reason::add_mark;
 use crate::swim::shared::{Shared, SwimEvent};
 use crate::swim::stopping::Stopping;
+use crate::swim::suspicion::Suspicion;
 use crate::swim::trust::{is_believable, is_far};
 use crate::swim::verdict::{RefusedProbe, Suspects, SuspicionSource};
 use crate::wire::tags::shows_native;
@@ -289,6 +293,17 @@ impl Rules {
 
     /// Handles a dead message. It is a leave if `accused.from` is the member itself.
     pub(super) fn on_dead(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, accused: Accused) {
+        self.on_report(ctx, shared, accused, false);
+    }
+
+    /// The same for a gossiped one, which may say that a connection to the member `is_refused`.
+    pub(super) fn on_report(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        shared: &mut Shared,
+        accused: Accused,
+        is_refused: bool,
+    ) {
         let Some(Admitted { slot, .. }) = self.admit(ctx, shared, &accused) else {
             return;
         };
@@ -305,14 +320,52 @@ impl Rules {
             self.suspects.on_verdict(ctx, shared, slot, &accused)
         };
         if counts {
-            self.mark_dead(ctx, shared, slot, accused);
+            self.mark_dead(
+                ctx,
+                shared,
+                slot,
+                accused,
+                is_refused.then_some(Reason::Refused),
+            );
+        } else if is_refused {
+            self.suspects.hear_of_refusal(slot);
         }
     }
 
-    fn mark_dead(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, slot: Slot, accused: Accused) {
+    /// Makes a member dead or left. Without a `reason`, that of its suspicion is recorded.
+    fn mark_dead(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        shared: &mut Shared,
+        slot: Slot,
+        mut accused: Accused,
+        reason: Option<Reason>,
+    ) {
+        let on_purpose = accused.from == accused.node;
+        let suspicion = self.suspects.get(slot);
+        let reason = match reason {
+            _ if on_purpose => None,
+            None | Some(Reason::Refused) if self.stopping.contains(slot) => Some(Reason::Stopped),
+            None if suspicion.is_some_and(Suspicion::was_refused) => Some(Reason::Refused),
+            None => Some(Reason::Silent),
+            Some(_) => reason,
+        };
+        ctx.evidence.note_exit(Exit {
+            name: accused.node.clone(),
+            at: ctx.now,
+            reason,
+            reporter: accused.from.clone(),
+            suspected_at: suspicion.map_or(ctx.now, Suspicion::started),
+            listed_at: ctx
+                .table
+                .entry(slot)
+                .map_or(ctx.now, |member| member.status_since),
+        });
+        if reason == Some(Reason::Refused) {
+            add_mark(&mut accused);
+        }
         self.suspects.end(ctx, &mut shared.pings, slot);
         shared.ways.forget(slot);
-        let on_purpose = accused.from == accused.node;
         let state = if on_purpose {
             SwimState::Left
         } else {
@@ -383,7 +436,7 @@ impl Rules {
     ) {
         if refused.is_some_and(|probe| self.suspects.is_gone(ctx, slot, probe)) {
             ctx.log(Log::MarkGone(accused.node.clone()));
-            self.mark_dead(ctx, shared, slot, accused);
+            self.mark_dead(ctx, shared, slot, accused, Some(Reason::Refused));
         } else if ctx.table.find(slot).is_some_and(Member::is_live) {
             ctx.log(Log::Suspect(accused.node.clone()));
             self.on_suspect(ctx, shared, accused, SuspicionSource::Gossip);
@@ -437,7 +490,7 @@ impl Rules {
     /// Runs the next step of a suspicion: a direct ping, or the dead message.
     pub(super) fn advance_suspicion(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, slot: Slot) {
         if let Some(accused) = self.suspects.on_timer(ctx, shared, slot) {
-            self.mark_dead(ctx, shared, slot, accused);
+            self.mark_dead(ctx, shared, slot, accused, None);
         }
     }
 
@@ -449,7 +502,9 @@ impl Rules {
                 self.own.take_over(ctx, old.incarnation);
                 announce_leave(ctx, slot, old.incarnation);
             }
-            Some(Ruling::Gone(accused)) => self.mark_dead(ctx, shared, slot, accused),
+            Some(Ruling::Gone(accused)) => {
+                self.mark_dead(ctx, shared, slot, accused, Some(Reason::Moved))
+            }
             Some(Ruling::Move(alive)) => {
                 self.accept(ctx, shared, slot, alive, Rebroadcast::Yes);
                 shared.arm_periodic(ctx);

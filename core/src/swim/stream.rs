@@ -4,6 +4,7 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
+use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +19,7 @@ use crate::base::time::Time;
 use crate::base::token_bucket::TokenBucket;
 use crate::base::types::SeqNo;
 use crate::state::ctx::Ctx;
+use crate::state::evidence::Tcp;
 use crate::state::junk::network;
 use crate::state::timers::Timers;
 use crate::wire::memberlist::Progress;
@@ -25,6 +27,9 @@ use crate::wire::{
     Digest, Encoding, Pieces, Ping, PushPull, StreamMessage, WireError, open_stream, seal_stream,
     stream_encoding,
 };
+
+/// Timeout of a stream of a diagnosis. It allows for one lost segment.
+const CHECK_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// All open streams of a node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -39,6 +44,8 @@ pub(crate) struct Streams {
     /// Errors that may be sent to peers. Each uses up a part of the key's budget.
     refusals: TokenBucket,
     outcomes: Vec<Outcome>,
+    /// The results of the pings of a diagnosis.
+    checked: Vec<(StreamId, Tcp)>,
 }
 
 impl Default for Streams {
@@ -50,6 +57,7 @@ impl Default for Streams {
             expansion: TokenBucket::new(limits::EXPANDED_PER_SECOND_MAX),
             refusals: TokenBucket::new(limits::REFUSALS_PER_SECOND_MAX),
             outcomes: Vec::new(),
+            checked: Vec::new(),
         }
     }
 }
@@ -76,6 +84,17 @@ enum Role {
     Ping(Ping),
     /// A push/pull that this node started.
     Exchange(Exchange),
+    /// A stream that this node opened for a diagnosis.
+    Check(Check),
+}
+
+/// The message on a stream of a diagnosis.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Check {
+    /// A ping, whose result is kept for [`Streams::take_checked`].
+    Ping(Ping),
+    /// An encoded Serf message, which the peer answers with another one.
+    Request(Box<[u8]>),
 }
 
 /// A push/pull that this node started.
@@ -141,8 +160,8 @@ pub(crate) enum StreamStep {
     AnswerState(StreamId, SocketAddr, Encoding, PushPull),
     /// The peer answered with its state.
     State(Exchange, PushPull),
-    /// A peer sent a Serf message.
-    User(SocketAddr, Box<[u8]>),
+    /// A peer sent a Serf message. [`Streams::end_user`] must follow.
+    User(StreamId, SocketAddr, Box<[u8]>),
 }
 
 impl ExchangeKind {
@@ -176,6 +195,27 @@ impl Streams {
         deadline: Time,
     ) -> Option<StreamId> {
         self.open(ctx, to, Role::Ping(ping), deadline)
+    }
+
+    /// Opens a stream for a diagnosis. Returns `None` if many streams are open.
+    pub(crate) fn open_check(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        to: SocketAddr,
+        check: Check,
+    ) -> Option<StreamId> {
+        let deadline = ctx.now + CHECK_TIMEOUT.max(ctx.config.swim.probe_timeout);
+        (self.outbound() < limits::STREAMS_FOR_CHECKS_MAX)
+            .then(|| self.open(ctx, to, Role::Check(check), deadline))?
+    }
+
+    /// Takes the results of the pings that [`Self::open_check`] has sent.
+    pub(crate) fn take_checked(&mut self) -> Vec<(StreamId, Tcp)> {
+        core::mem::take(&mut self.checked)
+    }
+
+    fn outbound(&self) -> usize {
+        self.open.keys().filter(|id| id.is_ours()).count()
     }
 
     /// Starts a push/pull with an agent that may not understand the native encoding. Its
@@ -216,8 +256,7 @@ impl Streams {
         role: Role,
         deadline: Time,
     ) -> Option<StreamId> {
-        let ours = self.open.keys().filter(|id| id.is_ours()).count();
-        if ours >= limits::STREAMS_OUT_MAX {
+        if self.outbound() >= limits::STREAMS_OUT_MAX {
             ctx.dropped("outbound streams", limits::STREAMS_OUT_MAX, 1);
             return None;
         }
@@ -226,7 +265,7 @@ impl Streams {
         let activity = role.activity();
         let encoding = match &role {
             Role::Exchange(exchange) => exchange.encoding,
-            Role::Inbound | Role::Ping(_) => ctx.opening(),
+            Role::Inbound | Role::Ping(_) | Role::Check(_) => ctx.opening(),
         };
         self.open.insert(id, Stream::new(to, role, encoding));
         ctx.arm(TimerKind::Stream(id), deadline);
@@ -264,6 +303,15 @@ impl Streams {
             (Role::Ping(ping), false, StreamError::Refused) => StreamStep::Refused(ping.seq),
             (Role::Ping(ping), true, StreamError::Closed | StreamError::Reset) => {
                 StreamStep::Rejected(ping.seq)
+            }
+            (Role::Check(Check::Ping(_)), connected, _) => {
+                let result = match (connected, error) {
+                    (false, StreamError::Refused) => Tcp::Refused,
+                    (true, StreamError::Closed | StreamError::Reset) => Tcp::Closed,
+                    _ => Tcp::NoConnection,
+                };
+                self.checked.push((id, result));
+                StreamStep::Done
             }
             (Role::Exchange(exchange @ Exchange { to, .. }), connected, _) => {
                 let reason = match connected {
@@ -307,9 +355,14 @@ impl Streams {
                 }
                 StreamStep::Begin(id, *exchange)
             }
-            Role::Ping(ping) => {
-                let (message, encoding) = (StreamMessage::Ping(ping.clone()), stream.encoding);
-                write(ctx, Activity::Probe, id, encoding, &message);
+            Role::Ping(ping) | Role::Check(Check::Ping(ping)) => {
+                let message = StreamMessage::Ping(ping.clone());
+                self.send(ctx, id, &message);
+                StreamStep::Done
+            }
+            Role::Check(Check::Request(bytes)) => {
+                let message = StreamMessage::User(bytes.clone());
+                self.send(ctx, id, &message);
                 StreamStep::Done
             }
         }
@@ -403,9 +456,13 @@ impl Streams {
                 stream.compared = true;
                 StreamStep::Compare(id, exchange, digest)
             }
-            (Role::Inbound, StreamMessage::User(message)) => {
-                self.close(ctx, id, StreamAction::Finish);
-                StreamStep::User(peer, message)
+            (Role::Inbound | Role::Check(Check::Request(_)), StreamMessage::User(message)) => {
+                StreamStep::User(id, peer, message)
+            }
+            (Role::Check(Check::Ping(ping)), StreamMessage::Ack(seq)) if ping.seq == seq => {
+                self.abort(ctx, id);
+                self.checked.push((id, Tcp::Answered));
+                StreamStep::Done
             }
             (Role::Ping(ping), StreamMessage::Ack(seq)) if ping.seq == seq => {
                 self.abort(ctx, id);
@@ -416,12 +473,12 @@ impl Streams {
                 self.close(ctx, id, StreamAction::Finish);
                 StreamStep::State(exchange, state)
             }
-            (Role::Exchange(_), StreamMessage::Error(text)) => {
+            (Role::Exchange(_) | Role::Check(_), StreamMessage::Error(text)) => {
                 self.fail(ctx, id, ExchangeError::Remote(text));
                 StreamStep::Done
             }
             (
-                Role::Inbound | Role::Ping(_) | Role::Exchange(_),
+                Role::Inbound | Role::Ping(_) | Role::Exchange(_) | Role::Check(_),
                 StreamMessage::Ping(_)
                 | StreamMessage::Ack(_)
                 | StreamMessage::PushPull(_)
@@ -447,6 +504,14 @@ impl Streams {
         if let Some(stream) = self.open.get(&id) {
             write(ctx, Activity::Stream, id, stream.encoding, message);
             self.close(ctx, id, StreamAction::Finish);
+        }
+    }
+
+    /// Closes a stream that has brought a Serf message. A peer that opened it gets the `answer`.
+    pub(crate) fn end_user(&mut self, ctx: &mut Ctx<'_>, id: StreamId, answer: Option<Box<[u8]>>) {
+        match answer.filter(|_| !id.is_ours()) {
+            Some(answer) => self.answer(ctx, id, &StreamMessage::User(answer)),
+            None => _ = self.close(ctx, id, StreamAction::Finish),
         }
     }
 
@@ -505,6 +570,10 @@ impl Streams {
         let Some(stream) = self.open.get(&id) else {
             return;
         };
+        if matches!(stream.role, Role::Inbound) {
+            ctx.evidence
+                .note_unreadable(ctx.now, stream.peer.ip(), &error);
+        }
         // These exchanges log the error when they end.
         let is_logged = !matches!(&stream.role, Role::Exchange(exchange) if exchange.kind.logs_errors())
             && (!error.is_of_other_cluster()
@@ -524,10 +593,12 @@ impl Streams {
         }
     }
 
-    /// Closes a stream at once. If it is an exchange of this node, `error` is its result.
+    /// Closes a stream at once. If it is an exchange or a check of this node, `error` is its result.
     fn fail(&mut self, ctx: &mut Ctx<'_>, id: StreamId, error: ExchangeError) {
-        if let Some(Role::Exchange(exchange)) = self.close(ctx, id, StreamAction::Abort) {
-            self.record_outcome(exchange, Err(error));
+        match self.close(ctx, id, StreamAction::Abort) {
+            Some(Role::Exchange(exchange)) => self.record_outcome(exchange, Err(error)),
+            Some(Role::Check(Check::Ping(_))) => self.checked.push((id, check_result(&error))),
+            Some(Role::Inbound | Role::Ping(_) | Role::Check(Check::Request(_))) | None => (),
         }
     }
 
@@ -617,6 +688,19 @@ impl Streams {
     }
 }
 
+/// Returns what the error of a ping shows about its target.
+fn check_result(error: &ExchangeError) -> Tcp {
+    if *error == ExchangeError::TimedOut {
+        Tcp::Silent
+    } else if matches!(error, ExchangeError::Dial { .. }) {
+        Tcp::NoConnection
+    } else if matches!(error, ExchangeError::Wire(error) if error.is_of_other_cluster()) {
+        Tcp::OtherKey
+    } else {
+        Tcp::Closed
+    }
+}
+
 /// Total of the streams from one source.
 struct Share {
     sum: usize,
@@ -661,6 +745,7 @@ impl Role {
         match self {
             Self::Inbound => Activity::Stream,
             Self::Ping(_) => Activity::Probe,
+            Self::Check(_) => Activity::Serf,
             Self::Exchange(exchange) => match exchange.kind {
                 ExchangeKind::Periodic => Activity::PushPull,
                 ExchangeKind::Join

@@ -55,6 +55,8 @@ pub(super) struct Suspicion {
     /// `true` if the suspect did not answer direct pings even before. Only streams or other members
     /// reached it.
     was_silent: bool,
+    /// `true` if its host has refused another member since its last answer.
+    refused_other: bool,
 }
 
 /// A refused probe, kept until the suspect is probed again.
@@ -90,6 +92,16 @@ impl Suspicion {
     /// Returns `true` if the suspect did not answer direct pings even before.
     pub(super) const fn was_silent(&self) -> bool {
         self.was_silent
+    }
+
+    /// Records that the suspect's host has refused a probe by another member.
+    pub(super) const fn hear_of_refusal(&mut self) {
+        self.refused_other = true;
+    }
+
+    /// Returns `true` if the suspect's host has refused a probe by any member.
+    pub(super) const fn was_refused(&self) -> bool {
+        self.refused_other || self.refusal.is_some()
     }
 
     /// Records that a probe by this node failed.
@@ -210,6 +222,7 @@ impl Suspicion {
         self.last_ping = None;
         self.missed = None;
         self.refusal = None;
+        self.refused_other = false;
         self.pings = 0;
         self.condemned = None;
         self.confirmations = 0;

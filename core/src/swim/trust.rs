@@ -99,7 +99,7 @@ impl Budgets {
     /// Returns `true` if this node may ping an address outside its probe cycle, and counts the
     /// ping. Beyond [`limits::AIMED_PINGS_PER_SECOND_MAX`] that takes a proven member with the
     /// address.
-    pub(super) fn may_ping(&mut self, ctx: &mut Ctx<'_>, to: SocketAddr) -> bool {
+    pub(crate) fn may_ping(&mut self, ctx: &mut Ctx<'_>, to: SocketAddr) -> bool {
         if self.aimed.is_blocked(ctx.now, to.ip()) {
             ctx.dropped(
                 "pings to one address",

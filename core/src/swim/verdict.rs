@@ -155,6 +155,13 @@ impl Suspects {
         }
     }
 
+    /// Records that the suspect's host has refused a probe by another member.
+    pub(super) fn hear_of_refusal(&mut self, slot: Slot) {
+        if let Some(suspicion) = self.0.get_mut(&slot) {
+            suspicion.hear_of_refusal();
+        }
+    }
+
     /// Records that a helper got no answer from the suspect either.
     pub(super) fn second(&mut self, slot: Slot) {
         if let Some(suspicion) = self.0.get_mut(&slot) {

@@ -83,4 +83,5 @@ mod stopping;
 mod tags;
 mod verdict;
 mod ways;
+mod why;
 mod wire_memberlist;

@@ -180,6 +180,7 @@ fn assert_same_body(got: Body, want: Body, name: &str) {
 
 fn in_order(body: Body) -> Body {
     match body {
+        Body::Why(_) => panic!("upstream has no such reply"),
         Body::Members(mut members) => {
             members.iter_mut().for_each(|member| member.tags.sort());
             Body::Members(members)

@@ -278,6 +278,7 @@ fn member(json: &Json) -> Member {
         protocol: versions("Protocol"),
         delegate: versions("Delegate"),
         encoding: None,
+        failure: None,
     }
 }
 

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::{Budget, Message, SerfMessage, StreamMessage, UserEvent, WireError, bounds};
 use crate::base::limits;
 
-pub(super) mod fields;
+pub(crate) mod fields;
 mod frame;
 pub(crate) mod push_pull;
 mod query;

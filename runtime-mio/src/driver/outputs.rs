@@ -3,7 +3,7 @@
 use villein_core::command::Reply;
 use villein_core::event::{Event, ShutdownReason};
 use villein_core::io::RequestId;
-use villein_core::{Output, Stimulus};
+use villein_core::{Log, Output, Stimulus};
 
 use crate::driver::desk::Asker;
 use crate::driver::parts::Parts as _;
@@ -35,9 +35,18 @@ impl Driver {
             }
             Output::Event(event) => return self.happened(&event),
             Output::Reply { id, reply } => return self.replied(id, *reply),
-            Output::Log(log) => return self.journal.log_record(&log),
+            Output::Log(log) => return self.log(&log),
         };
         self.answers.extend(answer);
+    }
+
+    fn log(&mut self, log: &Log) {
+        let failed = log
+            .member()
+            .filter(|_| matches!(log, Log::MemberFailed(..)));
+        let failure = failed.and_then(|name| self.node.failure(name));
+        self.journal
+            .log_record(log, failure.map(|failure| failure.summary()));
     }
 
     fn happened(&mut self, event: &Event) {

@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 use villein_core::log::Level;
 
-use crate::os::local_time::Zone;
+use crate::os::local_time::rfc3339;
 
 /// Returns a line without its line break. `text` begins with the component, as in `serf:
 /// EventMemberJoin: n1 10.0.0.1`. `record` has the name of the event and the member that it is
@@ -22,7 +22,7 @@ pub(super) fn line(
         .split_once(": ")
         .filter(|(word, _)| is_component(word))
         .unwrap_or(("agent", text));
-    let time = Zone::default().stamp(now).dashed().replace(' ', "T") + "Z";
+    let time = rfc3339(now);
     let (event, member) = record.unzip();
     let fields = [
         ("time", Some(time)),

@@ -182,10 +182,14 @@ impl Journal {
     }
 
     /// Same as [`Journal::log`], for a log record of the core.
-    pub(crate) fn log_record(&mut self, log: &Log) {
+    /// A `reason` follows in brackets.
+    pub(crate) fn log_record(&mut self, log: &Log, reason: Option<String>) {
+        let reason = reason
+            .map(|reason| format!(" ({reason})"))
+            .unwrap_or_default();
         let is_list = matches!(log, Log::JoinFailed(_) | Log::RetryJoinFailed(..));
         let breaks = if is_list { Breaks::List } else { Breaks::None };
-        let text = LogText(format_args!("{log}"), breaks);
+        let text = LogText(format_args!("{log}{reason}"), breaks);
         let kind = self.paces.of(log, Clock::wall());
         #[cfg(feature = "daemon")]
         if self.format == LogFormat::Json {

@@ -159,7 +159,7 @@ fn a_name_that_a_peer_chose_is_no_line_of_its_own() {
     let (mut journal, text) = journal(Level::Info);
     journal.open_gate();
     let forged = "x\n    2026/11/23 06:07:53 [INFO] serf: EventMemberFailed: y\x1b[0m";
-    journal.log_record(&Log::MemberUpdate(forged.into()));
+    journal.log_record(&Log::MemberUpdate(forged.into()), None);
     // Only 10 warnings are written at once, so the last two are held back.
     for _ in 0..12 {
         journal.warn(format_args!("agent: {forged}"));
@@ -252,10 +252,10 @@ fn a_member_that_changes_again_and_again_does_not_fill_the_log() {
     journal.open_gate();
     let addr = GossipAddr::from(SocketAddr::from(([10, 0, 0, 1], 7946)));
     for _ in 0..2_000 {
-        journal.log_record(&Log::MemberFailed("x".into(), addr));
-        journal.log_record(&Log::MemberJoin("x".into(), addr));
+        journal.log_record(&Log::MemberFailed("x".into(), addr), None);
+        journal.log_record(&Log::MemberJoin("x".into(), addr), None);
     }
-    journal.log_record(&Log::MemberJoin("n1".into(), addr));
+    journal.log_record(&Log::MemberJoin("n1".into(), addr), None);
     journal.release(true);
     let text = text(&mut journal);
     let lines = text.lines().count();
@@ -314,7 +314,7 @@ fn in_json_everything_is_one_object_per_line() {
     ));
     journal.open_gate();
     let addr = GossipAddr::from(SocketAddr::from(([10, 0, 0, 1], 7946)));
-    journal.log_record(&Log::MemberFailed("n\n2".into(), addr));
+    journal.log_record(&Log::MemberFailed("n\n2".into(), addr), None);
     journal.warn(format_args!("agent: slow"));
     let text = text(&mut journal);
     let lines: Vec<serde_json::Value> = text

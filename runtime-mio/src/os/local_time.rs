@@ -57,6 +57,12 @@ impl Zone {
     }
 }
 
+/// Formats seconds since 1970 like `2026-11-23T05:25:00Z`.
+#[cfg(feature = "daemon")]
+pub(crate) fn rfc3339(unix: i64) -> String {
+    Zone::default().stamp(unix).dashed().replace(' ', "T") + "Z"
+}
+
 /// A local time. `Display` is the format of log lines: `2026/11/23 06:22:05`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp(UtcDateTime);

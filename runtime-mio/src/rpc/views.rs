@@ -1,15 +1,17 @@
 //! Converts values of the core to their RPC form (rpc.md 6).
 
 use serde_json::{Value, json};
-use villein_core::Node;
 use villein_core::command::KeyOutcome;
 use villein_core::coordinate::Coordinate;
 use villein_core::event::{Event, MemberInfo};
 use villein_core::node::MemberView;
 use villein_core::rpc::{self, KeyOperation, StreamEvent};
 use villein_core::wire::Encoding;
+use villein_core::{Diagnosis, Finding, Name, Node};
 
 use crate::handlers::event_script::EventKind;
+use crate::os::clock::Clock;
+use crate::os::local_time::rfc3339;
 
 /// Converts an entry of the member list. `encodings` adds the encoding that the member supports.
 pub(crate) fn listed(view: &MemberView, encodings: bool) -> rpc::Member {
@@ -22,6 +24,20 @@ pub(crate) fn listed(view: &MemberView, encodings: bool) -> rpc::Member {
         encoding: encodings.then(|| encoding.name().into()),
         ..member(&view.info)
     }
+}
+
+/// Adds the last failures to a detailed member list, which is one with encodings.
+pub(crate) fn with_failures(mut reply: rpc::Reply, node: &Node) -> rpc::Reply {
+    if let rpc::Body::Members(members) = &mut reply.body {
+        for member in members
+            .iter_mut()
+            .filter(|member| member.encoding.is_some())
+        {
+            let failure = node.failure(&Name::new(&member.name));
+            member.failure = failure.map(|failure| failure.to_string().into_bytes());
+        }
+    }
+    reply
 }
 
 /// Converts the whole member list, without encodings.
@@ -49,6 +65,7 @@ pub(crate) fn member(info: &MemberInfo) -> rpc::Member {
             versions.delegate_current(),
         ],
         encoding: None,
+        failure: None,
     }
 }
 
@@ -72,7 +89,36 @@ pub fn member_json(member: &rpc::Member) -> Value {
     if let Some(encoding) = &member.encoding {
         json["encoding"] = text(encoding).into();
     }
+    if let Some(failure) = &member.failure {
+        json["last_failure"] = text(failure).into();
+    }
     json
+}
+
+/// Converts a diagnosis that has just ended.
+pub(crate) fn diagnosis(diagnosis: Diagnosis) -> rpc::WhyReport {
+    let texts = |texts: Vec<String>| texts.into_iter().map(String::into_bytes).collect();
+    let bytes = |name: &Name| name.as_bytes().to_vec();
+    let finding = |finding: Finding| rpc::WhyFinding {
+        cause: finding.cause.name().into(),
+        member: bytes(&finding.member),
+        with: finding.with.iter().map(bytes).collect(),
+        since: rfc3339(
+            Clock::wall().saturating_sub_unsigned(finding.age.unwrap_or_default().as_secs()),
+        )
+        .into(),
+        text: finding.text.into_bytes(),
+        evidence: texts(finding.evidence),
+    };
+    let rows = diagnosis.matrix.into_iter();
+    rpc::WhyReport {
+        asked: diagnosis.asked.into(),
+        answered: diagnosis.answered.into(),
+        findings: diagnosis.findings.into_iter().map(finding).collect(),
+        notes: texts(diagnosis.notes),
+        evidence: texts(diagnosis.evidence),
+        matrix: rows.map(|(name, row)| (bytes(&name), texts(row))).collect(),
+    }
 }
 
 /// Converts a network coordinate.

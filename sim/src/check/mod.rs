@@ -201,6 +201,7 @@ impl Checkers {
             | Reply::Keys(_)
             | Reply::QueryEnded
             | Reply::Stopping
+            | Reply::Why(_)
             | Reply::Failed(_) => {
                 let fits = !asked.is_started;
                 pending.remove(&id);

@@ -11,10 +11,10 @@ use clap::builder::PossibleValuesParser;
 use super::progress::Progress;
 use villein_sim::measure::experiment::{
     Band, Figures, Model, PARTS, Part, Plan, ROWS, RecoveryPlan, ResultStore, Row, SIZES, SwimPlan,
-    acceptance, recovery, recovery_text, run, swim, swim_text, text,
+    acceptance, recovery, recovery_text, run, swim, swim_text, text, why,
 };
 
-/// Measure simulated clusters: two published experiments, and recovery from failures.
+/// Measure simulated clusters: two published experiments, recovery, and the accuracy of `serf why`.
 #[derive(clap::Args)]
 pub(crate) struct Experiment {
     #[command(subcommand)]
@@ -26,6 +26,7 @@ enum Which {
     Lifeguard(Lifeguard),
     Swim(Swim),
     Recovery(Recovery),
+    Why(Why),
 }
 
 /// Repeat the experiments of the Lifeguard paper (arXiv 1707.00788): false positives, latency and
@@ -79,6 +80,7 @@ impl Experiment {
             Which::Lifeguard(lifeguard) => lifeguard.execute(),
             Which::Swim(swim) => swim.execute(),
             Which::Recovery(recovery) => recovery.execute(),
+            Which::Why(why) => Ok(why.execute()),
         }
     }
 }
@@ -149,6 +151,49 @@ impl Recovery {
         Ok(print_tables(plan.runs(), "runs", |stop, each| {
             recovery_text(&plan, &recovery(&plan, threads, stop, each))
         }))
+    }
+}
+
+/// Measure how often `serf why` names the cause and the host of random faults.
+///
+/// Exit codes: 0 at least 95 % of the answers are right, at most 1 % are wrong, and each kind with
+/// 100 incidents has 90 % right ones; 1 otherwise.
+#[derive(clap::Args)]
+#[command(
+    after_help = "Examples:\n  sim experiment why --seeds 0..950\n  sim experiment why --show 17 >incident.toml"
+)]
+struct Why {
+    /// Seeds of the incidents, without the last number. Each 19 seeds have one of each kind.
+    #[arg(long, value_name = "A..B", default_value = "1000000..1010013", value_parser = seeds)]
+    seeds: Range<u32>,
+    /// Measure nothing, and print the scenario of this seed for `sim run`.
+    #[arg(long, value_name = "SEED", conflicts_with_all = ["seeds", "jobs"])]
+    show: Option<u64>,
+    /// Number of threads (default: one per core).
+    #[arg(long, value_name = "N")]
+    jobs: Option<usize>,
+}
+
+fn seeds(text: &str) -> Result<Range<u32>, String> {
+    let seeds: Range<u32> = super::range(text, "0..950")?;
+    (seeds.len() <= 10_000_000)
+        .then_some(seeds)
+        .ok_or_else(|| "at most 10,000,000 seeds are played".to_owned())
+}
+
+impl Why {
+    fn execute(self) -> ExitCode {
+        if let Some(seed) = self.show {
+            super::print(&why::scenario(seed));
+            return ExitCode::SUCCESS;
+        }
+        let (seeds, mut is_met) = (self.seeds.start.into()..self.seeds.end.into(), false);
+        print_tables(self.seeds.len() as u64, "incidents", |stop, each| {
+            let table;
+            (table, is_met) = why::table(&why::play(seeds, super::threads(self.jobs), stop, each));
+            table
+        });
+        super::exit_code(is_met)
     }
 }
 

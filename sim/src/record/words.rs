@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use villein_core::Finding;
 use villein_core::command::{Command, KeyOutcome, Reply};
 use villein_core::event::{MemberEventKind, ShutdownReason};
 use villein_core::types::{JoinTarget, Tags};
@@ -50,6 +51,11 @@ pub(crate) fn answer(reply: &Reply) -> String {
         Reply::Left => "has left".to_owned(),
         Reply::Rejoined => "is a member again".to_owned(),
         Reply::Stopping => "stops".to_owned(),
+        Reply::Why(diagnosis) if diagnosis.findings.is_empty() => "no fault found".to_owned(),
+        Reply::Why(diagnosis) => {
+            let line = |finding: &Finding| format!("[{}] {}", finding.cause.name(), finding.text);
+            Vec::from_iter(diagnosis.findings.iter().map(line)).join(" ")
+        }
         Reply::ForceLeft
         | Reply::EventSent
         | Reply::QueryStarted
@@ -175,6 +181,7 @@ pub(crate) fn command(scenario: &Scenario, command: &Command) -> String {
         Command::SetTags { set, delete } => format!("tags{}", tags(set, delete)),
         Command::Rejoin => "rejoin".to_owned(),
         Command::Stop => "stop".to_owned(),
+        Command::Why(_) => "why".to_owned(),
         other => format!("{other:?}"),
     }
 }

@@ -16,6 +16,7 @@ mod expect;
 mod link;
 mod node;
 mod parse;
+pub(crate) mod script;
 mod step;
 
 pub(crate) use addresses::{addr, host_at};
@@ -101,6 +102,8 @@ pub struct NodeSpec {
     /// `true` if the agent listens on all addresses, as without `bind`. It then announces its IPv4
     /// address in 16 bytes.
     pub any_address: bool,
+    /// The host whose address the agent announces instead of its own.
+    pub advertise: Option<HostId>,
     /// `true` if packets in memberlist's encoding are compressed.
     pub compress: bool,
     /// `true` if the node stores its incarnation on its disk.

@@ -10,7 +10,7 @@ use crate::draw::{Draw, Purpose};
 /// Returns the configuration of a node. Its key is derived from the seed.
 pub(crate) fn config(scenario: &Scenario, host: HostId, seed: u64) -> Config {
     let node = &scenario.nodes[host.index()];
-    let addr = addr(host);
+    let addr = addr(node.advertise.unwrap_or(host));
     let addr = if node.any_address {
         GossipAddr::in_16_bytes(addr)
     } else {
@@ -19,6 +19,7 @@ pub(crate) fn config(scenario: &Scenario, host: HostId, seed: u64) -> Config {
     let mut config = Config::new(Name::from(node.name.as_str()), addr, scenario.profile);
     config.tags = node.tags.clone();
     config.wire = node.wire;
+    config.sends_from_advertise = node.advertise.is_none();
     config.compress = node.compress;
     config.swim = node.swim.clone();
     config.serf = node.serf.clone();

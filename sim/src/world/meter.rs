@@ -1,5 +1,6 @@
 //! Counters of a measurement.
 
+use villein_core::Diagnosis;
 use villein_core::event::MemberEventKind;
 use villein_core::io::Activity;
 use villein_core::lamport::LamportTime;
@@ -26,6 +27,8 @@ pub(crate) struct Meter {
     pub(crate) needle: &'static [u8],
     /// Number of times that the text was sent.
     pub(crate) copies: u64,
+    /// The last reply to `why`.
+    pub(crate) diagnosis: Option<Box<Diagnosis>>,
 }
 
 impl Meter {

@@ -458,6 +458,9 @@ impl<'a> Observer<'a> {
     /// backlog, because the node may not have read yet that newer tags were stored.
     pub(crate) fn reply(&mut self, scene: Scene<'_>, host: HostId, id: RequestId, reply: &Reply) {
         let (agenda, state) = (scene.agenda, &scene.hosts[host]);
+        if let (Some(meter), Reply::Why(diagnosis)) = (&mut self.meter, reply) {
+            meter.diagnosis = Some(diagnosis.clone());
+        }
         let checked = self.checkers.reply(host, id, reply);
         self.check(agenda, host, checked);
         if let Some(node) = state.node().filter(|_| !state.has_backlog()) {

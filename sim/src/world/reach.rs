@@ -207,7 +207,10 @@ impl Scene<'_> {
             return None;
         }
         let links = &self.network.links;
-        if links.is_unplugged(host) || links.is_unplugged(other) {
+        let is_unreachable = |host: HostId| {
+            links.is_unplugged(host) || self.scenario.nodes[host.index()].advertise.is_some()
+        };
+        if is_unreachable(host) || is_unreachable(other) {
             return None;
         }
         let node = &self.scenario.nodes[host.index()];

@@ -152,6 +152,7 @@ impl<'a> Script<'a> {
             | Command::Respond { .. }
             | Command::EndQuery(_)
             | Command::Stop => 0,
+            Command::Why(_) => 12_000_000_000,
             Command::Query(question) => question
                 .timeout
                 .map_or_else(|| self.query_timeout(host), nanos),

@@ -90,6 +90,11 @@ impl Contacts {
         self.arm_reconnect(ctx);
     }
 
+    /// Returns `true` if the member has left without announcing that.
+    pub(super) fn is_forced(&self, slot: Slot) -> bool {
+        self.departures.contains(slot)
+    }
+
     /// Handles a leave that the member may have announced. If it has not, the members that applied
     /// the leave first still ping it.
     pub(super) fn on_reported_leave(&mut self, slot: Slot) {

@@ -19,6 +19,7 @@ mod published;
 mod recovery;
 mod swim;
 mod tables;
+pub mod why;
 
 pub use book::ResultStore;
 pub use figures::{Figure, Figures, Times};

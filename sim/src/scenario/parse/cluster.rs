@@ -124,6 +124,7 @@ fn nodes(cluster: &Table<'_>) -> Parsed<(Profile, Vec<NodeSpec>)> {
         key: None,
         wire: Wire::Native,
         any_address: false,
+        advertise: None,
         compress: cluster.flag("compress", true)?,
         persist: true,
         down: false,
@@ -174,12 +175,16 @@ fn overrides(root: &Table<'_>, nodes: &mut [NodeSpec]) -> Parsed<()> {
         let names = Names(nodes);
         let hosts = names.list(&table.need("name")?, "[[node]]")?;
         let retry = table.read("retry_join", |value| retry_join(&value, &names))?;
+        let advertise = table.read("advertise", |value| {
+            names.one(value.text()?, &value, "advertise")
+        })?;
         let drift = table.number("drift_ppm", -100_000, 100_000)?;
         for host in hosts {
             let node = &mut nodes[host.index()];
             settings(&table, node)?;
             node.serf.retry_join = retry.clone().or_else(|| node.serf.retry_join.take());
             node.down = table.flag("down", node.down)?;
+            node.advertise = advertise.or(node.advertise);
             node.drift_ppm = drift.unwrap_or(node.drift_ppm);
             if let Some(value) = table.take("tags") {
                 node.tags = tags(&value)?;
@@ -251,7 +256,9 @@ fn check(cluster: &Table<'_>, scenario: &Scenario) -> Parsed<()> {
             .validate()
             .map_err(|error| cluster.error(format!("node \"{}\": {error}", node.name)))?;
         let first = &scenario.nodes[0];
-        if scenario.start == Start::Joined && (&node.label, &node.key) != (&first.label, &first.key)
+        if scenario.start == Start::Joined
+            && !node.down
+            && (&node.label, &node.key) != (&first.label, &first.key)
         {
             return Err(cluster.error(format!(
                 "node \"{}\" has a different label or key than the first node, so the cluster cannot start \"joined\"",

@@ -59,6 +59,7 @@ const VERBS: &[(&str, Form)] = &[
     ("query", Keys(commands::query)),
     ("tags", Keys(commands::change_tags)),
     ("key", Keys(commands::key)),
+    ("why", Nodes(|nodes| Verb::order(nodes, Command::Why(None)))),
     ("unplug", Nodes(Verb::Unplug)),
     ("plug", Nodes(Verb::Plug)),
     ("disk_full", Nodes(|nodes| disk(nodes, DiskFault::Full))),

@@ -3,9 +3,9 @@
 
 use std::fmt::Write as _;
 
-use super::script::Script;
 use super::{SPARE, others};
 use crate::draw::{Draw, Purpose};
+use crate::scenario::script::Script;
 
 /// Time of the first step, in milliseconds.
 const BEGIN: u64 = 10_000;

@@ -5,13 +5,12 @@
 //! The result is the text of a scenario file, so a failing seed can be replayed, read and shrunk.
 
 use crate::draw::{Draw, Purpose};
-use crate::search::random::script::Script;
+use crate::scenario::script::Script;
 
 mod calm;
 mod faults;
 mod head;
 mod incident;
-mod script;
 
 /// Time of the first fault, in milliseconds.
 const BEGIN: u64 = 5_000;

@@ -262,7 +262,9 @@ impl Clients {
         let (stage, taken) = search.go_on(|| desk.clock.now());
         self.rpc.note_search(id, taken);
         match (stage, self.rpc.client(id)) {
-            (Stage::Over(reply), Some(client)) => client.session.reply(&reply),
+            (Stage::Over(reply), Some(client)) => client
+                .session
+                .reply(&views::with_failures(reply, desk.node)),
             (Stage::UnderWay(search), Some(client)) => {
                 client.postponed = Some(Work::Search(search))
             }
@@ -369,6 +371,7 @@ fn command(request: &Request, client: &Client, journal: &mut Journal) -> Result<
             delete: delete.clone(),
         },
         Request::Key { operation, key } => Command::Key(key_request(*operation, key, journal)?),
+        Request::Why { node } => Command::Why((!node.is_empty()).then(|| Name::new(node))),
         // The session and `Clients::serve` handle the other requests themselves.
         Request::Handshake { .. }
         | Request::Auth { .. }

@@ -58,6 +58,7 @@ impl Clients {
                     body: Body::Keys(views::keys(*outcome, *operation)),
                 }
             }
+            Reply::Why(diagnosis) => rpc::Reply::with(Body::Why(views::diagnosis(*diagnosis))),
             Reply::ForceLeft
             | Reply::Rejoined
             | Reply::EventSent

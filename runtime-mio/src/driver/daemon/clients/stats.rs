@@ -3,8 +3,11 @@
 use std::collections::BTreeMap;
 use std::thread;
 
+use std::time::Duration;
+
 use villein_core::keyring::SEALED_MAX;
 use villein_core::rpc::{Pairs, Stats};
+use villein_core::time::About;
 use villein_core::{Node, Reach};
 
 use crate::handlers::event_script::EventScript;
@@ -63,6 +66,12 @@ pub(in crate::driver::daemon) fn sections(
     if !reach.is_empty() {
         sections.push(("reachability".into(), reach));
     }
+    if let Some(pause) = node.longest_pause(PAUSE_SHOWN) {
+        sections.push((
+            "pauses".into(),
+            pairs([("longest_in_last_minute", About(pause).to_string())]),
+        ));
+    }
     if !running.is_empty() {
         let busy = [
             ("running", running.join("; ")),
@@ -72,6 +81,9 @@ pub(in crate::driver::daemon) fn sections(
     }
     sections
 }
+
+/// Time for which a pause of the process is shown.
+const PAUSE_SHOWN: Duration = Duration::from_secs(60);
 
 /// Returns the signs that this agent and its cluster do not reach each other. `serf health` turns
 /// them into warnings.

@@ -6,7 +6,7 @@ use std::fmt::{self, Debug, Write as _};
 
 /// Steps and expectations in the order in which they were drawn.
 #[derive(Default)]
-pub(super) struct Script {
+pub(crate) struct Script {
     steps: String,
     expects: String,
 }
@@ -18,37 +18,37 @@ impl Script {
     }
 
     /// Adds a step whose value is a word, a list of nodes, or a list of groups.
-    pub(super) fn on(&mut self, at: u64, verb: &str, value: impl Debug) {
+    pub(crate) fn on(&mut self, at: u64, verb: &str, value: impl Debug) {
         self.step(at, &format!("{verb} = {value:?}"));
     }
 
     /// Adds a step whose value is a table with these keys.
-    pub(super) fn table(&mut self, at: u64, verb: &str, keys: &str) {
+    pub(crate) fn table(&mut self, at: u64, verb: &str, keys: &str) {
         self.step(at, &format!("{verb} = {{ {keys} }}"));
     }
 
     /// Adds a step whose value is a table with a list of nodes and more keys.
-    pub(super) fn with(&mut self, at: u64, verb: &str, nodes: impl Debug, keys: &str) {
+    pub(crate) fn with(&mut self, at: u64, verb: &str, nodes: impl Debug, keys: &str) {
         self.table(at, verb, &format!("nodes = {nodes:?}, {keys}"));
     }
 
     /// Starts a process on a host under another name.
-    pub(super) fn restart_as(&mut self, at: u64, host: &str, name: &str) {
+    pub(crate) fn restart_as(&mut self, at: u64, host: &str, name: &str) {
         self.with(at, "restart", [host], &format!("as = {name:?}"));
     }
 
     /// Adds an expectation whose window ends at this time in milliseconds.
-    pub(super) fn expect_by(&mut self, by: u64, text: &str) {
+    pub(crate) fn expect_by(&mut self, by: u64, text: &str) {
         self.expect(&format!("by = \"{by}ms\"\n{text}"));
     }
 
     /// Adds an expectation whose window begins at this time in milliseconds.
-    pub(super) fn expect_from(&mut self, from: u64, text: &str) {
+    pub(crate) fn expect_from(&mut self, from: u64, text: &str) {
         self.expect(&format!("from = \"{from}ms\"\n{text}"));
     }
 
     /// Adds an expectation.
-    pub(super) fn expect(&mut self, text: &str) {
+    pub(crate) fn expect(&mut self, text: &str) {
         let _ = write!(self.expects, "\n[[expect]]\n{text}\n");
     }
 }

@@ -1,0 +1,93 @@
+//! The findings so far, and the members whose links they do not explain yet.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::survey::Survey;
+use super::words;
+use crate::api::event::Status;
+use crate::api::why::{Cause, Finding};
+
+/// A diagnosis in progress. Members are indices into the survey.
+pub(super) struct Case<'a> {
+    pub(super) survey: &'a Survey,
+    open: Vec<usize>,
+    findings: Vec<Finding>,
+}
+
+impl<'a> Case<'a> {
+    pub(super) fn new(survey: &'a Survey) -> Self {
+        Self {
+            survey,
+            open: survey.all().collect(),
+            findings: Vec::new(),
+        }
+    }
+
+    /// Returns the members whose links can still show a fault.
+    pub(super) fn open(&self) -> Vec<usize> {
+        self.open.clone()
+    }
+
+    /// Returns each pair of them once.
+    pub(super) fn pairs(&self) -> impl Iterator<Item = (usize, usize)> {
+        let later = |one| self.open.iter().filter(move |&&other| other > one);
+        self.open
+            .iter()
+            .flat_map(move |&one| later(one).map(move |&other| (one, other)))
+    }
+
+    /// Ignores all links of a member from now on.
+    pub(super) fn close(&mut self, member: usize) {
+        self.open.retain(|&other| other != member);
+    }
+
+    /// Adds a finding. Its age is that of the member's status, unless the member is alive.
+    pub(super) fn blame(&mut self, cause: Cause, member: usize, with: &[usize], text: String) {
+        let subject = &self.survey.subjects[member];
+        self.add(Finding {
+            cause,
+            member: subject.name.clone(),
+            with: with
+                .iter()
+                .map(|&other| self.survey.name(other).clone())
+                .collect(),
+            age: matches!(subject.status, Status::Failed | Status::Left)
+                .then_some(subject.status_age),
+            text,
+            evidence: words::evidence(self.survey, member),
+        });
+    }
+
+    /// Adds a finding about an event that was `age` ago.
+    pub(super) fn recall(&mut self, cause: Cause, member: usize, age: Duration, text: String) {
+        self.blame(cause, member, &[], text);
+        self.findings
+            .last_mut()
+            .into_iter()
+            .for_each(|finding| finding.age = Some(age));
+    }
+
+    pub(super) fn add(&mut self, finding: Finding) {
+        self.findings.push(finding);
+    }
+
+    /// Returns the causes of the findings that name a member.
+    pub(super) fn causes(&self, member: usize) -> impl Iterator<Item = Cause> {
+        let name = self.survey.name(member);
+        let is_named =
+            move |finding: &&Finding| finding.member == *name || finding.with.contains(name);
+        self.findings
+            .iter()
+            .filter(is_named)
+            .map(|finding| finding.cause)
+    }
+
+    /// Returns the findings, worst first.
+    pub(super) fn into_findings(mut self) -> Vec<Finding> {
+        self.findings
+            .sort_unstable_by(|one, other| (one.cause, &one.text).cmp(&(other.cause, &other.text)));
+        self.findings
+    }
+}

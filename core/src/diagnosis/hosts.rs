@@ -1,0 +1,433 @@
+//! Faults of one host or process.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::case::Case;
+use super::strangers;
+use super::survey::{ASKER, Link, RECENT, Survey};
+use super::words::{headline, millis, names, times};
+use crate::api::event::Status;
+use crate::api::why::{Cause, Reason};
+use crate::base::time::About;
+use crate::base::types::GossipAddr;
+use crate::state::evidence::Tcp;
+
+/// Time before a report in which an event may have disturbed the tests.
+const TESTS: Duration = Duration::from_secs(12);
+const FROZEN_CURE: &str = "Look for CPU limits, swapping, a stopped process or a paused machine.";
+
+/// Explains the members that left recently, and the `named` one at any time.
+pub(super) fn left(case: &mut Case<'_>, named: Option<usize>) {
+    for member in case.open() {
+        let subject = &case.survey.subjects[member];
+        let is_gone = subject.status == Status::Leaving && !case.survey.is_reached(member);
+        if subject.status != Status::Left && !is_gone {
+            continue;
+        }
+        case.close(member);
+        if subject.status_age > RECENT && named != Some(member) {
+            continue;
+        }
+        let (name, age) = (&subject.name, About(subject.status_age));
+        if subject.is_forced {
+            let text = format!(
+                "{name} was removed {age} ago with 'serf force-leave'. It returns if its agent answers again."
+            );
+            case.blame(Cause::ForceLeft, member, &[], text);
+        } else {
+            case.blame(
+                Cause::Left,
+                member,
+                &[],
+                format!("{name} left {age} ago, and announced that itself."),
+            );
+        }
+    }
+}
+
+/// Blames the asker if it reaches nobody. One broken host is likelier than several.
+pub(super) fn asker_is_cut_off(case: &mut Case<'_>) {
+    let survey = case.survey;
+    let mut lost = case.open();
+    lost.retain(|&other| {
+        let is_lost =
+            |link: &Link| link.is_mute() && link.tcp.is_none_or(|tcp| tcp == Tcp::NoConnection);
+        survey.subjects[other].is_tested() && survey.link(ASKER, other).is_some_and(is_lost)
+    });
+    if lost.len() < 2 || survey.all().any(|other| survey.is_reached(other)) {
+        return;
+    }
+    let (name, others) = (survey.name(ASKER), names(survey, &lost));
+    let (cause, text) = if lost
+        .iter()
+        .any(|&other| survey.about(other).any(|link| link.is_heard))
+    {
+        let text = "Their packets arrive here, so those of this host are lost: check its outgoing filters and routes.";
+        (Cause::OneWayLink, text)
+    } else if survey.subjects[ASKER]
+        .own
+        .is_some_and(|own| own.has_send_errors)
+    {
+        (
+            Cause::HostDown,
+            "This host refuses to send: check its network interface, routes and filters.",
+        )
+    } else {
+        (
+            Cause::HostDown,
+            "This host is cut off, or all of them are down: run 'serf why' on one of them.",
+        )
+    };
+    case.blame(
+        cause,
+        ASKER,
+        &lost,
+        format!("{name} reaches none of {others}, by UDP or TCP. {text}"),
+    );
+    lost.into_iter().for_each(|other| case.close(other));
+}
+
+/// Explains the members that nobody reaches at their address.
+pub(super) fn unreached(case: &mut Case<'_>) {
+    let survey = case.survey;
+    for member in case.open() {
+        if survey.is_reached(member) || !survey.about(member).any(Link::is_mute) {
+            continue;
+        }
+        let twin = twin(survey, member, survey.subjects[member].addr);
+        if let Some((cause, why)) =
+            by_address(survey, member, twin).or_else(|| by_tcp(survey, member))
+        {
+            case.blame(
+                cause,
+                member,
+                twin.as_slice(),
+                format!("{}: {why}", headline(survey, member)),
+            );
+            case.close(member);
+        }
+    }
+}
+
+/// Explains a member that runs elsewhere, or whose address the member `twin` has.
+fn by_address(survey: &Survey, member: usize, twin: Option<usize>) -> Option<(Cause, String)> {
+    let subject = &survey.subjects[member];
+    let (name, addr) = (&subject.name, subject.addr);
+    let source = survey
+        .about(member)
+        .filter(|link| link.is_heard)
+        .find_map(|link| link.elsewhere);
+    let cure = format!("Correct 'advertise' on {name}");
+    // Only an agent that still runs can refute its failure.
+    let flaps = subject
+        .recent_failure()
+        .is_some_and(|failure| failure.in_last_hour > 1);
+    Some(match (twin.map(|twin| survey.name(twin)), source) {
+        (Some(twin), Some(source)) => (
+            Cause::SameAddress,
+            format!(
+                "it announces {addr}, the address of {twin}, but sends from {}. {cure}.",
+                source.ip()
+            ),
+        ),
+        (Some(twin), None) if flaps && subject.status == Status::Alive => (
+            Cause::SameAddress,
+            format!("it announces {addr}, the address of {twin}. {cure}."),
+        ),
+        (Some(twin), None) => (
+            Cause::Renamed,
+            format!(
+                "the agent at its address {addr} is now called {twin}. Remove the old name with 'serf force-leave'. If {name} still runs, correct its 'advertise'."
+            ),
+        ),
+        (None, Some(source)) => (
+            Cause::WrongAddress,
+            format!(
+                "it announces {addr}, where nobody reaches it, and sends from {source}. {cure}, or forward that port."
+            ),
+        ),
+        (None, None) => return None,
+    })
+}
+
+/// Explains a member by what its host does with connections. Returns `None` if its own report has the cause.
+fn by_tcp(survey: &Survey, member: usize) -> Option<(Cause, String)> {
+    let subject = &survey.subjects[member];
+    if subject
+        .own
+        .and_then(|own| own.pauses)
+        .is_some_and(|pauses| pauses.since_last <= TESTS)
+    {
+        return None;
+    }
+    let (name, addr, port) = (&subject.name, subject.addr, subject.addr.port());
+    let tcp = survey
+        .about(member)
+        .filter_map(|link| link.tcp)
+        .min()
+        .unwrap_or(Tcp::NoConnection);
+    let was_stopped = subject.status == Status::Failed
+        && subject
+            .failure
+            .as_ref()
+            .is_some_and(|failure| failure.reason == Reason::Stopped);
+    Some(match tcp {
+        Tcp::Answered => return None,
+        Tcp::OtherKey | Tcp::Closed => match strangers::mismatch(survey, member, tcp) {
+            Some((cause, difference)) => (cause, format!("the agent at {addr} has {difference}")),
+            None => (
+                Cause::Unknown,
+                format!(
+                    "{addr} accepts connections and closes them. That is an agent with another label, a proxy without its agent, or another program."
+                ),
+            ),
+        },
+        Tcp::OtherName => (
+            Cause::Renamed,
+            format!(
+                "an agent with another name runs at {addr}, and is no member. 'serf join {addr}' adds it, and 'serf force-leave' removes the old name."
+            ),
+        ),
+        Tcp::Silent => (
+            Cause::Frozen,
+            format!("its host accepts connections, but its process stands still. {FROZEN_CURE}"),
+        ),
+        Tcp::Refused | Tcp::NoConnection if survey.about(member).any(|link| link.is_heard) => (
+            Cause::OneWayLink,
+            format!(
+                "nothing reaches it, by UDP or TCP, but its own packets arrive. Open port {port} towards {name}."
+            ),
+        ),
+        Tcp::Refused => {
+            let how = match subject.status {
+                Status::None => "No agent runs there, or a firewall rejects them.",
+                _ if was_stopped => "Its agent was stopped without a leave, and has not returned.",
+                Status::Alive | Status::Leaving | Status::Left | Status::Failed => {
+                    "It did not leave: its agent was killed or crashed."
+                }
+            };
+            (
+                Cause::ProcessDead,
+                format!("its host refuses connections to port {port}. {how}"),
+            )
+        }
+        Tcp::NoConnection => {
+            let how = if was_stopped {
+                "Its agent was stopped, so the host was probably shut down."
+            } else {
+                "Its host is down, or cut off from this side."
+            };
+            (
+                Cause::HostDown,
+                format!("nothing answers at {addr}, by UDP or TCP. {how}"),
+            )
+        }
+    })
+}
+
+/// Finds the agents that were restarted with a wrong address. The others keep the old one, because
+/// the agent still answers there.
+pub(super) fn misannounced(case: &mut Case<'_>) {
+    let survey = case.survey;
+    for member in case.open() {
+        let subject = &survey.subjects[member];
+        let (name, listed) = (&subject.name, subject.addr);
+        let Some(announced) = subject.own.map(|own| own.announced) else {
+            continue;
+        };
+        let twin = twin(survey, member, announced);
+        if announced.is_same(listed) && (member != ASKER || twin.is_none()) {
+            continue;
+        }
+        let whose = twin
+            .map(|twin| format!(", the address of {}", survey.name(twin)))
+            .unwrap_or_default();
+        let at = if member == ASKER {
+            "its earlier address".into()
+        } else {
+            format!("{listed}")
+        };
+        let text = format!(
+            "{name} announces {announced}{whose}, but the others reach it at {at}. Correct 'advertise' on {name}."
+        );
+        case.blame(
+            twin.map_or(Cause::WrongAddress, |_| Cause::SameAddress),
+            member,
+            twin.as_slice(),
+            text,
+        );
+        case.close(member);
+    }
+}
+
+/// Returns another member that answers at an address.
+fn twin(survey: &Survey, member: usize, addr: GossipAddr) -> Option<usize> {
+    survey.all().find(|&other| {
+        other != member
+            && survey.subjects[other].addr.is_same(addr)
+            && (other == ASKER || survey.is_reached(other))
+    })
+}
+
+/// Finds the processes that stand still at times, by their own report or by their late answers.
+pub(super) fn frozen(case: &mut Case<'_>) {
+    let survey = case.survey;
+    for member in case.open() {
+        let subject = &survey.subjects[member];
+        let Some(pauses) = subject.own.and_then(|own| own.pauses) else {
+            continue;
+        };
+        let effect = subject.recent_failure().map_or_else(
+            || "answers late".into(),
+            |failure| {
+                format!(
+                    "was reported as failed {} in the last hour",
+                    times(failure.in_last_hour as usize)
+                )
+            },
+        );
+        let (longest, last) = (About(pauses.longest), About(pauses.since_last));
+        let when = match pauses.count {
+            1 => format!("for {longest}, until {last} ago"),
+            count => format!(
+                "{} in {}, for up to {longest}, last {last} ago",
+                times(count),
+                About(pauses.since_first)
+            ),
+        };
+        let text = format!(
+            "{} {effect}: its process stood still {when}. {FROZEN_CURE}",
+            subject.name
+        );
+        case.recall(Cause::Frozen, member, pauses.since_first, text);
+        if pauses.since_last <= TESTS {
+            case.close(member);
+        }
+    }
+    for member in case.open() {
+        let links = case
+            .open()
+            .into_iter()
+            .filter_map(|from| survey.link(from, member));
+        let links: Vec<&Link> = links.filter(|link| link.answers()).collect();
+        let late = links
+            .iter()
+            .filter(|link| survey.is_late(link.slowest_ms))
+            .count();
+        let fastest = links
+            .iter()
+            .map(|link| link.fastest_ms)
+            .min()
+            .unwrap_or_default();
+        let slowest = links
+            .iter()
+            .map(|link| link.slowest_ms)
+            .max()
+            .unwrap_or_default();
+        // A slow network delays all answers.
+        if survey.subjects[member].own.is_none() && 2 * late > links.len() && fastest < slowest / 4
+        {
+            let text = format!(
+                "{} answers late, after up to {}, and at other times after {}: its process probably stands still. {FROZEN_CURE}",
+                survey.name(member),
+                millis(slowest),
+                millis(fastest),
+            );
+            case.blame(Cause::Frozen, member, &[], text);
+            case.close(member);
+        }
+    }
+}
+
+/// Finds the processes that are younger than their names.
+pub(super) fn restarted(case: &mut Case<'_>) {
+    let survey = case.survey;
+    for member in case.open() {
+        let subject = &survey.subjects[member];
+        let Some(uptime) = subject
+            .own
+            .map(|own| own.uptime)
+            .filter(|&uptime| uptime <= RECENT)
+        else {
+            continue;
+        };
+        // A process that stands still begins its tests late, and may report an old uptime.
+        let mut links = case
+            .open()
+            .into_iter()
+            .filter_map(|from| survey.link(from, member));
+        let is_current = subject.links.iter().any(Option::is_some);
+        if is_current && links.any(|link| link.known_seconds > uptime.as_secs()) {
+            let failure = subject
+                .recent_failure()
+                .map(|failure| format!(" It failed {failure}."));
+            let text = format!(
+                "{} was restarted {} ago.{}",
+                subject.name,
+                About(uptime),
+                failure.unwrap_or_default()
+            );
+            case.recall(Cause::Restarted, member, uptime, text);
+            // It may have missed the first pings.
+            if uptime <= TESTS && survey.about(member).all(Link::answers) {
+                case.close(member);
+            }
+        }
+    }
+}
+
+/// Names the reports that no finding explains, and the join targets that answer.
+pub(super) fn unexplained(case: &mut Case<'_>) {
+    let survey = case.survey;
+    // An asker with a fault of its own reports healthy members.
+    if case.causes(ASKER).any(|cause| cause < Cause::Mtu) {
+        return;
+    }
+    for member in case.open() {
+        let subject = &survey.subjects[member];
+        let name = &subject.name;
+        if case.causes(member).next().is_some() {
+            continue;
+        }
+        if matches!(subject.status, Status::Failed | Status::None) && survey.is_reached(member) {
+            let text = format!(
+                "{name} answers, but is no live member here. If that lasts, 'serf join {}' shows why.",
+                subject.addr
+            );
+            case.blame(Cause::Unknown, member, &[], text);
+        } else if subject.status == Status::Failed {
+            let text = format!(
+                "{}, and the tests do not show why. Run 'serf why' again.",
+                headline(survey, member)
+            );
+            case.blame(Cause::Unknown, member, &[], text);
+        } else if let Some(failure) = subject.recent_failure() {
+            let (cause, why) = match failure.reason {
+                Reason::Silent if subject.own.is_some() => (
+                    Cause::Unknown,
+                    "Its process ran and its links work now, so the network was probably interrupted.",
+                ),
+                Reason::Silent => (
+                    Cause::Unknown,
+                    "Its links work now: look at its log for a pause or a restart.",
+                ),
+                _ if subject.own.is_some_and(|own| own.uptime > failure.age) => (
+                    Cause::Unknown,
+                    "Its process ran, so a firewall probably rejected its packets.",
+                ),
+                Reason::Refused | Reason::Stopped | Reason::Moved => {
+                    (Cause::Restarted, "Its agent was restarted.")
+                }
+            };
+            case.recall(
+                cause,
+                member,
+                failure.age,
+                format!("{name} failed {failure} and is back. {why}"),
+            );
+        }
+    }
+}

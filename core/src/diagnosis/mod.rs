@@ -1,0 +1,110 @@
+//! Turns the table of links into findings. It is a pure function of a [`Survey`].
+//!
+//! Faults of whole hosts come first, because they spoil all links of a host. The remaining bad
+//! links are then explained by as few members as possible.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+mod hosts;
+
+mod strangers;
+
+mod loss;
+
+mod links;
+
+mod case;
+
+mod words;
+
+pub(crate) mod survey;
+
+use crate::api::why::{Diagnosis, Finding};
+use crate::base::types::Name;
+use case::Case;
+use survey::Survey;
+
+/// Returns all findings, or those about `focus`, which is a name or an IP address.
+pub(crate) fn diagnose(survey: &Survey, focus: Option<&Name>) -> Diagnosis {
+    let by_name = survey
+        .all()
+        .find(|&subject| Some(survey.name(subject)) == focus);
+    let has_ip = |subject: &usize| {
+        Some(&Name::new(survey.subjects[*subject].addr.ip().to_string())) == focus
+    };
+    let named = by_name.or_else(|| survey.all().find(has_ip));
+    let mut case = Case::new(survey);
+    hosts::left(&mut case, named);
+    strangers::asker_differs(&mut case);
+    hosts::asker_is_cut_off(&mut case);
+    hosts::unreached(&mut case);
+    hosts::misannounced(&mut case);
+    hosts::frozen(&mut case);
+    hosts::restarted(&mut case);
+    loss::of_hosts(&mut case);
+    links::explain(&mut case);
+    strangers::outside(&mut case);
+    hosts::unexplained(&mut case);
+
+    let mut findings = case.into_findings();
+    if let Some(focus) = focus {
+        let is_meant =
+            |name: &Name| name == focus || Some(name) == named.map(|named| survey.name(named));
+        findings
+            .retain(|Finding { member, with, .. }| is_meant(member) || with.iter().any(is_meant));
+    }
+    let mut tested: Vec<usize> = survey
+        .all()
+        .filter(|&subject| survey.subjects[subject].is_tested())
+        .collect();
+    tested.sort_unstable_by(|&one, &other| survey.name(one).cmp(survey.name(other)));
+    let row = |&from: &usize| {
+        let cells = tested.iter().map(|&to| words::cell(survey, from, to));
+        (survey.name(from).clone(), cells.collect())
+    };
+    Diagnosis {
+        asked: tested.iter().map(|_| 1).sum(),
+        answered: tested
+            .iter()
+            .map(|&subject| u32::from(survey.subjects[subject].own.is_some()))
+            .sum(),
+        findings,
+        notes: notes(survey, &tested),
+        evidence: named
+            .map(|named| words::evidence(survey, named))
+            .unwrap_or_default(),
+        matrix: tested.iter().map(row).collect(),
+    }
+}
+
+/// Returns what the survey cannot show.
+fn notes(survey: &Survey, tested: &[usize]) -> Vec<String> {
+    let is_quiet =
+        |subject: &usize| survey.subjects[*subject].own.is_none() && survey.is_reached(*subject);
+    let (ours, foreign): (Vec<usize>, Vec<usize>) = tested
+        .iter()
+        .copied()
+        .filter(is_quiet)
+        .partition(|&subject| survey.subjects[subject].can_report);
+    let mut notes = Vec::new();
+    for (members, why) in [
+        (foreign, "HashiCorp's Serf, or -wire=memberlist"),
+        (ours, "an older Villein, or a bad link"),
+    ] {
+        if !members.is_empty() {
+            notes.push(format!(
+                "No report from {} ({why}). Not known: links between such members, their past pauses and restarts, and agents that they turn away.",
+                words::names(survey, &members)
+            ));
+        }
+    }
+    if survey.untested > 0 {
+        notes.push(format!(
+            "This is a sample: {} more members were not tested, {} of them failed. 'serf why NAME' includes that member.",
+            survey.untested, survey.untested_failed
+        ));
+    }
+    notes
+}

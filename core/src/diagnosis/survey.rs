@@ -1,0 +1,179 @@
+//! The input of a diagnosis: a table of links, and what is known about each member.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::ops::Range;
+use core::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::api::event::Status;
+use crate::api::why::Failure;
+use crate::base::types::{GossipAddr, Name};
+use crate::state::evidence::{Pauses, Stranger, Tcp};
+
+/// Time for which an event that is over is a finding: a pause, a restart, a leave, a report.
+pub(crate) const RECENT: Duration = Duration::from_secs(300);
+
+/// The index of the asker.
+pub(super) const ASKER: usize = 0;
+
+/// Number of lost pings in a row that show a broken link.
+const MUTE_MIN: u8 = 4;
+
+/// Everything that the asker has collected.
+#[derive(Clone, Debug)]
+pub(crate) struct Survey {
+    pub(crate) subjects: Vec<Subject>,
+    /// Number of members outside the sample, and how many of them have failed.
+    pub(crate) untested: usize,
+    pub(crate) untested_failed: usize,
+    /// The fingerprint of the asker's primary key.
+    pub(crate) key: Option<String>,
+    pub(crate) label: Name,
+    pub(crate) probe_timeout: Duration,
+}
+
+/// A member, or a join target of an asker that is alone.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Subject {
+    pub(crate) name: Name,
+    pub(crate) addr: GossipAddr,
+    /// `true` if it runs Villein.
+    pub(crate) can_report: bool,
+    /// The asker, or else a member that lists it.
+    pub(crate) listed_by: usize,
+    /// Its status there. A join target has none.
+    pub(crate) status: Status,
+    pub(crate) status_age: Duration,
+    /// `true` if it has left without announcing that.
+    pub(crate) is_forced: bool,
+    pub(crate) failure: Option<Failure>,
+    /// The rest is its own report.
+    pub(crate) own: Option<Own>,
+    pub(crate) strangers: Vec<Stranger>,
+    /// Its link to each subject.
+    pub(crate) links: Vec<Option<Link>>,
+}
+
+/// A member's report about its own process.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Own {
+    pub(crate) announced: GossipAddr,
+    pub(crate) uptime: Duration,
+    pub(crate) pauses: Option<Pauses>,
+    pub(crate) has_send_errors: bool,
+}
+
+/// A member's report about one other member, the target. Its numbers are not trusted.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Link {
+    /// Small pings: all, those without an answer, and those after the last answer.
+    pub(crate) sent: u8,
+    pub(crate) lost: u8,
+    pub(crate) lost_at_end: u8,
+    pub(crate) fastest_ms: u16,
+    pub(crate) slowest_ms: u16,
+    /// Bytes of the largest ping that was answered, if those of full size were not.
+    pub(crate) size_limit: Option<u16>,
+    /// `true` if packets of the target arrive while its answers do not.
+    pub(crate) is_heard: bool,
+    /// The target's own small pings: those that arrived, and the gaps between them.
+    pub(crate) received: u8,
+    pub(crate) missed: u8,
+    /// The source of the target's packets, if it is not the target's address.
+    pub(crate) elsewhere: Option<GossipAddr>,
+    /// The last ping over TCP, and how many in a row have failed.
+    pub(crate) tcp: Option<Tcp>,
+    pub(crate) tcp_failures: u8,
+    /// Time for which the target's name had been listed when the tests began, at least.
+    pub(crate) known_seconds: u64,
+    pub(crate) is_listed_failed: bool,
+}
+
+impl Subject {
+    pub(crate) const fn new(name: Name, addr: GossipAddr, can_report: bool) -> Self {
+        Self {
+            name,
+            addr,
+            can_report,
+            listed_by: ASKER,
+            status: Status::None,
+            status_age: Duration::ZERO,
+            is_forced: false,
+            failure: None,
+            own: None,
+            strangers: Vec::new(),
+            links: Vec::new(),
+        }
+    }
+
+    /// Returns `true` if it is a member that should run.
+    pub(super) const fn is_tested(&self) -> bool {
+        !matches!(self.status, Status::None | Status::Left)
+    }
+
+    /// Returns its last failure if that was recent.
+    pub(super) fn recent_failure(&self) -> Option<&Failure> {
+        self.failure
+            .as_ref()
+            .filter(|failure| failure.age <= RECENT)
+    }
+}
+
+impl Link {
+    /// Returns `true` if no ping was answered, or all until some moment and none after it.
+    pub(super) const fn is_mute(&self) -> bool {
+        self.lost >= MUTE_MIN && self.lost == self.lost_at_end
+    }
+
+    /// Returns `true` if the target answers by UDP.
+    pub(crate) const fn answers(&self) -> bool {
+        self.lost < self.sent && !self.is_mute()
+    }
+
+    /// Returns `true` if the target answers by UDP or TCP.
+    pub(super) fn reaches(&self) -> bool {
+        self.answers() || self.tcp == Some(Tcp::Answered)
+    }
+
+    /// Returns `true` if pings over TCP have failed repeatedly.
+    pub(super) const fn lacks_tcp(&self) -> bool {
+        self.tcp_failures > 1
+    }
+}
+
+impl Survey {
+    pub(super) const fn all(&self) -> Range<usize> {
+        0..self.subjects.len()
+    }
+
+    pub(super) fn name(&self, subject: usize) -> &Name {
+        &self.subjects[subject].name
+    }
+
+    /// Returns what `from` reports about `to`.
+    pub(super) fn link(&self, from: usize, to: usize) -> Option<&Link> {
+        self.subjects.get(from)?.links.get(to)?.as_ref()
+    }
+
+    /// Returns what the others report about a subject.
+    pub(super) fn about(&self, subject: usize) -> impl Iterator<Item = &Link> + Clone {
+        self.all().filter_map(move |from| self.link(from, subject))
+    }
+
+    /// Returns `true` if some member gets an answer at the subject's address.
+    pub(super) fn is_reached(&self, subject: usize) -> bool {
+        self.about(subject).any(Link::reaches)
+    }
+
+    /// Returns `true` if an answer after this many milliseconds is too late for a probe.
+    pub(super) fn is_late(&self, millis: u16) -> bool {
+        Duration::from_millis(millis.into()) > self.probe_timeout
+    }
+
+    /// Returns the hosts whose packets some member cannot read.
+    pub(super) fn strangers(&self) -> impl Iterator<Item = &Stranger> {
+        self.subjects.iter().flat_map(|subject| &subject.strangers)
+    }
+}

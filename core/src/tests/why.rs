@@ -1,0 +1,296 @@
+//! The causes of faults (docs/why.md). `sim experiment why` covers the kinds of faults.
+
+use super::*;
+use crate::{Cause, Diagnosis, Reason};
+
+/// Takes the diagnoses that the nodes have replied with.
+fn diagnoses(cluster: &mut Cluster) -> Vec<Diagnosis> {
+    let replies = std::mem::take(&mut cluster.replies).into_iter();
+    replies
+        .filter_map(|(.., reply)| {
+            if let Reply::Why(diagnosis) = reply {
+                Some(*diagnosis)
+            } else {
+                None
+            }
+        })
+        .collect()
+}
+
+fn why(cluster: &mut Cluster, at: usize, focus: Option<usize>) -> Diagnosis {
+    cluster.command(at, Command::Why(focus.map(name)));
+    cluster.run(13 * SECOND);
+    diagnoses(cluster).pop().expect("a reply")
+}
+
+fn causes(diagnosis: &Diagnosis) -> Vec<(Cause, Name)> {
+    diagnosis
+        .findings
+        .iter()
+        .map(|finding| (finding.cause, finding.member.clone()))
+        .collect()
+}
+
+#[test]
+fn the_tests_of_a_healthy_cluster_find_nothing_and_leave_no_trace() {
+    let mut cluster = Cluster::joined(7, |_| ());
+    cluster.run(10 * SECOND);
+    let state = |cluster: &Cluster| {
+        (
+            cluster.node(3).members(),
+            cluster.node(3).stats(),
+            cluster.log.len(),
+        )
+    };
+    let before = state(&cluster);
+    cluster.lines.clear();
+    let diagnosis = why(&mut cluster, 0, None);
+    assert_eq!(
+        (diagnosis.asked, diagnosis.answered, causes(&diagnosis)),
+        (7, 7, vec![])
+    );
+    assert_eq!(
+        diagnosis.matrix[1].1,
+        ["ok", "-", "ok", "ok", "ok", "ok", "ok"]
+    );
+    let busy = cluster.node(3).checkpoint().len();
+    cluster.run(40 * SECOND);
+    assert!(
+        cluster.node(3).checkpoint().len() + 300 < busy,
+        "the results are freed"
+    );
+    assert_eq!(state(&cluster), before);
+    assert!(
+        cluster
+            .lines
+            .iter()
+            .all(|(_, log)| log.level() < Level::Info),
+        "{:?}",
+        cluster.lines
+    );
+}
+
+#[test]
+fn all_hosts_get_the_same_answer_when_their_commands_overlap() {
+    let mut cluster = Cluster::joined(12, |_| ());
+    cluster.deaf.insert(4);
+    for number in (0..12).chain(0..12) {
+        cluster.command(number, Command::Why(None));
+        cluster.run(700 * MILLISECOND);
+    }
+    cluster.run(13 * SECOND);
+    let answers: Vec<_> = diagnoses(&mut cluster)
+        .iter()
+        .map(|diagnosis| (diagnosis.answered, causes(diagnosis)))
+        .collect();
+    assert_eq!(answers, vec![(12, vec![(Cause::UdpBlocked, name(4))]); 24]);
+}
+
+#[test]
+fn two_sites_without_a_link_are_one_finding_until_it_is_mended() {
+    let mut cluster = Cluster::joined(7, |_| ());
+    cluster.cut(&[1, 2], &[3, 4, 5]);
+    let findings = why(&mut cluster, 1, None).findings;
+    assert_eq!(findings.len(), 1, "{findings:?}");
+    assert!(
+        findings[0]
+            .text
+            .starts_with("Nothing passes between n1, n2 and n3, n4, n5,"),
+        "{findings:?}"
+    );
+    assert_eq!(
+        causes(&why(&mut cluster, 0, Some(4))),
+        [(Cause::PartialLink, name(1))]
+    );
+    assert_eq!(causes(&why(&mut cluster, 0, Some(6))), []);
+    cluster.heal();
+    assert_eq!(causes(&why(&mut cluster, 1, None)), []);
+}
+
+#[test]
+fn a_leave_is_a_finding_for_five_minutes_and_later_only_by_name() {
+    let mut cluster = Cluster::joined(3, |_| ());
+    cluster.command(2, Command::Leave);
+    cluster.run(10 * SECOND);
+    cluster.crash(2);
+    assert_eq!(
+        causes(&why(&mut cluster, 0, None)),
+        [(Cause::Left, name(2))]
+    );
+    cluster.run(300 * SECOND);
+    assert_eq!(causes(&why(&mut cluster, 0, None)), []);
+    assert_eq!(
+        causes(&why(&mut cluster, 0, Some(2))),
+        [(Cause::Left, name(2))]
+    );
+}
+
+#[test]
+fn a_member_that_joined_after_a_failure_learns_of_it_from_the_others() {
+    let mut cluster = Cluster::joined(4, |_| ());
+    cluster.crash(2);
+    cluster.run(60 * SECOND);
+    cluster.add(0);
+    cluster.run(5 * SECOND);
+    assert_eq!(cluster.status(4, 2), None);
+    assert_eq!(
+        causes(&why(&mut cluster, 4, None)),
+        [(Cause::ProcessDead, name(2))]
+    );
+}
+
+#[test]
+fn every_member_has_the_reason_of_a_report_and_counts_the_failures() {
+    let mut cluster = Cluster::joined(12, |_| ());
+    let assert_reported = |cluster: &mut Cluster, reason, count| {
+        cluster.run(30 * SECOND);
+        for number in 0..11 {
+            let failure = cluster
+                .node(number)
+                .failure(&name(11))
+                .expect("it has failed");
+            assert_eq!(
+                (failure.reason, failure.in_last_hour),
+                (reason, count),
+                "at n{number}"
+            );
+            assert!(
+                cluster.node(0).member(&failure.reporter).is_some(),
+                "{failure:?}"
+            );
+        }
+        cluster.heal();
+        cluster.start(11, count.into());
+        cluster.join(11, 0);
+        cluster.run(30 * SECOND);
+    };
+    cluster.crash(11);
+    assert_reported(&mut cluster, Reason::Refused, 1);
+    cluster.command(11, Command::Stop);
+    cluster.crash(11);
+    assert_reported(&mut cluster, Reason::Stopped, 2);
+    cluster.cut(&[11], &Vec::from_iter(0..11));
+    assert_reported(&mut cluster, Reason::Silent, 3);
+}
+
+#[test]
+fn a_member_whose_name_ends_like_the_mark_of_a_refusal_can_leave() {
+    let (mut lone, node) = (Lone::with_peers(2, |_| ()), Name::from("n1 (refused)"));
+    lone.hear(
+        3,
+        &[Message::Alive(Alive {
+            node: node.clone(),
+            ..alive(3, 1)
+        })],
+    );
+    lone.hear(
+        3,
+        &[Message::Dead(Accused {
+            node: node.clone(),
+            from: node.clone(),
+            ..accused(3, 1, 3)
+        })],
+    );
+    assert_eq!(
+        (lone.node.status(&node), lone.node.failure(&node)),
+        (Status::Left, None)
+    );
+}
+
+#[test]
+fn a_late_input_is_a_pause_for_as_long_as_it_is_recent() {
+    let mut lone = Lone::with_peers(2, |_| ());
+    lone.live(5 * SECOND, |_| true);
+    assert_eq!(lone.node.longest_pause(60 * SECOND), None);
+    lone.now = lone.node.next_deadline().expect("it probes").at + 3 * SECOND;
+    lone.give(Stimulus::Tick);
+    lone.live(5 * SECOND, |_| true);
+    assert_eq!(
+        [60, 4].map(|seconds| lone.node.longest_pause(seconds * SECOND)),
+        [Some(3 * SECOND), None]
+    );
+}
+
+#[test]
+fn a_large_cluster_is_sampled_with_the_member_that_is_named() {
+    let mut lone = Lone::new(|_| ());
+    lone.is_told(1, view_of(1..1_000));
+    lone.wait(MILLISECOND);
+    lone.command(Command::Why(Some(name(777))));
+    lone.wait(13 * SECOND);
+    let Some(Reply::Why(diagnosis)) = lone.replies().pop() else {
+        panic!("no reply")
+    };
+    assert!((100..=limits::PANEL_MAX).contains(&diagnosis.matrix.len()));
+    assert!(
+        diagnosis
+            .matrix
+            .iter()
+            .any(|(member, _)| *member == name(777))
+    );
+    assert!(
+        diagnosis.notes[0].starts_with("This is a sample: 89"),
+        "{:?}",
+        diagnosis.notes
+    );
+}
+
+#[test]
+fn members_that_were_invented_at_one_address_get_few_and_small_tests() {
+    let mut lone = Lone::new(|_| ());
+    lone.hear_all((1..100).map(|number| {
+        Message::Alive(Alive {
+            addr: addr(500).into(),
+            ..alive(number, 1)
+        })
+    }));
+    lone.command(Command::Why(None));
+    lone.wait(10 * SECOND);
+    let notes = lone
+        .sent()
+        .into_iter()
+        .filter_map(|(_, message)| match message {
+            Message::Serf(SerfMessage::Query(note)) => Some(note.payload.len()),
+            _ => None,
+        });
+    let sizes: Vec<usize> = notes.collect();
+    assert!(
+        (1..=11 * limits::AIMED_PINGS_PER_SECOND_MAX as usize).contains(&sizes.len()),
+        "{}",
+        sizes.len()
+    );
+    assert!(sizes.iter().all(|&bytes| bytes < 50), "{sizes:?}");
+}
+
+#[test]
+fn damaged_notes_do_not_keep_a_command_from_its_reply() {
+    let mut rng = Rng::new(Seed::simulated(1));
+    let mut draw = |count| rng.index(Purpose::QueryId, count);
+    for _ in 0..100 {
+        let mut nodes = [0, 1, 2].map(|number| {
+            let mut lone = Lone::new(|config| {
+                (config.name, config.advertise) = (name(number), addr(number).into())
+            });
+            lone.hear_all(
+                (0..4)
+                    .filter(|&other| other != number)
+                    .map(|other| Message::Alive(alive(other, 1))),
+            );
+            lone
+        });
+        nodes[0].command(Command::Why(None));
+        for from in (0..3).cycle().take(3 * 130) {
+            nodes[from].wait(100 * MILLISECOND);
+            for (to, mut message) in nodes[from].sent() {
+                if let Message::Serf(SerfMessage::Query(note)) = &mut message {
+                    let place = draw(note.payload.len());
+                    note.payload[place] = [0, 1, 2, 0x7f, 0xff][draw(5)];
+                }
+                if let Some(to) = (0..3).find(|&number| addr(number) == to) {
+                    nodes[to].hear(from, &[message]);
+                }
+            }
+        }
+        assert!(matches!(nodes[0].replies()[..], [Reply::Why(_)]));
+    }
+}

@@ -1,0 +1,324 @@
+//! Random incidents with known causes, as the text of a scenario that ends with `why`.
+
+use std::fmt::Write as _;
+
+use villein_core::Cause;
+
+use crate::draw::{Draw, Purpose};
+use crate::scenario::script::Script;
+use crate::scenario::{HostId, addr};
+
+/// Sizes of clusters. Large ones are rare, because they take most of the time.
+const SIZES: [u32; 20] = [
+    3, 3, 4, 4, 5, 5, 5, 6, 7, 7, 7, 8, 9, 10, 12, 15, 20, 30, 50, 100,
+];
+/// Smallest cluster with two faults. Each takes up to two members, and one more stays healthy.
+const PAIRS_FROM: u32 = 5;
+/// Earliest time of a fault, and the end of the scenario, in milliseconds.
+const BEGIN: u64 = 10_000;
+const UNTIL: u64 = 150_000;
+
+/// Draws a fault that begins at a time. Returns the names under which a finding may blame it.
+type DrawFault = fn(&mut Incident, u64) -> Vec<String>;
+
+/// The kinds of faults.
+pub(super) const KINDS: [(Cause, DrawFault); 18] = [
+    (Cause::ProcessDead, |incident, at| {
+        let verb = incident.draw.one_of(&["crash", "stop"]);
+        incident.end(at, verb)
+    }),
+    (Cause::HostDown, Incident::host_down),
+    (Cause::UdpBlocked, |incident, at| {
+        incident.spoil(at, "block = \"udp\"")
+    }),
+    (Cause::OneWayLink, Incident::one_way),
+    (Cause::PartialLink, Incident::partial),
+    (Cause::Frozen, Incident::frozen),
+    (Cause::Loss, |incident, at| {
+        let percent = 30 + incident.draw.below(31);
+        incident.spoil(at, &format!("loss = \"{percent}%\""))
+    }),
+    (Cause::Mtu, |incident, at| {
+        let bytes = 350 + incident.draw.below(1_000);
+        incident.spoil(at, &format!("mtu = {bytes}"))
+    }),
+    (Cause::WrongKey, |incident, at| {
+        incident.newcomer(at, "key = \"other\"")
+    }),
+    (Cause::WrongLabel, |incident, at| {
+        incident.newcomer(at, "label = \"other\"")
+    }),
+    (Cause::SameAddress, |incident, at| {
+        let twin = incident.victim();
+        incident.newcomer(at, &format!("advertise = {twin:?}"))
+    }),
+    (Cause::Left, |incident, at| incident.end(at, "leave")),
+    (Cause::ForceLeft, Incident::force_left),
+    (Cause::Renamed, Incident::renamed),
+    (Cause::Restarted, Incident::restarted),
+    (Cause::WrongAddress, |incident, at| {
+        let nobody = incident.spare("");
+        incident.newcomer(at, &format!("advertise = {nobody:?}"))
+    }),
+    (Cause::TcpBlocked, |incident, at| {
+        incident.spoil(at, "block = \"tcp\"")
+    }),
+    (Cause::SlowLink, |incident, at| {
+        let millis = 550 + incident.draw.below(200);
+        incident.spoil(at, &format!("delay = \"{millis}ms\""))
+    }),
+];
+
+/// A fault, and the names under which a finding may blame it.
+pub(super) type Truth = (Cause, Vec<String>);
+
+/// An incident while it is being drawn.
+pub(super) struct Incident {
+    draw: Draw,
+    members: Vec<String>,
+    /// The members without a fault. The first one never gets one.
+    healthy: Vec<String>,
+    /// The hosts on which the operator can ask.
+    running: Vec<String>,
+    hosts: u32,
+    /// The `[[node]]` tables of the spare hosts.
+    spares: String,
+    script: Script,
+    /// The time of the last step that belongs to the beginning of a fault.
+    begun: u64,
+}
+
+/// Returns the row of an incident: its place in [`KINDS`], or the next one for a healthy cluster.
+pub(super) fn row(seed: u64) -> usize {
+    usize::try_from(seed % (KINDS.len() as u64 + 1)).unwrap_or_default()
+}
+
+/// Returns the scenario of a seed, and its faults.
+pub(super) fn draw(seed: u64) -> (String, Vec<Truth>) {
+    let mut draw = Draw::new(seed, Purpose::RandomScenario);
+    let size = draw.one_of(&SIZES);
+    let mut members: Vec<String> = (1..=size).map(|number| format!("n{number}")).collect();
+    let first = draw.index(members.len());
+    members.swap(0, first);
+    let mut kinds = Vec::from_iter(KINDS.get(row(seed)).copied());
+    if !kinds.is_empty() && size >= PAIRS_FROM && draw.chance(30) {
+        kinds.push(draw.one_of(&KINDS));
+    }
+    let (encrypt, delay) = (
+        draw.chance(50),
+        draw.one_of(&["0.2ms", "1ms..5ms", "5ms..50ms"]),
+    );
+    let loss = draw.one_of(&["0%", "0%", "0.1%", "0.5%"]);
+    let mut incident = Incident {
+        draw,
+        healthy: members.clone(),
+        running: members.clone(),
+        members,
+        hosts: size,
+        spares: String::new(),
+        script: Script::default(),
+        begun: BEGIN,
+    };
+    let mut truths = Vec::new();
+    for (cause, fault) in kinds {
+        let at = BEGIN + incident.draw.below(5_000);
+        incident.begun = incident.begun.max(at);
+        truths.push((cause, fault(&mut incident, at)));
+    }
+    let Incident {
+        mut draw,
+        running,
+        hosts,
+        spares,
+        mut script,
+        begun,
+        ..
+    } = incident;
+    script.on(
+        begun + 3_000 + draw.below(27_000),
+        "why",
+        [draw.one_of(&running)],
+    );
+    let title = Vec::from_iter(
+        truths
+            .iter()
+            .map(|(cause, names)| format!("{} {}", cause.name(), names[0])),
+    )
+    .join(", ");
+    let text = format!(
+        "[run]\ntitle = {title:?}\nseed = {seed}\nuntil = \"{UNTIL}ms\"\n\n\
+         [cluster]\ncount = {hosts}\nstart = \"joined\"\nwire = \"auto\"\nencrypt = {encrypt}\n\n\
+         [link]\ndelay = {delay:?}\nloss = {loss:?}\n{spares}{script}"
+    );
+    (text, truths)
+}
+
+impl Incident {
+    fn victim(&mut self) -> String {
+        self.healthy
+            .remove(1 + self.draw.index(self.healthy.len() - 1))
+    }
+
+    /// Draws a victim on which the operator cannot ask.
+    fn casualty(&mut self) -> String {
+        let victim = self.victim();
+        self.running.retain(|name| *name != victim);
+        victim
+    }
+
+    /// Adds a host without a process, with these keys.
+    fn spare(&mut self, keys: &str) -> String {
+        self.hosts += 1;
+        let name = format!("n{}", self.hosts);
+        let _ = write!(
+            self.spares,
+            "\n[[node]]\nname = {name:?}\ndown = true\n{keys}\n"
+        );
+        name
+    }
+
+    /// Returns a time up to `most` milliseconds after `at`. The operator asks after it.
+    fn later(&mut self, at: u64, most: u64) -> u64 {
+        let later = at + 1 + self.draw.below(most);
+        self.begun = self.begun.max(later);
+        later
+    }
+
+    fn end(&mut self, at: u64, verb: &str) -> Vec<String> {
+        let victim = vec![self.casualty()];
+        self.script.on(at, verb, &victim);
+        victim
+    }
+
+    fn host_down(&mut self, at: u64) -> Vec<String> {
+        let has_power = self.draw.chance(50);
+        let victim = vec![if has_power {
+            self.victim()
+        } else {
+            self.casualty()
+        }];
+        if has_power {
+            self.script.on(at, "unplug", &victim);
+        } else {
+            self.script.with(at, "crash", &victim, "power = true");
+        }
+        victim
+    }
+
+    /// Gives a property to one link or to all links of a host, in one direction or in both.
+    fn spoil(&mut self, at: u64, property: &str) -> Vec<String> {
+        let mut victims = vec![self.victim()];
+        let other = if self.draw.chance(25) {
+            self.victim()
+        } else {
+            "*".to_owned()
+        };
+        let (one, both) = (&victims[0], self.draw.chance(50));
+        let (from, to) = if self.draw.chance(50) {
+            (one, &other)
+        } else {
+            (&other, one)
+        };
+        self.script.table(
+            at,
+            "link",
+            &format!("from = {from:?}, to = {to:?}, both = {both}, {property}"),
+        );
+        victims.push(other);
+        victims
+    }
+
+    fn one_way(&mut self, at: u64) -> Vec<String> {
+        let (from, to) = (self.victim(), self.victim());
+        self.script.table(
+            at,
+            "cut_one_way",
+            &format!("from = [{from:?}], to = [{to:?}]"),
+        );
+        vec![from]
+    }
+
+    /// Cuts a member off from one other, from half of the others, or from all but one.
+    fn partial(&mut self, at: u64) -> Vec<String> {
+        let victims = [self.victim(), self.victim()];
+        let percent = self.draw.one_of(&[0, 50, 100]);
+        let mut far = self.members[1..].to_vec();
+        far.retain(|name| {
+            *name == victims[1] || (*name != victims[0] && self.draw.chance(percent))
+        });
+        self.script.on(at, "cut", [&victims[..1], &far]);
+        victims[..if far.len() == 1 { 2 } else { 1 }].to_vec()
+    }
+
+    /// Freezes a process for good, for long at times, or briefly for most of the time.
+    fn frozen(&mut self, at: u64) -> Vec<String> {
+        let long = (
+            4_000 + self.draw.below(8_000),
+            8_000 + self.draw.below(12_000),
+        );
+        let brief = (1_000 + self.draw.below(1_000), 300 + self.draw.below(700));
+        let Some((stands, runs)) = self.draw.one_of(&[None, Some(long), Some(brief)]) else {
+            return self.end(at, "pause");
+        };
+        let victim = vec![self.victim()];
+        for begin in (0..)
+            .map(|count| at + count * (stands + runs))
+            .take_while(|begin| begin + stands < UNTIL)
+        {
+            self.script.on(begin, "pause", &victim);
+            self.script.on(begin + stands, "resume", &victim);
+        }
+        victim
+    }
+
+    /// Starts an agent with a wrong setting, which tries to join.
+    fn newcomer(&mut self, at: u64, setting: &str) -> Vec<String> {
+        let (target, interval) = (self.healthy[0].clone(), self.draw.one_of(&["5s", "30s"]));
+        let name = self.spare(&format!(
+            "{setting}\nretry_join = {{ targets = [{target:?}], interval = {interval:?} }}"
+        ));
+        self.script.on(at, "restart", [&name]);
+        self.running.push(name.clone());
+        vec![name, addr(HostId(self.hosts - 1)).ip().to_string()]
+    }
+
+    fn force_left(&mut self, at: u64) -> Vec<String> {
+        let (victim, at) = (self.end(at, "crash"), self.later(at, 20_000));
+        self.script.with(
+            at,
+            "force_leave",
+            &self.healthy[..1],
+            &format!("target = {:?}", victim[0]),
+        );
+        victim
+    }
+
+    fn renamed(&mut self, at: u64) -> Vec<String> {
+        let (victim, back, name) = (
+            self.end(at, "crash"),
+            self.later(at, 10_000),
+            self.spare(""),
+        );
+        let targets = &self.healthy[..self.draw.index(2)];
+        self.script.with(
+            back,
+            "restart",
+            &victim,
+            &format!("as = {name:?}, disk = \"lost\", join = {targets:?}"),
+        );
+        victim
+    }
+
+    fn restarted(&mut self, at: u64) -> Vec<String> {
+        let (victim, back) = (vec![self.victim()], self.later(at, 15_000));
+        self.script
+            .on(at, self.draw.one_of(&["crash", "stop"]), &victim);
+        self.script.with(
+            back,
+            "restart",
+            &victim,
+            &format!("join = {:?}", &self.healthy[..1]),
+        );
+        victim
+    }
+}

@@ -1,0 +1,200 @@
+//! How often `serf why` is right. A random member is asked in a random incident, and its reply is
+//! compared with the faults that were injected.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::ops::Range;
+use std::sync::atomic::AtomicBool;
+
+use villein_core::{Cause, Finding};
+
+use crate::scenario::Scenario;
+use crate::workers::results;
+use crate::world::World;
+
+mod incident;
+
+use incident::{KINDS, Truth};
+
+/// The goals in percent: right answers, wrong answers, and right answers for each kind.
+const RIGHT_MIN: usize = 95;
+const WRONG_MAX: usize = 1;
+const KIND_RIGHT_MIN: usize = 90;
+/// Number of seeds that are listed for each verdict but the right one.
+const SEEDS_SHOWN: usize = 40;
+
+/// The judgement of one reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    /// It names the cause and the host of each fault, and nothing else.
+    Right,
+    /// It misses a fault, or has a finding without a cause.
+    NotKnown,
+    /// It names this cause for a host that has no such fault.
+    Wrong(Cause),
+}
+
+/// Returns the scenario of a seed.
+pub fn scenario(seed: u64) -> String {
+    incident::draw(seed).0
+}
+
+/// Plays the incidents. Returns each seed with its verdict, in order.
+pub fn play(
+    seeds: Range<u64>,
+    threads: usize,
+    stop: &AtomicBool,
+    each: &(dyn Fn(u64) + Sync),
+) -> Vec<(u64, Verdict)> {
+    let mut verdicts = results(seeds.collect(), threads, stop, each, |seed| {
+        (seed, play_one(seed))
+    });
+    verdicts.sort_unstable_by_key(|&(seed, _)| seed);
+    verdicts
+}
+
+fn play_one(seed: u64) -> Verdict {
+    let (text, truths) = incident::draw(seed);
+    let scenario =
+        Scenario::parse("incident", &text).unwrap_or_else(|error| panic!("{error}\n{text}"));
+    let mut world = World::settled(&scenario, seed, 0);
+    while world.now() < world.zero() + scenario.until {
+        world.run_until(world.now() + 1_000_000_000);
+        if let Some(diagnosis) = &world.observer.meter().diagnosis {
+            return judge(&diagnosis.findings, &truths);
+        }
+    }
+    Verdict::NotKnown
+}
+
+fn judge(findings: &[Finding], truths: &[Truth]) -> Verdict {
+    let names = |finding: &Finding, (cause, names): &Truth| {
+        finding.cause == *cause && names.contains(&finding.member.to_string())
+    };
+    let others = findings
+        .iter()
+        .filter(|finding| !truths.iter().any(|truth| names(finding, truth)));
+    let others: Vec<Cause> = others.map(|finding| finding.cause).collect();
+    let is_complete = truths
+        .iter()
+        .all(|truth| findings.iter().any(|finding| names(finding, truth)));
+    match others.iter().find(|&&cause| cause != Cause::Unknown) {
+        Some(&cause) => Verdict::Wrong(cause),
+        None if is_complete && others.is_empty() => Verdict::Right,
+        None => Verdict::NotKnown,
+    }
+}
+
+/// Returns the table of the verdicts in Markdown, and `true` if they meet the goals.
+pub fn table(verdicts: &[(u64, Verdict)]) -> (String, bool) {
+    let mut text = "| fault | incidents | right | not known | wrong | wrong answers |\n|---|---|---|---|---|---|\n".to_owned();
+    let mut is_met = !verdicts.is_empty();
+    for (row, name) in KINDS
+        .iter()
+        .map(|(cause, _)| cause.name())
+        .chain(["none"])
+        .enumerate()
+    {
+        let tally = Tally::of(
+            verdicts
+                .iter()
+                .filter(|(seed, _)| incident::row(*seed) == row),
+        );
+        let answers = Vec::from_iter(
+            tally
+                .wrong
+                .iter()
+                .map(|(cause, count)| format!("{} {count}", cause.name())),
+        );
+        let _ = writeln!(
+            text,
+            "| {name} | {} | {} |",
+            tally.cells(),
+            answers.join(", ")
+        );
+        // One miss says nothing about a kind with few incidents.
+        is_met &= 100 * tally.right >= KIND_RIGHT_MIN * tally.all || tally.all < 100;
+    }
+    let all = Tally::of(verdicts.iter());
+    let _ = writeln!(text, "| all | {} | |", all.cells());
+    is_met &= 100 * all.right >= RIGHT_MIN * all.all && 100 * all.wrong() <= WRONG_MAX * all.all;
+    for (title, is_wrong) in [("Wrong", true), ("Not known", false)] {
+        let is_meant =
+            |verdict| verdict != Verdict::Right && (verdict != Verdict::NotKnown) == is_wrong;
+        let seeds = verdicts
+            .iter()
+            .filter(|(_, verdict)| is_meant(*verdict))
+            .take(SEEDS_SHOWN);
+        let seeds = Vec::from_iter(seeds.map(|(seed, _)| seed.to_string()));
+        if !seeds.is_empty() {
+            let _ = write!(text, "\n{title}, first seeds: {}\n", seeds.join(" "));
+        }
+    }
+    (text, is_met)
+}
+
+#[derive(Default)]
+struct Tally {
+    all: usize,
+    right: usize,
+    wrong: BTreeMap<Cause, usize>,
+}
+
+impl Tally {
+    fn of<'a>(verdicts: impl Iterator<Item = &'a (u64, Verdict)>) -> Self {
+        let mut tally = Self::default();
+        for (_, verdict) in verdicts {
+            tally.all += 1;
+            match verdict {
+                Verdict::Right => tally.right += 1,
+                Verdict::NotKnown => {}
+                Verdict::Wrong(cause) => *tally.wrong.entry(*cause).or_default() += 1,
+            }
+        }
+        tally
+    }
+
+    fn wrong(&self) -> usize {
+        self.wrong.values().sum()
+    }
+
+    fn cells(&self) -> String {
+        let percent = |count: usize| {
+            let permille = (1_000 * count + self.all / 2) / self.all.max(1);
+            format!("{}.{} %", permille / 10, permille % 10)
+        };
+        let counts = [
+            self.right,
+            self.all - self.right - self.wrong(),
+            self.wrong(),
+        ];
+        format!("{} | {}", self.all, counts.map(percent).join(" | "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_cause_has_its_incidents() {
+        let mut causes = Vec::from_iter(
+            KINDS
+                .iter()
+                .map(|&(cause, _)| cause)
+                .chain([Cause::Unknown]),
+        );
+        causes.sort_unstable();
+        assert_eq!(causes, Cause::ALL);
+    }
+
+    #[test]
+    fn the_goals_allow_one_wrong_and_five_missing_answers_in_a_hundred() {
+        let is_met = |count: u64, other| {
+            let verdict = |seed| (seed, if seed < count { other } else { Verdict::Right });
+            table(&Vec::from_iter((0..100).map(verdict))).1
+        };
+        assert!(is_met(5, Verdict::NotKnown) && !is_met(6, Verdict::NotKnown));
+        assert!(is_met(1, Verdict::Wrong(Cause::Mtu)) && !is_met(2, Verdict::Wrong(Cause::Mtu)));
+    }
+}
