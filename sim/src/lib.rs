@@ -41,6 +41,7 @@ mod workers;
 
 pub use check::expectations::Unmet;
 pub use record::trace::Digest;
+pub use record::words::printable;
 pub use units::{Chance, Delay, Seconds};
 
 /// Reads a time such as `90s` or `1h30m`, in nanoseconds.

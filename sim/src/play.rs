@@ -7,7 +7,8 @@ use crate::check::Broken;
 use crate::check::expectations::Unmet;
 use crate::draw::Purpose;
 use crate::faults::Faults;
-use crate::record::history::History;
+use crate::record::history::{History, NODES_MAX};
+use crate::record::tapes::Tapes;
 use crate::record::timeline::{EntrySink, Timeline};
 use crate::record::trace::Digest;
 use crate::scenario::{HostId, Scenario};
@@ -110,7 +111,7 @@ impl Verdict {
 /// Calls `progress` after each simulated second with the number of the play (0 or 1) and the time
 /// in nanoseconds.
 pub fn play_twice(scenario: &Scenario, seed: u64, progress: &dyn Fn(u8, u64)) -> Outcome {
-    run(scenario, [seed; 2], 2, Records::default(), progress)
+    run(scenario, [seed; 2], 2, Some(Records::default()), progress)
 }
 
 /// Destinations for records of the first play. They survive a panic of the core.
@@ -120,6 +121,8 @@ pub struct Records<'a> {
     pub history: Option<&'a mut History>,
     /// Receives every timeline entry, including those that the outcome's timeline does not keep.
     pub entries: Option<EntrySink<'a>>,
+    /// Receives a recording of each process.
+    pub tapes: Option<&'a mut Tapes>,
 }
 
 /// Plays `scenario` as often as its `plays` setting demands, and records the first play.
@@ -129,33 +132,40 @@ pub fn play_recorded(
     records: Records<'_>,
     progress: &dyn Fn(u8, u64),
 ) -> Outcome {
-    run(scenario, [seed; 2], scenario.plays, records, progress)
+    run(scenario, [seed; 2], scenario.plays, Some(records), progress)
 }
 
 /// Plays `scenario` once with `seed`. This takes half the time, but does not show that the scenario
 /// is deterministic.
 pub fn play_once(scenario: &Scenario, seed: u64) -> Outcome {
-    run(scenario, [seed; 2], 1, Records::default(), &|_, _| {})
+    run(scenario, [seed; 2], 1, Some(Records::default()), &|_, _| {})
 }
 
 /// Plays `scenario` once or twice. Returns `None` if the core panicked. Unwinding is safe, because
 /// nothing of a failed play is used again.
 pub fn play_caught(scenario: &Scenario, seed: u64, twice: bool) -> Option<Outcome> {
     let plays = if twice { 2 } else { 1 };
-    let play = || run(scenario, [seed; 2], plays, Records::default(), &|_, _| {});
+    let play = || run(scenario, [seed; 2], plays, None, &|_, _| {});
     catch_unwind(AssertUnwindSafe(play)).ok()
 }
 
-/// Plays `scenario` once with the first seed, or with both seeds, and compares the results.
+/// Plays `scenario` once with the first seed, or with both seeds, and compares the results. Without
+/// `records`, reports are not explained, which saves time in a search.
 fn run(
     scenario: &Scenario,
     seeds: [u64; 2],
     plays: u8,
-    records: Records<'_>,
+    records: Option<Records<'_>>,
     progress: &dyn Fn(u8, u64),
 ) -> Outcome {
     let restores = [Purpose::RestoreFirst, Purpose::RestoreSecond];
-    let world = World::new(scenario, seeds[0], restores[0], None, records.history);
+    let explains = records.is_some() && scenario.nodes.len() <= NODES_MAX;
+    let records = records.unwrap_or_default();
+    let mut world = World::new(scenario, seeds[0], restores[0], None, records.history);
+    world.observer.record_to(records.tapes);
+    if explains {
+        world.network.keep_trail();
+    }
     let played = world.play(records.entries, &|now| progress(0, now));
     let again = |place: usize, window, tick: &dyn Fn(u64)| {
         let world = World::new(scenario, seeds[place], restores[place], window, None);
@@ -214,7 +224,7 @@ mod tests {
     fn two_plays_that_differ_are_told_apart_and_the_first_difference_is_shown() {
         let text = "[run]\nuntil = \"9s\"\n[cluster]\nnodes = [\"a\", \"b\"]\n";
         let scenario = Scenario::parse("test.toml", text).expect("a scenario");
-        let outcome = run(&scenario, [1, 2], 2, Records::default(), &|_, _| {});
+        let outcome = run(&scenario, [1, 2], 2, None, &|_, _| {});
         let Verdict::Differs {
             first: Some((one, other)),
             ..

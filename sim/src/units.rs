@@ -231,6 +231,32 @@ impl fmt::Display for Seconds {
     }
 }
 
+/// The way in which the times of a timeline are shown.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Clock {
+    /// As [`Seconds`] since the start.
+    Run,
+    /// As the time of day in UTC. The start is at these nanoseconds of Unix time.
+    Wall(u64),
+}
+
+impl Clock {
+    /// Returns the text for a time since the start.
+    pub(crate) fn show(self, at: u64) -> String {
+        let Self::Wall(start) = self else {
+            return Seconds(at).to_string();
+        };
+        let hundredths = start.saturating_add(at) / (10 * MILLISECOND);
+        let part = |unit: u64, count: u64| hundredths / unit % count;
+        let (hour, minute) = (part(360_000, 24), part(6_000, 60));
+        format!(
+            "{hour:02}:{minute:02}:{:02}.{:02}",
+            part(100, 60),
+            part(1, 100)
+        )
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -17,6 +17,8 @@ pub struct Unmet {
     pub line: usize,
     /// Time of the verdict or of the first violation, in nanoseconds.
     pub at: u64,
+    /// Time of the first mistake. It is before `at` if a count exceeded its maximum earlier.
+    pub since: u64,
     /// The expected result.
     pub expected: String,
     /// The observed result.
@@ -35,6 +37,8 @@ pub(crate) struct Watch<'a> {
     last: Vec<LamportTime>,
     /// The first forbidden event, with its time.
     pub(crate) spoiled: Option<(u64, String)>,
+    /// Time at which a count first exceeded its maximum.
+    pub(crate) exceeded: Option<u64>,
 }
 
 impl<'a> Watch<'a> {
@@ -45,6 +49,7 @@ impl<'a> Watch<'a> {
             possible: vec![false; hosts],
             last: vec![LamportTime(0); hosts],
             spoiled: None,
+            exceeded: None,
         }
     }
 
@@ -215,8 +220,13 @@ impl<'a> Judge<'a> {
 /// Counts something for all open expectations about it.
 fn count(watches: &mut [Watch<'_>], now: u64, host: HostId, is_meant: impl Fn(&Counted) -> bool) {
     for watch in open(watches, now) {
-        if let Expectation::Count { what, .. } = &watch.expect.what {
-            watch.counts[host.index()] += u64::from(is_meant(what));
+        if let Expectation::Count { what, max, .. } = &watch.expect.what
+            && is_meant(what)
+        {
+            watch.counts[host.index()] += 1;
+            if watch.counts[host.index()] > *max && watch.is_at(host) {
+                watch.exceeded.get_or_insert(now);
+            }
         }
     }
 }

@@ -1,26 +1,43 @@
 //! `sim replay`.
 
 use std::cell::Cell;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use serde_json::{Value, json};
 use villein_core::Node;
-use villein_sim::Seconds;
+use villein_sim::replay::incident::{Incident, Moment, Rehearsal};
 use villein_sim::replay::{Difference, End, Plan, Run, replay, segments};
+use villein_sim::{Seconds, printable, report};
 
 use super::progress::Progress;
 use crate::Format;
 
-/// Replay a recording of `serf agent -record` and compare the outputs.
+/// Replay recordings of `serf agent -record`, and show their faults and reports.
+///
+/// The recordings of several agents are one incident. Each replay also compares its outputs with the
+/// recorded ones.
 ///
 /// Exit codes: 0 all outputs are equal; 1 an output differs; 2 wrong usage, or a recording that is
 /// damaged or from another build; 101 the core panicked.
 #[derive(clap::Args)]
 pub(crate) struct Replay {
-    /// Directories or segment files of the recording.
+    /// Directories or segment files of the recordings.
     #[arg(required = true)]
     paths: Vec<PathBuf>,
+    /// Also write the incident as an HTML page.
+    #[arg(long, value_name = "OUT.html")]
+    report: Option<PathBuf>,
+    /// Also write the incident as a scenario for `sim run`.
+    #[arg(long, value_name = "OUT.toml")]
+    scenario: Option<PathBuf>,
+    /// Begin the incident at this time in UTC, for example 05:58 or "2026-11-23 05:58:03". The default
+    /// is 30 s before the first fault.
+    #[arg(long, value_name = "TIME", value_parser = Moment::read)]
+    from: Option<Moment>,
+    /// End the incident at this time in UTC. The default is 60 s after the last change.
+    #[arg(long, value_name = "TIME", value_parser = Moment::read)]
+    to: Option<Moment>,
     /// Stop at this time after the first input, for example 90s or 1h30m.
     #[arg(long, value_name = "TIME", value_parser = villein_sim::time)]
     until: Option<u64>,
@@ -59,14 +76,79 @@ impl Replay {
         for run in skipped {
             eprintln!("skipped   {run}");
         }
+        let incident = Incident::new(&runs, self.from, self.to)?;
+        let is_asked = self.paths.len() > 1 || self.from.or(self.to).is_some();
+        if let Some(incident) = incident
+            .as_ref()
+            .filter(|incident| is_asked || !incident.is_empty())
+        {
+            super::print(&match self.format {
+                Format::Text => incident.text(),
+                Format::Json => incident.json(),
+            });
+        }
         for run in &runs {
             super::print(&match self.format {
                 Format::Text => self.text(run),
                 Format::Json => self.json(run),
             });
         }
+        self.write_files(incident.as_ref())?;
         let worst = runs.iter().map(|run| exit_code(&run.end)).max();
         Ok(ExitCode::from(worst.unwrap_or_default()))
+    }
+
+    /// Writes the page and the scenario, if they are requested.
+    fn write_files(&self, incident: Option<&Incident<'_>>) -> Result<(), String> {
+        let incident =
+            || incident.ok_or("the recordings have no input, so there is no incident to write");
+        let write = |path: &Path, text: &str| {
+            std::fs::write(path, text)
+                .map_err(|error| format!("{}: cannot be written: {error}", path.display()))
+        };
+        if let Some(path) = &self.report {
+            let words = Vec::from_iter(
+                std::env::args_os()
+                    .skip(1)
+                    .map(|word| word.to_string_lossy().into_owned()),
+            );
+            write(
+                path,
+                &incident()?.page(report::command(words.iter().map(String::as_str)))?,
+            )?;
+            super::print(&match self.format {
+                Format::Text => format!("report    {}\n", path.display()),
+                Format::Json => format!(
+                    "{}\n",
+                    json!({ "kind": "report", "path": path.to_string_lossy() })
+                ),
+            });
+        }
+        if let Some(path) = &self.scenario {
+            let Rehearsal {
+                text,
+                tried,
+                repeated,
+            } = incident()?.rehearsal()?;
+            write(path, &text)?;
+            let (path, result) = (
+                path.to_string_lossy(),
+                match tried {
+                    0 => "too long to try here; --from and --to select a shorter time".to_owned(),
+                    _ => {
+                        format!("{repeated} of {tried} seeds repeat the reports of the real agents")
+                    }
+                },
+            );
+            super::print(&match self.format {
+                Format::Text => format!("scenario  {path}: {result}\n"),
+                Format::Json => format!(
+                    "{}\n",
+                    json!({ "kind": "scenario", "path": path, "tried": tried, "repeated": repeated })
+                ),
+            });
+        }
+        Ok(())
     }
 
     fn text(&self, run: &Run) -> String {
@@ -212,7 +294,7 @@ fn state(node: &Node) -> String {
         node.keys().len()
     );
     // Peers choose names and tags, which must not command the terminal.
-    let safe = |bytes: &[u8]| String::from_utf8_lossy(bytes).replace(char::is_control, "\u{fffd}");
+    let safe = |bytes: &[u8]| printable(&String::from_utf8_lossy(bytes));
     let (mut rows, mut widths) = (Vec::new(), [0; 5]);
     for member in node.members() {
         let tags = member.info.tags().into_iter();

@@ -47,7 +47,15 @@ impl Run {
         let played = catch_unwind(AssertUnwindSafe(|| {
             let entries = json.as_mut().map(JsonReport::sink);
             let history = history.as_mut();
-            play(&scenario, seed, Records { history, entries })
+            play(
+                &scenario,
+                seed,
+                Records {
+                    history,
+                    entries,
+                    tapes: None,
+                },
+            )
         }));
         let code = match &played {
             Ok(outcome) => {

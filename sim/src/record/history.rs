@@ -12,6 +12,7 @@ use villein_core::node::MemberView;
 use villein_core::types::{Name, QueryId};
 use villein_core::wire::SwimState;
 
+use crate::record::clue::Clue;
 use crate::record::timeline::{Entry, Timeline};
 use crate::scenario::{HostId, Scenario};
 use crate::units::MILLISECOND;
@@ -23,6 +24,8 @@ pub const NODES_MAX: usize = 1_000;
 const CHANGES_MAX: usize = 3_000_000;
 const ENTRIES_MAX: usize = 200_000;
 const HEALTH_MAX: usize = 500_000;
+/// Maximum number of clues. Each takes 60 bytes on the page.
+const CLUES_MAX: usize = 20_000;
 const SPREADS_MAX: usize = 1_000;
 const HEARD_MAX: usize = 500_000;
 /// Maximum number of traffic intervals on a page.
@@ -50,7 +53,7 @@ pub(crate) enum Belief {
 }
 
 impl Belief {
-    fn of(member: &MemberView) -> Self {
+    pub(crate) fn of(member: &MemberView) -> Self {
         match (member.info.status, member.state) {
             (Status::Alive | Status::Leaving, Some(SwimState::Suspect)) => Self::Suspect,
             (Status::Alive, _) => Self::Alive,
@@ -72,6 +75,8 @@ pub(crate) enum Process {
     Up = 11,
     /// The process is frozen.
     Frozen = 12,
+    /// A real agent of which there is no recording. Its views are discarded.
+    Unrecorded = 13,
 }
 
 /// A recorded change.
@@ -116,6 +121,7 @@ pub(crate) struct LeftOut {
     pub(crate) changes: u64,
     pub(crate) health: u64,
     pub(crate) heard: u64,
+    pub(crate) clues: u64,
 }
 
 /// The history of a run. Times are in milliseconds of the scenario's own time.
@@ -130,6 +136,8 @@ pub struct History {
     pub(crate) health: Vec<(u64, HostId, u8)>,
     /// Names of processes that run under another name than their host's.
     pub(crate) aliases: Vec<(u64, HostId, String)>,
+    /// The causes of suspicions and reports: the time, the node, and the member.
+    pub(crate) clues: Vec<(u64, HostId, HostId, Clue)>,
     pub(crate) traffic: Traffic,
     pub(crate) spreads: Vec<Spread>,
     spread_of: BTreeMap<(SpreadId, String), usize>,
@@ -144,8 +152,12 @@ pub struct History {
 impl History {
     /// Creates an empty history. Returns `None` if the cluster is larger than [`NODES_MAX`].
     pub fn new(scenario: &Scenario) -> Option<Self> {
-        let interval = interval(scenario.until / MILLISECOND);
-        (scenario.nodes.len() <= NODES_MAX).then(|| Self::empty(scenario.places(), interval))
+        Self::of(scenario.places(), scenario.until)
+    }
+
+    /// The same for these hosts and a length in nanoseconds.
+    pub(crate) fn of(places: BTreeMap<Name, HostId>, length: u64) -> Option<Self> {
+        (places.len() <= NODES_MAX).then(|| Self::empty(places, interval(length / MILLISECOND)))
     }
 
     fn empty(places: BTreeMap<Name, HostId>, interval: u64) -> Self {
@@ -156,6 +168,7 @@ impl History {
             changes: Vec::new(),
             health: Vec::new(),
             aliases: Vec::new(),
+            clues: Vec::new(),
             traffic: Traffic::default(),
             spreads: Vec::new(),
             spread_of: BTreeMap::new(),
@@ -193,9 +206,13 @@ impl History {
         for (place, belief) in (0..).zip(beliefs) {
             self.believe(now, host, place, belief);
         }
-        let watched = &mut self.watched[host.index()];
-        watched.next = now.saturating_add(LOOK_EVERY);
-        if std::mem::replace(&mut watched.health, health) != health {
+        self.watched[host.index()].next = now.saturating_add(LOOK_EVERY);
+        self.health(now, host, health);
+    }
+
+    /// Records a node's health score.
+    pub(crate) fn health(&mut self, now: u64, host: HostId, health: u8) {
+        if std::mem::replace(&mut self.watched[host.index()].health, health) != health {
             if self.health.len() < HEALTH_MAX {
                 self.health.push((now / MILLISECOND, host, health));
             } else {
@@ -242,7 +259,7 @@ impl History {
             return;
         }
         let starts = watched.process == Process::Down;
-        if process == Process::Down {
+        if matches!(process, Process::Down | Process::Unrecorded) {
             *watched = Watched::new(count);
         }
         watched.process = process;
@@ -293,8 +310,26 @@ impl History {
         self.spreads[place].1.push((now / MILLISECOND, host));
     }
 
+    /// Records why a node suspects or reports a member.
+    pub(crate) fn explain(&mut self, now: u64, host: HostId, member: &Name, clue: Clue) {
+        match self.places.get(member) {
+            Some(&of) if self.clues.len() < CLUES_MAX => {
+                self.clues.push((now / MILLISECOND, host, of, clue))
+            }
+            Some(_) => self.left_out.clues += 1,
+            None => {}
+        }
+    }
+
     /// Adds a timeline entry.
-    pub(crate) fn record(&mut self, now: u64, entry: Entry) {
+    pub(crate) fn record(&mut self, now: u64, mut entry: Entry) {
+        if let Entry::Member {
+            host, name, clue, ..
+        } = &mut entry
+            && let Some(clue) = clue.take()
+        {
+            self.explain(now, *host, &Name::from(name.as_str()), *clue);
+        }
         self.timeline.add(now, entry);
         self.end = self.end.max(now / MILLISECOND);
     }

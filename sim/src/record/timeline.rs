@@ -4,13 +4,16 @@ use std::collections::BTreeMap;
 
 use villein_core::event::{MemberEventKind, ShutdownReason};
 
-use crate::record::words::{few, hosts, short, why, word};
-use crate::scenario::{HostId, Scenario};
-use crate::units::Seconds;
+use crate::record::clue::Clue;
+use crate::record::words::{few, short, why, word};
+use crate::scenario::HostId;
+use crate::units::Clock;
 
 /// Number of entries kept for the text report, which shows a few hundred. A run with 1,000 nodes
 /// has a million.
 const ENTRIES_MAX: usize = 20_000;
+/// Maximum number of groups of entries in a text.
+const GROUPS_SHOWN: usize = 200;
 
 /// A timeline entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +31,8 @@ pub enum Entry {
         kind: MemberEventKind,
         /// Name of the member.
         name: String,
+        /// The packet and the fault behind a failure.
+        clue: Option<Box<Clue>>,
     },
     /// A node receives a user event or a query.
     Received {
@@ -117,22 +122,24 @@ impl Timeline {
         self.entries.len() + self.left_out
     }
 
-    /// Returns the first lines of the text, at most `most`. If they do not cover every entry, also
-    /// returns the number of missing entries and the time of the first one.
-    pub(crate) fn lines(
-        &self,
-        scenario: &Scenario,
-        most: usize,
-    ) -> (Vec<String>, Option<(usize, u64)>) {
+    /// Returns the first lines of the text, and a last one that counts the missing entries. `names`
+    /// are those of the hosts.
+    pub(crate) fn lines(&self, names: &[&str], clock: Clock) -> Vec<String> {
         let told: Vec<EntryGroup<'_>> = self.told().collect();
-        let (shown, rest) = told.split_at(told.len().min(most));
+        let (shown, rest) = told.split_at(told.len().min(GROUPS_SHOWN));
         let left_out = rest.iter().map(EntryGroup::entries).sum::<usize>() + self.left_out;
         let from = rest
             .first()
             .map(|told| told.at)
             .or_else(|| self.entries.last().map(|(at, _)| *at));
-        let lines = shown.iter().map(|group| group.line(scenario)).collect();
-        (lines, (left_out > 0).then_some(left_out).zip(from))
+        let more = from.filter(|_| left_out > 0).map(|from| {
+            let from = clock.show(from);
+            format!(
+                "           … {left_out} more entries from {from} on; --format=json writes them all"
+            )
+        });
+        let lines = shown.iter().flat_map(|group| group.lines(names, clock));
+        lines.chain(more).collect()
     }
 
     /// Returns the entries grouped for display. Equal events at several nodes within 10 ms form one
@@ -153,18 +160,29 @@ pub(crate) struct EntryGroup<'a> {
     /// The nodes. Empty for a step.
     pub(crate) hosts: Vec<HostId>,
     pub(crate) what: What<'a>,
+    /// One clue for each fault behind the failures.
+    clues: Vec<&'a Clue>,
 }
 
 impl EntryGroup<'_> {
-    /// Returns the line of the text report.
-    fn line(&self, scenario: &Scenario) -> String {
-        let who = hosts(scenario, &self.hosts) + if self.hosts.is_empty() { "" } else { ": " };
+    /// Returns the line of the text report, and one for each clue.
+    fn lines(&self, names: &[&str], clock: Clock) -> Vec<String> {
+        let who = Vec::from_iter(self.hosts.iter().map(|host| names[host.index()]));
+        let who = short(&who) + if who.is_empty() { "" } else { ": " };
         let what = match &self.what {
             What::Single(_, text) => text.clone(),
             What::Shared(None, texts) => few(texts),
             What::Shared(Some(kind), names) => format!("{} {}", short(names), word(*kind)),
         };
-        format!("{:>9}  {who}{what}", Seconds(self.at))
+        let time = format!("{:>9}", clock.show(self.at));
+        let margin = " ".repeat(time.len());
+        let because =
+            |clue: &&Clue| format!("{margin}    because at {} {clue}", clock.show(clue.at));
+        let line = format!("{time}  {who}{what}");
+        [line]
+            .into_iter()
+            .chain(self.clues.iter().map(because))
+            .collect()
     }
 
     /// Returns the number of entries in the group.
@@ -198,14 +216,15 @@ fn moment(moment: &[(u64, Entry)]) -> Vec<EntryGroup<'_>> {
     };
     let (at, until) = (moment[0].0, moment[moment.len() - 1].0);
     let mut all = Vec::new();
-    let mut tell = |hosts, what| {
-        all.push(EntryGroup {
-            at,
-            until,
-            hosts,
-            what,
-        })
+    let mut clues: BTreeMap<(&str, HostId), &Clue> = BTreeMap::new();
+    let group = |hosts, what| EntryGroup {
+        at,
+        until,
+        hosts,
+        what,
+        clues: Vec::new(),
     };
+    let mut tell = |hosts, what| all.push(group(hosts, what));
     for (_, entry) in moment {
         match entry {
             Entry::Step { text } => tell(Vec::new(), What::Single("step", text.clone())),
@@ -216,7 +235,15 @@ fn moment(moment: &[(u64, Entry)]) -> Vec<EntryGroup<'_>> {
                 tell(vec![*host], What::Single("shutdown", text));
             }
             Entry::Received { host, text } => report(None, text.as_str(), *host),
-            Entry::Member { host, kind, name } => report(Some(*kind), name.as_str(), *host),
+            Entry::Member {
+                host,
+                kind,
+                name,
+                clue,
+            } => {
+                report(Some(*kind), name.as_str(), *host);
+                clues.extend(clue.as_deref().map(|clue| ((name.as_str(), *host), clue)));
+            }
         }
     }
     // Keeps the order of the first reports, because a member that moves to another address fails
@@ -235,7 +262,20 @@ fn moment(moment: &[(u64, Entry)]) -> Vec<EntryGroup<'_>> {
         }
     }
     for (kind, hosts, texts) in merged {
-        tell(hosts, What::Shared(kind, texts));
+        let mut own: Vec<&Clue> = Vec::new();
+        let failed = texts
+            .iter()
+            .filter(|_| kind == Some(MemberEventKind::Failed));
+        let reports = failed.flat_map(|&name| hosts.iter().map(move |&host| (name, host)));
+        for clue in reports.filter_map(|report| clues.get(&report)) {
+            if own.iter().all(|known| known.fault != clue.fault) {
+                own.push(clue);
+            }
+        }
+        all.push(EntryGroup {
+            clues: own,
+            ..group(hosts, What::Shared(kind, texts))
+        });
     }
     all
 }

@@ -128,6 +128,11 @@ pub(crate) fn counted(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
+/// Returns a text of a real peer without control characters, which could command a terminal.
+pub fn printable(text: &str) -> String {
+    text.replace(char::is_control, "\u{fffd}")
+}
+
 /// Returns the text for a user event.
 pub(crate) fn event(name: &str, payload: &str) -> String {
     match payload {

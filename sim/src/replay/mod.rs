@@ -1,5 +1,6 @@
 //! Replays recordings of production agents (`serf agent -record`) and compares the hashes of their
-//! outputs. It can also show what another configuration would have changed.
+//! outputs. It can also show what another configuration would have changed. `incident/` joins the
+//! replays of several agents.
 
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -12,7 +13,11 @@ use villein_core::{Config, Input, Node, Output, Time};
 
 use crate::record::trace::Digest;
 
+pub mod incident;
+mod notes;
 mod words;
+
+use notes::Notes;
 
 /// Options of a replay.
 #[derive(Clone, Debug, Default)]
@@ -61,6 +66,9 @@ pub struct Run {
     pub first: Option<Difference>,
     /// Numbers of member events: of the recorded node, and with the changed configuration.
     pub events: (u64, u64),
+    /// `true` if the first segment is that with which the process began.
+    is_from_start: bool,
+    notes: Notes,
     /// Hash over all outputs of the run.
     whole: OutputHash,
     /// Hash over the outputs of the current segment.
@@ -241,6 +249,8 @@ impl Run {
             changed,
             first: None,
             events: (0, 0),
+            is_from_start: head.number == 0,
+            notes: Notes::new(),
             whole: OutputHash::new((0, 0)),
             hash: OutputHash::new((0, 0)),
             is_over: false,
@@ -338,10 +348,13 @@ impl Run {
             input: input.clone(),
             outputs: Vec::new(),
         };
+        self.notes.input(&self.node, &input);
         let Some(outputs) = handle(&mut self.node, &input) else {
             self.ends(End::Panicked(Box::new(last.difference(path, &[]))));
             return None;
         };
+        self.notes
+            .outputs(&self.node, input.at.as_nanos(), &outputs);
         last.outputs = outputs;
         for output in &last.outputs {
             self.hash.output(output);

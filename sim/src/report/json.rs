@@ -9,7 +9,7 @@ use super::{repeat, start, verdict};
 use crate::play::{Outcome, Verdict};
 use crate::record::timeline::{Entry, EntrySink};
 use crate::record::words::why;
-use crate::scenario::Scenario;
+use crate::scenario::{HostId, Scenario};
 
 /// Writer for the JSON report of one run.
 #[derive(Debug)]
@@ -40,7 +40,8 @@ impl<'a, W: Write> JsonReport<'a, W> {
     pub fn sink(&mut self) -> EntrySink<'_> {
         Box::new(|at, entry| {
             self.entries += 1;
-            self.line(&entry_json(self.scenario, at, entry));
+            let scenario = self.scenario;
+            self.line(&entry_json(|host| scenario.name(host), at, entry));
         })
     }
 
@@ -83,14 +84,24 @@ impl<'a, W: Write> JsonReport<'a, W> {
     }
 }
 
-fn entry_json(scenario: &Scenario, at: u64, entry: &Entry) -> Value {
+/// Returns a timeline entry as one object.
+pub(crate) fn entry_json<'a>(name_of: impl Fn(HostId) -> &'a str, at: u64, entry: &Entry) -> Value {
     let (kind, host, key, text): (&str, _, _, &str) = match entry {
         Entry::Step { text } => return json!({ "t_ns": at, "kind": "step", "text": text }),
-        Entry::Member { host, kind, name } => (&kind.to_string(), host, "member", name),
+        Entry::Member {
+            host, kind, name, ..
+        } => (&kind.to_string(), host, "member", name),
         Entry::Received { host, text } => ("heard", host, "text", text),
         Entry::Reply { host, text } => ("reply", host, "text", text),
         Entry::Shutdown { host, reason } => ("shutdown", host, "reason", why(*reason)),
         Entry::Log { host, text } => ("log", host, "text", text),
     };
-    json!({ "t_ns": at, "kind": kind, "node": scenario.name(*host), key: text })
+    let mut line = json!({ "t_ns": at, "kind": kind, "node": name_of(*host), key: text });
+    if let Entry::Member {
+        clue: Some(clue), ..
+    } = entry
+    {
+        line["cause"] = clue.json();
+    }
+    line
 }

@@ -5,23 +5,18 @@ use std::path::Path;
 use crate::play::{Failure, Outcome, Verdict};
 use crate::record::words::counted;
 use crate::scenario::{Scenario, Start};
-use crate::units::Seconds;
+use crate::units::{Clock, Seconds, join};
 
 pub mod html;
 mod json;
 
 pub use json::JsonReport;
-
-/// Maximum number of timeline entries in the text report.
-const LINES_MAX: usize = 200;
+pub(crate) use json::entry_json;
 
 /// Formats the text report. The last line of a failed run is the command that repeats it.
 pub fn text(scenario: &Scenario, outcome: &Outcome) -> String {
-    let (mut lines, left_out) = outcome.timeline.lines(scenario, LINES_MAX);
-    lines.extend(left_out.map(|(count, from)| {
-        let from = Seconds(from);
-        format!("           … {count} more entries from {from} on; --format=json writes them all")
-    }));
+    let names = Vec::from_iter(scenario.names());
+    let mut lines = outcome.timeline.lines(&names, Clock::Run);
     lines.push(format!("\nfaults    {}", outcome.faults.line()));
     lines.extend_from_slice(&outcome.warnings);
     lines.push(format!("digest    {}", outcome.digest));
@@ -37,10 +32,15 @@ pub fn text(scenario: &Scenario, outcome: &Outcome) -> String {
 
 /// Returns the command that repeats a run, with the program as it was called.
 pub fn repeat(scenario: &Scenario, seed: u64) -> String {
+    command(["run", &scenario.file, "--seed", &seed.to_string()])
+}
+
+/// Returns a command for a shell, with the program as it was called.
+pub fn command<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
     let is_sim = |path: &String| Path::new(path).ends_with("sim");
     let called = std::env::args().next().filter(is_sim);
     let program = quoted(called.as_deref().unwrap_or("sim"));
-    format!("{program} run {} --seed {seed}", quoted(&scenario.file))
+    format!("{program} {}", join(words.into_iter().map(quoted), " "))
 }
 
 /// Returns a word as a shell reads it.
@@ -89,13 +89,13 @@ const fn start(start: Start) -> &'static str {
     }
 }
 
-/// Returns a line for each failure, with its time in nanoseconds.
+/// Returns a line for each failure, with the time of its first mistake in nanoseconds.
 pub(crate) fn findings(scenario: &Scenario, outcome: &Outcome) -> Vec<(u64, String)> {
     let mut lines = Vec::new();
     for unmet in &outcome.unmet {
         let (file, line, at) = (&scenario.file, unmet.line, Seconds(unmet.at));
         let failure = Failure::Unmet(unmet);
-        lines.push((unmet.at, format!("{file}:{line}: at {at} {failure}")));
+        lines.push((unmet.since, format!("{file}:{line}: at {at} {failure}")));
     }
     if let Some((at, host, broken)) = &outcome.broken {
         let node = host.map_or_else(String::new, |host| format!(" at {}", scenario.name(host)));

@@ -74,6 +74,11 @@ macro_rules! properties {
                 Ok(rule)
             }
 
+            /// Returns `true` if the rule changes the property with this name.
+            pub(crate) fn sets(&self, property: &str) -> bool {
+                $((property == stringify!($name) && self.$name.is_some()))||*
+            }
+
             /// Lists the properties that the rule changes.
             pub(crate) fn text(&self) -> String {
                 let all = [$(self.$name.map(|value| value.text(stringify!($name))),)*];
@@ -109,6 +114,16 @@ properties! {
     clog: u64 = 0, counted as clogged;
     /// Traffic that the link blocks.
     block: Block = Block::Nothing;
+}
+
+impl LinkRule {
+    /// Returns `true` if the rule applies to packets from one host to another.
+    pub(crate) fn covers(&self, from: HostId, to: HostId) -> bool {
+        let has =
+            |hosts: &Option<Vec<_>>, host| hosts.as_ref().is_none_or(|all| all.contains(&host));
+        let leads = |from, to| has(&self.from, from) && has(&self.to, to);
+        leads(from, to) || (self.both && leads(to, from))
+    }
 }
 
 /// A filter on a link, like that of a firewall.

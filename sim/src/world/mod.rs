@@ -293,9 +293,7 @@ impl<'a> World<'a> {
         if self.hosts[host].node().is_none() {
             return;
         }
-        if let Stimulus::Command { id, command } = &stimulus {
-            self.observer.command(host, *id, command);
-        }
+        self.observer.input(host, at, &stimulus);
         let mut outputs = std::mem::take(&mut self.outputs);
         let deadline = self.hosts[host].handle(at, stimulus, &mut outputs);
         let agenda = &self.agenda;

@@ -7,12 +7,13 @@ use villein_core::event::{MemberEventKind, MemberInfo, QueryEvent, ShutdownReaso
 use villein_core::io::{Activity, RequestId};
 use villein_core::log::Log;
 use villein_core::types::Name;
-use villein_core::{Output, Time};
+use villein_core::{Input, Output, Stimulus, Time};
 
 use crate::check::expectations::{Judge, Unmet};
 use crate::check::{Broken, Checkers, Remembered};
 use crate::draw::{Draw, Purpose};
 use crate::record::history::{History, Process, SpreadId};
+use crate::record::tapes::Tapes;
 use crate::record::timeline::{Entry, EntrySink, Timeline};
 use crate::record::trace::Trace;
 use crate::record::words;
@@ -45,6 +46,7 @@ pub(crate) struct Observer<'a> {
     history: Option<&'a mut History>,
     /// Receives each timeline entry as it is added.
     entries: Option<EntrySink<'a>>,
+    tapes: Option<&'a mut Tapes>,
     check_every: u64,
     /// Every n-th node is checked.
     watch_every: usize,
@@ -78,6 +80,7 @@ impl<'a> Observer<'a> {
             timeline: Timeline::new(),
             history,
             entries: None,
+            tapes: None,
             check_every: if count <= SMALL { 1 } else { count as u64 * 4 },
             watch_every: count
                 .div_ceil(WATCHED)
@@ -97,6 +100,11 @@ impl<'a> Observer<'a> {
             so_far.for_each(|(at, entry)| entries(*at, entry));
         }
         self.entries = entries;
+    }
+
+    /// Records each process that starts from now on.
+    pub(crate) fn record_to(&mut self, tapes: Option<&'a mut Tapes>) {
+        self.tapes = tapes;
     }
 
     /// Counts for a measurement from now on, and checks nothing. Returns the counts so far.
@@ -163,6 +171,9 @@ impl<'a> Observer<'a> {
         );
         self.judge.runs(scene.agenda.time(), host);
         self.process(scene, host);
+        if let (Some(tapes), Some(node)) = (&mut self.tapes, state.node()) {
+            tapes.begin(host, node, (scene.agenda.now(), state.last_at()));
+        }
     }
 
     /// Records that a process ends.
@@ -171,10 +182,16 @@ impl<'a> Observer<'a> {
         self.process(scene, host);
     }
 
-    /// Records that a process receives a command.
-    pub(crate) fn command(&mut self, host: HostId, id: RequestId, command: &Command) {
-        let is_query = matches!(command, Command::Query(_));
-        self.checkers.command(host, id, is_query);
+    /// Records an input before a node handles it.
+    pub(crate) fn input(&mut self, host: HostId, at: Time, stimulus: &Stimulus<'_>) {
+        if let Stimulus::Command { id, command } = stimulus {
+            let is_query = matches!(command, Command::Query(_));
+            self.checkers.command(host, *id, is_query);
+        }
+        if let Some(tapes) = &mut self.tapes {
+            let stimulus = stimulus.clone();
+            tapes.input(host, &Input { at, stimulus });
+        }
     }
 
     /// Records the outputs of a node for one input.
@@ -189,6 +206,9 @@ impl<'a> Observer<'a> {
             let checked = self.checkers.deadline(at, deadline);
             self.check(agenda, host, checked);
             self.trace.record(agenda.now(), host, outputs);
+            if let Some(tapes) = &mut self.tapes {
+                tapes.outputs(host, outputs);
+            }
         }
     }
 
@@ -304,7 +324,8 @@ impl<'a> Observer<'a> {
     }
 
     /// Records a log record of a node.
-    pub(crate) fn log(&mut self, agenda: &Agenda, host: HostId, log: &Log) {
+    pub(crate) fn log(&mut self, scene: Scene<'_>, host: HostId, log: &Log) {
+        let agenda = scene.agenda;
         // In a large cluster, the next check of this node may never come.
         if let Log::Defect(_) = log {
             let (rule, seen) = ("the node's own invariants hold", log.to_string());
@@ -315,6 +336,11 @@ impl<'a> Observer<'a> {
             return;
         }
         self.judge.log(agenda.time(), host, log);
+        if let (Some(history), Log::Suspect(name)) = (&mut self.history, log)
+            && let Some(clue) = scene.explain(host, name)
+        {
+            history.explain(agenda.time(), host, name, clue);
+        }
         let least = self.scenario.logs;
         if least.is_some_and(|least| log.level() >= least) {
             let text = format!("[{}] {log}", log.level());
@@ -364,8 +390,17 @@ impl<'a> Observer<'a> {
         }
         // The entry is built only if it is kept, because a large cluster has millions.
         if self.history.is_some() || self.entries.is_some() || self.timeline.has_room() {
-            let name = name.to_string();
-            self.record(agenda, Entry::Member { host, kind, name });
+            let clue = (kind == MemberEventKind::Failed).then(|| scene.explain(host, &name));
+            let (name, clue) = (name.to_string(), clue.flatten().map(Box::new));
+            self.record(
+                agenda,
+                Entry::Member {
+                    host,
+                    kind,
+                    name,
+                    clue,
+                },
+            );
         } else {
             self.timeline.leave_out();
         }

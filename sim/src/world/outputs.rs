@@ -23,7 +23,10 @@ impl World<'_> {
                 bytes,
             } => {
                 let from = (host, activity);
-                if !self.network.fails_to_send(from, to, agenda) {
+                if !self
+                    .network
+                    .fails_to_send(from, (to, &bytes), hosts, agenda)
+                {
                     self.observer.datagram(agenda, host, activity, &bytes);
                     self.network.send(host, to, bytes, hosts, agenda);
                 }
@@ -42,7 +45,7 @@ impl World<'_> {
             Output::Event(event) => self.event(host, *event),
             Output::Reply { id, reply } => self.reply(host, id, *reply),
             Output::Persist { id, record } => hosts.write(host, id, record, agenda),
-            Output::Log(log) => self.observer.log(agenda, host, &log),
+            Output::Log(log) => self.observe(|observer, scene| observer.log(scene, host, &log)),
         }
     }
 

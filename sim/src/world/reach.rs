@@ -375,7 +375,7 @@ mod tests {
         let scenario = scenario(r#"["a"]"#, "");
         let mut world = run_for(&scenario, 1);
         let defect = villein_core::Log::Defect("somewhere".into());
-        world.observer.log(&world.agenda, HostId(0), &defect);
+        world.observe(|observer, scene| observer.log(scene, HostId(0), &defect));
         assert!(is_broken(&world, "the node's own invariants hold"));
     }
 

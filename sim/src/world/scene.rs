@@ -10,6 +10,7 @@ use villein_core::types::{GossipAddr, Name};
 
 use crate::check::expectations::status_of;
 use crate::check::is_invented;
+use crate::record::clue::Clue;
 use crate::scenario::{HostId, Scenario};
 use crate::world::agenda::Agenda;
 use crate::world::hosts::Hosts;
@@ -38,6 +39,12 @@ impl Scene<'_> {
         self.scenario.is_one_cluster(one, other)
             && !self.network.links.is_cut(one, other)
             && !self.network.links.is_cut(other, one)
+    }
+
+    /// Returns the packet and the fault behind a host's suspicion or report of a member.
+    pub(crate) fn explain(&self, host: HostId, member: &Name) -> Option<Clue> {
+        let node = (host, self.hosts[host].node()?);
+        self.network.explain(self.agenda.time(), node, member)
     }
 
     /// Returns the first other host of the same cluster that runs a process.

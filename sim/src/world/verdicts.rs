@@ -40,6 +40,7 @@ impl<'w> Verdict<'w> {
         Some(Unmet {
             line: verdict.expect.line,
             at,
+            since: verdict.watch.exceeded.unwrap_or(at),
             expected: verdict.expected(),
             seen,
             missing,

@@ -6,6 +6,7 @@ mod determinism;
 mod expectations;
 mod experiment;
 mod faults;
+mod incident;
 mod replay;
 mod report;
 mod scenarios;

@@ -4,6 +4,9 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use tempfile::TempDir;
+use villein_sim::record::tapes::Tapes;
+
+use crate::incident;
 
 /// A partition with two unmet expectations: the first at 40 s, the second at 89 s.
 const PARTITION: &str = r#"[run]
@@ -244,12 +247,101 @@ fn clicks_and_keys_lead_through_a_report_of_five_nodes() {
     seen.check("bar", "10.00s");
     seen.check("entry", "true");
     seen.check("now", "true");
+    seen.check("entry chooses its cell", "true");
     seen.check("event", "50.00s");
     seen.check("filter", "true");
     seen.check("frozen", "true");
     seen.check("address", "#t=60.5&amp;cell=c,a");
     assert_eq!(seen.title, "x.toml");
     check_picture(&dir);
+}
+
+#[test]
+fn a_failed_run_opens_at_its_first_mistake_and_leads_to_the_packet_and_the_fault() {
+    if !has_chromium() {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("a directory");
+    let text = "[run]\nuntil = \"60s\"\nplays = 1\n[cluster]\ncount = 4\n[[step]]\nat = \"10s\"\nunplug = \"n4\"\n\
+                [[expect]]\nnever_events = [\"member-failed\"]\n";
+    sim(&dir, text, &["--report=x.html"]);
+    let seen = look(&dir, include_str!("report/cause.js"));
+    seen.check("opens at the first report", "true");
+    seen.check("cell", "believes n4 failed");
+    seen.check("packet", "because the ping from X to n4 was lost");
+    seen.check("fault", "fault: unplug n4 (line 8)");
+    seen.check("fault begins", "10.00s");
+    seen.check("stays", "2");
+    seen.check("alive", "0");
+}
+
+#[test]
+fn the_page_of_recordings_shows_each_fault_in_wall_clock_time() {
+    let dir = incident::record(&incident::NIGHT, "abc", Tapes::default());
+    assert_eq!(incident::sim(&dir, "replay a b c --report=x.html").0, 0);
+    if !has_chromium() {
+        return;
+    }
+    let seen = look(&dir, include_str!("report/incident.js"));
+    seen.check("badge", "3 faults");
+    seen.check(
+        "faults",
+        "the process of b stood still; about 45 % of the packets between a and c were lost; d was killed or crashed",
+    );
+    seen.check("bars", "pause,link,crash");
+    seen.check("begin", "00:00:4");
+    seen.check("cause", "fault: the process of b stood still");
+    seen.check("unrecorded", "there is no recording of e");
+    seen.check("lost", "0");
+    seen.check("lost on request", "true");
+    check_picture(&dir);
+}
+
+#[test]
+fn each_report_names_its_lost_packet_and_the_step_that_lost_it() {
+    for (fault, want) in [
+        (
+            r#"crash = "c""#,
+            "the ping from a to c found no process: crash c (line 8)",
+        ),
+        (
+            r#"pause = "c""#,
+            "the ping from a to c was not read: pause c (line 8)",
+        ),
+        (
+            r#"cut = [["a", "b"], ["c"]]"#,
+            "the ping from a to c was lost: cut a,b | c (line 8)",
+        ),
+        (
+            r#"cut_one_way = { from = "c", to = ["a", "b"] }"#,
+            "the ack from c to a was lost: cut c -> a,b (line 8)",
+        ),
+        (
+            r#"link = { to = "c", loss = "100%" }"#,
+            "the ping from a to c was lost: link all -> c, loss 100% (line 8)",
+        ),
+        (
+            r#"link = { to = "c", delay = "50s" }"#,
+            "the ping from a to c was delayed: link all -> c, delay 50000ms (line 8)",
+        ),
+    ] {
+        let head = "[run]\nuntil = \"40s\"\nplays = 1\n[cluster]\nnodes = [\"a\", \"b\", \"c\"]\n";
+        // The later steps touch the same hosts, but lose nothing.
+        let harmless = r#"link = { to = "c", duplicate = "0%" }"#;
+        let text = head.to_owned() + &super::steps(&[("10s", fault), ("11s", harmless)]);
+        let dir = tempfile::tempdir().expect("a directory");
+        let json = String::from_utf8(sim(&dir, &text, &["--format=json"]).stdout).expect("text");
+        let mut lines = json
+            .lines()
+            .map(|line| serde_json::from_str::<serde_json::Value>(line).expect(line));
+        let report = lines
+            .find(|line| line["kind"] == "member-failed" && line["node"] == "a")
+            .expect(fault);
+        let [packet, step] =
+            ["packet", "fault"].map(|key| report["cause"][key].as_str().expect(fault));
+        assert_eq!(format!("{packet}: {step}"), want);
+        assert_eq!(report["cause"]["fault_t_ns"], 10_000_000_000_u64);
+    }
 }
 
 #[test]

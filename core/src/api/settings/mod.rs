@@ -40,7 +40,12 @@ impl Tunable {
 
     /// Returns the default in a profile.
     pub fn default(&self, profile: Profile) -> Value {
-        (self.get)(&SwimConfig::new(profile), &SerfConfig::new(profile))
+        self.value(&SwimConfig::new(profile), &SerfConfig::new(profile))
+    }
+
+    /// Returns the value in a configuration.
+    pub fn value(&self, swim: &SwimConfig, serf: &SerfConfig) -> Value {
+        (self.get)(swim, serf)
     }
 
     /// Returns the default in the profile `lan`, which also shows the setting's type.
@@ -50,7 +55,7 @@ impl Tunable {
 
     /// Checks the setting's value in a configuration.
     pub(crate) fn check(&self, swim: &SwimConfig, serf: &SerfConfig) -> Result<(), ConfigError> {
-        self.range.check(self.name, (self.get)(swim, serf))
+        self.range.check(self.name, self.value(swim, serf))
     }
 }
 

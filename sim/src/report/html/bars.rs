@@ -15,14 +15,14 @@ const BARS_MAX: usize = 4_000;
 
 /// A bar or a mark.
 #[derive(Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Bar {
+pub(crate) struct Bar {
     /// The lane in which it is drawn. Each kind of step has its own.
-    lane: &'static str,
+    pub(crate) lane: &'static str,
     /// Start time, in milliseconds.
-    from: u64,
+    pub(crate) from: u64,
     /// End time of a bar, in milliseconds; `None` for a mark.
-    until: Option<u64>,
-    text: String,
+    pub(crate) until: Option<u64>,
+    pub(crate) text: String,
 }
 
 /// A part of a fault that can end separately.

@@ -28,11 +28,12 @@ function ticks(width, room) {
   const round = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1e3, 2e3, 5e3, 1e4, 3e4, 6e4, 12e4, 3e5, 6e5, 18e5, 36e5, 72e5, 216e5, 864e5];
   const step = round.find((step) => step >= least) ?? Math.ceil(least);
   const times = [];
-  for (let time = 0; time <= data.end; time += step) times.push(time);
+  for (let time = (step - (data.wall % step)) % step; time <= data.end; time += step) times.push(time);
   return times;
 }
 
 function tickText(time) {
+  if (data.wall !== null) return clock(time).slice(0, time % 1000 === 0 ? 8 : 11);
   const seconds = time / 1000;
   if (data.end < 600000) return `${seconds}s`;
   const pad = (number) => String(Math.floor(number)).padStart(2, "0");

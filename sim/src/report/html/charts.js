@@ -135,8 +135,8 @@ function drawBeliefs() {
     const left = from[node], top = node * height;
     if (x <= left) return;
     from[node] = x;
-    if (beliefs.process[node] === DOWN) {
-      pen.fillStyle = down;
+    if (hasNoBeliefs(beliefs.process[node])) {
+      pen.fillStyle = beliefs.process[node] === DOWN ? down : colours[0];
       pen.fillRect(left, top + bar.top, x - left, bar.height);
       return;
     }
@@ -162,7 +162,7 @@ function tellBeliefs(time, x, y) {
   const node = Math.floor(y / rowHeight(22));
   if (x < GUTTER || node >= count) return "";
   peek.seek(time);
-  if (peek.process[node] === DOWN) return `at ${clock(time)} no process runs on ${nameAt(node, time)}`;
+  if (hasNoBeliefs(peek.process[node])) return blankText(peek.process[node], time, nameAt(node, time));
   const frozen = peek.process[node] === FROZEN ? ", frozen," : "";
   return `at ${clock(time)} ${nameAt(node, time)}${frozen} believes ${countsText(peek.counts.subarray(node * STATES.length, (node + 1) * STATES.length))}`;
 }
@@ -171,7 +171,7 @@ function tellBeliefs(time, x, y) {
 const health = names.map(() => [[0, 0]]);
 {
   const ended = [];
-  for (let i = 0; i < flow.length; i++) if (flow.state[i] === DOWN) ended.push([flow.at[i], flow.node[i], 0]);
+  for (let i = 0; i < flow.length; i++) if (hasNoBeliefs(flow.state[i])) ended.push([flow.at[i], flow.node[i], 0]);
   const all = ended.concat(data.health).sort((one, other) => one[0] - other[0]);
   for (const [at, node, score] of all) health[node].push([at, score]);
 }
@@ -187,7 +187,8 @@ function drawHealth() {
   const { pen, width } = paint(element("health"), count * height + 4);
   const inner = height > 8 ? height - 2 : height;
   const [calm, bad] = [colour("unknown"), [colour("suspect"), colour("failed")]];
-  for (let node = 0; node < count; node++) {
+  const ran = new Set(flow.node.filter((_, place) => flow.state[place] === UP));
+  for (const node of ran) {
     health[node].forEach(([at, score], place) => {
       const left = xOf(at, width), right = xOf(health[node][place + 1]?.[0] ?? data.end, width);
       pen.fillStyle = score === 0 ? calm : `color-mix(in srgb, ${bad[1]} ${Math.min(100, (score - 1) * 20)}%, ${bad[0]})`;

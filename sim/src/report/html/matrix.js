@@ -60,8 +60,8 @@ function drawMatrix() {
   const gap = 1;
   for (let node = 0; node < count && cell >= SMALL; node++) {
     const y = top + node * cell;
-    if (beliefs.process[node] === DOWN) {
-      pen.fillStyle = down;
+    if (hasNoBeliefs(beliefs.process[node])) {
+      pen.fillStyle = beliefs.process[node] === DOWN ? down : colours[0];
       pen.fillRect(left, y, cell * count - gap, cell - gap);
       continue;
     }
@@ -120,15 +120,18 @@ function cellAt(event) {
 function tellMatrix() {
   const chosen = hovered ?? pinned;
   element("belief").classList.toggle("none", !chosen);
-  element("belief").textContent = chosen ? beliefText(beliefs, ...chosen) : "point at a cell, click to keep it";
+  element("belief").textContent = chosen ? beliefText(beliefs, ...chosen) : "point at a cell to see its cause, click to keep it";
+  const clue = chosen && clueOf(beliefs, ...chosen);
+  const isFollowed = element("clue").contains(document.activeElement) && !hovered;
+  if (!isFollowed) tellClue(clue || undefined);
   const totals = new Array(STATES.length).fill(0);
   let running = 0;
   for (let node = 0; node < count; node++) {
-    if (beliefs.process[node] === DOWN) continue;
+    if (hasNoBeliefs(beliefs.process[node])) continue;
     running++;
     for (let state = 0; state < STATES.length; state++) totals[state] += beliefs.counts[node * STATES.length + state];
   }
-  element("summary").textContent = `${running} of ${count} processes run; their beliefs of others: ${countsText(totals)}`;
+  element("summary").textContent = `${running} of ${count} processes ${data.wall === null ? "run" : "are recorded"}; their beliefs of others: ${countsText(totals)}`;
 }
 
 matrix.addEventListener("mousemove", (event) => {

@@ -13,17 +13,19 @@ use crate::record::timeline::What;
 use crate::record::words;
 use crate::report;
 use crate::scenario::{HostId, Scenario};
+use crate::units::{MILLISECOND, Seconds};
 
 mod bars;
 
-use bars::Bar;
+pub(crate) use bars::Bar;
 
 const PAGE: &str = include_str!("page.html");
 const STYLE: &str = include_str!("page.css");
-const SCRIPTS: [&str; 5] = [
+const SCRIPTS: [&str; 6] = [
     include_str!("model.js"),
     include_str!("canvas.js"),
     include_str!("charts.js"),
+    include_str!("clues.js"),
     include_str!("matrix.js"),
     include_str!("page.js"),
 ];
@@ -39,14 +41,34 @@ pub enum Ending<'a> {
 
 /// Returns the HTML page about a run of `scenario` with `seed`.
 pub fn page(scenario: &Scenario, seed: u64, history: &History, ending: Ending<'_>) -> String {
-    let data = serde_json::to_string(&data(scenario, seed, history, ending))
-        .expect("numbers and texts are JSON");
+    render(sheet(scenario, seed, history.end, ending), history)
+}
+
+/// Returns the page with this sheet and history.
+pub(crate) fn render(mut sheet: Sheet<'_>, history: &History) -> String {
+    sheet.notes.extend(notes(history));
+    let title = escaped(sheet.heading);
+    let (clues, blamed) = clues(history);
+    let data = Data {
+        entries: entries(&sheet.nodes, history),
+        sheet,
+        end: history.end.max(1),
+        changes: changes(history),
+        clues,
+        blamed,
+        aliases: &history.aliases,
+        health: &history.health,
+        interval: history.interval,
+        traffic: &history.traffic,
+        spreads: &history.spreads,
+    };
+    let data = serde_json::to_string(&data).expect("numbers and texts are JSON");
     // Within a script element, only `<` can end the element or start a comment.
     let data = data.replace('<', "\\u003c");
     let mut page = String::with_capacity(data.len() + 100_000);
     let mut rest = PAGE;
     for (place, text) in [
-        ("{{title}}", escaped(&scenario.file)),
+        ("{{title}}", title),
         ("{{style}}", STYLE.to_owned()),
         ("{{data}}", data),
         ("{{script}}", SCRIPTS.concat()),
@@ -66,26 +88,39 @@ fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;")
 }
 
+/// The part of a page that differs between a simulated run and a real incident.
+#[derive(Serialize)]
+pub(crate) struct Sheet<'a> {
+    pub(crate) heading: &'a str,
+    pub(crate) title: &'a str,
+    pub(crate) badge: &'a str,
+    pub(crate) ok: bool,
+    pub(crate) facts: Vec<(&'a str, String)>,
+    /// The command that makes the page again.
+    pub(crate) repeat: String,
+    /// Unix time of the start. `None` for a simulated run.
+    pub(crate) wall: Option<u64>,
+    pub(crate) nodes: Vec<&'a str>,
+    pub(crate) findings: Vec<(u64, String)>,
+    pub(crate) notes: Vec<String>,
+    pub(crate) counters: Vec<(&'a str, u64)>,
+    pub(crate) bars: Vec<Bar>,
+    /// Lost packets: the time, the sender, the receiver and the text.
+    pub(crate) lost: Vec<(u64, HostId, HostId, String)>,
+}
+
 /// The data of the page.
 #[derive(Serialize)]
 struct Data<'a> {
-    scenario: &'a str,
-    title: &'a str,
-    seed: String,
-    options: String,
-    digest: Option<String>,
-    ok: bool,
-    verdict: String,
-    repeat: String,
-    /// Time of the last recorded data, in milliseconds.
+    #[serde(flatten)]
+    sheet: Sheet<'a>,
+    /// Time of the last recorded data.
     end: u64,
-    nodes: Vec<&'a str>,
-    findings: Vec<(u64, String)>,
-    notes: Vec<String>,
-    faults: Vec<(&'a str, u64)>,
-    bars: Vec<Bar>,
     /// See [`changes`].
     changes: Vec<Vec<i64>>,
+    clues: Vec<ClueRow<'a>>,
+    /// The faults that clues name, each with its start.
+    blamed: Vec<(u64, &'a str)>,
     aliases: &'a [(u64, HostId, String)],
     health: &'a [(u64, HostId, u8)],
     interval: u64,
@@ -97,50 +132,62 @@ struct Data<'a> {
     entries: Vec<(u64, &'static str, Vec<HostId>, Value)>,
 }
 
-fn data<'a>(
-    scenario: &'a Scenario,
-    seed: u64,
-    history: &'a History,
-    ending: Ending<'a>,
-) -> Data<'a> {
-    let (bars, bars_left_out) = bars::bars(scenario, history.end);
-    let mut notes = notes(history);
-    if bars_left_out > 0 {
-        notes.push(format!("{bars_left_out} steps are not shown"));
-    }
+/// The time, node and member of a report, the time and text of its packet, and its place in `blamed`.
+type ClueRow<'a> = (u64, HostId, HostId, u64, &'a str, usize);
+
+fn sheet<'a>(scenario: &'a Scenario, seed: u64, end: u64, ending: Ending<'a>) -> Sheet<'a> {
+    let (bars, left_out) = bars::bars(scenario, end);
+    let mut notes =
+        Vec::from_iter((left_out > 0).then(|| format!("{left_out} steps are not shown")));
     let (outcome, mut findings) = match ending {
         Ending::Played(outcome) => (Some(outcome), report::findings(scenario, outcome)),
         Ending::Panicked(words) => {
             let finding = format!("the core panicked: {words}");
-            (None, vec![(history.end * 1_000_000, finding)])
+            (None, vec![(end * MILLISECOND, finding)])
         }
     };
-    findings.iter_mut().for_each(|(at, _)| *at /= 1_000_000);
+    findings.iter_mut().for_each(|(at, _)| *at /= MILLISECOND);
+    findings.sort_by_key(|(at, _)| *at);
     notes.extend(outcome.iter().flat_map(|outcome| outcome.warnings.clone()));
-    Data {
-        scenario: &scenario.file,
+    let ok = outcome.is_some_and(|outcome| outcome.verdict == Verdict::AsExpected);
+    let verdict = outcome.map_or_else(|| "the core panicked".to_owned(), report::reason);
+    let digest = outcome.map_or_else(|| "none".to_owned(), |outcome| outcome.digest.to_string());
+    Sheet {
+        heading: &scenario.file,
         title: &scenario.title,
-        // JavaScript numbers have 53 bits.
-        seed: seed.to_string(),
-        options: report::options(scenario),
-        digest: outcome.map(|outcome| outcome.digest.to_string()),
-        ok: outcome.is_some_and(|outcome| outcome.verdict == Verdict::AsExpected),
-        verdict: outcome.map_or_else(|| "the core panicked".to_owned(), report::reason),
+        badge: if ok { "as expected" } else { "failed" },
+        ok,
+        facts: vec![
+            ("verdict", verdict),
+            ("seed", seed.to_string()),
+            ("run", report::options(scenario)),
+            ("simulated", Seconds(end * MILLISECOND).to_string()),
+            ("digest", digest),
+        ],
         repeat: report::repeat(scenario, seed),
-        end: history.end.max(1),
+        wall: None,
         nodes: scenario.names().collect(),
         findings,
         notes,
-        faults: outcome.map_or_else(Vec::new, |outcome| outcome.faults.happened().collect()),
+        counters: outcome.map_or_else(Vec::new, |outcome| outcome.faults.happened().collect()),
         bars,
-        changes: changes(history),
-        aliases: &history.aliases,
-        health: &history.health,
-        interval: history.interval,
-        traffic: &history.traffic,
-        spreads: &history.spreads,
-        entries: entries(scenario, history),
+        lost: Vec::new(),
     }
+}
+
+/// Returns the clues, and each fault that they name once.
+fn clues(history: &History) -> (Vec<ClueRow<'_>>, Vec<(u64, &str)>) {
+    let (mut rows, mut blamed) = (Vec::new(), Vec::new());
+    for (at, host, of, clue) in &history.clues {
+        let fault = (clue.since / MILLISECOND, clue.fault.as_str());
+        let place = blamed.iter().rposition(|known| *known == fault);
+        let place = place.unwrap_or_else(|| {
+            blamed.push(fault);
+            blamed.len() - 1
+        });
+        rows.push((*at, *host, *of, clue.at / MILLISECOND, &*clue.packet, place));
+    }
+    (rows, blamed)
 }
 
 /// Describes what the page omits.
@@ -150,6 +197,7 @@ fn notes(history: &History) -> Vec<String> {
         (left_out.changes, "changes of belief came after there was no more room: the matrix is older than its time"),
         (left_out.health, "changes of local health are not shown"),
         (left_out.heard, "deliveries of events and queries are not shown"),
+        (left_out.clues, "causes of reports are not shown: their cells show that of another node"),
         (history.timeline.left_out() as u64, "entries of the timeline are not shown"),
     ]
     .iter()
@@ -162,7 +210,7 @@ fn notes(history: &History) -> Vec<String> {
 /// group: time since the previous group, node, state, incarnation, members. A negative number -n
 /// means n more members that follow the last one.
 ///
-/// A process that stops, starts or freezes is the state 10, 11 or 12, with nothing after it.
+/// A change of a process has a state of 10 or more, with nothing after it.
 fn changes(history: &History) -> Vec<Vec<i64>> {
     let mut groups: Vec<Vec<i64>> = Vec::new();
     let (mut last, mut key, mut before) = (0, None, 0);
@@ -197,8 +245,8 @@ fn changes(history: &History) -> Vec<Vec<i64>> {
     groups
 }
 
-fn entries(scenario: &Scenario, history: &History) -> Vec<(u64, &'static str, Vec<HostId>, Value)> {
-    let place = |name: &&str| scenario.names().position(|other| other == *name);
+fn entries(names: &[&str], history: &History) -> Vec<(u64, &'static str, Vec<HostId>, Value)> {
+    let place = |name: &&str| names.iter().position(|other| other == name);
     let entries = history.timeline.told().map(|told| {
         let (kind, what) = match told.what {
             What::Single(kind, text) => (kind, text.into()),
@@ -240,7 +288,7 @@ mod tests {
         );
         assert!(
             page.contains("<title>&lt;x>.toml</title>")
-                && page.contains(r#""scenario":"\u003cx>.toml""#)
+                && page.contains(r#""heading":"\u003cx>.toml""#)
         );
     }
 

@@ -4,7 +4,8 @@ const data = JSON.parse(document.getElementById("data").textContent);
 const names = data.nodes;
 const count = names.length;
 const STATES = ["unknown", "alive", "suspect", "leaving", "left", "failed"];
-const DOWN = 10, UP = 11, FROZEN = 12;
+const DOWN = 10, UP = 11, FROZEN = 12, UNRECORDED = 13;
+const hasNoBeliefs = (process) => process === DOWN || process === UNRECORDED;
 
 // Every change as columns; the groups of the data are taken apart.
 const flow = (() => {
@@ -72,7 +73,7 @@ class Beliefs {
     const counts = node * STATES.length;
     if (state >= DOWN) {
       this.process[node] = state;
-      if (state === DOWN) {
+      if (hasNoBeliefs(state)) {
         this.state.fill(0, node * count, (node + 1) * count);
         this.counts.fill(0, counts, counts + STATES.length);
         this.counts[counts] = count - 1;
@@ -90,7 +91,13 @@ class Beliefs {
   }
 }
 
-const clock = (ms) => `${Math.floor(ms / 1000)}.${String(Math.floor((ms % 1000) / 10)).padStart(2, "0")}s`;
+// Seconds since the start, or the time of day in UTC for a real incident.
+function clock(ms) {
+  if (data.wall !== null) return new Date(data.wall + ms).toISOString().slice(11, 22);
+  return `${Math.floor(ms / 1000)}.${String(Math.floor((ms % 1000) / 10)).padStart(2, "0")}s`;
+}
+
+const blankText = (process, time, who) => `at ${clock(time)} ${process === DOWN ? "no process runs on" : "there is no recording of"} ${who}`;
 
 // The name of a node, and the one under which it ran at a time if that was another's.
 function nameAt(node, time) {
@@ -102,7 +109,7 @@ function nameAt(node, time) {
 function beliefText(beliefs, node, of) {
   const time = beliefs.time, who = nameAt(node, time), cell = node * count + of;
   const whom = node === of ? "itself" : names[of];
-  if (beliefs.process[node] === DOWN) return `at ${clock(time)} no process runs on ${who}`;
+  if (hasNoBeliefs(beliefs.process[node])) return blankText(beliefs.process[node], time, who);
   const frozen = beliefs.process[node] === FROZEN ? ", frozen," : "";
   if (beliefs.state[cell] === 0) return `at ${clock(time)} ${who}${frozen} knows nothing of ${whom}`;
   const state = STATES[beliefs.state[cell]];

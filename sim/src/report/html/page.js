@@ -46,39 +46,44 @@ function recall() {
   const cell = (words.get("cell") ?? "").split(",").map((name) => names.indexOf(decodeURIComponent(name)));
   if (cell.length === 2 && cell.every((node) => node >= 0)) pinned = cell;
   const seconds = parseFloat(words.get("t"));
-  return Number.isFinite(seconds) ? seconds * 1000 : data.findings[0]?.[0] ?? worstMoment();
+  if (Number.isFinite(seconds)) return seconds * 1000;
+  // The first mistake of a run, or the first report of a real incident.
+  const start = (data.wall === null ? undefined : clues[0]?.at) ?? data.findings[0]?.[0] ?? worstMoment();
+  const clue = clues.findLast((clue) => clue.at === start);
+  if (clue && data.findings.length > 0) pinned ??= [clue.node, clue.of];
+  return start;
 }
 
 const FINDINGS_MAX = 20;
 function writeHeader() {
-  element("verdict").textContent = data.ok ? "as expected" : "failed";
+  element("verdict").textContent = data.badge;
   element("verdict").classList.toggle("bad", !data.ok);
-  element("scenario").append(data.scenario, make("small", data.title));
-  facts(element("facts"), [["verdict", data.verdict], ["seed", data.seed], ["run", data.options], ["simulated", clock(data.end)], ["digest", data.digest ?? "none"]]);
+  element("scenario").append(data.heading, make("small", data.title));
+  facts(element("facts"), data.facts);
+  if (data.wall !== null) {
+    document.body.className = "wall";
+    element("counters").firstChild.textContent = "Packets that the network lost";
+    element("doings").textContent = "Faults that the recordings show";
+  }
   element("repeat").textContent = data.repeat;
   element("findings").hidden = data.findings.length === 0;
   for (const [at, text] of data.findings.slice(0, FINDINGS_MAX)) {
-    const button = make("button");
-    button.type = "button";
-    button.dataset.at = at;
-    button.append(make("span", clock(at), "clock"), make("span", text));
-    button.addEventListener("click", () => setTime(at));
     const item = make("li");
-    item.append(button);
+    item.append(jump(at, text));
     element("findings").append(item);
   }
   const more = data.findings.length - FINDINGS_MAX;
   if (more > 0) element("findings").append(make("li", `and ${more} more`, "more"));
   element("notes").hidden = data.notes.length === 0;
   for (const note of data.notes) element("notes").append(make("li", note));
-  facts(element("faults"), data.faults.map(([name, number]) => [name.replaceAll("_", " "), number.toLocaleString("en")]));
+  facts(element("faults"), data.counters.map(([name, number]) => [name.replaceAll("_", " "), number.toLocaleString("en")]));
   element("stronger").hidden = rowHeight(22) > 8;
-  element("counters").hidden = data.faults.length === 0;
+  element("counters").hidden = data.counters.length === 0;
   for (const state of [...STATES.slice(1), "unknown", "down", "frozen"]) {
     const swatch = make("i");
     swatch.style.background = `var(--${state})`;
     const item = make("span");
-    item.append(swatch, state === "down" ? "no process" : state);
+    item.append(swatch, { down: "no process", unknown: data.wall === null ? state : "unknown or not recorded" }[state] ?? state);
     element("legend").append(item);
   }
 }
@@ -95,12 +100,15 @@ const entries = data.entries.map(([at, kind, nodes, what]) => {
   const text = Array.isArray(what) ? `${someNames(what)} ${kind}` : what;
   return { at, kind, nodes, about, who: someNames(nodes), text };
 });
+for (const [at, from, to, text] of data.lost) entries.push({ at, kind: "lost", nodes: [from], about: [to], who: names[from], text });
+entries.sort((one, other) => one.at - other.at);
 let shown = entries;
 
 function filterTimeline() {
   const node = Number(element("node").value), text = element("search").value.toLowerCase();
   const about = (entry) => node < 0 || entry.nodes.includes(node) || entry.about.includes(node) || entry.kind === "step";
-  shown = entries.filter((entry) => about(entry) && `${entry.who} ${entry.text}`.toLowerCase().includes(text));
+  const isWanted = (entry) => entry.kind !== "lost" || element("lost").checked;
+  shown = entries.filter((entry) => isWanted(entry) && about(entry) && `${entry.who} ${entry.text}`.toLowerCase().includes(text));
   element("rows").style.height = `${shown.length * ROW}px`;
   followTimeline();
 }
@@ -134,7 +142,10 @@ function drawTimeline() {
     row.style.top = `${place * ROW}px`;
     row.title = `${entry.who} ${entry.text}`.trim();
     row.append(make("span", clock(entry.at), "clock"), make("span", entry.who), make("span", entry.text, "what"));
-    row.addEventListener("click", () => setTime(entry.at));
+    row.addEventListener("click", () => {
+      if (entry.kind === "failed" && entry.about.length > 0) pinned = [entry.nodes[0], entry.about[0]];
+      setTime(entry.at);
+    });
     rows.push(row);
   }
   element("rows").replaceChildren(...rows);
@@ -239,6 +250,8 @@ function begin() {
   element("play").addEventListener("click", (event) => { event.target.blur(); play(playing === 0); });
   element("node").addEventListener("change", filterTimeline);
   element("search").addEventListener("input", filterTimeline);
+  element("lost").addEventListener("change", filterTimeline);
+  element("lost").parentElement.hidden = data.lost.length === 0;
   element("timeline").addEventListener("scroll", drawTimeline);
   document.addEventListener("keydown", key);
   timeChart(element("axis"), (at) => clock(at));

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use super::past::Past;
+use super::trail::Mishap;
 use crate::draw::{Draw, Purpose};
 use crate::faults::Faults;
 use crate::scenario::{Block, HostId, Link, LinkRule};
@@ -42,6 +43,17 @@ pub(super) struct Fate {
     pub(crate) corrupt: bool,
     /// `true` if the packet is truncated. The copy stays intact.
     pub(crate) truncate: bool,
+    /// The reason why the packet is lost or damaged.
+    pub(crate) mishap: Option<Mishap>,
+}
+
+impl Fate {
+    pub(super) fn lost(mishap: Mishap) -> Self {
+        Self {
+            mishap: Some(mishap),
+            ..Self::default()
+        }
+    }
 }
 
 /// All links between the hosts.
@@ -123,24 +135,33 @@ impl Links {
         faults.packets += 1;
         if self.is_cut(from, to) {
             faults.cut += 1;
-            return Fate::default();
+            let is_unplugged = self.is_unplugged(from) || self.is_unplugged(to);
+            return Fate::lost(if is_unplugged {
+                Mishap::Unplugged
+            } else {
+                Mishap::Cut
+            });
         }
         let link = self.link(from, to);
-        let mut fate = Fate::default();
         if link.block == Block::Datagrams {
             faults.udp_blocked += 1;
-            return fate;
+            return Fate::lost(Mishap::Dropped("block"));
         }
         if link.mtu.is_some_and(|mtu| bytes > mtu as usize) {
             faults.oversized += 1;
-            return fate;
+            return Fate::lost(Mishap::Dropped("mtu"));
         }
+        let mut fate = Fate::lost(Mishap::Dropped("loss"));
         if link.loss.happens(&mut self.draw) {
             faults.lost += 1;
         } else {
             fate.first = Some(self.travel(&link, now, faults));
             fate.corrupt = link.corrupt.happens(&mut self.draw);
             fate.truncate = link.truncate.happens(&mut self.draw);
+            let damage = fate.corrupt.then_some("corrupt");
+            fate.mishap = damage
+                .or_else(|| fate.truncate.then_some("truncate"))
+                .map(Mishap::Damaged);
         }
         if link.duplicate.happens(&mut self.draw) {
             faults.duplicated += 1;
@@ -337,7 +358,10 @@ mod tests {
     fn a_one_way_cut_leaves_the_way_back_open() {
         let (mut network, mut faults) = (Links::new(7, 2, Link::PERFECT), Faults::default());
         network.cut(A, B);
-        assert_eq!(network.packet((A, B), 100, 0, &mut faults), Fate::default());
+        assert_eq!(
+            network.packet((A, B), 100, 0, &mut faults),
+            Fate::lost(Mishap::Cut)
+        );
         assert!(network.packet((B, A), 100, 0, &mut faults).first.is_some());
         network.heal(A, B);
         assert!(network.packet((A, B), 100, 0, &mut faults).first.is_some());

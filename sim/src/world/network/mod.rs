@@ -4,16 +4,21 @@ mod attacker;
 mod links;
 mod past;
 mod streams;
+mod trail;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use villein_core::Stimulus;
 use villein_core::io::{Activity, Host, ResolveError};
+use villein_core::time::nanos;
+use villein_core::{Name, Node, Stimulus};
 
 use self::attacker::Attacker;
+use self::links::Fate;
 use self::streams::Streams;
+use self::trail::{Mishap, Trail};
 use crate::faults::Faults;
+use crate::record::clue::Clue;
 use crate::scenario::{Answer, HostId, Link, Scenario, addr, host_at};
 use crate::world::agenda::{Agenda, WorldEvent};
 use crate::world::hosts::{Hosts, Inbound};
@@ -35,6 +40,8 @@ pub(crate) struct Network<'a> {
     names: BTreeMap<String, Answer>,
     /// Set if a step sends forged packets.
     attacker: Option<Attacker>,
+    /// Set if reports are explained.
+    trail: Option<Trail>,
     faults: Faults,
 }
 
@@ -47,6 +54,7 @@ impl<'a> Network<'a> {
             streams: Streams::default(),
             names: BTreeMap::new(),
             attacker: Attacker::new(scenario, seed),
+            trail: None,
             faults: Faults::default(),
         }
     }
@@ -55,6 +63,42 @@ impl<'a> Network<'a> {
     pub(crate) fn begin(&mut self) {
         self.faults = Faults::default();
         self.links.begin(self.scenario.link, &self.scenario.rules);
+    }
+
+    /// Remembers lost pings and acks from now on, for [`Self::explain`].
+    pub(crate) fn keep_trail(&mut self) {
+        self.trail = Some(Trail::new());
+    }
+
+    /// Returns the packet and the fault behind a node's suspicion or report of a member. Returns
+    /// `None` if no ping to the member and no ack of it was lost lately.
+    pub(crate) fn explain(&self, now: u64, node: (HostId, &Node), member: &Name) -> Option<Clue> {
+        self.trail
+            .as_ref()?
+            .explain(self.scenario, now, node, member)
+    }
+
+    /// Adds a packet to the trail if its receiver will not read it in time.
+    fn follow(
+        &mut self,
+        (from, to): (HostId, HostId),
+        bytes: &[u8],
+        fate: Fate,
+        (hosts, agenda): (&Hosts<'_>, &Agenda),
+    ) {
+        let (Some(trail), Some(sender)) = (&mut self.trail, hosts[from].node()) else {
+            return;
+        };
+        // Half of the timeout remains for the other direction.
+        let is_late = fate.first > Some(nanos(sender.config().swim.probe_timeout) / 2);
+        let mishap = match fate.mishap {
+            _ if hosts[to].node().is_none() => Mishap::NoProcess,
+            _ if !hosts[to].reads_datagrams() => Mishap::Unread,
+            Some(mishap) if fate.second.is_none() => mishap,
+            _ if is_late => Mishap::Late,
+            _ => return,
+        };
+        trail.note(agenda.time(), (from, to), (sender, bytes), mishap);
     }
 
     /// Returns the counted faults of the network.
@@ -78,8 +122,12 @@ impl<'a> Network<'a> {
         if let Some(attacker) = &mut self.attacker {
             attacker.capture(&bytes);
         }
-        let (to, links, faults) = (host, &mut self.links, &mut self.faults);
-        let fate = links.packet((from, to), bytes.len(), agenda.now(), faults);
+        let link @ (_, to) = (from, host);
+        let fate = self
+            .links
+            .packet(link, bytes.len(), agenda.now(), &mut self.faults);
+        self.follow(link, &bytes, fate, (hosts, agenda));
+        let (links, faults) = (&mut self.links, &mut self.faults);
         if let Some(after) = fate.second {
             let bytes = bytes.clone();
             agenda.push(after, WorldEvent::Packet { from, to, bytes });
@@ -100,12 +148,21 @@ impl<'a> Network<'a> {
     pub(crate) fn fails_to_send(
         &mut self,
         (from, activity): (HostId, Activity),
-        to: SocketAddr,
+        (to, bytes): (SocketAddr, &[u8]),
+        hosts: &Hosts<'_>,
         agenda: &mut Agenda,
     ) -> bool {
         let fails = self.links.is_unplugged(from);
         if fails {
             self.faults.unsent += 1;
+            if let Some(to) = host_at(to, hosts.len()) {
+                self.follow(
+                    (from, to),
+                    bytes,
+                    Fate::lost(Mishap::Unplugged),
+                    (hosts, agenda),
+                );
+            }
             let error = Inbound::other(Stimulus::SendFailed { to, activity });
             agenda.arrive(from, 0, error);
         }

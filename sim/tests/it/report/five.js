@@ -27,6 +27,8 @@ failed.click();
 const told = entries.find((entry) => entry.kind === "failed");
 say("entry", at === text("time") && beliefs.state[told.nodes.at(-1) * count + told.about.at(-1)] === STATES.indexOf("failed"));
 say("now", document.querySelector("#timeline .entry.now").textContent.startsWith(at));
+say("entry chooses its cell", String(pinned) === String([told.nodes[0], told.about[0]]));
+mouse("matrix", "click", ...cell(2, 0));
 document.querySelector("#spreads tr").click();
 say("event", text("time"));
 document.getElementById("node").value = "3";

@@ -1,0 +1,78 @@
+//! The explanation of a report: the packet that was lost, and the fault that lost it.
+
+use std::fmt;
+
+use serde_json::{Value, json};
+use villein_core::Node;
+use villein_core::keyring::Keyring;
+use villein_core::wire::{Budget, Envelope, Incoming, Message, Ping};
+
+/// The reason why one member suspects or reports another. Times are in nanoseconds.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Clue {
+    /// Time at which the packet was sent.
+    pub at: u64,
+    /// The packet and its fate: "the ping from a to b was lost".
+    pub packet: String,
+    /// Time at which the fault began.
+    pub since: u64,
+    /// The fault.
+    pub fault: String,
+}
+
+impl Clue {
+    /// Returns the value of the key `cause` in JSON reports.
+    pub(crate) fn json(&self) -> Value {
+        json!({ "t_ns": self.at, "packet": self.packet, "fault_t_ns": self.since, "fault": self.fault })
+    }
+}
+
+impl fmt::Display for Clue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.packet, self.fault)
+    }
+}
+
+/// The part of a probe that a packet carries.
+#[derive(Clone, Debug)]
+pub(crate) enum Probe {
+    Ping(Ping),
+    /// An ack with its sequence number.
+    Ack(u32),
+}
+
+/// Decodes the packets that one node sends or receives.
+#[derive(Debug)]
+pub(crate) struct Sniffer {
+    keyring: Keyring,
+    incoming: Incoming,
+}
+
+impl Sniffer {
+    pub(crate) fn new() -> Self {
+        Self {
+            keyring: Keyring::empty(),
+            incoming: Incoming::default(),
+        }
+    }
+
+    /// Returns the ping or ack in a packet. Returns `None` if it has none, or if `node` cannot read it.
+    pub(crate) fn probe(&mut self, node: &Node, bytes: &[u8]) -> Option<Probe> {
+        let known = self.keyring.keys().map(|key| key.as_bytes());
+        if !known.eq(node.keys().map(|key| key.as_bytes())) {
+            self.keyring = Keyring::new(node.keys().cloned().collect());
+        }
+        let envelope = Envelope {
+            keyring: &self.keyring,
+            label: &node.config().label,
+        };
+        let budget = &mut Budget::datagram(bytes.len());
+        self.incoming.open(bytes, envelope, budget).ok()?;
+        let mut messages = self.incoming.messages.drain(..);
+        messages.find_map(|received| match received.message {
+            Message::Ping(ping) => Some(Probe::Ping(ping)),
+            Message::Ack(ack) => Some(Probe::Ack(ack.seq.0)),
+            _ => None,
+        })
+    }
+}

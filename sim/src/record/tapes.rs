@@ -1,0 +1,51 @@
+//! Recordings of simulated processes, as `serf agent -record` writes them. The faults behind them are
+//! known, so they test what a replay finds.
+
+use std::collections::BTreeMap;
+
+use villein_core::record::{Head, Writer, build};
+use villein_core::{Input, Node, Output, Time};
+
+use crate::scenario::HostId;
+
+/// Nanoseconds of Unix time at which the simulated world begins: 2030-01-01 00:00 UTC.
+const EPOCH: u64 = 1_893_456_000_000_000_000;
+
+/// One segment for each process. None has an end, as after a kill.
+#[derive(Default)]
+pub struct Tapes {
+    /// The host and the bytes, in the order in which the processes started.
+    pub segments: Vec<(HostId, Vec<u8>)>,
+    /// Nanoseconds by which the wall clocks of hosts are ahead.
+    pub ahead: BTreeMap<HostId, u64>,
+    /// The place and the writer of each host's last segment.
+    open: BTreeMap<HostId, (usize, Writer)>,
+}
+
+impl Tapes {
+    /// Begins the segment of a process. Its own clock shows `local` at the true time `now`.
+    pub(crate) fn begin(&mut self, host: HostId, node: &Node, (now, local): (u64, Time)) {
+        let head = Head {
+            build: build(),
+            run: EPOCH + now + self.ahead.get(&host).unwrap_or(&0) - local.as_nanos(),
+            number: 0,
+            checkpoint: node.checkpoint(),
+        };
+        let mut bytes = Vec::new();
+        let writer = Writer::begin(&head, &mut bytes);
+        self.open.insert(host, (self.segments.len(), writer));
+        self.segments.push((host, bytes));
+    }
+
+    pub(crate) fn input(&mut self, host: HostId, input: &Input<'_>) {
+        if let Some((place, writer)) = self.open.get(&host) {
+            writer.input(input, &mut self.segments[*place].1);
+        }
+    }
+
+    pub(crate) fn outputs(&mut self, host: HostId, outputs: &[Output]) {
+        if let Some((_, writer)) = self.open.get_mut(&host) {
+            writer.outputs(outputs);
+        }
+    }
+}

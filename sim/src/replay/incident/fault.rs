@@ -1,0 +1,208 @@
+//! A fault that the recordings show, and its words.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use villein_core::time::About;
+
+use super::merge::Merged;
+use crate::scenario::HostId;
+
+/// The end of a fault that lasts until the recordings end.
+pub(super) const OPEN: u64 = u64::MAX;
+
+/// A fault of hosts, or of the links from some hosts to others.
+#[derive(Clone, Debug)]
+pub(super) struct Fault {
+    pub(super) kind: FaultKind,
+    /// The hosts, or the senders.
+    pub(super) from: Vec<HostId>,
+    /// The receivers. Empty for a fault of hosts.
+    pub(super) to: Vec<HostId>,
+    /// `true` if the links have the fault in the other direction too, or if that is not known.
+    pub(super) both: bool,
+    /// A process can freeze several times in a row. All other faults have one time.
+    pub(super) times: Vec<Range<u64>>,
+    /// The packets or pings on the links that had the fault, and all in its time.
+    pub(super) bad: u64,
+    pub(super) all: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FaultKind {
+    /// The member was gone before the recordings began, or has not started yet. It is not shown.
+    Absent,
+    Killed,
+    Stopped,
+    Left,
+    /// The recording ends, and nothing answers at the address.
+    PoweredOff,
+    /// Nothing answers at the address of a member without a recording.
+    Unreachable,
+    /// Another program, or an agent with another name, key or label, has the address.
+    Displaced,
+    Frozen,
+    Cut,
+    UdpBlocked,
+    Unreadable,
+    /// Only packets up to this number of bytes pass.
+    Mtu(u64),
+    /// This percentage of the packets is lost.
+    Loss(u64),
+    /// A round trip takes this number of nanoseconds.
+    Slow(u64),
+}
+
+impl FaultKind {
+    /// Returns the name of the cause as `serf why` has it, and the lane of the page.
+    pub(super) const fn names(self) -> (&'static str, &'static str) {
+        use villein_core::Cause;
+        let (cause, lane) = match self {
+            Self::Killed | Self::Stopped => (Cause::ProcessDead, "crash"),
+            Self::Left => (Cause::Left, "crash"),
+            Self::PoweredOff | Self::Unreachable => (Cause::HostDown, "crash"),
+            Self::Absent | Self::Displaced => (Cause::Unknown, "crash"),
+            Self::Frozen => (Cause::Frozen, "pause"),
+            Self::Cut => (Cause::PartialLink, "cut"),
+            Self::UdpBlocked => (Cause::UdpBlocked, "cut"),
+            Self::Unreadable => (Cause::WrongKey, "cut"),
+            Self::Mtu(_) => (Cause::Mtu, "link"),
+            Self::Loss(_) => (Cause::Loss, "link"),
+            Self::Slow(_) => (Cause::SlowLink, "link"),
+        };
+        (cause.name(), lane)
+    }
+}
+
+impl Fault {
+    pub(super) fn of_host(kind: FaultKind, host: HostId, time: Range<u64>) -> Self {
+        Self {
+            kind,
+            from: vec![host],
+            to: Vec::new(),
+            both: false,
+            times: vec![time],
+            bad: 0,
+            all: 0,
+        }
+    }
+
+    /// Returns the time from its first beginning to its last end.
+    pub(super) fn span(&self) -> Range<u64> {
+        self.times[0].start..self.times[self.times.len() - 1].end
+    }
+
+    /// Returns `true` if it affects the process or the whole network of a host at that time.
+    pub(super) fn hits(&self, host: HostId, at: u64) -> bool {
+        self.to.is_empty() && self.from.contains(&host) && self.lasts(at)
+    }
+
+    /// Returns `true` if it affects a link between two hosts at that time, in any direction.
+    pub(super) fn parts(&self, (one, other): (HostId, HostId), at: u64) -> bool {
+        let leads = |from, to| self.from.contains(&from) && self.to.contains(&to);
+        (leads(one, other) || leads(other, one)) && self.lasts(at)
+    }
+
+    fn lasts(&self, at: u64) -> bool {
+        let time = self
+            .times
+            .get(self.times.partition_point(|time| time.end < at));
+        time.is_some_and(|time| time.start <= at)
+    }
+
+    /// Returns the name of its cause for programs.
+    pub(super) fn cause(&self) -> &'static str {
+        match self.kind {
+            FaultKind::Cut if !self.both => villein_core::Cause::OneWayLink.name(),
+            kind => kind.names().0,
+        }
+    }
+
+    /// Returns a few words that name it.
+    pub(super) fn headline(&self, merged: &Merged<'_>) -> String {
+        let (from, to) = (merged.list(&self.from), merged.list(&self.to));
+        let route = match self.both {
+            true => format!("between {from} and {to}"),
+            false => format!("from {from} to {to}"),
+        };
+        match self.kind {
+            FaultKind::Absent => format!("{from} did not run"),
+            FaultKind::Killed => format!("{from} was killed or crashed"),
+            FaultKind::Stopped => format!("{from} was stopped without a leave"),
+            FaultKind::Left => format!("{from} left the cluster"),
+            FaultKind::PoweredOff => format!("the host of {from} went down"),
+            FaultKind::Unreachable => format!("{from} went down or out of reach"),
+            FaultKind::Displaced => format!("another program or agent had the address of {from}"),
+            FaultKind::Frozen => format!("the process of {from} stood still"),
+            FaultKind::Cut => format!("nothing passed {route}"),
+            FaultKind::UdpBlocked => format!("only TCP passed {route}"),
+            FaultKind::Unreadable => format!("packets {route} had another key or label"),
+            FaultKind::Mtu(bytes) => format!("no packet above about {bytes} bytes passed {route}"),
+            FaultKind::Loss(percent) => format!(
+                "about {} % of the packets {route} were lost",
+                rounded(percent)
+            ),
+            FaultKind::Slow(time) => format!("round trips {route} took {}", about(time)),
+        }
+    }
+
+    /// Returns the headline with the length and the evidence.
+    pub(super) fn text(&self, merged: &Merged<'_>) -> String {
+        let Range { start, end } = self.span();
+        let has_ended = matches!(
+            self.kind,
+            FaultKind::Killed
+                | FaultKind::Stopped
+                | FaultKind::Left
+                | FaultKind::PoweredOff
+                | FaultKind::Unreachable
+        );
+        let lengths = self
+            .times
+            .iter()
+            .map(|time| time.end.min(merged.span.end) - time.start);
+        let length = match (self.times.len(), has_ended, end) {
+            (1, true, OPEN) => ", and did not return".to_owned(),
+            (1, true, _) => format!(", and returned after {}", about(end - start)),
+            (1, false, OPEN) => ", until the recordings end".to_owned(),
+            (1, false, _) => format!(", for {}", about(end - start)),
+            (count, ..) => format!(
+                ", {count} times for up to {}",
+                about(lengths.max().unwrap_or(0))
+            ),
+        };
+        let (bad, all) = (self.bad, self.all);
+        let evidence = match self.kind {
+            FaultKind::Killed if bad > 0 => "its host refused connections".to_owned(),
+            FaultKind::Killed => "its recording ends without a stop".to_owned(),
+            FaultKind::Stopped | FaultKind::Left | FaultKind::Absent => {
+                "it announced that".to_owned()
+            }
+            FaultKind::PoweredOff => {
+                "its recording ends, and nothing answered at its address".to_owned()
+            }
+            FaultKind::Unreachable => "nothing answered at its address, by UDP or TCP".to_owned(),
+            FaultKind::Displaced => "connections were closed without an answer".to_owned(),
+            FaultKind::Frozen if bad > 0 => {
+                "its host accepted packets, and answers came late or never".to_owned()
+            }
+            FaultKind::Frozen => "its own timers fired late".to_owned(),
+            FaultKind::Slow(_) => format!("{bad} pings in a row"),
+            _ => format!("{bad} of {all} packets were lost or not answered"),
+        };
+        format!("{}{length} ({evidence})", self.headline(merged))
+    }
+}
+
+pub(super) const fn about(nanos: u64) -> About {
+    About(Duration::from_nanos(nanos))
+}
+
+/// Rounds a percentage to five, because it is estimated from few packets.
+pub(super) const fn rounded(percent: u64) -> u64 {
+    if percent < 10 {
+        percent
+    } else {
+        (percent + 2) / 5 * 5
+    }
+}

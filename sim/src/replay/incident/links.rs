@@ -1,0 +1,308 @@
+//! Finds the faults of links. With recordings of both ends, each packet shows whether it arrived.
+//! Otherwise only the pings do, and not in which direction something was lost.
+
+use std::mem::discriminant;
+
+use super::fault::{Fault, FaultKind, OPEN};
+use super::merge::{Arrival, Merged, Packet, median, within};
+use crate::replay::notes::{Dial, PAUSE_MIN, PacketKind};
+use crate::scenario::HostId;
+use crate::units::SECOND;
+
+/// Lowest number of lost packets or late answers that is a fault.
+const BAD_MIN: usize = 3;
+/// Lost packets with more time between them belong to different faults.
+const APART: u64 = 30 * SECOND;
+/// Faults whose beginnings and ends differ by less can be the same one.
+const NEAR: u64 = 10 * SECOND;
+/// Losses in a row are a cut if chance explains them in less than one of this many cases.
+const ODDS: u64 = 10_000;
+const BILLION: u64 = 1_000_000_000;
+/// Lowest number of unanswered pings in a row that show a cut in one direction.
+const ONE_WAY_PINGS_MIN: usize = 10;
+/// Lowest size limit that is believed, in bytes. Below it, large and small packets differ by chance.
+const MTU_MIN: usize = 300;
+
+type Link = (HostId, HostId);
+
+/// Returns the times in which all answers on a link were late by about the same time.
+pub(super) fn slow(merged: &Merged<'_>) -> Vec<Fault> {
+    let mut faults = Vec::new();
+    for (&link, packets) in &merged.packets {
+        let ends = merged.runs(link.0).chain(merged.runs(link.1));
+        let trips = packets
+            .iter()
+            .filter_map(|ping| Some((ping.at, ping.answered?)));
+        let trips = trips.filter(|&(_, at)| ends.clone().all(|run| run.pause_at(at).is_none()));
+        let trips = Vec::from_iter(trips.map(|(sent, at)| (sent, at.saturating_sub(sent))));
+        let is_alike = |&(_, one): &(u64, u64), &(_, other): &(u64, u64)| {
+            one.min(other) >= PAUSE_MIN && 4 * one.abs_diff(other) <= one
+        };
+        for run in trips.chunk_by(is_alike).filter(|run| run.len() > BAD_MIN) {
+            let (first, last) = (run[0].0, run[run.len() - 1].0);
+            // A process that continues answers all pings at once.
+            if last + run[run.len() - 1].1 < first + run[0].1 + SECOND {
+                continue;
+            }
+            let time = median(run.iter().map(|&(_, time)| time).collect()).unwrap_or(0);
+            let end = if trips.last() == run.last() {
+                OPEN
+            } else {
+                last
+            };
+            let count = run.len() as u64;
+            faults.push(Fault {
+                to: vec![link.1],
+                both: true,
+                bad: count,
+                all: count,
+                ..Fault::of_host(FaultKind::Slow(time), link.0, first..end)
+            });
+        }
+    }
+    faults
+}
+
+/// Returns `true` if a packet has not arrived, or if its ack has not where only that is known.
+pub(super) fn is_lost(packet: &Packet) -> bool {
+    match packet.arrival {
+        Arrival::Read => false,
+        Arrival::Lost | Arrival::Unreadable => true,
+        Arrival::Unknown => packet.kind == PacketKind::Ping && packet.answered.is_none(),
+    }
+}
+
+/// Returns the losses that the faults of `hosts` do not explain.
+pub(super) fn faults(merged: &Merged<'_>, hosts: &[Fault]) -> Vec<Fault> {
+    let mut faults = Vec::new();
+    for (&link, packets) in &merged.packets {
+        let own = Vec::from_iter(hosts.iter().filter(|fault| fault.from.contains(&link.1)));
+        let is_telling = |packet: &&Packet| {
+            (packet.arrival != Arrival::Unknown || packet.kind == PacketKind::Ping)
+                && !own.iter().any(|fault| fault.hits(link.1, packet.at))
+        };
+        let packets = Vec::from_iter(packets.iter().filter(is_telling).copied());
+        let series = Series {
+            merged,
+            link,
+            packets: &packets,
+        };
+        let lost = Vec::from_iter((0..packets.len()).filter(|&place| is_lost(&packets[place])));
+        let bursts = lost
+            .chunk_by(|&one, &next| next == one + 1 || packets[next].at - packets[one].at <= APART);
+        let mut pending =
+            Vec::from_iter(bursts.map(|burst| &packets[burst[0]..=burst[burst.len() - 1]]));
+        while let Some(burst) = pending.pop() {
+            faults.extend(series.explain(burst, &mut pending));
+        }
+    }
+    faults
+}
+
+/// The packets on one link.
+struct Series<'m> {
+    merged: &'m Merged<'m>,
+    link: Link,
+    packets: &'m [Packet],
+}
+
+impl Series<'_> {
+    /// Explains a burst of losses. If a part of it is a cut, the rest is added to `pending`.
+    fn explain<'p>(&self, packets: &'p [Packet], pending: &mut Vec<&'p [Packet]>) -> Option<Fault> {
+        let packets =
+            &packets[packets.iter().position(is_lost)?..=packets.iter().rposition(is_lost)?];
+        let (lost, passed): (Vec<&Packet>, Vec<&Packet>) =
+            packets.iter().partition(|packet| is_lost(packet));
+        if lost.len() < BAD_MIN {
+            return None;
+        }
+        let smallest = lost.iter().map(|packet| packet.bytes).min()?;
+        if smallest >= MTU_MIN && passed.iter().all(|packet| packet.bytes < smallest) {
+            return Some(self.fault(FaultKind::Mtu(smallest as u64 - 1), packets));
+        }
+        let (mut start, mut longest) = (0, 0..0);
+        for run in packets.chunk_by(|one, next| is_lost(one) == is_lost(next)) {
+            if is_lost(&run[0]) && run.len() > longest.len() {
+                longest = start..start + run.len();
+            }
+            start += run.len();
+        }
+        // The expected number of such runs at the loss rate of the other packets, in billionths. One
+        // more loss makes up for a rate that is estimated from few packets.
+        let others = (packets.len() - longest.len()) as u64;
+        let others_lost = (lost.len() - longest.len()) as u64 + u64::from(others > 0);
+        let step = |chance, _| chance * others_lost / (others + 1);
+        let chance = longest
+            .clone()
+            .fold(packets.len().min(1_000) as u64 * BILLION, step);
+        let cut = (longest.len() >= BAD_MIN && chance * ODDS < BILLION)
+            .then(|| self.cut(&packets[longest.clone()]));
+        // On a lossy link, many pings in a row get no answer while other packets arrive.
+        let is_doubtful =
+            |cut: &Fault| is_round_trip(packets) && !cut.both && longest.len() < ONE_WAY_PINGS_MIN;
+        if let Some(cut) = cut.filter(|cut| !is_doubtful(cut)) {
+            pending.extend([&packets[..longest.start], &packets[longest.end..]]);
+            return Some(cut);
+        }
+        // The first and the last packet are lost by choice, so one of them is not counted.
+        let percent = (100 * (lost.len() - 1) / packets.len()) as u64;
+        // A ping and its ack each have their chance to be lost.
+        let each_way = 100 - (100 * (100 - percent)).isqrt();
+        let percent = if is_round_trip(packets) {
+            each_way
+        } else {
+            percent
+        };
+        Some(self.fault(FaultKind::Loss(percent.max(1)), packets))
+    }
+
+    /// Explains packets that were all lost.
+    fn cut(&self, packets: &[Packet]) -> Fault {
+        let (from, to) = self.link;
+        // The first and the last loss may lie outside the fault of the other direction.
+        let inner = packets[1].at..packets[packets.len() - 1].at;
+        let dials = self
+            .merged
+            .dials
+            .get(&self.link)
+            .map_or(&[][..], Vec::as_slice);
+        let dials = within(dials, &inner, |&(at, _)| at);
+        let answered = dials
+            .iter()
+            .filter(|(_, dial)| *dial == Dial::Answered)
+            .count();
+        let kind = match packets[1].arrival {
+            Arrival::Unreadable => FaultKind::Unreadable,
+            _ if 2 * answered > dials.len() => FaultKind::UdpBlocked,
+            _ => FaultKind::Cut,
+        };
+        let heard = self
+            .merged
+            .heard
+            .get(&(to, from))
+            .map_or(&[][..], Vec::as_slice);
+        let mut fault = self.fault(kind, packets);
+        fault.both &= within(heard, &inner, |&at| at).is_empty();
+        fault
+    }
+
+    fn fault(&self, kind: FaultKind, packets: &[Packet]) -> Fault {
+        let (first, last) = (packets[0].at, packets[packets.len() - 1].at);
+        let bad = packets.iter().filter(|packet| is_lost(packet)).count() as u64;
+        let all = packets.len() as u64;
+        let later = within(self.packets, &(last + 1..OPEN), |packet| packet.at);
+        let end = match later.first() {
+            // Few packets go to a failed member, and many once it is back.
+            Some(next) if bad == all => next.at,
+            // Loss is over after three times as many good packets as there were between two losses.
+            Some(_) if later.len() as u64 > 3 * all / bad => last,
+            _ => OPEN,
+        };
+        Fault {
+            to: vec![self.link.1],
+            both: is_round_trip(packets),
+            bad,
+            all,
+            ..Fault::of_host(kind, self.link.0, first..end)
+        }
+    }
+}
+
+fn is_round_trip(packets: &[Packet]) -> bool {
+    2 * packets
+        .iter()
+        .filter(|packet| packet.arrival == Arrival::Unknown)
+        .count()
+        > packets.len()
+}
+
+/// Joins the faults of single links: the two directions of a link, then links with a common end.
+/// Hosts that became unreachable together are joined, too.
+pub(super) fn join(mut faults: Vec<Fault>, end: u64) -> Vec<Fault> {
+    faults.sort_by_key(|fault| fault.span().start);
+    let passes: [fn(&mut Fault, &mut Fault) -> bool; 2] = [join_directions, join_ends];
+    for pass in passes {
+        let mut joined: Vec<Fault> = Vec::new();
+        for mut fault in faults {
+            // A fault that has grown may fit another earlier one.
+            while let Some(place) = joined
+                .iter_mut()
+                .rposition(|earlier| is_alike(earlier, &fault, end) && pass(earlier, &mut fault))
+            {
+                let earlier = joined.remove(place);
+                fault = absorb(earlier, &fault);
+            }
+            joined.push(fault);
+        }
+        faults = joined;
+    }
+    faults.sort_by_key(|fault| fault.span().start);
+    faults
+}
+
+fn is_alike(one: &Fault, other: &Fault, end: u64) -> bool {
+    let is_joinable = !one.to.is_empty() || one.kind == FaultKind::Unreachable;
+    let [this, that] = [one, other].map(|fault| fault.span().start..fault.span().end.min(end));
+    let (begins, ends) = (this.start.abs_diff(that.start), this.end.abs_diff(that.end));
+    let common = this
+        .end
+        .min(that.end)
+        .saturating_sub(this.start.max(that.start));
+    let is_near = begins.max(ends) <= NEAR && common > 0;
+    is_joinable
+        && discriminant(&one.kind) == discriminant(&other.kind)
+        && (is_near || common >= begins + ends)
+}
+
+fn join_directions(one: &mut Fault, other: &mut Fault) -> bool {
+    let is_opposite = one.from == other.to && one.to == other.from;
+    one.both |= is_opposite;
+    is_opposite
+}
+
+fn join_ends(one: &mut Fault, other: &mut Fault) -> bool {
+    if one.both != other.both {
+        return false;
+    }
+    if one.both && (one.from == other.to || one.to == other.from) {
+        std::mem::swap(&mut other.from, &mut other.to);
+    }
+    let (ends, more) = match (one.from == other.from, one.to == other.to) {
+        (true, _) => (&mut one.to, &other.to),
+        (_, true) => (&mut one.from, &other.from),
+        _ => return false,
+    };
+    ends.extend(more);
+    ends.sort_unstable();
+    ends.dedup();
+    true
+}
+
+/// Adds the time and the packets of `other` to a fault that has its links already.
+fn absorb(mut fault: Fault, other: &Fault) -> Fault {
+    let mean = |one: u64, its: u64| (one * fault.all + its * other.all) / (fault.all + other.all);
+    fault.kind = match (fault.kind, other.kind) {
+        (FaultKind::Loss(one), FaultKind::Loss(its)) => FaultKind::Loss(mean(one, its)),
+        (FaultKind::Slow(one), FaultKind::Slow(its)) => FaultKind::Slow(mean(one, its)),
+        (FaultKind::Mtu(one), FaultKind::Mtu(its)) => FaultKind::Mtu(one.min(its)),
+        (kind, _) => kind,
+    };
+    let (this, that) = (fault.span(), other.span());
+    // The end of a cut is the first packet that passes, and that of loss the last one that is lost.
+    let is_cut = matches!(
+        fault.kind,
+        FaultKind::Cut | FaultKind::UdpBlocked | FaultKind::Unreadable
+    );
+    let end = if is_cut {
+        this.end.min(that.end)
+    } else {
+        this.end.max(that.end)
+    };
+    fault.times[0] = this.start.min(that.start)..end;
+    fault.bad += other.bad;
+    fault.all += other.all;
+    if fault.both && fault.to.len() < fault.from.len() {
+        std::mem::swap(&mut fault.from, &mut fault.to);
+    }
+    fault
+}

@@ -1,0 +1,383 @@
+//! Joins the notes of several runs: one list of hosts, one clock, and the fate of each packet. Times
+//! are in nanoseconds of Unix time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::ops::Range;
+
+use villein_core::Name;
+
+use crate::record::words;
+use crate::replay::Run;
+use crate::replay::notes::{Dial, Note, PacketKind};
+use crate::scenario::HostId;
+use crate::units::{MILLISECOND, SECOND};
+
+/// Longest time between the sending and the reading of a packet, if its receiver runs.
+const TRAVEL_MAX: u64 = 5 * SECOND;
+/// Time at both ends of a recording in which missing packets prove nothing.
+pub(super) const MARGIN: u64 = SECOND;
+/// Time after a pause in which a process still reads what has waited.
+const BACKLOG: u64 = 50 * MILLISECOND;
+
+/// A run with its host, on the common clock.
+pub(super) struct Witness<'a> {
+    pub(super) run: &'a Run,
+    pub(super) host: HostId,
+    /// The time at which the run's own clock showed zero.
+    origin: u64,
+    /// The first and the last input.
+    pub(super) span: Range<u64>,
+    pub(super) pauses: Vec<Range<u64>>,
+}
+
+/// A datagram that a recorded agent has sent.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Packet {
+    pub(super) at: u64,
+    pub(super) bytes: usize,
+    pub(super) kind: PacketKind,
+    /// Time at which the ack of a ping was read.
+    pub(super) answered: Option<u64>,
+    pub(super) arrival: Arrival,
+}
+
+/// The result of a packet according to the recording of its receiver.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Arrival {
+    /// There is no recording of the receiver at that time.
+    Unknown,
+    Read,
+    Unreadable,
+    Lost,
+}
+
+/// Everything that the recordings show. All lists are sorted by time.
+pub(super) struct Merged<'a> {
+    /// The names of all members, unique and safe for a terminal.
+    pub(super) names: Vec<String>,
+    places: BTreeMap<Name, HostId>,
+    pub(super) witnesses: Vec<Witness<'a>>,
+    pub(super) span: Range<u64>,
+    /// Nanoseconds by which the clocks of hosts were ahead.
+    pub(super) skews: Vec<(HostId, i64)>,
+    /// By sender and receiver.
+    pub(super) packets: BTreeMap<(HostId, HostId), Vec<Packet>>,
+    pub(super) dials: BTreeMap<(HostId, HostId), Vec<(u64, Dial)>>,
+    /// The times at which packets were read without a wait, by sender and receiver.
+    pub(super) heard: BTreeMap<(HostId, HostId), Vec<u64>>,
+    pub(super) notes: Vec<(u64, HostId, &'a Note)>,
+}
+
+impl<'a> Merged<'a> {
+    /// Returns `None` if no run has an input.
+    pub(super) fn new(runs: &'a [Run]) -> Option<Self> {
+        // The same recording may be named twice.
+        let mut seen = BTreeSet::new();
+        let is_new =
+            |run: &&'a Run| run.span.is_some() && seen.insert((&run.name, run.started, run.span));
+        let mut runs: Vec<&Run> = runs.iter().filter(is_new).collect();
+        runs.sort_by_key(|run| (run.started, run.span));
+        let skews = skews(&runs);
+        let (names, places, hosts) = hosts(&runs);
+        let witness = |((run, host), skew): ((&&'a Run, HostId), &i64)| {
+            let origin = run.started.saturating_add_signed(-skew);
+            let range = |(from, until): (u64, u64)| {
+                origin.saturating_add(from)..origin.saturating_add(until)
+            };
+            Witness {
+                run,
+                host,
+                origin,
+                span: range(span(run)),
+                pauses: run.notes.pauses.iter().copied().map(range).collect(),
+            }
+        };
+        let witnesses: Vec<Witness<'a>> = runs.iter().zip(hosts).zip(&skews).map(witness).collect();
+        let spans = witnesses.iter().map(|witness| &witness.span);
+        let mut merged = Self {
+            names,
+            places,
+            span: spans.clone().map(|span| span.start).min()?..spans.map(|span| span.end).max()?,
+            skews: witnesses
+                .iter()
+                .map(|witness| witness.host)
+                .zip(skews)
+                .collect(),
+            witnesses,
+            packets: BTreeMap::new(),
+            dials: BTreeMap::new(),
+            heard: BTreeMap::new(),
+            notes: Vec::new(),
+        };
+        merged.collect();
+        Some(merged)
+    }
+
+    pub(super) fn name(&self, host: HostId) -> &str {
+        &self.names[host.index()]
+    }
+
+    /// Returns the names of hosts. Long lists are shortened.
+    pub(super) fn list(&self, hosts: &[HostId]) -> String {
+        words::short(&Vec::from_iter(hosts.iter().map(|&host| self.name(host))))
+    }
+
+    pub(super) fn host(&self, name: &Name) -> Option<HostId> {
+        self.places.get(name).copied()
+    }
+
+    pub(super) fn hosts(&self) -> impl Iterator<Item = HostId> + use<> {
+        (0..self.names.len() as u32).map(HostId)
+    }
+
+    /// Returns the runs of a host.
+    pub(super) fn runs(&self, host: HostId) -> impl Iterator<Item = &Witness<'a>> + Clone {
+        self.witnesses
+            .iter()
+            .filter(move |witness| witness.host == host)
+    }
+
+    /// Returns the hosts with a recording within `window`.
+    pub(super) fn recorded(&self, window: &Range<u64>) -> Vec<HostId> {
+        let overlaps = |witness: &Witness<'_>| {
+            witness.span.start < window.end && window.start < witness.span.end
+        };
+        self.hosts()
+            .filter(|&host| self.runs(host).any(overlaps))
+            .collect()
+    }
+
+    /// Returns the host of a peer. The address tells two agents of one name apart.
+    fn peer(&self, (name, addr): &(Name, SocketAddr)) -> Option<HostId> {
+        let is_it = |witness: &&Witness<'_>| {
+            let config = witness.run.node.config();
+            config.advertise.socket_addr() == *addr
+                && (name.as_bytes().is_empty() || *name == config.name)
+        };
+        let witness = self.witnesses.iter().rfind(is_it);
+        witness
+            .map(|witness| witness.host)
+            .or_else(|| self.host(name))
+    }
+
+    fn collect(&mut self) {
+        // The times at which each host has read each packet, and undecodable ones of each sender.
+        let mut reads: BTreeMap<(HostId, Result<u64, HostId>), Vec<u64>> = BTreeMap::new();
+        let peers = |witness: &Witness<'_>| {
+            Vec::from_iter(witness.run.notes.peers.iter().map(|peer| self.peer(peer)))
+        };
+        let peers: Vec<Vec<Option<HostId>>> = self.witnesses.iter().map(peers).collect();
+        for (witness, peers) in self.witnesses.iter().zip(&peers) {
+            let (host, notes) = (witness.host, &witness.run.notes);
+            let time = |at: u64| witness.origin.saturating_add(at);
+            for read in &notes.read {
+                let (at, from) = (time(read.at), peers[read.from]);
+                if let Some(key) = read.hash.map(Ok).or_else(|| from.map(Err)) {
+                    reads.entry((host, key)).or_default().push(at);
+                }
+                if let Some(from) = from.filter(|_| witness.pause_at(at).is_none()) {
+                    self.heard.entry((from, host)).or_default().push(at);
+                }
+            }
+            for &(at, to, dial) in &notes.dials {
+                if let Some(to) = peers[to] {
+                    self.dials
+                        .entry((host, to))
+                        .or_default()
+                        .push((time(at), dial));
+                }
+            }
+            self.notes
+                .extend(notes.rest.iter().map(|(at, note)| (time(*at), host, note)));
+        }
+        self.notes.sort_by_key(|&(at, ..)| at);
+        for (witness, peers) in self.witnesses.iter().zip(&peers) {
+            let time = |at: u64| witness.origin.saturating_add(at);
+            for sent in &witness.run.notes.sent {
+                let Some(to) = peers[sent.to].filter(|&to| to != witness.host) else {
+                    continue;
+                };
+                let at = time(sent.at);
+                let is_covered = |receiver: &&Witness<'_>| {
+                    receiver.host == to
+                        && receiver.span.start + MARGIN <= at
+                        && at + MARGIN <= receiver.span.end
+                };
+                let receiver = self.witnesses.iter().find(is_covered);
+                let arrival = receiver.map_or(Arrival::Unknown, |receiver| {
+                    let latest = receiver.pause_at(at).map_or(at, |pause| pause.end) + TRAVEL_MAX;
+                    let has = |key| {
+                        let times = reads.get(&(to, key)).map_or(&[][..], Vec::as_slice);
+                        !within(times, &(at - MARGIN..latest), |&at| at).is_empty()
+                    };
+                    match (has(Ok(sent.hash)), has(Err(witness.host))) {
+                        (true, _) => Arrival::Read,
+                        (false, true) => Arrival::Unreadable,
+                        (false, false) => Arrival::Lost,
+                    }
+                });
+                // The ack may have come after the end of the recording.
+                let is_open = sent.kind == PacketKind::Ping
+                    && sent.answered.is_none()
+                    && at + MARGIN > witness.span.end;
+                let kind = if is_open {
+                    PacketKind::Other
+                } else {
+                    sent.kind
+                };
+                self.packets
+                    .entry((witness.host, to))
+                    .or_default()
+                    .push(Packet {
+                        at,
+                        bytes: sent.bytes,
+                        kind,
+                        answered: sent.answered.map(time),
+                        arrival,
+                    });
+            }
+        }
+        // Runs of one host can overlap if its clock was set back.
+        self.packets
+            .values_mut()
+            .for_each(|packets| packets.sort_by_key(|packet| packet.at));
+        self.dials
+            .values_mut()
+            .for_each(|dials| dials.sort_by_key(|&(at, _)| at));
+        self.heard
+            .values_mut()
+            .for_each(|times| times.sort_unstable());
+    }
+}
+
+impl Witness<'_> {
+    /// Returns the pause in which a time lies, or whose backlog is read then.
+    pub(super) fn pause_at(&self, at: u64) -> Option<&Range<u64>> {
+        let place = self
+            .pauses
+            .partition_point(|pause| pause.end + BACKLOG < at);
+        self.pauses.get(place).filter(|pause| pause.start < at)
+    }
+}
+
+/// Returns the items of a sorted list whose time is in a range.
+pub(super) fn within<'t, T>(
+    items: &'t [T],
+    range: &Range<u64>,
+    time: impl Fn(&T) -> u64,
+) -> &'t [T] {
+    let later = &items[items.partition_point(|item| time(item) < range.start)..];
+    &later[..later.partition_point(|item| time(item) < range.end)]
+}
+
+/// Returns the middle value. Returns `None` if there is none.
+pub(super) fn median<T: Ord + Copy>(mut values: Vec<T>) -> Option<T> {
+    values.sort_unstable();
+    values.get(values.len() / 2).copied()
+}
+
+fn span(run: &Run) -> (u64, u64) {
+    run.span
+        .map_or((0, 0), |(first, last)| (first.as_nanos(), last.as_nanos()))
+}
+
+/// Returns the names of all members, the host of each name, and the host of each run. An agent that
+/// runs beside another one of its name is a host of its own.
+fn hosts(runs: &[&Run]) -> (Vec<String>, BTreeMap<Name, HostId>, Vec<HostId>) {
+    let own = runs.iter().map(|run| &run.node.config().name);
+    let others = runs
+        .iter()
+        .flat_map(|run| &run.notes.peers)
+        .map(|(name, _)| name);
+    let all = own.chain(others).filter(|name| !name.as_bytes().is_empty());
+    let mut names: Vec<String> = Vec::new();
+    let mut taken = BTreeSet::from(["*".to_owned()]);
+    let mut add = |name: String| {
+        let mut name = words::printable(&name);
+        while !taken.insert(name.clone()) {
+            name.push('_');
+        }
+        names.push(name);
+        HostId(names.len() as u32 - 1)
+    };
+    let sorted = BTreeSet::from_iter(all).into_iter();
+    let places = BTreeMap::from_iter(sorted.map(|name| (name.clone(), add(name.to_string()))));
+    let mut doubles = BTreeMap::new();
+    let host = |(place, run): (usize, &&Run)| {
+        let (name, addr) = (&run.node.config().name, run.node.config().advertise);
+        let is_rival = |earlier: &&Run| {
+            let config = earlier.node.config();
+            let is_beside = earlier.started.saturating_add(span(earlier).1)
+                > run.started.saturating_add(span(run).0);
+            config.name == *name
+                && config.advertise.socket_addr() != addr.socket_addr()
+                && is_beside
+        };
+        match runs[..place].iter().any(is_rival) {
+            true => *doubles
+                .entry((name.clone(), addr))
+                .or_insert_with(|| add(format!("{name}@{addr}"))),
+            false => places[name],
+        }
+    };
+    let hosts = runs.iter().enumerate().map(host).collect();
+    (names, places, hosts)
+}
+
+/// Returns the nanoseconds by which the clock of each run is ahead of the median one. Pings and acks
+/// seem to take longer towards a clock that is ahead, and shorter from it.
+fn skews(runs: &[&Run]) -> Vec<i64> {
+    let time = |run: &Run, at: u64| run.started.saturating_add(at).cast_signed();
+    let mut senders = BTreeMap::new();
+    for (place, run) in runs.iter().enumerate() {
+        for sent in run
+            .notes
+            .sent
+            .iter()
+            .filter(|sent| sent.kind != PacketKind::Other)
+        {
+            // Equal bytes that were sent twice show nothing.
+            let sender = senders.entry(sent.hash).and_modify(|sender| *sender = None);
+            sender.or_insert_with(|| Some((place, time(run, sent.at))));
+        }
+    }
+    let mut travels: BTreeMap<(usize, usize), Vec<i64>> = BTreeMap::new();
+    for (place, run) in runs.iter().enumerate() {
+        for read in &run.notes.read {
+            if let Some(&Some((sender, at))) = read.hash.and_then(|hash| senders.get(&hash)) {
+                travels
+                    .entry((sender, place))
+                    .or_default()
+                    .push(time(run, read.at).saturating_sub(at));
+            }
+        }
+    }
+    // The fastest packet has waited least.
+    let travel = |from, to| travels.get(&(from, to))?.iter().copied().min();
+    let mut skews: Vec<Option<i64>> = vec![None; runs.len()];
+    while let Some(first) = skews.iter().position(Option::is_none) {
+        // The runs that have exchanged packets with the first one, directly or through others.
+        let mut group = vec![(first, 0_i64)];
+        skews[first] = Some(0);
+        let mut next = 0;
+        while let Some(&(known, skew)) = group.get(next) {
+            for (other, its) in skews
+                .iter_mut()
+                .enumerate()
+                .filter(|(_, its)| its.is_none())
+            {
+                if let Some((there, back)) = travel(known, other).zip(travel(other, known)) {
+                    *its = Some(skew.saturating_add(there.saturating_sub(back) / 2));
+                    group.extend(its.map(|its| (other, its)));
+                }
+            }
+            next += 1;
+        }
+        let usual = median(group.iter().map(|&(_, skew)| skew).collect()).unwrap_or(0);
+        group
+            .into_iter()
+            .for_each(|(run, skew)| skews[run] = Some(skew.saturating_sub(usual)));
+    }
+    skews.into_iter().flatten().collect()
+}

@@ -1,0 +1,484 @@
+//! A real incident, from the recordings of one or more agents: its faults, and the lost packet behind
+//! each report. Times are in nanoseconds of Unix time, except in timelines.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use serde_json::{Value, json};
+use villein_core::{Command, MemberEventKind};
+
+mod page;
+
+mod rehearsal;
+
+mod links;
+
+mod processes;
+
+mod fault;
+
+mod merge;
+
+mod day;
+
+pub use day::Moment;
+pub use rehearsal::Rehearsal;
+
+use super::Run;
+use super::notes::{Note, PacketKind};
+use crate::record::clue::Clue;
+use crate::record::timeline::{Entry, Timeline};
+use crate::record::words::{self, counted};
+use crate::report::entry_json;
+use crate::scenario::HostId;
+use crate::units::{Clock, MILLISECOND, SECOND, join};
+use fault::{Fault, FaultKind, OPEN, about};
+use merge::{Arrival, Merged, Packet, within};
+
+/// Time that is shown before the first fault, and after the last change.
+const LEAD: u64 = 30 * SECOND;
+const TAIL: u64 = 60 * SECOND;
+/// Longest time between a ping and a report that it explains, and the shortest.
+const CLUE_AGES: Range<u64> = 100 * MILLISECOND..60 * SECOND;
+/// Smallest difference between clocks that is mentioned.
+const SKEW_SHOWN: u64 = 500 * MILLISECOND;
+
+/// The faults and reports within a time.
+pub struct Incident<'a> {
+    merged: Merged<'a>,
+    /// The time that is shown. It begins with a whole second.
+    window: Range<u64>,
+    /// All faults of the recordings, in the order of their beginnings.
+    faults: Vec<Fault>,
+    reports: Vec<Report>,
+}
+
+/// A recorded agent has marked a member as failed.
+struct Report {
+    at: u64,
+    by: HostId,
+    of: HostId,
+    /// The time and the text of the last ping that was not answered.
+    packet: Option<(u64, String)>,
+    /// The place of the fault that explains it.
+    fault: Option<usize>,
+}
+
+impl<'a> Incident<'a> {
+    /// Finds the incident between two moments. Without them, it reaches from the first fault to the
+    /// last change. Returns `None` if no run has an input.
+    ///
+    /// # Errors
+    /// Nothing was recorded between the moments.
+    pub fn new(
+        runs: &'a [Run],
+        from: Option<Moment>,
+        to: Option<Moment>,
+    ) -> Result<Option<Self>, String> {
+        let Some(merged) = Merged::new(runs) else {
+            return Ok(None);
+        };
+        let mut slow = links::slow(&merged);
+        let mut faults = processes::faults(&merged, &slow);
+        faults.append(&mut links::faults(&merged, &faults));
+        faults.append(&mut slow);
+        let mut incident = Self {
+            window: merged.span.clone(),
+            faults: links::join(faults, merged.span.end),
+            reports: Vec::new(),
+            merged,
+        };
+        let report = |&(at, by, note): &(u64, HostId, &Note)| match note {
+            Note::Member(MemberEventKind::Failed, name, _) => {
+                Some(incident.report(at, by, incident.merged.host(name)?))
+            }
+            _ => None,
+        };
+        incident.reports = incident.merged.notes.iter().filter_map(report).collect();
+        incident.narrow(from, to)?;
+        Ok(Some(incident))
+    }
+
+    fn narrow(&mut self, from: Option<Moment>, to: Option<Moment>) -> Result<(), String> {
+        let all = &self.merged.span;
+        let from = from.map(|from| from.near(all));
+        let to = to.map(|to| to.near(&(from.unwrap_or(all.start)..all.end)));
+        self.window = from.unwrap_or(0).max(all.start)..to.unwrap_or(OPEN).min(all.end);
+        if self.window.start > self.window.end {
+            return Err(format!(
+                "nothing was recorded between --from and --to: the recordings cover {}",
+                day::period(all)
+            ));
+        }
+        // Loss that goes on has its reports, if it has any effect.
+        let edges = self
+            .faults()
+            .flat_map(|fault| [fault.span().start, fault.span().end]);
+        let times = edges
+            .filter(|&at| at != OPEN)
+            .chain(self.reports().iter().map(|report| report.at));
+        let times = Vec::from_iter(times);
+        let Range { mut start, mut end } = self.window;
+        if let Some((first, last)) = times.iter().min().zip(times.iter().max()) {
+            start = from.map_or_else(|| start.max(first.saturating_sub(LEAD)), |_| start);
+            end = to.map_or_else(|| end.min(last.saturating_add(TAIL)).max(start), |_| end);
+        }
+        self.window = start / SECOND * SECOND..end;
+        Ok(())
+    }
+
+    /// Finds the packet and the fault behind a report.
+    fn report(&self, at: u64, by: HostId, of: HostId) -> Report {
+        let packets = self
+            .merged
+            .packets
+            .get(&(by, of))
+            .map_or(&[][..], Vec::as_slice);
+        let ages = at.saturating_sub(CLUE_AGES.end)..at.saturating_sub(CLUE_AGES.start);
+        let is_missed = |ping: &&Packet| {
+            ping.kind == PacketKind::Ping && ping.answered.is_none_or(|ack| ack > at)
+        };
+        let ping = within(packets, &ages, |packet| packet.at)
+            .iter()
+            .rfind(is_missed);
+        let then = ping.map_or(at, |ping| ping.at);
+        let causes: [&dyn Fn(&Fault) -> bool; 4] = [
+            &|fault| fault.hits(of, then),
+            &|fault| fault.parts((by, of), then),
+            &|fault| fault.hits(by, then),
+            // The member may have restarted just before the report.
+            &|fault| fault.hits(of, at.saturating_sub(SECOND)),
+        ];
+        let fault = causes
+            .iter()
+            .find_map(|is_cause| self.faults.iter().position(is_cause));
+        let is_frozen = fault.is_some_and(|fault| self.faults[fault].kind == FaultKind::Frozen);
+        let (from, to) = (self.merged.name(by), self.merged.name(of));
+        let text = |ping: &Packet| match ping.arrival {
+            Arrival::Lost => format!("the ping from {from} to {to} was lost"),
+            Arrival::Unreadable => format!("the ping from {from} to {to} could not be decoded"),
+            _ if is_frozen || ping.answered.is_some() => {
+                format!("the ping from {from} to {to} was not answered in time")
+            }
+            Arrival::Read => format!("the ack from {to} to {from} was lost"),
+            Arrival::Unknown => format!("the ping from {from} to {to} got no answer"),
+        };
+        let packet = ping.map(|ping| (ping.at, text(ping)));
+        Report {
+            at,
+            by,
+            of,
+            packet,
+            fault,
+        }
+    }
+
+    /// Returns the faults that are shown.
+    fn faults(&self) -> impl Iterator<Item = &Fault> + Clone {
+        self.faults.iter().filter(|fault| {
+            let Range { start, end } = fault.span();
+            fault.kind != FaultKind::Absent && start <= self.window.end && self.window.start < end
+        })
+    }
+
+    fn reports(&self) -> &[Report] {
+        within(
+            &self.reports,
+            &(self.window.start..self.window.end.saturating_add(1)),
+            |report| report.at,
+        )
+    }
+
+    /// Returns `true` if there is neither a fault nor a report.
+    pub fn is_empty(&self) -> bool {
+        self.faults().next().is_none() && self.reports().is_empty()
+    }
+
+    /// Returns a time since the start of the window, and not after its end.
+    fn relative(&self, at: u64) -> u64 {
+        at.min(self.window.end).saturating_sub(self.window.start)
+    }
+
+    const fn clock(&self) -> Clock {
+        Clock::Wall(self.window.start)
+    }
+
+    /// Returns a fault with its evidence and the reports that it caused.
+    fn sentence(&self, fault: &Fault) -> String {
+        let is_its = |report: &&Report| {
+            report
+                .fault
+                .is_some_and(|place| std::ptr::eq(&self.faults[place], fault))
+        };
+        let reports = Vec::from_iter(self.reports().iter().filter(is_its));
+        let by = BTreeSet::from_iter(reports.iter().map(|report| report.by));
+        let of = BTreeSet::from_iter(reports.iter().map(|report| report.of));
+        let list =
+            |hosts: &BTreeSet<HostId>| self.merged.list(&Vec::from_iter(hosts.iter().copied()));
+        let effect = reports.first().map_or_else(
+            || "No recorded agent reported a failure.".to_owned(),
+            |first| {
+                let (by, of) = match by.is_disjoint(&of) {
+                    true => (list(&by), list(&of)),
+                    false => (list(&(&by | &of)), "each other".to_owned()),
+                };
+                let after = about(first.at.saturating_sub(fault.span().start));
+                format!("{by} reported {of} as failed, first after {after}.")
+            },
+        );
+        format!("{}. {effect}", fault.text(&self.merged))
+    }
+
+    fn clue(&self, report: &Report) -> Clue {
+        let fault = report.fault.map(|place| &self.faults[place]);
+        let (at, packet) = report.packet.clone().unwrap_or_else(|| {
+            let text = format!(
+                "{} accepted the report of another member",
+                self.merged.name(report.by)
+            );
+            (report.at, text)
+        });
+        Clue {
+            at: self.relative(at),
+            packet,
+            since: self.relative(fault.map_or(at, |fault| fault.span().start)),
+            fault: fault.map_or_else(
+                || "the recordings do not show why".to_owned(),
+                |fault| fault.headline(&self.merged),
+            ),
+        }
+    }
+
+    /// Returns the timeline: the faults and their ends, and what the recorded agents logged and did.
+    fn entries(&self) -> Vec<(u64, Entry)> {
+        let mut entries = Vec::new();
+        for fault in self.faults() {
+            let Range { start, end } = fault.span();
+            entries.push((
+                start,
+                Entry::Step {
+                    text: format!("fault: {}", self.sentence(fault)),
+                },
+            ));
+            let text = format!("fault over: {}", fault.headline(&self.merged));
+            entries.extend((end < self.window.end).then_some((end, Entry::Step { text })));
+        }
+        for report in self.reports() {
+            let (name, clue) = (
+                self.merged.name(report.of).to_owned(),
+                Some(Box::new(self.clue(report))),
+            );
+            let (host, kind) = (report.by, MemberEventKind::Failed);
+            entries.push((
+                report.at,
+                Entry::Member {
+                    host,
+                    kind,
+                    name,
+                    clue,
+                },
+            ));
+        }
+        let notes = within(&self.merged.notes, &self.window, |&(at, ..)| at);
+        entries.extend(
+            notes
+                .iter()
+                .filter_map(|&(at, host, note)| Some((at, self.entry(host, note)?))),
+        );
+        entries.sort_by_key(|&(at, _)| at);
+        entries
+            .into_iter()
+            .map(|(at, entry)| (self.relative(at), entry))
+            .collect()
+    }
+
+    fn entry(&self, host: HostId, note: &Note) -> Option<Entry> {
+        let member = |kind, name| {
+            let of = self.merged.host(name).filter(|&of| of != host)?;
+            let name = self.merged.name(of).to_owned();
+            Some(Entry::Member {
+                host,
+                kind,
+                name,
+                clue: None,
+            })
+        };
+        Some(match note {
+            Note::Member(MemberEventKind::Failed, ..)
+            | Note::Belief(..)
+            | Note::Health(_)
+            | Note::Written(_) => return None,
+            Note::Member(kind, name, _) => member(*kind, name)?,
+            Note::Forced(name) => member(MemberEventKind::Leave, name)?,
+            Note::Heard(_, text) => Entry::Received {
+                host,
+                text: words::printable(text),
+            },
+            Note::Warning(text) => Entry::Log {
+                host,
+                text: words::printable(text),
+            },
+            Note::Command(command) => {
+                let text = match &**command {
+                    Command::Join { targets, .. } => format!("join {}", join(targets, ",")),
+                    Command::ForceLeave { node, .. } => format!("force-leave {node}"),
+                    Command::Leave => "leave".to_owned(),
+                    _ => "stop".to_owned(),
+                };
+                Entry::Reply {
+                    host,
+                    text: format!("command: {}", words::printable(&text)),
+                }
+            }
+        })
+    }
+
+    /// Returns the packets that a recorded agent has sent and another one has not received.
+    fn lost(&self) -> Vec<(u64, (HostId, HostId), String)> {
+        let mut lost = Vec::new();
+        for (&link, packets) in &self.merged.packets {
+            let packets = within(packets, &self.window, |packet| packet.at).iter();
+            for packet in packets.filter(|packet| packet.arrival == Arrival::Lost) {
+                let kind = match packet.kind {
+                    PacketKind::Ping => "ping",
+                    PacketKind::Ack => "ack",
+                    PacketKind::Other => "packet",
+                };
+                let text = format!(
+                    "{kind} of {} bytes to {} lost",
+                    packet.bytes,
+                    self.merged.name(link.1)
+                );
+                lost.push((self.relative(packet.at), link, text));
+            }
+        }
+        lost.sort();
+        lost
+    }
+
+    /// Returns the number of lost packets and of all packets on each link that has lost some.
+    fn losses(&self) -> Vec<(String, usize, usize)> {
+        let count = |(&(from, to), packets): (&(HostId, HostId), &Vec<Packet>)| {
+            let arrivals = within(packets, &self.window, |packet| packet.at)
+                .iter()
+                .map(|packet| packet.arrival);
+            let lost = arrivals
+                .clone()
+                .filter(|&arrival| arrival == Arrival::Lost)
+                .count();
+            let all = arrivals
+                .filter(|&arrival| arrival != Arrival::Unknown)
+                .count();
+            (lost > 0).then(|| {
+                (
+                    format!("{} to {}", self.merged.name(from), self.merged.name(to)),
+                    lost,
+                    all,
+                )
+            })
+        };
+        self.merged.packets.iter().filter_map(count).collect()
+    }
+
+    /// Returns the limits of what is shown.
+    fn notes(&self) -> Vec<String> {
+        let recorded = self.merged.recorded(&self.window);
+        let others = Vec::from_iter(self.merged.hosts().filter(|host| !recorded.contains(host)));
+        let mut notes = Vec::from_iter((!others.is_empty()).then(|| {
+            let names = self.merged.list(&others);
+            format!("There is no recording of {names}. Faults there show only in the pings and connections of the others.")
+        }));
+        for &(host, skew) in self
+            .merged
+            .skews
+            .iter()
+            .filter(|(_, skew)| skew.unsigned_abs() >= SKEW_SHOWN)
+        {
+            let (name, way) = (
+                self.merged.name(host),
+                if skew > 0 { "ahead" } else { "behind" },
+            );
+            notes.push(format!(
+                "The clock of {name} was {} {way}. Its times are corrected.",
+                about(skew.unsigned_abs())
+            ));
+        }
+        notes.dedup();
+        notes
+    }
+
+    /// Returns the time and the recorded members.
+    fn facts(&self) -> [(&'static str, String); 2] {
+        let recorded = self.merged.recorded(&self.window);
+        let members = counted(self.merged.names.len(), "member");
+        [
+            ("incident", day::period(&self.window)),
+            (
+                "recorded",
+                format!(
+                    "{} of {members}: {}",
+                    recorded.len(),
+                    self.merged.list(&recorded)
+                ),
+            ),
+        ]
+    }
+
+    /// Returns the incident for a terminal from its first fault on, without log lines, user events and
+    /// queries.
+    pub fn text(&self) -> String {
+        let mut timeline = Timeline::new();
+        let is_before = |(_, entry): &(u64, Entry)| {
+            !matches!(
+                entry,
+                Entry::Step { .. } | Entry::Member { clue: Some(_), .. }
+            )
+        };
+        for (at, entry) in self.entries().into_iter().skip_while(is_before) {
+            if !matches!(entry, Entry::Log { .. } | Entry::Received { .. }) {
+                timeline.add(at, entry);
+            }
+        }
+        let mut lines = Vec::from(self.facts().map(|(name, fact)| format!("{name:10}{fact}")));
+        lines.push(String::new());
+        let names = Vec::from_iter(self.merged.names.iter().map(String::as_str));
+        lines.extend(timeline.lines(&names, self.clock()));
+        lines.extend(
+            self.is_empty()
+                .then(|| "No fault was found, and no member was reported.".to_owned()),
+        );
+        lines.push(String::new());
+        let loss = |(link, lost, all)| format!("lost      {lost} of {all} packets from {link}");
+        lines.extend(self.losses().into_iter().map(loss));
+        lines.extend(self.notes().iter().map(|note| format!("note      {note}")));
+        lines.join("\n").trim_end().to_owned() + "\n\n"
+    }
+
+    /// Returns the incident as one JSON object per line. Its times count from `unix_ns` in the first.
+    pub fn json(&self) -> String {
+        let names =
+            |hosts: &[HostId]| Value::from_iter(hosts.iter().map(|&host| self.merged.name(host)));
+        let mut lines = vec![json!({
+            "kind": "incident", "unix_ns": self.window.start, "span_ns": self.relative(OPEN), "members": self.merged.names,
+            "recorded": names(&self.merged.recorded(&self.window)), "notes": self.notes(),
+        })];
+        lines.extend(self.faults().map(|fault| {
+            let Range { start, end } = fault.span();
+            json!({
+                "kind": "fault", "t_ns": self.relative(start), "until_ns": (end <= self.window.end).then(|| self.relative(end)),
+                "cause": fault.cause(), "members": names(&fault.from), "with": names(&fault.to), "text": self.sentence(fault),
+            })
+        }));
+        let entries = self
+            .entries()
+            .into_iter()
+            .filter(|(_, entry)| !matches!(entry, Entry::Step { .. }));
+        lines.extend(
+            entries.map(|(at, entry)| entry_json(|host| self.merged.name(host), at, &entry)),
+        );
+        lines.extend(self.lost().into_iter().map(|(at, (from, to), text)| {
+            json!({ "kind": "lost", "t_ns": at, "node": self.merged.name(from), "to": self.merged.name(to), "text": text })
+        }));
+        lines.iter().map(|line| format!("{line}\n")).collect()
+    }
+}

@@ -1,0 +1,230 @@
+//! Finds the faults of whole hosts and processes. A recording shows its own pauses. All else shows in
+//! the gaps between a member's signs of life, and in what its address did with pings and connections.
+
+use std::ops::Range;
+
+use villein_core::{Command, MemberEventKind, Reason};
+
+use super::fault::{Fault, FaultKind, OPEN};
+use super::merge::{MARGIN, Merged, Packet, within};
+use crate::record::history::Belief;
+use crate::replay::notes::{Dial, Note, PAUSE_MIN, PacketKind};
+use crate::scenario::HostId;
+use crate::units::SECOND;
+
+/// Number of unanswered pings, and the time from the first to the last, that show a lost host. A lossy
+/// link has shorter gaps.
+const SILENT_PINGS: usize = 6;
+const SILENT_TIME: u64 = 4 * SECOND;
+/// Longest time from a leave or a stop until the process ends.
+const ENDING: u64 = 10 * SECOND;
+/// Pauses with less time between them are one fault.
+const PAUSES_APART: u64 = 10 * SECOND;
+
+/// Returns the faults of all hosts. Late answers on the `slow` links are no pauses.
+pub(super) fn faults(merged: &Merged<'_>, slow: &[Fault]) -> Vec<Fault> {
+    let mut all = Vec::new();
+    for host in merged.hosts() {
+        let signs = Signs::new(merged, slow, host);
+        let pauses = merged.runs(host).flat_map(|run| run.pauses.clone());
+        let mut faults: Vec<Fault> = pauses
+            .map(|time| Fault::of_host(FaultKind::Frozen, host, time))
+            .collect();
+        faults.extend(signs.gaps().filter_map(|gap| signs.explain(gap)));
+        faults.sort_by_key(|fault| fault.span().start);
+        faults.dedup_by(|later, earlier| {
+            let is_close = later.span().start <= earlier.span().end.saturating_add(PAUSES_APART);
+            let is_one = is_close && [later.kind, earlier.kind] == [FaultKind::Frozen; 2];
+            if is_one {
+                earlier.times.append(&mut later.times);
+            }
+            is_one
+        });
+        all.append(&mut faults);
+    }
+    all
+}
+
+/// All that the recordings have about one host. The lists are sorted by time.
+struct Signs<'m> {
+    merged: &'m Merged<'m>,
+    host: HostId,
+    /// The times at which it ran: its recordings, its packets and its answers over TCP.
+    life: Vec<Range<u64>>,
+    pings: Vec<Packet>,
+    dials: Vec<(u64, Dial)>,
+    /// Its announcements of a leave or a stop.
+    endings: Vec<(u64, FaultKind)>,
+    /// `true` if the first recording lists it as a member that runs.
+    was_alive: bool,
+}
+
+impl<'m> Signs<'m> {
+    fn new(merged: &'m Merged<'m>, slow: &[Fault], host: HostId) -> Self {
+        let (mut pings, mut dials, mut life) = (Vec::new(), Vec::new(), Vec::<Range<u64>>::new());
+        for other in merged.recorded(&merged.span) {
+            let is_telling = |packet: &&Packet| {
+                let waited = |at| merged.runs(other).any(|run| run.pause_at(at).is_some());
+                let is_slow = slow
+                    .iter()
+                    .any(|fault| fault.parts((other, host), packet.at));
+                packet.kind == PacketKind::Ping && !is_slow && !packet.answered.is_some_and(waited)
+            };
+            pings.extend(
+                merged
+                    .packets
+                    .get(&(other, host))
+                    .into_iter()
+                    .flatten()
+                    .filter(is_telling),
+            );
+            dials.extend(merged.dials.get(&(other, host)).into_iter().flatten());
+            life.extend(
+                merged
+                    .heard
+                    .get(&(host, other))
+                    .into_iter()
+                    .flatten()
+                    .map(|&at| at..at),
+            );
+        }
+        let answered = dials.iter().filter(|(_, dial)| *dial == Dial::Answered);
+        // A frozen process answers a connection later, so only one without pings nearby counts.
+        let is_prompt = |at: u64, pings: &[Packet]| {
+            within(pings, &(at.saturating_sub(ENDING)..at + ENDING), |ping| {
+                ping.at
+            })
+            .iter()
+            .all(|ping| !is_late(ping))
+        };
+        pings.sort_by_key(|ping: &Packet| ping.at);
+        life.extend(
+            answered
+                .filter(|(at, _)| is_prompt(*at, &pings))
+                .map(|&(at, _): &(u64, Dial)| at..at),
+        );
+        // The last packets of a process arrive after its recording has ended.
+        let is_echo = |at: u64| {
+            merged
+                .runs(host)
+                .any(|run| run.span.start < at + MARGIN && at < run.span.end + MARGIN)
+        };
+        life.retain(|time| !is_echo(time.start));
+        life.extend(merged.runs(host).map(|run| run.span.clone()));
+        life.sort_by_key(|time| time.start);
+        let (mut endings, mut was_alive) = (Vec::new(), false);
+        for &(at, witness, note) in &merged.notes {
+            let is_it = |name| merged.host(name) == Some(host);
+            match note {
+                Note::Command(command) if witness == host => match **command {
+                    Command::Leave => endings.push((at, FaultKind::Left)),
+                    Command::Stop => endings.push((at, FaultKind::Stopped)),
+                    _ => {}
+                },
+                Note::Member(MemberEventKind::Leave, name, _) if is_it(name) => {
+                    endings.push((at, FaultKind::Left))
+                }
+                Note::Member(_, name, Some(Reason::Stopped)) if is_it(name) => {
+                    endings.push((at, FaultKind::Stopped))
+                }
+                // The connection may have been that of a member without a recording.
+                Note::Member(_, name, Some(Reason::Refused)) if is_it(name) => {
+                    dials.push((at, Dial::Refused))
+                }
+                Note::Belief(name, Belief::Alive | Belief::Suspect, _) if is_it(name) => {
+                    was_alive |= at < merged.span.start + ENDING;
+                }
+                _ => {}
+            }
+        }
+        dials.sort_by_key(|&(at, _)| at);
+        Self {
+            merged,
+            host,
+            life,
+            pings,
+            dials,
+            endings,
+            was_alive,
+        }
+    }
+
+    /// Returns the times without a sign of life. The first one begins at 0.
+    fn gaps(&self) -> impl Iterator<Item = Range<u64>> {
+        let mut last = 0;
+        let life = self.life.iter().cloned().chain(std::iter::once(OPEN..OPEN));
+        life.filter_map(move |time| {
+            let gap = last..time.start;
+            last = last.max(time.end);
+            (!gap.is_empty()).then_some(gap)
+        })
+    }
+
+    /// Returns the fault in a gap. Most gaps have none: nobody had a reason to talk.
+    fn explain(&self, gap: Range<u64>) -> Option<Fault> {
+        let fault = |kind, from| Fault::of_host(kind, self.host, from..gap.end);
+        let runs = self.merged.runs(self.host);
+        let is_started = runs
+            .clone()
+            .any(|run| run.span.start == gap.end && run.run.is_from_start);
+        if gap.start == 0 && (is_started || !self.was_alive) {
+            return Some(fault(FaultKind::Absent, 0));
+        }
+        let ended = runs.clone().find(|run| run.span.end == gap.start);
+        let is_restarted = ended.is_some() && is_started;
+        let pings = within(&self.pings, &gap, |ping| ping.at);
+        let dials = within(&self.dials, &gap, |&(at, _)| at);
+        let count = |wanted| dials.iter().filter(|(_, dial)| *dial == wanted).count();
+        let refused = count(Dial::Refused);
+        let mut missed = pings
+            .iter()
+            .filter(|ping| ping.answered.is_none() || is_late(ping));
+        let failed = dials.iter().filter(|(_, dial)| *dial != Dial::Answered);
+        let first = missed
+            .clone()
+            .map(|ping| ping.at)
+            .chain(failed.map(|&(at, _)| at))
+            .min();
+        // A recording that was copied while the agent ran ends without a fault.
+        let from = first
+            .filter(|&first| ended.is_none() || first > gap.start + ENDING)
+            .unwrap_or(gap.start);
+        let is_silent = missed.clone().count() >= SILENT_PINGS
+            && missed
+                .clone()
+                .next_back()
+                .is_some_and(|last| last.at >= from + SILENT_TIME);
+        let recent = gap.start.saturating_sub(ENDING)..gap.end;
+        let ending = within(&self.endings, &recent, |&(at, _)| at).first();
+        // A process still talks for a while after it has announced its end.
+        let is_over = gap.end - gap.start > ENDING || is_restarted || refused > 0;
+        let kind = match ending {
+            Some(&(at, kind)) if is_over => {
+                return Some(fault(kind, first.map_or(at, |_| from.min(at))));
+            }
+            _ if refused > 0 => FaultKind::Killed,
+            _ if is_restarted && !is_silent => FaultKind::Killed,
+            _ if missed.any(is_late) => FaultKind::Frozen,
+            _ if !is_silent => return None,
+            _ if count(Dial::Closed) > 0 => FaultKind::Displaced,
+            _ if count(Dial::Connected) > count(Dial::Unanswered) => FaultKind::Frozen,
+            // The host accepts some connections, so only its links are bad.
+            _ if count(Dial::Connected) > 0 => return None,
+            _ if is_restarted => FaultKind::PoweredOff,
+            _ => FaultKind::Unreachable,
+        };
+        let bad = if kind == FaultKind::Killed {
+            refused
+        } else {
+            pings.len()
+        };
+        Some(Fault {
+            bad: bad as u64,
+            ..fault(kind, from.max(self.merged.span.start))
+        })
+    }
+}
+
+fn is_late(ping: &Packet) -> bool {
+    ping.answered.is_some_and(|at| at >= ping.at + PAUSE_MIN)
+}

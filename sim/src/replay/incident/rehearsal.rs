@@ -1,0 +1,335 @@
+//! A real incident as a scenario: its faults are the steps, and its reports the expectations.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use villein_core::settings::{Tunable, Value};
+use villein_core::{Command, Config, Profile, Wire};
+
+use super::fault::{Fault, FaultKind, rounded};
+use super::merge::{median, within};
+use super::{Incident, Report, day};
+use crate::play::{Verdict, play_caught};
+use crate::replay::notes::Note;
+use crate::scenario::{HostId, Scenario};
+use crate::units::{Length, MILLISECOND, SECOND, join};
+
+/// Time by which a simulated report may come before and after the real ones.
+const EARLY: u64 = 15 * SECOND;
+const LATE: u64 = 20 * SECOND;
+/// Members that start within this time of the beginning are part of the cluster from the beginning.
+const FORMING: u64 = 5 * SECOND;
+/// Maximum number of seeds that are tried, and of simulated node-seconds for all of them.
+const SEEDS_MAX: u64 = 20;
+const NODE_SECONDS_MAX: u64 = 2_000_000;
+
+/// The scenario of an incident.
+#[derive(Clone, Debug)]
+pub struct Rehearsal {
+    /// The scenario's file. Its seed is the first one that repeats the reports, if there is one.
+    pub text: String,
+    /// Number of seeds that were played. A long scenario of many members gets none.
+    pub tried: u64,
+    /// Number of them in which the recorded agents report the same members at about the same times.
+    pub repeated: u64,
+}
+
+impl Incident<'_> {
+    /// Writes the scenario, and plays it with several seeds.
+    ///
+    /// # Errors
+    /// The simulator does not accept the cluster.
+    pub fn rehearsal(&self) -> Result<Rehearsal, String> {
+        let (expectations, last) = self.expectations();
+        let until = self.relative(u64::MAX).max(last).max(SECOND);
+        let body = [self.cluster(), self.steps(), expectations].concat();
+        let text = |seed| {
+            let title = quoted(&format!("the incident of {}", day::period(&self.window)));
+            format!(
+                "# Made by `sim replay` from recordings. The steps are the faults that they show, and the expectations\n\
+                 # are the reports of the real agents. So a run that is `ok` has failed in the same way.\n\
+                 [run]\ntitle = {title}\nseed = {seed}\nuntil = {}\n{body}",
+                time(until)
+            )
+        };
+        let scenario =
+            Scenario::parse("the scenario", &text(1)).map_err(|error| error.to_string())?;
+        let tried =
+            (NODE_SECONDS_MAX / (scenario.nodes.len() as u64 * (until / SECOND))).min(SEEDS_MAX);
+        let repeats = |&seed: &u64| {
+            play_caught(&scenario, seed, false)
+                .is_some_and(|outcome| outcome.verdict == Verdict::AsExpected)
+        };
+        let seeds = Vec::from_iter((1..=tried).filter(repeats));
+        Ok(Rehearsal {
+            text: text(seeds.first().copied().unwrap_or(1)),
+            tried,
+            repeated: seeds.len() as u64,
+        })
+    }
+
+    fn nodes(&self, hosts: &[HostId]) -> String {
+        format!(
+            "[{}]",
+            join(
+                hosts.iter().map(|&host| quoted(self.merged.name(host))),
+                ", "
+            )
+        )
+    }
+
+    /// Returns the time from which a member runs if it does not at the beginning, which may be never.
+    fn start(&self, host: HostId) -> Option<u64> {
+        let is_gone = |fault: &&Fault| {
+            let is_up = matches!(fault.kind, FaultKind::Frozen | FaultKind::Unreachable);
+            !is_up
+                && fault.hits(host, self.window.start)
+                && fault.span().end > self.window.start + FORMING
+        };
+        self.faults
+            .iter()
+            .find(is_gone)
+            .map(|fault| fault.span().end)
+    }
+
+    /// Returns the members with their settings, and the usual delay of the links.
+    fn cluster(&self) -> String {
+        let merged = &self.merged;
+        let first = merged.witnesses[0].run.node.config();
+        let profile = Profile::ALL
+            .into_iter()
+            .min_by_key(|&profile| changes(first, |row| row.default(profile)).len());
+        let profile = profile.unwrap_or(Profile::Lan);
+        let (all, encrypt) = (
+            Vec::from_iter(merged.hosts()),
+            !first.keys.is_empty() || merged.witnesses[0].run.node.stats().encrypted,
+        );
+        let mut text = format!(
+            "\n[cluster]\nnodes = {}\nstart = \"joined\"\nprofile = \"{profile}\"\nwire = \"auto\"\nencrypt = {encrypt}\n{}",
+            self.nodes(&all),
+            config(&changes(first, |row| row.default(profile)))
+        );
+        let members = merged
+            .witnesses
+            .iter()
+            .flat_map(|witness| witness.run.node.members());
+        let foreign = BTreeSet::from_iter(
+            members
+                .filter(|member| !member.native)
+                .filter_map(|member| merged.host(&member.info.name)),
+        );
+        for host in all {
+            let mut keys = String::from(if self.start(host).is_some() {
+                "down = true\n"
+            } else {
+                ""
+            });
+            match merged
+                .runs(host)
+                .last()
+                .map(|witness| witness.run.node.config())
+            {
+                Some(own) => {
+                    keys += if own.wire == Wire::Memberlist {
+                        "wire = \"memberlist\"\n"
+                    } else {
+                        ""
+                    };
+                    keys += &config(&changes(own, |row| row.value(&first.swim, &first.serf)));
+                }
+                None if foreign.contains(&host) => {
+                    keys += "wire = \"memberlist\"\nconfig = { lifeguard = \"upstream\" }\n"
+                }
+                None => {}
+            }
+            if !keys.is_empty() {
+                text += &format!("\n[[node]]\nname = {}\n{keys}", self.nodes(&[host]));
+            }
+        }
+        text + &format!("\n[link]\ndelay = \"{}\"\n", self.delay())
+    }
+
+    /// Returns half of the median round trip.
+    fn delay(&self) -> Length {
+        let packets = self.merged.packets.values().flatten();
+        let trips = packets.filter_map(|ping| Some(ping.answered?.saturating_sub(ping.at)));
+        Length((median(trips.collect()).unwrap_or(0) / 2).max(MILLISECOND / 10))
+    }
+
+    fn steps(&self) -> String {
+        let mut steps: Vec<(u64, String, String)> = Vec::new();
+        for host in self.merged.hosts() {
+            let text = format!("{} started", self.merged.name(host));
+            steps.extend(
+                self.start(host)
+                    .map(|at| (at, text, format!("restart = {}", self.nodes(&[host])))),
+            );
+        }
+        for fault in self.faults() {
+            let is_old = fault.to.is_empty()
+                && fault.hits(fault.from[0], self.window.start)
+                && self.start(fault.from[0]).is_some();
+            let (begin, end) = self.verbs(fault);
+            for Range { start, end: until } in fault
+                .times
+                .iter()
+                .filter(|time| !is_old && time.end > self.window.start)
+            {
+                steps.push((*start, fault.headline(&self.merged), begin.clone()));
+                steps.push((*until, "over".to_owned(), end.clone()));
+            }
+        }
+        for &(at, host, note) in within(&self.merged.notes, &self.window, |&(at, ..)| at) {
+            if let Note::Command(command) = note
+                && let Command::ForceLeave { node, prune } = &**command
+                && let Some(target) = self.merged.host(node)
+            {
+                let (nodes, target) = (self.nodes(&[host]), quoted(self.merged.name(target)));
+                let verb = format!(
+                    "force_leave = {{ nodes = {nodes}, target = {target}, prune = {prune} }}"
+                );
+                steps.push((at, "an operator's command".to_owned(), verb));
+            }
+        }
+        steps.retain(|&(at, ..)| at < self.window.end);
+        steps.sort_by_key(|&(at, ..)| at);
+        let step = |(at, comment, verb): (u64, String, String)| {
+            let at = self.relative(at);
+            format!(
+                "\n# {}: {comment}\n[[step]]\nat = {}\n{verb}\n",
+                self.clock().show(at),
+                time(at)
+            )
+        };
+        steps.into_iter().map(step).collect()
+    }
+
+    /// Returns the steps that begin and end a fault.
+    fn verbs(&self, fault: &Fault) -> (String, String) {
+        let (from, to) = (self.nodes(&fault.from), self.nodes(&fault.to));
+        let restart = format!("restart = {from}");
+        let link = |begin: String, end: &str| {
+            let rule = |keys| {
+                format!(
+                    "link = {{ from = {from}, to = {to}, both = {}, {keys} }}",
+                    fault.both
+                )
+            };
+            (rule(&*begin), rule(end))
+        };
+        match fault.kind {
+            FaultKind::Absent | FaultKind::Killed | FaultKind::Displaced => {
+                (format!("crash = {from}"), restart)
+            }
+            FaultKind::Stopped => (format!("stop = {from}"), restart),
+            FaultKind::Left => (format!("leave = {from}"), restart),
+            FaultKind::PoweredOff => (
+                format!("crash = {{ nodes = {from}, power = true }}"),
+                restart,
+            ),
+            FaultKind::Frozen => (format!("pause = {from}"), format!("resume = {from}")),
+            FaultKind::Unreachable => {
+                let others = self.nodes(&Vec::from_iter(
+                    self.merged
+                        .hosts()
+                        .filter(|host| !fault.from.contains(host)),
+                ));
+                (
+                    format!("cut = [{from}, {others}]"),
+                    format!("heal = [{from}, {others}]"),
+                )
+            }
+            FaultKind::Cut | FaultKind::Unreadable => {
+                let begin = match fault.both {
+                    true => format!("cut = [{from}, {to}]"),
+                    false => format!("cut_one_way = {{ from = {from}, to = {to} }}"),
+                };
+                (begin, format!("heal = [{from}, {to}]"))
+            }
+            FaultKind::UdpBlocked => link("block = \"udp\"".to_owned(), "block = \"none\""),
+            FaultKind::Mtu(bytes) => link(format!("mtu = {bytes}"), "mtu = \"none\""),
+            FaultKind::Loss(percent) => {
+                link(format!("loss = \"{}%\"", rounded(percent)), "loss = \"0%\"")
+            }
+            FaultKind::Slow(trip) => link(
+                format!("delay = \"{}\"", Length(trip / 2)),
+                &format!("delay = \"{}\"", self.delay()),
+            ),
+        }
+    }
+
+    /// Returns the expectations, and the time of the last one.
+    fn expectations(&self) -> (String, u64) {
+        let (mut text, mut last, mut spared) = (String::new(), 0, Vec::new());
+        for member in self.merged.hosts() {
+            let reports =
+                Vec::from_iter(self.reports().iter().filter(|report| report.of == member));
+            if reports.is_empty() {
+                spared.push(member);
+            }
+            // A member that is down from the beginning is not listed in the simulation.
+            let is_listed =
+                |report: &&&Report| self.start(member).is_none_or(|start| start < report.at);
+            let reports = Vec::from_iter(reports.iter().filter(is_listed));
+            for burst in reports.chunk_by(|one, next| next.at - one.at <= EARLY + LATE) {
+                let (from, by) = (
+                    self.relative(burst[0].at),
+                    self.relative(burst[burst.len() - 1].at) + LATE,
+                );
+                let reporters =
+                    Vec::from_iter(BTreeSet::from_iter(burst.iter().map(|report| report.by)));
+                last = last.max(by);
+                text += &format!(
+                    "\n# {}: {} failed\n[[expect]]\nfrom = {}\nby = {}\nat = {}\nevents = {{ kind = \"member-failed\", of = {} }}\n",
+                    self.clock().show(from),
+                    self.merged.name(member),
+                    time(from.saturating_sub(EARLY)),
+                    time(by),
+                    self.nodes(&reporters),
+                    self.nodes(&[member]),
+                );
+            }
+        }
+        let (recorded, by) = (self.merged.recorded(&self.window), self.relative(u64::MAX));
+        if !spared.is_empty() && !recorded.is_empty() && by >= SECOND {
+            text += &format!(
+                "\n# No other member was reported.\n[[expect]]\nby = {}\nat = {}\nevents = {{ kind = \"member-failed\", of = {}, count = 0 }}\n",
+                time(by),
+                self.nodes(&recorded),
+                self.nodes(&spared),
+            );
+        }
+        (text, last)
+    }
+}
+
+/// Returns the settings of a configuration that differ from the `usual` ones.
+fn changes(config: &Config, usual: impl Fn(&Tunable) -> Value) -> Vec<String> {
+    let change = |row: &Tunable| {
+        let value = match Some(row.value(&config.swim, &config.serf))
+            .filter(|&value| value != usual(row))?
+        {
+            Value::Time(length) => format!("\"{}\"", Length(villein_core::time::nanos(length))),
+            Value::Unset => return None,
+            value => value.to_string(),
+        };
+        Some(format!("{} = {value}", row.name))
+    };
+    Tunable::all().filter_map(change).collect()
+}
+
+fn config(changes: &[String]) -> String {
+    match changes {
+        [] => String::new(),
+        _ => format!("config = {{ {} }}\n", changes.join(", ")),
+    }
+}
+
+/// Returns a text as TOML writes it. JSON has the same escapes.
+fn quoted(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
+}
+
+fn time(nanos: u64) -> String {
+    format!("\"{}\"", crate::units::Seconds(nanos))
+}

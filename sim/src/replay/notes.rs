@@ -1,0 +1,357 @@
+//! The notes that a replay takes for an incident: the packets, connections, beliefs and pauses of one
+//! run. Times are in nanoseconds since the start of the process.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hasher as _};
+use std::net::SocketAddr;
+
+use villein_core::{
+    Command, Event, Input, Level, Log, MemberEventKind, MemberView, Name, Node, Output, Reason,
+    Stimulus, StreamAction, StreamError, StreamEvent, StreamId, WireError,
+};
+
+use crate::record::clue::{Probe, Sniffer};
+use crate::record::history::{Belief, SpreadId};
+use crate::record::words;
+use crate::units::MILLISECOND;
+
+/// Shortest delay of a timer that counts as a pause of the process.
+pub(super) const PAUSE_MIN: u64 = 500 * MILLISECOND;
+/// Largest cluster whose member list is compared after every input.
+const SMALL: usize = 16;
+/// Time per member between two comparisons in a larger one. Log lines are followed at once.
+const LOOK_PER_MEMBER: u64 = 5 * MILLISECOND;
+
+/// The other end of a packet or connection: an index into [`Notes::peers`].
+pub(super) type Peer = usize;
+
+/// A datagram that the agent has sent.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sent {
+    pub(super) at: u64,
+    pub(super) to: Peer,
+    pub(super) hash: u64,
+    pub(super) bytes: usize,
+    pub(super) kind: PacketKind,
+    /// Time at which the direct ack of a ping was read.
+    pub(super) answered: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PacketKind {
+    Ping,
+    Ack,
+    Other,
+}
+
+/// A datagram that the agent has read. One that it could not decode has no hash.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Read {
+    pub(super) at: u64,
+    pub(super) from: Peer,
+    pub(super) hash: Option<u64>,
+}
+
+/// The furthest stage of a TCP connection that the agent has opened.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Dial {
+    Unanswered,
+    Refused,
+    Connected,
+    Closed,
+    Answered,
+}
+
+/// Anything else that happened at the agent.
+#[derive(Clone, Debug)]
+pub(super) enum Note {
+    Belief(Name, Belief, u32),
+    /// A log line about a member's status. A failure has its reason.
+    Member(MemberEventKind, Name, Option<Reason>),
+    /// An operator, here or elsewhere, has forced a member to leave.
+    Forced(Name),
+    Health(u8),
+    /// A user event or a query.
+    Heard(SpreadId, String),
+    Warning(String),
+    Command(Box<Command>),
+    /// Bytes that were written to a stream.
+    Written(usize),
+}
+
+/// The notes about one run. All lists are sorted by time.
+#[derive(Debug)]
+pub(super) struct Notes {
+    /// Names and addresses. The name is empty if no member has the address.
+    pub(super) peers: Vec<(Name, SocketAddr)>,
+    pub(super) sent: Vec<Sent>,
+    pub(super) read: Vec<Read>,
+    pub(super) dials: Vec<(u64, Peer, Dial)>,
+    /// The last input before each pause of the process, and the first one after it.
+    pub(super) pauses: Vec<(u64, u64)>,
+    pub(super) rest: Vec<(u64, Note)>,
+    /// The current peer at each address, and the place of each peer.
+    current: BTreeMap<SocketAddr, Peer>,
+    places: BTreeMap<(Name, SocketAddr), Peer>,
+    /// The places of unanswered pings in `sent`, and of connections without a result in `dials`.
+    pings: BTreeMap<u32, usize>,
+    streams: BTreeMap<StreamId, usize>,
+    beliefs: BTreeMap<Name, (Belief, u32)>,
+    health: u8,
+    next_look: u64,
+    /// Time of the last input that was not held back before a deadline, and that deadline.
+    punctual: Option<u64>,
+    overdue: Option<u64>,
+    sniffer: Sniffer,
+}
+
+impl Notes {
+    pub(super) fn new() -> Self {
+        Self {
+            peers: Vec::new(),
+            sent: Vec::new(),
+            read: Vec::new(),
+            dials: Vec::new(),
+            pauses: Vec::new(),
+            rest: Vec::new(),
+            current: BTreeMap::new(),
+            places: BTreeMap::new(),
+            pings: BTreeMap::new(),
+            streams: BTreeMap::new(),
+            beliefs: BTreeMap::new(),
+            health: 0,
+            next_look: 0,
+            punctual: None,
+            overdue: None,
+            sniffer: Sniffer::new(),
+        }
+    }
+
+    /// Takes notes of an input before the node handles it.
+    pub(super) fn input(&mut self, node: &Node, input: &Input<'_>) {
+        let at = input.at.as_nanos();
+        if self.punctual.is_none() {
+            self.look(node, at);
+        }
+        self.find_pause(at, node.next_deadline().map(|due| due.at.as_nanos()));
+        match &input.stimulus {
+            Stimulus::Datagram { from, bytes } => {
+                if let Some(Probe::Ack(seq)) = self.sniffer.probe(node, bytes)
+                    && let Some(&place) = self.pings.get(&seq)
+                    && self.peers[self.sent[place].to].1 == *from
+                {
+                    self.sent[place].answered = Some(at);
+                    self.pings.remove(&seq);
+                }
+                let (from, hash) = (self.peer_at(*from), Some(hash(bytes)));
+                self.read.push(Read { at, from, hash });
+            }
+            Stimulus::Unusable { from, error } if *error != WireError::Flood => {
+                let (from, hash) = (self.peer_at(*from), None);
+                self.read.push(Read { at, from, hash });
+            }
+            Stimulus::Stream { id, event } => self.on_stream(*id, event),
+            Stimulus::Command { command, .. } => {
+                if let Command::Join { .. }
+                | Command::Leave
+                | Command::Stop
+                | Command::ForceLeave { .. } = command
+                {
+                    self.rest
+                        .push((at, Note::Command(Box::new(command.clone()))));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Takes notes of the outputs of an input, and of the node after it.
+    pub(super) fn outputs(&mut self, node: &Node, at: u64, outputs: &[Output]) {
+        // A member that has just joined may get a packet already.
+        for output in outputs {
+            if let Output::Log(log) = output {
+                self.on_log(node, at, log);
+            }
+        }
+        for output in outputs {
+            match output {
+                Output::Datagram { to, bytes, .. } => self.on_sent(node, at, *to, bytes),
+                Output::Stream { id, action, .. } => match action {
+                    StreamAction::Connect(to) => {
+                        let dial = (at, self.peer_at(*to), Dial::Unanswered);
+                        self.streams.insert(*id, self.dials.len());
+                        self.dials.push(dial);
+                    }
+                    StreamAction::Write(bytes) => self.rest.push((at, Note::Written(bytes.len()))),
+                    StreamAction::Finish | StreamAction::Abort => _ = self.streams.remove(id),
+                },
+                Output::Event(event) => self.rest.extend(heard(event).map(|note| (at, note))),
+                _ => {}
+            }
+        }
+        if at >= self.next_look {
+            self.look(node, at);
+        }
+    }
+
+    /// Finds the end of a pause. The driver stamps the packets that have waited with the time just
+    /// before the next deadline (ARCHITECTURE.md: the contract, 2), so their notes move to that end.
+    fn find_pause(&mut self, at: u64, due: Option<u64>) {
+        let before = *self.punctual.get_or_insert(at);
+        if due == at.checked_add(1) {
+            self.overdue = self.overdue.or(due);
+            return;
+        }
+        if at == before {
+            return;
+        }
+        let due = self.overdue.take().or(due).unwrap_or(at);
+        if at.saturating_sub(due) >= PAUSE_MIN {
+            self.pauses.push((before, at));
+            let times: [&mut dyn Iterator<Item = &mut u64>; 4] = [
+                &mut self.sent.iter_mut().rev().map(|sent| &mut sent.at),
+                &mut self.read.iter_mut().rev().map(|read| &mut read.at),
+                &mut self.dials.iter_mut().rev().map(|(at, ..)| at),
+                &mut self.rest.iter_mut().rev().map(|(at, _)| at),
+            ];
+            for times in times {
+                times
+                    .take_while(|time| **time > before)
+                    .for_each(|time| *time = at);
+            }
+        }
+        self.punctual = Some(at);
+    }
+
+    fn on_sent(&mut self, node: &Node, at: u64, addr: SocketAddr, bytes: &[u8]) {
+        let (kind, to) = match self.sniffer.probe(node, bytes) {
+            Some(Probe::Ping(ping)) => {
+                self.pings.insert(ping.seq.0, self.sent.len());
+                // The name may be that of an earlier agent at the address.
+                let named = (!ping.node.as_bytes().is_empty()).then(|| self.peer(ping.node, addr));
+                (PacketKind::Ping, named)
+            }
+            Some(Probe::Ack(_)) => (PacketKind::Ack, None),
+            None => (PacketKind::Other, None),
+        };
+        let to = to.unwrap_or_else(|| self.peer_at(addr));
+        self.sent.push(Sent {
+            at,
+            to,
+            hash: hash(bytes),
+            bytes: bytes.len(),
+            kind,
+            answered: None,
+        });
+    }
+
+    fn on_stream(&mut self, id: StreamId, event: &StreamEvent<'_>) {
+        let Some(&place) = self.streams.get(&id) else {
+            return;
+        };
+        let (.., dial) = &mut self.dials[place];
+        *dial = match (*dial, event) {
+            (_, StreamEvent::Bytes(_)) => Dial::Answered,
+            (_, StreamEvent::Failed(StreamError::Refused)) => Dial::Refused,
+            (_, StreamEvent::Connected) => Dial::Connected,
+            (Dial::Connected, StreamEvent::Closed | StreamEvent::Failed(StreamError::Reset)) => {
+                Dial::Closed
+            }
+            (dial, _) => dial,
+        };
+    }
+
+    /// Follows the log, because member events may be coalesced.
+    fn on_log(&mut self, node: &Node, at: u64, log: &Log) {
+        if log.level() >= Level::Warn {
+            self.rest
+                .push((at, Note::Warning(format!("[{}] {log}", log.level()))));
+        }
+        let Some(name) = log.member() else {
+            return;
+        };
+        self.believe(at, name, node.member(name).as_ref());
+        let member = |kind, reason| Note::Member(kind, name.clone(), reason);
+        let note = match log {
+            Log::MemberJoin(..) => member(MemberEventKind::Join, None),
+            Log::MemberLeave(..) => member(MemberEventKind::Leave, None),
+            Log::MemberLeaveForced(..) => Note::Forced(name.clone()),
+            Log::MemberFailed(..) => {
+                let reason = node.failure(name).map(|failure| failure.reason);
+                member(MemberEventKind::Failed, reason)
+            }
+            Log::MemberUpdate(_) => member(MemberEventKind::Update, None),
+            Log::MemberReap(_) | Log::MemberReapForced(..) => member(MemberEventKind::Reap, None),
+            _ => return,
+        };
+        self.rest.push((at, note));
+    }
+
+    /// Compares the node's members and health with the notes.
+    fn look(&mut self, node: &Node, at: u64) {
+        let members = node.members();
+        for member in &members {
+            self.believe(at, &member.info.name, Some(member));
+        }
+        if members.len() > SMALL {
+            self.next_look = at.saturating_add(members.len() as u64 * LOOK_PER_MEMBER);
+        }
+        let health = node.stats().health_score;
+        if std::mem::replace(&mut self.health, health) != health {
+            self.rest.push((at, Note::Health(health)));
+        }
+    }
+
+    fn believe(&mut self, at: u64, name: &Name, member: Option<&MemberView>) {
+        let unknown = (Belief::Unknown, 0);
+        let belief = member.map_or(unknown, |member| (Belief::of(member), member.incarnation.0));
+        if *self.beliefs.get(name).unwrap_or(&unknown) == belief {
+            return;
+        }
+        self.beliefs.insert(name.clone(), belief);
+        self.rest
+            .push((at, Note::Belief(name.clone(), belief.0, belief.1)));
+        if let Some(member) = member {
+            let addr = member.info.addr.socket_addr();
+            let peer = self.peer(name.clone(), addr);
+            // A member that is gone does not displace its successor at the address.
+            if belief.0 == Belief::Alive || !self.current.contains_key(&addr) {
+                self.current.insert(addr, peer);
+            }
+        }
+    }
+
+    fn peer(&mut self, name: Name, addr: SocketAddr) -> Peer {
+        *self.places.entry((name, addr)).or_insert_with_key(|peer| {
+            self.peers.push(peer.clone());
+            self.peers.len() - 1
+        })
+    }
+
+    fn peer_at(&mut self, addr: SocketAddr) -> Peer {
+        let current = self.current.get(&addr).copied();
+        current.unwrap_or_else(|| self.peer(Name::from(""), addr))
+    }
+}
+
+/// Returns the note about a user event or a query.
+fn heard(event: &Event) -> Option<Note> {
+    let text = String::from_utf8_lossy;
+    Some(match event {
+        Event::User(event) => {
+            Note::Heard((event.ltime, None), words::event(&text(&event.name), ""))
+        }
+        Event::Query(query) => {
+            let id = (query.key.ltime, Some(query.key.id));
+            Note::Heard(id, format!("query {}", text(&query.name)))
+        }
+        Event::Members { .. } | Event::Shutdown(_) => return None,
+    })
+}
+
+/// Identifies a datagram at its sender and its receiver.
+fn hash(bytes: &[u8]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    hasher.write(bytes);
+    hasher.finish()
+}

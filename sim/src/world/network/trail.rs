@@ -1,0 +1,169 @@
+//! The last ping or ack that each pair of hosts has missed. It explains their reports of each other.
+
+use std::collections::BTreeMap;
+
+use villein_core::Node;
+use villein_core::time::nanos;
+use villein_core::types::Name;
+
+use crate::record::clue::{Clue, Probe, Sniffer};
+use crate::record::words;
+use crate::scenario::{HostId, Scenario, Verb, host_at};
+
+/// Number of probe intervals before a suspicion in which a missed packet can explain it. A node
+/// with the worst health score stretches a probe to eight.
+const INTERVALS: u64 = 10;
+
+/// The reason why a packet is not read in time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mishap {
+    Cut,
+    Unplugged,
+    /// This property of the link has dropped it.
+    Dropped(&'static str),
+    /// This property of the link has changed its bytes.
+    Damaged(&'static str),
+    Late,
+    NoProcess,
+    /// The process is frozen or stalled.
+    Unread,
+}
+
+#[derive(Clone, Copy)]
+struct Miss {
+    at: u64,
+    is_ack: bool,
+    mishap: Mishap,
+}
+
+/// The last miss by pinged host and pinging host. Times are those of the scenario.
+pub(super) struct Trail {
+    last: BTreeMap<(HostId, HostId), Miss>,
+    sniffer: Sniffer,
+}
+
+impl Trail {
+    pub(super) fn new() -> Self {
+        Self {
+            last: BTreeMap::new(),
+            sniffer: Sniffer::new(),
+        }
+    }
+
+    /// Records a packet of `sender` if it is a ping or an ack.
+    pub(super) fn note(
+        &mut self,
+        at: u64,
+        (from, to): (HostId, HostId),
+        (sender, bytes): (&Node, &[u8]),
+        mishap: Mishap,
+    ) {
+        if let Some(probe) = self.sniffer.probe(sender, bytes) {
+            let is_ack = matches!(probe, Probe::Ack(_));
+            let pair = if is_ack { (from, to) } else { (to, from) };
+            self.last.insert(pair, Miss { at, is_ack, mishap });
+        }
+    }
+
+    /// Explains why `node` on `host` suspects or reports a member. Without a miss of its own it has
+    /// believed another member, so the latest miss of any host counts.
+    pub(super) fn explain(
+        &self,
+        scenario: &Scenario,
+        now: u64,
+        (host, node): (HostId, &Node),
+        member: &Name,
+    ) -> Option<Clue> {
+        let addr = node.member(member)?.info.addr.socket_addr();
+        let target = host_at(addr, scenario.nodes.len())?;
+        let patience = INTERVALS * nanos(node.config().swim.probe_interval);
+        let failure = node.failure(member);
+        let failure = failure.filter(|failure| nanos(failure.age) < patience);
+        let suspected = failure.map_or(0, |failure| nanos(failure.suspected));
+        let is_recent = |(_, miss): &(_, &Miss)| miss.at + suspected + patience >= now;
+        let own = self.last.get_key_value(&(target, host)).filter(is_recent);
+        let found = own.or_else(|| {
+            let all = self
+                .last
+                .range((target, HostId(0))..=(target, HostId(u32::MAX)));
+            all.filter(is_recent).max_by_key(|(_, miss)| miss.at)
+        });
+        let (&(_, pinger), miss) = found?;
+        let (kind, link) = match miss.is_ack {
+            true => ("ack", (target, pinger)),
+            false => ("ping", (pinger, target)),
+        };
+        let (from, to) = (scenario.name(link.0), scenario.name(link.1));
+        let (since, fault) = miss.mishap.fault(scenario, miss.at, link);
+        Some(Clue {
+            at: miss.at,
+            packet: format!("the {kind} from {from} to {to} {}", miss.mishap.fate()),
+            since,
+            fault,
+        })
+    }
+}
+
+impl Mishap {
+    const fn fate(self) -> &'static str {
+        match self {
+            Self::Cut | Self::Unplugged | Self::Dropped(_) => "was lost",
+            Self::Damaged(_) => "was damaged",
+            Self::Late => "was delayed",
+            Self::NoProcess => "found no process",
+            Self::Unread => "was not read",
+        }
+    }
+
+    /// Returns the time and the text of the last step that can have caused it at `at`.
+    fn fault(self, scenario: &Scenario, at: u64, link: (HostId, HostId)) -> (u64, String) {
+        let before = &scenario.steps[..scenario.steps.partition_point(|step| step.at <= at)];
+        let Some(step) = before.iter().rfind(|step| self.follows(&step.verb, link)) else {
+            let text = match self {
+                Self::Dropped(property) | Self::Damaged(property) => {
+                    format!("{property} in [link]")
+                }
+                Self::Late => "delays in [link]".to_owned(),
+                _ => "no step has caused that".to_owned(),
+            };
+            return (0, text);
+        };
+        let mut text = words::verb(scenario, &step.verb);
+        if let Verb::Link(rule) = &step.verb {
+            text = format!("{text}, {}", rule.text());
+        }
+        (step.at, format!("{text} (line {})", step.line))
+    }
+
+    fn follows(self, verb: &Verb, (from, to): (HostId, HostId)) -> bool {
+        match (self, verb) {
+            (Self::Cut, Verb::Cut { groups, .. }) => {
+                let side = |host| groups.iter().position(|group| group.contains(&host));
+                side(from)
+                    .zip(side(to))
+                    .is_some_and(|(one, other)| one != other)
+            }
+            (
+                Self::Cut,
+                Verb::CutOneWay {
+                    from: senders,
+                    to: receivers,
+                },
+            ) => senders.contains(&from) && receivers.contains(&to),
+            (Self::Unplugged, Verb::Unplug(nodes)) => nodes.contains(&from) || nodes.contains(&to),
+            (Self::Dropped(property) | Self::Damaged(property), Verb::Link(rule)) => {
+                rule.covers(from, to) && rule.sets(property)
+            }
+            (Self::Late, Verb::Link(rule)) => {
+                let delays = ["delay", "reorder", "reorder_delay", "clog"];
+                rule.covers(from, to) && delays.iter().any(|property| rule.sets(property))
+            }
+            (Self::Unread, Verb::Pause(nodes) | Verb::Stall { nodes, .. })
+            | (Self::NoProcess, Verb::Leave { nodes, stay: false }) => nodes.contains(&to),
+            (Self::NoProcess, _) => {
+                matches!(verb.lasting(), Some(("crash", nodes, Some(_))) if nodes.contains(&to))
+            }
+            _ => false,
+        }
+    }
+}
