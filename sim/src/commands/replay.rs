@@ -31,11 +31,11 @@ pub(crate) struct Replay {
     /// Also write the incident as a scenario for `sim run`.
     #[arg(long, value_name = "OUT.toml")]
     scenario: Option<PathBuf>,
-    /// Begin the incident at this time in UTC, for example 05:58 or "2026-11-23 05:58:03". The default
-    /// is 30 s before the first fault.
+    /// Begin the incident at this time in UTC, for example 05:58 or "2026-11-23 05:58:03". Without
+    /// --from and --to, it reaches from the first fault to the last change.
     #[arg(long, value_name = "TIME", value_parser = Moment::read)]
     from: Option<Moment>,
-    /// End the incident at this time in UTC. The default is 60 s after the last change.
+    /// End the incident at this time in UTC.
     #[arg(long, value_name = "TIME", value_parser = Moment::read)]
     to: Option<Moment>,
     /// Stop at this time after the first input, for example 90s or 1h30m.

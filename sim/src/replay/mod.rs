@@ -348,8 +348,9 @@ impl Run {
             input: input.clone(),
             outputs: Vec::new(),
         };
-        self.notes.input(&self.node, &input);
-        let Some(outputs) = handle(&mut self.node, &input) else {
+        // The notes use the core's decoder, too.
+        let noted = catch_unwind(AssertUnwindSafe(|| self.notes.input(&self.node, &input)));
+        let Some(outputs) = noted.ok().and_then(|()| handle(&mut self.node, &input)) else {
             self.ends(End::Panicked(Box::new(last.difference(path, &[]))));
             return None;
         };

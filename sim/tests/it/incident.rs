@@ -172,6 +172,12 @@ fn the_bad_links_of_a_partition_are_one_fault() {
     ];
     check(&cut, "abcde", "partial-link ab>cde");
     check(&cut, "cd", "host-down ab");
+    let longer = [
+        ("20s", r#"cut = [["a"], ["b", "c"]]"#),
+        ("120s", r#"heal = [["a"], ["b"]]"#),
+        ("170s", r#"heal = "all""#),
+    ];
+    check(&longer, "abc", "partial-link a>b, partial-link a>c");
 }
 
 #[test]
@@ -201,6 +207,22 @@ fn filters_and_slow_links_are_named_with_their_direction() {
         ("40s", &large),
     ];
     check(&mtu, "ab", "mtu a>b");
+}
+
+#[test]
+fn a_drifting_clock_and_a_replay_that_ends_early_invent_no_fault() {
+    let drift = [(
+        "1s",
+        "clock = { nodes = [\"b\"], forward = \"100ms\" }\nevery = \"2s\"\ntimes = 80",
+    )];
+    let (_, text) = sim(&record(&drift, "ab", Tapes::default()), "replay a b");
+    assert!(text.contains("No fault was found"), "{text}");
+    let restart = [("100s", r#"stop = "a""#), ("102s", r#"restart = "a""#)];
+    let (_, text) = sim(
+        &record(&restart, "a", Tapes::default()),
+        "replay a --until=30s",
+    );
+    assert!(text.starts_with("node "), "{text}");
 }
 
 #[test]
@@ -270,6 +292,11 @@ fn from_and_to_select_a_part_of_the_recordings() {
         "{text}"
     );
     assert_eq!(sim(&dir, "run x.toml").0, 0);
+    let (_, text) = sim(&dir, "replay a b --from=0:02:50");
+    assert!(
+        text.starts_with("incident  2030-01-01 00:02:50 to 00:02:59"),
+        "{text}"
+    );
     let (code, text) = sim(&dir, "replay a --from=05:00");
     assert_eq!(code, 2, "{text}");
     assert!(

@@ -327,7 +327,7 @@ fn each_report_names_its_lost_packet_and_the_step_that_lost_it() {
     ] {
         let head = "[run]\nuntil = \"40s\"\nplays = 1\n[cluster]\nnodes = [\"a\", \"b\", \"c\"]\n";
         // The later steps touch the same hosts, but lose nothing.
-        let harmless = r#"link = { to = "c", duplicate = "0%" }"#;
+        let harmless = r#"link = { to = "c", reorder = "0%" }"#;
         let text = head.to_owned() + &super::steps(&[("10s", fault), ("11s", harmless)]);
         let dir = tempfile::tempdir().expect("a directory");
         let json = String::from_utf8(sim(&dir, &text, &["--format=json"]).stdout).expect("text");

@@ -6,7 +6,7 @@ use tz::UtcDateTime;
 
 use crate::units::SECOND;
 
-const DAY: u64 = 86_400 * SECOND;
+pub(super) const DAY: u64 = 86_400 * SECOND;
 
 /// A time of day in UTC, with or without its date.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

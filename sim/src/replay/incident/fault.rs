@@ -1,5 +1,6 @@
 //! A fault that the recordings show, and its words.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -23,9 +24,47 @@ pub(super) struct Fault {
     pub(super) both: bool,
     /// A process can freeze several times in a row. All other faults have one time.
     pub(super) times: Vec<Range<u64>>,
-    /// The packets or pings on the links that had the fault, and all in its time.
+    /// Time of the last packet that shows a fault of links. A cut ends between this and its end.
+    pub(super) last_seen: u64,
+    /// Number of packets and connections of other hosts that show the fault, and of all packets on
+    /// its links in its time.
     pub(super) bad: u64,
     pub(super) all: u64,
+}
+
+/// The faults of each host, for a search by time: each of their times with the fault's place.
+pub(super) struct Outages(BTreeMap<HostId, Vec<(Range<u64>, usize)>>);
+
+impl Outages {
+    pub(super) fn new(faults: &[Fault]) -> Self {
+        let mut all: BTreeMap<HostId, Vec<_>> = BTreeMap::new();
+        for (place, fault) in faults
+            .iter()
+            .enumerate()
+            .filter(|(_, fault)| fault.to.is_empty())
+        {
+            for &host in &fault.from {
+                all.entry(host)
+                    .or_default()
+                    .extend(fault.times.iter().map(|time| (time.clone(), place)));
+            }
+        }
+        all.values_mut()
+            .for_each(|times| times.sort_by_key(|(time, _)| time.start));
+        Self(all)
+    }
+
+    /// Returns the times of a host's faults.
+    pub(super) fn of(&self, host: HostId) -> &[(Range<u64>, usize)] {
+        self.0.get(&host).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the place of the fault that a host has at a time.
+    pub(super) fn at(&self, host: HostId, at: u64) -> Option<usize> {
+        let times = self.of(host);
+        let (time, place) = times[..times.partition_point(|(time, _)| time.start <= at)].last()?;
+        (at <= time.end).then_some(*place)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +120,7 @@ impl Fault {
             from: vec![host],
             to: Vec::new(),
             both: false,
+            last_seen: time.start,
             times: vec![time],
             bad: 0,
             all: 0,
@@ -92,22 +132,10 @@ impl Fault {
         self.times[0].start..self.times[self.times.len() - 1].end
     }
 
-    /// Returns `true` if it affects the process or the whole network of a host at that time.
-    pub(super) fn hits(&self, host: HostId, at: u64) -> bool {
-        self.to.is_empty() && self.from.contains(&host) && self.lasts(at)
-    }
-
     /// Returns `true` if it affects a link between two hosts at that time, in any direction.
     pub(super) fn parts(&self, (one, other): (HostId, HostId), at: u64) -> bool {
         let leads = |from, to| self.from.contains(&from) && self.to.contains(&to);
-        (leads(one, other) || leads(other, one)) && self.lasts(at)
-    }
-
-    fn lasts(&self, at: u64) -> bool {
-        let time = self
-            .times
-            .get(self.times.partition_point(|time| time.end < at));
-        time.is_some_and(|time| time.start <= at)
+        (leads(one, other) || leads(other, one)) && self.span().start <= at && at <= self.span().end
     }
 
     /// Returns the name of its cause for programs.

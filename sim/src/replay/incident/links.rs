@@ -1,9 +1,10 @@
 //! Finds the faults of links. With recordings of both ends, each packet shows whether it arrived.
 //! Otherwise only the pings do, and not in which direction something was lost.
 
+use std::collections::BTreeSet;
 use std::mem::discriminant;
 
-use super::fault::{Fault, FaultKind, OPEN};
+use super::fault::{Fault, FaultKind, OPEN, Outages};
 use super::merge::{Arrival, Merged, Packet, median, within};
 use crate::replay::notes::{Dial, PAUSE_MIN, PacketKind};
 use crate::scenario::HostId;
@@ -73,13 +74,12 @@ pub(super) fn is_lost(packet: &Packet) -> bool {
 }
 
 /// Returns the losses that the faults of `hosts` do not explain.
-pub(super) fn faults(merged: &Merged<'_>, hosts: &[Fault]) -> Vec<Fault> {
+pub(super) fn faults(merged: &Merged<'_>, hosts: &Outages) -> Vec<Fault> {
     let mut faults = Vec::new();
     for (&link, packets) in &merged.packets {
-        let own = Vec::from_iter(hosts.iter().filter(|fault| fault.from.contains(&link.1)));
         let is_telling = |packet: &&Packet| {
             (packet.arrival != Arrival::Unknown || packet.kind == PacketKind::Ping)
-                && !own.iter().any(|fault| fault.hits(link.1, packet.at))
+                && hosts.at(link.1, packet.at).is_none()
         };
         let packets = Vec::from_iter(packets.iter().filter(is_telling).copied());
         let series = Series {
@@ -201,6 +201,7 @@ impl Series<'_> {
         Fault {
             to: vec![self.link.1],
             both: is_round_trip(packets),
+            last_seen: last,
             bad,
             all,
             ..Fault::of_host(kind, self.link.0, first..end)
@@ -218,30 +219,44 @@ fn is_round_trip(packets: &[Packet]) -> bool {
 
 /// Joins the faults of single links: the two directions of a link, then links with a common end.
 /// Hosts that became unreachable together are joined, too.
-pub(super) fn join(mut faults: Vec<Fault>, end: u64) -> Vec<Fault> {
-    faults.sort_by_key(|fault| fault.span().start);
-    let passes: [fn(&mut Fault, &mut Fault) -> bool; 2] = [join_directions, join_ends];
-    for pass in passes {
-        let mut joined: Vec<Fault> = Vec::new();
-        for mut fault in faults {
-            // A fault that has grown may fit another earlier one.
-            while let Some(place) = joined
-                .iter_mut()
-                .rposition(|earlier| is_alike(earlier, &fault, end) && pass(earlier, &mut fault))
-            {
-                let earlier = joined.remove(place);
-                fault = absorb(earlier, &fault);
-            }
-            joined.push(fault);
-        }
-        faults = joined;
-    }
-    faults.sort_by_key(|fault| fault.span().start);
-    faults
+pub(super) fn join(faults: Vec<Fault>, end: u64) -> Vec<Fault> {
+    let is_joinable = |fault: &Fault| !fault.to.is_empty() || fault.kind == FaultKind::Unreachable;
+    let (links, mut all): (Vec<Fault>, Vec<Fault>) = faults.into_iter().partition(is_joinable);
+    all.extend(join_by(join_by(links, end, opposite), end, adjacent));
+    all.sort_by_key(|fault| fault.span().start);
+    all
 }
 
+/// The senders, the receivers and the flag `both` of a fault.
+type Links = (Vec<HostId>, Vec<HostId>, bool);
+
+/// Joins the faults that are alike and for which `links` returns their common links.
+fn join_by(
+    mut faults: Vec<Fault>,
+    end: u64,
+    links: fn(&Fault, &Fault) -> Option<Links>,
+) -> Vec<Fault> {
+    faults.sort_by_key(|fault| fault.span().start);
+    let (mut over, mut lasting) = (Vec::new(), Vec::<Fault>::new());
+    for mut fault in faults {
+        over.extend(lasting.extract_if(.., |earlier| earlier.span().end < fault.span().start));
+        // A fault that has grown may fit another earlier one.
+        while let Some((place, links)) = lasting.iter().enumerate().find_map(|(place, earlier)| {
+            Some((
+                place,
+                is_alike(earlier, &fault, end).then(|| links(earlier, &fault))??,
+            ))
+        }) {
+            fault = absorb(lasting.remove(place), &fault, links);
+        }
+        lasting.push(fault);
+    }
+    over.append(&mut lasting);
+    over
+}
+
+/// Returns `true` if two faults are of one kind and have about the same time. Nothing lasts beyond `end`.
 fn is_alike(one: &Fault, other: &Fault, end: u64) -> bool {
-    let is_joinable = !one.to.is_empty() || one.kind == FaultKind::Unreachable;
     let [this, that] = [one, other].map(|fault| fault.span().start..fault.span().end.min(end));
     let (begins, ends) = (this.start.abs_diff(that.start), this.end.abs_diff(that.end));
     let common = this
@@ -249,37 +264,40 @@ fn is_alike(one: &Fault, other: &Fault, end: u64) -> bool {
         .min(that.end)
         .saturating_sub(this.start.max(that.start));
     let is_near = begins.max(ends) <= NEAR && common > 0;
-    is_joinable
-        && discriminant(&one.kind) == discriminant(&other.kind)
+    let outlasts =
+        is_cut(one) && one.last_seen.max(other.last_seen) > this.end.min(that.end) + NEAR;
+    discriminant(&one.kind) == discriminant(&other.kind)
         && (is_near || common >= begins + ends)
+        && !outlasts
 }
 
-fn join_directions(one: &mut Fault, other: &mut Fault) -> bool {
-    let is_opposite = one.from == other.to && one.to == other.from;
-    one.both |= is_opposite;
-    is_opposite
+/// Returns `true` if nothing passed, so that the end is the first packet that did.
+const fn is_cut(fault: &Fault) -> bool {
+    matches!(
+        fault.kind,
+        FaultKind::Cut | FaultKind::UdpBlocked | FaultKind::Unreadable
+    )
 }
 
-fn join_ends(one: &mut Fault, other: &mut Fault) -> bool {
-    if one.both != other.both {
-        return false;
-    }
-    if one.both && (one.from == other.to || one.to == other.from) {
-        std::mem::swap(&mut other.from, &mut other.to);
-    }
-    let (ends, more) = match (one.from == other.from, one.to == other.to) {
-        (true, _) => (&mut one.to, &other.to),
-        (_, true) => (&mut one.from, &other.from),
-        _ => return false,
+fn opposite(one: &Fault, other: &Fault) -> Option<Links> {
+    (one.from == other.to && one.to == other.from).then(|| (one.from.clone(), one.to.clone(), true))
+}
+
+fn adjacent(one: &Fault, other: &Fault) -> Option<Links> {
+    let is_reversed = one.both && (one.from == other.to || one.to == other.from);
+    let (from, to) = if is_reversed {
+        (&other.to, &other.from)
+    } else {
+        (&other.from, &other.to)
     };
-    ends.extend(more);
-    ends.sort_unstable();
-    ends.dedup();
-    true
+    let union = |one: &[HostId], other| Vec::from_iter(BTreeSet::from_iter([one, other].concat()));
+    let is_adjacent = one.both == other.both && (one.from == *from || one.to == *to);
+    is_adjacent.then(|| (union(&one.from, from), union(&one.to, to), one.both))
 }
 
-/// Adds the time and the packets of `other` to a fault that has its links already.
-fn absorb(mut fault: Fault, other: &Fault) -> Fault {
+/// Returns one fault on these links for two.
+fn absorb(mut fault: Fault, other: &Fault, links: Links) -> Fault {
+    (fault.from, fault.to, fault.both) = links;
     let mean = |one: u64, its: u64| (one * fault.all + its * other.all) / (fault.all + other.all);
     fault.kind = match (fault.kind, other.kind) {
         (FaultKind::Loss(one), FaultKind::Loss(its)) => FaultKind::Loss(mean(one, its)),
@@ -288,20 +306,16 @@ fn absorb(mut fault: Fault, other: &Fault) -> Fault {
         (kind, _) => kind,
     };
     let (this, that) = (fault.span(), other.span());
-    // The end of a cut is the first packet that passes, and that of loss the last one that is lost.
-    let is_cut = matches!(
-        fault.kind,
-        FaultKind::Cut | FaultKind::UdpBlocked | FaultKind::Unreadable
-    );
-    let end = if is_cut {
+    let end = if is_cut(&fault) {
         this.end.min(that.end)
     } else {
         this.end.max(that.end)
     };
     fault.times[0] = this.start.min(that.start)..end;
+    fault.last_seen = fault.last_seen.max(other.last_seen);
     fault.bad += other.bad;
     fault.all += other.all;
-    if fault.both && fault.to.len() < fault.from.len() {
+    if fault.both && (fault.to.len(), &fault.to) < (fault.from.len(), &fault.from) {
         std::mem::swap(&mut fault.from, &mut fault.to);
     }
     fault

@@ -19,6 +19,8 @@ const TRAVEL_MAX: u64 = 5 * SECOND;
 pub(super) const MARGIN: u64 = SECOND;
 /// Time after a pause in which a process still reads what has waited.
 const BACKLOG: u64 = 50 * MILLISECOND;
+/// A clock before this time, in 2001, has probably never been set. It follows the others.
+const CLOCK_SET: u64 = 1_000_000_000 * SECOND;
 
 /// A run with its host, on the common clock.
 pub(super) struct Witness<'a> {
@@ -141,7 +143,7 @@ impl<'a> Merged<'a> {
     /// Returns the hosts with a recording within `window`.
     pub(super) fn recorded(&self, window: &Range<u64>) -> Vec<HostId> {
         let overlaps = |witness: &Witness<'_>| {
-            witness.span.start < window.end && window.start < witness.span.end
+            witness.span.start <= window.end && window.start <= witness.span.end
         };
         self.hosts()
             .filter(|&host| self.runs(host).any(overlaps))
@@ -162,80 +164,76 @@ impl<'a> Merged<'a> {
     }
 
     fn collect(&mut self) {
-        // The times at which each host has read each packet, and undecodable ones of each sender.
-        let mut reads: BTreeMap<(HostId, Result<u64, HostId>), Vec<u64>> = BTreeMap::new();
         let peers = |witness: &Witness<'_>| {
             Vec::from_iter(witness.run.notes.peers.iter().map(|peer| self.peer(peer)))
         };
         let peers: Vec<Vec<Option<HostId>>> = self.witnesses.iter().map(peers).collect();
+        let mut reads = Reads::default();
         for (witness, peers) in self.witnesses.iter().zip(&peers) {
             let (host, notes) = (witness.host, &witness.run.notes);
-            let time = |at: u64| witness.origin.saturating_add(at);
             for read in &notes.read {
-                let (at, from) = (time(read.at), peers[read.from]);
-                if let Some(key) = read.hash.map(Ok).or_else(|| from.map(Err)) {
-                    reads.entry((host, key)).or_default().push(at);
+                let (at, from) = (witness.time(read.at), peers[read.from]);
+                match read.hash {
+                    Some(hash) => reads.decoded.push((host, hash, at)),
+                    None => reads.undecoded.extend(from.map(|from| (host, from, at))),
                 }
                 if let Some(from) = from.filter(|_| witness.pause_at(at).is_none()) {
                     self.heard.entry((from, host)).or_default().push(at);
                 }
             }
+            reads.sent.extend(notes.sent.iter().map(|sent| sent.hash));
             for &(at, to, dial) in &notes.dials {
                 if let Some(to) = peers[to] {
                     self.dials
                         .entry((host, to))
                         .or_default()
-                        .push((time(at), dial));
+                        .push((witness.time(at), dial));
                 }
             }
-            self.notes
-                .extend(notes.rest.iter().map(|(at, note)| (time(*at), host, note)));
+            self.notes.extend(
+                notes
+                    .rest
+                    .iter()
+                    .map(|(at, note)| (witness.time(*at), host, note)),
+            );
         }
         self.notes.sort_by_key(|&(at, ..)| at);
+        reads.decoded.sort_unstable();
+        reads.undecoded.sort_unstable();
+        reads.sent.sort_unstable();
         for (witness, peers) in self.witnesses.iter().zip(&peers) {
-            let time = |at: u64| witness.origin.saturating_add(at);
             for sent in &witness.run.notes.sent {
                 let Some(to) = peers[sent.to].filter(|&to| to != witness.host) else {
                     continue;
                 };
-                let at = time(sent.at);
-                let is_covered = |receiver: &&Witness<'_>| {
-                    receiver.host == to
-                        && receiver.span.start + MARGIN <= at
-                        && at + MARGIN <= receiver.span.end
+                let at = witness.time(sent.at);
+                let is_covered = |run: &&Witness<'_>| {
+                    run.span.start + MARGIN <= at && at + MARGIN <= run.span.end
                 };
-                let receiver = self.witnesses.iter().find(is_covered);
-                let arrival = receiver.map_or(Arrival::Unknown, |receiver| {
-                    let latest = receiver.pause_at(at).map_or(at, |pause| pause.end) + TRAVEL_MAX;
-                    let has = |key| {
-                        let times = reads.get(&(to, key)).map_or(&[][..], Vec::as_slice);
-                        !within(times, &(at - MARGIN..latest), |&at| at).is_empty()
-                    };
-                    match (has(Ok(sent.hash)), has(Err(witness.host))) {
-                        (true, _) => Arrival::Read,
-                        (false, true) => Arrival::Unreadable,
-                        (false, false) => Arrival::Lost,
-                    }
-                });
+                let arrival = match self.runs(to).find(is_covered) {
+                    Some(_) if sent.answered.is_some() => Arrival::Read,
+                    Some(receiver) => reads.arrival((witness.host, receiver), at, sent.hash),
+                    None => Arrival::Unknown,
+                };
                 // The ack may have come after the end of the recording.
                 let is_open = sent.kind == PacketKind::Ping
                     && sent.answered.is_none()
                     && at + MARGIN > witness.span.end;
-                let kind = if is_open {
-                    PacketKind::Other
-                } else {
-                    sent.kind
+                let packet = Packet {
+                    at,
+                    bytes: sent.bytes,
+                    kind: if is_open {
+                        PacketKind::Other
+                    } else {
+                        sent.kind
+                    },
+                    answered: sent.answered.map(|at| witness.time(at)),
+                    arrival,
                 };
                 self.packets
                     .entry((witness.host, to))
                     .or_default()
-                    .push(Packet {
-                        at,
-                        bytes: sent.bytes,
-                        kind,
-                        answered: sent.answered.map(time),
-                        arrival,
-                    });
+                    .push(packet);
             }
         }
         // Runs of one host can overlap if its clock was set back.
@@ -251,7 +249,50 @@ impl<'a> Merged<'a> {
     }
 }
 
+/// The packets that all runs have read and sent. The lists are sorted.
+#[derive(Default)]
+struct Reads {
+    /// The receiver, the hash and the time.
+    decoded: Vec<(HostId, u64, u64)>,
+    /// The receiver, the sender and the time.
+    undecoded: Vec<(HostId, HostId, u64)>,
+    /// The hashes.
+    sent: Vec<u64>,
+}
+
+impl Reads {
+    fn arrival(&self, (from, receiver): (HostId, &Witness<'_>), at: u64, hash: u64) -> Arrival {
+        fn has<T: Ord + Copy>(sorted: &[T], range: Range<T>) -> bool {
+            let next = sorted.get(sorted.partition_point(|item| *item < range.start));
+            next.is_some_and(|item| *item < range.end)
+        }
+        let (to, first) = (receiver.host, at - MARGIN);
+        let last = receiver.pause_at(at).map_or(at, |pause| pause.end) + TRAVEL_MAX;
+        // Bytes that were sent only once count at any time, because the clocks may have drifted.
+        let is_unique = self
+            .sent
+            .get(self.sent.partition_point(|&other| other < hash) + 1)
+            != Some(&hash);
+        let times = if is_unique { 0..u64::MAX } else { first..last };
+        if has(
+            &self.decoded,
+            (to, hash, times.start)..(to, hash, times.end),
+        ) {
+            Arrival::Read
+        } else if has(&self.undecoded, (to, from, first)..(to, from, last)) {
+            Arrival::Unreadable
+        } else {
+            Arrival::Lost
+        }
+    }
+}
+
 impl Witness<'_> {
+    /// Converts a time of the run's own clock.
+    const fn time(&self, at: u64) -> u64 {
+        self.origin.saturating_add(at)
+    }
+
     /// Returns the pause in which a time lies, or whose backlog is read then.
     pub(super) fn pause_at(&self, at: u64) -> Option<&Range<u64>> {
         let place = self
@@ -374,7 +415,17 @@ fn skews(runs: &[&Run]) -> Vec<i64> {
             }
             next += 1;
         }
-        let usual = median(group.iter().map(|&(_, skew)| skew).collect()).unwrap_or(0);
+        let skews_from = |start| {
+            Vec::from_iter(
+                group
+                    .iter()
+                    .filter(|&&(run, _)| runs[run].started >= start)
+                    .map(|&(_, skew)| skew),
+            )
+        };
+        let usual = median(skews_from(CLOCK_SET))
+            .or_else(|| median(skews_from(0)))
+            .unwrap_or(0);
         group
             .into_iter()
             .for_each(|(run, skew)| skews[run] = Some(skew.saturating_sub(usual)));

@@ -32,7 +32,7 @@ use crate::record::words::{self, counted};
 use crate::report::entry_json;
 use crate::scenario::HostId;
 use crate::units::{Clock, MILLISECOND, SECOND, join};
-use fault::{Fault, FaultKind, OPEN, about};
+use fault::{Fault, FaultKind, OPEN, Outages, about};
 use merge::{Arrival, Merged, Packet, within};
 
 /// Time that is shown before the first fault, and after the last change.
@@ -50,6 +50,7 @@ pub struct Incident<'a> {
     window: Range<u64>,
     /// All faults of the recordings, in the order of their beginnings.
     faults: Vec<Fault>,
+    outages: Outages,
     reports: Vec<Report>,
 }
 
@@ -65,7 +66,7 @@ struct Report {
 }
 
 impl<'a> Incident<'a> {
-    /// Finds the incident between two moments. Without them, it reaches from the first fault to the
+    /// Finds the incident between two moments. Without any, it reaches from the first fault to the
     /// last change. Returns `None` if no run has an input.
     ///
     /// # Errors
@@ -78,13 +79,14 @@ impl<'a> Incident<'a> {
         let Some(merged) = Merged::new(runs) else {
             return Ok(None);
         };
-        let mut slow = links::slow(&merged);
-        let mut faults = processes::faults(&merged, &slow);
-        faults.append(&mut links::faults(&merged, &faults));
-        faults.append(&mut slow);
+        let slow = links::slow(&merged);
+        let hosts = processes::faults(&merged, &slow);
+        let links = links::faults(&merged, &Outages::new(&hosts));
+        let faults = links::join([hosts, links, slow].concat(), merged.span.end);
         let mut incident = Self {
             window: merged.span.clone(),
-            faults: links::join(faults, merged.span.end),
+            outages: Outages::new(&faults),
+            faults,
             reports: Vec::new(),
             merged,
         };
@@ -102,7 +104,11 @@ impl<'a> Incident<'a> {
     fn narrow(&mut self, from: Option<Moment>, to: Option<Moment>) -> Result<(), String> {
         let all = &self.merged.span;
         let from = from.map(|from| from.near(all));
-        let to = to.map(|to| to.near(&(from.unwrap_or(all.start)..all.end)));
+        let day = from.map_or_else(
+            || all.clone(),
+            |from| from..from.saturating_add(day::DAY - 1),
+        );
+        let to = to.map(|to| to.near(&day));
         self.window = from.unwrap_or(0).max(all.start)..to.unwrap_or(OPEN).min(all.end);
         if self.window.start > self.window.end {
             return Err(format!(
@@ -110,20 +116,23 @@ impl<'a> Incident<'a> {
                 day::period(all)
             ));
         }
-        // Loss that goes on has its reports, if it has any effect.
         let edges = self
             .faults()
             .flat_map(|fault| [fault.span().start, fault.span().end]);
         let times = edges
             .filter(|&at| at != OPEN)
             .chain(self.reports().iter().map(|report| report.at));
-        let times = Vec::from_iter(times);
-        let Range { mut start, mut end } = self.window;
-        if let Some((first, last)) = times.iter().min().zip(times.iter().max()) {
-            start = from.map_or_else(|| start.max(first.saturating_sub(LEAD)), |_| start);
-            end = to.map_or_else(|| end.min(last.saturating_add(TAIL)).max(start), |_| end);
-        }
-        self.window = start / SECOND * SECOND..end;
+        let times = Vec::from_iter(times.filter(|_| from.or(to).is_none()));
+        let Range { start, end } = self.window;
+        let start = times
+            .iter()
+            .min()
+            .map_or(start, |first| start.max(first.saturating_sub(LEAD)));
+        let end = times
+            .iter()
+            .max()
+            .map_or(end, |last| end.min(last.saturating_add(TAIL)));
+        self.window = start / SECOND * SECOND..end.max(start);
         Ok(())
     }
 
@@ -141,17 +150,21 @@ impl<'a> Incident<'a> {
         let ping = within(packets, &ages, |packet| packet.at)
             .iter()
             .rfind(is_missed);
+        // The member may have restarted just before the report.
+        let lately = [at, at.saturating_sub(SECOND)]
+            .into_iter()
+            .find_map(|at| self.outages.at(of, at));
+        let ping = ping
+            .filter(|ping| lately.is_none_or(|fault| self.faults[fault].span().start <= ping.at));
         let then = ping.map_or(at, |ping| ping.at);
-        let causes: [&dyn Fn(&Fault) -> bool; 4] = [
-            &|fault| fault.hits(of, then),
-            &|fault| fault.parts((by, of), then),
-            &|fault| fault.hits(by, then),
-            // The member may have restarted just before the report.
-            &|fault| fault.hits(of, at.saturating_sub(SECOND)),
-        ];
-        let fault = causes
-            .iter()
-            .find_map(|is_cause| self.faults.iter().position(is_cause));
+        let fault = lately
+            .or_else(|| self.outages.at(of, then))
+            .or_else(|| {
+                self.faults
+                    .iter()
+                    .position(|fault| fault.parts((by, of), then))
+            })
+            .or_else(|| self.outages.at(by, then));
         let is_frozen = fault.is_some_and(|fault| self.faults[fault].kind == FaultKind::Frozen);
         let (from, to) = (self.merged.name(by), self.merged.name(of));
         let text = |ping: &Packet| match ping.arrival {

@@ -113,13 +113,8 @@ impl Incident<'_> {
         let mut history = History::of(places, self.relative(u64::MAX))?;
         // Without a note, the state of the host's process may change. That comes first.
         let edges = |host| {
-            let faults = self
-                .faults
-                .iter()
-                .filter(move |fault| fault.to.is_empty() && fault.from.contains(&host));
-            let times = faults
-                .flat_map(|fault| &fault.times)
-                .chain(merged.runs(host).map(|run| &run.span));
+            let faults = self.outages.of(host).iter().map(|(time, _)| time);
+            let times = faults.chain(merged.runs(host).map(|run| &run.span));
             let edges = times
                 .flat_map(|time| [time.start, time.end.saturating_add(1)])
                 .chain([0]);
@@ -161,8 +156,11 @@ impl Incident<'_> {
     fn process(&self, host: HostId, at: u64) -> Process {
         let covers = |span: &Range<u64>| span.start <= at && at <= span.end;
         let is_recorded = self.merged.runs(host).any(|run| covers(&run.span));
-        let fault = self.faults.iter().find(|fault| fault.hits(host, at));
-        match fault.map(|fault| fault.kind) {
+        match self
+            .outages
+            .at(host, at)
+            .map(|place| self.faults[place].kind)
+        {
             Some(FaultKind::Frozen) => Process::Frozen,
             _ if is_recorded => Process::Up,
             None | Some(FaultKind::Absent | FaultKind::Unreachable | FaultKind::Displaced) => {

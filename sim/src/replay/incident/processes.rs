@@ -63,6 +63,10 @@ impl<'m> Signs<'m> {
     fn new(merged: &'m Merged<'m>, slow: &[Fault], host: HostId) -> Self {
         let (mut pings, mut dials, mut life) = (Vec::new(), Vec::new(), Vec::<Range<u64>>::new());
         for other in merged.recorded(&merged.span) {
+            let slow = Vec::from_iter(
+                slow.iter()
+                    .filter(|fault| fault.parts((other, host), fault.span().start)),
+            );
             let is_telling = |packet: &&Packet| {
                 let waited = |at| merged.runs(other).any(|run| run.pause_at(at).is_some());
                 let is_slow = slow
@@ -170,7 +174,10 @@ impl<'m> Signs<'m> {
         if gap.start == 0 && (is_started || !self.was_alive) {
             return Some(fault(FaultKind::Absent, 0));
         }
-        let ended = runs.clone().find(|run| run.span.end == gap.start);
+        // A replay that was ended early shows nothing about the end of the process.
+        let ended = runs
+            .clone()
+            .find(|run| run.span.end == gap.start && !run.run.is_over);
         let is_restarted = ended.is_some() && is_started;
         let pings = within(&self.pings, &gap, |ping| ping.at);
         let dials = within(&self.dials, &gap, |&(at, _)| at);
@@ -198,6 +205,7 @@ impl<'m> Signs<'m> {
         let ending = within(&self.endings, &recent, |&(at, _)| at).first();
         // A process still talks for a while after it has announced its end.
         let is_over = gap.end - gap.start > ENDING || is_restarted || refused > 0;
+        // The strongest evidence comes first: an announcement, a refusal, a late answer, then silence.
         let kind = match ending {
             Some(&(at, kind)) if is_over => {
                 return Some(fault(kind, first.map_or(at, |_| from.min(at))));

@@ -80,16 +80,9 @@ impl Incident<'_> {
 
     /// Returns the time from which a member runs if it does not at the beginning, which may be never.
     fn start(&self, host: HostId) -> Option<u64> {
-        let is_gone = |fault: &&Fault| {
-            let is_up = matches!(fault.kind, FaultKind::Frozen | FaultKind::Unreachable);
-            !is_up
-                && fault.hits(host, self.window.start)
-                && fault.span().end > self.window.start + FORMING
-        };
-        self.faults
-            .iter()
-            .find(is_gone)
-            .map(|fault| fault.span().end)
+        let fault = &self.faults[self.outages.at(host, self.window.start)?];
+        let is_up = matches!(fault.kind, FaultKind::Frozen | FaultKind::Unreachable);
+        Some(fault.span().end).filter(|&end| !is_up && end > self.window.start + FORMING)
     }
 
     /// Returns the members with their settings, and the usual delay of the links.
@@ -166,9 +159,7 @@ impl Incident<'_> {
             );
         }
         for fault in self.faults() {
-            let is_old = fault.to.is_empty()
-                && fault.hits(fault.from[0], self.window.start)
-                && self.start(fault.from[0]).is_some();
+            let is_old = fault.to.is_empty() && self.start(fault.from[0]) == Some(fault.span().end);
             let (begin, end) = self.verbs(fault);
             for Range { start, end: until } in fault
                 .times

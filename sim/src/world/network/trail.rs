@@ -9,6 +9,7 @@ use villein_core::types::Name;
 use crate::record::clue::{Clue, Probe, Sniffer};
 use crate::record::words;
 use crate::scenario::{HostId, Scenario, Verb, host_at};
+use crate::units::Chance;
 
 /// Number of probe intervals before a suspicion in which a missed packet can explain it. A node
 /// with the worst health score stretches a probe to eight.
@@ -155,8 +156,9 @@ impl Mishap {
                 rule.covers(from, to) && rule.sets(property)
             }
             (Self::Late, Verb::Link(rule)) => {
-                let delays = ["delay", "reorder", "reorder_delay", "clog"];
-                rule.covers(from, to) && delays.iter().any(|property| rule.sets(property))
+                let holds_back =
+                    rule.reorder.is_some_and(Chance::is_possible) || rule.clog > Some(0);
+                rule.covers(from, to) && (holds_back || rule.delay.or(rule.reorder_delay).is_some())
             }
             (Self::Unread, Verb::Pause(nodes) | Verb::Stall { nodes, .. })
             | (Self::NoProcess, Verb::Leave { nodes, stay: false }) => nodes.contains(&to),
