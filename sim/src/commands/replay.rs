@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use serde_json::{Value, json};
 use villein_core::Node;
+use villein_core::record::EXTENSION;
 use villein_sim::replay::incident::{Incident, Moment, Rehearsal};
 use villein_sim::replay::{Difference, End, Plan, Run, replay, segments};
 use villein_sim::{Seconds, printable, report};
@@ -65,6 +66,14 @@ impl Replay {
             set: self.set.clone(),
         };
         let segments = segments(&self.paths).map_err(|error| error.to_string())?;
+        let is_recording =
+            |path: &&PathBuf| path.extension().is_some_and(|ending| ending == EXTENSION);
+        if let Some(path) = self.report.iter().chain(&self.scenario).find(is_recording) {
+            return Err(format!(
+                "{}: a recording is not overwritten: choose another name",
+                path.display()
+            ));
+        }
         let progress = Progress::new(segments.len() as u64, "segments");
         let done = Cell::new(0);
         let runs = replay(&plan, &segments, &|_| {

@@ -177,6 +177,13 @@ fn the_bad_links_of_a_partition_are_one_fault() {
         ("120s", r#"heal = [["a"], ["b"]]"#),
         ("170s", r#"heal = "all""#),
     ];
+    let twice = [
+        cut[0],
+        ("60s", cut[1].1),
+        ("85s", cut[0].1),
+        ("105s", cut[1].1),
+    ];
+    check(&twice, "abcde", "partial-link ab>cde, partial-link ab>cde");
     check(&longer, "abc", "partial-link a>b, partial-link a>c");
 }
 
@@ -207,6 +214,49 @@ fn filters_and_slow_links_are_named_with_their_direction() {
         ("40s", &large),
     ];
     check(&mtu, "ab", "mtu a>b");
+}
+
+#[test]
+fn a_lossy_host_and_a_rejecting_firewall_are_one_fault_each() {
+    let loss = |percent| format!(r#"link = {{ to = "b", loss = "{percent}%" }}"#);
+    check(
+        &[("30s", &loss(40)), ("120s", &loss(0))],
+        "abc",
+        "loss acde>b",
+    );
+    let reject = [
+        (
+            "40s",
+            r#"link = { to = "d", block = "udp", refuse = "100%" }"#,
+        ),
+        (
+            "70s",
+            r#"link = { to = "d", block = "none", refuse = "0%" }"#,
+        ),
+    ];
+    check(&reject, "abc", "one-way-link abc>d");
+}
+
+#[test]
+fn recordings_of_different_clusters_are_named_and_none_is_overwritten() {
+    let (one, other) = (
+        record(&[], "a", Tapes::default()),
+        record(&NIGHT[..2], "c", Tapes::default()),
+    );
+    std::fs::rename(other.path().join("c"), one.path().join("c")).expect("it moves");
+    let (_, text) = sim(&one, "replay a c");
+    assert!(
+        text.contains("are probably from different clusters") && !text.contains("nothing passed"),
+        "{text}"
+    );
+    let (code, text) = sim(&one, "replay a --report=a/00000000.villein");
+    assert_eq!(
+        (code, text.as_str()),
+        (
+            2,
+            "a/00000000.villein: a recording is not overwritten: choose another name\n"
+        )
+    );
 }
 
 #[test]

@@ -30,6 +30,8 @@ pub(super) struct Fault {
     /// its links in its time.
     pub(super) bad: u64,
     pub(super) all: u64,
+    /// Number of those among all for which only the answer is known, not the arrival.
+    pub(super) round_trips: u64,
 }
 
 /// The faults of each host, for a search by time: each of their times with the fault's place.
@@ -124,6 +126,7 @@ impl Fault {
             times: vec![time],
             bad: 0,
             all: 0,
+            round_trips: 0,
         }
     }
 
@@ -216,7 +219,11 @@ impl Fault {
             }
             FaultKind::Frozen => "its own timers fired late".to_owned(),
             FaultKind::Slow(_) => format!("{bad} pings in a row"),
-            _ => format!("{bad} of {all} packets were lost or not answered"),
+            _ if self.round_trips == 0 => format!("{bad} of {all} packets did not arrive"),
+            _ if self.round_trips == all => {
+                format!("{bad} of {all} pings or their answers were lost")
+            }
+            _ => format!("{bad} of {all} packets or their answers were lost"),
         };
         format!("{}{length} ({evidence})", self.headline(merged))
     }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::mem::discriminant;
+use std::ops::Range;
 
 use super::fault::{Fault, FaultKind, OPEN, Outages};
 use super::merge::{Arrival, Merged, Packet, median, within};
@@ -14,6 +15,8 @@ use crate::units::SECOND;
 const BAD_MIN: usize = 3;
 /// Lost packets with more time between them belong to different faults.
 const APART: u64 = 30 * SECOND;
+/// Time without a lost packet before the end of the recordings, after which loss is over.
+const QUIET: u64 = 20 * SECOND;
 /// Faults whose beginnings and ends differ by less can be the same one.
 const NEAR: u64 = 10 * SECOND;
 /// Losses in a row are a cut if chance explains them in less than one of this many cases.
@@ -107,7 +110,7 @@ struct Series<'m> {
 }
 
 impl Series<'_> {
-    /// Explains a burst of losses. If a part of it is a cut, the rest is added to `pending`.
+    /// Explains a burst of losses. If a part of it is a cut or has no loss, the rest is added to `pending`.
     fn explain<'p>(&self, packets: &'p [Packet], pending: &mut Vec<&'p [Packet]>) -> Option<Fault> {
         let packets =
             &packets[packets.iter().position(is_lost)?..=packets.iter().rposition(is_lost)?];
@@ -120,29 +123,19 @@ impl Series<'_> {
         if smallest >= MTU_MIN && passed.iter().all(|packet| packet.bytes < smallest) {
             return Some(self.fault(FaultKind::Mtu(smallest as u64 - 1), packets));
         }
-        let (mut start, mut longest) = (0, 0..0);
-        for run in packets.chunk_by(|one, next| is_lost(one) == is_lost(next)) {
-            if is_lost(&run[0]) && run.len() > longest.len() {
-                longest = start..start + run.len();
+        let around = |run: Range<usize>| [&packets[..run.start], &packets[run.end..]];
+        if let Some(run) = unlikely_run(packets, true) {
+            let cut = self.cut(&packets[run.clone()]);
+            // On a lossy link, many pings in a row get no answer while other packets arrive.
+            let is_doubtful = is_round_trip(packets) && !cut.both && run.len() < ONE_WAY_PINGS_MIN;
+            if !is_doubtful || self.dials(&cut.span(), Dial::Refused) > 0 {
+                pending.extend(around(run));
+                return Some(cut);
             }
-            start += run.len();
         }
-        // The expected number of such runs at the loss rate of the other packets, in billionths. One
-        // more loss makes up for a rate that is estimated from few packets.
-        let others = (packets.len() - longest.len()) as u64;
-        let others_lost = (lost.len() - longest.len()) as u64 + u64::from(others > 0);
-        let step = |chance, _| chance * others_lost / (others + 1);
-        let chance = longest
-            .clone()
-            .fold(packets.len().min(1_000) as u64 * BILLION, step);
-        let cut = (longest.len() >= BAD_MIN && chance * ODDS < BILLION)
-            .then(|| self.cut(&packets[longest.clone()]));
-        // On a lossy link, many pings in a row get no answer while other packets arrive.
-        let is_doubtful =
-            |cut: &Fault| is_round_trip(packets) && !cut.both && longest.len() < ONE_WAY_PINGS_MIN;
-        if let Some(cut) = cut.filter(|cut| !is_doubtful(cut)) {
-            pending.extend([&packets[..longest.start], &packets[longest.end..]]);
-            return Some(cut);
+        if let Some(run) = unlikely_run(packets, false) {
+            pending.extend(around(run));
+            return None;
         }
         // The first and the last packet are lost by choice, so one of them is not counted.
         let percent = (100 * (lost.len() - 1) / packets.len()) as u64;
@@ -156,24 +149,34 @@ impl Series<'_> {
         Some(self.fault(FaultKind::Loss(percent.max(1)), packets))
     }
 
-    /// Explains packets that were all lost.
-    fn cut(&self, packets: &[Packet]) -> Fault {
-        let (from, to) = self.link;
-        // The first and the last loss may lie outside the fault of the other direction.
-        let inner = packets[1].at..packets[packets.len() - 1].at;
+    /// Returns the connections that were opened within a time.
+    fn all_dials(&self, time: &Range<u64>) -> &[(u64, Dial)] {
         let dials = self
             .merged
             .dials
             .get(&self.link)
             .map_or(&[][..], Vec::as_slice);
-        let dials = within(dials, &inner, |&(at, _)| at);
-        let answered = dials
+        within(dials, time, |&(at, _)| at)
+    }
+
+    /// Returns the number of those with one result.
+    fn dials(&self, time: &Range<u64>, result: Dial) -> usize {
+        self.all_dials(time)
             .iter()
-            .filter(|(_, dial)| *dial == Dial::Answered)
-            .count();
+            .filter(|(_, dial)| *dial == result)
+            .count()
+    }
+
+    /// Explains packets that were all lost.
+    fn cut(&self, packets: &[Packet]) -> Fault {
+        let (from, to) = self.link;
+        // The first and the last loss may lie outside the fault of the other direction.
+        let inner = packets[1].at..packets[packets.len() - 1].at;
         let kind = match packets[1].arrival {
             Arrival::Unreadable => FaultKind::Unreadable,
-            _ if 2 * answered > dials.len() => FaultKind::UdpBlocked,
+            _ if 2 * self.dials(&inner, Dial::Answered) > self.all_dials(&inner).len() => {
+                FaultKind::UdpBlocked
+            }
             _ => FaultKind::Cut,
         };
         let heard = self
@@ -194,8 +197,13 @@ impl Series<'_> {
         let end = match later.first() {
             // Few packets go to a failed member, and many once it is back.
             Some(next) if bad == all => next.at,
-            // Loss is over after three times as many good packets as there were between two losses.
-            Some(_) if later.len() as u64 > 3 * all / bad => last,
+            // Loss is over after three times as many good packets as there were between two losses, or
+            // after a quiet time.
+            Some(_)
+                if later.len() as u64 > 3 * all / bad || self.merged.span.end > last + QUIET =>
+            {
+                last
+            }
             _ => OPEN,
         };
         Fault {
@@ -204,17 +212,45 @@ impl Series<'_> {
             last_seen: last,
             bad,
             all,
+            round_trips: round_trips(packets),
             ..Fault::of_host(kind, self.link.0, first..end)
         }
     }
 }
 
-fn is_round_trip(packets: &[Packet]) -> bool {
-    2 * packets
+/// Returns the longest run of packets that were all `lost` or all not, unless chance explains it at
+/// the rate of the other packets.
+fn unlikely_run(packets: &[Packet], lost: bool) -> Option<Range<usize>> {
+    let (mut start, mut longest, mut alike) = (0, 0..0, 0);
+    for run in packets.chunk_by(|one, next| is_lost(one) == is_lost(next)) {
+        if is_lost(&run[0]) == lost {
+            alike += run.len();
+            if run.len() > longest.len() {
+                longest = start..start + run.len();
+            }
+        }
+        start += run.len();
+    }
+    // One more packet of the kind makes up for a rate that is estimated from few packets.
+    let others = (packets.len() - longest.len()) as u64;
+    let alike = (alike - longest.len()) as u64 + u64::from(others > 0);
+    // The expected number of such runs, in billionths.
+    let starts = packets.len().min(1_000) as u64 * BILLION;
+    let expected = longest
+        .clone()
+        .fold(starts, |count, _| count * alike / (others + 1));
+    (longest.len() >= BAD_MIN && expected * ODDS < BILLION).then_some(longest)
+}
+
+fn round_trips(packets: &[Packet]) -> u64 {
+    packets
         .iter()
         .filter(|packet| packet.arrival == Arrival::Unknown)
-        .count()
-        > packets.len()
+        .count() as u64
+}
+
+fn is_round_trip(packets: &[Packet]) -> bool {
+    2 * round_trips(packets) > packets.len() as u64
 }
 
 /// Joins the faults of single links: the two directions of a link, then links with a common end.
@@ -264,6 +300,8 @@ fn is_alike(one: &Fault, other: &Fault, end: u64) -> bool {
         .min(that.end)
         .saturating_sub(this.start.max(that.start));
     let is_near = begins.max(ends) <= NEAR && common > 0;
+    // Few packets show only a part of the time in which a link loses some.
+    let is_near = is_near || (matches!(one.kind, FaultKind::Loss(_)) && common > 0);
     let outlasts =
         is_cut(one) && one.last_seen.max(other.last_seen) > this.end.min(that.end) + NEAR;
     discriminant(&one.kind) == discriminant(&other.kind)
@@ -279,19 +317,30 @@ const fn is_cut(fault: &Fault) -> bool {
     )
 }
 
+const fn is_undirected(fault: &Fault) -> bool {
+    matches!(fault.kind, FaultKind::Loss(_)) && fault.both && fault.round_trips == fault.all
+}
+
 fn opposite(one: &Fault, other: &Fault) -> Option<Links> {
     (one.from == other.to && one.to == other.from).then(|| (one.from.clone(), one.to.clone(), true))
 }
 
 fn adjacent(one: &Fault, other: &Fault) -> Option<Links> {
-    let is_reversed = one.both && (one.from == other.to || one.to == other.from);
+    // Pings do not show in which direction they were lost, so they follow packets that do.
+    let (one, other) = if is_undirected(one) {
+        (other, one)
+    } else {
+        (one, other)
+    };
+    let is_reversed = other.both && (one.from == other.to || one.to == other.from);
     let (from, to) = if is_reversed {
         (&other.to, &other.from)
     } else {
         (&other.from, &other.to)
     };
     let union = |one: &[HostId], other| Vec::from_iter(BTreeSet::from_iter([one, other].concat()));
-    let is_adjacent = one.both == other.both && (one.from == *from || one.to == *to);
+    let is_adjacent =
+        (one.both == other.both || is_undirected(other)) && (one.from == *from || one.to == *to);
     is_adjacent.then(|| (union(&one.from, from), union(&one.to, to), one.both))
 }
 
@@ -300,6 +349,9 @@ fn absorb(mut fault: Fault, other: &Fault, links: Links) -> Fault {
     (fault.from, fault.to, fault.both) = links;
     let mean = |one: u64, its: u64| (one * fault.all + its * other.all) / (fault.all + other.all);
     fault.kind = match (fault.kind, other.kind) {
+        (FaultKind::Loss(_), _) if !fault.both => {
+            FaultKind::Loss(100 * (fault.bad + other.bad) / (fault.all + other.all))
+        }
         (FaultKind::Loss(one), FaultKind::Loss(its)) => FaultKind::Loss(mean(one, its)),
         (FaultKind::Slow(one), FaultKind::Slow(its)) => FaultKind::Slow(mean(one, its)),
         (FaultKind::Mtu(one), FaultKind::Mtu(its)) => FaultKind::Mtu(one.min(its)),
@@ -315,6 +367,7 @@ fn absorb(mut fault: Fault, other: &Fault, links: Links) -> Fault {
     fault.last_seen = fault.last_seen.max(other.last_seen);
     fault.bad += other.bad;
     fault.all += other.all;
+    fault.round_trips += other.round_trips;
     if fault.both && (fault.to.len(), &fault.to) < (fault.from.len(), &fault.from) {
         std::mem::swap(&mut fault.from, &mut fault.to);
     }

@@ -63,6 +63,8 @@ pub(super) struct Merged<'a> {
     pub(super) span: Range<u64>,
     /// Nanoseconds by which the clocks of hosts were ahead.
     pub(super) skews: Vec<(HostId, i64)>,
+    /// Pairs of hosts of which the second has answered pings that its recording does not have.
+    pub(super) strangers: BTreeSet<(HostId, HostId)>,
     /// By sender and receiver.
     pub(super) packets: BTreeMap<(HostId, HostId), Vec<Packet>>,
     pub(super) dials: BTreeMap<(HostId, HostId), Vec<(u64, Dial)>>,
@@ -107,6 +109,7 @@ impl<'a> Merged<'a> {
                 .zip(skews)
                 .collect(),
             witnesses,
+            strangers: BTreeSet::new(),
             packets: BTreeMap::new(),
             dials: BTreeMap::new(),
             heard: BTreeMap::new(),
@@ -201,6 +204,8 @@ impl<'a> Merged<'a> {
         reads.decoded.sort_unstable();
         reads.undecoded.sort_unstable();
         reads.sent.sort_unstable();
+        // On each link, the answered pings that the receiver has not recorded minus those that it has.
+        let mut misfits: BTreeMap<(HostId, HostId), i64> = BTreeMap::new();
         for (witness, peers) in self.witnesses.iter().zip(&peers) {
             for sent in &witness.run.notes.sent {
                 let Some(to) = peers[sent.to].filter(|&to| to != witness.host) else {
@@ -210,11 +215,14 @@ impl<'a> Merged<'a> {
                 let is_covered = |run: &&Witness<'_>| {
                     run.span.start + MARGIN <= at && at + MARGIN <= run.span.end
                 };
-                let arrival = match self.runs(to).find(is_covered) {
-                    Some(_) if sent.answered.is_some() => Arrival::Read,
-                    Some(receiver) => reads.arrival((witness.host, receiver), at, sent.hash),
-                    None => Arrival::Unknown,
-                };
+                let receiver = self.runs(to).find(is_covered);
+                let arrival = receiver.map_or(Arrival::Unknown, |receiver| {
+                    reads.arrival((witness.host, receiver), at, sent.hash)
+                });
+                if sent.answered.is_some() && arrival != Arrival::Unknown {
+                    *misfits.entry((witness.host, to)).or_default() +=
+                        if arrival == Arrival::Read { -1 } else { 1 };
+                }
                 // The ack may have come after the end of the recording.
                 let is_open = sent.kind == PacketKind::Ping
                     && sent.answered.is_none()
@@ -234,6 +242,20 @@ impl<'a> Merged<'a> {
                     .entry((witness.host, to))
                     .or_default()
                     .push(packet);
+            }
+        }
+        self.strangers.extend(
+            misfits
+                .into_iter()
+                .filter(|&(_, count)| count > 0)
+                .map(|(link, _)| link),
+        );
+        for (link, packets) in &mut self.packets {
+            let is_stranger = self.strangers.contains(link);
+            for packet in packets.iter_mut().filter(|packet| {
+                is_stranger || packet.answered.is_some() && packet.arrival == Arrival::Lost
+            }) {
+                packet.arrival = Arrival::Unknown;
             }
         }
         // Runs of one host can overlap if its clock was set back.

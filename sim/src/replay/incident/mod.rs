@@ -40,6 +40,8 @@ const LEAD: u64 = 30 * SECOND;
 const TAIL: u64 = 60 * SECOND;
 /// Longest time between a ping and a report that it explains, and the shortest.
 const CLUE_AGES: Range<u64> = 100 * MILLISECOND..60 * SECOND;
+/// Shortest time without a recording at an end of the incident that is mentioned.
+const UNCOVERED: u64 = 10 * SECOND;
 /// Smallest difference between clocks that is mentioned.
 const SKEW_SHOWN: u64 = 500 * MILLISECOND;
 
@@ -216,14 +218,17 @@ impl<'a> Incident<'a> {
         Clock::Wall(self.window.start)
     }
 
+    /// Returns all reports that one of the faults explains.
+    fn caused_by(&self, fault: &Fault) -> impl Iterator<Item = &Report> {
+        let is_it = move |place: usize| std::ptr::eq(&self.faults[place], fault);
+        self.reports
+            .iter()
+            .filter(move |report| report.fault.is_some_and(is_it))
+    }
+
     /// Returns a fault with its evidence and the reports that it caused.
     fn sentence(&self, fault: &Fault) -> String {
-        let is_its = |report: &&Report| {
-            report
-                .fault
-                .is_some_and(|place| std::ptr::eq(&self.faults[place], fault))
-        };
-        let reports = Vec::from_iter(self.reports().iter().filter(is_its));
+        let reports = Vec::from_iter(self.caused_by(fault));
         let by = BTreeSet::from_iter(reports.iter().map(|report| report.by));
         let of = BTreeSet::from_iter(reports.iter().map(|report| report.of));
         let list =
@@ -233,13 +238,20 @@ impl<'a> Incident<'a> {
             |first| {
                 let (by, of) = match by.is_disjoint(&of) {
                     true => (list(&by), list(&of)),
-                    false => (list(&(&by | &of)), "each other".to_owned()),
+                    false => (list(&by), "members of the other side".to_owned()),
                 };
                 let after = about(first.at.saturating_sub(fault.span().start));
                 format!("{by} reported {of} as failed, first after {after}.")
             },
         );
-        format!("{}. {effect}", fault.text(&self.merged))
+        let start = fault.span().start;
+        let began = (start < self.window.start)
+            .then(|| format!(" It began earlier, at {}.", Clock::Wall(0).show(start)));
+        format!(
+            "{}.{} {effect}",
+            fault.text(&self.merged),
+            began.unwrap_or_default()
+        )
     }
 
     fn clue(&self, report: &Report) -> Clue {
@@ -414,6 +426,33 @@ impl<'a> Incident<'a> {
             notes.push(format!(
                 "The clock of {name} was {} {way}. Its times are corrected.",
                 about(skew.unsigned_abs())
+            ));
+        }
+        for &host in &recorded {
+            let spans = self.merged.runs(host).map(|run| &run.span);
+            let first = spans.clone().map(|span| span.start).min().unwrap_or(0);
+            let last = spans.map(|span| span.end).max().unwrap_or(OPEN);
+            let is_late = first > self.window.start + UNCOVERED;
+            let is_early = last.saturating_add(UNCOVERED) < self.window.end
+                && self.outages.at(host, last + SECOND).is_none();
+            for (at, edge) in [
+                is_late.then_some((first, "begins")),
+                is_early.then_some((last, "ends")),
+            ]
+            .into_iter()
+            .flatten()
+            {
+                notes.push(format!(
+                    "The recording of {} {edge} at {}.",
+                    self.merged.name(host),
+                    Clock::Wall(0).show(at)
+                ));
+            }
+        }
+        if let Some(&(from, to)) = self.merged.strangers.first() {
+            let (from, to) = (self.merged.name(from), self.merged.name(to));
+            notes.push(format!(
+                "The recordings of {from} and {to} are probably from different clusters: {to} has answered pings that it has not recorded."
             ));
         }
         notes.dedup();

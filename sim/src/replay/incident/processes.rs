@@ -18,6 +18,8 @@ const SILENT_PINGS: usize = 6;
 const SILENT_TIME: u64 = 4 * SECOND;
 /// Longest time from a leave or a stop until the process ends.
 const ENDING: u64 = 10 * SECOND;
+/// Number of unanswered pings in a row that show a filter in front of a member that sends.
+const DEAF_PINGS: usize = 4;
 /// Pauses with less time between them are one fault.
 const PAUSES_APART: u64 = 10 * SECOND;
 
@@ -164,6 +166,21 @@ impl<'m> Signs<'m> {
         })
     }
 
+    /// Returns `true` if the member sends right after a gap, or right before a short one, but answers
+    /// no pings then. So its process runs, and a filter keeps packets from it.
+    fn is_filtered(&self, gap: &Range<u64>) -> bool {
+        let place = |at| self.pings.partition_point(|ping| ping.at < at);
+        let is_deaf = |pings: Option<&[Packet; DEAF_PINGS]>| {
+            pings.is_some_and(|pings| pings.iter().all(|ping| ping.answered.is_none()))
+        };
+        let (before, after) = (
+            &self.pings[..place(gap.start)],
+            &self.pings[place(gap.end)..],
+        );
+        is_deaf(after.first_chunk())
+            || (gap.end - gap.start < ENDING && is_deaf(before.last_chunk()))
+    }
+
     /// Returns the fault in a gap. Most gaps have none: nobody had a reason to talk.
     fn explain(&self, gap: Range<u64>) -> Option<Fault> {
         let fault = |kind, from| Fault::of_host(kind, self.host, from..gap.end);
@@ -210,6 +227,7 @@ impl<'m> Signs<'m> {
             Some(&(at, kind)) if is_over => {
                 return Some(fault(kind, first.map_or(at, |_| from.min(at))));
             }
+            _ if ended.is_none() && self.is_filtered(&gap) => return None,
             _ if refused > 0 => FaultKind::Killed,
             _ if is_restarted && !is_silent => FaultKind::Killed,
             _ if missed.any(is_late) => FaultKind::Frozen,

@@ -195,9 +195,30 @@ impl Incident<'_> {
         steps.into_iter().map(step).collect()
     }
 
+    /// Returns the senders and the receivers of a fault. If a cut has led to a report, no member had a
+    /// way around it. So those without a recording are on the side of the reporter.
+    fn sides(&self, fault: &Fault) -> [Vec<HostId>; 2] {
+        let mut sides = [fault.from.clone(), fault.to.clone()];
+        if let Some(report) = self
+            .caused_by(fault)
+            .next()
+            .filter(|_| fault.kind == FaultKind::Cut)
+        {
+            let known = [
+                &fault.from[..],
+                &fault.to,
+                &self.merged.recorded(&self.window),
+            ]
+            .concat();
+            let others = self.merged.hosts().filter(|host| !known.contains(host));
+            sides[usize::from(fault.to.contains(&report.by))].extend(others);
+        }
+        sides
+    }
+
     /// Returns the steps that begin and end a fault.
     fn verbs(&self, fault: &Fault) -> (String, String) {
-        let (from, to) = (self.nodes(&fault.from), self.nodes(&fault.to));
+        let [from, to] = self.sides(fault).map(|hosts| self.nodes(&hosts));
         let restart = format!("restart = {from}");
         let link = |begin: String, end: &str| {
             let rule = |keys| {

@@ -162,7 +162,7 @@ function tellBeliefs(time, x, y) {
   const node = Math.floor(y / rowHeight(22));
   if (x < GUTTER || node >= count) return "";
   peek.seek(time);
-  if (hasNoBeliefs(peek.process[node])) return blankText(peek.process[node], time, nameAt(node, time));
+  if (!hasView(peek, node)) return blankText(peek.process[node], time, nameAt(node, time));
   const frozen = peek.process[node] === FROZEN ? ", frozen," : "";
   return `at ${clock(time)} ${nameAt(node, time)}${frozen} believes ${countsText(peek.counts.subarray(node * STATES.length, (node + 1) * STATES.length))}`;
 }

@@ -127,7 +127,7 @@ function tellMatrix() {
   const totals = new Array(STATES.length).fill(0);
   let running = 0;
   for (let node = 0; node < count; node++) {
-    if (hasNoBeliefs(beliefs.process[node])) continue;
+    if (!hasView(beliefs, node)) continue;
     running++;
     for (let state = 0; state < STATES.length; state++) totals[state] += beliefs.counts[node * STATES.length + state];
   }

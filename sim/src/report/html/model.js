@@ -106,10 +106,13 @@ function nameAt(node, time) {
   return name;
 }
 
+// A real agent without a recording has none, even if it is known to be frozen.
+const hasView = (beliefs, node) => !hasNoBeliefs(beliefs.process[node]) && (data.wall === null || beliefs.state[node * count + node] !== 0);
+
 function beliefText(beliefs, node, of) {
   const time = beliefs.time, who = nameAt(node, time), cell = node * count + of;
   const whom = node === of ? "itself" : names[of];
-  if (hasNoBeliefs(beliefs.process[node])) return blankText(beliefs.process[node], time, who);
+  if (!hasView(beliefs, node)) return blankText(beliefs.process[node], time, who);
   const frozen = beliefs.process[node] === FROZEN ? ", frozen," : "";
   if (beliefs.state[cell] === 0) return `at ${clock(time)} ${who}${frozen} knows nothing of ${whom}`;
   const state = STATES[beliefs.state[cell]];
