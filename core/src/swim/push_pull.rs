@@ -4,19 +4,21 @@ use alloc::vec::Vec;
 
 use crate::api::command::ExchangeError;
 use crate::api::config::Wire;
+use crate::api::io::Activity;
 use crate::api::log::Log;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::types::{Name, Slot};
-use crate::state::ctx::Ctx;
+use crate::state::ctx::{Ctx, To};
 use crate::state::members::{Member, OrderedLookup};
+use crate::swim::pings::ping;
 use crate::swim::rules::{Rebroadcast, Rules};
 use crate::swim::shared::{Shared, SwimEvent};
 use crate::swim::stream::Exchange;
 use crate::swim::trust::trust;
 use crate::swim::verdict::SuspicionSource;
 use crate::wire::tags::shows_native;
-use crate::wire::{Accused, Alive, Encoding, NodeState, PushPull, SwimState, WireError};
+use crate::wire::{Accused, Alive, Encoding, Message, NodeState, PushPull, SwimState, WireError};
 
 /// Size from which a node without live members does not gossip a received member list
 /// ([`merge_members`]). Gossiping a shorter list costs little. It makes up for lost gossip
@@ -98,11 +100,8 @@ pub(super) fn merge_members(
     if alone {
         ctx.table.reserve(nodes.len());
     }
-    // A suspect is not added as a new member, and the gossip of its refutation may miss this node.
-    let lacks_suspect = ctx.config.swim.lifeguard.ask_first
-        && nodes.iter().any(|node| {
-            node.state == SwimState::Suspect && ctx.table.slot(&node.alive.node).is_none()
-        });
+    let lacks_suspect =
+        ctx.config.swim.lifeguard.ask_first && ask_unknown_suspects(ctx, shared, &nodes);
     let mut any = false;
     for NodeState { mut alive, state } in nodes {
         if state == SwimState::Alive && !versions.accepts(alive.versions) {
@@ -122,10 +121,48 @@ pub(super) fn merge_members(
     if any {
         shared.arm_periodic(ctx);
     }
+    // The gossip of a refutation may miss this node, too.
     if lacks_suspect {
         shared.schedule.advance(ctx);
     }
     Ok(())
+}
+
+/// Pings the suspects of a peer that this node has never listed, and returns `true` if there are any.
+/// They are not added as members, but this node may be the only one that reaches them, for example
+/// after its restart. Their acks contain their refutations.
+fn ask_unknown_suspects(ctx: &mut Ctx<'_>, shared: &mut Shared, nodes: &[NodeState]) -> bool {
+    let suspects = nodes.iter().filter(|node| {
+        node.state == SwimState::Suspect && ctx.table.slot(&node.alive.node).is_none()
+    });
+    let suspects: Vec<&Alive> = suspects
+        .take(limits::UNPROVEN_ASKED_MAX)
+        .map(|node| &node.alive)
+        .collect();
+    for alive in &suspects {
+        let to = To::new(
+            alive
+                .addr
+                .with_port_or(ctx.config.advertise.port())
+                .socket_addr(),
+            ctx.opening(),
+        );
+        if shared.budgets.may_ping(ctx, to.addr) {
+            let accused = Accused {
+                node: alive.node.clone(),
+                incarnation: alive.incarnation,
+                from: ctx.config.name.clone(),
+            };
+            let seq = shared.pings.new_seq(ctx);
+            let ping = ping(ctx, seq, &alive.node);
+            ctx.send(
+                Activity::Probe,
+                to,
+                &[Message::Suspect(accused), Message::Ping(ping)],
+            );
+        }
+    }
+    !suspects.is_empty()
 }
 
 /// Merges one entry of a peer's member list. Returns `true` if an alive entry was accepted as
