@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::io::{IsTerminal, stderr};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::unix::ffi::OsStringExt;
 
 use clap::Parser;
@@ -42,9 +42,7 @@ impl ClientCommand for Why {
         let form = self.output.form()?;
         let member = operands.into_iter().next().map(OsString::into_vec);
         let mut client = Client::connect(&self.rpc)?;
-        if let Some(member) = &member {
-            check_name(&mut client, member)?;
-        }
+        let member = member.map(|member| find(&mut client, member)).transpose()?;
         let report = test(&mut client, member.clone().unwrap_or_default())?;
         let is_healthy = report.findings.is_empty();
         if let Some(ip) = member
@@ -62,16 +60,24 @@ impl ClientCommand for Why {
     }
 }
 
-/// Refuses a name that no member has, before the tests take their time.
-fn check_name(client: &mut Client, name: &[u8]) -> Result<(), String> {
+/// Returns the name, or the IP address without a port. Refuses a name that no member has, before the
+/// tests take their time.
+fn find(client: &mut Client, name: Vec<u8>) -> Result<Vec<u8>, String> {
     let members = client
         .members()
         .map_err(|error| format!("Error getting members: {error}"))?;
-    if members.iter().any(|member| member.name == name) || lossy(name).parse::<IpAddr>().is_ok() {
-        return Ok(());
+    if members.iter().any(|member| member.name == name) {
+        return Ok(name);
+    }
+    let text = lossy(&name);
+    if let Ok(ip) = text
+        .parse()
+        .or_else(|_| text.parse().map(|addr: SocketAddr| addr.ip()))
+    {
+        return Ok(IpAddr::to_string(&ip).into_bytes());
     }
     let (name, names) = (
-        shown(name),
+        shown(&name),
         Vec::from_iter(members.iter().map(|member| shown(&member.name))),
     );
     let hint = nearest(&name, names.iter().map(String::as_str))

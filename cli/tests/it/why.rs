@@ -30,7 +30,7 @@ fn a_killed_agent_has_its_reason_in_the_log_the_list_and_the_diagnosis() {
         "{listed}"
     );
     assert!(!one.ask(&["members", "-format=json"]).contains("refuses"));
-    let finding = finding(&one, &killed.ip);
+    let finding = finding(&one, &format!("{}:7946", killed.ip));
     assert_eq!(
         (&finding["cause"], &finding["member"]),
         (&json!("process-dead"), &json!("n3"))

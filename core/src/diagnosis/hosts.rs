@@ -48,7 +48,8 @@ pub(super) fn left(case: &mut Case<'_>, named: Option<usize>) {
     }
 }
 
-/// Blames the asker if it reaches nobody. One broken host is likelier than several.
+/// Blames the asker if it reaches nobody. One broken host is likelier than several, and errors of
+/// its own host decide between two.
 pub(super) fn asker_is_cut_off(case: &mut Case<'_>) {
     let survey = case.survey;
     let mut lost = case.open();
@@ -57,7 +58,12 @@ pub(super) fn asker_is_cut_off(case: &mut Case<'_>) {
             |link: &Link| link.is_mute() && link.tcp.is_none_or(|tcp| tcp == Tcp::NoConnection);
         survey.subjects[other].is_tested() && survey.link(ASKER, other).is_some_and(is_lost)
     });
-    if lost.len() < 2 || survey.all().any(|other| survey.is_reached(other)) {
+    let cannot_send = survey.subjects[ASKER]
+        .own
+        .is_some_and(|own| own.has_send_errors);
+    if lost.len() < 2 - usize::from(cannot_send)
+        || survey.all().any(|other| survey.is_reached(other))
+    {
         return;
     }
     let (name, others) = (survey.name(ASKER), names(survey, &lost));
@@ -67,10 +73,7 @@ pub(super) fn asker_is_cut_off(case: &mut Case<'_>) {
     {
         let text = "Their packets arrive here, so those of this host are lost: check its outgoing filters and routes.";
         (Cause::OneWayLink, text)
-    } else if survey.subjects[ASKER]
-        .own
-        .is_some_and(|own| own.has_send_errors)
-    {
+    } else if cannot_send {
         (
             Cause::HostDown,
             "This host refuses to send: check its network interface, routes and filters.",
@@ -205,6 +208,13 @@ fn by_tcp(survey: &Survey, member: usize) -> Option<(Cause, String)> {
             let how = match subject.status {
                 Status::None => "No agent runs there, or a firewall rejects them.",
                 _ if was_stopped => "Its agent was stopped without a leave, and has not returned.",
+                // A host limits the rate of the errors with which a firewall rejects.
+                _ if survey
+                    .about(member)
+                    .any(|link| link.tcp == Some(Tcp::NoConnection)) =>
+                {
+                    "Others get no answer at all, so a firewall may reject them. If not, its agent was killed or crashed."
+                }
                 Status::Alive | Status::Leaving | Status::Left | Status::Failed => {
                     "It did not leave: its agent was killed or crashed."
                 }

@@ -132,7 +132,7 @@ fn difference(survey: &Survey, mismatch: &Mismatch) -> (Cause, String) {
     let cure = if survey.key.is_some() {
         "Give it the keyring of this host."
     } else {
-        "Remove it, or give it to all members."
+        "Remove the key of that agent, or give it to all members."
     };
     (
         Cause::WrongKey,

@@ -86,7 +86,7 @@ pub(crate) struct Link {
     /// The last ping over TCP, and how many in a row have failed.
     pub(crate) tcp: Option<Tcp>,
     pub(crate) tcp_failures: u8,
-    /// Time for which the target's name had been listed when the tests began, at least.
+    /// Time for which the target's name had been listed at the command, at least.
     pub(crate) known_seconds: u64,
     pub(crate) is_listed_failed: bool,
 }

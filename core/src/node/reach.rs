@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use crate::base::types::Name;
 use crate::node::Node;
-use crate::swim::ways::{PATIENCE, unanswered_min};
+use crate::swim::ways::unanswered_min;
 
 /// Number of probe intervals without a ping from others. On average, the others ping a member once
 /// per interval.
@@ -16,7 +16,7 @@ const UNPINGED_INTERVALS: u32 = 60;
 /// healthy cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Reach {
-    /// Alive members that have not answered direct pings for 30 seconds, at least five in a row.
+    /// Alive members that have not answered direct pings for 30 seconds, at least three in a row.
     /// Sorted by name.
     pub silent: Vec<Name>,
     /// Set if no direct ping to any member has been answered for 30 seconds.
@@ -25,7 +25,7 @@ pub struct Reach {
     pub is_unpinged: bool,
     /// A live member with this node's address, if pings are missing.
     pub same_address: Option<Name>,
-    /// The join targets of a node that has been alone for 30 seconds, and the members that were
+    /// The join targets of a node that is alone, and the members that were
     /// alive before it restarted. Empty if the others have left on purpose.
     pub missed: Vec<String>,
 }
@@ -67,9 +67,9 @@ impl Node {
         }
     }
 
-    /// Returns the agents that this node should have joined, if it has been alone for a while.
+    /// Returns the agents that this node should have joined, if it is alone.
     fn missed(&self) -> Vec<String> {
-        if self.swim.is_left_alone() || self.now.since(self.table.own().status_since) < PATIENCE {
+        if self.swim.is_left_alone() {
             return Vec::new();
         }
         let missed = self

@@ -23,7 +23,10 @@ use crate::wire::{IndirectPing, Message};
 
 /// How long something must be missing before it is reported. Restarts and lost packets are over
 /// before.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+const PATIENCE: Duration = Duration::from_secs(30);
+/// Lowest number of pings in a row that show a silent member. If 1 percent of all pings is lost, chance
+/// does that once in 11 days.
+const SILENT_MIN: u8 = 3;
 
 /// The helpers that this node prefers. All of them are live members.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -128,7 +131,7 @@ impl Ways {
             ctx.table.live().len().saturating_sub(1),
         );
         if let (Some(member), Some(helper)) = (ctx.table.find(target), ctx.table.find(helper))
-            && member.unanswered >= least
+            && member.unanswered >= least.max(UNANSWERED_MIN)
             && self.logged.is_news(ctx.now, member.name(), &())
         {
             ctx.log(Log::OnlyThrough(
@@ -155,9 +158,9 @@ impl Ways {
 }
 
 /// Returns how many pings in a row must be unanswered, if each of `others` is pinged in turn:
-/// `max(5, 30 s / (probe_interval * others))`.
+/// `max(3, 30 s / (probe_interval * others))`.
 pub(crate) fn unanswered_min(probe_interval: Duration, others: usize) -> u8 {
     let between = nanos(probe_interval).saturating_mul(others as u64);
     let pings = nanos(PATIENCE).checked_div(between).unwrap_or(u64::MAX);
-    u8::try_from(pings).unwrap_or(u8::MAX).max(UNANSWERED_MIN)
+    u8::try_from(pings).unwrap_or(u8::MAX).max(SILENT_MIN)
 }

@@ -36,6 +36,14 @@ fn members_that_answer_each_other_only_through_helpers_are_named_at_both_ends() 
 }
 
 #[test]
+fn a_silent_member_of_sixteen_is_named_within_a_minute() {
+    let mut cluster = Cluster::joined(16, |_| ());
+    cluster.cut(&[1], &[2]);
+    cluster.run(60 * SECOND);
+    assert_eq!(cluster.node(1).reach().silent, [name(2)]);
+}
+
+#[test]
 fn a_node_that_receives_no_datagrams_knows_that_nobody_answers_or_pings_it() {
     let mut cluster = Cluster::joined(7, |_| ());
     cluster.deaf.insert(4);
@@ -138,10 +146,6 @@ fn a_node_that_is_alone_names_its_join_targets_unless_the_others_have_left() {
     );
     let mut young =
         Lone::new(|config| config.serf.retry_join = retry_join(&["10.0.0.1"], 10 * SECOND, 0));
-    young.wait(20 * SECOND);
-    assert_eq!(
-        young.node.reach(),
-        Reach::default(),
-        "the others may still start"
-    );
+    young.wait(SECOND);
+    assert_eq!(young.node.reach().missed, ["10.0.0.1:7946"]);
 }

@@ -131,11 +131,6 @@ fn a_restarted_node_that_finds_no_member_misses_those_that_were_alive() {
         "alive: n0 10.0.0.0:7946\nalive: n1 10.0.0.1:7946\n# failed: n3 10.0.0.3:7946\n",
         false,
     );
-    lone.wait(29 * SECOND);
-    assert!(
-        lone.node.reach().missed.is_empty(),
-        "they may be starting, too"
-    );
     lone.wait(2 * SECOND);
     assert_eq!(lone.node.reach().missed, ["10.0.0.1:7946"]);
 }

@@ -243,8 +243,9 @@ impl Exam {
         }
     }
 
-    /// Returns the results, with what this node has stored about each member.
-    pub(super) fn links(&self, ctx: &Ctx<'_>) -> Vec<(Id, Link)> {
+    /// Returns the results, with what this node has stored about each member. `delay` is the time from
+    /// the command to the start of the tests.
+    pub(super) fn links(&self, ctx: &Ctx<'_>, delay: Duration) -> Vec<(Id, Link)> {
         let link = |target: &Target| {
             let mut link = target.gauge.link(ctx.now, &self.rounds, full_size(ctx));
             if let Some(member) = ctx.table.named(&target.name) {
@@ -252,7 +253,7 @@ impl Exam {
                     .evidence
                     .first_listed(&target.name)
                     .unwrap_or(member.status_since);
-                link.known_seconds = self.started.since(listed).as_secs();
+                link.known_seconds = self.started.since(listed).saturating_sub(delay).as_secs();
                 link.is_listed_failed = member.status == Status::Failed;
             }
             (target.id, link)

@@ -115,7 +115,9 @@ impl Why {
             .is_none_or(|exam| ctx.now.since(exam.started()) >= oldest)
         {
             let running = self.exam.take().filter(|exam| exam.is_running());
-            self.earlier = running.map(|exam| exam.links(ctx)).unwrap_or_default();
+            self.earlier = running
+                .map(|exam| exam.links(ctx, Duration::ZERO))
+                .unwrap_or_default();
             self.exam = Some(Box::new(Exam::new(ctx, call, is_from_asker)));
             ctx.arm(TimerKind::Why, ctx.now);
         }
@@ -175,7 +177,7 @@ impl Why {
     fn report(&self, ctx: &Ctx<'_>, exam: &Exam, elapsed: Duration) -> Vec<Part> {
         let age = ctx.now.since(exam.started());
         let links = if age >= MEASURING {
-            Some(exam.links(ctx))
+            Some(exam.links(ctx, elapsed.saturating_sub(age)))
         } else {
             let is_for_later_command = age + CALL_DELAY < elapsed && !self.earlier.is_empty();
             is_for_later_command.then(|| self.earlier.clone())
