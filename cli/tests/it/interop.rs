@@ -137,7 +137,7 @@ fn commands_work(agents: &Program, client: &Program, original: &Program, net: Ne
     one.wait_for_members("n1 alive, n2 failed");
     let event = "Event Info:\n";
     monitor.output.wait_for(&format!(
-        "[INFO] serf: EventMemberFailed: n2 {} (",
+        "[INFO] serf: EventMemberFailed: n2 {}",
         net.ip(12)
     ));
     monitor.output.wait_for(event);

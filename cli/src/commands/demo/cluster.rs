@@ -284,8 +284,10 @@ fn seen(line: &str) -> Option<String> {
         .strip_prefix("serf: EventMember")
         .or_else(|| text.strip_prefix("agent: Received event: "))?;
     let (kind, rest) = text.split_once(": ")?;
-    // The address follows the name.
-    let member = rest.rsplit_once(' ').map(|(name, _)| name);
+    // The address follows the name, and the reason of a failure follows the address.
+    let before_reason = rest.rsplit_once(" (").filter(|_| kind == "Failed");
+    let member = before_reason.map_or(rest, |(before, _)| before);
+    let member = member.rsplit_once(' ').map(|(name, _)| name);
     Some(match kind {
         "Join" => format!("sees {} join", member?),
         "Failed" => format!("sees {} fail", member?),

@@ -19,7 +19,7 @@ const BEGIN: u64 = 10_000;
 const UNTIL: u64 = 150_000;
 
 /// Draws a fault that begins at a time. Returns the names under which a finding may blame it.
-type DrawFault = fn(&mut Incident, u64) -> Vec<String>;
+type DrawFault = fn(&mut Draft, u64) -> Vec<String>;
 
 /// The kinds of faults.
 pub(super) const KINDS: [(Cause, DrawFault); 18] = [
@@ -27,13 +27,13 @@ pub(super) const KINDS: [(Cause, DrawFault); 18] = [
         let verb = incident.draw.one_of(&["crash", "stop"]);
         incident.end(at, verb)
     }),
-    (Cause::HostDown, Incident::host_down),
+    (Cause::HostDown, Draft::host_down),
     (Cause::UdpBlocked, |incident, at| {
         incident.spoil(at, "block = \"udp\"")
     }),
-    (Cause::OneWayLink, Incident::one_way),
-    (Cause::PartialLink, Incident::partial),
-    (Cause::Frozen, Incident::frozen),
+    (Cause::OneWayLink, Draft::one_way),
+    (Cause::PartialLink, Draft::partial),
+    (Cause::Frozen, Draft::frozen),
     (Cause::Loss, |incident, at| {
         let percent = 30 + incident.draw.below(31);
         incident.spoil(at, &format!("loss = \"{percent}%\""))
@@ -53,9 +53,9 @@ pub(super) const KINDS: [(Cause, DrawFault); 18] = [
         incident.newcomer(at, &format!("advertise = {twin:?}"))
     }),
     (Cause::Left, |incident, at| incident.end(at, "leave")),
-    (Cause::ForceLeft, Incident::force_left),
-    (Cause::Renamed, Incident::renamed),
-    (Cause::Restarted, Incident::restarted),
+    (Cause::ForceLeft, Draft::force_left),
+    (Cause::Renamed, Draft::renamed),
+    (Cause::Restarted, Draft::restarted),
     (Cause::WrongAddress, |incident, at| {
         let nobody = incident.spare("");
         incident.newcomer(at, &format!("advertise = {nobody:?}"))
@@ -73,7 +73,7 @@ pub(super) const KINDS: [(Cause, DrawFault); 18] = [
 pub(super) type Truth = (Cause, Vec<String>);
 
 /// An incident while it is being drawn.
-pub(super) struct Incident {
+pub(super) struct Draft {
     draw: Draw,
     members: Vec<String>,
     /// The members without a fault. The first one never gets one.
@@ -109,7 +109,7 @@ pub(super) fn draw(seed: u64) -> (String, Vec<Truth>) {
         draw.one_of(&["0.2ms", "1ms..5ms", "5ms..50ms"]),
     );
     let loss = draw.one_of(&["0%", "0%", "0.1%", "0.5%"]);
-    let mut incident = Incident {
+    let mut incident = Draft {
         draw,
         healthy: members.clone(),
         running: members.clone(),
@@ -125,7 +125,7 @@ pub(super) fn draw(seed: u64) -> (String, Vec<Truth>) {
         incident.begun = incident.begun.max(at);
         truths.push((cause, fault(&mut incident, at)));
     }
-    let Incident {
+    let Draft {
         mut draw,
         running,
         hosts,
@@ -153,7 +153,7 @@ pub(super) fn draw(seed: u64) -> (String, Vec<Truth>) {
     (text, truths)
 }
 
-impl Incident {
+impl Draft {
     fn victim(&mut self) -> String {
         self.healthy
             .remove(1 + self.draw.index(self.healthy.len() - 1))
