@@ -500,7 +500,9 @@ impl<'a> Incident<'a> {
                 .then(|| "No fault was found, and no member was reported.".to_owned()),
         );
         lines.push(String::new());
-        let loss = |(link, lost, all)| format!("lost      {lost} of {all} packets from {link}");
+        let loss = |(link, lost, all)| {
+            format!("lost      {lost} of {all} packets from {link}, over the whole time")
+        };
         lines.extend(self.losses().into_iter().map(loss));
         lines.extend(self.notes().iter().map(|note| format!("note      {note}")));
         lines.join("\n").trim_end().to_owned() + "\n\n"
