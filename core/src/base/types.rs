@@ -470,6 +470,18 @@ impl JoinTarget {
         }
     }
 
+    /// Returns the IP address or host name, and the port.
+    ///
+    /// # Errors
+    /// Returns why the target is invalid.
+    pub fn host_and_port(&self, default_port: u16) -> Result<(String, u16), String> {
+        match self.read(default_port) {
+            TargetAddr::Bad(problem) => Err(problem),
+            TargetAddr::Addr(addr) => Ok((alloc::format!("{}", addr.ip()), addr.port())),
+            TargetAddr::Host(name, port) => Ok((name, port)),
+        }
+    }
+
     /// Parses the target. A missing port becomes `default_port` (cli.md 2.6). An IPv6 address
     /// without a port needs no brackets. The error texts are those of a Serf agent.
     pub(crate) fn read(&self, default_port: u16) -> TargetAddr {

@@ -181,7 +181,21 @@ impl Serf {
                 }));
             }
             SerfMessage::Response(response) => self.queries.on_response(ctx, source, response),
-            SerfMessage::Relay(relay) => self.queries.on_relay(ctx, relay),
+            SerfMessage::Relay(relay) => {
+                self.queries.forward(
+                    ctx,
+                    (relay.node, relay.to),
+                    SerfMessage::Response(relay.response),
+                );
+            }
+            SerfMessage::RelayedPing(ping) => {
+                let ping = *ping;
+                self.queries.forward(
+                    ctx,
+                    (ping.node, ping.to),
+                    SerfMessage::Query(ping.query.into()),
+                );
+            }
         }
     }
 

@@ -92,6 +92,7 @@ fn assert_bounded(message: &Message) {
         }
         Message::Serf(SerfMessage::Response(response)) => name(response.from.as_bytes()),
         Message::Serf(SerfMessage::Relay(relay)) => name(relay.node.as_bytes()),
+        Message::Serf(SerfMessage::RelayedPing(ping)) => name(ping.node.as_bytes()),
     }
 }
 

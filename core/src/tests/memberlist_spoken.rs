@@ -22,8 +22,8 @@ use crate::wire::keyring::Keyring;
 use crate::wire::memberlist::{PacketForm, seal_parts};
 use crate::wire::tags;
 use crate::wire::{
-    Ack, Alive, Budget, Encoding, Envelope, Incoming, IndirectPing, Message, Ping, SerfMessage,
-    StreamMessage, SwimState, UserEvent, WireError, stream_encoding,
+    Ack, Alive, Budget, Encoding, Envelope, Incoming, IndirectPing, Message, Ping, Query,
+    RelayedPing, SerfMessage, StreamMessage, SwimState, UserEvent, WireError, stream_encoding,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -799,5 +799,33 @@ fn a_packet_of_another_label_names_both() {
     assert_eq!(
         lone.belief(0).map(|(state, _)| state),
         Some(SwimState::Alive)
+    );
+}
+
+#[test]
+fn a_bare_ping_is_relayed_to_a_known_member_and_no_other_query_is() {
+    let mut lone = Lone::with_peers(1, |_| ());
+    let ping = Query::bare_ping(LamportTime(0), crate::QueryId(5), reply_to(77));
+    let relayed = |to: usize, query: Query| {
+        let (to, node) = (addr(to).into(), name(1));
+        Message::Serf(SerfMessage::RelayedPing(
+            RelayedPing { to, node, query }.into(),
+        ))
+    };
+    let (mut gossiped, mut other) = (ping.clone(), ping.clone());
+    gossiped.no_broadcast = false;
+    other.name = b"deploy".as_slice().into();
+    for refused in [
+        relayed(1, gossiped),
+        relayed(1, other),
+        relayed(66, ping.clone()),
+    ] {
+        hear_memberlist(&mut lone, 77, &[refused]);
+        assert_eq!(lone.sent(), []);
+    }
+    hear_memberlist(&mut lone, 77, &[relayed(1, ping.clone())]);
+    assert_eq!(
+        lone.sent(),
+        [(addr(1), Message::Serf(SerfMessage::Query(ping.into())))]
     );
 }

@@ -218,6 +218,7 @@ fn describe_serf(message: &SerfMessage) -> Value {
             "DestAddr": { "IP": hex(relay.to.ip_bytes()), "Port": relay.to.port(), "Zone": "" },
             "DestName": relay.node.to_string(),
         }),
+        SerfMessage::RelayedPing(_) => panic!("no vector has one"),
     }
 }
 

@@ -664,6 +664,7 @@ fn within_bounds(message: &Message) -> bool {
         Message::Serf(SerfMessage::Relay(relay)) => {
             addressee(&relay.node) && member(&relay.response.from)
         }
+        Message::Serf(SerfMessage::RelayedPing(_)) => false,
     }
 }
 

@@ -189,6 +189,8 @@ pub enum SerfMessage {
     Response(QueryResponse),
     /// An ack or response that the receiver should forward.
     Relay(Relay),
+    /// A ping that the receiver should forward. Only memberlist's encoding has it.
+    RelayedPing(Box<RelayedPing>),
 }
 
 /// An announcement that a member joins or leaves.
@@ -246,6 +248,38 @@ pub struct Query {
     pub payload: Box<[u8]>,
 }
 
+impl Query {
+    /// Returns a query that is only acknowledged: it is not gossiped, and runs no handler.
+    pub fn bare_ping(ltime: LamportTime, id: QueryId, asker: ReplyTo) -> Self {
+        Self {
+            ltime,
+            id,
+            origin: asker.addr,
+            node: asker.node,
+            filters: Vec::new(),
+            ack: true,
+            no_broadcast: true,
+            relay_factor: 0,
+            timeout: Duration::from_secs(1),
+            name: b"_serf_ping".as_slice().into(),
+            payload: Box::default(),
+        }
+    }
+
+    /// Returns `true` if this is such a query, with any timeout.
+    pub fn is_bare_ping(&self) -> bool {
+        let asker = ReplyTo {
+            addr: self.origin,
+            node: self.node.clone(),
+        };
+        *self
+            == Self {
+                timeout: self.timeout,
+                ..Self::bare_ping(self.ltime, self.id, asker)
+            }
+    }
+}
+
 /// A condition that selects the members a query is for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Filter {
@@ -289,6 +323,18 @@ pub struct Relay {
     pub node: Name,
     /// The ack or response.
     pub response: QueryResponse,
+}
+
+/// A query that the receiver should forward to a member, which acknowledges it directly to the asker.
+/// That shows from outside whether packets pass from one member to another.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RelayedPing {
+    /// The member's address.
+    pub to: GossipAddr,
+    /// The member's name.
+    pub node: Name,
+    /// A query for which [`Query::is_bare_ping`] holds.
+    pub query: Query,
 }
 
 /// The user events of one Lamport time, as remembered and exchanged in push/pulls.

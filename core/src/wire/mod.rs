@@ -42,8 +42,8 @@ pub use budget::Budget;
 pub use incoming::{Incoming, Received};
 pub use message::{
     Accused, Ack, Alive, Clocks, Digest, EventsAt, Filter, Fired, IndirectPing, Intent, Message,
-    NodeState, Ping, PushPull, Query, QueryResponse, Relay, ReplyTo, SerfMessage, SerfState,
-    StreamMessage, SwimState, UserEvent,
+    NodeState, Ping, PushPull, Query, QueryResponse, Relay, RelayedPing, ReplyTo, SerfMessage,
+    SerfState, StreamMessage, SwimState, UserEvent,
 };
 pub use pieces::Pieces;
 
@@ -199,7 +199,13 @@ pub fn open_stream(
         Some(&byte) if !memberlist::is_first_byte(byte) => Err(WireError::Magic(byte)),
         Some(_) => {
             let before = start.len().saturating_sub(behind.len());
-            memberlist::read_stream(received, before, envelope, progress)
+            memberlist::read_stream(
+                received,
+                before,
+                envelope,
+                progress,
+                memberlist::read_message,
+            )
         }
     }
 }

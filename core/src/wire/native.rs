@@ -72,6 +72,7 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) {
         }
         Message::Serf(SerfMessage::Response(response)) => append(kind::RESPONSE, response, out),
         Message::Serf(SerfMessage::Relay(relay)) => append(kind::RELAY, relay, out),
+        Message::Serf(SerfMessage::RelayedPing(_)) => debug_assert!(false, "no node sends it"),
     }
 }
 

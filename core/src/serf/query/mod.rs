@@ -482,10 +482,14 @@ impl Queries {
         }
     }
 
-    /// Relays a response to the member that it names. Unknown addresses get nothing, so that peers
+    /// Relays a response or a ping to the member that it names. Unknown addresses get nothing, so that peers
     /// cannot aim our traffic at a third party.
-    pub(super) fn on_relay(&mut self, ctx: &mut Ctx<'_>, relay: Relay) {
-        let Relay { to, node, response } = relay;
+    pub(super) fn forward(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        (node, to): (Name, GossipAddr),
+        message: SerfMessage,
+    ) {
         let member = if node.as_bytes().is_empty() {
             // Without a name, the address must be searched among all members.
             if !ctx.take_one(&mut self.nameless, "relays without a name") {
@@ -500,8 +504,7 @@ impl Queries {
             Some(to) => {
                 let budget = &mut self.relayed_to_unproven;
                 if is_proven || ctx.take_one(budget, "relays to unproven addresses") {
-                    let response = Message::Serf(SerfMessage::Response(response));
-                    ctx.send(Activity::Serf, to, &[response]);
+                    ctx.send(Activity::Serf, to, &[Message::Serf(message)]);
                 }
             }
             None => ctx.log(Log::RelayRefused(node, to)),

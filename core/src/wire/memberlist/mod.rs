@@ -10,6 +10,7 @@ use crate::formats::msgpack::{Dialect, Reader, Writer};
 
 mod crypt;
 mod fields;
+mod listing;
 mod lzw;
 mod packet;
 mod push_pull;
@@ -18,11 +19,12 @@ mod stream;
 mod swim;
 
 pub use super::parts::PART_OVERHEAD;
+pub use listing::{Answer, Listing, open_answer};
 pub(crate) use packet::read_packet;
 pub use packet::{PacketForm, packet_overhead, seal_parts};
 pub use serf::{event, query, relay, response};
 pub use stream::{Progress, seal_stream};
-pub(crate) use stream::{is_first_byte, read_stream};
+pub(crate) use stream::{is_first_byte, read_message, read_stream};
 
 /// Type bytes of messages (gossip-wire.md 4).
 mod kind {

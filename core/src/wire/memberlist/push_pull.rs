@@ -117,7 +117,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<PushPull, WireError> {
         unreadable: 0,
     };
     for _ in 0..head.nodes {
-        match read_node(reader)? {
+        match read_node(reader, false)? {
             Some(node) => {
                 budget.allocate(node.alive.allocated())?;
                 state.nodes.push(node);
@@ -137,7 +137,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<PushPull, WireError> {
     Ok(state)
 }
 
-fn read_state(bytes: &[u8], budget: &mut Budget) -> Result<SerfState, WireError> {
+pub(super) fn read_state(bytes: &[u8], budget: &mut Budget) -> Result<SerfState, WireError> {
     let Some((&SERF_STATE, behind)) = bytes.split_first() else {
         return Err(WireError::Unexpected);
     };

@@ -16,7 +16,8 @@ use crate::formats::msgpack::{
     Encode, Optional, ReadError, Reader, Writer, WrittenBy, nil_if_empty,
 };
 use crate::wire::{
-    Budget, Filter, Intent, Query, QueryResponse, Relay, SerfMessage, UserEvent, WireError, bounds,
+    Budget, Filter, Intent, Query, QueryResponse, Relay, RelayedPing, SerfMessage, UserEvent,
+    WireError, bounds,
 };
 
 const LEAVE: u8 = 0;
@@ -68,6 +69,10 @@ pub(super) fn write(message: &SerfMessage, writer: &mut Writer) {
             ResponseFields::write(writer.raw_byte(RESPONSE), response)
         }
         SerfMessage::Relay(relay) => write_relay(relay, writer),
+        SerfMessage::RelayedPing(ping) => {
+            RelayFields::write(writer.raw_byte(RELAY), &ping.to, &ping.node);
+            QueryFields::write(writer.raw_byte(QUERY), &ping.query);
+        }
     }
 }
 
@@ -80,7 +85,7 @@ pub(super) fn read(bytes: &[u8], budget: &mut Budget) -> Result<SerfMessage, Wir
         EVENT => SerfMessage::Event(read_event(reader)?),
         QUERY => SerfMessage::Query(read_query(reader, budget)?.into()),
         RESPONSE => SerfMessage::Response(read_response(reader)?),
-        RELAY => SerfMessage::Relay(read_relay(reader)?),
+        RELAY => read_relay(reader, budget)?,
         _ => return Err(WireError::Unexpected),
     })
 }
@@ -257,9 +262,9 @@ fn read_response(reader: &mut Reader<'_>) -> Result<QueryResponse, WireError> {
 }
 
 unchecked_structure! {
-    RelayFields<'a> from (relay: &Relay) {
-        0 b"DestAddr" to: AddrFields<'a> = WrittenBy(|writer| AddrFields::write(writer, &relay.to)),
-        1 b"DestName" node: Raw<'a> = &relay.node,
+    RelayFields<'a> from (to: &GossipAddr, node: &Name) {
+        0 b"DestAddr" to: AddrFields<'a> = WrittenBy(|writer| AddrFields::write(writer, to)),
+        1 b"DestName" node: Raw<'a> = node,
     }
 }
 
@@ -272,18 +277,29 @@ unchecked_structure! {
 }
 
 fn write_relay(relay: &Relay, writer: &mut Writer) {
-    RelayFields::write(writer.raw_byte(RELAY), relay);
+    RelayFields::write(writer.raw_byte(RELAY), &relay.to, &relay.node);
     ResponseFields::write(writer.raw_byte(RESPONSE), &relay.response);
 }
 
-/// Decodes the head and the response after it. Honest members ask to forward nothing else.
-fn read_relay(reader: &mut Reader<'_>) -> Result<Relay, WireError> {
+/// Decodes the head, and the response or ping after it. Nothing else is forwarded.
+fn read_relay(reader: &mut Reader<'_>, budget: &mut Budget) -> Result<SerfMessage, WireError> {
     let RelayFields { to, node } = RelayFields::read(reader)?;
     let (to, node) = (fields::addr(&to.ip, to.port)?, bounds::addressee(&node)?);
-    let response = match reader.rest() {
-        [RESPONSE, behind @ ..] => read_response(&mut Reader::whole(behind))?,
-        [] => return Err(WireError::Truncated),
-        _ => return Err(WireError::Unexpected),
-    };
-    Ok(Relay { to, node, response })
+    match reader.rest() {
+        [RESPONSE, behind @ ..] => {
+            let response = read_response(&mut Reader::whole(behind))?;
+            Ok(SerfMessage::Relay(Relay { to, node, response }))
+        }
+        [QUERY, behind @ ..] => {
+            let query = read_query(&mut Reader::whole(behind), budget)
+                .ok()
+                .filter(Query::is_bare_ping);
+            let query = query.ok_or(WireError::Unexpected)?;
+            Ok(SerfMessage::RelayedPing(
+                RelayedPing { to, node, query }.into(),
+            ))
+        }
+        [] => Err(WireError::Truncated),
+        _ => Err(WireError::Unexpected),
+    }
 }

@@ -17,6 +17,9 @@ use crate::wire::{Budget, Envelope, Pieces, StreamMessage, WireError};
 /// Bytes of type and length in front of an encrypted message.
 const SEAL_HEADER: usize = 5;
 
+/// The decoder of a message that starts with its type byte.
+type Decode<T> = fn(&[u8]) -> Result<T, WireError>;
+
 /// Returns `true` if this is a valid first byte of a stream after its label.
 pub(crate) const fn is_first_byte(byte: u8) -> bool {
     matches!(
@@ -192,19 +195,20 @@ fn write(message: &StreamMessage, writer: &mut Writer) {
 }
 
 /// Decodes the stream message after the first `label` bytes and removes it from `received`. Returns
-/// `None` while bytes are missing.
+/// `None` while bytes are missing. `decode` gets it decrypted and decompressed.
 ///
 /// # Errors
 /// Returns an error as soon as the received bytes are known to be invalid.
-pub(crate) fn read_stream(
+pub(crate) fn read_stream<T>(
     received: &mut Pieces,
     label: usize,
     envelope: Envelope<'_>,
     progress: &mut Progress,
-) -> Result<Option<StreamMessage>, WireError> {
+    decode: Decode<T>,
+) -> Result<Option<T>, WireError> {
     match received.run(label).first() {
         None => Ok(None),
-        Some(&kind::ENCRYPTED) => read_sealed(received, label, envelope),
+        Some(&kind::ENCRYPTED) => read_sealed(received, label, envelope, decode),
         Some(_) if !envelope.keyring.is_empty() => Err(WireError::NotEncrypted),
         Some(_) => match progress.end(received, label)? {
             Some(end) => {
@@ -214,6 +218,7 @@ pub(crate) fn read_stream(
                     bytes.get(label..end).unwrap_or_default(),
                     progress.expandable,
                     &mut budget,
+                    decode,
                 );
                 progress.expanded = budget.work_done();
                 message.map(Some)
@@ -223,11 +228,12 @@ pub(crate) fn read_stream(
     }
 }
 
-fn read_sealed(
+fn read_sealed<T>(
     received: &mut Pieces,
     label: usize,
     envelope: Envelope<'_>,
-) -> Result<Option<StreamMessage>, WireError> {
+    decode: Decode<T>,
+) -> Result<Option<T>, WireError> {
     if envelope.keyring.is_empty() {
         return Err(WireError::Encrypted);
     }
@@ -257,18 +263,29 @@ fn read_sealed(
     )?;
     // The ciphertext is freed first, because the message may expand to many MiB.
     drop(bytes);
-    read_plain(&plain, limits::STREAM_EXPANDED_MAX, &mut Budget::stream()).map(Some)
+    read_plain(
+        &plain,
+        limits::STREAM_EXPANDED_MAX,
+        &mut Budget::stream(),
+        decode,
+    )
+    .map(Some)
 }
 
 /// Decodes a complete message. A compressed one may expand to at most `max` bytes.
-fn read_plain(bytes: &[u8], max: usize, budget: &mut Budget) -> Result<StreamMessage, WireError> {
+fn read_plain<T>(
+    bytes: &[u8],
+    max: usize,
+    budget: &mut Budget,
+    decode: Decode<T>,
+) -> Result<T, WireError> {
     match bytes {
-        [kind::COMPRESSED, behind @ ..] => read_message(&lzw::expand(behind, max, budget)?),
-        _ => read_message(bytes),
+        [kind::COMPRESSED, behind @ ..] => decode(&lzw::expand(behind, max, budget)?),
+        _ => decode(bytes),
     }
 }
 
-fn read_message(bytes: &[u8]) -> Result<StreamMessage, WireError> {
+pub(crate) fn read_message(bytes: &[u8]) -> Result<StreamMessage, WireError> {
     let (&kind, behind) = bytes.split_first().ok_or(WireError::Truncated)?;
     let reader = &mut Reader::whole(behind);
     Ok(match kind {

@@ -218,8 +218,11 @@ unchecked_structure! {
 }
 
 /// Reads an entry of a push/pull. Returns `None` if one of its values is out of range. The other
-/// members are not affected.
-pub(super) fn read_node(reader: &mut Reader<'_>) -> Result<Option<NodeState>, WireError> {
+/// members are not affected. If it `is_lenient`, an alive member may lack its versions, too.
+pub(super) fn read_node(
+    reader: &mut Reader<'_>,
+    is_lenient: bool,
+) -> Result<Option<NodeState>, WireError> {
     let mut entry = NodeFields::read(reader)?;
     let state = match entry.state {
         0 => SwimState::Alive,
@@ -229,7 +232,8 @@ pub(super) fn read_node(reader: &mut Reader<'_>) -> Result<Option<NodeState>, Wi
         _ => return Ok(None),
     };
     // For a member that is not alive only name and incarnation matter.
-    if state != SwimState::Alive && entry.versions.len() < Versions::CURRENT.0.len() {
+    if (is_lenient || state != SwimState::Alive) && entry.versions.len() < Versions::CURRENT.0.len()
+    {
         entry.versions = Versions::default().0.to_vec().into();
     }
     let alive = AliveFields {
