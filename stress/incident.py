@@ -11,9 +11,9 @@ import signal
 import subprocess
 import time
 
+from villein.lab import Lab
 from villein.namespace import enter_network_namespace
 from villein.script import finish, parser
-from why import Lab
 
 FAULTS = [("frozen", {"h2"}), ("loss", {"h1", "h3"}), ("process-dead", {"h4"})]
 

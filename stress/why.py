@@ -9,81 +9,13 @@ Each host has its own network namespace, and each fault its own cluster. Needs `
 import concurrent.futures
 import json
 import signal
-import subprocess
 import tempfile
-import threading
 import time
 
-from villein.agent import KEYS, Agent, wait_until
+from villein.agent import KEYS
+from villein.lab import Lab, ip
 from villein.namespace import enter_network_namespace
 from villein.script import finish, parser
-
-HOSTS = range(1, 8)
-# The hosts that run HashiCorp's Serf with --original.
-ORIGINALS = (2, 4, 6)
-
-
-def ip(number):
-    return f"10.77.0.{number}"
-
-
-class Lab:
-    """The hosts h1 to h7 on one bridge, each with an agent."""
-
-    def __init__(self, arguments, folder):
-        self.arguments, self.folder, self.holders, self.agents = arguments, folder, {}, {}
-
-    def build(self, settings):
-        subprocess.run("ip link add hub type bridge && ip link set hub up", shell=True, check=True)
-        for number in HOSTS:
-            holder = subprocess.Popen(["unshare", "-n", "sh", "-c", "echo; exec cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-            holder.stdout.readline()
-            self.holders[number] = holder
-            subprocess.run(f"ip link add v{number} type veth peer name eth0 netns {holder.pid} && ip link set v{number} master hub up",
-                           shell=True, check=True)
-            self.run(number, f"ip addr add {ip(number)}/24 dev eth0 && ip link set eth0 up && ip link set lo up")
-            self.start(number, *settings.get(number, ()))
-        if wait_until(lambda: self.serf("members").stdout.count(":7946") == len(HOSTS), pause=1) is None:
-            raise SystemExit(f"the cluster did not form:\n{self.agents[1].log()}")
-
-    def prefix(self, number):
-        return ["nsenter", "-n", "-t", str(self.holders[number].pid)]
-
-    def run(self, number, line):
-        subprocess.run([*self.prefix(number), "sh", "-c", line], check=True)
-
-    def serf(self, command, *words):
-        return subprocess.run([*self.prefix(1), self.arguments.serf, command, self.agents[1].rpc_option(), *words], text=True, capture_output=True)
-
-    def start(self, number, *options):
-        """Starts the agent of a host, or replaces it. `options` override the usual ones."""
-        if number in self.agents:
-            self.agents[number].kill()
-        program = self.arguments.original if self.arguments.original and number in ORIGINALS else self.arguments.serf
-        self.agents[number] = Agent(program, self.folder, f"h{number}", ip(number), f"-encrypt={KEYS[0]}", "-retry-interval=5s")
-        self.agents[number].start(*options, joins=[self.agents[1]], prefix=self.prefix(number))
-
-    def drop(self, number, match):
-        """Drops the matching packets that arrive at a host."""
-        self.run(number, f"nft 'table ip lab {{ chain in {{ type filter hook input priority 0; iif eth0 {match} drop; }}; }}'")
-
-    def cut(self, one, others, match=""):
-        for other in others:
-            self.drop(one, f"ip saddr {ip(other)} {match}")
-            self.drop(other, f"ip saddr {ip(one)} {match}")
-
-    def freeze(self, number, stands, runs):
-        def repeat(process=self.agents[number].process):
-            while process.poll() is None:
-                for sign, seconds in ((signal.SIGSTOP, stands), (signal.SIGCONT, runs)):
-                    process.send_signal(sign)
-                    time.sleep(seconds)
-        threading.Thread(target=repeat, daemon=True).start()
-
-    def close(self):
-        for process in [*self.agents.values(), *self.holders.values()]:
-            process.kill()
-
 
 # Each fault with its cause, its host, and the function that injects it.
 FAULTS = {

@@ -3,14 +3,15 @@
 
 mod client;
 mod files;
+mod installed;
 mod msgpack;
-mod original;
+
 mod wait;
 
 pub use client::Client;
 pub use files::Folder;
+pub use installed::installed;
 pub use msgpack::{Value, map, text};
-pub use original::original_serf;
 pub use wait::{Output, PATIENCE, poll, untimed, wait_until};
 
 /// Keys of 32 bytes in base64.

@@ -18,6 +18,7 @@ mod rtt;
 mod tags;
 pub(crate) mod version;
 mod why;
+mod xray;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -36,7 +37,7 @@ use crate::rpc::Client;
 use crate::{args, help, ui};
 
 /// All commands, sorted by name.
-pub(crate) const ENTRIES: [Entry; 18] = [
+pub(crate) const ENTRIES: [Entry; 19] = [
     entry("agent", crate::agent::command, agent::run_command),
     entry("demo", demo::Demo::command, demo::run),
     client::<event::Event>("event"),
@@ -55,6 +56,7 @@ pub(crate) const ENTRIES: [Entry; 18] = [
     client::<tags::Tags>("tags"),
     entry("version", version::Version::command, version::run),
     client::<why::Why>("why"),
+    entry("xray", xray::Xray::command, xray::run),
 ];
 
 /// A command: its name, clap definition and function.
@@ -76,7 +78,7 @@ const fn client<T: ClientCommand>(name: &'static str) -> Entry {
     entry(name, T::command, run_client::<T>)
 }
 
-/// A command that prints a result and ends. All but `demo` connect to a running agent.
+/// A command that prints a result and ends. All but `demo` and `xray` connect to a running agent.
 trait ClientCommand: Parser {
     /// Runs the command and prints its result.
     fn run(self, operands: Vec<OsString>) -> Result<(), Failure>;

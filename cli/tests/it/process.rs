@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::{io, thread};
 
 use rustix::process::{Pid, Signal, kill_process};
-use villein_testing::{Client, Output, original_serf, poll, untimed};
+use villein_testing::{Client, Output, installed, poll, untimed};
 
 use crate::serf::{Run, command_of};
 
@@ -350,5 +350,5 @@ pub(crate) fn three_with(first: Program, net: Net, words: &[&str]) -> [Agent; 3]
 
 /// Returns HashiCorp's Serf, or `None` if it is not installed.
 pub(crate) fn original() -> Option<Program> {
-    original_serf(Path::new(env!("CARGO_BIN_EXE_serf")).parent()).map(Program::Original)
+    installed("serf", Path::new(env!("CARGO_BIN_EXE_serf")).parent()).map(Program::Original)
 }

@@ -58,7 +58,7 @@ pub(crate) fn without_help(text: &str) -> &str {
 /// Returns the usage without the commands that HashiCorp's Serf does not have.
 pub(crate) fn without_own_commands(usage: &str) -> String {
     let is_own = |line: &str| {
-        ["    demo ", "    health ", "    why "]
+        ["    demo ", "    health ", "    why ", "    xray "]
             .iter()
             .any(|name| line.starts_with(name))
     };

@@ -11,17 +11,14 @@ use villein_core::lamport::LamportTime;
 use villein_core::node::MemberView;
 use villein_core::types::{Name, QueryId};
 use villein_core::wire::SwimState;
+pub use villein_page::NODES_MAX;
+use villein_page::{Belief, CHANGES_MAX, Change, Process, Traffic};
 
 use crate::record::clue::Clue;
 use crate::record::timeline::{Entry, Timeline};
 use crate::scenario::{HostId, Scenario};
 use crate::units::MILLISECOND;
 
-/// Largest cluster with a history. Every pair of nodes is checked once per simulated second and
-/// takes a cell on the page.
-pub const NODES_MAX: usize = 1_000;
-/// Maximum number of recorded changes. Each takes 8 bytes on the page.
-const CHANGES_MAX: usize = 3_000_000;
 const ENTRIES_MAX: usize = 200_000;
 const HEALTH_MAX: usize = 500_000;
 /// Maximum number of clues. Each takes 60 bytes on the page.
@@ -34,62 +31,16 @@ const INTERVALS_MAX: u64 = 600;
 /// addition.
 const LOOK_EVERY: u64 = 1_000_000_000;
 
-/// A node's view of a member. The page uses the numbers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Belief {
-    /// Not listed.
-    #[default]
-    Unknown = 0,
-    /// A member that responds.
-    Alive = 1,
-    /// A member that does not respond, but can still refute the suspicion.
-    Suspect = 2,
-    /// A member that is about to leave.
-    Leaving = 3,
-    /// A member that has left.
-    Left = 4,
-    /// A member that has failed.
-    Failed = 5,
-}
-
-impl Belief {
-    pub(crate) fn of(member: &MemberView) -> Self {
-        match (member.info.status, member.state) {
-            (Status::Alive | Status::Leaving, Some(SwimState::Suspect)) => Self::Suspect,
-            (Status::Alive, _) => Self::Alive,
-            (Status::Leaving, _) => Self::Leaving,
-            (Status::Left, _) => Self::Left,
-            (Status::Failed, _) => Self::Failed,
-            (Status::None, _) => Self::Unknown,
-        }
+/// Returns a member's status as the page shows it.
+pub(crate) fn belief(member: &MemberView) -> Belief {
+    match (member.info.status, member.state) {
+        (Status::Alive | Status::Leaving, Some(SwimState::Suspect)) => Belief::Suspect,
+        (Status::Alive, _) => Belief::Alive,
+        (Status::Leaving, _) => Belief::Leaving,
+        (Status::Left, _) => Belief::Left,
+        (Status::Failed, _) => Belief::Failed,
+        (Status::None, _) => Belief::Unknown,
     }
-}
-
-/// State of a process. The page uses the numbers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Process {
-    /// No process runs. Its views are discarded.
-    #[default]
-    Down = 10,
-    /// The process runs.
-    Up = 11,
-    /// The process is frozen.
-    Frozen = 12,
-    /// A real agent of which there is no recording. Its views are discarded.
-    Unrecorded = 13,
-}
-
-/// A recorded change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Change {
-    /// A node's view of a member.
-    Belief {
-        of: u32,
-        belief: Belief,
-        incarnation: u32,
-    },
-    /// The node's own process.
-    Process(Process),
 }
 
 /// The last recorded state of one node.
@@ -99,14 +50,6 @@ struct Watched {
     beliefs: Vec<(Belief, u32)>,
     health: u8,
     next: u64,
-}
-
-/// Number of packets, their bytes, and bytes written to streams, for each interval.
-#[derive(Debug, Default, serde::Serialize)]
-pub(crate) struct Traffic {
-    packets: Vec<u64>,
-    bytes: Vec<u64>,
-    stream_bytes: Vec<u64>,
 }
 
 /// The text of a user event or query, and the times in milliseconds with the receiving nodes.
@@ -129,8 +72,6 @@ pub(crate) struct LeftOut {
 pub struct History {
     places: BTreeMap<Name, HostId>,
     watched: Vec<Watched>,
-    /// Length of an interval of traffic, in milliseconds.
-    pub(crate) interval: u64,
     pub(crate) changes: Vec<(u64, HostId, Change)>,
     /// Changes of the local health scores.
     pub(crate) health: Vec<(u64, HostId, u8)>,
@@ -164,12 +105,14 @@ impl History {
         Self {
             watched: vec![Watched::new(places.len()); places.len()],
             places,
-            interval,
             changes: Vec::new(),
             health: Vec::new(),
             aliases: Vec::new(),
             clues: Vec::new(),
-            traffic: Traffic::default(),
+            traffic: Traffic {
+                interval,
+                ..Traffic::default()
+            },
             spreads: Vec::new(),
             spread_of: BTreeMap::new(),
             heard: 0,
@@ -182,7 +125,7 @@ impl History {
 
     /// Starts the history together with the scenario's own time. Discards earlier records.
     pub(crate) fn begin(&mut self) {
-        *self = Self::empty(std::mem::take(&mut self.places), self.interval);
+        *self = Self::empty(std::mem::take(&mut self.places), self.traffic.interval);
         self.has_begun = true;
     }
 
@@ -200,7 +143,7 @@ impl History {
         for (name, &place) in &self.places {
             while members.next_if(|member| member.info.name < *name).is_some() {}
             if let Some(member) = members.next_if(|member| member.info.name == *name) {
-                beliefs[place.index()] = (Belief::of(member), member.incarnation.0);
+                beliefs[place.index()] = (belief(member), member.incarnation.0);
             }
         }
         for (place, belief) in (0..).zip(beliefs) {
@@ -232,7 +175,7 @@ impl History {
     ) {
         if let Some(&HostId(place)) = self.places.get(name) {
             let belief = member.map_or((Belief::Unknown, 0), |member| {
-                (Belief::of(member), member.incarnation.0)
+                (belief(member), member.incarnation.0)
             });
             self.believe(now, host, place, belief);
         }
@@ -259,7 +202,7 @@ impl History {
             return;
         }
         let starts = watched.process == Process::Down;
-        if matches!(process, Process::Down | Process::Unrecorded) {
+        if matches!(process, Process::Down | Process::Unseen) {
             *watched = Watched::new(count);
         }
         watched.process = process;
@@ -281,7 +224,8 @@ impl History {
     /// Counts sent packets, their bytes, and bytes written to streams.
     pub(crate) fn sent(&mut self, now: u64, packets: usize, bytes: usize, stream_bytes: usize) {
         // A cluster that does not form in time runs on beyond the end of the scenario.
-        let Ok(place @ ..10_000) = usize::try_from(now / MILLISECOND / self.interval) else {
+        let Ok(place @ ..10_000) = usize::try_from(now / MILLISECOND / self.traffic.interval)
+        else {
             return;
         };
         let add = |counts: &mut Vec<u64>, more| {

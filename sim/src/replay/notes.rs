@@ -9,9 +9,10 @@ use villein_core::{
     Command, Event, Input, Level, Log, MemberEventKind, MemberView, Name, Node, Output, Reason,
     Stimulus, StreamAction, StreamError, StreamEvent, StreamId, WireError,
 };
+use villein_page::Belief;
 
 use crate::record::clue::{Probe, Sniffer};
-use crate::record::history::{Belief, SpreadId};
+use crate::record::history::{self, SpreadId};
 use crate::record::words;
 use crate::units::MILLISECOND;
 
@@ -304,7 +305,9 @@ impl Notes {
 
     fn believe(&mut self, at: u64, name: &Name, member: Option<&MemberView>) {
         let unknown = (Belief::Unknown, 0);
-        let belief = member.map_or(unknown, |member| (Belief::of(member), member.incarnation.0));
+        let belief = member.map_or(unknown, |member| {
+            (history::belief(member), member.incarnation.0)
+        });
         if *self.beliefs.get(name).unwrap_or(&unknown) == belief {
             return;
         }

@@ -29,13 +29,19 @@ pub use step::{Answer, DiskFault, KeyOperation, Step, Verb};
 pub(crate) use step::{across, one_way};
 
 /// A host, identified by its index in the cluster's list.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize)]
 pub struct HostId(pub u32);
 
 impl HostId {
     /// Returns the index.
     pub const fn index(self) -> usize {
         self.0 as usize
+    }
+}
+
+impl From<HostId> for u32 {
+    fn from(host: HostId) -> Self {
+        host.0
     }
 }
 

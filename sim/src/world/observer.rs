@@ -8,11 +8,12 @@ use villein_core::io::{Activity, RequestId};
 use villein_core::log::Log;
 use villein_core::types::Name;
 use villein_core::{Input, Output, Stimulus, Time};
+use villein_page::Process;
 
 use crate::check::expectations::{Judge, Unmet};
 use crate::check::{Broken, Checkers, Remembered};
 use crate::draw::{Draw, Purpose};
-use crate::record::history::{History, Process, SpreadId};
+use crate::record::history::{History, SpreadId};
 use crate::record::tapes::Tapes;
 use crate::record::timeline::{Entry, EntrySink, Timeline};
 use crate::record::trace::Trace;

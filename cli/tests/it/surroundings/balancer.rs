@@ -1,25 +1,17 @@
 //! HAProxy in front of an agent.
 
-use std::process::{Command, Stdio};
+use std::process::Command;
+
+use villein_testing::installed;
 
 use super::Host;
 use crate::process::{Program, UP};
 
 #[test]
 fn haproxy_keeps_a_healthy_agent_whatever_its_check_sends() {
-    if Command::new("haproxy")
-        .arg("-v")
-        .stdout(Stdio::null())
-        .status()
-        .is_err()
-    {
-        assert!(
-            std::env::var_os("CI").is_none_or(|ci| ci != "true"),
-            "haproxy is not installed"
-        );
-        println!("skipped: haproxy is not installed");
+    let Some(program) = installed("haproxy", None) else {
         return;
-    }
+    };
     let Some(host) = Host::new("true") else {
         return;
     };
@@ -42,7 +34,7 @@ fn haproxy_keeps_a_healthy_agent_whatever_its_check_sends() {
          default_backend check\n{}",
         checks.concat()
     );
-    let mut haproxy = Command::new("haproxy");
+    let mut haproxy = Command::new(program);
     haproxy.args(["-db", "-f", &host.folder.write("haproxy.cfg", &config)]);
     let haproxy = host.spawn(haproxy);
     for check in ["check", "checkHEAD", "checkGET"] {

@@ -3,14 +3,15 @@
 use std::ops::Range;
 
 use villein_core::Name;
+use villein_page::{Bar, NODES_MAX, Page, Process, Source};
 
 use super::Incident;
 use super::fault::FaultKind;
 use super::merge::within;
-use crate::record::history::{History, NODES_MAX, Process};
+use crate::record::history::History;
 use crate::record::words::counted;
 use crate::replay::notes::Note;
-use crate::report::html::{Bar, Sheet, render};
+use crate::report::html::render;
 use crate::scenario::HostId;
 use crate::units::MILLISECOND;
 
@@ -82,7 +83,8 @@ impl Incident<'_> {
             .into_iter()
             .map(|(at, (from, to), text)| (at / MILLISECOND, from, to, text));
         let [(_, period), recorded] = self.facts();
-        let sheet = Sheet {
+        let page = Page {
+            source: Source::Recordings,
             heading: &period,
             title: "from the recordings of real agents",
             badge: &counted(count, "fault"),
@@ -102,8 +104,9 @@ impl Incident<'_> {
                 .collect(),
             bars: bars.into_iter().take(BARS_MAX).collect(),
             lost: lost.take(LOST_MAX).collect(),
+            ..Page::default()
         };
-        Ok(render(sheet, &history))
+        Ok(render(page, &history))
     }
 
     fn history(&self) -> Option<History> {
@@ -164,7 +167,7 @@ impl Incident<'_> {
             Some(FaultKind::Frozen) => Process::Frozen,
             _ if is_recorded => Process::Up,
             None | Some(FaultKind::Absent | FaultKind::Unreachable | FaultKind::Displaced) => {
-                Process::Unrecorded
+                Process::Unseen
             }
             Some(_) => Process::Down,
         }

@@ -4,10 +4,10 @@
 use std::ops::Range;
 
 use villein_core::{Command, MemberEventKind, Reason};
+use villein_page::Belief;
 
 use super::fault::{Fault, FaultKind, OPEN};
 use super::merge::{MARGIN, Merged, Packet, within};
-use crate::record::history::Belief;
 use crate::replay::notes::{Dial, Note, PAUSE_MIN, PacketKind};
 use crate::scenario::HostId;
 use crate::units::SECOND;

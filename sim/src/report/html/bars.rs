@@ -3,27 +3,15 @@
 
 use std::collections::BTreeSet;
 
-use serde::Serialize;
 use villein_core::Activity;
 use villein_core::command::Command;
+use villein_page::Bar;
 
 use crate::record::words;
 use crate::scenario::{HostId, Scenario, Verb, across, one_way};
 
 /// Maximum number of bars and marks.
 const BARS_MAX: usize = 4_000;
-
-/// A bar or a mark.
-#[derive(Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Bar {
-    /// The lane in which it is drawn. Each kind of step has its own.
-    pub(crate) lane: &'static str,
-    /// Start time, in milliseconds.
-    pub(crate) from: u64,
-    /// End time of a bar, in milliseconds; `None` for a mark.
-    pub(crate) until: Option<u64>,
-    pub(crate) text: String,
-}
 
 /// A part of a fault that can end separately.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

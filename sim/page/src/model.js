@@ -4,8 +4,8 @@ const data = JSON.parse(document.getElementById("data").textContent);
 const names = data.nodes;
 const count = names.length;
 const STATES = ["unknown", "alive", "suspect", "leaving", "left", "failed"];
-const DOWN = 10, UP = 11, FROZEN = 12, UNRECORDED = 13;
-const hasNoBeliefs = (process) => process === DOWN || process === UNRECORDED;
+const DOWN = 10, UP = 11, FROZEN = 12, UNSEEN = 13;
+const hasNoBeliefs = (process) => process === DOWN || process === UNSEEN;
 
 // Every change as columns; the groups of the data are taken apart.
 const flow = (() => {
@@ -97,7 +97,14 @@ function clock(ms) {
   return `${Math.floor(ms / 1000)}.${String(Math.floor((ms % 1000) / 10)).padStart(2, "0")}s`;
 }
 
-const blankText = (process, time, who) => `at ${clock(time)} ${process === DOWN ? "no process runs on" : "there is no recording of"} ${who}`;
+// The words that depend on the source of the data.
+const WORDS = {
+  Simulation: { bars: "What the scenario does", counters: "Faults of the whole run", run: "run", unknown: "unknown" },
+  Recordings: { bars: "Faults that the recordings show", counters: "Packets that the network lost", run: "are recorded", unknown: "unknown or not recorded", unseen: "there is no recording of" },
+  Looks: { bars: "Findings", run: "answer", unknown: "unknown or no answer", unseen: "there is no answer of" },
+}[data.source];
+
+const blankText = (process, time, who) => `at ${clock(time)} ${process === DOWN ? "no process runs on" : WORDS.unseen} ${who}`;
 
 // The name of a node, and the one under which it ran at a time if that was another's.
 function nameAt(node, time) {

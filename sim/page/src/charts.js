@@ -172,7 +172,7 @@ const health = names.map(() => [[0, 0]]);
 {
   const ended = [];
   for (let i = 0; i < flow.length; i++) if (hasNoBeliefs(flow.state[i])) ended.push([flow.at[i], flow.node[i], 0]);
-  const all = ended.concat(data.health).sort((one, other) => one[0] - other[0]);
+  const all = ended.concat(data.health ?? []).sort((one, other) => one[0] - other[0]);
   for (const [at, node, score] of all) health[node].push([at, score]);
 }
 
@@ -206,7 +206,7 @@ function tellHealth(time, x, y) {
 }
 
 const short = (number) => (number >= 1e6 ? `${(number / 1e6).toFixed(1)}M` : number >= 1e4 ? `${Math.round(number / 1e3)}k` : number >= 1e3 ? `${(number / 1e3).toFixed(1)}k` : String(Math.round(number)));
-const perSecond = (value) => ((value ?? 0) * 1000) / data.interval;
+const perSecond = (value) => ((value ?? 0) * 1000) / data.traffic.interval;
 
 // Values of each interval, one series on the other.
 function drawArea(canvas, series, unit) {
@@ -217,7 +217,7 @@ function drawArea(canvas, series, unit) {
   for (let place = 0; place < length; place++) most = Math.max(most, sum(place));
   const scale = most > 0 ? (height - 10) / most : 0, bottom = height - 4;
   for (let place = 0; place < length; place++) {
-    const left = xOf(place * data.interval, width), right = xOf(Math.min(data.end, (place + 1) * data.interval), width);
+    const left = xOf(place * data.traffic.interval, width), right = xOf(Math.min(data.end, (place + 1) * data.traffic.interval), width);
     let y = bottom;
     for (const { values, fill } of series) {
       const tall = perSecond(values[place]) * scale;
@@ -235,23 +235,23 @@ function drawArea(canvas, series, unit) {
 }
 
 function drawTraffic() {
-  drawArea(element("packets"), [{ values: data.packets, fill: "left" }], "/s");
-  drawArea(element("bytes"), [{ values: data.bytes, fill: "left" }, { values: data.stream_bytes, fill: "link" }], "B/s");
+  drawArea(element("packets"), [{ values: data.traffic.packets, fill: "left" }], "/s");
+  drawArea(element("bytes"), [{ values: data.traffic.bytes, fill: "left" }, { values: data.traffic.stream_bytes, fill: "link" }], "B/s");
 }
 
 function tellPackets(time) {
-  return `${clock(time)}: ${short(perSecond(data.packets[Math.floor(time / data.interval)]))} packets a second`;
+  return `${clock(time)}: ${short(perSecond(data.traffic.packets[Math.floor(time / data.traffic.interval)]))} packets a second`;
 }
 
 function tellBytes(time) {
-  const place = Math.floor(time / data.interval);
-  return `${clock(time)}: ${short(perSecond(data.bytes[place]))}B/s in packets, ${short(perSecond(data.stream_bytes[place]))}B/s in streams`;
+  const place = Math.floor(time / data.traffic.interval);
+  return `${clock(time)}: ${short(perSecond(data.traffic.bytes[place]))}B/s in packets, ${short(perSecond(data.traffic.stream_bytes[place]))}B/s in streams`;
 }
 
 function drawCharts() {
   drawAxis();
   drawSteps();
   drawBeliefs();
-  drawHealth();
-  drawTraffic();
+  if (data.health) drawHealth();
+  if (data.traffic) drawTraffic();
 }

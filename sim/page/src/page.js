@@ -60,11 +60,11 @@ function writeHeader() {
   element("verdict").classList.toggle("bad", !data.ok);
   element("scenario").append(data.heading, make("small", data.title));
   facts(element("facts"), data.facts);
-  if (data.wall !== null) {
-    document.body.className = "wall";
-    element("counters").firstChild.textContent = "Packets that the network lost";
-    element("doings").textContent = "Faults that the recordings show";
-  }
+  document.body.classList.toggle("wall", data.wall !== null);
+  element("counters").firstChild.textContent = WORDS.counters;
+  element("doings").textContent = WORDS.bars;
+  element("health").parentElement.hidden = data.health === null;
+  element("packets").parentElement.hidden = element("bytes").parentElement.hidden = data.traffic === null;
   element("repeat").textContent = data.repeat;
   element("findings").hidden = data.findings.length === 0;
   for (const [at, text] of data.findings.slice(0, FINDINGS_MAX)) {
@@ -83,7 +83,7 @@ function writeHeader() {
     const swatch = make("i");
     swatch.style.background = `var(--${state})`;
     const item = make("span");
-    item.append(swatch, { down: "no process", unknown: data.wall === null ? state : "unknown or not recorded" }[state] ?? state);
+    item.append(swatch, { down: "no process", unknown: WORDS.unknown }[state] ?? state);
     element("legend").append(item);
   }
 }

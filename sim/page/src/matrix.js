@@ -120,7 +120,7 @@ function cellAt(event) {
 function tellMatrix() {
   const chosen = hovered ?? pinned;
   element("belief").classList.toggle("none", !chosen);
-  element("belief").textContent = chosen ? beliefText(beliefs, ...chosen) : "point at a cell to see its cause, click to keep it";
+  element("belief").textContent = chosen ? beliefText(beliefs, ...chosen) : "point at a cell, click to keep it";
   const clue = chosen && clueOf(beliefs, ...chosen);
   const isFollowed = element("clue").contains(document.activeElement) && !hovered;
   if (!isFollowed) tellClue(clue || undefined);
@@ -131,7 +131,7 @@ function tellMatrix() {
     running++;
     for (let state = 0; state < STATES.length; state++) totals[state] += beliefs.counts[node * STATES.length + state];
   }
-  element("summary").textContent = `${running} of ${count} processes ${data.wall === null ? "run" : "are recorded"}; their beliefs of others: ${countsText(totals)}`;
+  element("summary").textContent = `${running} of ${count} processes ${WORDS.run}; their beliefs of others: ${countsText(totals)}`;
 }
 
 matrix.addEventListener("mousemove", (event) => {

@@ -1,0 +1,288 @@
+//! The `serf xray` command: asks each member of any memberlist cluster for its member list, without
+//! joining. docs/operators/xray.md lists the rules that keep this harmless.
+
+// Each module imports only from those that follow it.
+
+mod watch;
+
+mod page;
+
+mod json;
+
+mod text;
+
+mod links;
+
+mod picture;
+
+mod names;
+
+mod walk;
+
+mod shared;
+
+mod ask;
+
+mod product;
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::Parser;
+use villein_core::JoinTarget;
+
+use super::{ClientCommand, Failure, run_client, stopwatch};
+use crate::go;
+use crate::output::{Form, OutputArgs, shown};
+use crate::ui;
+use ask::Asker;
+use picture::Picture;
+use product::ProductArgs;
+use walk::{Limits, Survey};
+
+/// Asks each member of a running cluster for its member list, without joining it, and shows where
+/// they disagree. Works with Serf, Consul, Nomad, Alertmanager, MetalLB, Loki, Mimir, Tempo and other
+/// programs that are built on memberlist. The exit code is 0 if all agree, 2 if they do not or a
+/// member is silent, and 1 if nobody could be asked.
+#[derive(Debug, Parser)]
+#[command(
+    about = "Shows what each member of any memberlist cluster believes",
+    long_about
+)]
+#[command(override_usage = "serf xray [options] address ...")]
+#[command(
+    after_help = "serf xray -keyring-file=/etc/serf/keyring.json 10.0.0.1\n\
+                        serf xray -as=alertmanager -links am-1\n\
+                        serf xray -watch=1s -report=cluster.html 10.0.0.1"
+)]
+pub(crate) struct Xray {
+    #[command(flatten)]
+    product: ProductArgs,
+    /// Also test who reaches whom by UDP: a second for each member
+    #[arg(long)]
+    links: bool,
+    /// Look again at this interval, and print the changes; alone it means 5s
+    #[arg(long, value_name = "DURATION")]
+    watch: Option<String>,
+    #[command(flatten)]
+    output: OutputArgs,
+    /// Also write an HTML page with the beliefs over time
+    #[arg(long, value_name = "FILE")]
+    report: Option<PathBuf>,
+    /// Shorten no list, and show the tables also if all agree
+    #[arg(long)]
+    all: bool,
+    /// Time for a connection, and for an answer
+    #[arg(long, value_name = "DURATION", default_value = "3s")]
+    timeout: String,
+    /// Number of members that are asked at one time: 1 to 32
+    #[arg(long, value_name = "N", default_value_t = 8)]
+    parallel: u64,
+    /// Bytes of all answers, above which only a sample is asked
+    #[arg(long, value_name = "SIZE", default_value = "64MB")]
+    budget: String,
+}
+
+const PARALLEL_MAX: u64 = 32;
+/// Time between two looks. One look is not taken at one moment, so only what both show is a finding.
+const SECOND_LOOK: Duration = Duration::from_secs(2);
+
+/// Runs the command.
+pub(crate) fn run(words: &[OsString]) -> ExitCode {
+    let word = |(place, word): (usize, &OsString)| {
+        let next = words.get(place + 1).and_then(|next| next.to_str());
+        let has_value = next.is_some_and(|next| go::duration::parse(next).is_ok());
+        let is_bare = (word == "-watch" || word == "--watch") && !has_value;
+        if is_bare {
+            "-watch=5s".into()
+        } else {
+            word.clone()
+        }
+    };
+    run_client::<Xray>(&Vec::from_iter(words.iter().enumerate().map(word)))
+}
+
+impl ClientCommand for Xray {
+    fn run(self, operands: Vec<OsString>) -> Result<(), Failure> {
+        if operands.is_empty()
+            || operands
+                .iter()
+                .any(|word| word.as_encoded_bytes().starts_with(b"-"))
+        {
+            return Err(Failure::Misused(
+                "At least one address is needed, and flags must come before it.",
+            ));
+        }
+        if !(1..=PARALLEL_MAX).contains(&self.parallel) {
+            return Err(format!(
+                "invalid -parallel {}: expected 1 to {PARALLEL_MAX}",
+                self.parallel
+            )
+            .into());
+        }
+        if self.links && self.watch.is_some() {
+            return Err(
+                "-links and -watch cannot be used together: the tests of links would never end"
+                    .to_owned()
+                    .into(),
+            );
+        }
+        let form = self.output.form()?;
+        let interval = self
+            .watch
+            .as_deref()
+            .map(|text| duration("-watch", text))
+            .transpose()?;
+        let limits = Limits {
+            parallel: self.parallel as usize,
+            bytes: bytes(&self.budget)?,
+            is_watching: interval.is_some(),
+        };
+        let asker = Asker::new(&self.product, duration("-timeout", &self.timeout)?)?;
+        if self.links && asker.product.is_tcp_only {
+            return Err(format!(
+                "-links needs UDP, which {} does not use",
+                asker.product.name
+            )
+            .into());
+        }
+        let seeds = resolve(&operands, asker.product.port)?;
+        let heading =
+            Vec::from_iter(operands.iter().map(|word| shown(word.as_encoded_bytes()))).join(" ");
+        let mut page = self
+            .report
+            .map(|path| page::Chronicle::new(path, heading))
+            .transpose()?;
+        let mut survey = Survey::new(&asker, limits);
+        survey.look(&seeds)?;
+        let agree = match interval {
+            Some(interval) => watch::watch(survey, &seeds, interval, (form, self.all), page)?,
+            None => {
+                let mut picture = confirmed(&mut survey);
+                let links = self
+                    .links
+                    .then(|| links::test(&survey, &mut picture))
+                    .transpose()?;
+                match form {
+                    Form::Text => {
+                        ui::print(text::render(&survey, &picture, links.as_ref(), self.all))
+                    }
+                    Form::Json => {
+                        let json =
+                            go::json::render(&json::render(&survey, &picture, links.as_ref()));
+                        ui::print_exact(json.map_err(|error| format!("Encoding error: {error}"))?);
+                    }
+                }
+                if let Some(page) = &mut page {
+                    page.add(&survey, &picture, &picture.findings, &[]);
+                    page.write(&survey, &picture)?;
+                }
+                picture.findings.is_empty()
+            }
+        };
+        if agree { Ok(()) } else { Err(Failure::Faults) }
+    }
+}
+
+/// Returns the picture with those findings that a second look at their members shows, too.
+fn confirmed(survey: &mut Survey<'_>) -> Picture {
+    let first = Picture::new(survey);
+    if first.findings.is_empty() {
+        return first;
+    }
+    let involved = BTreeSet::from_iter(
+        first
+            .findings
+            .iter()
+            .flat_map(|finding| &finding.involved)
+            .copied(),
+    );
+    if !involved.is_empty() {
+        wait(SECOND_LOOK, || false);
+        survey.look_again(involved);
+    }
+    let mut second = Picture::new(survey);
+    second.confirm(&first.keys());
+    second
+}
+
+/// Waits for a time, or until `is_over`.
+fn wait(time: Duration, is_over: impl Fn() -> bool) {
+    const STEP: Duration = Duration::from_millis(50);
+    let began = stopwatch();
+    while let Some(left) = time.checked_sub(began.elapsed()).filter(|_| !is_over()) {
+        std::thread::park_timeout(left.min(STEP));
+    }
+}
+
+/// Returns all addresses of the operands, each once. An unknown host is only a warning if there are others.
+fn resolve(operands: &[OsString], port: u16) -> Result<Vec<SocketAddr>, String> {
+    let (mut seeds, mut unknown) = (Vec::new(), Vec::new());
+    for operand in operands {
+        let wrong = |problem| {
+            format!(
+                "invalid address '{}': {problem}",
+                shown(operand.as_encoded_bytes())
+            )
+        };
+        if operand.to_string_lossy().contains('/') {
+            return Err(wrong(
+                "expected HOST or HOST:PORT, not a URL or a range".to_owned(),
+            ));
+        }
+        let target = JoinTarget::new(operand.as_encoded_bytes())
+            .host_and_port(port)
+            .map_err(wrong)?;
+        let found = target.to_socket_addrs();
+        let found = found.map_err(|error| unknown.push(wrong(error.to_string())));
+        for addr in found.into_iter().flatten() {
+            if !seeds.contains(&addr) {
+                seeds.push(addr);
+            }
+        }
+    }
+    if seeds.is_empty() {
+        return Err(unknown.join("\n"));
+    }
+    unknown.into_iter().for_each(ui::complain);
+    Ok(seeds)
+}
+
+fn duration(flag: &str, text: &str) -> Result<Duration, String> {
+    match go::duration::parse(text).map(u64::try_from) {
+        Ok(Ok(nanos @ 1..)) => Ok(Duration::from_nanos(nanos)),
+        _ => Err(format!(
+            "invalid {flag} '{text}': expected a positive time such as 3s or 500ms"
+        )),
+    }
+}
+
+/// Parses a size such as `64MB`.
+fn bytes(text: &str) -> Result<usize, String> {
+    let (number, unit) = text.split_at(
+        text.find(|sign: char| !sign.is_ascii_digit())
+            .unwrap_or(text.len()),
+    );
+    let unit = match unit.trim().to_ascii_lowercase().as_str() {
+        "" | "b" => Some(1),
+        "k" | "kb" => Some(1_000),
+        "m" | "mb" => Some(1_000_000),
+        "g" | "gb" => Some(1_000_000_000),
+        "kib" => Some(1 << 10),
+        "mib" => Some(1 << 20),
+        "gib" => Some(1 << 30),
+        _ => None,
+    };
+    let bytes = number
+        .parse::<usize>()
+        .ok()
+        .zip(unit)
+        .and_then(|(number, unit)| number.checked_mul(unit));
+    bytes
+        .filter(|&bytes| bytes > 0)
+        .ok_or_else(|| format!("invalid -budget '{text}': expected a size such as 64MB or 500kB"))
+}

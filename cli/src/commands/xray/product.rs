@@ -1,0 +1,137 @@
+//! The products that are built on memberlist: their ports, keys and transports.
+
+use std::path::{Path, PathBuf};
+
+use villein_core::keyring::Key;
+use villein_core::limits::LABEL_BYTES_MAX;
+
+use crate::agent::kept::read_keys;
+use crate::go;
+
+/// The flags that describe the cluster.
+#[derive(Debug, clap::Args)]
+pub(super) struct ProductArgs {
+    /// Product: serf, consul, consul-wan, nomad, alertmanager, metallb or dskit
+    #[arg(long = "as", value_name = "PRODUCT", default_value = "serf")]
+    product: String,
+    /// Encryption key in base64, as the agents have it
+    #[arg(long, value_name = "KEY")]
+    encrypt: Option<String>,
+    /// File with one key, or with a JSON list as Serf, Consul and Nomad keep it
+    #[arg(long, value_name = "FILE")]
+    keyring_file: Option<PathBuf>,
+    /// File with the secret of MetalLB
+    #[arg(long, value_name = "FILE")]
+    secret_file: Option<PathBuf>,
+    /// Cluster label
+    #[arg(long, value_name = "NAME", default_value = "")]
+    label: String,
+}
+
+pub(super) struct Product {
+    pub(super) name: &'static str,
+    pub(super) port: u16,
+    /// The keyring file of its usual package. It is read if it exists and no flag has a key.
+    keyring: Option<&'static str>,
+    /// `true` for dskit's transport, which has no UDP and begins a stream with a byte of its own.
+    pub(super) is_tcp_only: bool,
+}
+
+const fn product(name: &'static str, port: u16, keyring: Option<&'static str>) -> Product {
+    Product {
+        name,
+        port,
+        keyring,
+        is_tcp_only: false,
+    }
+}
+
+const PRODUCTS: [Product; 7] = [
+    product("serf", 7946, None),
+    product("consul", 8301, Some("/opt/consul/serf/local.keyring")),
+    product("consul-wan", 8302, Some("/opt/consul/serf/remote.keyring")),
+    product("nomad", 4648, Some("/opt/nomad/data/server/serf.keyring")),
+    product("alertmanager", 9094, None),
+    product("metallb", 7946, None),
+    Product {
+        is_tcp_only: true,
+        ..product("dskit", 7946, None)
+    },
+];
+
+/// SHA-256 of no bytes. MetalLB appends it to its secret, and takes the first 32 bytes as the key.
+const EMPTY_HASH: [u8; 32] = *b"\xe3\xb0\xc4\x42\x98\xfc\x1c\x14\x9a\xfb\xf4\xc8\x99\x6f\xb9\x24\x27\xae\x41\xe4\x64\x9b\x93\x4c\xa4\x95\x99\x1b\x78\x52\xb8\x55";
+
+impl ProductArgs {
+    pub(super) fn product(&self) -> Result<&'static Product, String> {
+        let name = match self.product.to_ascii_lowercase().as_str() {
+            "loki" | "mimir" | "tempo" => "dskit".to_owned(),
+            "villein" => "serf".to_owned(),
+            other => other.to_owned(),
+        };
+        PRODUCTS
+            .iter()
+            .find(|product| product.name == name)
+            .ok_or_else(|| {
+                let names = PRODUCTS.map(|product| product.name).join(", ");
+                format!("invalid -as '{}': expected one of {names}", self.product)
+            })
+    }
+
+    pub(super) fn label(&self) -> Result<Vec<u8>, String> {
+        let label =
+            Some(self.label.clone().into_bytes()).filter(|label| label.len() <= LABEL_BYTES_MAX);
+        label.ok_or_else(|| format!("invalid -label: it is longer than {LABEL_BYTES_MAX} bytes"))
+    }
+
+    pub(super) fn keys(&self, product: &Product) -> Result<Vec<Key>, String> {
+        let read = |path: &Path| {
+            std::fs::read(path)
+                .map_err(|error| format!("{}: {}", path.display(), go::os_error(&error)))
+        };
+        let listed = |path: &Path| keys_in(&read(path)?, &path.to_string_lossy());
+        let usual = product.keyring.map(Path::new).filter(|path| path.exists());
+        let keys = match (&self.encrypt, &self.keyring_file, &self.secret_file) {
+            (Some(text), None, None) => vec![
+                Key::from_base64(text.trim())
+                    .map_err(|error| format!("invalid -encrypt: {error}"))?,
+            ],
+            (None, Some(path), None) => listed(path)?,
+            (None, None, Some(path)) => vec![metallb_key(&read(path)?)],
+            (None, None, None) => usual.map(listed).transpose()?.unwrap_or_default(),
+            _ => {
+                return Err(
+                    "only one of -encrypt, -keyring-file and -secret-file can be used".to_owned(),
+                );
+            }
+        };
+        Ok(keys)
+    }
+}
+
+/// Parses a keyring file, or a file with one key. An agent's errors would advise a new key.
+fn keys_in(bytes: &[u8], path: &str) -> Result<Vec<Key>, String> {
+    let text = String::from_utf8_lossy(bytes);
+    let alone = Key::from_base64(text.trim_start_matches('\u{feff}').trim());
+    let listed = |_| read_keys(bytes, path).map(|(keys, _)| keys);
+    alone.map(|key| vec![key]).or_else(listed).map_err(|_| {
+        format!("{path}: expected the cluster's keys in base64: one alone, or a JSON list like [\"KEY\"]")
+    })
+}
+
+/// Returns the key for a secret. Its bytes count as they are, also a line feed.
+fn metallb_key(secret: &[u8]) -> Key {
+    Key::new(&[secret, &EMPTY_HASH].concat()[..EMPTY_HASH.len()]).expect("32 bytes are a key")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_key_of_metallb_is_its_secret_and_a_part_of_a_hash() {
+        let key = super::metallb_key(b"5K8x2m0yV3dZq1oTnB4uRw");
+        assert_eq!(
+            key.to_base64(),
+            "NUs4eDJtMHlWM2RacTFvVG5CNHVSd+OwxEKY/BwUmvs="
+        );
+    }
+}

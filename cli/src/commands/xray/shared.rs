@@ -1,0 +1,87 @@
+//! The state that a product shares by gossip, as counts and fingerprints. Its content is never kept.
+
+use std::hash::{DefaultHasher, Hasher as _};
+
+use villein_core::wire::memberlist::Listing;
+
+/// One kind of shared state at one member.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Shared {
+    pub(super) what: &'static str,
+    pub(super) summary: String,
+    /// `true` if all members should have the same.
+    pub(super) is_compared: bool,
+}
+
+/// Returns Serf's event clock, or Alertmanager's silences and notifications. The events themselves
+/// differ, because a member does not store those from before its join.
+pub(super) fn of(listing: &Listing) -> Vec<Shared> {
+    let Some(serf) = &listing.serf else {
+        return alertmanager(&listing.foreign).unwrap_or_default();
+    };
+    vec![Shared {
+        what: "event clock",
+        summary: serf.event_ltime.to_string(),
+        is_compared: true,
+    }]
+}
+
+/// Reads the protobuf `FullState { repeated Part { key, data } }`. The data are records with their
+/// lengths, in any order.
+fn alertmanager(mut state: &[u8]) -> Option<Vec<Shared>> {
+    let mut shared = Vec::new();
+    while !state.is_empty() {
+        let mut part = field(&mut state, 1)?;
+        let key = field(&mut part, 1)?;
+        let mut data = field(&mut part, 2).unwrap_or_default();
+        let (what, is_compared) = match key {
+            b"sil" => ("silences", true),
+            b"nfl" => ("notifications", false),
+            _ => continue,
+        };
+        let (mut count, mut sum) = (0, 0_u64);
+        while !data.is_empty() {
+            let mut hasher = DefaultHasher::new();
+            hasher.write(sized(&mut data)?);
+            (count, sum) = (count + 1, sum.wrapping_add(hasher.finish()));
+        }
+        shared.push(Shared {
+            what,
+            summary: format!("{count} ({:06x})", sum >> 40),
+            is_compared,
+        });
+    }
+    shared.sort();
+    Some(shared)
+}
+
+/// Takes the field with this number, which must have a length.
+fn field<'a>(bytes: &mut &'a [u8], number: u8) -> Option<&'a [u8]> {
+    *bytes = bytes.strip_prefix(&[number << 3 | 2])?;
+    sized(bytes)
+}
+
+/// Takes a varint and as many bytes.
+fn sized<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let digits = bytes.iter().take(4).position(|byte| byte & 0x80 == 0)? + 1;
+    let digits = bytes.split_off(..digits)?.iter().rev();
+    bytes.split_off(..digits.fold(0, |length, byte| length << 7 | usize::from(byte & 0x7f)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn silences_are_counted_and_their_order_does_not_matter() {
+        let state = |data: &[u8]| {
+            let part = [b"\x0a\x03sil\x12", &[data.len() as u8][..], data].concat();
+            alertmanager(&[&[0x0a, part.len() as u8][..], &part].concat())
+        };
+        let both = state(b"\x01a\x02bc").expect("it is read");
+        assert!(both[0].summary.starts_with("2 ("), "{both:?}");
+        assert_eq!(Some(&both), state(b"\x02bc\x01a").as_ref());
+        assert_ne!(Some(&both), state(b"\x02bd\x01a").as_ref());
+        assert_eq!(state(b"\x09a"), None);
+    }
+}
