@@ -165,3 +165,16 @@ fn a_split_has_its_sides_and_names_stay_text() {
         .expect("is written");
     assert!(html.contains("2 sides") && !html.contains("<b>\\"));
 }
+
+#[test]
+fn the_failed_name_of_a_restarted_process_is_no_finding_without_serf() {
+    let members = FakeMembers::start(2, &[], |mut list| {
+        let mut old = list[1].clone();
+        (old.alive.node, old.state) = ("old".into(), SwimState::Dead);
+        list.push(old);
+        vec![Does::list(list); 2]
+    });
+    let reply = look(&[&members.seed()]);
+    assert_eq!(reply["members"]["old"]["belief"], "failed");
+    assert_eq!(findings(&reply), "");
+}

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::time::{Instant, SystemTime};
+use std::time::Instant;
 
 use villein_page::{Bar, Belief, CHANGES_MAX, Change, NODES_MAX, Page, Process, Source};
 
 use super::ask::Silence;
 use super::picture::{Finding, Key, Kind, Picture};
+use super::shared::unix_millis;
 use super::text;
 use super::walk::{Member, Survey};
 use crate::commands::stopwatch;
@@ -255,13 +256,4 @@ fn repeat() -> String {
         }
     }
     format!("serf {}", words.join(" "))
-}
-
-/// Returns the milliseconds of Unix time.
-#[expect(clippy::disallowed_methods, reason = "it is only shown")]
-pub(super) fn unix_millis() -> u64 {
-    SystemTime::now()
-        .duration_since(SystemTime::UNIX_EPOCH)
-        .unwrap_or_default()
-        .as_millis() as u64
 }

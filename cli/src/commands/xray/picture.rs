@@ -394,6 +394,13 @@ impl Case<'_> {
             ),
             // It is not in the sample.
             Some(None) => return None,
+            // A restarted Alertmanager has a new name, and the old one is forgotten within a minute.
+            Some(Some(Ok(view)))
+                if view.query_time.is_none()
+                    && !views.clone().any(|view| view.cell(self.member).is_live()) =>
+            {
+                return None;
+            }
             Some(Some(Ok(view))) => {
                 let other = view
                     .me

@@ -1,6 +1,7 @@
 //! The state that a product shares by gossip, as counts and fingerprints. Its content is never kept.
 
 use std::hash::{DefaultHasher, Hasher as _};
+use std::time::SystemTime;
 
 use villein_core::wire::memberlist::Listing;
 
@@ -17,7 +18,7 @@ pub(super) struct Shared {
 /// differ, because a member does not store those from before its join.
 pub(super) fn of(listing: &Listing) -> Vec<Shared> {
     let Some(serf) = &listing.serf else {
-        return alertmanager(&listing.foreign).unwrap_or_default();
+        return alertmanager(&listing.foreign, unix_millis() / 1_000).unwrap_or_default();
     };
     vec![Shared {
         what: "event clock",
@@ -27,8 +28,9 @@ pub(super) fn of(listing: &Listing) -> Vec<Shared> {
 }
 
 /// Reads the protobuf `FullState { repeated Part { key, data } }`. The data are records with their
-/// lengths, in any order.
-fn alertmanager(mut state: &[u8]) -> Option<Vec<Shared>> {
+/// lengths, in any order. Those that have expired by `now` are skipped, because each member deletes
+/// them at another time.
+fn alertmanager(mut state: &[u8], now: u64) -> Option<Vec<Shared>> {
     let mut shared = Vec::new();
     while !state.is_empty() {
         let mut part = field(&mut state, 1)?;
@@ -41,8 +43,12 @@ fn alertmanager(mut state: &[u8]) -> Option<Vec<Shared>> {
         };
         let (mut count, mut sum) = (0, 0_u64);
         while !data.is_empty() {
+            let record = sized(&mut data)?;
+            if expiry(record).is_some_and(|seconds| seconds <= now) {
+                continue;
+            }
             let mut hasher = DefaultHasher::new();
-            hasher.write(sized(&mut data)?);
+            hasher.write(record);
             (count, sum) = (count + 1, sum.wrapping_add(hasher.finish()));
         }
         shared.push(Shared {
@@ -55,6 +61,12 @@ fn alertmanager(mut state: &[u8]) -> Option<Vec<Shared>> {
     Some(shared)
 }
 
+/// Reads the seconds of a record `{ content, expires_at: Timestamp }`.
+fn expiry(mut record: &[u8]) -> Option<u64> {
+    field(&mut record, 1)?;
+    varint(&mut field(&mut record, 2)?.strip_prefix(&[1 << 3])?)
+}
+
 /// Takes the field with this number, which must have a length.
 fn field<'a>(bytes: &mut &'a [u8], number: u8) -> Option<&'a [u8]> {
     *bytes = bytes.strip_prefix(&[number << 3 | 2])?;
@@ -63,9 +75,21 @@ fn field<'a>(bytes: &mut &'a [u8], number: u8) -> Option<&'a [u8]> {
 
 /// Takes a varint and as many bytes.
 fn sized<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
-    let digits = bytes.iter().take(4).position(|byte| byte & 0x80 == 0)? + 1;
+    let length = usize::try_from(varint(bytes)?).ok()?;
+    bytes.split_off(..length)
+}
+
+fn varint(bytes: &mut &[u8]) -> Option<u64> {
+    let digits = bytes.iter().take(9).position(|byte| byte & 0x80 == 0)? + 1;
     let digits = bytes.split_off(..digits)?.iter().rev();
-    bytes.split_off(..digits.fold(0, |length, byte| length << 7 | usize::from(byte & 0x7f)))
+    Some(digits.fold(0, |value, byte| value << 7 | u64::from(byte & 0x7f)))
+}
+
+/// Returns the milliseconds of Unix time.
+#[expect(clippy::disallowed_methods, reason = "no timeout depends on it")]
+pub(super) fn unix_millis() -> u64 {
+    let time = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+    time.unwrap_or_default().as_millis() as u64
 }
 
 #[cfg(test)]
@@ -73,15 +97,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn silences_are_counted_and_their_order_does_not_matter() {
+    fn silences_are_counted_in_any_order_until_they_expire() {
         let state = |data: &[u8]| {
             let part = [b"\x0a\x03sil\x12", &[data.len() as u8][..], data].concat();
-            alertmanager(&[&[0x0a, part.len() as u8][..], &part].concat())
+            alertmanager(&[&[0x0a, part.len() as u8][..], &part].concat(), 100)
         };
         let both = state(b"\x01a\x02bc").expect("it is read");
         assert!(both[0].summary.starts_with("2 ("), "{both:?}");
         assert_eq!(Some(&both), state(b"\x02bc\x01a").as_ref());
         assert_ne!(Some(&both), state(b"\x02bd\x01a").as_ref());
         assert_eq!(state(b"\x09a"), None);
+        let expiring = |at| state(&[6, 0x0a, 0, 0x12, 2, 8, at]);
+        assert_eq!(expiring(100), state(b""));
+        assert_ne!(expiring(101), state(b""));
     }
 }

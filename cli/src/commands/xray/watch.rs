@@ -9,8 +9,9 @@ use std::time::Duration;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use villein_page::Belief;
 
-use super::page::{Chronicle, unix_millis};
+use super::page::Chronicle;
 use super::picture::{Finding, Key, Picture, usual_belief, word};
+use super::shared::unix_millis;
 use super::walk::{Member, Survey};
 use super::{json, text};
 use crate::commands::{Failure, stopwatch};
@@ -90,19 +91,12 @@ pub(super) fn watch(
                 Ok(picture.findings.is_empty())
             };
         }
-        let problem = survey.look(seeds).err();
+        let has_failed = survey.look(seeds).is_err();
         picture = Picture::new(&survey);
         let keys = picture.keys();
         picture.confirm(&std::mem::replace(&mut earlier, keys));
-        lines = match &problem {
-            Some(problem) if !is_lost => vec![format!(
-                "nobody answers: {}",
-                problem.lines().next().unwrap_or_default()
-            )],
-            Some(_) => Vec::new(),
-            None => Vec::from_iter(is_lost.then(|| text::headline(&survey, &picture))),
-        };
-        is_lost = problem.is_some();
+        let was_lost = std::mem::replace(&mut is_lost, has_failed);
+        lines = Vec::from_iter((was_lost != is_lost).then(|| text::headline(&survey, &picture)));
         if !is_lost {
             lines.extend(printed.changes(&survey, &picture, all));
         }
