@@ -4,6 +4,7 @@ mod backlog;
 mod clock;
 mod disk;
 mod process;
+mod restore;
 
 use std::collections::VecDeque;
 use std::ops::{Index, IndexMut};
@@ -98,6 +99,15 @@ impl Host {
     /// Returns the process, if one runs or is frozen.
     pub(crate) const fn node(&self) -> Option<&Node> {
         self.node.as_ref()
+    }
+
+    /// Returns the process if it runs Villein's core.
+    pub(crate) const fn core(&self) -> Option<&Node> {
+        self.node.as_ref()
+    }
+
+    const fn core_mut(&mut self) -> Option<&mut Node> {
+        self.node.as_mut()
     }
 
     /// Returns `true` if the host has no power, so that nothing answers there.

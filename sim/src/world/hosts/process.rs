@@ -4,7 +4,6 @@ use villein_core::io::Activity;
 use villein_core::{Input, Node, Output, Stimulus, Time};
 
 use super::{Down, Gate, Host, Hosts};
-use crate::check::Broken;
 use crate::scenario::{HostId, config, seed};
 use crate::world::agenda::{Agenda, WorldEvent};
 
@@ -116,31 +115,5 @@ impl Hosts<'_> {
             state.wake = at;
             agenda.push_at(at, WorldEvent::Wake(host));
         }
-    }
-
-    /// Replaces a node with a copy restored from its own checkpoint, at random intervals.
-    pub(crate) fn restore_if_due(&mut self, host: HostId, now: u64) -> Result<(), Broken> {
-        if now < self.list[host.index()].restore_at {
-            return Ok(());
-        }
-        let mean = self.restore_mean();
-        let next = mean / 2 + self.restores.below(mean);
-        self.faults.restores += 1;
-        let state = &mut self.list[host.index()];
-        state.restore_at = now + next;
-        if let Some(node) = &mut state.node {
-            let copy = Node::restore_exact_in(&node.checkpoint(), self.interner.clone());
-            *node = copy.map_err(|error| Broken {
-                rule: "a checkpoint can be restored",
-                seen: error.to_string(),
-            })?;
-        }
-        Ok(())
-    }
-
-    /// Returns the mean time between two restores, in nanoseconds. It grows with the cluster,
-    /// because the cost of a checkpoint does.
-    const fn restore_mean(&self) -> u64 {
-        5_000_000_000 * (1 + self.list.len() as u64 / 32)
     }
 }
