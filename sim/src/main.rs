@@ -18,6 +18,7 @@ struct Args {
 enum Command {
     Run(commands::run::Run),
     Sweep(commands::sweep::Sweep),
+    Merge(commands::merge::Merge),
     Shrink(commands::shrink::Shrink),
     Replay(commands::replay::Replay),
     Tune(commands::tune::Tune),
@@ -37,6 +38,7 @@ fn main() -> ExitCode {
     let result = match Args::parse().command {
         Command::Run(run) => run.execute(),
         Command::Sweep(sweep) => sweep.execute(),
+        Command::Merge(merge) => merge.execute(),
         Command::Shrink(shrink) => shrink.execute(),
         Command::Replay(replay) => replay.execute(),
         Command::Tune(tune) => tune.execute(),

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 pub(crate) mod experiment;
+pub(crate) mod merge;
 mod progress;
 pub(crate) mod replay;
 pub(crate) mod run;

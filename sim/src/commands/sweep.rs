@@ -1,22 +1,34 @@
 //! `sim sweep`.
 
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use signal_hook::consts::SIGTERM;
+use signal_hook::iterator::Signals;
+use villein_sim::search::line::{self, Origin};
 use villein_sim::search::sweep::{Plan, Played, Tally, sweep};
 
 use super::progress::Progress;
 use crate::Format;
 
+/// Time for the running seeds to finish after SIGTERM. Slurm and Kubernetes wait 30 s by default.
+const GRACE: Duration = Duration::from_secs(10);
+
+/// Exit code of a sweep that SIGTERM has cut short, as shells report that signal. With 0, a cluster
+/// would count the shard as done and not start it again.
+const TERMINATED: u8 = 143;
+
 /// Run random scenarios, one for each seed.
 ///
 /// A scenario has a random cluster, network and faults. When all faults have ended, the cluster must
-/// recover. Failing scenarios are written to --out, for `sim run` and `sim shrink`. Ctrl-C prints
-/// the results so far and the command that continues. Exit codes: 0 no seed failed; 1 a seed failed;
-/// 2 wrong usage, or no seed was played.
+/// recover. Failing scenarios are written to --out, for `sim run` and `sim shrink`. Ctrl-C and
+/// SIGTERM print the results so far and the command that continues. `sim merge` joins the results of
+/// shards. Exit codes: 0 no seed failed; 1 a seed failed; 2 wrong usage, or no seed was played;
+/// 143 stopped by SIGTERM.
 #[derive(clap::Args)]
 pub(crate) struct Sweep {
     /// Seeds to play, without the last number.
@@ -42,7 +54,7 @@ pub(crate) struct Sweep {
     format: Format,
 }
 
-fn seeds(text: &str) -> Result<Range<u64>, String> {
+pub(super) fn seeds(text: &str) -> Result<Range<u64>, String> {
     super::range(text, "0..1000")
 }
 
@@ -62,6 +74,12 @@ fn duration(text: &str) -> Result<Duration, String> {
 impl Sweep {
     pub(crate) fn execute(self) -> Result<ExitCode, String> {
         let stop = super::interrupted();
+        let terminated = stop_on_sigterm(&stop);
+        let origin = (self.format == Format::Json).then(|| Origin {
+            seeds: self.seeds.clone(),
+            shard: self.shard,
+            build: line::build(),
+        });
         let plan = Plan {
             seeds: self.seeds.clone(),
             shard: self.shard,
@@ -73,8 +91,8 @@ impl Sweep {
             "seeds",
         );
         let swept = sweep(&plan, &stop, &|played: &Played, known: &Tally| {
-            if self.format == Format::Json {
-                super::print(&format!("{}\n", played.json()));
+            if let Some(origin) = &origin {
+                super::print(&format!("{}\n", line::write(played, origin)));
             }
             if let Some(failure) = &played.failure {
                 progress.print(&format!("seed {} failed: {failure}", played.seed));
@@ -88,6 +106,10 @@ impl Sweep {
         progress.finish();
         let tally =
             swept.map_err(|error| format!("{}: cannot be written: {error}", self.out.display()))?;
+        if terminated.load(Ordering::Relaxed) && tally.next.is_some() {
+            self.report(&tally, progress.elapsed());
+            return Ok(ExitCode::from(TERMINATED));
+        }
         if tally.played == 0 {
             let (Range { start, end }, (part, parts)) = (&self.seeds, self.shard);
             return Err(format!(
@@ -102,27 +124,64 @@ impl Sweep {
         if self.format == Format::Json {
             return super::print(&format!("{}\n", tally.json()));
         }
-        let (played, failed, inputs) = (tally.played, tally.failed.len(), tally.inputs);
-        let kind = |(kind, count)| format!("{kind} {count}");
-        let kinds: Vec<String> = tally.kinds.iter().map(kind).collect();
-        let (simulated, took) = (tally.simulated_ns / 1_000_000_000, took.as_secs());
-        let mut text = format!("seeds     {played} played, {failed} failed\n");
-        text += &format!("faults    {}\n", tally.faults.line());
-        text += &format!("scenarios {}\n", kinds.join(", "));
-        text += &format!("simulated {simulated} s, {inputs} inputs, in {took} s\n");
+        let mut text = totals_text(tally, Some(took));
         for (seed, failure) in &tally.failed {
-            let path = self.out.join(format!("seed-{seed}.toml"));
-            let file = path.display();
-            text += &format!("seed {seed}: {failure}\n  sim run {file}\n  sim shrink {file}\n");
+            text += &failure_text(*seed, failure, &self.out);
         }
         if let Some(next) = tally.next {
-            let shard = match self.shard {
-                (0, 1) => String::new(),
-                (part, parts) => format!(" --shard {part}/{parts}"),
-            };
-            let end = self.seeds.end;
-            text += &format!("interrupted; to continue: sim sweep --seeds {next}..{end}{shard}\n");
+            let command = command(&(next..self.seeds.end), self.shard);
+            text += &format!("interrupted; to continue: {command}\n");
         }
         super::print(&text);
+    }
+}
+
+/// Sets `stop` and the returned flag at SIGTERM. The process ends [`GRACE`] later at the latest, so
+/// that `kill` and `timeout` also end a sweep in which a seed hangs.
+fn stop_on_sigterm(stop: &Arc<AtomicBool>) -> Arc<AtomicBool> {
+    let terminated = Arc::new(AtomicBool::new(false));
+    let flags = [Arc::clone(&terminated), Arc::clone(stop)];
+    if let Ok(mut signals) = Signals::new([SIGTERM]) {
+        std::thread::spawn(move || {
+            signals.forever().next();
+            for flag in flags {
+                flag.store(true, Ordering::SeqCst);
+            }
+            #[expect(
+                clippy::disallowed_methods,
+                reason = "the process ends earlier if it can"
+            )]
+            std::thread::sleep(GRACE);
+            std::process::exit(TERMINATED.into());
+        });
+    }
+    terminated
+}
+
+/// Returns the first lines of the report.
+pub(super) fn totals_text(tally: &Tally, took: Option<Duration>) -> String {
+    let (played, failed, inputs) = (tally.played, tally.failed.len(), tally.inputs);
+    let kind = |(kind, count)| format!("{kind} {count}");
+    let kinds: Vec<String> = tally.kinds.iter().map(kind).collect();
+    let simulated = tally.simulated_ns / 1_000_000_000;
+    let took = took.map_or_else(String::new, |took| format!(", in {} s", took.as_secs()));
+    let mut text = format!("seeds     {played} played, {failed} failed\n");
+    text += &format!("faults    {}\n", tally.faults.line());
+    text += &format!("scenarios {}\n", kinds.join(", "));
+    text + &format!("simulated {simulated} s, {inputs} inputs{took}\n")
+}
+
+/// Returns the lines about a failing seed whose scenario is in the directory `out`.
+pub(super) fn failure_text(seed: u64, failure: &str, out: &Path) -> String {
+    let path = out.join(format!("seed-{seed}.toml"));
+    let file = path.display();
+    format!("seed {seed}: {failure}\n  sim run {file}\n  sim shrink {file}\n")
+}
+
+/// Returns the command that plays a shard of these seeds.
+pub(super) fn command(Range { start, end }: &Range<u64>, shard: (u64, u64)) -> String {
+    match shard {
+        (0, 1) => format!("sim sweep --seeds {start}..{end}"),
+        (part, parts) => format!("sim sweep --seeds {start}..{end} --shard {part}/{parts}"),
     }
 }

@@ -1,6 +1,9 @@
 //! Searches for failing scenarios: plays many random ones, then shrinks a failing one to the
 //! smallest that still fails.
 
+pub mod counts;
+pub mod line;
+pub mod merge;
 pub mod random;
 pub mod shrink;
 pub mod sweep;

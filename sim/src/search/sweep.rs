@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde_json::{Value, json};
@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use crate::faults::Faults;
 use crate::play::play_caught;
 use crate::scenario::Scenario;
+use crate::search::counts::FaultCounts;
 use crate::search::random;
 use crate::workers::work;
 
@@ -38,7 +39,7 @@ pub struct Tally {
     /// Failing seeds, each with its first failure.
     pub failed: Vec<(u64, String)>,
     /// Fault counters, summed over all seeds.
-    pub faults: Faults,
+    pub faults: FaultCounts,
     /// Number of seeds played for each kind of scenario.
     pub kinds: BTreeMap<String, u64>,
     /// Inputs that the nodes processed.
@@ -61,32 +62,28 @@ pub struct Played {
     /// The title of the scenario: its kind.
     pub kind: String,
     /// Fault counters.
-    pub faults: Faults,
-    inputs: u64,
-    simulated_ns: u64,
-}
-
-impl Played {
-    /// Returns the result as a JSON object.
-    pub fn json(&self) -> Value {
-        json!({ "kind": "seed", "seed": self.seed, "failure": self.failure, "digest": self.digest, "inputs": self.inputs })
-    }
+    pub faults: FaultCounts,
+    pub(super) inputs: u64,
+    pub(super) simulated_ns: u64,
 }
 
 impl Tally {
-    fn add(&mut self, played: &Played) {
+    pub(super) fn add(&mut self, played: &Played) {
         self.played += 1;
         self.failed
             .extend(played.failure.clone().map(|failure| (played.seed, failure)));
         self.faults.add(&played.faults);
         *self.kinds.entry(played.kind.clone()).or_default() += 1;
-        self.inputs += played.inputs;
+        self.inputs = self.inputs.saturating_add(played.inputs);
         self.simulated_ns += u128::from(played.simulated_ns);
     }
 
     /// Returns the results as a JSON object.
     pub fn json(&self) -> Value {
-        let mut line = self.faults.json(0);
+        let mut line = Faults::default().json(0);
+        for (name, count) in self.faults.list() {
+            line[name] = count.into();
+        }
         line["kind"] = "sweep".into();
         line["seeds"] = self.played.into();
         line["failed"] = self.failed.iter().map(|(seed, _)| *seed).collect();
@@ -114,7 +111,7 @@ pub fn sweep(
     let mut seeds = plan.seeds.clone().filter(|seed| seed % parts == part);
     let (mut tally, mut result) = (Tally::default(), Ok(()));
     work(&mut seeds, plan.jobs, stop, play, |played| {
-        let kept = keep(plan, &played);
+        let kept = keep(&plan.out, &played);
         tally.add(&played);
         each(&played, &tally);
         if kept.is_err() {
@@ -122,6 +119,7 @@ pub fn sweep(
             stop.store(true, Ordering::Relaxed);
         }
     });
+    tally.failed.sort();
     tally.next = seeds.next();
     result.map(|()| tally)
 }
@@ -148,19 +146,22 @@ pub fn play(seed: u64) -> Played {
             kind: scenario.title.clone(),
             inputs: outcome.inputs,
             simulated_ns: scenario.until,
-            faults: outcome.faults,
+            faults: FaultCounts::from(&outcome.faults),
         },
         None => broken("the core panicked".to_owned()),
     }
 }
 
 /// Writes the scenario of a failing seed to a file, with the failure as a comment at the top.
-fn keep(plan: &Plan, played: &Played) -> std::io::Result<()> {
+///
+/// # Errors
+/// The file cannot be written.
+pub fn keep(out: &Path, played: &Played) -> std::io::Result<()> {
     let Some(failure) = &played.failure else {
         return Ok(());
     };
-    std::fs::create_dir_all(&plan.out)?;
-    let mut file = std::fs::File::create(plan.out.join(format!("seed-{}.toml", played.seed)))?;
+    std::fs::create_dir_all(out)?;
+    let mut file = std::fs::File::create(out.join(format!("seed-{}.toml", played.seed)))?;
     for line in failure.lines() {
         writeln!(file, "# {line}")?;
     }
