@@ -7,6 +7,7 @@ mod expectations;
 mod experiment;
 mod faults;
 mod incident;
+mod merge;
 mod replay;
 mod report;
 mod scenarios;
