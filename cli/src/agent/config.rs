@@ -14,7 +14,7 @@ use super::config_file::{self, Sources};
 use super::flags::Check;
 use super::json_file::JsonFile;
 use super::merge::{Merged, Origin, Origins};
-use super::settings::{Setting, Settings};
+use super::settings::{Setting, Settings, Slot};
 use super::{cures, flags, hints, ignored};
 use crate::args::{self, FlagError};
 
@@ -187,20 +187,20 @@ fn correct(settings: &mut Settings) -> Vec<String> {
             .insert(b"role".to_vec(), settings.role.clone());
     }
     for (name, nanos) in [
-        ("RetryInterval", &mut settings.retry_interval),
-        ("BroadcastTimeout", &mut settings.broadcast_timeout),
+        ("RetryInterval", settings.retry_interval),
+        ("BroadcastTimeout", settings.broadcast_timeout),
     ] {
-        if *nanos < SECOND {
+        if nanos < SECOND {
             warnings.push(format!("Warning: '{name}' is too low. Setting to 1s"));
-            *nanos = SECOND;
         }
     }
     if settings.rejoin_after_leave && settings.snapshot_path.is_empty() {
         warnings.push("Warning: 'RejoinAfterLeave' enabled without snapshot file".into());
     }
-    // For a negative interval the original retries without a pause, which uses a whole CPU core.
-    if settings.reconnect_interval < 0 {
-        settings.reconnect_interval = SECOND;
+    for setting in Setting::all() {
+        if let Slot::Duration(nanos) = settings.slot(&setting) {
+            *nanos = setting.corrected(*nanos);
+        }
     }
     warnings
 }

@@ -114,12 +114,12 @@ settings! {
     skip_leave_on_interrupt: Switch [Reloaded];
 
     // If several durations of a file are invalid, the error names the first in this order, as in the original.
-    reconnect_interval: Duration => reconnect_interval;
+    reconnect_interval: Duration [NeverOff] => reconnect_interval;
     reconnect_timeout: Duration => reconnect_timeout;
     tombstone_timeout: Duration => tombstone_timeout;
     /// Time between attempts of -retry-join
-    retry_interval: Duration = "30s", "-retry-interval=duration";
-    broadcast_timeout: Duration, "-broadcast-timeout=duration" => broadcast_timeout;
+    retry_interval: Duration = "30s", "-retry-interval=duration" [AtLeastASecond];
+    broadcast_timeout: Duration, "-broadcast-timeout=duration" [AtLeastASecond] => broadcast_timeout;
     /// Maximum running time of an event handler (default no limit)
     event_handler_timeout: Duration [Reloaded, Own];
     /// A killed process is reported after this time plus one probe interval; negative: after the suspicion timeout
@@ -189,6 +189,11 @@ pub enum Mark {
     IgnoredBySerf,
     /// A value above its range is refused, as in HashiCorp's Serf.
     Capped,
+    /// A shorter time becomes one second.
+    AtLeastASecond,
+    /// A negative time becomes one second. HashiCorp's Serf then retries without a pause, which uses
+    /// a whole CPU core.
+    NeverOff,
 }
 
 impl Setting {
@@ -253,6 +258,18 @@ impl Setting {
         };
         let is_refused = self.is(Mark::Capped) && value > 0;
         Some(value.clamp(min as i64, max as i64)).filter(|&moved| moved != value && !is_refused)
+    }
+
+    /// Returns the nanoseconds that an agent uses instead of a time that is too short, and any other
+    /// value as it is.
+    pub fn corrected(&self, value: i64) -> i64 {
+        const SECOND: i64 = 1_000_000_000;
+        let is_short = value != 0 && value < SECOND && self.is(Mark::AtLeastASecond);
+        if is_short || value < 0 && self.is(Mark::NeverOff) {
+            SECOND
+        } else {
+            value
+        }
     }
 
     /// Applies a value of a file or flag to the protocol's setting, if there is one. Times are in

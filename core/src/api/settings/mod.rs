@@ -24,6 +24,8 @@ pub struct Tunable {
     pub help: &'static str,
     /// Its valid values.
     pub range: Range,
+    /// Set if only Villein has it.
+    pub is_own: bool,
     /// Its key in the object `gossip` of an agent, as [`Setting::key`]. Empty if it has none.
     key: &'static str,
     get: fn(&SwimConfig, &SerfConfig) -> Value,

@@ -5,6 +5,8 @@
 //! its range check, the key in `config = { … }` of scenarios and in `--set`, and a line of
 //! docs/reference/profiles.md. Fields under `other` get none of this.
 //!
+//! A row ends with `only villein` if HashiCorp's programs have no such setting.
+//!
 //! With `in gossip`, a time or number is also a key of the object `gossip` in an agent's files. There
 //! zero means "not set", and a negative time means zero. Any other key needs a row in `agent.rs`.
 
@@ -25,7 +27,7 @@ macro_rules! tunables {
         $struct:ident = |$swim:pat_param, $serf:pat_param| $place:expr;
         rows { $(
             #[doc = $help:literal] $(#[doc = $more:literal])*
-            $name:ident: $type:ty = [$($default:expr),+], $range:expr $(, in $object:ident)?;
+            $name:ident: $type:ty = [$($default:expr),+], $range:expr $(, in $object:ident)? $(, only $program:ident)?;
         )* }
         other($profile:ident) { $($(#[doc = $doc:literal])* $other:ident: $other_type:ty = $value:expr;)* }
     ) => {
@@ -42,6 +44,7 @@ macro_rules! tunables {
                 help: $help.trim_ascii(),
                 range: $range,
                 key: concat!($(stringify!($object), "_", stringify!($name))?),
+                is_own: !stringify!($($program)?).is_empty(),
                 get: |$swim, $serf| $place.$name.value(),
                 set: |$swim, $serf, number| $place.$name = Field::from_number(number),
             }),*];
@@ -92,14 +95,14 @@ tunables! {
         /// Minimum time before a killed process is reported, if its host refuses connections.
         /// Zero disables this. A process that restarts within this time and one more probe interval
         /// is not reported. It is longer in `local` than in `lan`, because probes end earlier there.
-        refused_grace: Duration = [millis(900), millis(4_500), millis(1_500)], Any;
+        refused_grace: Duration = [millis(900), millis(4_500), millis(1_500)], Any, only villein;
         /// Maximum duration of an exchange over TCP.
         stream_timeout: Duration = [secs(10), secs(30), secs(1)], Positive;
         /// Whether a ping over TCP is sent in parallel with those of the helpers.
         stream_ping: bool = [true], Any;
         /// Time during which the last incarnation of a forgotten member is remembered.
         /// See U-05.
-        tombstone: Duration = [DAY], Any;
+        tombstone: Duration = [DAY], Any, only villein;
         /// Maximum bytes of a datagram that this node sends.
         packet_bytes: usize = [limits::PACKET_BYTES], Within(512, limits::DATAGRAM_BYTES_MAX - 1024);
     }
@@ -114,25 +117,25 @@ tunables! {
     Lifeguard = |swim, _| swim.lifeguard;
     rows {
         /// Whether the local health score scales the probe interval. If not, the score stays at 0.
-        awareness: bool = [true], Any;
+        awareness: bool = [true], Any, only villein;
         /// Upper bound of the health score, exclusive.
         awareness_max: u8 = [8], Within(1, 64);
         /// Whether the health score also scales the direct ping's timeout, as in the paper.
-        scale_timeout: bool = [false], Any;
+        scale_timeout: bool = [false], Any, only villein;
         /// Whether suspicion timeouts start at the maximum and shrink with each confirmation.
-        confirmations: bool = [true], Any;
+        confirmations: bool = [true], Any, only villein;
         /// Confirmations that shorten a suspicion to its minimum; `suspicion_mult - 2` if unset.
-        confirmations_needed: Option<u8> = [None], Within(0, CONFIRMATIONS_MAX as usize);
+        confirmations_needed: Option<u8> = [None], Within(0, CONFIRMATIONS_MAX as usize), only villein;
         /// Whether a ping to a suspect also contains the suspicion, so that it can refute it.
-        buddy: bool = [true], Any;
+        buddy: bool = [true], Any, only villein;
         /// Whether a suspicion received in a push/pull counts as a separate confirmation.
         /// It does in upstream (U-06).
-        hearsay_confirms: bool = [false], Any;
+        hearsay_confirms: bool = [false], Any, only villein;
         /// Whether suspicions of one member by different accusers are queued separately.
         /// See U-11.
-        confirmation_copies: bool = [true], Any;
+        confirmation_copies: bool = [true], Any, only villein;
         /// Whether a member is pinged before it is marked as dead, and before its name moves.
-        ask_first: bool = [true], Any;
+        ask_first: bool = [true], Any, only villein;
     }
     other(profile) {
         /// When helpers send nacks, and whether late ones are expected (U-01).
@@ -178,7 +181,7 @@ tunables! {
         /// The node that loses shuts down.
         resolve_conflicts: bool = [true], Any;
         /// Whether other members may change and list this node's keys.
-        key_queries: bool = [true], Any;
+        key_queries: bool = [true], Any, only villein;
         /// Whether acks carry network coordinates, which estimate round-trip times.
         coordinates: bool = [true], Any;
         /// Whether the names of all members must consist of letters, digits, dots and hyphens.
