@@ -11,6 +11,10 @@ def ip(number):
     return f"10.77.0.{number}"
 
 
+def mac(number):
+    return f"02:77:00:00:00:{number:02x}"
+
+
 class Lab:
     """The hosts h1, h2 and so on, on one bridge, each with an agent. The caller's namespace reaches them all."""
 
@@ -19,15 +23,25 @@ class Lab:
         self.arguments, self.folder, self.holders, self.agents = arguments, folder, {}, {}
         self.hosts, self.originals = range(1, hosts + 1), originals
 
-    def build(self, settings):
-        subprocess.run(f"ip link add hub type bridge && ip addr add {ip(250)}/24 dev hub && ip link set hub up", shell=True, check=True)
+    def connect(self):
+        """Creates the hosts and their network."""
+        subprocess.run(f"ip link add hub address {mac(250)} type bridge && ip addr add {ip(250)}/24 dev hub && ip link set hub up", shell=True, check=True)
         for number in self.hosts:
             holder = subprocess.Popen(["unshare", "-n", "sh", "-c", "echo; exec cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
             holder.stdout.readline()
             self.holders[number] = holder
-            subprocess.run(f"ip link add v{number} type veth peer name eth0 netns {holder.pid} && ip link set v{number} master hub up",
+            subprocess.run(f"ip link add v{number} type veth peer name eth0 address {mac(number)} netns {holder.pid} && ip link set v{number} master hub up",
                            shell=True, check=True)
             self.run(number, f"ip addr add {ip(number)}/24 dev eth0 && ip link set eth0 up && ip link set lo up")
+        # All namespaces share one ARP table of 1,024 entries. Permanent ones do not count.
+        for prefix, device in [([], "hub"), *((self.prefix(number), "eth0") for number in self.hosts)]:
+            lines = (f"neigh replace {ip(other)} lladdr {mac(other)} dev {device}\n" for other in [*self.hosts, 250])
+            subprocess.run([*prefix, "ip", "-batch", "-"], input="".join(lines), text=True, check=True)
+
+    def build(self, settings):
+        """Creates the hosts, starts their agents, and waits until these are one cluster."""
+        self.connect()
+        for number in self.hosts:
             self.start(number, *settings.get(number, ()))
         if wait_until(lambda: self.serf("members").stdout.count(":7946") == len(self.hosts), pause=1) is None:
             raise SystemExit(f"the cluster did not form:\n{self.agents[1].log()}")
