@@ -29,6 +29,8 @@ pub(crate) enum Purpose {
     RandomScenario = 9,
     /// Packets of an attacker.
     Forge = 10,
+    /// The choices of a model of HashiCorp's agent.
+    Model = 11,
 }
 
 /// A stream of random numbers for one purpose.
@@ -63,6 +65,13 @@ impl Draw {
     /// Returns one of the items, which must not be empty.
     pub(crate) fn one_of<T: Clone>(&mut self, all: &[T]) -> T {
         all[self.index(all.len())].clone()
+    }
+
+    /// Puts the items into a random order.
+    pub(crate) fn shuffle<T>(&mut self, items: &mut [T]) {
+        for last in (1..items.len()).rev() {
+            items.swap(last, self.index(last + 1));
+        }
     }
 
     /// Returns a uniform index for a list of this length, or 0 if the list is empty.

@@ -53,6 +53,8 @@ counters! {
     udp_blocked,
     /// Stream segments dropped on links that pass only datagrams.
     tcp_blocked,
+    /// Datagrams and connections that a NAT did not let in.
+    unmapped,
     /// Datagrams to an address where no process runs.
     undeliverable,
     /// Datagrams dropped because the socket buffer of a frozen process was full.
@@ -81,9 +83,11 @@ counters! {
     renamed,
     /// Processes that were frozen.
     pauses,
-    /// Clocks that were set forward.
+    /// Inputs that waited for a slow processor.
+    slow_inputs,
+    /// Clocks that were set.
     clock_steps,
-    /// Datagrams and stream actions held back by a closed gate.
+    /// Inputs and outputs held back by a closed gate.
     stalled,
     /// Datagrams that could not be sent because the network interface was down.
     unsent,

@@ -25,6 +25,8 @@ pub mod play;
 
 mod world;
 
+mod hashicorp;
+
 pub mod check;
 
 pub mod record;

@@ -24,6 +24,9 @@ enum Command {
     Tune(commands::tune::Tune),
     Experiment(commands::experiment::Experiment),
     Speed(commands::speed::Speed),
+    /// Print the reference of scenario files.
+    #[command(override_help = commands::scenario::reference())]
+    Scenario,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -44,6 +47,7 @@ fn main() -> ExitCode {
         Command::Tune(tune) => tune.execute(),
         Command::Experiment(experiment) => experiment.execute(),
         Command::Speed(speed) => speed.execute(),
+        Command::Scenario => Ok(commands::scenario::execute()),
     };
     // Every command has the exit code 2 for bad usage.
     result.unwrap_or_else(|error| {

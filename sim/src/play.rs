@@ -3,6 +3,8 @@
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use villein_core::settings::Tunable;
+
 use crate::check::Broken;
 use crate::check::expectations::Unmet;
 use crate::draw::Purpose;
@@ -11,7 +13,7 @@ use crate::record::history::{History, NODES_MAX};
 use crate::record::tapes::Tapes;
 use crate::record::timeline::{EntrySink, Timeline};
 use crate::record::trace::Digest;
-use crate::scenario::{HostId, Scenario};
+use crate::scenario::{HostId, Like, Scenario};
 use crate::units::{Seconds, join};
 use crate::world::World;
 
@@ -28,12 +30,15 @@ pub struct Outcome {
     pub timeline: Timeline,
     /// Counts of the injected faults.
     pub faults: Faults,
-    /// Warnings about faults that the scenario asks for but that never happened.
+    /// Warnings about steps, faults and settings that had no effect.
     pub warnings: Vec<String>,
     /// Number of expectations that were met.
     pub met: usize,
     /// Expectations that were not met.
     pub unmet: Vec<Unmet>,
+    /// For each expectation, the time in nanoseconds since which what it waits for has held, or at
+    /// which it held too late. `None` if it never did. Empty if such times were not looked for.
+    pub reached: Vec<Option<u64>>,
     /// The first broken safety rule, with its time in nanoseconds and the node.
     pub broken: Option<(u64, Option<HostId>, Broken)>,
     /// Number of inputs that the nodes processed.
@@ -58,7 +63,13 @@ impl fmt::Display for Failure<'_> {
         match self {
             Self::Differs(from) => write!(f, "the two plays differ after {from}"),
             Self::Broken(_, broken) => broken.fmt(f),
-            Self::Unmet(unmet) => write!(f, "expected {}; {}", unmet.expected, unmet.seen),
+            Self::Unmet(unmet) => {
+                unmet
+                    .mistake
+                    .iter()
+                    .try_for_each(|mistake| write!(f, "{mistake}; "))?;
+                write!(f, "expected {}; {}", unmet.expected, unmet.seen)
+            }
         }
     }
 }
@@ -111,7 +122,13 @@ impl Verdict {
 /// Calls `progress` after each simulated second with the number of the play (0 or 1) and the time
 /// in nanoseconds.
 pub fn play_twice(scenario: &Scenario, seed: u64, progress: &dyn Fn(u8, u64)) -> Outcome {
-    run(scenario, [seed; 2], 2, Some(Records::default()), progress)
+    run(
+        scenario,
+        [seed; 2],
+        2,
+        Detail::Full(Records::default()),
+        progress,
+    )
 }
 
 /// Destinations for records of the first play. They survive a panic of the core.
@@ -132,39 +149,76 @@ pub fn play_recorded(
     records: Records<'_>,
     progress: &dyn Fn(u8, u64),
 ) -> Outcome {
-    run(scenario, [seed; 2], scenario.plays, Some(records), progress)
+    run(
+        scenario,
+        [seed; 2],
+        scenario.plays,
+        Detail::Full(records),
+        progress,
+    )
 }
 
 /// Plays `scenario` once with `seed`. This takes half the time, but does not show that the scenario
 /// is deterministic.
 pub fn play_once(scenario: &Scenario, seed: u64) -> Outcome {
-    run(scenario, [seed; 2], 1, Some(Records::default()), &|_, _| {})
+    run(
+        scenario,
+        [seed; 2],
+        1,
+        Detail::Full(Records::default()),
+        &|_, _| {},
+    )
 }
 
 /// Plays `scenario` once or twice. Returns `None` if the core panicked. Unwinding is safe, because
 /// nothing of a failed play is used again.
 pub fn play_caught(scenario: &Scenario, seed: u64, twice: bool) -> Option<Outcome> {
     let plays = if twice { 2 } else { 1 };
-    let play = || run(scenario, [seed; 2], plays, None, &|_, _| {});
+    let play = || run(scenario, [seed; 2], plays, Detail::Verdict, &|_, _| {});
     catch_unwind(AssertUnwindSafe(play)).ok()
 }
 
-/// Plays `scenario` once with the first seed, or with both seeds, and compares the results. Without
-/// `records`, reports are not explained, which saves time in a search.
+/// Plays `scenario` once, and finds the times at which its expectations come true. Returns `None` if
+/// the core panicked.
+pub fn play_timed(scenario: &Scenario, seed: u64) -> Option<Outcome> {
+    let play = || run(scenario, [seed; 2], 1, Detail::Times, &|_, _| {});
+    catch_unwind(AssertUnwindSafe(play)).ok()
+}
+
+/// The results that are wanted of a play. Each includes those before it, and takes longer.
+enum Detail<'a> {
+    Verdict,
+    /// The times at which expectations come true.
+    Times,
+    /// The causes of reports, the timeline around a late mistake, and these records.
+    Full(Records<'a>),
+}
+
+/// Largest cluster in which the times of expectations are looked for, ten times a second.
+const TIMED_NODES_MAX: usize = 200;
+
+/// Plays `scenario` once with the first seed, or with both seeds, and compares the results.
 fn run(
     scenario: &Scenario,
     seeds: [u64; 2],
     plays: u8,
-    records: Option<Records<'_>>,
+    detail: Detail<'_>,
     progress: &dyn Fn(u8, u64),
 ) -> Outcome {
     let restores = [Purpose::RestoreFirst, Purpose::RestoreSecond];
-    let explains = records.is_some() && scenario.nodes.len() <= NODES_MAX;
-    let records = records.unwrap_or_default();
+    let is_timed = !matches!(detail, Detail::Verdict) && scenario.nodes.len() <= TIMED_NODES_MAX;
+    let (explains, records) = match detail {
+        Detail::Full(records) => (scenario.nodes.len() <= NODES_MAX, records),
+        Detail::Verdict | Detail::Times => (false, Records::default()),
+    };
     let mut world = World::new(scenario, seeds[0], restores[0], None, records.history);
     world.observer.record_to(records.tapes);
     if explains {
         world.network.keep_trail();
+        world.observer.follow_timeline();
+    }
+    if is_timed {
+        world.observer.time();
     }
     let played = world.play(records.entries, &|now| progress(0, now));
     let again = |place: usize, window, tick: &dyn Fn(u64)| {
@@ -187,7 +241,9 @@ fn run(
             verdict = Verdict::Differs { from, first };
         }
     }
-    let mut warnings = scenario.silent(&played.faults);
+    let mut warnings = played.warnings;
+    warnings.extend(scenario.silent(&played.faults));
+    warnings.extend(foreign_settings(scenario));
     // `plug` does not end a cut, and `heal` plugs nobody in.
     if !seen.unmet.is_empty() {
         for (step, how) in [("plug", "unplugged"), ("heal", "cut from others")] {
@@ -210,10 +266,29 @@ fn run(
         warnings,
         met: seen.met,
         unmet: seen.unmet,
+        reached: seen.reached,
         broken: seen.broken,
         inputs: played.inputs,
         verdict,
     }
+}
+
+/// Returns a warning for each setting that a node has but that its model of HashiCorp's agent lacks.
+fn foreign_settings(scenario: &Scenario) -> Vec<String> {
+    let models = || scenario.nodes.iter().filter(|node| node.like == Like::Serf);
+    let foreign = Tunable::all().filter(|tunable| tunable.is_own);
+    let is_set = |tunable: &&Tunable| {
+        models()
+            .any(|node| tunable.value(&node.swim, &node.serf) != tunable.default(scenario.profile))
+    };
+    let like = Like::Serf.name();
+    let warn = |tunable: &Tunable| {
+        format!(
+            "warning: {} has no effect on nodes like {like}",
+            tunable.name
+        )
+    };
+    foreign.filter(is_set).map(warn).collect()
 }
 
 #[cfg(test)]
@@ -224,7 +299,7 @@ mod tests {
     fn two_plays_that_differ_are_told_apart_and_the_first_difference_is_shown() {
         let text = "[run]\nuntil = \"9s\"\n[cluster]\nnodes = [\"a\", \"b\"]\n";
         let scenario = Scenario::parse("test.toml", text).expect("a scenario");
-        let outcome = run(&scenario, [1, 2], 2, None, &|_, _| {});
+        let outcome = run(&scenario, [1, 2], 2, Detail::Verdict, &|_, _| {});
         let Verdict::Differs {
             first: Some((one, other)),
             ..

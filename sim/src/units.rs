@@ -231,6 +231,25 @@ impl fmt::Display for Seconds {
     }
 }
 
+/// A time in nanoseconds, shown as a scenario writes it, to a tenth of a second: `1h2m3.4s`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Span(pub(crate) u64);
+
+impl fmt::Display for Span {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let tenths = (self.0 + 50 * MILLISECOND) / (100 * MILLISECOND);
+        for (count, unit) in [(tenths / 36_000, 'h'), (tenths / 600 % 60, 'm')] {
+            if count > 0 {
+                write!(f, "{count}{unit}")?;
+            }
+        }
+        if !tenths.is_multiple_of(600) || tenths == 0 {
+            write!(f, "{}s", fraction(tenths % 600, 1))?;
+        }
+        Ok(())
+    }
+}
+
 /// The way in which the times of a timeline are shown.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Clock {
@@ -275,6 +294,15 @@ mod tests {
         }
         for text in ["", "5", "s", "5 s", "-1s", "1x", "99999999999h"] {
             assert!(nanos(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_span_is_shown_as_it_is_written() {
+        for text in [
+            "0s", "0.1s", "10s", "59.9s", "1m", "30m28.5s", "3h2m", "1h10s",
+        ] {
+            assert_eq!(Span(nanos(text).expect(text)).to_string(), text);
         }
     }
 

@@ -111,7 +111,7 @@ pub(crate) const CONFIRMATIONS_MAX: u8 = 8;
 /// Returns the suspicion timeout after `seen` of `needed` confirmations: `max - (max - min) *
 /// ln(seen + 1) / ln(needed + 1)`, rounded down to milliseconds and at least `min` (protocol.md
 /// 1.3).
-pub(crate) fn suspicion_timeout(seen: u8, needed: u8, min: Duration, max: Duration) -> Duration {
+pub fn suspicion_timeout(seen: u8, needed: u8, min: Duration, max: Duration) -> Duration {
     if seen >= needed {
         return min;
     }

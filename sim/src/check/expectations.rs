@@ -2,23 +2,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use villein_core::event::{MemberEventKind, Status, UserEvent};
+use villein_core::event::{MemberEventKind, UserEvent};
 use villein_core::lamport::LamportTime;
 use villein_core::log::Log;
 use villein_core::node::MemberView;
 use villein_core::types::Name;
 
-use crate::scenario::{Counted, Expect, Expectation, HostId, Scenario};
+use crate::record::words::word;
+use crate::scenario::{Counted, Expect, Expectation, HostId, Scenario, Standing};
 
 /// An expectation that is not met.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unmet {
+    /// Index of the expectation in the scenario.
+    pub index: usize,
     /// Line of the expectation in the scenario file.
     pub line: usize,
     /// Time of the verdict or of the first violation, in nanoseconds.
     pub at: u64,
-    /// Time of the first mistake. It is before `at` if a count exceeded its maximum earlier.
-    pub since: u64,
+    /// The event that first made a count too high: "a reported b as failed".
+    pub mistake: Option<String>,
     /// The expected result.
     pub expected: String,
     /// The observed result.
@@ -37,8 +40,10 @@ pub(crate) struct Watch<'a> {
     last: Vec<LamportTime>,
     /// The first forbidden event, with its time.
     pub(crate) spoiled: Option<(u64, String)>,
-    /// Time at which a count first exceeded its maximum.
-    pub(crate) exceeded: Option<u64>,
+    /// The event that first made a count too high, with its time.
+    pub(crate) exceeded: Option<(u64, String)>,
+    /// Time since which the awaited condition has held, or at which it held too late.
+    pub(crate) reached: Option<u64>,
 }
 
 impl<'a> Watch<'a> {
@@ -50,11 +55,22 @@ impl<'a> Watch<'a> {
             last: vec![LamportTime(0); hosts],
             spoiled: None,
             exceeded: None,
+            reached: None,
         }
     }
 
-    fn is_open(&self, now: u64) -> bool {
-        (self.expect.from..=self.expect.by).contains(&now)
+    /// Returns `true` if events count. Awaited ones do after the verdict too, which shows how late
+    /// they are.
+    const fn is_open(&self, now: u64) -> bool {
+        self.expect.from <= now && (now <= self.expect.by || self.expect.what.waits())
+    }
+
+    /// Counts an event. `text` describes it, in case it is one too many.
+    fn add(&mut self, now: u64, host: HostId, max: u64, text: impl FnOnce() -> String) {
+        self.counts[host.index()] += 1;
+        if self.counts[host.index()] > max && self.is_at(host) && now <= self.expect.by {
+            self.exceeded.get_or_insert_with(|| (now, text()));
+        }
     }
 
     fn is_at(&self, host: HostId) -> bool {
@@ -114,7 +130,14 @@ impl<'a> Judge<'a> {
                 .get(name)
                 .is_some_and(|member| of.contains(member))
         };
-        count(&mut self.watches, now, host, |what| match what {
+        let text = || {
+            format!(
+                "{} reported {name} as {}",
+                self.names[host.index()],
+                word(kind)
+            )
+        };
+        count(&mut self.watches, (now, host), text, |what| match what {
             Counted::Members { kind: its, of } => {
                 *its == kind && of.as_ref().map_or(!own, is_one_of)
             }
@@ -149,7 +172,14 @@ impl<'a> Judge<'a> {
         let fits = |wanted: &Option<String>, is: &[u8]| {
             wanted.as_ref().is_none_or(|wanted| wanted.as_bytes() == is)
         };
-        count(&mut self.watches, now, host, |what| {
+        let text = || {
+            let (name, kind) = (
+                String::from_utf8_lossy(is_name),
+                if is_query { "query" } else { "event" },
+            );
+            format!("{} received the {kind} {name}", self.names[host.index()])
+        };
+        count(&mut self.watches, (now, host), text, |what| {
             matches!(what, Counted::Received { query, name, payload }
                 if *query == is_query && fits(name, is_name) && fits(payload, is_payload))
         });
@@ -157,26 +187,39 @@ impl<'a> Judge<'a> {
 
     pub(crate) fn reply(&mut self, now: u64, host: HostId, line: &str) {
         for watch in open(&mut self.watches, now) {
-            if let Some(text) = watch.expect.what.reply() {
-                watch.possible[host.index()] = true;
-                watch.counts[host.index()] += u64::from(line.contains(text));
-            }
+            watch.possible[host.index()] |= watch.expect.what.reply().is_some();
         }
+        let text = || format!("{} replied to {line}", self.names[host.index()]);
+        count(
+            &mut self.watches,
+            (now, host),
+            text,
+            |what| matches!(what, Counted::Replies(text) if line.contains(text)),
+        );
     }
 
     pub(crate) fn log(&mut self, now: u64, host: HostId, log: &Log) {
-        count(&mut self.watches, now, host, |what| match what {
+        let text = || format!("{} logged \"{log}\"", self.names[host.index()]);
+        count(&mut self.watches, (now, host), text, |what| match what {
             Counted::Logs(text) => log.to_string().contains(text),
             _ => false,
         });
     }
 
     pub(crate) fn shutdown(&mut self, now: u64, host: HostId) {
-        for watch in open(&mut self.watches, now)
-            .filter(|watch| matches!(watch.expect.what, Expectation::Shutdown(_)))
-        {
-            watch.counts[host.index()] += 1;
+        let text = || format!("{} asked to be stopped", self.names[host.index()]);
+        for watch in open(&mut self.watches, now) {
+            if let Expectation::Shutdown(nodes) = &watch.expect.what {
+                let max = if nodes.contains(&host) { u64::MAX } else { 0 };
+                watch.add(now, host, max, text);
+            }
         }
+    }
+
+    /// Returns `true` if something has gone wrong, even if its verdict is not due yet.
+    pub(crate) fn has_mistake(&self) -> bool {
+        let is_wrong = |watch: &Watch<'_>| watch.spoiled.is_some() || watch.exceeded.is_some();
+        !self.unmet.is_empty() || self.watches.iter().any(is_wrong)
     }
 
     /// Returns `true` if an open expectation depends on what this node lists now.
@@ -189,15 +232,26 @@ impl<'a> Judge<'a> {
 
     /// Checks a node's member list for forbidden statuses.
     pub(crate) fn view(&mut self, now: u64, host: HostId, members: &[MemberView]) {
-        self.look(now, host, |name| Some(status_of(members, name)));
+        self.look(now, host, |name, standing| {
+            let place = members.binary_search_by(|member| member.info.name.cmp(name));
+            standing.fits(place.ok().map(|place| &members[place]))
+        });
     }
 
-    /// Checks a node's status for one member.
-    pub(crate) fn view_member(&mut self, now: u64, host: HostId, member: &Name, status: Status) {
-        self.look(now, host, |name| (name == member).then_some(status));
+    /// Checks a node's entry for one member.
+    pub(crate) fn view_member(
+        &mut self,
+        now: u64,
+        host: HostId,
+        member: &Name,
+        entry: Option<&MemberView>,
+    ) {
+        self.look(now, host, |name, standing| {
+            name == member && standing.fits(entry)
+        });
     }
 
-    fn look(&mut self, now: u64, host: HostId, status: impl Fn(&Name) -> Option<Status>) {
+    fn look(&mut self, now: u64, host: HostId, fits: impl Fn(&Name, Standing) -> bool) {
         let names = &self.names;
         for watch in open(&mut self.watches, now) {
             let Expectation::NeverSees(sees) = &watch.expect.what else {
@@ -208,7 +262,7 @@ impl<'a> Judge<'a> {
             }
             let bad = sees
                 .iter()
-                .find(|(member, never)| status(&names[member.index()]) == Some(*never));
+                .find(|(member, never)| fits(&names[member.index()], *never));
             watch.spoiled = bad.map(|(member, status)| {
                 let (name, member) = (&names[host.index()], &names[member.index()]);
                 (now, format!("{name} sees {member} {status}"))
@@ -218,15 +272,17 @@ impl<'a> Judge<'a> {
 }
 
 /// Counts something for all open expectations about it.
-fn count(watches: &mut [Watch<'_>], now: u64, host: HostId, is_meant: impl Fn(&Counted) -> bool) {
+fn count(
+    watches: &mut [Watch<'_>],
+    (now, host): (u64, HostId),
+    text: impl Fn() -> String,
+    is_meant: impl Fn(&Counted) -> bool,
+) {
     for watch in open(watches, now) {
         if let Expectation::Count { what, max, .. } = &watch.expect.what
             && is_meant(what)
         {
-            watch.counts[host.index()] += 1;
-            if watch.counts[host.index()] > *max && watch.is_at(host) {
-                watch.exceeded.get_or_insert(now);
-            }
+            watch.add(now, host, *max, &text);
         }
     }
 }
@@ -234,10 +290,4 @@ fn count(watches: &mut [Watch<'_>], now: u64, host: HostId, is_meant: impl Fn(&C
 /// Returns the expectations whose window is open.
 fn open<'w, 'a>(watches: &'w mut [Watch<'a>], now: u64) -> impl Iterator<Item = &'w mut Watch<'a>> {
     watches.iter_mut().filter(move |watch| watch.is_open(now))
-}
-
-/// Returns the status of a member in a sorted member list.
-pub(crate) fn status_of(members: &[MemberView], name: &Name) -> Status {
-    let place = members.binary_search_by(|member| member.info.name.cmp(name));
-    place.map_or(Status::None, |place| members[place].info.status)
 }

@@ -12,6 +12,7 @@ pub(crate) mod merge;
 mod progress;
 pub(crate) mod replay;
 pub(crate) mod run;
+pub(crate) mod scenario;
 pub(crate) mod shrink;
 pub(crate) mod speed;
 pub(crate) mod sweep;

@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::io::{BufWriter, IsTerminal as _};
+use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -11,22 +12,58 @@ use villein_sim::record::history::{History, NODES_MAX};
 use villein_sim::report::html::{self, Ending};
 use villein_sim::report::{self, JsonReport};
 use villein_sim::scenario::Scenario;
+use villein_sim::search::trials::{self, trials};
 
 use super::progress::Progress;
 use crate::Format;
 
+/// The scenario that `--example` prints.
+const EXAMPLE: &str = include_str!("example.toml");
+
+/// Number of seeds with which `--against` compares, unless `--seeds` is given.
+const SEEDS: u64 = 100;
+
 /// Run a scenario and check its expectations.
 ///
-/// The scenario is played twice, and both plays must agree. Exit codes: 0 all expectations are met;
-/// 1 an expectation or a rule failed; 2 wrong usage or scenario; 3 the plays differ; 101 the core
-/// panicked.
+/// With one seed, the scenario is played twice, and both plays must agree. With --seeds, a table
+/// shows how often and when each expectation fails. `sim help scenario` describes the format.
+///
+/// Exit codes: 0 all expectations are met; 1 an expectation or a rule failed; 2 wrong usage or
+/// scenario; 3 the plays differ; 101 the core panicked. The configuration of --against does not count.
 #[derive(clap::Args)]
+#[command(after_help = "Examples:
+  sim run --example > incident.toml
+  sim run incident.toml --seeds 0..200 --against like=villein
+  sim run incident.toml --seed 7 --set suspicion_mult=6 --node c --logs")]
 pub(crate) struct Run {
-    /// Scenario file. scenarios/README.md describes the format.
-    file: PathBuf,
+    /// Scenario file.
+    #[arg(required_unless_present = "example")]
+    file: Option<PathBuf>,
+    /// Print an example of a scenario.
+    #[arg(long, exclusive = true)]
+    example: bool,
     /// Seed to use instead of the scenario's own.
     #[arg(long)]
     seed: Option<u64>,
+    /// Play these seeds, without the last number, and sum the results up.
+    #[arg(long, value_name = "A..B", value_parser = seeds, conflicts_with_all = ONE_SEED)]
+    seeds: Option<Range<u64>>,
+    /// Override a key of the scenario for all nodes, such as like=serf-0.9.
+    #[arg(long, value_name = "KEY=VALUE")]
+    set: Vec<String>,
+    /// Also play with this setting on top, and compare (default: 100 seeds).
+    #[arg(long, value_name = "KEY=VALUE", conflicts_with_all = ONE_SEED)]
+    against: Vec<String>,
+    /// Show only the steps and the entries of these nodes or about them.
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    node: Vec<String>,
+    /// Show the nodes' log lines from this level on (default: info).
+    #[arg(long, value_name = "LEVEL", num_args = 0..=1, default_missing_value = "info", ignore_case = true,
+        value_parser = ["debug", "info", "warn", "err"])]
+    logs: Option<String>,
+    /// Number of threads for --seeds (default: one per core).
+    #[arg(long, value_name = "N")]
+    jobs: Option<usize>,
     /// Output format.
     #[arg(long, value_enum, default_value_t = Format::Text)]
     format: Format,
@@ -35,20 +72,89 @@ pub(crate) struct Run {
     report: Option<PathBuf>,
 }
 
+/// The options that are about a single run.
+const ONE_SEED: [&str; 4] = ["seed", "node", "logs", "report"];
+
+fn seeds(text: &str) -> Result<Range<u64>, String> {
+    super::range(text, "0..200")
+}
+
 impl Run {
     pub(crate) fn execute(self) -> Result<ExitCode, String> {
-        let scenario = Scenario::load(&self.file).map_err(|error| error.to_string())?;
+        let Some(path) = &self.file else {
+            super::print(EXAMPLE);
+            return Ok(ExitCode::SUCCESS);
+        };
+        let text = Scenario::read(path).map_err(|error| error.to_string())?;
+        let load = |settings: &[String]| self.load((path, &text), settings);
+        let mut scenarios = vec![load(&self.set)?];
+        if !self.against.is_empty() {
+            scenarios.push(load(&[&self.set[..], &self.against].concat())?);
+        }
+        match (&self.seeds, &scenarios[..]) {
+            (None, [scenario]) => self.play_one(scenario),
+            (seeds, _) => Ok(self.play_many(&scenarios, seeds.clone().unwrap_or(0..SEEDS))),
+        }
+    }
+
+    /// Parses the scenario with some settings and with the options for its timeline.
+    fn load(&self, (path, text): (&Path, &str), settings: &[String]) -> Result<Scenario, String> {
+        let level = self
+            .logs
+            .iter()
+            .map(|level| format!("logs={}", level.to_lowercase()));
+        let all = Vec::from_iter(settings.iter().cloned().chain(level));
+        let parsed = Scenario::parse_with(&path.display().to_string(), text, &all);
+        let mut scenario = parsed.map_err(|error| error.to_string())?;
+        scenario.show_only(&self.node)?;
+        for (flag, values) in [
+            ("--set", settings),
+            ("--node", &self.node),
+            ("--logs", self.logs.as_slice()),
+        ] {
+            scenario.flags.extend(
+                values
+                    .iter()
+                    .flat_map(|value| [flag.to_owned(), value.clone()]),
+            );
+        }
+        Ok(scenario)
+    }
+
+    fn play_many(&self, scenarios: &[Scenario], seeds: Range<u64>) -> ExitCode {
+        let (stop, count) = (super::interrupted(), seeds.end - seeds.start);
+        let progress = Progress::new(count, "seeds");
+        let workers = (super::threads(self.jobs), &*stop);
+        let results = trials(scenarios, seeds.clone(), workers, &|done| {
+            progress.reach(done)
+        });
+        progress.finish();
+        super::print(&match self.format {
+            Format::Text => trials::text(&results, &seeds),
+            Format::Json => trials::json(&results, &seeds)
+                .iter()
+                .map(|line| format!("{line}\n"))
+                .collect(),
+        });
+        let (played, failed) = (results[0].played, &results[0].failed);
+        if played < count {
+            eprintln!("interrupted: these are the results of {played} of {count} seeds");
+        }
+        super::exit_code(failed.is_empty() && played == count)
+    }
+
+    fn play_one(&self, scenario: &Scenario) -> Result<ExitCode, String> {
         let seed = self.seed.unwrap_or(scenario.seed);
-        let mut history = self.history(&scenario)?;
+        let mut history = self.history(scenario)?;
         let stdout = || BufWriter::new(std::io::stdout().lock());
         let mut json =
-            (self.format == Format::Json).then(|| JsonReport::begin(&scenario, seed, stdout()));
+            (self.format == Format::Json).then(|| JsonReport::begin(scenario, seed, stdout()));
         // Only the records are used after a panic.
         let played = catch_unwind(AssertUnwindSafe(|| {
             let entries = json.as_mut().map(JsonReport::sink);
             let history = history.as_mut();
             play(
-                &scenario,
+                scenario,
                 seed,
                 Records {
                     history,
@@ -61,14 +167,17 @@ impl Run {
             Ok(outcome) => {
                 match json {
                     Some(json) => json.end(outcome),
-                    None => super::print(&report::text(&scenario, outcome)),
+                    None => super::print(&report::text(scenario, outcome)),
                 }
                 outcome.verdict.exit_code()
             }
-            Err(_) => {
+            Err(panic) => {
+                if let Some(json) = json {
+                    json.end_in_panic(seed, words(panic.as_ref()));
+                }
                 eprintln!(
                     "panicked with seed {seed}; to repeat it:\n{}",
-                    report::repeat(&scenario, seed)
+                    report::repeat(scenario, seed)
                 );
                 101
             }
@@ -78,7 +187,7 @@ impl Run {
                 Ok(outcome) => Ending::Played(outcome),
                 Err(panic) => Ending::Panicked(words(panic.as_ref())),
             };
-            std::fs::write(path, html::page(&scenario, seed, history, ending))
+            std::fs::write(path, html::page(scenario, seed, history, ending))
                 .map_err(|error| unwritable(path, &error))?;
         }
         Ok(ExitCode::from(code))

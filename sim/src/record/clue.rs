@@ -3,8 +3,7 @@
 use std::fmt;
 
 use serde_json::{Value, json};
-use villein_core::Node;
-use villein_core::keyring::Keyring;
+use villein_core::keyring::{Key, Keyring};
 use villein_core::wire::{Budget, Envelope, Incoming, Message, Ping};
 
 /// The reason why one member suspects or reports another. Times are in nanoseconds.
@@ -56,15 +55,21 @@ impl Sniffer {
         }
     }
 
-    /// Returns the ping or ack in a packet. Returns `None` if it has none, or if `node` cannot read it.
-    pub(crate) fn probe(&mut self, node: &Node, bytes: &[u8]) -> Option<Probe> {
-        let known = self.keyring.keys().map(|key| key.as_bytes());
-        if !known.eq(node.keys().map(|key| key.as_bytes())) {
-            self.keyring = Keyring::new(node.keys().cloned().collect());
+    /// Returns the ping or ack in a packet. Returns `None` if it has none, or if it has other keys or
+    /// another label.
+    pub(crate) fn probe<'a>(
+        &mut self,
+        keys: impl Iterator<Item = &'a Key>,
+        label: &[u8],
+        bytes: &[u8],
+    ) -> Option<Probe> {
+        let keys = Vec::from_iter(keys);
+        if !self.keyring.keys().eq(keys.iter().copied()) {
+            self.keyring = Keyring::new(keys.into_iter().cloned().collect());
         }
         let envelope = Envelope {
             keyring: &self.keyring,
-            label: &node.config().label,
+            label,
         };
         let budget = &mut Budget::datagram(bytes.len());
         self.incoming.open(bytes, envelope, budget).ok()?;

@@ -1,6 +1,7 @@
 //! Records of a run, and their text forms.
 
 pub mod clue;
+pub mod expected;
 pub mod history;
 pub mod tapes;
 pub mod timeline;

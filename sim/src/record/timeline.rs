@@ -1,12 +1,14 @@
 //! The timeline: all events of a run in order.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::net::SocketAddr;
 
 use villein_core::event::{MemberEventKind, ShutdownReason};
+use villein_core::types::Name;
 
 use crate::record::clue::Clue;
 use crate::record::words::{few, short, why, word};
-use crate::scenario::HostId;
+use crate::scenario::{HostId, Scenario, addr, host_at};
 use crate::units::Clock;
 
 /// Number of entries kept for the text report, which shows a few hundred. A run with 1,000 nodes
@@ -14,6 +16,33 @@ use crate::units::Clock;
 const ENTRIES_MAX: usize = 20_000;
 /// Maximum number of groups of entries in a text.
 const GROUPS_SHOWN: usize = 200;
+
+/// Numbers of groups that a text shows before a mistake and after it.
+const AROUND: (usize, usize) = (25, 5);
+/// Numbers of entries that a full timeline keeps before a mistake and after it.
+const TAIL: (usize, usize) = (2_000, 200);
+
+/// The address of a member that does not always have the same one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Place {
+    /// The address.
+    pub addr: SocketAddr,
+    /// The member's name with its IP address, and its host if that has another name.
+    pub label: String,
+}
+
+impl Place {
+    pub(crate) fn new(scenario: &Scenario, name: &Name, addr: SocketAddr) -> Self {
+        let label = match host_at(addr, scenario.nodes.len()) {
+            Some(host) if *name == Name::from(scenario.name(host)) => {
+                format!("{name} ({})", addr.ip())
+            }
+            Some(host) => format!("{name} ({} on {})", addr.ip(), scenario.name(host)),
+            None => format!("{name} ({addr})"),
+        };
+        Self { addr, label }
+    }
+}
 
 /// A timeline entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,6 +60,8 @@ pub enum Entry {
         kind: MemberEventKind,
         /// Name of the member.
         name: String,
+        /// Its address, if that is of interest.
+        place: Option<Box<Place>>,
         /// The packet and the fault behind a failure.
         clue: Option<Box<Clue>>,
     },
@@ -64,6 +95,25 @@ pub enum Entry {
     },
 }
 
+impl Entry {
+    /// Returns `true` unless the scenario shows only other nodes.
+    pub(crate) fn is_shown(&self, scenario: &Scenario) -> bool {
+        scenario.shown.as_ref().is_none_or(|shown| match self {
+            Self::Step { .. } => true,
+            Self::Member {
+                host, name, place, ..
+            } => shown.iter().any(|one| {
+                let runs_there = place.as_ref().is_some_and(|place| place.addr == addr(*one));
+                one == host || scenario.name(*one) == name || runs_there
+            }),
+            Self::Received { host, .. }
+            | Self::Reply { host, .. }
+            | Self::Shutdown { host, .. }
+            | Self::Log { host, .. } => shown.contains(host),
+        })
+    }
+}
+
 /// Receives each entry with its time in nanoseconds.
 pub type EntrySink<'a> = Box<dyn FnMut(u64, &Entry) + 'a>;
 
@@ -73,6 +123,10 @@ pub struct Timeline {
     entries: Vec<(u64, Entry)>,
     room: usize,
     left_out: usize,
+    /// The latest of the entries that were left out.
+    tail: VecDeque<(u64, Entry)>,
+    /// Number of entries that the tail still takes. `usize::MAX` until there is a mistake.
+    tail_wants: usize,
 }
 
 impl Timeline {
@@ -86,20 +140,50 @@ impl Timeline {
             entries: Vec::new(),
             room,
             left_out: 0,
+            tail: VecDeque::new(),
+            tail_wants: 0,
         }
     }
 
     pub(crate) fn add(&mut self, at: u64, entry: Entry) {
-        if self.has_room() {
-            self.entries.push((at, entry));
-        } else {
-            self.leave_out();
+        if self.entries.len() < self.room {
+            return self.entries.push((at, entry));
         }
+        self.leave_out();
+        if self.tail_wants > 0 {
+            self.tail_wants -= usize::from(self.tail_wants < usize::MAX);
+            self.tail
+                .drain(..self.tail.len().saturating_sub(TAIL.0 + TAIL.1));
+            self.tail.push_back((at, entry));
+        }
+    }
+
+    /// Forgets all entries.
+    pub(crate) fn clear(&mut self) {
+        *self = Self {
+            tail_wants: self.tail_wants,
+            ..Self::with_room(self.room)
+        };
+    }
+
+    /// Keeps the latest entries when the timeline is full.
+    pub(crate) const fn follow(&mut self) {
+        self.tail_wants = usize::MAX;
+    }
+
+    /// Returns `true` if the timeline is full and keeps the latest entries.
+    pub(crate) const fn is_following(&self) -> bool {
+        self.tail_wants == usize::MAX && self.entries.len() >= self.room
+    }
+
+    /// Keeps only a few more entries.
+    pub(crate) const fn stop_following(&mut self) {
+        self.tail_wants = TAIL.1;
     }
 
     /// Returns `true` if another entry would be kept.
     pub(crate) const fn has_room(&self) -> bool {
-        self.entries.len() < self.room
+        self.entries.len() < self.room || self.tail_wants > 0
     }
 
     /// Counts an entry that is not kept.
@@ -142,13 +226,39 @@ impl Timeline {
         lines.chain(more).collect()
     }
 
-    /// Returns the entries grouped for display. Equal events at several nodes within 10 ms form one
-    /// group.
-    pub(crate) fn told(&self) -> impl Iterator<Item = EntryGroup<'_>> {
-        self.entries
-            .chunk_by(|(one, _), (other, _)| one / 10_000_000 == other / 10_000_000)
-            .flat_map(moment)
+    /// Returns the lines before a time and those after it, and `true` if they are all lines.
+    pub(crate) fn around(&self, at: u64, names: &[&str]) -> ([Vec<String>; 2], bool) {
+        let tail = Vec::from_iter(self.tail.iter().cloned());
+        let has_gap = tail.len() < self.left_out;
+        let is_in_head = self.entries.last().is_none_or(|(last, _)| at < *last);
+        let head = self.told().filter(|_| is_in_head || !has_gap);
+        let told = Vec::from_iter(head.chain(groups(&tail).filter(|_| !is_in_head || !has_gap)));
+        let is_short = !has_gap && told.len() <= AROUND.0 + AROUND.1;
+        let (before, after) = told.split_at(told.partition_point(|group| group.at <= at));
+        let parts = match is_short {
+            true => [before, after],
+            false => [
+                &before[before.len().saturating_sub(AROUND.0)..],
+                &after[..after.len().min(AROUND.1)],
+            ],
+        };
+        let lines = |group: &EntryGroup<'_>| group.lines(names, Clock::Run);
+        (
+            parts.map(|part| part.iter().flat_map(lines).collect()),
+            is_short,
+        )
     }
+
+    /// Returns the entries grouped for display.
+    pub(crate) fn told(&self) -> impl Iterator<Item = EntryGroup<'_>> {
+        groups(&self.entries)
+    }
+}
+
+/// Groups entries. Equal events at several nodes within 10 ms form one group.
+fn groups(entries: &[(u64, Entry)]) -> impl Iterator<Item = EntryGroup<'_>> {
+    let moments = entries.chunk_by(|(one, _), (other, _)| one / 10_000_000 == other / 10_000_000);
+    moments.flat_map(moment)
 }
 
 /// A group of entries.
@@ -239,8 +349,10 @@ fn moment(moment: &[(u64, Entry)]) -> Vec<EntryGroup<'_>> {
                 host,
                 kind,
                 name,
+                place,
                 clue,
             } => {
+                let name = place.as_ref().map_or(name, |place| &place.label);
                 report(Some(*kind), name.as_str(), *host);
                 clues.extend(clue.as_deref().map(|clue| ((name.as_str(), *host), clue)));
             }

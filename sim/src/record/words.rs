@@ -8,7 +8,7 @@ use villein_core::event::{MemberEventKind, ShutdownReason};
 use villein_core::types::{JoinTarget, Tags};
 
 use crate::scenario::{Answer, DiskFault, HostId, KeyOperation, Scenario, Verb, host_at};
-use crate::units::{Seconds, join};
+use crate::units::{Seconds, Span, join};
 
 /// Maximum length of a tag value that is shown in full, in characters.
 const VALUE_MAX: usize = 32;
@@ -220,19 +220,35 @@ pub(crate) fn verb(scenario: &Scenario, verb: &Verb) -> String {
             disk,
             name,
             wire,
+            like,
             ..
         } => {
             let mut text = format!("restart {}", named(nodes));
             text.extend(name.iter().map(|name| format!(" as {name}")));
             text.extend(wire.map(|wire| format!(" with wire {wire}")));
+            text.extend(like.map(|like| format!(" like {}", like.name())));
             text + if *disk { "" } else { " with an empty disk" }
         }
+        Verb::Rolling(rolling) => {
+            let ended = rolling.turns.iter().flat_map(|[end, _]| end.nodes());
+            format!(
+                "rolling restart of {}",
+                named(&Vec::from_iter(ended.copied()))
+            )
+        }
+        Verb::Cpu {
+            nodes,
+            by: Some(by),
+        } => format!("cpu slow {} by {by}", named(nodes)),
+        Verb::Cpu { nodes, by: None } => format!("cpu freed {}", named(nodes)),
+        Verb::WallClock { nodes, by } => format!("wall clock {} by {}", named(nodes), jump(*by)),
         Verb::Pause(nodes) => format!("pause {}", named(nodes)),
         Verb::Resume(nodes) => format!("resume {}", named(nodes)),
         Verb::Link(rule) => {
             let end = |list: &Option<Vec<_>>| list.as_deref().map_or_else(|| "all".into(), named);
             let arrow = if rule.both { "<->" } else { "->" };
-            format!("link {} {arrow} {}", end(&rule.from), end(&rule.to))
+            let (from, to) = (end(&rule.from), end(&rule.to));
+            format!("link {from} {arrow} {to}: {}", rule.text())
         }
         Verb::Dns(answers) => {
             let parts = answers.iter().map(|(name, answer)| match answer {
@@ -284,6 +300,15 @@ pub(crate) fn verb(scenario: &Scenario, verb: &Verb) -> String {
         Verb::Leave { nodes, .. } => format!("leave {}", named(nodes)),
         Verb::Key { nodes, operation } => format!("{} at {}", keys(operation), named(nodes)),
     }
+}
+
+/// Returns the text for the nanoseconds by which a clock is ahead.
+pub(crate) fn jump(by: i64) -> String {
+    format!(
+        "{}{}",
+        if by < 0 { '-' } else { '+' },
+        Span(by.unsigned_abs())
+    )
 }
 
 pub(crate) fn activity_names(activities: &[villein_core::Activity]) -> String {

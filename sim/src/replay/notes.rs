@@ -137,7 +137,8 @@ impl Notes {
         self.find_pause(at, node.next_deadline().map(|due| due.at.as_nanos()));
         match &input.stimulus {
             Stimulus::Datagram { from, bytes } => {
-                if let Some(Probe::Ack(seq)) = self.sniffer.probe(node, bytes)
+                if let Some(Probe::Ack(seq)) =
+                    self.sniffer.probe(node.keys(), &node.config().label, bytes)
                     && let Some(&place) = self.pings.get(&seq)
                     && self.peers[self.sent[place].to].1 == *from
                 {
@@ -225,7 +226,7 @@ impl Notes {
     }
 
     fn on_sent(&mut self, node: &Node, at: u64, addr: SocketAddr, bytes: &[u8]) {
-        let (kind, to) = match self.sniffer.probe(node, bytes) {
+        let (kind, to) = match self.sniffer.probe(node.keys(), &node.config().label, bytes) {
             Some(Probe::Ping(ping)) => {
                 self.pings.insert(ping.seq.0, self.sent.len());
                 // The name may be that of an earlier agent at the address.

@@ -5,7 +5,7 @@ use std::io::Write;
 
 use serde_json::{Value, json};
 
-use super::{repeat, start, verdict};
+use super::{late, repeat, start, verdict};
 use crate::play::{Outcome, Verdict};
 use crate::record::timeline::{Entry, EntrySink};
 use crate::record::words::why;
@@ -60,7 +60,7 @@ impl<'a, W: Write> JsonReport<'a, W> {
         for unmet in &outcome.unmet {
             self.line(&json!({
                 "t_ns": unmet.at, "kind": "unmet", "file": scenario.file, "line": unmet.line,
-                "expected": unmet.expected, "seen": unmet.seen,
+                "expected": unmet.expected, "seen": unmet.seen, "mistake": unmet.mistake, "late_ns": late(outcome, unmet),
             }));
         }
         if let Some((at, host, broken)) = &outcome.broken {
@@ -77,6 +77,14 @@ impl<'a, W: Write> JsonReport<'a, W> {
             last["repeat"] = repeat(scenario, outcome.seed).into();
         }
         self.line(&last);
+    }
+
+    /// Writes the last line of a run in which the core has panicked.
+    pub fn end_in_panic(mut self, seed: u64, message: &str) {
+        self.line(&json!({
+            "t_ns": self.scenario.until, "kind": "verdict", "as_expected": false,
+            "text": format!("the core panicked: {message}"), "repeat": repeat(self.scenario, seed),
+        }));
     }
 
     fn line(&mut self, line: &Value) {
@@ -97,11 +105,13 @@ pub(crate) fn entry_json<'a>(name_of: impl Fn(HostId) -> &'a str, at: u64, entry
         Entry::Log { host, text } => ("log", host, "text", text),
     };
     let mut line = json!({ "t_ns": at, "kind": kind, "node": name_of(*host), key: text });
-    if let Entry::Member {
-        clue: Some(clue), ..
-    } = entry
-    {
-        line["cause"] = clue.json();
+    if let Entry::Member { place, clue, .. } = entry {
+        if let Some(place) = place {
+            line["addr"] = place.addr.to_string().into();
+        }
+        if let Some(clue) = clue {
+            line["cause"] = clue.json();
+        }
     }
     line
 }

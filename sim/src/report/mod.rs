@@ -2,9 +2,10 @@
 
 use std::path::Path;
 
+use crate::check::expectations::Unmet;
 use crate::play::{Failure, Outcome, Verdict};
 use crate::record::words::counted;
-use crate::scenario::{Scenario, Start};
+use crate::scenario::{Like, Scenario, Start};
 use crate::units::{Clock, Seconds, join};
 
 pub mod html;
@@ -13,10 +14,27 @@ mod json;
 pub use json::JsonReport;
 pub(crate) use json::entry_json;
 
-/// Formats the text report. The last line of a failed run is the command that repeats it.
+/// Formats the text report. That of a failed run begins with the lines around its first mistake, and
+/// ends with the command that repeats it.
 pub fn text(scenario: &Scenario, outcome: &Outcome) -> String {
     let names = Vec::from_iter(scenario.names());
-    let mut lines = outcome.timeline.lines(&names, Clock::Run);
+    let mut lines = Vec::new();
+    let mut is_complete = false;
+    if let Some((at, finding)) = findings(scenario, outcome)
+        .into_iter()
+        .min_by_key(|(at, _)| *at)
+    {
+        let ([before, after], is_all) = outcome.timeline.around(at, &names);
+        lines.extend((!is_all).then(|| "around the first mistake".to_owned()));
+        lines.extend(before);
+        lines.push(format!("{:>9}  {finding}", ">>>"));
+        lines.extend(after);
+        lines.extend((!is_all).then(|| "\nfrom the start".to_owned()));
+        is_complete = is_all;
+    }
+    if !is_complete {
+        lines.extend(outcome.timeline.lines(&names, Clock::Run));
+    }
     lines.push(format!("\nfaults    {}", outcome.faults.line()));
     lines.extend_from_slice(&outcome.warnings);
     lines.push(format!("digest    {}", outcome.digest));
@@ -32,7 +50,12 @@ pub fn text(scenario: &Scenario, outcome: &Outcome) -> String {
 
 /// Returns the command that repeats a run, with the program as it was called.
 pub fn repeat(scenario: &Scenario, seed: u64) -> String {
-    command(["run", &scenario.file, "--seed", &seed.to_string()])
+    let (seed, flags) = (seed.to_string(), scenario.flags.iter().map(String::as_str));
+    command(
+        ["run", &scenario.file, "--seed", &seed]
+            .into_iter()
+            .chain(flags),
+    )
 }
 
 /// Returns a command for a shell, with the program as it was called.
@@ -56,11 +79,8 @@ fn quoted(word: &str) -> String {
 }
 
 fn header(scenario: &Scenario, seed: u64) -> String {
-    let mut text = format!("scenario  {}", scenario.file);
-    if !scenario.title.is_empty() {
-        text += &format!(" ({})", scenario.title);
-    }
-    text + &format!("\nseed      {seed}\noptions   {}\n\n", options(scenario))
+    let (heading, options) = (scenario.heading(), options(scenario));
+    format!("scenario  {heading}\nseed      {seed}\noptions   {options}\n\n")
 }
 
 /// Describes the options of a run in one line.
@@ -72,8 +92,14 @@ pub(crate) fn options(scenario: &Scenario) -> String {
         keys if keys == count => "encrypted",
         _ => "partly encrypted",
     };
+    let models = scenario.nodes.iter().filter(|node| node.like == Like::Serf);
+    let like = match models.count() {
+        0 => String::new(),
+        models if models == count => format!(" like {}", Like::Serf.name()),
+        models => format!(" ({models} like {})", Like::Serf.name()),
+    };
     format!(
-        "{}, {}, start {}, {sealed}, until {}",
+        "{}, {}{like}, start {}, {sealed}, until {}",
         scenario.profile,
         counted(count, "node"),
         start(scenario.start),
@@ -95,7 +121,10 @@ pub(crate) fn findings(scenario: &Scenario, outcome: &Outcome) -> Vec<(u64, Stri
     for unmet in &outcome.unmet {
         let (file, line, at) = (&scenario.file, unmet.line, Seconds(unmet.at));
         let failure = Failure::Unmet(unmet);
-        lines.push((unmet.since, format!("{file}:{line}: at {at} {failure}")));
+        let late = late(outcome, unmet).map_or_else(String::new, |at| {
+            format!("; it came true at {}", Seconds(at))
+        });
+        lines.push((unmet.at, format!("{file}:{line}: at {at} {failure}{late}")));
     }
     if let Some((at, host, broken)) = &outcome.broken {
         let node = host.map_or_else(String::new, |host| format!(" at {}", scenario.name(host)));
@@ -112,6 +141,14 @@ pub(crate) fn findings(scenario: &Scenario, outcome: &Outcome) -> Vec<(u64, Stri
         }
     }
     lines
+}
+
+/// Returns the time at which an expectation came true after its verdict.
+fn late(outcome: &Outcome, unmet: &Unmet) -> Option<u64> {
+    outcome
+        .reached
+        .get(unmet.index)?
+        .filter(|at| unmet.missing && *at > unmet.at)
 }
 
 fn verdict(outcome: &Outcome) -> String {

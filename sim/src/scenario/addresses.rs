@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use super::HostId;
+use super::{HostId, Nat, NodeSpec};
 
 /// The port of every simulated agent.
 pub(crate) const PORT: u16 = 7946;
@@ -22,6 +22,21 @@ pub(crate) fn host_at(addr: SocketAddr, hosts: usize) -> Option<HostId> {
     };
     let place = u32::from(ip).checked_sub(FIRST)?;
     (addr.port() == PORT && (place as usize) < hosts).then_some(HostId(place))
+}
+
+/// The address of the first gateway, 100.64.0.1, and the port that it gives to the first host.
+const FIRST_MAPPED: (u32, u32) = (0x6440_0001, 20_000);
+
+/// Returns the source address that a host's packets have outside its gateway.
+pub(crate) fn mapped(host: HostId, nat: Nat) -> SocketAddr {
+    let (ip, port) = FIRST_MAPPED;
+    (Ipv4Addr::from(ip + nat.gateway), (port + host.0) as u16).into()
+}
+
+/// Returns the host that has this address outside its gateway.
+pub(crate) fn mapped_host(addr: SocketAddr, nodes: &[NodeSpec]) -> Option<HostId> {
+    let host = HostId(u32::from(addr.port()).checked_sub(FIRST_MAPPED.1)?);
+    (mapped(host, nodes.get(host.index())?.nat?) == addr).then_some(host)
 }
 
 #[cfg(test)]

@@ -1,9 +1,11 @@
 //! The expectations of a scenario.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use villein_core::event::{MemberEventKind, Status};
 use villein_core::types::Tags;
+use villein_core::{MemberView, SwimState};
 
 use super::HostId;
 
@@ -27,11 +29,11 @@ pub struct Expect {
 #[derive(Clone, Debug)]
 pub enum Expectation {
     /// At `by`, each node lists each member with that status. Members are identified by their host.
-    Sees(Vec<(HostId, Status)>),
+    Sees(Vec<(HostId, Standing)>),
     /// At `by`, each node lists each member at the address of that host.
     Addresses(Vec<(HostId, HostId)>),
     /// From `from` to `by`, no node lists any of the members with that status.
-    NeverSees(Vec<(HostId, Status)>),
+    NeverSees(Vec<(HostId, Standing)>),
     /// From `from` to `by`, each node has between `min` and `max` of these.
     Count {
         /// The counted events.
@@ -54,7 +56,49 @@ pub enum Expectation {
     Converged,
 }
 
+/// The way in which a node lists a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Standing {
+    /// With this status, as `serf members` shows it. A suspect is still alive there.
+    Status(Status),
+    /// As a suspect of the failure detector.
+    Suspect,
+}
+
+impl Standing {
+    /// Returns `true` if it describes a node's entry for a member, or the lack of one.
+    pub(crate) fn fits(self, member: Option<&MemberView>) -> bool {
+        match self {
+            Self::Status(status) => member.map_or(Status::None, |it| it.info.status) == status,
+            Self::Suspect => member.is_some_and(|it| it.state == Some(SwimState::Suspect)),
+        }
+    }
+}
+
+impl fmt::Display for Standing {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Status(status) => status.fmt(f),
+            Self::Suspect => f.write_str("suspect"),
+        }
+    }
+}
+
 impl Expectation {
+    /// Returns `true` if it waits for something, and `false` if it only forbids something.
+    pub const fn waits(&self) -> bool {
+        match self {
+            Self::NeverSees(_) | Self::Ordered => false,
+            Self::Count { min, .. } => *min > 0,
+            Self::Shutdown(nodes) => !nodes.is_empty(),
+            Self::Sees(_)
+            | Self::Addresses(_)
+            | Self::Tags(_)
+            | Self::Keys(_)
+            | Self::Converged => true,
+        }
+    }
+
     /// Returns the text that replies must contain. Returns `None` if no replies are counted.
     pub(crate) fn reply(&self) -> Option<&str> {
         match self {

@@ -5,7 +5,7 @@ use super::HostId;
 use super::parse::Names;
 use super::parse::read::{Parsed, Table, Value};
 use crate::faults::Counter;
-use crate::units::{Chance, Delay, Length, nanos};
+use crate::units::{Chance, Delay, Length, SECOND, Span, nanos};
 
 /// The value of a property.
 trait Property: Copy {
@@ -61,23 +61,22 @@ macro_rules! properties {
                 $(link.$name = self.$name.unwrap_or(link.$name);)*
             }
 
-            /// Parses a rule.
+            /// Parses the keys of a rule. The table may have others.
             pub(super) fn read(table: &Table<'_>, names: &Names<'_>) -> Parsed<Self> {
                 let hosts = |key| table.read(key, |value| names.list(&value, key));
-                let rule = Self {
+                Ok(Self {
                     from: hosts("from")?,
                     to: hosts("to")?,
                     both: table.flag("both", false)?,
                     $($name: table.read(stringify!($name), |value| Property::read(&value))?,)*
-                };
-                table.finish()?;
-                Ok(rule)
+                })
             }
 
-            /// Returns `true` if the rule changes the property with this name.
-            pub(crate) fn sets(&self, property: &str) -> bool {
-                $((property == stringify!($name) && self.$name.is_some()))||*
+            /// Returns the names of the properties that the rule changes.
+            pub(crate) fn properties(&self) -> impl Iterator<Item = &'static str> {
+                [$(self.$name.map(|_| stringify!($name)),)*].into_iter().flatten()
             }
+
 
             /// Lists the properties that the rule changes.
             pub(crate) fn text(&self) -> String {
@@ -114,6 +113,8 @@ properties! {
     clog: u64 = 0, counted as clogged;
     /// Traffic that the link blocks.
     block: Block = Block::Nothing;
+    /// The memory of a filter that lets answers pass.
+    stateful: Stateful = Stateful(0);
 }
 
 impl LinkRule {
@@ -136,6 +137,38 @@ pub enum Block {
     Datagrams,
     /// Blocks streams.
     Streams,
+    /// Blocks both.
+    All,
+}
+
+/// The time in nanoseconds for which a filter passes answers to a datagram of the host behind it. It
+/// then also passes the streams that this host opens. 0 is a filter without a memory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Stateful(pub u64);
+
+impl Stateful {
+    /// The time for which Linux remembers a flow of datagrams in both directions.
+    pub(super) const USUAL: Self = Self(120 * SECOND);
+}
+
+impl Property for Stateful {
+    fn read(value: &Value<'_>) -> Parsed<Self> {
+        match value.flag() {
+            Ok(is_on) => Ok(if is_on { Self::USUAL } else { Self(0) }),
+            Err(_) => value.parsed(nanos).map(Self),
+        }
+    }
+
+    fn text(self, name: &str) -> String {
+        match self.0 {
+            0 => format!("not {name}"),
+            time => format!("{name} for {}", Span(time)),
+        }
+    }
+
+    fn is_fault(self) -> bool {
+        false
+    }
 }
 
 impl Property for Chance {
@@ -210,6 +243,7 @@ impl Property for Block {
             ("none", Self::Nothing),
             ("udp", Self::Datagrams),
             ("tcp", Self::Streams),
+            ("all", Self::All),
         ])
     }
 
@@ -218,6 +252,7 @@ impl Property for Block {
             Self::Nothing => "nothing",
             Self::Datagrams => "udp",
             Self::Streams => "tcp",
+            Self::All => "udp and tcp",
         };
         format!("{what} blocked")
     }
@@ -230,6 +265,9 @@ impl Block {
             Self::Nothing => None,
             Self::Datagrams => Some(("block = \"udp\"", |faults| faults.udp_blocked)),
             Self::Streams => Some(("block = \"tcp\"", |faults| faults.tcp_blocked)),
+            Self::All => Some(("block = \"all\"", |faults| {
+                faults.udp_blocked + faults.tcp_blocked
+            })),
         }
     }
 }
@@ -239,9 +277,11 @@ impl Block {
 pub(super) fn links(value: &Value<'_>, names: &Names<'_>) -> Parsed<(Link, Vec<LinkRule>)> {
     let mut link = Link::PERFECT;
     if value.is_table() {
-        LinkRule::read(&value.table()?, names)?.apply(&mut link);
+        value
+            .whole(|table| LinkRule::read(table, names))?
+            .apply(&mut link);
         return Ok((link, Vec::new()));
     }
-    let rules = value.each(|item| LinkRule::read(&item.table()?, names))?;
+    let rules = value.each(|item| item.whole(|table| LinkRule::read(table, names)))?;
     Ok((link, rules))
 }

@@ -1,7 +1,8 @@
 //! A scenario: the cluster, its network, the steps and the expectations. `scenarios/README.md`
 //! documents the format.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::path::Path;
 
 use villein_core::config::{Profile, SerfConfig, SwimConfig, Wire};
@@ -19,13 +20,14 @@ mod parse;
 pub(crate) mod script;
 mod step;
 
-pub(crate) use addresses::{addr, host_at};
-pub use expect::{Counted, Expect, Expectation};
-pub use link::{Block, Link, LinkRule};
-pub(crate) use node::{config, key, seed};
+pub(crate) use addresses::{addr, host_at, mapped, mapped_host};
+pub use expect::{Counted, Expect, Expectation, Standing};
+pub use link::{Block, Link, LinkRule, Stateful};
+pub(crate) use node::{config, key, model_draw, seed};
 pub use parse::ScenarioError;
+pub(crate) use parse::read::hint;
 pub(crate) use parse::{ACTIVITIES, settings};
-pub use step::{Answer, DiskFault, KeyOperation, Step, Verb};
+pub use step::{Answer, DiskFault, KeyOperation, Rolling, Step, Verb};
 pub(crate) use step::{across, one_way};
 
 /// A host, identified by its index in the cluster's list.
@@ -61,10 +63,16 @@ pub struct Scenario {
     pub until: u64,
     /// Minimum level of the nodes' log lines in the timeline. `None` shows no log lines.
     pub logs: Option<Level>,
+    /// The nodes that the timeline is about. `None` shows all.
+    pub shown: Option<Vec<HostId>>,
+    /// The options of the command line that have changed the scenario, as they were typed.
+    pub flags: Vec<String>,
     /// Profile with the default timings of the nodes.
     pub profile: Profile,
     /// The way in which the cluster forms.
     pub start: Start,
+    /// `true` if a process gets the files of the last one with its name, whichever host that ran on.
+    pub disk_follows_name: bool,
     /// The nodes.
     pub nodes: Vec<NodeSpec>,
     /// Default properties of the links.
@@ -88,11 +96,44 @@ pub enum Start {
     Apart,
 }
 
+/// The program that a node runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Like {
+    /// Villein's core, as in production.
+    Villein,
+    /// The model of HashiCorp's Serf 0.9.
+    Serf,
+}
+
+impl Like {
+    /// All programs by their names.
+    pub(crate) const ALL: [(&str, Self); 2] =
+        [("villein", Self::Villein), ("serf-0.9", Self::Serf)];
+
+    /// Returns the name that a scenario uses.
+    pub const fn name(self) -> &'static str {
+        Self::ALL[self as usize].0
+    }
+}
+
+/// A gateway that translates the addresses of the hosts behind it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Nat {
+    /// Number of the gateway. Hosts behind the same one reach each other directly.
+    pub gateway: u32,
+    /// `true` if the host's own address can be reached from outside.
+    pub forward: bool,
+    /// Time for which answers to a datagram are let in, in nanoseconds.
+    pub timeout: u64,
+}
+
 /// The settings of one node.
 #[derive(Clone, Debug)]
 pub struct NodeSpec {
     /// Name of the node.
     pub name: String,
+    /// The program.
+    pub like: Like,
     /// Settings for failure detection and gossip.
     pub swim: SwimConfig,
     /// Settings for Serf: events, queries, reaping and reconnects.
@@ -103,13 +144,15 @@ pub struct NodeSpec {
     pub label: String,
     /// Name of the first key. `None` disables encryption.
     pub key: Option<String>,
-    /// Gossip encoding. `Memberlist` simulates a HashiCorp agent.
+    /// Gossip encoding of Villein's agent.
     pub wire: Wire,
     /// `true` if the agent listens on all addresses, as without `bind`. It then announces its IPv4
     /// address in 16 bytes.
     pub any_address: bool,
-    /// The host whose address the agent announces instead of its own.
-    pub advertise: Option<HostId>,
+    /// The address that the agent announces instead of its own.
+    pub advertise: Option<SocketAddr>,
+    /// The gateway in front of the host.
+    pub nat: Option<Nat>,
     /// `true` if packets in memberlist's encoding are compressed.
     pub compress: bool,
     /// `true` if the node stores its incarnation on its disk.
@@ -158,6 +201,14 @@ impl Scenario {
     /// # Errors
     /// Returns the file, the line, the problem and what would be valid.
     pub fn load(path: &Path) -> Result<Self, ScenarioError> {
+        Self::parse(&path.display().to_string(), &Self::read(path)?)
+    }
+
+    /// Returns the text of a scenario file.
+    ///
+    /// # Errors
+    /// The file cannot be read, or is not UTF-8.
+    pub fn read(path: &Path) -> Result<String, ScenarioError> {
         let file = path.display().to_string();
         let wrong = |line, problem| ScenarioError {
             file: file.clone(),
@@ -167,7 +218,7 @@ impl Scenario {
         let bytes =
             std::fs::read(path).map_err(|error| wrong(0, format!("cannot be read: {error}")))?;
         let text = utf8(&bytes).map_err(|(line, problem)| wrong(line, problem.to_owned()))?;
-        Self::parse(&file, text)
+        Ok(text.to_owned())
     }
 
     /// Parses a scenario. Errors and reports refer to it as `file`.
@@ -175,12 +226,57 @@ impl Scenario {
     /// # Errors
     /// As for [`Scenario::load`].
     pub fn parse(file: &str, text: &str) -> Result<Self, ScenarioError> {
-        parse::scenario(file, text)
+        Self::parse_with(file, text, &[])
+    }
+
+    /// Parses a scenario, and overrides some of its keys for all nodes. Each setting has the form
+    /// `key=value`. Of two with one key, the later one counts.
+    ///
+    /// # Errors
+    /// As for [`Scenario::load`]. An invalid setting takes the place of the file.
+    pub fn parse_with(file: &str, text: &str, settings: &[String]) -> Result<Self, ScenarioError> {
+        parse::scenario(file, text, settings)
+    }
+
+    /// Limits the timeline to the steps, and to the entries of these nodes or about them.
+    ///
+    /// # Errors
+    /// Returns the unknown name and the valid ones.
+    pub fn show_only(&mut self, words: &[String]) -> Result<(), String> {
+        self.shown = parse::selected(&self.nodes, words)?;
+        Ok(())
+    }
+
+    /// Returns the verbs of all steps, with those that `rolling` steps consist of.
+    pub(crate) fn verbs(&self) -> impl Iterator<Item = &Verb> + Clone {
+        self.steps.iter().flat_map(|step| step.verb.with_parts())
+    }
+
+    /// Returns `true` if a node runs the model of HashiCorp's agent at any time.
+    pub(crate) fn has_model(&self) -> bool {
+        let starts_one = |verb: &Verb| {
+            matches!(
+                verb,
+                Verb::Restart {
+                    like: Some(Like::Serf),
+                    ..
+                }
+            )
+        };
+        self.nodes.iter().any(|node| node.like == Like::Serf) || self.verbs().any(starts_one)
     }
 
     /// Parses a scenario that the simulator has written for a measurement.
     pub(crate) fn generated(text: &str) -> Self {
         Self::parse("experiment", text).unwrap_or_else(|error| panic!("{error}"))
+    }
+
+    /// Returns the file, with the title if there is one.
+    pub(crate) fn heading(&self) -> String {
+        match self.title.as_str() {
+            "" => self.file.clone(),
+            title => format!("{} ({title})", self.file),
+        }
     }
 
     /// Returns the names of all hosts in their order.
@@ -206,13 +302,8 @@ impl Scenario {
     /// Returns a warning for each fault that the scenario asks for but that never happened.
     pub(crate) fn silent(&self, faults: &Faults) -> Vec<String> {
         let mut asked: BTreeMap<&str, Counter> = self.link.faults().collect();
-        let steps = self.steps.iter().map(|step| &step.verb);
-        asked.extend(steps.clone().filter_map(Verb::fault));
-        let stepped = steps.filter_map(|verb| match verb {
-            Verb::Link(rule) => Some(rule),
-            _ => None,
-        });
-        for rule in self.rules.iter().chain(stepped) {
+        asked.extend(self.verbs().filter_map(Verb::fault));
+        for rule in self.link_rules() {
             let mut link = self.link;
             rule.apply(&mut link);
             asked.extend(link.faults());
@@ -220,6 +311,36 @@ impl Scenario {
         asked.retain(|_, count| count(faults) == 0);
         let warn = |name| format!("warning: the scenario asks for {name}, but it never happened");
         asked.keys().map(warn).collect()
+    }
+
+    /// Returns the members that are not always at the address of their own host.
+    pub(crate) fn movers(&self) -> BTreeSet<Name> {
+        let moved = self.verbs().filter_map(|verb| match verb {
+            Verb::Restart { name, .. } => name.as_deref(),
+            _ => None,
+        });
+        let advertising = self.nodes.iter().filter(|node| node.advertise.is_some());
+        moved
+            .chain(advertising.map(|node| &*node.name))
+            .map(Name::from)
+            .collect()
+    }
+
+    /// Returns `true` if a gateway or a filter has to remember which hosts have sent datagrams.
+    pub(crate) fn tracks_flows(&self) -> bool {
+        let mut rules = self.link_rules();
+        self.link.stateful.0 > 0
+            || rules.any(|rule| rule.stateful.is_some())
+            || self.nodes.iter().any(|node| node.nat.is_some())
+    }
+
+    /// Returns the rules about links from the start, and then those of the steps.
+    pub(crate) fn link_rules(&self) -> impl Iterator<Item = &LinkRule> {
+        let stepped = self.verbs().filter_map(|verb| match verb {
+            Verb::Link(rule) => Some(rule),
+            _ => None,
+        });
+        self.rules.iter().chain(stepped)
     }
 
     /// Returns `true` if a step sends forged packets.

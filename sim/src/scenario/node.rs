@@ -10,7 +10,7 @@ use crate::draw::{Draw, Purpose};
 /// Returns the configuration of a node. Its key is derived from the seed.
 pub(crate) fn config(scenario: &Scenario, host: HostId, seed: u64) -> Config {
     let node = &scenario.nodes[host.index()];
-    let addr = addr(node.advertise.unwrap_or(host));
+    let addr = node.advertise.unwrap_or_else(|| addr(host));
     let addr = if node.any_address {
         GossipAddr::in_16_bytes(addr)
     } else {
@@ -19,7 +19,9 @@ pub(crate) fn config(scenario: &Scenario, host: HostId, seed: u64) -> Config {
     let mut config = Config::new(Name::from(node.name.as_str()), addr, scenario.profile);
     config.tags = node.tags.clone();
     config.wire = node.wire;
-    config.sends_from_advertise = node.advertise.is_none();
+    // An agent behind a gateway that forwards is told to advertise the gateway's address.
+    config.sends_from_advertise =
+        node.advertise.is_none() && !node.nat.is_some_and(|nat| nat.forward);
     config.compress = node.compress;
     config.swim = node.swim.clone();
     config.serf = node.serf.clone();
@@ -46,7 +48,15 @@ pub(crate) fn key(seed: u64, word: &str) -> Key {
 
 /// Returns the seed for one process of a node.
 pub(crate) fn seed(seed: u64, host: HostId, life: u32) -> Seed {
+    Seed::simulated(Draw::new(mixed(seed, host, life), Purpose::Node).next())
+}
+
+/// Returns the random numbers for one process of the model of HashiCorp's agent.
+pub(crate) fn model_draw(seed: u64, host: HostId, life: u32) -> Draw {
+    Draw::new(mixed(seed, host, life), Purpose::Model)
+}
+
+fn mixed(seed: u64, host: HostId, life: u32) -> u64 {
     let place = (u64::from(host.0) << 20) | u64::from(life);
-    let mixed = seed.wrapping_add(place.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    Seed::simulated(Draw::new(mixed, Purpose::Node).next())
+    seed.wrapping_add(place.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15))
 }

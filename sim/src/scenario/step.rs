@@ -5,7 +5,7 @@ use villein_core::config::Wire;
 use villein_core::io::Activity;
 use villein_core::types::JoinTarget;
 
-use super::{HostId, LinkRule};
+use super::{HostId, Like, LinkRule};
 use crate::faults::Counter;
 use crate::units::Delay;
 
@@ -59,6 +59,24 @@ pub enum Verb {
         name: Option<String>,
         /// New gossip encoding. `None` keeps the current one.
         wire: Option<Wire>,
+        /// New program. `None` keeps the current one.
+        like: Option<Like>,
+    },
+    /// Restarts one node after the other.
+    Rolling(Box<Rolling>),
+    /// Makes processors slow, or fast again.
+    Cpu {
+        /// The nodes whose processors are affected.
+        nodes: Vec<HostId>,
+        /// Time that each input takes. `None` ends the fault.
+        by: Option<Delay>,
+    },
+    /// Sets the time of day. Timers do not depend on it.
+    WallClock {
+        /// The nodes whose clocks jump.
+        nodes: Vec<HostId>,
+        /// Size of the jump, in nanoseconds. A negative one goes back.
+        by: i64,
     },
     /// Freezes processes. Their sockets still receive data.
     Pause(Vec<HostId>),
@@ -146,7 +164,55 @@ pub enum Verb {
     },
 }
 
+/// A restart of some nodes, each when the one before is a member again.
+#[derive(Clone, Debug)]
+pub struct Rolling {
+    /// For each node, the step that ends its process and the one that starts the next.
+    pub turns: Vec<[Verb; 2]>,
+    /// Time from the end of a process to the start of the next, in nanoseconds.
+    pub down: u64,
+    /// Time from the moment at which a node is a member to the next turn, in nanoseconds.
+    pub wait: u64,
+}
+
 impl Verb {
+    /// Returns this verb, and those that it consists of.
+    pub(crate) fn with_parts(&self) -> impl Iterator<Item = &Self> + Clone {
+        let parts = match self {
+            Self::Rolling(rolling) => rolling.turns.as_flattened(),
+            _ => &[],
+        };
+        std::iter::once(self).chain(parts)
+    }
+
+    /// Returns the nodes whose processes or hosts the step acts on.
+    pub(crate) fn nodes(&self) -> &[HostId] {
+        match self {
+            Self::Pause(nodes) | Self::Resume(nodes) | Self::Unplug(nodes) | Self::Plug(nodes) => {
+                nodes
+            }
+            Self::Crash { nodes, .. }
+            | Self::Restart { nodes, .. }
+            | Self::Cpu { nodes, .. }
+            | Self::WallClock { nodes, .. }
+            | Self::Command { nodes, .. }
+            | Self::Leave { nodes, .. }
+            | Self::Event { nodes, .. }
+            | Self::Key { nodes, .. }
+            | Self::Disk { nodes, .. }
+            | Self::Clock { nodes, .. }
+            | Self::Forge { nodes, .. }
+            | Self::Stall { nodes, .. }
+            | Self::Unstall { nodes, .. } => nodes,
+            Self::Cut { .. }
+            | Self::CutOneWay { .. }
+            | Self::Heal(_)
+            | Self::Rolling(_)
+            | Self::Link(_)
+            | Self::Dns(_) => &[],
+        }
+    }
+
     /// Returns a step that gives nodes a command.
     pub(super) const fn order(nodes: Vec<HostId>, command: Command) -> Self {
         Self::Command { nodes, command }
@@ -168,7 +234,7 @@ impl Verb {
             Self::Restart { .. } => ("restart", |faults| faults.restarts),
             Self::Pause(_) => ("pause", |faults| faults.pauses),
             Self::Unplug(_) => ("unplug", |faults| faults.unsent),
-            Self::Clock { .. } => ("clock", |faults| faults.clock_steps),
+            Self::Clock { .. } | Self::WallClock { .. } => ("clock", |faults| faults.clock_steps),
             Self::Forge { .. } => ("forge", |faults| faults.forged),
             Self::Stall { .. } => ("stall", |faults| faults.stalled),
             Self::Disk { disk, .. } => match disk {
@@ -181,6 +247,8 @@ impl Verb {
                 ..
             } => ("stop", |faults| faults.stops),
             Self::Heal(_)
+            | Self::Rolling(_)
+            | Self::Cpu { .. }
             | Self::Resume(_)
             | Self::Command { .. }
             | Self::Leave { .. }
@@ -209,6 +277,7 @@ impl Verb {
             Self::Resume(nodes) => ("pause", nodes, None),
             Self::Unplug(nodes) => ("unplug", nodes, begins("unplug")),
             Self::Plug(nodes) => ("unplug", nodes, None),
+            Self::Cpu { nodes, by } => ("cpu", nodes, by.map(|by| format!("cpu slow by {by}"))),
             Self::Disk { nodes, disk } => {
                 let text = match disk {
                     DiskFault::None => None,

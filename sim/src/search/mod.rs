@@ -7,3 +7,4 @@ pub mod merge;
 pub mod random;
 pub mod shrink;
 pub mod sweep;
+pub mod trials;

@@ -6,6 +6,7 @@
 //! parameter. [`Scene`] is the view that checks have.
 
 mod agenda;
+mod effects;
 pub(crate) mod hosts;
 mod meter;
 pub(crate) mod network;
@@ -13,11 +14,14 @@ mod observer;
 mod outputs;
 mod queue;
 mod reach;
+mod rolling;
 mod scene;
 mod script;
 mod start;
 mod steps;
 mod verdicts;
+
+use std::collections::BTreeMap;
 
 use villein_core::{Output, Stimulus, Time};
 
@@ -30,6 +34,7 @@ use crate::world::agenda::{Agenda, ProcessEvent, WorldEvent};
 use crate::world::hosts::{Down, Host, Hosts, Inbound};
 use crate::world::network::{Arrival, Links, Network};
 use crate::world::observer::{Observer, Seen};
+use crate::world::rolling::Progress;
 use crate::world::scene::Scene;
 use crate::world::script::Script;
 
@@ -41,6 +46,9 @@ const TURN_TIME: u64 = 2_000_000;
 /// Maximum number of inputs that a process reads from its backlog in one turn.
 const TURN: usize = 64;
 
+/// Interval in nanoseconds at which the world looks whether something that is waited for has happened.
+const LOOK_EVERY: u64 = 100_000_000;
+
 /// A run in progress.
 pub(crate) struct World<'a> {
     scenario: &'a Scenario,
@@ -51,6 +59,10 @@ pub(crate) struct World<'a> {
     pub(crate) observer: Observer<'a>,
     /// Counts of the faults that steps cause.
     faults: Faults,
+    /// The rolling restarts that have not ended, by the index of their step.
+    rolling: BTreeMap<usize, Progress>,
+    /// Warnings about steps, by their line.
+    warnings: BTreeMap<usize, String>,
     outputs: Vec<Output>,
 }
 
@@ -61,6 +73,8 @@ pub(crate) struct Played {
     /// Number of inputs that the nodes processed.
     pub(crate) inputs: u64,
     pub(crate) links: Links,
+    /// Warnings about steps that had no effect or did not end.
+    pub(crate) warnings: Vec<String>,
 }
 
 impl<'a> World<'a> {
@@ -79,6 +93,8 @@ impl<'a> World<'a> {
             script: Script::new(scenario),
             observer: Observer::new(scenario, seed, window, history),
             faults: Faults::default(),
+            rolling: BTreeMap::new(),
+            warnings: BTreeMap::new(),
             outputs: Vec::new(),
         }
     }
@@ -107,9 +123,15 @@ impl<'a> World<'a> {
         // `entries` receives only what happens in the scenario's own time, unless the cluster does
         // not form.
         self.observer.pass_on(entries, !formed);
+        self.observe(Observer::time_expectations);
         for second in (1..).take_while(|_| formed) {
             let until = self.scenario.until.min(second * 1_000_000_000);
+            while self.observer.is_timed() && self.agenda.time() + LOOK_EVERY < until {
+                self.run_until(self.now() + LOOK_EVERY);
+                self.observe(Observer::time_expectations);
+            }
             self.run_until(self.zero() + until);
+            self.observe(Observer::time_expectations);
             self.observe(Observer::check_present);
             tick(until);
             if until == self.scenario.until || self.observer.broken().is_some() {
@@ -120,10 +142,12 @@ impl<'a> World<'a> {
             self.observer.fail(&self.agenda, Some(host), late);
         }
         self.observe(Observer::look_at_all);
+        self.warn_about_rolling();
         Played {
             faults: self.faults(),
             inputs: self.inputs(),
             links: self.network.links,
+            warnings: self.warnings.into_values().collect(),
             seen: self.observer.finish(),
         }
     }
@@ -250,7 +274,7 @@ impl<'a> World<'a> {
 
     /// Passes an input to a process, or adds it to the backlog if the process cannot read it now.
     fn arrive(&mut self, (host, waiting): Arrival) {
-        if let Some(waiting) = self.hosts.accept(host, waiting) {
+        if let Some(waiting) = self.hosts.accept(host, waiting, &mut self.agenda) {
             let at = self.hosts[host].local(self.now());
             waiting.with(|stimulus| self.input(host, at, stimulus));
         }
@@ -259,6 +283,9 @@ impl<'a> World<'a> {
     /// Lets a process read its backlog before time advances for it (ARCHITECTURE.md: the contract,
     /// 2).
     fn drain(&mut self, host: HostId) {
+        if self.hosts[host].is_slow() {
+            return self.work(host);
+        }
         let now = self.hosts[host].local(self.now());
         // Reading a backlog counts as a fault of the host, because the process lags behind.
         self.hosts.disturb(&[host], self.agenda.now());
@@ -276,6 +303,23 @@ impl<'a> World<'a> {
             self.agenda.push_for(host, TURN_TIME, ProcessEvent::Drain);
         }
         self.input(host, now, Stimulus::Tick);
+    }
+
+    /// Handles the input that a slow processor has worked on, and begins the next one.
+    fn work(&mut self, host: HostId) {
+        let state = &mut self.hosts[host];
+        if !state.runs() || state.is_busy(self.agenda.now()) {
+            return;
+        }
+        let now = state.local(self.agenda.now());
+        match state.reads_next(TURN).then(|| state.read(now)).flatten() {
+            Some((at, waiting)) => waiting.with(|stimulus| self.input(host, at, stimulus)),
+            None => self.input(host, now, Stimulus::Tick),
+        }
+        if self.hosts[host].drains_on() {
+            self.hosts.occupy(host, &mut self.agenda);
+        }
+        self.hosts.plan_wake(host, &mut self.agenda);
     }
 
     /// Passes an input to a node at the current time.

@@ -154,7 +154,7 @@ impl Scene<'_> {
             1
         };
         let usual = swim.probe_interval * PRESENT_PROBES * factor;
-        let node = self.hosts[host].node();
+        let node = self.hosts[host].core();
         match node.filter(|node| node.status(self.hosts[other].name()) == Status::Leaving) {
             Some(node) => {
                 let longest = suspicion_min(
@@ -181,7 +181,10 @@ impl Scene<'_> {
             .hosts
             .iter()
             .filter(|host| host.node().is_some() && host.name() == name);
+        // HashiCorp's agents make no such promise, and do not help others to keep it.
+        let are_ours = self.hosts[host].core().is_some() && self.hosts[other].core().is_some();
         host != other
+            && are_ours
             && self.lists(other, host)
             && !self.lists(host, other)
             && namesakes.count() == 1
@@ -208,7 +211,8 @@ impl Scene<'_> {
         }
         let links = &self.network.links;
         let is_unreachable = |host: HostId| {
-            links.is_unplugged(host) || self.scenario.nodes[host.index()].advertise.is_some()
+            let node = &self.scenario.nodes[host.index()];
+            links.is_unplugged(host) || node.advertise.is_some() || node.nat.is_some()
         };
         if is_unreachable(host) || is_unreachable(other) {
             return None;
@@ -303,6 +307,7 @@ fn is_good(link: &Link, node: &NodeSpec) -> bool {
         mtu,
         clog,
         block: _,
+        stateful: _,
     } = *link;
     let held_back = if reorder.is_possible() {
         reorder_delay.longest()

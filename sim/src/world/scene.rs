@@ -3,17 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use villein_core::Node;
 use villein_core::event::Status;
 use villein_core::node::MemberView;
 use villein_core::types::{GossipAddr, Name};
 
-use crate::check::expectations::status_of;
 use crate::check::is_invented;
 use crate::record::clue::Clue;
 use crate::scenario::{HostId, Scenario};
 use crate::world::agenda::Agenda;
-use crate::world::hosts::Hosts;
+use crate::world::hosts::{Agent, Hosts};
 use crate::world::network::Network;
 
 /// All that a check may look at.
@@ -30,7 +28,7 @@ impl Scene<'_> {
     /// but is no member.
     fn is_member(&self, host: HostId) -> bool {
         let state = &self.hosts[host];
-        let left = |node: &Node| status_of(&node.members(), state.name()) == Status::Left;
+        let left = |node: &Agent| node.status(state.name()) == Status::Left;
         state.runs() && !state.node().is_some_and(left)
     }
 
@@ -61,10 +59,7 @@ impl Scene<'_> {
     pub(crate) fn is_whole(&self) -> bool {
         let mut running = self.hosts.nodes();
         let count = running.clone().count();
-        running.all(|node| {
-            let stats = node.stats();
-            stats.failed == 0 && stats.members == count
-        })
+        running.all(|node| node.counts() == (count, 0))
     }
 
     /// Returns the first disagreement, or `None` if the running nodes agree. Nodes that can reach
@@ -95,7 +90,7 @@ impl Scene<'_> {
         // Compares every node of a part of the network with the first node of that part.
         let mut first: BTreeMap<usize, (&str, Listed)> = BTreeMap::new();
         for &host in &running {
-            let members = self.hosts[host].node().into_iter().flat_map(Node::members);
+            let members = self.hosts[host].node().into_iter().flat_map(Agent::members);
             // An attacker may show its invented members to some nodes only.
             let own: Listed = members
                 .filter(|member| !is_invented(&member.info.name))

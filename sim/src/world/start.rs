@@ -1,5 +1,6 @@
 //! Starts the processes, and forms the cluster if the scenario starts with a joined one.
 
+use villein_core::Stimulus;
 use villein_core::config::Wire;
 use villein_core::io::StreamEvent;
 use villein_core::keyring::Keyring;
@@ -7,14 +8,13 @@ use villein_core::lamport::LamportTime;
 use villein_core::wire::{
     Encoding, Envelope, NodeState, PushPull, SerfState, StreamMessage, SwimState, seal_stream,
 };
-use villein_core::{Node, Stimulus};
 
 use crate::check::Broken;
 use crate::faults::Faults;
 use crate::scenario::{HostId, Scenario, Start};
 use crate::world::World;
 use crate::world::agenda::WorldEvent;
-use crate::world::hosts::Hosts;
+use crate::world::hosts::{Agent, Hosts};
 use crate::world::observer::Observer;
 use crate::world::reach::memory;
 
@@ -131,7 +131,7 @@ fn introduction(scenario: &Scenario, hosts: &Hosts<'_>) -> [Box<[u8]>; 2] {
         serf,
         unreadable: 0,
     });
-    let keys = hosts.nodes().take(1).flat_map(Node::keys);
+    let keys = hosts.nodes().take(1).flat_map(Agent::keys);
     let keyring = Keyring::new(keys.cloned().collect());
     let envelope = || Envelope {
         keyring: &keyring,

@@ -16,8 +16,23 @@ use crate::world::reach::memory;
 impl World<'_> {
     /// Performs one step.
     pub(super) fn step(&mut self, index: usize) {
+        let step = &self.scenario.steps[index];
+        if self.rolling.contains_key(&index) {
+            return self.roll(index);
+        }
+        if let Some(warning) = self.scene().warning(step) {
+            self.warnings.entry(step.line).or_insert(warning);
+        }
+        self.act(&step.verb);
+        if let Verb::Rolling(_) = step.verb {
+            self.roll(index);
+        }
+    }
+
+    /// Performs the verb of a step.
+    pub(super) fn act(&mut self, verb: &Verb) {
         let scenario = self.scenario;
-        let verb = &scenario.steps[index].verb;
+        self.observer.note_change();
         // The timeline shows the replies to commands instead.
         if !matches!(
             verb,
@@ -47,16 +62,23 @@ impl World<'_> {
                 join,
                 name,
                 wire,
+                like,
             } => {
                 for &host in nodes {
                     let name = name.as_deref().unwrap_or_else(|| scenario.name(host));
+                    self.stop(host, Down::Process);
                     self.hosts.rename(host, Name::from(name));
-                    if let Some(wire) = wire {
-                        self.hosts[host].set_wire(*wire);
-                    }
+                    self.hosts[host].install(*like, *wire);
                     self.restart(host, *disk, join.as_deref());
                 }
             }
+            Verb::Rolling(_) => {}
+            Verb::Cpu { nodes, by } => nodes
+                .iter()
+                .for_each(|&host| self.hosts.set_cpu(host, *by, self.agenda.now())),
+            Verb::WallClock { nodes, by } => nodes
+                .iter()
+                .for_each(|&host| self.hosts.set_time_of_day(host, *by)),
             Verb::Pause(nodes) => self.pause(nodes),
             Verb::Resume(nodes) => self.resume(nodes),
             Verb::Command { nodes, command } => {

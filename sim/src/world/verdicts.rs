@@ -1,18 +1,14 @@
 //! The verdict on each expectation, with its text.
 
-use villein_core::Node;
-use villein_core::event::{MemberInfo, Status};
+use villein_core::event::MemberInfo;
 use villein_core::keyring::Key;
-use villein_core::types::{Name, Tags};
+use villein_core::types::Name;
 
 use crate::check::expectations::{Judge, Unmet, Watch};
-use crate::record::words;
-use crate::scenario::{Counted, Expect, Expectation, HostId, addr, host_at};
-use crate::units::{Seconds, join};
+use crate::record::expected::{LISTED_MAX, expected, shown};
+use crate::scenario::{Expect, Expectation, HostId, Standing, addr, host_at};
+use crate::world::hosts::Agent;
 use crate::world::scene::Scene;
-
-/// Maximum number of members that the text of an expectation lists with their statuses.
-const LISTED_MAX: usize = 8;
 
 /// The basis of a verdict: the nodes at this moment, and the counts so far.
 pub(crate) struct Verdict<'w> {
@@ -24,26 +20,44 @@ pub(crate) struct Verdict<'w> {
 }
 
 impl<'w> Verdict<'w> {
-    /// Judges an expectation. Returns `None` if it is met.
-    pub(crate) fn on(scene: Scene<'w>, judge: &'w Judge<'w>, index: usize) -> Option<Unmet> {
-        let verdict = Self {
+    fn new(scene: Scene<'w>, judge: &'w Judge<'w>, index: usize) -> Self {
+        Self {
             scene,
             expect: &scene.scenario.expects[index],
             watch: &judge.watches[index],
             members: &judge.names,
-        };
+        }
+    }
+
+    /// Returns `true` if what an expectation waits for is the case now.
+    pub(crate) fn has_happened(scene: Scene<'w>, judge: &'w Judge<'w>, index: usize) -> bool {
+        let verdict = Self::new(scene, judge, index);
+        match &verdict.expect.what {
+            Expectation::Count { min, .. } => verdict.miscounted(*min, u64::MAX).is_none(),
+            Expectation::Shutdown(nodes) => nodes
+                .iter()
+                .all(|host| verdict.watch.counts[host.index()] > 0),
+            _ => verdict.compare().is_none(),
+        }
+    }
+
+    /// Judges an expectation. Returns `None` if it is met.
+    pub(crate) fn on(scene: Scene<'w>, judge: &'w Judge<'w>, index: usize) -> Option<Unmet> {
+        let verdict = Self::new(scene, judge, index);
         // If something forbidden happened, the verdict has its time.
         let (at, (seen, missing)) = match verdict.watch.spoiled.clone() {
             Some((at, seen)) => (at, (seen, false)),
             None => (scene.agenda.time(), verdict.compare()?),
         };
+        let (since, mistake) = verdict.watch.exceeded.clone().unzip();
         Some(Unmet {
+            index,
             line: verdict.expect.line,
-            at,
-            since: verdict.watch.exceeded.unwrap_or(at),
-            expected: verdict.expected(),
+            at: since.unwrap_or(at),
+            missing: missing && mistake.is_none(),
+            mistake,
+            expected: expected(scene.scenario, verdict.expect),
             seen,
-            missing,
         })
     }
 
@@ -78,60 +92,6 @@ impl<'w> Verdict<'w> {
         missing.map(|seen| (seen, true))
     }
 
-    /// Returns the text of the expectation.
-    fn expected(&self) -> String {
-        let (from, by) = (Seconds(self.expect.from), Seconds(self.expect.by));
-        match &self.expect.what {
-            Expectation::Sees(sees) => format!("to see {}", self.listed(sees)),
-            Expectation::Addresses(members) => {
-                let text =
-                    |&(of, at)| format!("{} at the address of {}", self.name(of), self.name(at));
-                format!("to see {}", join(members.iter().map(text), ", "))
-            }
-            Expectation::NeverSees(sees) => {
-                format!("from {from} on, never to see {}", self.listed(sees))
-            }
-            Expectation::Ordered => {
-                format!("from {from} on, user events in the order of their times")
-            }
-            Expectation::Count { what, min, max } => {
-                let (range, what) = (range(*min, *max), self.counted(what));
-                format!("{range} {what} between {from} and {by}")
-            }
-            Expectation::Tags(members) => {
-                let text = |(host, tags): &(_, _)| format!("{}:{}", self.name(*host), shown(tags));
-                format!("to see the tags {}", join(members.iter().map(text), ", "))
-            }
-            Expectation::Keys(words) => format!("the keys {}", words.join(", ")),
-            Expectation::Shutdown(nodes) => match nodes[..] {
-                [] => "no node to ask to be stopped".to_owned(),
-                _ => format!("{} and nobody else to ask to be stopped", self.named(nodes)),
-            },
-            Expectation::Converged => "all running nodes that reach each other to agree".to_owned(),
-        }
-    }
-
-    /// Returns the text for something that is counted.
-    fn counted(&self, what: &Counted) -> String {
-        match what {
-            Counted::Members { kind, of: None } => kind.to_string(),
-            Counted::Members { kind, of: Some(of) } => {
-                format!("{kind} of {}", self.named(&Vec::from_iter(of.clone())))
-            }
-            Counted::Received {
-                query,
-                name,
-                payload,
-            } => {
-                let quoted = |text| format!(" \"{text}\"");
-                let texts: String = name.iter().chain(payload).map(quoted).collect();
-                format!("{}{texts}", if *query { "queries" } else { "user events" })
-            }
-            Counted::Replies(text) => format!("replies with \"{text}\""),
-            Counted::Logs(text) => format!("log lines with \"{text}\""),
-        }
-    }
-
     /// Returns the reason why an expectation about a window could not fail, if there is one.
     /// Nothing that it counts was possible at a node that it names, or at any node if it names
     /// none.
@@ -153,7 +113,7 @@ impl<'w> Verdict<'w> {
 
     /// Returns the first problem at one of the nodes to check. By default these are the running
     /// ones. `look` receives the name of the host and its node.
-    fn wrong_at(&self, look: impl Fn(&str, &Node) -> Option<String>) -> Option<String> {
+    fn wrong_at(&self, look: impl Fn(&str, &Agent) -> Option<String>) -> Option<String> {
         let hosts = self.scene.hosts;
         let watchers = self.expect.at.clone().unwrap_or_else(|| hosts.started());
         if watchers.is_empty() {
@@ -204,22 +164,15 @@ impl<'w> Verdict<'w> {
         self.scene.scenario.name(host)
     }
 
-    fn named(&self, hosts: &[HostId]) -> String {
-        words::hosts(self.scene.scenario, hosts)
-    }
-
-    fn listed(&self, sees: &[(HostId, Status)]) -> String {
-        let text = |&(host, status)| format!("{} {status}", self.name(host));
-        let more = if sees.len() > LISTED_MAX { ", …" } else { "" };
-        join(sees.iter().take(LISTED_MAX).map(text), ", ") + more
-    }
-
-    fn unseen(&self, sees: &[(HostId, Status)]) -> Option<String> {
+    fn unseen(&self, sees: &[(HostId, Standing)]) -> Option<String> {
         self.wrong_at(|name, node| {
             sees.iter().find_map(|(member, wanted)| {
                 let member = &self.members[member.index()];
-                let status = node.status(member);
-                (status != *wanted).then(|| format!("{name} sees {member} {status}"))
+                let (entry, status) = (node.member(member), node.status(member));
+                (!wanted.fits(entry.as_ref())).then(|| match sees.len() > LISTED_MAX {
+                    true => format!("{name} sees {member} {status}, not {wanted}"),
+                    false => format!("{name} sees {member} {status}"),
+                })
             })
         })
     }
@@ -239,22 +192,5 @@ impl<'w> Verdict<'w> {
             let what = if asked { "asked" } else { "did not ask" };
             (asked != wanted.contains(&host)).then(|| format!("{} {what}", self.name(host)))
         })
-    }
-}
-
-fn shown(tags: &Tags) -> String {
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    tags.iter()
-        .map(|(key, value)| format!(" {}={}", text(key), text(value)))
-        .collect()
-}
-
-fn range(min: u64, max: u64) -> String {
-    match (min, max) {
-        (0, 0) => "no".to_owned(),
-        (min, u64::MAX) => format!("at least {min}"),
-        (0, max) => format!("at most {max}"),
-        (min, max) if min == max => format!("exactly {min}"),
-        (min, max) => format!("{min} to {max}"),
     }
 }

@@ -6,18 +6,21 @@ mod determinism;
 mod expectations;
 mod experiment;
 mod faults;
+mod hashicorp;
 mod incident;
 mod merge;
+mod rehearsal;
 mod replay;
 mod report;
 mod scenarios;
 mod shrink;
+mod surroundings;
 mod sweep;
 mod tune;
 
 use std::path::PathBuf;
 
-use villein_sim::play::{Outcome, Verdict, play_twice};
+use villein_sim::play::{Outcome, Verdict, play_once, play_twice};
 use villein_sim::scenario::Scenario;
 
 /// Returns the directory of the shipped scenarios.
@@ -37,6 +40,28 @@ fn load(name: &str) -> Scenario {
 fn play(text: &str) -> Outcome {
     let scenario = Scenario::parse("test.toml", text).unwrap_or_else(|error| panic!("{error}"));
     play_twice(&scenario, scenario.seed, &|_, _| {})
+}
+
+/// Plays a scenario from text once, with settings as `--set` takes them.
+fn play_with(text: &str, settings: &[&str]) -> Outcome {
+    let settings = Vec::from_iter(settings.iter().map(|&setting| setting.to_owned()));
+    let scenario = Scenario::parse_with("test.toml", text, &settings)
+        .unwrap_or_else(|error| panic!("{error}"));
+    play_once(&scenario, scenario.seed)
+}
+
+/// Returns the text of a cluster that has formed, with more keys of `[cluster]` and more sections.
+fn joined(nodes: &str, until: &str, more: &str) -> String {
+    let nodes = Vec::from_iter(nodes.split(' '));
+    format!("[run]\nuntil = {until:?}\n[cluster]\nnodes = {nodes:?}\nstart = \"joined\"\n{more}\n")
+}
+
+/// Returns the text of expectations.
+fn expects(expects: &[&str]) -> String {
+    expects
+        .iter()
+        .map(|keys| format!("[[expect]]\n{keys}\n"))
+        .collect()
 }
 
 /// Returns the text of steps, each from its time and its verb.

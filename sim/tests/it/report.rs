@@ -318,11 +318,11 @@ fn each_report_names_its_lost_packet_and_the_step_that_lost_it() {
         ),
         (
             r#"link = { to = "c", loss = "100%" }"#,
-            "the ping from a to c was lost: link all -> c, loss 100% (line 8)",
+            "the ping from a to c was lost: link all -> c: loss 100% (line 8)",
         ),
         (
             r#"link = { to = "c", delay = "50s" }"#,
-            "the ping from a to c was delayed: link all -> c, delay 50000ms (line 8)",
+            "the ping from a to c was delayed: link all -> c: delay 50000ms (line 8)",
         ),
     ] {
         let head = "[run]\nuntil = \"40s\"\nplays = 1\n[cluster]\nnodes = [\"a\", \"b\", \"c\"]\n";

@@ -23,14 +23,20 @@ fn no_seed_fails_and_every_fault_fires() {
         .expect("nothing is written");
     assert_eq!((tally.played, tally.failed), (64, vec![]));
     // Some faults are rare in a sweep and have their own tests. A small cluster does not fill the 2
-    // MiB buffer of a frozen process. Few seeds lose power during a write to disk.
+    // MiB buffer of a frozen process. Few seeds lose power during a write to disk. Sweeps draw
+    // neither gateways nor slow processors.
+    let rare = [
+        "overflowed",
+        "torn_writes",
+        "lost_writes",
+        "unmapped",
+        "slow_inputs",
+    ];
     let silent: Vec<&str> = tally
         .faults
         .list()
         .into_iter()
-        .filter(|(name, count)| {
-            *count == 0 && !["overflowed", "torn_writes", "lost_writes"].contains(name)
-        })
+        .filter(|(name, count)| *count == 0 && !rare.contains(name))
         .map(|(name, _)| name)
         .collect();
     assert_eq!(silent, [""; 0], "faults that never fired");

@@ -197,7 +197,7 @@ fn joins(seed: u64) -> SwimFigures {
         world.join(HostId(host), vec![target.clone()]);
     }
     world.run_until(world.zero() + 175 * SECOND);
-    let stats = world.hosts[HostId(0)].node().map(villein_core::Node::stats);
+    let stats = world.hosts[HostId(0)].core().map(villein_core::Node::stats);
     let alive = stats.map_or(0, |stats| (stats.members - stats.failed) as u64);
     SwimFigures {
         group: vec![alive * 100],

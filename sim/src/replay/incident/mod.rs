@@ -300,6 +300,7 @@ impl<'a> Incident<'a> {
                     host,
                     kind,
                     name,
+                    place: None,
                     clue,
                 },
             ));
@@ -325,6 +326,7 @@ impl<'a> Incident<'a> {
                 host,
                 kind,
                 name,
+                place: None,
                 clue: None,
             })
         };

@@ -1,34 +1,34 @@
 //! The scenario's steps on the time axis. A step with a duration is a bar from its start to its
 //! end, any other is a mark.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use villein_core::Activity;
 use villein_core::command::Command;
 use villein_page::Bar;
 
 use crate::record::words;
-use crate::scenario::{HostId, Scenario, Verb, across, one_way};
+use crate::scenario::{HostId, LinkRule, Scenario, Verb, across, one_way};
 
 /// Maximum number of bars and marks.
 const BARS_MAX: usize = 4_000;
 
 /// A part of a fault that can end separately.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Part<'a> {
+enum Part {
     /// A node, and the index of its activity if that is stalled.
     Node(HostId, Option<usize>),
     /// The link from one host to another.
     Link(HostId, HostId),
-    /// The senders and receivers of a link rule, and its flag `both`.
-    Rule(&'a Option<Vec<HostId>>, &'a Option<Vec<HostId>>, bool),
+    /// A property of the link from one host to another.
+    Property(&'static str, HostId, HostId),
 }
 
-impl Part<'_> {
+impl Part {
     const fn node(self) -> Option<HostId> {
         match self {
             Self::Node(host, _) => Some(host),
-            Self::Link(..) | Self::Rule(..) => None,
+            Self::Link(..) | Self::Property(..) => None,
         }
     }
 
@@ -42,6 +42,7 @@ impl Part<'_> {
 pub(super) fn bars(scenario: &Scenario, end: u64) -> (Vec<Bar>, usize) {
     let mut drawn = Drawn {
         scenario,
+        samples: samples(scenario),
         now: 0,
         bars: Vec::new(),
         open: Vec::new(),
@@ -63,20 +64,21 @@ pub(super) fn bars(scenario: &Scenario, end: u64) -> (Vec<Bar>, usize) {
 
 struct Drawn<'a> {
     scenario: &'a Scenario,
+    samples: Vec<HostId>,
     /// Time of the current step, in milliseconds.
     now: u64,
     bars: Vec<Bar>,
     /// The faults in progress, each with the parts that have not ended.
-    open: Vec<(Bar, BTreeSet<Part<'a>>)>,
+    open: Vec<(Bar, BTreeSet<Part>)>,
 }
 
-impl<'a> Drawn<'a> {
-    fn step(&mut self, verb: &'a Verb) {
+impl Drawn<'_> {
+    fn step(&mut self, verb: &Verb) {
         let text = words::verb(self.scenario, verb);
         if let Some((lane, nodes, begins)) = verb.lasting() {
             // The end of a process also ends what happened to it, and one disk fault the other.
             self.close(|open, part| {
-                let ends = lane == open && (lane == "disk" || begins.is_none())
+                let ends = lane == open && (matches!(lane, "disk" | "cpu") || begins.is_none())
                     || lane == "crash" && matches!(open, "pause" | "stall");
                 ends && part.is_on(nodes)
             });
@@ -99,20 +101,17 @@ impl<'a> Drawn<'a> {
             | Verb::Resume(_)
             | Verb::Unplug(_)
             | Verb::Plug(_)
+            | Verb::Cpu { .. }
             | Verb::Disk { .. } => {}
-            Verb::Clock { .. } => self.mark("clock", text),
+            Verb::Clock { .. } | Verb::WallClock { .. } => self.mark("clock", text),
             Verb::Forge { .. } => self.mark("forged", text),
             Verb::Stall { nodes, activities } => {
                 let text = format!("stall ({})", words::activity_names(activities));
                 self.open("stall", text, stalls(nodes, activities));
             }
             Verb::Unstall { nodes, activities } => self.end(stalls(nodes, activities)),
-            // The bar of a link rule lasts until the next rule for the same links.
-            Verb::Link(rule) => {
-                let links = [Part::Rule(&rule.from, &rule.to, rule.both)];
-                self.end(links);
-                self.open("link", format!("{text}: {}", rule.text()), links);
-            }
+            Verb::Link(rule) => self.link(rule, text),
+            Verb::Rolling(_) => self.mark("crash", text),
             Verb::Dns(_) => self.mark("dns", text),
             Verb::Event { .. } => self.mark("asked", text),
             Verb::Key { .. } => self.mark("settings", text),
@@ -123,6 +122,34 @@ impl<'a> Drawn<'a> {
                 Command::SetTags { .. } => self.mark("settings", text),
                 _ => self.mark("members", text),
             },
+        }
+    }
+
+    /// Draws a link rule. Its bar lasts until later rules have set each of its properties on each of
+    /// its links. A rule that only restores the links of the start is a mark.
+    fn link(&mut self, rule: &LinkRule, text: String) {
+        let links = Vec::from_iter(
+            one_way(&self.samples, &self.samples).filter(|&(from, to)| rule.covers(from, to)),
+        );
+        let parts = |&(from, to)| {
+            rule.properties()
+                .map(move |name| Part::Property(name, from, to))
+        };
+        self.end(links.iter().flat_map(parts));
+        let differs = |&(from, to): &(HostId, HostId)| {
+            let mut first = self.scenario.link;
+            let rules = self.scenario.rules.iter();
+            rules
+                .filter(|rule| rule.covers(from, to))
+                .for_each(|rule| rule.apply(&mut first));
+            let mut now = first;
+            rule.apply(&mut now);
+            now != first
+        };
+        if links.iter().any(differs) {
+            self.open("link", text, links.iter().flat_map(parts));
+        } else {
+            self.mark("link", text);
         }
     }
 
@@ -140,20 +167,20 @@ impl<'a> Drawn<'a> {
         self.bars.push(self.bar(lane, text));
     }
 
-    fn open(&mut self, lane: &'static str, text: String, all: impl IntoIterator<Item = Part<'a>>) {
+    fn open(&mut self, lane: &'static str, text: String, all: impl IntoIterator<Item = Part>) {
         let parts = BTreeSet::from_iter(all);
         self.open.push((self.bar(lane, text), parts));
     }
 
     /// Ends exactly these parts.
-    fn end(&mut self, parts: impl IntoIterator<Item = Part<'a>>) {
+    fn end(&mut self, parts: impl IntoIterator<Item = Part>) {
         let parts = BTreeSet::from_iter(parts);
         self.close(|_, part| parts.contains(&part));
     }
 
     /// Ends the parts that match, given their lane. Nodes that end now get a bar of their own,
     /// which names them. Any other bar is drawn when no part is left.
-    fn close(&mut self, ends: impl Fn(&str, Part<'a>) -> bool) {
+    fn close(&mut self, ends: impl Fn(&str, Part) -> bool) {
         for (bar, parts) in &mut self.open {
             let ended: Vec<_> = parts.extract_if(.., |part| ends(bar.lane, *part)).collect();
             let mut hosts: Vec<HostId> = ended.iter().filter_map(|part| part.node()).collect();
@@ -173,8 +200,26 @@ impl<'a> Drawn<'a> {
     }
 }
 
+/// Returns two hosts of each group that no link rule tells apart. Their links stand for all links.
+fn samples(scenario: &Scenario) -> Vec<HostId> {
+    let lists = scenario
+        .link_rules()
+        .flat_map(|rule| [&rule.from, &rule.to])
+        .flatten();
+    let lists = BTreeSet::from_iter(lists);
+    let mut groups: BTreeMap<Vec<bool>, usize> = BTreeMap::new();
+    let is_sample = |host: &HostId| {
+        let count = groups
+            .entry(lists.iter().map(|list| list.contains(host)).collect())
+            .or_default();
+        *count += 1;
+        *count <= 2
+    };
+    scenario.hosts().filter(is_sample).collect()
+}
+
 /// Returns each of the activities at each of the nodes.
-fn stalls<'a>(nodes: &[HostId], activities: &[Activity]) -> impl Iterator<Item = Part<'a>> {
+fn stalls(nodes: &[HostId], activities: &[Activity]) -> impl Iterator<Item = Part> {
     nodes.iter().flat_map(|&host| {
         let part = move |activity: &Activity| Part::Node(host, Some(activity.index()));
         activities.iter().map(part)
@@ -272,26 +317,26 @@ mod tests {
     }
 
     #[test]
-    fn a_rule_about_links_lasts_until_the_next_one_about_them() {
-        let (slow, fast) = (
-            step(5, r#"link = { delay = "1s", loss = "0.5%" }"#),
-            step(9, r#"link = { delay = "1ms..1.5ms" }"#),
-        );
+    fn a_rule_about_links_lasts_until_later_ones_have_replaced_all_of_it() {
+        let steps = [
+            step(
+                5,
+                r#"link = { from = ["b", "c"], to = "a", block = "udp", loss = "0.5%" }"#,
+            ),
+            step(7, r#"link = { block = "none" }"#),
+            step(9, r#"link = { to = "a", loss = "1%" }"#),
+        ];
         check(
-            &format!("{slow}{fast}"),
+            &steps.concat(),
             &[
                 (
                     "link",
                     5_000,
                     Some(9_000),
-                    "link all -> all: delay 1000ms, loss 0.5%",
+                    "link b,c -> a: loss 0.5%, udp blocked",
                 ),
-                (
-                    "link",
-                    9_000,
-                    Some(60_000),
-                    "link all -> all: delay 1ms..1.5ms",
-                ),
+                ("link", 7_000, None, "link all -> all: nothing blocked"),
+                ("link", 9_000, Some(60_000), "link all -> a: loss 1%"),
             ],
         );
     }

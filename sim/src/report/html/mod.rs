@@ -115,7 +115,13 @@ fn entries(names: &[&str], history: &History) -> Vec<(u64, &'static str, Vec<Hos
             What::Single(kind, text) => (kind, text.into()),
             What::Shared(None, texts) => ("heard", texts.join(", ").into()),
             What::Shared(Some(kind), names) => {
-                (words::word(kind), names.iter().filter_map(place).collect())
+                // A member with its address is no name of a host.
+                let places: Option<Value> = names.iter().map(place).collect();
+                let word = words::word(kind);
+                (
+                    word,
+                    places.unwrap_or_else(|| format!("{} {word}", words::short(&names)).into()),
+                )
             }
         };
         (told.until / 1_000_000, kind, told.hosts, what)

@@ -1,6 +1,7 @@
 //! Parses `[run]`, `[cluster]` and `[[node]]`.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use toml::de::DeTable;
@@ -9,9 +10,12 @@ use villein_core::log::Level;
 use villein_core::types::Tags;
 
 use super::read::{Parsed, Source, Table, Value};
+use super::settings::with_table;
 use super::{Names, expects, steps, tunables};
 use crate::scenario::link::links;
-use crate::scenario::{HandlerAnswer, Link, NodeSpec, Scenario, Start};
+use crate::scenario::{
+    HandlerAnswer, HostId, Like, Link, LinkRule, Nat, NodeSpec, Scenario, Start, Stateful, addr,
+};
 use crate::units::{Delay, SECOND, nanos};
 
 /// The gossip encodings by name.
@@ -28,27 +32,44 @@ const FIRST_KEY: &str = "first";
 const NODES_MAX: i64 = 20_000;
 
 /// Parses a scenario. Errors refer to it as `file`.
-pub(crate) fn scenario(file: &str, text: &str) -> Parsed<Scenario> {
+pub(crate) fn scenario(file: &str, text: &str, settings: &[String]) -> Parsed<Scenario> {
+    let parse = |wire| with_table(settings, |set| with_wire(file, text, set, wire));
+    // HashiCorp's agents cannot read the native encoding.
+    match parse(Wire::Native)? {
+        scenario if scenario.has_model() => parse(Wire::Auto),
+        scenario => Ok(scenario),
+    }
+}
+
+/// Parses a scenario with the settings of the command line, and with a default for `wire`.
+fn with_wire(file: &str, text: &str, set: &Table<'_>, wire: Wire) -> Parsed<Scenario> {
     let source = &Source { file, text };
     let root = DeTable::parse(source.text).map_err(|error| {
         let span = error.span().unwrap_or(0..0);
         source.error(&span, error.message())
     })?;
     let root = Table::new(source, "the scenario", root.span(), root.get_ref());
-    let run = root.need("run")?.table()?.named("[run]");
-    let cluster = root.need("cluster")?.table()?.named("[cluster]");
-    let (profile, mut nodes) = nodes(&cluster)?;
+    let run = root.need("run")?.table()?.named("[run]").under(set);
+    let cluster = root.need("cluster")?.table()?.named("[cluster]").under(set);
+    let (profile, mut nodes) = nodes(&cluster, wire)?;
     let starts = [
         ("join", Start::Join),
         ("joined", Start::Joined),
         ("apart", Start::Apart),
     ];
     let start = cluster.word("start", &starts)?.unwrap_or(Start::Join);
+    let follows = cluster.word("disk_follows", &[("host", false), ("name", true)])?;
     cluster.finish()?;
     overrides(&root, &mut nodes)?;
-    let (link, rules) = root
+    for node in &mut nodes {
+        settings(set, node)?;
+        tunables::apply(set, &mut node.swim, &mut node.serf)?;
+    }
+    let (link, mut rules) = root
         .read("link", |value| links(&value, &Names(&nodes)))?
         .unwrap_or((Link::PERFECT, Vec::new()));
+    let rule = LinkRule::read(set, &Names(&nodes))?;
+    rules.extend((rule != LinkRule::default()).then_some(rule));
     let mut scenario = Scenario {
         file: file.to_owned(),
         title: run.text("title")?.unwrap_or_default(),
@@ -56,8 +77,11 @@ pub(crate) fn scenario(file: &str, text: &str) -> Parsed<Scenario> {
         plays: run.number("plays", 1, 2)?.unwrap_or(2),
         until: run.need("until")?.parsed(nanos)?,
         logs: run.read("logs", |value| logs(&value))?.flatten(),
+        shown: None,
+        flags: Vec::new(),
         profile,
         start,
+        disk_follows_name: follows.unwrap_or(false),
         nodes,
         link,
         rules,
@@ -88,7 +112,7 @@ fn logs(value: &Value<'_>) -> Parsed<Option<Level>> {
 }
 
 /// Parses the nodes of `[cluster]`, with the settings that apply to all of them.
-fn nodes(cluster: &Table<'_>) -> Parsed<(Profile, Vec<NodeSpec>)> {
+fn nodes(cluster: &Table<'_>, wire: Wire) -> Parsed<(Profile, Vec<NodeSpec>)> {
     let profiles = [
         ("lan", Profile::Lan),
         ("wan", Profile::Wan),
@@ -117,14 +141,16 @@ fn nodes(cluster: &Table<'_>) -> Parsed<(Profile, Vec<NodeSpec>)> {
     }
     let mut node = NodeSpec {
         name: String::new(),
+        like: Like::Villein,
         swim: SwimConfig::new(profile),
         serf: SerfConfig::new(profile),
         tags: Tags::new(),
         label: String::new(),
         key: None,
-        wire: Wire::Native,
+        wire,
         any_address: false,
         advertise: None,
+        nat: None,
         compress: cluster.flag("compress", true)?,
         persist: true,
         down: false,
@@ -151,7 +177,7 @@ fn nodes(cluster: &Table<'_>) -> Parsed<(Profile, Vec<NodeSpec>)> {
 /// Parses the settings that `[cluster]` and `[[node]]` have in common.
 fn settings(table: &Table<'_>, node: &mut NodeSpec) -> Parsed<()> {
     if let Some(config) = table.take("config") {
-        tunables::apply(&config.table()?, &mut node.swim, &mut node.serf)?;
+        config.whole(|table| tunables::apply(table, &mut node.swim, &mut node.serf))?;
     }
     files(table, &mut node.serf)?;
     if let Some(answers) = table.take("answers") {
@@ -159,6 +185,7 @@ fn settings(table: &Table<'_>, node: &mut NodeSpec) -> Parsed<()> {
             node.answers.insert(query, answer(&value)?);
         }
     }
+    node.like = table.word("like", &Like::ALL)?.unwrap_or(node.like);
     node.wire = table.word("wire", &WIRES)?.unwrap_or(node.wire);
     node.any_address = table.flag("any_address", node.any_address)?;
     node.persist = table.flag("persist", node.persist)?;
@@ -170,14 +197,13 @@ fn settings(table: &Table<'_>, node: &mut NodeSpec) -> Parsed<()> {
 
 /// Parses `[[node]]`, which overrides the settings of some nodes.
 fn overrides(root: &Table<'_>, nodes: &mut [NodeSpec]) -> Parsed<()> {
-    for item in root.items("node")? {
+    for (gateway, item) in (0..).zip(root.items("node")?) {
         let table = item.table()?.named("[[node]]");
         let names = Names(nodes);
         let hosts = names.list(&table.need("name")?, "[[node]]")?;
         let retry = table.read("retry_join", |value| retry_join(&value, &names))?;
-        let advertise = table.read("advertise", |value| {
-            names.one(value.text()?, &value, "advertise")
-        })?;
+        let advertise = table.read("advertise", |value| advertised(&value, &names))?;
+        let nat = table.read("nat", |value| nat(&value, gateway))?;
         let drift = table.number("drift_ppm", -100_000, 100_000)?;
         for host in hosts {
             let node = &mut nodes[host.index()];
@@ -185,6 +211,7 @@ fn overrides(root: &Table<'_>, nodes: &mut [NodeSpec]) -> Parsed<()> {
             node.serf.retry_join = retry.clone().or_else(|| node.serf.retry_join.take());
             node.down = table.flag("down", node.down)?;
             node.advertise = advertise.or(node.advertise);
+            node.nat = nat.unwrap_or(node.nat);
             node.drift_ppm = drift.unwrap_or(node.drift_ppm);
             if let Some(value) = table.take("tags") {
                 node.tags = tags(&value)?;
@@ -194,6 +221,41 @@ fn overrides(root: &Table<'_>, nodes: &mut [NodeSpec]) -> Parsed<()> {
         table.finish()?;
     }
     Ok(())
+}
+
+/// Parses `advertise`: a node, or an address with or without a port.
+fn advertised(value: &Value<'_>, names: &Names<'_>) -> Parsed<SocketAddr> {
+    let text = value.text()?;
+    let usual = addr(HostId(0)).port();
+    let written = text
+        .parse()
+        .or_else(|_| text.parse().map(|ip| SocketAddr::new(ip, usual)));
+    match written {
+        Ok(addr) if addr.ip().is_unspecified() => {
+            Err(value.error("advertise must be the address of one host"))
+        }
+        Ok(addr) => Ok(addr),
+        Err(_) => names.one(text, value, "advertise").map(addr),
+    }
+}
+
+/// Parses `nat`: a flag, or a table with the gateway's options.
+fn nat(value: &Value<'_>, gateway: u32) -> Parsed<Option<Nat>> {
+    let usual = Nat {
+        gateway,
+        forward: false,
+        timeout: Stateful::USUAL.0,
+    };
+    if !value.is_table() {
+        return Ok(value.flag()?.then_some(usual));
+    }
+    value.whole(|table| {
+        Ok(Some(Nat {
+            gateway,
+            forward: table.flag("forward", usual.forward)?,
+            timeout: table.time("timeout")?.unwrap_or(usual.timeout),
+        }))
+    })
 }
 
 fn retry_join(value: &Value<'_>, names: &Names<'_>) -> Parsed<RetryJoin> {

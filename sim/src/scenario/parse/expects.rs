@@ -9,7 +9,7 @@ use villein_core::event::{MemberEventKind, Status};
 use super::Names;
 use super::cluster::tags;
 use super::read::{Parsed, Table, Value, hint};
-use crate::scenario::{Counted, Expect, Expectation, HostId, Scenario, Step, Verb};
+use crate::scenario::{Counted, Expect, Expectation, HostId, Scenario, Standing, Step, Verb};
 use crate::units::Seconds;
 
 const KINDS: [&str; 12] = [
@@ -27,13 +27,14 @@ const KINDS: [&str; 12] = [
     "converged",
 ];
 
-const STATUSES: [(&str, Status); 6] = [
-    ("alive", Status::Alive),
-    ("leaving", Status::Leaving),
-    ("left", Status::Left),
-    ("failed", Status::Failed),
-    ("none", Status::None),
-    ("absent", Status::None),
+const STATUSES: [(&str, Standing); 7] = [
+    ("alive", Standing::Status(Status::Alive)),
+    ("leaving", Standing::Status(Status::Leaving)),
+    ("left", Standing::Status(Status::Left)),
+    ("failed", Standing::Status(Status::Failed)),
+    ("none", Standing::Status(Status::None)),
+    ("absent", Standing::Status(Status::None)),
+    ("suspect", Standing::Suspect),
 ];
 
 const EVENTS: [(&str, MemberEventKind); 5] = [
@@ -207,11 +208,11 @@ fn by_member<T>(
 }
 
 /// Members with statuses.
-type Seen = Vec<(HostId, Status)>;
+type Seen = Vec<(HostId, Standing)>;
 
 /// Returns all members with their statuses, and separately those that are not named as part of a
 /// group.
-fn sees(value: &Value<'_>, names: &Names<'_>) -> Parsed<(Seen, BTreeMap<HostId, Status>)> {
+fn sees(value: &Value<'_>, names: &Names<'_>) -> Parsed<(Seen, BTreeMap<HostId, Standing>)> {
     let (mut sees, mut alone) = (Vec::new(), BTreeMap::new());
     for (name, value) in some_entries(value)? {
         let status = value.word(&STATUSES)?;

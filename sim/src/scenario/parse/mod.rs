@@ -2,7 +2,7 @@
 
 use villein_core::types::JoinTarget;
 
-use self::read::{Parsed, Table, Value};
+use self::read::{Parsed, Source, Table, Value};
 use super::{HostId, NodeSpec, addr};
 use crate::units::join;
 
@@ -10,16 +10,38 @@ mod cluster;
 mod commands;
 mod expects;
 pub(super) mod read;
+mod restarts;
+mod settings;
 mod steps;
 mod tunables;
 
 pub(super) use cluster::scenario;
 pub use read::ScenarioError;
+pub(crate) use settings::settings;
 pub(crate) use steps::ACTIVITIES;
-pub(crate) use tunables::settings;
 
 /// Maximum number of node names in an error message.
 const NAMES_SHOWN: usize = 20;
+
+/// Returns the nodes that the words of `--node` select, or `None` if there are no words.
+pub(super) fn selected(
+    nodes: &[NodeSpec],
+    words: &[String],
+) -> Result<Option<Vec<HostId>>, String> {
+    let value = Value {
+        source: &Source { file: "", text: "" },
+        what: String::new(),
+        span: 0..0,
+        value: &toml::de::DeValue::Boolean(false),
+    };
+    let hosts = words
+        .iter()
+        .map(|word| Names(nodes).some(word, &value, "--node"));
+    let hosts: Vec<_> = hosts
+        .collect::<Parsed<_>>()
+        .map_err(|error| error.problem)?;
+    Ok((!hosts.is_empty()).then(|| hosts.concat()))
+}
 
 /// The nodes of the cluster, for looking up names.
 pub(crate) struct Names<'a>(&'a [NodeSpec]);

@@ -69,6 +69,8 @@ pub(crate) struct Table<'a> {
     pub(crate) what: String,
     pub(crate) span: Range<usize>,
     table: &'a DeTable<'a>,
+    /// Values that take the place of the table's own.
+    over: Option<&'a Self>,
     asked: RefCell<BTreeSet<&'static str>>,
 }
 
@@ -84,6 +86,7 @@ impl<'a> Table<'a> {
             what: what.into(),
             span,
             table,
+            over: None,
             asked: RefCell::default(),
         }
     }
@@ -93,10 +96,17 @@ impl<'a> Table<'a> {
         self
     }
 
+    /// Lets the values of another table take the place of its own.
+    pub(crate) const fn under(mut self, over: &'a Self) -> Self {
+        self.over = Some(over);
+        self
+    }
+
     /// Returns the value of `key`, if there is one, and marks the key as known.
     pub(crate) fn take(&self, key: &'static str) -> Option<Value<'a>> {
         self.asked.borrow_mut().insert(key);
-        self.values().find(|value| value.what == key)
+        let over = self.over.and_then(|over| over.take(key));
+        over.or_else(|| self.values().find(|value| value.what == key))
     }
 
     /// Returns what `read` makes of the value of `key`, or `None` if there is no value.

@@ -5,7 +5,7 @@ use villein_core::io::Activity;
 
 use self::Form::{Any, Keys, Nodes, NodesOrKeys};
 use super::read::{Parsed, Table, Value, hint};
-use super::{Names, cluster, commands};
+use super::{Names, commands, restarts};
 use crate::scenario::{Answer, DiskFault, HostId, LinkRule, Scenario, Step, Verb, addr};
 use crate::units::{Delay, Seconds, join, nanos};
 
@@ -48,7 +48,8 @@ const VERBS: &[(&str, Form)] = &[
     ("heal", Any(heal)),
     ("crash", NodesOrKeys(crash)),
     ("stop", Nodes(|nodes| Verb::order(nodes, Command::Stop))),
-    ("restart", NodesOrKeys(restart)),
+    ("restart", NodesOrKeys(restarts::restart)),
+    ("rolling", NodesOrKeys(restarts::rolling)),
     ("pause", Nodes(Verb::Pause)),
     ("resume", Nodes(Verb::Resume)),
     ("join", Keys(commands::join)),
@@ -65,7 +66,10 @@ const VERBS: &[(&str, Form)] = &[
     ("disk_full", Nodes(|nodes| disk(nodes, DiskFault::Full))),
     ("disk_slow", Keys(disk_slow)),
     ("disk_freed", Nodes(|nodes| disk(nodes, DiskFault::None))),
+    ("cpu_slow", Keys(cpu_slow)),
+    ("cpu_freed", Nodes(|nodes| Verb::Cpu { nodes, by: None })),
     ("clock", Keys(clock)),
+    ("wall_clock", Keys(wall_clock)),
     ("forge", Keys(forge)),
     ("link", Keys(link)),
     ("dns", Any(dns)),
@@ -205,6 +209,24 @@ fn clock(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
     Ok(Verb::Clock { nodes, forward })
 }
 
+fn wall_clock(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+    let by = table.need("by")?.parsed(|text| {
+        let size = nanos(text.strip_prefix(['+', '-']).unwrap_or(text))?;
+        let size = i64::try_from(size).map_err(|_| "the limit is 292 years")?;
+        Ok(if text.starts_with('-') { -size } else { size })
+    })?;
+    let nodes = names.nodes(table)?;
+    Ok(Verb::WallClock { nodes, by })
+}
+
+fn cpu_slow(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+    let (nodes, by) = (names.nodes(table)?, table.need("by")?.parsed(Delay::read)?);
+    Ok(Verb::Cpu {
+        nodes,
+        by: Some(by),
+    })
+}
+
 fn forge(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
     let count = table.number("count", 1, TIMES_MAX)?.unwrap_or(1);
     let (key, nodes) = (table.flag("key", true)?, names.nodes(table)?);
@@ -221,18 +243,6 @@ fn stall(nodes: Vec<HostId>, table: &Table<'_>, _: &Names<'_>) -> Parsed<Verb> {
 
 fn unstall(nodes: Vec<HostId>, table: &Table<'_>, _: &Names<'_>) -> Parsed<Verb> {
     activities(table).map(|activities| Verb::Unstall { nodes, activities })
-}
-
-fn restart(nodes: Vec<HostId>, table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
-    let disk = table.word("disk", &[("kept", true), ("lost", false)])?;
-    let name = table.read("as", |value| names.one(value.text()?, &value, "as"))?;
-    Ok(Verb::Restart {
-        nodes,
-        disk: disk.unwrap_or(true),
-        join: table.read("join", |value| names.targets(&value))?,
-        name: name.map(|host| names.0[host.index()].name.clone()),
-        wire: table.word("wire", &cluster::WIRES)?,
-    })
 }
 
 fn dns(value: &Value<'_>, names: &Names<'_>) -> Parsed<Verb> {

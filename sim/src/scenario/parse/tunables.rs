@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use toml::de::DeTable;
 use villein_core::config::{Coalesce, Lifeguard, NackTiming, SerfConfig, SwimConfig};
 use villein_core::settings::{self, Range, Tunable};
 
-use super::read::{ScenarioError, Source, Table, Value};
+use super::read::{ScenarioError, Table, Value};
 use crate::units::nanos;
 
+/// Applies the settings of a table. It may have other keys.
 pub(super) fn apply(
     table: &Table<'_>,
     swim: &mut SwimConfig,
@@ -29,7 +29,7 @@ pub(super) fn apply(
     for tunable in Tunable::all() {
         if let Some(value) = table.take(tunable.name) {
             let number = match (tunable.lan_default(), tunable.range) {
-                (settings::Value::Time(_), _) => value.parsed(nanos)?,
+                (settings::Value::Time(_), _) => value.parsed(time)?,
                 (settings::Value::Flag(_), _) => value.flag()?.into(),
                 (_, Range::Within(min, max)) => {
                     value.number(min as i64, max as i64)?.unsigned_abs()
@@ -43,29 +43,13 @@ pub(super) fn apply(
     if let Some(value) = table.take("coalesce") {
         serf.coalesce = coalesce(&value)?;
     }
-    table.finish()
+    Ok(())
 }
 
-/// Applies settings of the form `key = value`, with the keys of `config`.
-///
-/// # Errors
-/// Returns the first invalid setting and its problem.
-pub(crate) fn settings(
-    lines: &[String],
-    swim: &mut SwimConfig,
-    serf: &mut SerfConfig,
-) -> Result<(), String> {
-    for line in lines {
-        let root =
-            DeTable::parse(line).map_err(|error| format!("--set {line}: {}", error.message()))?;
-        let source = Source {
-            file: "--set",
-            text: line,
-        };
-        let table = Table::new(&source, "--set", root.span(), root.get_ref());
-        apply(&table, swim, serf).map_err(|error| format!("--set {line}: {}", error.problem))?;
-    }
-    Ok(())
+/// Parses a time. As in an agent's file, a negative one is zero.
+fn time(text: &str) -> Result<u64, String> {
+    text.strip_prefix('-')
+        .map_or_else(|| nanos(text), |rest| nanos(rest).map(|_| 0))
 }
 
 fn nack_timing(table: &Table<'_>, swim: &mut SwimConfig) -> Result<(), ScenarioError> {

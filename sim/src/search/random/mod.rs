@@ -275,6 +275,7 @@ mod tests {
             mtu: Some(1),
             clog: 1,
             block: Block::Streams,
+            stateful: crate::scenario::Stateful(0),
             refuse: chance,
             reset: chance,
         };

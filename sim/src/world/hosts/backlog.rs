@@ -95,13 +95,14 @@ impl Host {
     }
 
     /// Removes and returns the first input of the backlog that the process can read, and the time
-    /// at which it does. The process does not read beyond its next deadline.
+    /// at which it does. Villein's agent does not read beyond its next deadline. The timers of
+    /// HashiCorp's run beside its reader, so they fire first.
     pub(crate) fn read(&mut self, now: Time) -> Option<(Time, Inbound)> {
         let mut backlog = self.backlog.iter();
         let index = backlog.position(|waiting| !self.is_gated(waiting))?;
         let waiting = self.backlog.remove(index)?;
         self.backlog_bytes -= waiting.cost();
-        let deadline = self.node.as_ref().and_then(Node::next_deadline);
+        let deadline = self.core().and_then(Node::next_deadline);
         let at = deadline.map_or(now, |deadline| now.min(deadline.at.previous()));
         // Input times must not decrease, even if the last turn ended right before the deadline.
         Some((at.max(self.last_at), waiting))
@@ -116,6 +117,11 @@ impl Host {
     /// Returns `true` if the process has input that it has not read.
     pub(crate) fn has_backlog(&self) -> bool {
         !self.backlog.is_empty()
+    }
+
+    /// Returns `true` if the output of an activity is held back.
+    pub(crate) fn is_closed(&self, activity: Activity) -> bool {
+        self.gates[activity.index()] != Gate::Open
     }
 
     /// Closes the gate of an activity, unless it is closed already.
@@ -149,12 +155,20 @@ impl Host {
 
 impl Hosts<'_> {
     /// Returns the input if the process can read it now. Otherwise adds it to the backlog.
-    pub(crate) fn accept(&mut self, host: HostId, waiting: Inbound) -> Option<Inbound> {
-        let state = &mut self.list[host.index()];
+    pub(crate) fn accept(
+        &mut self,
+        host: HostId,
+        waiting: Inbound,
+        agenda: &mut Agenda,
+    ) -> Option<Inbound> {
+        let state = &self.list[host.index()];
         state.node.as_ref()?;
-        if !state.paused && !state.draining && !state.is_gated(&waiting) {
+        let is_gated = state.is_gated(&waiting);
+        if state.can_read() && !is_gated && !self.occupy(host, agenda) {
             return Some(waiting);
         }
+        let state = &mut self.list[host.index()];
+        self.faults.stalled += u64::from(is_gated);
         self.faults.overflowed += u64::from(!state.hold(waiting));
         None
     }
@@ -196,7 +210,7 @@ mod tests {
     use villein_core::types::Name;
 
     use super::*;
-    use crate::scenario::addr;
+    use crate::scenario::{Like, addr};
     use crate::world::hosts::clock::Clock;
 
     #[test]
@@ -205,7 +219,7 @@ mod tests {
             origin: 0,
             drift_ppm: 0,
         };
-        let mut host = Host::new(Name::from("a"), Wire::Native, clock);
+        let mut host = Host::new(Name::from("a"), (Like::Villein, Wire::Native), clock);
         let datagram = || Inbound::Datagram(addr(HostId(1)), vec![0; 1000].into());
         let held = (0..10_000).filter(|_| host.hold(datagram())).count();
         assert_eq!(held, BUFFER_BYTES / (1000 + BUFFER_OVERHEAD));

@@ -10,7 +10,7 @@ use crate::scenario::{DiskFault, HostId};
 use crate::world::agenda::{Agenda, ProcessEvent, WorldEvent};
 
 /// The files of one agent.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Disk {
     incarnation: Option<Incarnation>,
     snapshot: Option<Vec<u8>>,
@@ -90,6 +90,10 @@ impl Host {
         self.disk.fault = fault;
     }
 
+    pub(crate) const fn disk_fault(&self) -> DiskFault {
+        self.disk.fault
+    }
+
     /// Erases the disk, which also ends its fault.
     pub(crate) fn erase_disk(&mut self) {
         self.disk = Disk {
@@ -100,6 +104,31 @@ impl Host {
 }
 
 impl Hosts<'_> {
+    /// Gives a host the files that belong to its name, if disks follow names. If a process with
+    /// that name still runs elsewhere, they are a copy of its files.
+    pub(super) fn mount(&mut self, host: HostId) {
+        if self.scenario.disk_follows_name {
+            let name = &self.list[host.index()].name;
+            let is_user = |other: &&Host| other.name == *name && other.node.is_some();
+            let in_use = self.list.iter().find(is_user).map(|other| &other.disk);
+            let files = in_use.or_else(|| self.volumes.get(name)).cloned();
+            let disk = &mut self.list[host.index()].disk;
+            *disk = Disk {
+                until: disk.until,
+                fault: disk.fault,
+                ..files.unwrap_or_default()
+            };
+        }
+    }
+
+    /// Keeps the files of a process that ends for the next one with its name, if disks follow names.
+    pub(super) fn unmount(&mut self, host: HostId) {
+        if self.scenario.disk_follows_name {
+            let Host { name, disk, .. } = &self.list[host.index()];
+            self.volumes.insert(name.clone(), disk.clone());
+        }
+    }
+
     /// Begins to write a record to the disk.
     pub(crate) fn write(
         &mut self,

@@ -1,12 +1,14 @@
 //! The hosts: each has a name, a disk, a clock and sockets, and a process if one runs.
 
+mod agent;
 mod backlog;
 mod clock;
+mod cpu;
 mod disk;
 mod process;
 mod restore;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Index, IndexMut};
 
 use villein_core::config::Wire;
@@ -17,12 +19,14 @@ use villein_core::types::Name;
 use villein_core::{Node, Output, Time};
 
 use self::clock::Clock;
+use self::cpu::SlowCpu;
 use self::disk::Disk;
 use crate::draw::{Draw, Purpose};
 use crate::faults::Faults;
-use crate::scenario::{HostId, Scenario};
+use crate::scenario::{HostId, Like, Scenario};
 use crate::world::agenda::Agenda;
 
+pub(crate) use self::agent::Agent;
 pub(crate) use self::backlog::{Gate, Inbound};
 
 /// The way in which a host is down.
@@ -39,10 +43,15 @@ pub(crate) struct Host {
     name: Name,
     /// Gossip encoding of the process.
     wire: Wire,
-    node: Option<Node>,
+    /// Program of the next process.
+    like: Like,
+    node: Option<Agent>,
     down: Down,
     disk: Disk,
     clock: Clock,
+    /// Nanoseconds by which the time of day is ahead.
+    ahead: i64,
+    cpu: Option<SlowCpu>,
     last_at: Time,
     /// True time of the next wake-up. Later wake-ups in the queue are stale.
     wake: u64,
@@ -59,11 +68,14 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    fn new(name: Name, wire: Wire, clock: Clock) -> Self {
+    fn new(name: Name, (like, wire): (Like, Wire), clock: Clock) -> Self {
         Self {
             name,
             wire,
+            like,
             node: None,
+            ahead: 0,
+            cpu: None,
             down: Down::Process,
             disk: Disk::default(),
             clock,
@@ -88,26 +100,36 @@ impl Host {
 
     /// Returns the gossip encoding of the process.
     pub(crate) const fn wire(&self) -> Wire {
-        self.wire
+        match self.like {
+            Like::Villein => self.wire,
+            Like::Serf => Wire::Memberlist,
+        }
     }
 
-    /// Sets the gossip encoding of the next process.
-    pub(crate) const fn set_wire(&mut self, wire: Wire) {
-        self.wire = wire;
+    /// Changes the program or the gossip encoding of the next process.
+    pub(crate) fn install(&mut self, like: Option<Like>, wire: Option<Wire>) {
+        self.like = like.unwrap_or(self.like);
+        self.wire = wire.unwrap_or(self.wire);
     }
 
     /// Returns the process, if one runs or is frozen.
-    pub(crate) const fn node(&self) -> Option<&Node> {
+    pub(crate) const fn node(&self) -> Option<&Agent> {
         self.node.as_ref()
     }
 
     /// Returns the process if it runs Villein's core.
     pub(crate) const fn core(&self) -> Option<&Node> {
-        self.node.as_ref()
+        match &self.node {
+            Some(Agent::Villein(node)) => Some(node),
+            _ => None,
+        }
     }
 
     const fn core_mut(&mut self) -> Option<&mut Node> {
-        self.node.as_mut()
+        match &mut self.node {
+            Some(Agent::Villein(node)) => Some(node),
+            _ => None,
+        }
     }
 
     /// Returns `true` if the host has no power, so that nothing answers there.
@@ -131,10 +153,10 @@ impl Host {
     }
 
     /// Returns the true time since which the process has run without a fault. Returns `None` if it
-    /// does not run, is stalled, or reads a backlog.
+    /// does not run, is stalled or slow, or reads a backlog.
     pub(crate) fn steady_since(&self) -> Option<u64> {
         let hindered = self.draining || self.gates.iter().any(|gate| *gate != Gate::Open);
-        (self.runs() && !hindered).then_some(self.steady)
+        (self.runs() && !hindered && !self.is_slow()).then_some(self.steady)
     }
 
     /// Returns the files of the agent.
@@ -145,6 +167,11 @@ impl Host {
     /// Returns the reading of the host's clock at true time `now`.
     pub(crate) fn local(&self, now: u64) -> Time {
         self.clock.local(now)
+    }
+
+    /// Returns the nanoseconds by which the host's time of day is ahead.
+    pub(crate) const fn ahead(&self) -> i64 {
+        self.ahead
     }
 
     /// Returns the time of the last input, by the host's clock.
@@ -164,6 +191,8 @@ pub(crate) struct Hosts<'a> {
     list: Vec<Host>,
     seed: u64,
     interner: Interner,
+    /// The files that the last process of each name has left, if disks follow names.
+    volumes: BTreeMap<Name, Disk>,
     /// Times that lookups, writes, handlers and first joins take.
     schedule: Draw,
     restores: Draw,
@@ -196,13 +225,18 @@ impl<'a> Hosts<'a> {
                 origin,
                 drift_ppm: node.drift_ppm,
             };
-            Host::new(Name::from(node.name.as_str()), node.wire, clock)
+            Host::new(
+                Name::from(node.name.as_str()),
+                (node.like, node.wire),
+                clock,
+            )
         });
         Self {
             scenario,
             list: list.collect(),
             seed,
             interner: Interner::default(),
+            volumes: BTreeMap::new(),
             schedule: Draw::new(seed, Purpose::Schedule),
             restores: Draw::new(seed, restores),
             faults: Faults::default(),
@@ -244,7 +278,7 @@ impl<'a> Hosts<'a> {
     }
 
     /// Returns all running nodes.
-    pub(crate) fn nodes(&self) -> impl Iterator<Item = &Node> + Clone {
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = &Agent> + Clone {
         self.list.iter().filter_map(Host::node)
     }
 
@@ -259,6 +293,7 @@ impl<'a> Hosts<'a> {
         self.faults.moved += u64::from(name.as_bytes() != own.as_bytes());
         self.faults.renamed += u64::from(name != self.list[host.index()].name);
         self.list[host.index()].name = name;
+        self.mount(host);
     }
 
     /// Records that a fault of some hosts begins or ends now.
@@ -266,6 +301,13 @@ impl<'a> Hosts<'a> {
         for host in hosts {
             self.list[host.index()].steady = now;
         }
+    }
+
+    /// Sets the time of day. No program reads it for the protocol.
+    pub(crate) fn set_time_of_day(&mut self, host: HostId, by: i64) {
+        let ahead = &mut self.list[host.index()].ahead;
+        *ahead = ahead.saturating_add(by);
+        self.faults.clock_steps += 1;
     }
 
     /// Sets a clock forward, and wakes the process for timers that are now due.

@@ -3,8 +3,9 @@
 use villein_core::io::Activity;
 use villein_core::{Input, Node, Output, Stimulus, Time};
 
-use super::{Down, Gate, Host, Hosts};
-use crate::scenario::{HostId, config, seed};
+use super::{Agent, Down, Gate, Host, Hosts};
+use crate::hashicorp::Model;
+use crate::scenario::{HostId, Like, Start, config, model_draw, seed};
 use crate::world::agenda::{Agenda, WorldEvent};
 
 impl Host {
@@ -19,7 +20,7 @@ impl Host {
         node.handle_into(Input { at, stimulus }, outputs);
         self.last_at = at;
         self.inputs += 1;
-        node.next_deadline().map(|deadline| deadline.at)
+        node.next_deadline()
     }
 
     /// Freezes the process. Returns `false` if none runs.
@@ -37,7 +38,7 @@ impl Host {
     /// Replaces the node of the running process.
     #[cfg(test)]
     pub(crate) fn replace(&mut self, node: Node) {
-        self.node = Some(node);
+        self.node = Some(Agent::Villein(node));
     }
 
     /// Ends the process and discards its memory.
@@ -65,13 +66,24 @@ impl Hosts<'_> {
         let state = &mut self.list[host.index()];
         let mut config = config(self.scenario, host, self.seed);
         config.name = state.name.clone();
-        config.wire = state.wire;
+        config.wire = state.wire();
         let at = state.clock.local(now);
-        let seed = seed(self.seed, host, agenda.change_process(host));
+        let life = agenda.change_process(host);
         let saved = state.disk.load(&mut config);
-        let node = Node::new_in(config, seed, at, saved, self.interner.clone())
-            .expect("the scenario's configurations are checked when it is read");
-        state.node = Some(node);
+        state.node = Some(match state.like {
+            Like::Villein => {
+                let (seed, interner) = (seed(self.seed, host, life), self.interner.clone());
+                let node = Node::new_in(config, seed, at, saved, interner);
+                Agent::Villein(
+                    node.expect("the scenario's configurations are checked when it is read"),
+                )
+            }
+            Like::Serf => {
+                let is_old = self.scenario.start == Start::Joined && now == 0;
+                let draw = model_draw(self.seed, host, life);
+                Agent::Serf(Box::new(Model::new(config, draw, at, &saved, is_old)))
+            }
+        });
         state.paused = false;
         state.last_at = at;
         state.steady = now;
@@ -81,6 +93,7 @@ impl Hosts<'_> {
     /// Ends a process.
     pub(crate) fn stop(&mut self, host: HostId, down: Down, agenda: &mut Agenda) {
         self.drop_writes(host, down == Down::Power, agenda);
+        self.unmount(host);
         agenda.change_process(host);
         self.list[host.index()].stop(down);
     }
@@ -96,21 +109,21 @@ impl Hosts<'_> {
             return None;
         }
         let at = state.clock.local(agenda.now());
-        let deadline = state.node.as_ref().and_then(Node::next_deadline)?;
-        if deadline.at > at {
+        let deadline = state.node.as_ref().and_then(Agent::next_deadline)?;
+        if deadline > at {
             self.plan_wake(host, agenda);
             return None;
         }
-        Some(at)
+        (!self.occupy(host, agenda)).then_some(at)
     }
 
     /// Schedules a wake-up at the node's next deadline, unless an earlier one is scheduled.
     pub(crate) fn plan_wake(&mut self, host: HostId, agenda: &mut Agenda) {
         let state = &mut self.list[host.index()];
-        let Some(deadline) = state.node.as_ref().and_then(Node::next_deadline) else {
+        let Some(deadline) = state.node.as_ref().and_then(Agent::next_deadline) else {
             return;
         };
-        let at = state.clock.real(deadline.at).max(agenda.now());
+        let at = state.clock.real(deadline).max(agenda.now());
         if at < state.wake && !state.paused && !state.draining {
             state.wake = at;
             agenda.push_at(at, WorldEvent::Wake(host));

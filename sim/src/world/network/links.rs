@@ -1,6 +1,6 @@
 //! The links between the hosts: delay, loss, duplication, reordering, corruption and cuts.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::past::Past;
 use super::trail::Mishap;
@@ -68,6 +68,8 @@ pub(crate) struct Links {
     /// Start of the current state of the links, and the earlier states.
     pub(super) began: u64,
     pub(super) past: VecDeque<Past>,
+    /// True time of the last datagram by sender and receiver, if a filter or a gateway needs it.
+    flows: Option<BTreeMap<(HostId, HostId), u64>>,
     draw: Draw,
     fault: Draw,
 }
@@ -83,6 +85,7 @@ impl Links {
             unplugged: vec![false; hosts],
             began: 0,
             past: VecDeque::new(),
+            flows: None,
             draw: Draw::new(seed, Purpose::Network),
             fault: Draw::new(seed, Purpose::Fault),
         }
@@ -124,6 +127,23 @@ impl Links {
         link
     }
 
+    /// Remembers from now on when each host last sent a datagram to each other one.
+    pub(super) fn track_flows(&mut self) {
+        self.flows = Some(BTreeMap::new());
+    }
+
+    pub(super) fn note_flow(&mut self, link: (HostId, HostId), now: u64) {
+        if let Some(flows) = &mut self.flows {
+            flows.insert(link, now);
+        }
+    }
+
+    /// Returns `true` if one host has sent a datagram to another in the last `time` nanoseconds.
+    pub(super) fn has_sent(&self, link: (HostId, HostId), time: u64, now: u64) -> bool {
+        let last = self.flows.as_ref().and_then(|flows| flows.get(&link));
+        last.is_some_and(|last| now - last < time)
+    }
+
     /// Draws the fate of a packet of `bytes` bytes that is sent now.
     pub(super) fn packet(
         &mut self,
@@ -143,7 +163,8 @@ impl Links {
             });
         }
         let link = self.link(from, to);
-        if link.block == Block::Datagrams {
+        let is_answer = || self.has_sent((to, from), link.stateful.0, now);
+        if matches!(link.block, Block::Datagrams | Block::All) && !is_answer() {
             faults.udp_blocked += 1;
             return Fate::lost(Mishap::Dropped("block"));
         }
@@ -226,13 +247,21 @@ impl Links {
         wait.saturating_add(link.delay.draw(&mut self.draw))
     }
 
-    /// Returns `true` if a cut or filter stops stream segments.
-    pub(crate) fn stops_segment(&self, from: HostId, to: HostId, faults: &mut Faults) -> bool {
+    /// Returns `true` if a cut or filter stops a segment. A stateful filter stops only the one that
+    /// opens a stream.
+    pub(crate) fn stops_segment(
+        &self,
+        (from, to): (HostId, HostId),
+        opens: bool,
+        faults: &mut Faults,
+    ) -> bool {
         if self.is_cut(from, to) {
             faults.cut += 1;
             return true;
         }
-        let blocked = self.link(from, to).block == Block::Streams;
+        let link = self.link(from, to);
+        let blocked =
+            matches!(link.block, Block::Streams | Block::All) && (opens || link.stateful.0 == 0);
         faults.tcp_blocked += u64::from(blocked);
         blocked
     }
@@ -299,6 +328,11 @@ impl Links {
         }
         let is_cut = |other| self.is_cut_in(&self.cut, host, HostId(other));
         (0..self.hosts as u32).any(is_cut).then_some("heal")
+    }
+
+    /// Returns `true` if a step has cut the link from one host to another.
+    pub(crate) fn has_cut(&self, from: HostId, to: HostId) -> bool {
+        self.is_cut_in(&self.cut, from, to)
     }
 
     /// Returns `true` if the host's network interface is down.

@@ -2,6 +2,7 @@
 
 mod attacker;
 mod links;
+mod nat;
 mod past;
 mod streams;
 mod trail;
@@ -11,7 +12,7 @@ use std::net::SocketAddr;
 
 use villein_core::io::{Activity, Host, ResolveError};
 use villein_core::time::nanos;
-use villein_core::{Name, Node, Stimulus};
+use villein_core::{Name, Stimulus};
 
 use self::attacker::Attacker;
 use self::links::Fate;
@@ -19,9 +20,9 @@ use self::streams::Streams;
 use self::trail::{Mishap, Trail};
 use crate::faults::Faults;
 use crate::record::clue::Clue;
-use crate::scenario::{Answer, HostId, Link, Scenario, addr, host_at};
+use crate::scenario::{Answer, HostId, Link, Scenario, host_at};
 use crate::world::agenda::{Agenda, WorldEvent};
-use crate::world::hosts::{Hosts, Inbound};
+use crate::world::hosts::{Agent, Hosts, Inbound};
 
 pub(crate) use self::links::Links;
 
@@ -42,6 +43,8 @@ pub(crate) struct Network<'a> {
     attacker: Option<Attacker>,
     /// Set if reports are explained.
     trail: Option<Trail>,
+    /// `false` while the cluster forms before the scenario's own time.
+    has_begun: bool,
     faults: Faults,
 }
 
@@ -55,6 +58,7 @@ impl<'a> Network<'a> {
             names: BTreeMap::new(),
             attacker: Attacker::new(scenario, seed),
             trail: None,
+            has_begun: false,
             faults: Faults::default(),
         }
     }
@@ -62,6 +66,10 @@ impl<'a> Network<'a> {
     /// Gives the links the properties that the scenario asks for, and counts faults from now on.
     pub(crate) fn begin(&mut self) {
         self.faults = Faults::default();
+        self.has_begun = true;
+        if self.scenario.tracks_flows() {
+            self.links.track_flows();
+        }
         self.links.begin(self.scenario.link, &self.scenario.rules);
     }
 
@@ -72,7 +80,7 @@ impl<'a> Network<'a> {
 
     /// Returns the packet and the fault behind a node's suspicion or report of a member. Returns
     /// `None` if no ping to the member and no ack of it was lost lately.
-    pub(crate) fn explain(&self, now: u64, node: (HostId, &Node), member: &Name) -> Option<Clue> {
+    pub(crate) fn explain(&self, now: u64, node: (HostId, &Agent), member: &Name) -> Option<Clue> {
         self.trail
             .as_ref()?
             .explain(self.scenario, now, node, member)
@@ -96,6 +104,7 @@ impl<'a> Network<'a> {
             _ if !hosts[to].reads_datagrams() => Mishap::Unread,
             Some(mishap) if fate.second.is_none() => mishap,
             _ if is_late => Mishap::Late,
+            _ if hosts[to].is_slow() || hosts[from].is_slow() => Mishap::Slow,
             _ => return,
         };
         trail.note(agenda.time(), (from, to), (sender, bytes), mishap);
@@ -115,17 +124,21 @@ impl<'a> Network<'a> {
         hosts: &Hosts<'_>,
         agenda: &mut Agenda,
     ) {
-        let Some(host) = host_at(to, hosts.len()) else {
+        let Some(host) = self.receiver(to) else {
             self.faults.undeliverable += 1;
             return self.answer_as_attacker(from, to, &bytes, hosts, agenda);
         };
         if let Some(attacker) = &mut self.attacker {
             attacker.capture(&bytes);
         }
-        let link @ (_, to) = (from, host);
-        let fate = self
-            .links
-            .packet(link, bytes.len(), agenda.now(), &mut self.faults);
+        let (address, link @ (_, to), now) = (to, (from, host), agenda.now());
+        self.links.note_flow(link, now);
+        let fate = if self.is_unmapped(link, address, now) {
+            self.faults.unmapped += 1;
+            Fate::lost(Mishap::Unmapped)
+        } else {
+            self.links.packet(link, bytes.len(), now, &mut self.faults)
+        };
         self.follow(link, &bytes, fate, (hosts, agenda));
         let (links, faults) = (&mut self.links, &mut self.faults);
         if let Some(after) = fate.second {
@@ -180,7 +193,7 @@ impl<'a> Network<'a> {
             self.faults.undeliverable += 1;
             return None;
         }
-        Some((to, Inbound::Datagram(addr(from), bytes)))
+        Some((to, Inbound::Datagram(self.source(from, to), bytes)))
     }
 
     /// Cuts links in one direction. Streams across the cut are reset if `reset` is set, and time

@@ -257,15 +257,21 @@ impl Network<'_> {
         agenda: &mut Agenda,
     ) -> Option<Arrival> {
         let now = agenda.now();
-        let conn = self.streams.conns.get_mut(&number)?;
-        let (from, to) = (conn.ends[side].host, conn.ends[1 - side].host);
-        let way = &mut conn.ways[side];
+        let conn = self.streams.conns.get(&number)?;
+        let link @ (_, to) = (conn.ends[side].host, conn.ends[1 - side].host);
+        let opens = matches!(conn.ways[side].queue.front(), Some((_, Segment::Syn)));
+        let is_unmapped = opens && self.is_unmapped(link, addr(to), now);
+        let way = &mut self.streams.conns.get_mut(&number)?.ways[side];
         way.armed = false;
         let (at, _) = way.queue.front_mut()?;
         if *at > now {
             return None;
         }
-        if hosts[to].is_off() || self.links.stops_segment(from, to, &mut self.faults) {
+        self.faults.unmapped += u64::from(is_unmapped);
+        if is_unmapped
+            || hosts[to].is_off()
+            || self.links.stops_segment(link, opens, &mut self.faults)
+        {
             if way.tries == TRIES {
                 self.break_off(number, StreamError::TimedOut, agenda);
                 return None;
@@ -349,6 +355,7 @@ impl Network<'_> {
         }
         let id = self.streams.next_id(host);
         self.streams.ids.insert((host, id), (number, SERVER));
+        let source = self.source(self.streams.conns.get(&number)?.ends[CLIENT].host, host);
         let conn = self.streams.conns.get_mut(&number)?;
         conn.ends[SERVER] = End {
             host,
@@ -357,7 +364,7 @@ impl Network<'_> {
         };
         // The client's port differs from the agent's port, and from stream to stream.
         let port = 32_768 + u16::try_from(number % 28_000).unwrap_or_default();
-        let from = SocketAddr::new(addr(conn.ends[CLIENT].host).ip(), port);
+        let from = SocketAddr::new(source.ip(), port);
         Some(conn.event(SERVER, StreamEvent::Accepted { from }))
     }
 

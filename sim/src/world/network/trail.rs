@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use villein_core::Node;
 use villein_core::time::nanos;
 use villein_core::types::Name;
 
@@ -10,6 +9,7 @@ use crate::record::clue::{Clue, Probe, Sniffer};
 use crate::record::words;
 use crate::scenario::{HostId, Scenario, Verb, host_at};
 use crate::units::Chance;
+use crate::world::hosts::Agent;
 
 /// Number of probe intervals before a suspicion in which a missed packet can explain it. A node
 /// with the worst health score stretches a probe to eight.
@@ -28,6 +28,10 @@ pub(super) enum Mishap {
     NoProcess,
     /// The process is frozen or stalled.
     Unread,
+    /// One of the two hosts has a slow processor.
+    Slow,
+    /// A gateway has not let it in.
+    Unmapped,
 }
 
 #[derive(Clone, Copy)]
@@ -56,10 +60,13 @@ impl Trail {
         &mut self,
         at: u64,
         (from, to): (HostId, HostId),
-        (sender, bytes): (&Node, &[u8]),
+        (sender, bytes): (&Agent, &[u8]),
         mishap: Mishap,
     ) {
-        if let Some(probe) = self.sniffer.probe(sender, bytes) {
+        if let Some(probe) = self
+            .sniffer
+            .probe(sender.keys(), &sender.config().label, bytes)
+        {
             let is_ack = matches!(probe, Probe::Ack(_));
             let pair = if is_ack { (from, to) } else { (to, from) };
             self.last.insert(pair, Miss { at, is_ack, mishap });
@@ -72,15 +79,29 @@ impl Trail {
         &self,
         scenario: &Scenario,
         now: u64,
-        (host, node): (HostId, &Node),
+        (host, node): (HostId, &Agent),
         member: &Name,
     ) -> Option<Clue> {
         let addr = node.member(member)?.info.addr.socket_addr();
-        let target = host_at(addr, scenario.nodes.len())?;
+        let Some(target) = host_at(addr, scenario.nodes.len()) else {
+            let is_advertised = scenario
+                .nodes
+                .iter()
+                .any(|node| node.advertise == Some(addr));
+            return is_advertised.then(|| Clue {
+                at: now,
+                packet: format!(
+                    "the pings from {} to {member} found no host",
+                    scenario.name(host)
+                ),
+                since: 0,
+                fault: format!("it advertises {addr}"),
+            });
+        };
         let patience = INTERVALS * nanos(node.config().swim.probe_interval);
         let failure = node.failure(member);
-        let failure = failure.filter(|failure| nanos(failure.age) < patience);
-        let suspected = failure.map_or(0, |failure| nanos(failure.suspected));
+        let failure = failure.filter(|(age, _)| nanos(*age) < patience);
+        let suspected = failure.map_or(0, |(_, suspected)| nanos(suspected));
         let is_recent = |(_, miss): &(_, &Miss)| miss.at + suspected + patience >= now;
         let own = self.last.get_key_value(&(target, host)).filter(is_recent);
         let found = own.or_else(|| {
@@ -108,9 +129,9 @@ impl Trail {
 impl Mishap {
     const fn fate(self) -> &'static str {
         match self {
-            Self::Cut | Self::Unplugged | Self::Dropped(_) => "was lost",
+            Self::Cut | Self::Unplugged | Self::Dropped(_) | Self::Unmapped => "was lost",
             Self::Damaged(_) => "was damaged",
-            Self::Late => "was delayed",
+            Self::Late | Self::Slow => "was delayed",
             Self::NoProcess => "found no process",
             Self::Unread => "was not read",
         }
@@ -119,20 +140,21 @@ impl Mishap {
     /// Returns the time and the text of the last step that can have caused it at `at`.
     fn fault(self, scenario: &Scenario, at: u64, link: (HostId, HostId)) -> (u64, String) {
         let before = &scenario.steps[..scenario.steps.partition_point(|step| step.at <= at)];
-        let Some(step) = before.iter().rfind(|step| self.follows(&step.verb, link)) else {
+        let Some(step) = before
+            .iter()
+            .rfind(|step| step.verb.with_parts().any(|verb| self.follows(verb, link)))
+        else {
             let text = match self {
                 Self::Dropped(property) | Self::Damaged(property) => {
                     format!("{property} in [link]")
                 }
                 Self::Late => "delays in [link]".to_owned(),
+                Self::Unmapped => format!("nat of {}", scenario.name(link.1)),
                 _ => "no step has caused that".to_owned(),
             };
             return (0, text);
         };
-        let mut text = words::verb(scenario, &step.verb);
-        if let Verb::Link(rule) = &step.verb {
-            text = format!("{text}, {}", rule.text());
-        }
+        let text = words::verb(scenario, &step.verb);
         (step.at, format!("{text} (line {})", step.line))
     }
 
@@ -153,7 +175,10 @@ impl Mishap {
             ) => senders.contains(&from) && receivers.contains(&to),
             (Self::Unplugged, Verb::Unplug(nodes)) => nodes.contains(&from) || nodes.contains(&to),
             (Self::Dropped(property) | Self::Damaged(property), Verb::Link(rule)) => {
-                rule.covers(from, to) && rule.sets(property)
+                rule.covers(from, to) && rule.properties().any(|name| name == property)
+            }
+            (Self::Slow, Verb::Cpu { nodes, by: Some(_) }) => {
+                nodes.contains(&from) || nodes.contains(&to)
             }
             (Self::Late, Verb::Link(rule)) => {
                 let holds_back =

@@ -1,8 +1,9 @@
 //! The observer of a run: safety rules, expectations, timeline, history and digest.
 
 mod inspection;
+mod timing;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use villein_core::command::{Command, Reply};
 use villein_core::event::{MemberEventKind, MemberInfo, QueryEvent, ShutdownReason, UserEvent};
@@ -17,7 +18,7 @@ use crate::check::{Broken, Checkers, Remembered};
 use crate::draw::{Draw, Purpose};
 use crate::record::history::{History, SpreadId};
 use crate::record::tapes::Tapes;
-use crate::record::timeline::{Entry, EntrySink, Timeline};
+use crate::record::timeline::{Entry, EntrySink, Place, Timeline};
 use crate::record::trace::Trace;
 use crate::record::words;
 use crate::scenario::{Expectation, HostId, Scenario, Step, Verb};
@@ -61,6 +62,13 @@ pub(crate) struct Observer<'a> {
     /// Counters of a measurement. If set, nothing is checked or hashed, and nodes are not restored
     /// from checkpoints.
     meter: Option<Meter>,
+    /// For each host, `true` if it runs the model of HashiCorp's agent. No safety rule applies there.
+    is_model: Vec<bool>,
+    /// The members whose addresses the timeline shows, because they are not always their own.
+    movers: BTreeSet<Name>,
+    /// Set if the times are wanted at which expectations come true: `true` after something has
+    /// happened that can change a member list.
+    has_changed: Option<bool>,
     broken: Option<Failure>,
 }
 
@@ -92,6 +100,9 @@ impl<'a> Observer<'a> {
             joined: BTreeMap::new(),
             evicted: BTreeMap::new(),
             meter: None,
+            is_model: vec![false; count],
+            movers: scenario.movers(),
+            has_changed: None,
             broken: None,
         }
     }
@@ -103,6 +114,11 @@ impl<'a> Observer<'a> {
             so_far.for_each(|(at, entry)| entries(*at, entry));
         }
         self.entries = entries;
+    }
+
+    /// Keeps the entries before the first mistake, even if the timeline is full by then.
+    pub(crate) const fn follow_timeline(&mut self) {
+        self.timeline.follow();
     }
 
     /// Records each process that starts from now on.
@@ -127,7 +143,7 @@ impl<'a> Observer<'a> {
 
     /// Forgets what happened before the scenario's own time.
     pub(crate) fn begin(&mut self, scene: Scene<'_>) {
-        self.timeline = Timeline::new();
+        self.timeline.clear();
         self.judge.clear();
         if self.measures() {
             self.measure(Meter::default());
@@ -156,7 +172,9 @@ impl<'a> Observer<'a> {
 
     /// Records the broken rule that a check of a node has found.
     pub(crate) fn check(&mut self, agenda: &Agenda, host: HostId, checked: Result<(), Broken>) {
-        if let Err(broken) = checked {
+        if let Err(broken) = checked
+            && !self.is_model[host.index()]
+        {
             self.fail(agenda, Some(host), broken);
         }
     }
@@ -172,15 +190,17 @@ impl<'a> Observer<'a> {
             node.serf.coalesce.is_some(),
             node.swim.lifeguard.awareness_max,
         );
+        self.is_model[host.index()] = state.core().is_none();
         self.judge.runs(scene.agenda.time(), host);
         self.process(scene, host);
-        if let (Some(tapes), Some(node)) = (&mut self.tapes, state.node()) {
+        if let (Some(tapes), Some(node)) = (&mut self.tapes, state.core()) {
             tapes.begin(host, node, (scene.agenda.now(), state.last_at()));
         }
     }
 
     /// Records that a process ends.
     pub(crate) fn stopped(&mut self, scene: Scene<'_>, host: HostId) {
+        self.note_change();
         self.joined.remove(&host);
         self.process(scene, host);
     }
@@ -209,6 +229,7 @@ impl<'a> Observer<'a> {
             let checked = self.checkers.deadline(at, deadline);
             self.check(agenda, host, checked);
             self.trace.record(agenda.now(), host, outputs);
+            self.note_outputs(outputs);
             if let Some(tapes) = &mut self.tapes {
                 tapes.outputs(host, outputs);
             }
@@ -219,7 +240,11 @@ impl<'a> Observer<'a> {
     pub(crate) fn handled(&mut self, scene: Scene<'_>, host: HostId) {
         let inputs = scene.hosts[host].inputs();
         if !self.measures() && inputs.is_multiple_of(self.check_every) {
-            self.look_at_node(scene, host);
+            if self.is_model[host.index()] {
+                self.look_at_model(scene, host);
+            } else {
+                self.look_at_node(scene, host);
+            }
         } else if let Some(history) = &self.history
             && history.is_due(scene.agenda.now(), host)
         {
@@ -227,11 +252,22 @@ impl<'a> Observer<'a> {
         }
     }
 
+    /// Shows the member list of a model to the expectations and the history.
+    fn look_at_model(&mut self, scene: Scene<'_>, host: HostId) {
+        let now = scene.agenda.time();
+        if let Some(node) = scene.hosts[host]
+            .node()
+            .filter(|_| self.judge.wants_view(now, host))
+        {
+            self.judge.view(now, host, &node.members());
+        }
+        self.members(scene, host);
+    }
+
     /// Records the member list of a node in the history.
     fn members(&mut self, scene: Scene<'_>, host: HostId) {
         if let (Some(history), Some(node)) = (&mut self.history, scene.hosts[host].node()) {
-            let health = node.stats().health_score;
-            history.view(scene.agenda.time(), host, &node.members(), health);
+            history.view(scene.agenda.time(), host, &node.members(), node.health());
         }
     }
 
@@ -303,6 +339,12 @@ impl<'a> Observer<'a> {
             return;
         }
         self.judge.log(agenda.time(), host, log);
+        if let (Log::Suspect(name), Some(node)) = (log, scene.hosts[host].node())
+            && self.judge.wants_view(agenda.time(), host)
+        {
+            self.judge
+                .view_member(agenda.time(), host, name, node.member(name).as_ref());
+        }
         if let (Some(history), Log::Suspect(name)) = (&mut self.history, log)
             && let Some(clue) = scene.explain(host, name)
         {
@@ -310,7 +352,10 @@ impl<'a> Observer<'a> {
         }
         let least = self.scenario.logs;
         if least.is_some_and(|least| log.level() >= least) {
-            let text = format!("[{}] {log}", log.level());
+            let text = match scene.hosts[host].ahead() {
+                0 => format!("[{}] {log}", log.level()),
+                ahead => format!("(its clock {}) [{}] {log}", words::jump(ahead), log.level()),
+            };
             self.record(agenda, Entry::Log { host, text });
         }
     }
@@ -327,7 +372,7 @@ impl<'a> Observer<'a> {
         if let Some(meter) = &mut self.meter {
             return meter.events.push((agenda.now(), host, kind, member.name));
         }
-        if self.watches(host) {
+        if self.watches(host) && !self.is_model[host.index()] {
             match kind {
                 MemberEventKind::Failed => self.check_failed(scene, host, &member),
                 MemberEventKind::Reap => self.check_reap(scene, host, &member.name),
@@ -346,7 +391,8 @@ impl<'a> Observer<'a> {
         self.judge.event(now, host, kind, &name, own);
         if let Some(node) = state.node() {
             if self.judge.wants_view(now, host) {
-                self.judge.view_member(now, host, &name, node.status(&name));
+                self.judge
+                    .view_member(now, host, &name, node.member(&name).as_ref());
             }
             if let Some(history) = &mut self.history {
                 history.member(now, host, &name, node.member(&name).as_ref());
@@ -358,6 +404,10 @@ impl<'a> Observer<'a> {
         // The entry is built only if it is kept, because a large cluster has millions.
         if self.history.is_some() || self.entries.is_some() || self.timeline.has_room() {
             let clue = (kind == MemberEventKind::Failed).then(|| scene.explain(host, &name));
+            let place = self
+                .movers
+                .contains(&name)
+                .then(|| Box::new(Place::new(self.scenario, &name, member.addr.socket_addr())));
             let (name, clue) = (name.to_string(), clue.flatten().map(Box::new));
             self.record(
                 agenda,
@@ -365,6 +415,7 @@ impl<'a> Observer<'a> {
                     host,
                     kind,
                     name,
+                    place,
                     clue,
                 },
             );
@@ -465,7 +516,7 @@ impl<'a> Observer<'a> {
         }
         let checked = self.checkers.reply(host, id, reply);
         self.check(agenda, host, checked);
-        if let Some(node) = state.node().filter(|_| !state.has_backlog()) {
+        if let Some(node) = state.core().filter(|_| !state.has_backlog()) {
             let checked = self
                 .checkers
                 .tags_set(reply, &node.tags(), state.disk().tags());
@@ -488,8 +539,14 @@ impl<'a> Observer<'a> {
         if let Some(history) = &mut self.history {
             history.record(now, entry.clone());
         }
+        if !entry.is_shown(self.scenario) {
+            return;
+        }
         if let Some(entries) = &mut self.entries {
             entries(now, &entry);
+        }
+        if self.timeline.is_following() && self.judge.has_mistake() {
+            self.timeline.stop_following();
         }
         self.timeline.add(now, entry);
     }
@@ -515,6 +572,7 @@ impl<'a> Observer<'a> {
     pub(crate) fn judge(&mut self, scene: Scene<'_>, expect: usize) {
         self.look_at_all(scene);
         self.look_at_window(scene, expect);
+        self.time_expectation(scene, expect);
         match Verdict::on(scene, &self.judge, expect) {
             None => self.judge.met += 1,
             Some(unmet) => self.judge.unmet.push(unmet),
@@ -523,10 +581,13 @@ impl<'a> Observer<'a> {
 
     /// Returns the results.
     pub(crate) fn finish(self) -> Seen {
+        let timed = self.judge.watches.iter().filter(|_| self.is_timed());
+        let reached = timed.map(|watch| watch.reached).collect();
         Seen {
             trace: self.trace,
             timeline: self.timeline,
             met: self.judge.met,
+            reached,
             unmet: self.judge.unmet,
             broken: self.broken,
         }
@@ -540,5 +601,7 @@ pub(crate) struct Seen {
     /// Number of expectations that were met.
     pub(crate) met: usize,
     pub(crate) unmet: Vec<Unmet>,
+    /// For each expectation, the time at which what it waits for came true.
+    pub(crate) reached: Vec<Option<u64>>,
     pub(crate) broken: Option<Failure>,
 }

@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use villein_core::Node;
 use villein_core::event::{MemberEventKind, Status};
 use villein_core::types::{JoinTarget, Name};
 
 use crate::draw::{Draw, Purpose};
 use crate::scenario::{HostId, Scenario, addr};
 use crate::units::{MILLISECOND, SECOND};
-use crate::world::hosts::Down;
+use crate::world::hosts::{Agent, Down};
 use crate::world::{Meter, World};
 
 /// Time between the forming of the cluster and the failure.
@@ -89,7 +88,7 @@ fn scenario(nodes: u32, mixed: bool, victim: HostId) -> Scenario {
     {
         let _ = writeln!(
             text,
-            "[[node]]\nname = \"n{}\"\nwire = \"memberlist\"\nconfig = {{ lifeguard = \"upstream\" }}",
+            "[[node]]\nname = \"n{}\"\nlike = \"serf-0.9\"",
             host + 1
         );
     }
@@ -102,7 +101,7 @@ impl Cluster<'_> {
         let begun = self.world.now();
         let name = self.world.hosts[self.victim].name().clone();
         self.world.stop(self.victim, down);
-        let has_reported = |node: &Node| node.status(&name) == Status::Failed;
+        let has_reported = |node: &Agent| node.status(&name) == Status::Failed;
         let all = self.wait(|world| world.hosts.nodes().all(has_reported));
         let first = self
             .reports(MemberEventKind::Failed)
@@ -143,7 +142,7 @@ impl Cluster<'_> {
         self.pass(SECOND);
         self.world.hosts.rename(spare, name.clone());
         self.start(spare);
-        let is_listed = |node: &Node| {
+        let is_listed = |node: &Agent| {
             let member = node.member(&name);
             member.is_some_and(|member| {
                 member.info.status == Status::Alive && member.info.addr.socket_addr() == addr(spare)
@@ -241,31 +240,19 @@ struct Report {
 
 #[cfg(test)]
 mod tests {
-    use villein_core::config::{Lifeguard, Wire};
-
     use super::*;
+    use crate::scenario::Like;
 
     #[test]
     fn every_second_member_of_a_mixed_cluster_is_a_hashicorp_agent_and_its_replacement_is_one_too()
     {
         for (victim, spare) in [(0, false), (3, true)] {
             let scenario = scenario(5, true, HostId(victim));
-            let upstream = scenario
-                .nodes
-                .iter()
-                .map(|node| node.wire == Wire::Memberlist);
+            let upstream = scenario.nodes.iter().map(|node| node.like == Like::Serf);
             assert_eq!(
                 upstream.collect::<Vec<bool>>(),
                 [false, true, false, true, false, spare]
             );
-            assert!(scenario.nodes.iter().all(|node| {
-                let wanted = if node.wire == Wire::Memberlist {
-                    Lifeguard::UPSTREAM
-                } else {
-                    Lifeguard::OURS
-                };
-                node.swim.lifeguard == wanted
-            }));
         }
     }
 }

@@ -1,0 +1,27 @@
+//! `sim help scenario`.
+
+use std::process::ExitCode;
+
+use villein_core::Profile;
+use villein_core::settings::Tunable;
+
+/// Returns scenarios/README.md, followed by the keys of `config`.
+pub(crate) fn reference() -> String {
+    let row = |tunable: &Tunable| {
+        let defaults = Profile::ALL.map(|profile| tunable.default(profile).to_string());
+        format!(
+            "| `{}` | {} | {} |\n",
+            tunable.name,
+            defaults.join(" | "),
+            tunable.help
+        )
+    };
+    let head = "\n## The keys of `config`\n\n| Key | lan | wan | local | Description |\n|---|---|---|---|---|\n";
+    let rows: String = Tunable::all().map(row).collect();
+    [include_str!("scenario.md"), head, &rows].concat()
+}
+
+pub(crate) fn execute() -> ExitCode {
+    super::print(&reference());
+    ExitCode::SUCCESS
+}

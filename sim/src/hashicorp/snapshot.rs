@@ -1,0 +1,68 @@
+//! The writer of the snapshot file (protocol.md 2.13).
+
+use std::time::Duration;
+
+use villein_core::snapshot::Line;
+use villein_core::{Event, LamportTime, MemberEventKind, Persist, PersistId, Time};
+
+use super::io::{Io, Timer};
+
+/// Minimum time between two writes, and the interval at which the member clock is looked at.
+const INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Default)]
+pub(super) struct Snapshot {
+    /// Lines that are not written yet. Only a later line writes them, so a kill can lose them.
+    buffer: Vec<u8>,
+    written: Time,
+    clock: LamportTime,
+    has_left: bool,
+}
+
+impl Snapshot {
+    fn append(&mut self, io: &mut Io, line: &Line) {
+        line.write(&mut self.buffer);
+        if io.now.since(self.written) > INTERVAL {
+            self.flush(io);
+        }
+    }
+
+    pub(super) fn flush(&mut self, io: &mut Io) -> PersistId {
+        self.written = io.now;
+        let (lines, replace) = (std::mem::take(&mut self.buffer).into(), false);
+        io.persist(Persist::Snapshot { lines, replace })
+    }
+
+    pub(super) fn on_event(&mut self, io: &mut Io, event: &Event) {
+        let line = match event {
+            _ if self.has_left => return,
+            Event::Members { kind, members } => match (kind, members[0].clone()) {
+                (MemberEventKind::Join, member) => Line::Alive(member.name, member.addr),
+                (MemberEventKind::Leave | MemberEventKind::Failed, member) => {
+                    Line::NotAlive(member.name)
+                }
+                _ => return,
+            },
+            Event::User(event) => Line::EventClock(event.ltime),
+            Event::Query(query) => Line::QueryClock(query.key.ltime),
+            Event::Shutdown(_) => return,
+        };
+        self.append(io, &line);
+    }
+
+    /// Records the last time of the member clock, which shows `now`.
+    pub(super) fn on_clock(&mut self, io: &mut Io, now: LamportTime) {
+        let last = LamportTime(now.0 - 1);
+        if last > self.clock {
+            self.clock = last;
+            self.append(io, &Line::Clock(last));
+        }
+        io.after(INTERVAL, Timer::Clock);
+    }
+
+    pub(super) fn on_leave(&mut self, io: &mut Io) {
+        self.has_left = true;
+        Line::Leave.write(&mut self.buffer);
+        self.flush(io);
+    }
+}

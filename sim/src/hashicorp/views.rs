@@ -1,0 +1,64 @@
+//! The state of the model as an operator or a check sees it.
+
+use std::time::Duration;
+
+use villein_core::wire::Alive;
+use villein_core::{Config, Key, MemberView, Name, Status, Time};
+
+use super::Model;
+
+impl Model {
+    /// Returns the members that Serf lists, sorted by name.
+    pub(crate) fn members(&self) -> Vec<MemberView> {
+        let names = self.roster.members.keys();
+        names.filter_map(|name| self.member(name)).collect()
+    }
+
+    pub(crate) fn member(&self, name: &Name) -> Option<MemberView> {
+        let (listed, entry) = (self.roster.members.get(name)?, self.table.entries.get(name));
+        Some(MemberView {
+            info: listed.info.clone(),
+            incarnation: entry.map_or_else(Default::default, |entry| entry.alive.incarnation),
+            state: entry.map(|entry| entry.state),
+            status_ltime: listed.ltime,
+            native: false,
+        })
+    }
+
+    /// Returns the time since a member was marked as dead, and the time of the suspicion before.
+    pub(crate) fn failure(&self, name: &Name) -> Option<(Duration, Duration)> {
+        let entry = self.table.entries.get(name)?;
+        (!entry.is_live()).then(|| (self.io.now.since(entry.since), entry.suspected))
+    }
+
+    pub(crate) fn alive(&self) -> Alive {
+        self.table.own().clone()
+    }
+
+    pub(crate) const fn health(&self) -> u8 {
+        self.table.health
+    }
+
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.io.keyring.keys()
+    }
+
+    pub(crate) fn status(&self, name: &Name) -> Status {
+        let listed = self.roster.members.get(name);
+        listed.map_or(Status::None, |listed| listed.info.status)
+    }
+
+    /// Returns the number of listed members, and that of the failed ones among them.
+    pub(crate) fn counts(&self) -> (usize, usize) {
+        let failed = self.roster.with_status(Status::Failed).count();
+        (self.roster.members.len(), failed)
+    }
+
+    pub(crate) const fn config(&self) -> &Config {
+        &self.io.config
+    }
+
+    pub(crate) fn next_deadline(&self) -> Option<Time> {
+        self.io.first_timer().map(|(at, _)| at)
+    }
+}

@@ -1,0 +1,98 @@
+//! Text forms of expectations.
+
+use villein_core::types::Tags;
+
+use super::words;
+use crate::scenario::{Counted, Expect, Expectation, HostId, Scenario, Standing};
+use crate::units::{Seconds, join};
+
+/// Maximum number of members that the text of an expectation lists with their statuses.
+pub(crate) const LISTED_MAX: usize = 8;
+
+/// Returns the text of the expectation.
+pub fn expected(scenario: &Scenario, expect: &Expect) -> String {
+    let (from, by) = (Seconds(expect.from), Seconds(expect.by));
+    match &expect.what {
+        Expectation::Sees(sees) => format!("to see {}", listed(scenario, sees)),
+        Expectation::Addresses(members) => {
+            let text = |&(of, at)| {
+                format!(
+                    "{} at the address of {}",
+                    scenario.name(of),
+                    scenario.name(at)
+                )
+            };
+            format!("to see {}", join(members.iter().map(text), ", "))
+        }
+        Expectation::NeverSees(sees) => {
+            format!("from {from} on, never to see {}", listed(scenario, sees))
+        }
+        Expectation::Ordered => {
+            format!("from {from} on, user events in the order of their times")
+        }
+        Expectation::Count { what, min, max } => {
+            let (range, what) = (range(*min, *max), counted(scenario, what));
+            format!("{range} {what} between {from} and {by}")
+        }
+        Expectation::Tags(members) => {
+            let text = |(host, tags): &(_, _)| format!("{}:{}", scenario.name(*host), shown(tags));
+            format!("to see the tags {}", join(members.iter().map(text), ", "))
+        }
+        Expectation::Keys(words) => format!("the keys {}", words.join(", ")),
+        Expectation::Shutdown(nodes) => match nodes[..] {
+            [] => "no node to ask to be stopped".to_owned(),
+            _ => format!(
+                "{} and nobody else to ask to be stopped",
+                words::hosts(scenario, nodes)
+            ),
+        },
+        Expectation::Converged => "all running nodes that reach each other to agree".to_owned(),
+    }
+}
+
+/// Returns the text for something that is counted.
+fn counted(scenario: &Scenario, what: &Counted) -> String {
+    match what {
+        Counted::Members { kind, of: None } => kind.to_string(),
+        Counted::Members { kind, of: Some(of) } => {
+            format!(
+                "{kind} of {}",
+                words::hosts(scenario, &Vec::from_iter(of.clone()))
+            )
+        }
+        Counted::Received {
+            query,
+            name,
+            payload,
+        } => {
+            let quoted = |text| format!(" \"{text}\"");
+            let texts: String = name.iter().chain(payload).map(quoted).collect();
+            format!("{}{texts}", if *query { "queries" } else { "user events" })
+        }
+        Counted::Replies(text) => format!("replies with \"{text}\""),
+        Counted::Logs(text) => format!("log lines with \"{text}\""),
+    }
+}
+
+fn listed(scenario: &Scenario, sees: &[(HostId, Standing)]) -> String {
+    let text = |&(host, status)| format!("{} {status}", scenario.name(host));
+    let more = if sees.len() > LISTED_MAX { ", …" } else { "" };
+    join(sees.iter().take(LISTED_MAX).map(text), ", ") + more
+}
+
+pub(crate) fn shown(tags: &Tags) -> String {
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    tags.iter()
+        .map(|(key, value)| format!(" {}={}", text(key), text(value)))
+        .collect()
+}
+
+fn range(min: u64, max: u64) -> String {
+    match (min, max) {
+        (0, 0) => "no".to_owned(),
+        (min, u64::MAX) => format!("at least {min}"),
+        (0, max) => format!("at most {max}"),
+        (min, max) if min == max => format!("exactly {min}"),
+        (min, max) => format!("{min} to {max}"),
+    }
+}

@@ -1,0 +1,67 @@
+//! Parses the settings of a command line: `--set key=value`.
+
+use toml::de::DeTable;
+use villein_core::config::{SerfConfig, SwimConfig};
+
+use super::read::{Parsed, ScenarioError, Source, Table};
+use super::tunables;
+
+/// The file in errors about a setting, until [`with_table`] puts the setting there.
+const FILE: &str = "\0";
+
+/// Passes the settings to `read` as one table. Keys that it does not take are errors.
+pub(super) fn with_table<T>(
+    settings: &[String],
+    read: impl FnOnce(&Table<'_>) -> Parsed<T>,
+) -> Parsed<T> {
+    let about = |setting: &str, problem| ScenarioError {
+        file: format!("setting {}", setting.escape_debug()),
+        line: 0,
+        problem,
+    };
+    let (mut kept, mut lines): (Vec<(&str, &str)>, Vec<String>) = Default::default();
+    for setting in settings.iter().rev() {
+        let parts = setting.split_once('=').filter(|_| !setting.contains('\n'));
+        let Some((key, value)) = parts.map(|(key, value)| (key.trim(), value.trim())) else {
+            let form = "expected key=value, for example like=serf-0.9 or probe_interval=2s";
+            return Err(about(setting, form.to_owned()));
+        };
+        if kept.iter().all(|(known, _)| *known != key) {
+            kept.push((key, setting));
+            // A shell has removed the quotes of a text.
+            let line = format!("{key} = {value}");
+            let quoted = || format!("{key} = {}", toml::Value::from(value));
+            lines.push(if DeTable::parse(&line).is_ok() {
+                line
+            } else {
+                quoted()
+            });
+        }
+    }
+    let text = &lines.join("\n");
+    let source = &Source { file: FILE, text };
+    let parsed = DeTable::parse(text)
+        .map_err(|error| source.error(&error.span().unwrap_or(0..0), error.message()));
+    let result = parsed.and_then(|root| {
+        let table = Table::new(source, "a setting", root.span(), root.get_ref());
+        let result = read(&table)?;
+        table.finish().map(|()| result)
+    });
+    result.map_err(|error| match error.file.as_str() {
+        FILE => about(kept[error.line - 1].1, error.problem),
+        _ => error,
+    })
+}
+
+/// Applies settings with the keys of `config`.
+///
+/// # Errors
+/// Returns the first invalid setting and its problem.
+pub(crate) fn settings(
+    settings: &[String],
+    swim: &mut SwimConfig,
+    serf: &mut SerfConfig,
+) -> Result<(), String> {
+    with_table(settings, |table| tunables::apply(table, swim, serf))
+        .map_err(|error| error.to_string())
+}

@@ -1,0 +1,215 @@
+//! Formats the results of many seeds as text and as JSON.
+
+use std::ops::Range;
+
+use serde_json::{Value, json as object};
+
+use super::{NEVER, Sample, Score, Trial, median};
+use crate::record::expected::expected;
+use crate::record::words;
+use crate::report::{options, repeat};
+use crate::scenario::Step;
+use crate::units::{Span, join};
+
+/// Formats the results as text. The configurations are called A and B if there are two.
+pub fn text(trials: &[Trial<'_>], seeds: &Range<u64>) -> String {
+    let scenario = trials[0].scenario;
+    let labelled = || {
+        let labels = if trials.len() > 1 {
+            ["A  ", "B  "]
+        } else {
+            ["", ""]
+        };
+        labels.into_iter().zip(trials)
+    };
+    let mut lines = vec![
+        format!("scenario  {}", scenario.heading()),
+        format!("seeds     {seeds:?}"),
+    ];
+    for (label, trial) in labelled() {
+        let name = if label.is_empty() { "options" } else { label };
+        let flags = trial.scenario.flags.iter().filter(|word| *word != "--set");
+        let flags: String = flags.map(|setting| format!("{setting}: ")).collect();
+        lines.push(format!("{name:10}{flags}{}", options(trial.scenario)));
+    }
+    for (index, expect) in scenario.expects.iter().enumerate() {
+        lines.push(format!(
+            "\nline {}: {}",
+            expect.line,
+            expected(scenario, expect)
+        ));
+        let anchor = anchor(trials, index);
+        let zero = anchor.map_or(0, |step| step.at);
+        if expect.what.waits() {
+            let since = anchor.map_or_else(
+                || "the start".to_owned(),
+                |step| {
+                    format!(
+                        "\"{}\" at {}",
+                        words::verb(scenario, &step.verb),
+                        Span(zero)
+                    )
+                },
+            );
+            lines.push(format!(
+                "  due {} after {since}",
+                Span(expect.by.saturating_sub(zero))
+            ));
+        }
+        for (label, trial) in labelled() {
+            lines.extend(
+                trial
+                    .scores
+                    .get(index)
+                    .map(|score| format!("  {label}{}", row(score, zero))),
+            );
+        }
+    }
+    lines.push(String::new());
+    for (label, trial) in labelled() {
+        for (seed, warning, count) in trial.warnings.values() {
+            lines.push(format!(
+                "{label}{warning} ({count} of {} seeds, such as {seed})",
+                trial.played
+            ));
+        }
+        for (rule, seeds) in &trial.broken {
+            lines.push(format!(
+                "{label}broken rule: {rule} ({} of {} seeds, such as {})",
+                seeds.len(),
+                trial.played,
+                seeds[0]
+            ));
+        }
+    }
+    for (label, trial) in labelled() {
+        lines.push(match seed_to_look_at(trial) {
+            None => format!(
+                "{label}ok        all {} seeds meet every expectation",
+                trial.played
+            ),
+            Some(seed) => format!(
+                "{label}FAILED    in {} of {} seeds; look at one:\n{}",
+                trial.failed.len(),
+                trial.played,
+                repeat(trial.scenario, seed)
+            ),
+        });
+    }
+    lines.join("\n") + "\n"
+}
+
+/// Returns the step from which the times of an expectation count: the last one before it usually
+/// comes true, or before its verdict.
+fn anchor<'a>(trials: &[Trial<'a>], index: usize) -> Option<&'a Step> {
+    let scenario = trials[0].scenario;
+    let medians = trials
+        .iter()
+        .filter_map(|trial| median(&trial.scores.get(index)?.reached));
+    let usual = medians.max()?.min(scenario.expects[index].by - 1);
+    scenario.steps.iter().rfind(|step| step.at <= usual)
+}
+
+/// Describes the results of one expectation. Awaited times count from `zero`.
+fn row(score: &Score, zero: u64) -> String {
+    let mut parts = vec![match score.failed.len() {
+        0 if score.judged == 0 => "not judged".to_owned(),
+        0 => format!("met in all {}", score.judged),
+        failed => format!("FAILED in {failed} of {}", score.judged),
+    }];
+    let after = |time: u64| match time {
+        NEVER => "never".to_owned(),
+        time => Span(time.saturating_sub(zero)).to_string(),
+    };
+    let never = score
+        .reached
+        .iter()
+        .filter(|(time, _)| *time == NEVER)
+        .count();
+    let is_forbidden = score.reached.is_empty() || score.failed.len() > never && is_early(score);
+    if let (Some(usual), Some((first, _))) = (median(&score.failed), score.failed.first())
+        && is_forbidden
+    {
+        parts.push(format!(
+            "at {} (median), {} (earliest)",
+            Span(usual),
+            Span(*first)
+        ));
+    }
+    match (median(&score.reached), score.reached.last()) {
+        _ if never > 0 && never == score.reached.len() => parts.push("never true".to_owned()),
+        (_, Some((worst, _))) if *worst <= zero && score.failed.is_empty() => {
+            return join(parts, "") + "; true at once";
+        }
+        (Some(usual), Some((worst, _))) => {
+            let count = if never > 0 {
+                format!(", in {never}")
+            } else {
+                String::new()
+            };
+            parts.push(format!(
+                "true after {} (median), {} (worst{count})",
+                after(usual),
+                after(*worst)
+            ));
+        }
+        _ => {}
+    }
+    let seed = score.worst_seed();
+    let is_example = seed == score.failed.first().map(|(_, seed)| *seed);
+    parts.extend(
+        seed.map(|seed| match score.example.as_ref().filter(|_| is_example) {
+            Some(example) => format!("seed {seed}: {example}"),
+            None => format!("seed {seed}"),
+        }),
+    );
+    join(parts, "; ")
+}
+
+/// Returns `true` if the failures have different times, so that not all are those of the verdict.
+fn is_early(score: &Score) -> bool {
+    let time = |sample: Option<&Sample>| sample.map(|(time, _)| *time);
+    time(score.failed.first()) != time(score.failed.last())
+}
+
+/// Returns a seed that fails: one that breaks a rule, or the worst of the expectation that fails most.
+fn seed_to_look_at(trial: &Trial<'_>) -> Option<u64> {
+    let scores = trial.scores.iter().filter(|score| !score.failed.is_empty());
+    let most = scores.rev().max_by_key(|score| score.failed.len());
+    let broken = trial.broken.values().map(|seeds| seeds[0]).min();
+    broken.or_else(|| most?.worst_seed())
+}
+
+/// Formats the results as JSON: an object for each expectation of a configuration, and one for its
+/// verdict. A time that never came is `null`.
+pub fn json(trials: &[Trial<'_>], seeds: &Range<u64>) -> Vec<Value> {
+    let mut lines = Vec::new();
+    let time = |time: Option<u64>| time.filter(|time| *time != NEVER);
+    for (label, trial) in ["A", "B"].into_iter().zip(trials) {
+        let scenario = trial.scenario;
+        for (expect, score) in scenario.expects.iter().zip(&trial.scores) {
+            lines.push(object!({
+                "kind": "expectation", "configuration": label, "line": expect.line,
+                "expected": expected(scenario, expect), "judged": score.judged, "failed": score.failed.len(),
+                "failed_median_ns": median(&score.failed),
+                "failed_earliest_ns": score.failed.first().map(|(time, _)| time),
+                "true_median_ns": time(median(&score.reached)),
+                "true_worst_ns": time(score.reached.last().map(|(time, _)| *time)),
+                "never_true": score.reached.iter().filter(|(time, _)| *time == NEVER).count(),
+                "seed": score.worst_seed(),
+            }));
+        }
+        let warnings = trial
+            .warnings
+            .values()
+            .map(|(_, text, count)| object!({ "text": text, "seeds": count }));
+        lines.push(object!({
+            "kind": "seeds", "configuration": label, "scenario": scenario.file, "options": options(scenario),
+            "settings": Value::from_iter(scenario.flags.iter().filter(|word| *word != "--set").cloned()),
+            "range": [seeds.start, seeds.end], "played": trial.played, "failed": trial.failed,
+            "broken": trial.broken, "warnings": Value::from_iter(warnings),
+            "repeat": seed_to_look_at(trial).map(|seed| repeat(scenario, seed)),
+        }));
+    }
+    lines
+}

@@ -1,0 +1,95 @@
+//! Finds steps that have no effect. They are usually mistakes, which make a scenario too mild.
+
+use villein_core::command::Command;
+use villein_core::event::Status;
+
+use crate::record::words;
+use crate::scenario::{DiskFault, HostId, Step, Verb, across, one_way};
+use crate::units::Seconds;
+use crate::world::hosts::Host;
+use crate::world::scene::Scene;
+
+impl Scene<'_> {
+    /// Returns a warning if a step is about to change nothing.
+    pub(super) fn warning(&self, Step { at, line, verb }: &Step) -> Option<String> {
+        let reason = self.futility(verb)?;
+        let (at, text) = (Seconds(*at), words::verb(self.scenario, verb));
+        Some(format!(
+            "warning: line {line}: at {at} \"{text}\" had no effect: {reason}"
+        ))
+    }
+
+    /// Returns the reason why a step changes nothing at any of its nodes or links.
+    fn futility(&self, verb: &Verb) -> Option<&'static str> {
+        let links = &self.network.links;
+        let all = |holds: &dyn Fn(&Host) -> bool| {
+            verb.nodes().iter().all(|&host| holds(&self.hosts[host]))
+        };
+        let is_cut = |(from, to)| links.has_cut(from, to);
+        let is_unplugged = |host: &HostId| links.is_unplugged(*host);
+        let everyone = || Vec::from_iter(self.scenario.hosts());
+        let (is_futile, reason) = match verb {
+            Verb::Cut { groups, .. } => (across(groups).all(is_cut), "it is cut already"),
+            Verb::CutOneWay { from, to } => (one_way(from, to).all(is_cut), "it is cut already"),
+            Verb::Heal(Some(groups)) => (!across(groups).any(is_cut), "nothing is cut there"),
+            Verb::Heal(None) => (
+                !one_way(&everyone(), &everyone()).any(is_cut),
+                "nothing is cut",
+            ),
+            Verb::Unplug(nodes) => (nodes.iter().all(is_unplugged), "it is unplugged already"),
+            Verb::Plug(nodes) => (!nodes.iter().any(is_unplugged), "it is not unplugged"),
+            Verb::Link(rule) => {
+                let changes = |(from, to)| {
+                    let (before, mut after) = (links.link(from, to), links.link(from, to));
+                    rule.apply(&mut after);
+                    rule.covers(from, to) && after != before
+                };
+                (
+                    !one_way(&everyone(), &everyone()).any(changes),
+                    "the links are like that already",
+                )
+            }
+            Verb::Disk { disk, .. } => (
+                all(&|host| host.disk_fault() == *disk),
+                if *disk == DiskFault::None {
+                    "the disk has no fault"
+                } else {
+                    "the disk has that fault already"
+                },
+            ),
+            Verb::Cpu { by: None, .. } => {
+                (all(&|host| !host.is_slow()), "the processor is not slow")
+            }
+            Verb::Restart { .. }
+            | Verb::Rolling(_)
+            | Verb::Dns(_)
+            | Verb::Cpu { .. }
+            | Verb::WallClock { .. } => return None,
+            _ if all(&|host| host.node().is_none()) => (true, "no process runs there"),
+            Verb::Pause(_) => (all(&|host| !host.runs()), "it is frozen already"),
+            Verb::Resume(_) => (
+                all(&|host| host.runs() || host.node().is_none()),
+                "it is not frozen",
+            ),
+            Verb::Stall { activities, .. } => (
+                all(&|host| activities.iter().all(|it| host.is_closed(*it))),
+                "it is stalled already",
+            ),
+            Verb::Unstall { activities, .. } => (
+                all(&|host| !activities.iter().any(|it| host.is_closed(*it))),
+                "it is not stalled",
+            ),
+            Verb::Command {
+                command: Command::ForceLeave { node, .. },
+                ..
+            } => (
+                self.hosts
+                    .nodes()
+                    .all(|agent| agent.status(node) == Status::None),
+                "no node lists that member",
+            ),
+            _ => return None,
+        };
+        is_futile.then_some(reason)
+    }
+}

@@ -1,0 +1,93 @@
+//! The program of a process: Villein's core, or the model of HashiCorp's agent.
+
+use std::time::Duration;
+
+use villein_core::wire::Alive;
+use villein_core::{Config, Input, Key, MemberView, Name, Node, Output, Status, Time};
+
+use crate::hashicorp::Model;
+
+/// A running program, with what an operator can see of both.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "nearly all are Villein's, and each input looks at one"
+)]
+pub(crate) enum Agent {
+    Villein(Node),
+    Serf(Box<Model>),
+}
+
+/// Evaluates an expression that both programs support.
+macro_rules! either {
+    ($agent:expr, $inner:ident => $value:expr) => {
+        match $agent {
+            Agent::Villein($inner) => $value,
+            Agent::Serf($inner) => $value,
+        }
+    };
+}
+
+impl Agent {
+    pub(super) fn handle_into(&mut self, input: Input<'_>, outputs: &mut Vec<Output>) {
+        either!(self, agent => agent.handle_into(input, outputs));
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Time> {
+        match self {
+            Self::Villein(node) => node.next_deadline().map(|deadline| deadline.at),
+            Self::Serf(model) => model.next_deadline(),
+        }
+    }
+
+    pub(crate) fn members(&self) -> Vec<MemberView> {
+        either!(self, agent => agent.members())
+    }
+
+    pub(crate) fn member(&self, name: &Name) -> Option<MemberView> {
+        either!(self, agent => agent.member(name))
+    }
+
+    pub(crate) fn status(&self, name: &Name) -> Status {
+        either!(self, agent => agent.status(name))
+    }
+
+    pub(crate) fn alive(&self) -> Alive {
+        either!(self, agent => agent.alive())
+    }
+
+    pub(crate) fn config(&self) -> &Config {
+        either!(self, agent => agent.config())
+    }
+
+    /// Returns the keys, the primary one first.
+    pub(crate) fn keys(&self) -> Box<dyn Iterator<Item = &Key> + '_> {
+        either!(self, agent => Box::new(agent.keys()))
+    }
+
+    /// Returns the local health score.
+    pub(crate) fn health(&self) -> u8 {
+        match self {
+            Self::Villein(node) => node.stats().health_score,
+            Self::Serf(model) => model.health(),
+        }
+    }
+
+    /// Returns the number of listed members, and that of the failed ones among them.
+    pub(crate) fn counts(&self) -> (usize, usize) {
+        match self {
+            Self::Villein(node) => {
+                let stats = node.stats();
+                (stats.members, stats.failed)
+            }
+            Self::Serf(model) => model.counts(),
+        }
+    }
+
+    /// Returns the time since a member last failed, and the time of the suspicion before.
+    pub(crate) fn failure(&self, name: &Name) -> Option<(Duration, Duration)> {
+        match self {
+            Self::Villein(node) => node.failure(name).map(|it| (it.age, it.suspected)),
+            Self::Serf(model) => model.failure(name),
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! The program as somebody uses it who has an incident and no checkout.
+
+use std::process::Command;
+
+use serde_json::Value;
+
+use super::{expects, joined, steps};
+
+/// Runs `sim` in an empty directory with the file `x.toml`. Returns the exit code, and stdout
+/// followed by stderr.
+fn sim(file: &str, words: &str) -> (i32, String) {
+    let directory = tempfile::tempdir().expect("a directory");
+    std::fs::write(directory.path().join("x.toml"), file).expect("it is writable");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_sim"));
+    let output = command
+        .args(words.split(' '))
+        .current_dir(&directory)
+        .output()
+        .expect("it starts");
+    let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8");
+    (
+        output.status.code().expect("an exit code"),
+        text.replace(env!("CARGO_BIN_EXE_sim"), "sim"),
+    )
+}
+
+fn example() -> String {
+    sim("", "run --example").1
+}
+
+#[test]
+fn the_example_fails_with_hashicorps_agents_and_not_with_villein() {
+    let (code, table) = sim(
+        &example(),
+        "run x.toml --seeds 0..20 --against like=villein",
+    );
+    assert_eq!(code, 1);
+    insta::assert_snapshot!("seeds", table);
+    assert_eq!(
+        sim(
+            &example(),
+            "run x.toml --seeds 0..20 --against like=villein --jobs 1"
+        )
+        .1,
+        table
+    );
+    // The second configuration is a control, so it may fail.
+    assert_eq!(
+        sim(
+            &example(),
+            "run x.toml --seeds 0..5 --set like=villein --against like=serf-0.9"
+        )
+        .0,
+        0
+    );
+}
+
+#[test]
+fn the_seed_to_look_at_fails_alone_at_the_time_that_the_table_has() {
+    let (_, lines) = sim(
+        &example(),
+        "run x.toml --seeds 0..9 --set dead_reclaim=1m --format json",
+    );
+    let lines = Vec::from_iter(
+        lines
+            .lines()
+            .map(|line| serde_json::from_str::<Value>(line).expect(line)),
+    );
+    let repeat = lines[2]["repeat"].as_str().expect("a command");
+    let (code, text) = sim(&example(), repeat.trim_start_matches("sim "));
+    let worst = villein_sim::Seconds(lines[0]["true_worst_ns"].as_u64().expect("a time"));
+    assert!(
+        code == 1 && text.contains(&format!("it came true at {worst}")),
+        "{text}"
+    );
+    assert!(
+        repeat.ends_with("--set dead_reclaim=1m") && text.ends_with(&format!("{repeat}\n")),
+        "{text}"
+    );
+}
+
+#[test]
+fn an_invalid_setting_is_named_with_its_cure() {
+    for (setting, cure) in [
+        (
+            "like=serf",
+            "setting like=serf: invalid value \"serf\" of like; expected: villein, serf-0.9",
+        ),
+        (
+            "probe_intervall=2s",
+            "setting probe_intervall=2s: unknown key \"probe_intervall\" in a setting; did you mean \"probe_interval\"?",
+        ),
+        (
+            "loss=5",
+            "setting loss=5: loss must be a string, not a number: invalid probability \"5\"",
+        ),
+        ("encrypt", "setting encrypt: expected key=value"),
+        ("=1", "setting =1: "),
+    ] {
+        for command in [
+            "run x.toml --set wire=auto --set",
+            "run x.toml --against",
+            "tune --against",
+        ] {
+            let (code, text) = sim(&example(), &format!("{command} {setting}"));
+            assert!(code == 2 && text.starts_with(cure), "{command}: {text}");
+        }
+    }
+}
+
+/// A crash that no expectation allows, behind a timeline that is longer than what a run keeps.
+fn late_mistake() -> String {
+    joined("a b c", "400s", "")
+        + "[[step]]\nat = \"1s\"\nevery = \"50ms\"\ntimes = 7000\nevent = { nodes = \"a\", name = \"tick\", payload = \"{}\" }\n"
+        + &steps(&[("349s", "crash = { nodes = \"c\", power = true }")])
+        + &expects(&["never_events = [\"member-failed\"]"])
+}
+
+#[test]
+fn a_failed_run_begins_with_the_lines_around_its_mistake() {
+    let (code, text) = sim(&late_mistake(), "run x.toml --set plays=1");
+    let (around, _) = text.split_once("from the start").expect("two parts");
+    let (before, mistake) = around.split_once(">>>  x.toml:").expect("a mark");
+    assert!(
+        code == 1 && before.contains("tick \"7000\"") && before.contains(": c failed"),
+        "{around}"
+    );
+    let time = before
+        .lines()
+        .rfind(|line| line.ends_with("c failed"))
+        .and_then(|line| line.split_whitespace().next());
+    let said = |name| {
+        mistake.contains(&format!(
+            "at {} {name} reported c as failed",
+            time.expect("a time")
+        ))
+    };
+    assert!(said("a") || said("b"), "{around}");
+    assert!(text.contains("more entries from"), "{text}");
+}
+
+#[test]
+fn the_timeline_can_be_limited_to_a_node_with_its_log() {
+    let (_, text) = sim(&example(), "run x.toml --node spare --logs");
+    let (timeline, _) = text.split_once("\nfaults").expect("a timeline");
+    assert!(
+        timeline.contains("spare: [INFO] serf: EventMemberJoin: a 10.0.0.1"),
+        "{text}"
+    );
+    assert!(
+        timeline.contains("heal all") && !timeline.contains("failed"),
+        "{text}"
+    );
+    assert!(
+        text.ends_with("sim run x.toml --seed 1 --node spare --logs info\n"),
+        "{text}"
+    );
+    let (_, about) = sim(&example(), "run x.toml --node d");
+    assert!(
+        about.contains("d (10.0.0.4) failed") && about.contains("d (10.0.0.5 on spare) joined"),
+        "{about}"
+    );
+    let unknown = "unknown node \"e\" in --node; the cluster has a, b, c, d, spare\n";
+    assert_eq!(
+        sim(&example(), "run x.toml --node e"),
+        (2, unknown.to_owned())
+    );
+}
+
+#[test]
+fn the_reference_is_part_of_the_program() {
+    let (code, text) = sim("", "help scenario");
+    assert!(
+        code == 0
+            && text.contains("| `rolling` |")
+            && text.contains("| `probe_interval` | 1s | 5s | 1s |"),
+        "{text}"
+    );
+}

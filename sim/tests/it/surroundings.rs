@@ -1,0 +1,326 @@
+//! Firewalls, gateways, volumes, slow processors, rolling restarts and suspects in scenarios.
+
+use villein_sim::play::Outcome;
+use villein_sim::record::timeline::Entry;
+
+use super::{expects, joined, met, play, play_with, steps};
+
+const SECOND: u64 = 1_000_000_000;
+const BOTH: [&str; 2] = ["like=villein", "like=serf-0.9"];
+
+/// Returns the steps that a run has performed, with their times in milliseconds.
+fn performed(outcome: &Outcome) -> Vec<(u64, &str)> {
+    let entries = outcome.timeline.entries().iter();
+    let steps = entries.filter_map(|(at, entry)| match entry {
+        Entry::Step { text } => Some((at / 1_000_000, text.as_str())),
+        _ => None,
+    });
+    steps.collect()
+}
+
+/// Returns the causes of the reports of a run.
+fn causes(outcome: &Outcome) -> String {
+    let entries = outcome.timeline.entries().iter();
+    let causes = entries.filter_map(|(_, entry)| match entry {
+        Entry::Member { clue, .. } => Some(format!("{}\n", clue.as_ref()?)),
+        _ => None,
+    });
+    causes.collect()
+}
+
+#[test]
+fn a_stateful_firewall_lets_only_answers_in() {
+    let text = |filter| {
+        joined("a b", "60s", "")
+            + &steps(&[(
+                "5s",
+                &format!("link = {{ to = \"b\", block = \"all\", {filter} }}"),
+            )])
+            + &expects(&[
+                "at = \"b\"\nnever_events = [\"member-failed\"]",
+                "at = \"a\"\nnever = { sees = { b = \"suspect\" } }",
+            ])
+    };
+    for like in BOTH {
+        let failed = |filter| {
+            Vec::from_iter(
+                play_with(&text(filter), &[like])
+                    .unmet
+                    .iter()
+                    .map(|unmet| unmet.index),
+            )
+        };
+        assert_eq!(failed("stateful = true"), [0; 0], "{like}");
+        // The acks for b arrive within that time, and the pings of a do not.
+        assert_eq!(failed("stateful = \"1ms\""), [1], "{like}");
+        assert_eq!(failed("stateful = false"), [0, 1], "{like}");
+    }
+}
+
+#[test]
+fn a_stateful_firewall_passes_the_streams_that_its_host_opens() {
+    let join = |from, to| format!("join = {{ nodes = \"{from}\", targets = \"{to}\" }}");
+    let text = joined(
+        "a b",
+        "30s",
+        "[[link]]\nto = \"b\"\nblock = \"tcp\"\nstateful = true",
+    ) + &steps(&[("1s", &join("a", "b")), ("1s", &join("b", "a"))])
+        + &expects(&[
+            "at = \"a\"\nreplies = \"contacted 0\"",
+            "at = \"b\"\nreplies = \"contacted 1\"",
+        ]);
+    met(&play(&text));
+}
+
+#[test]
+fn hosts_behind_a_gateway_reach_each_other_and_are_reached_only_if_it_forwards() {
+    let text = |nat| {
+        joined(
+            "a b c",
+            "60s",
+            &format!("[[node]]\nname = [\"b\", \"c\"]\nnat = {nat}"),
+        ) + &expects(&[
+            "at = \"a\"\nnever = { sees = { b = \"suspect\" } }",
+            "at = \"b\"\nlogs = { contains = \"Suspect c\", count = 0 }",
+        ])
+    };
+    for like in BOTH {
+        met(&play_with(&text("{ forward = true }"), &[like]));
+        let closed = play_with(&text("true"), &[like]);
+        assert!(
+            closed.faults.unmapped > 0 && closed.broken.is_none(),
+            "{like}"
+        );
+        assert_eq!(
+            Vec::from_iter(closed.unmet.iter().map(|unmet| unmet.index)),
+            [0],
+            "{like}"
+        );
+    }
+}
+
+#[test]
+fn an_answer_to_the_port_of_a_gateway_comes_in_until_its_timeout() {
+    // Villein's acks go to the source of a ping, and take 0.4 ms there and back.
+    let suspects = |timeout| {
+        let text = joined(
+            "a b",
+            "2s",
+            &format!(
+                "config = {{ stream_ping = false }}\n[[node]]\nname = \"b\"\nnat = {{ timeout = {timeout:?} }}"
+            ),
+        ) + &expects(&["at = \"b\"\nlogs = \"Suspect a\""]);
+        play(&text).unmet.is_empty()
+    };
+    assert_eq!([suspects("1s"), suspects("0.1ms")], [false, true]);
+}
+
+#[test]
+fn an_advertised_address_that_no_host_has_is_named_as_the_cause() {
+    let text = "[run]\nuntil = \"60s\"\n[cluster]\nnodes = [\"a\", \"b\", \"c\"]\n[[node]]\nname = \"c\"\nadvertise = \"172.17.0.2\"\n";
+    for like in BOTH {
+        let causes = causes(&play_with(text, &[like]));
+        assert!(
+            causes.contains("to c found no host: it advertises 172.17.0.2:7946"),
+            "{like}: {causes}"
+        );
+    }
+}
+
+#[test]
+fn a_disk_follows_the_name_to_another_host_if_the_cluster_says_so() {
+    let text = joined("a b c", "30s", "tags_file = true")
+        + &steps(&[
+            ("1s", "tags = { nodes = \"b\", set = { volume = \"b\" } }"),
+            ("1s", "tags = { nodes = \"c\", set = { volume = \"c\" } }"),
+            ("5s", "leave = [\"b\", \"c\"]"),
+            ("10s", "restart = { nodes = \"b\", as = \"c\" }"),
+            ("10s", "restart = { nodes = \"c\", as = \"b\" }"),
+        ])
+        + &expects(&["tags = { b = { volume = \"b\" }, c = { volume = \"c\" } }"]);
+    for like in BOTH {
+        met(&play_with(&text, &[like, "disk_follows=name"]));
+        assert_eq!(
+            play_with(&text, &[like]).unmet[0].seen,
+            "a sees b: volume=c"
+        );
+    }
+}
+
+#[test]
+fn a_slow_processor_delays_answers_until_it_is_freed() {
+    let text = joined("a b c", "5m", "")
+        + &steps(&[
+            ("5s", "cpu_slow = { nodes = \"c\", by = \"2s\" }"),
+            ("60s", "cpu_freed = \"c\""),
+        ])
+        + &expects(&[
+            "by = \"60s\"\nat = \"a\"\nlogs = \"Suspect c\"",
+            "from = \"3m\"\nlogs = { contains = \"Suspect\", count = 0 }",
+            "converged = true",
+        ]);
+    for like in BOTH {
+        let outcome = play_with(&text, &[like]);
+        met(&outcome);
+        assert!(
+            (20..=28).contains(&outcome.faults.slow_inputs),
+            "{like}: {:?}",
+            outcome.faults
+        );
+    }
+    met(&play(&text));
+}
+
+#[test]
+fn a_jump_of_the_wall_clock_shows_in_the_log_and_moves_no_timer() {
+    let text =
+        |jump: &[_]| joined("a b", "20s", "") + &steps(jump) + &steps(&[("5s", "crash = \"b\"")]);
+    let jumped = play_with(
+        &text(&[("1s", "wall_clock = { nodes = \"a\", by = \"-17520h\" }")]),
+        &["logs=info"],
+    );
+    assert_eq!(jumped.digest, play_with(&text(&[]), &[]).digest);
+    let is_marked = |(_, entry): &(_, Entry)| matches!(entry, Entry::Log { text, .. } if text.starts_with("(its clock -17520h) [INFO]"));
+    assert!(jumped.timeline.entries().iter().any(is_marked));
+}
+
+#[test]
+fn a_rolling_restart_waits_until_each_node_is_a_member() {
+    let text = joined(
+        "a b c",
+        "60s",
+        "retry_join = { targets = [\"a\", \"c\"], interval = \"1s\" }",
+    ) + &steps(&[
+        ("1s", "unplug = \"b\""),
+        (
+            "2s",
+            "rolling = { nodes = [\"b\", \"c\"], end = \"crash\", down = \"2s\", wait = \"5s\" }",
+        ),
+        ("20s", "plug = \"b\""),
+    ]) + &expects(&["converged = true"]);
+    let outcome = play(&text);
+    met(&outcome);
+    let [
+        _,
+        _,
+        (2_000, "crash b"),
+        (4_000, "restart b"),
+        _,
+        (end, "crash c"),
+        (start, "restart c"),
+    ] = performed(&outcome)[..]
+    else {
+        panic!("{:?}", performed(&outcome));
+    };
+    assert!(
+        (25_000..28_000).contains(&end) && start == end + 2_000,
+        "{end}"
+    );
+    let stuck = play(&text.replace("\nplug = \"b\"", "\npause = \"a\""));
+    let warning = "at 60.00s rolling has done 0 of 2 nodes: b is no member yet";
+    assert!(stuck.warnings[0].ends_with(warning), "{:?}", stuck.warnings);
+}
+
+#[test]
+fn a_rolling_restart_moves_hashicorps_agents_onto_new_hosts_with_villein() {
+    let text = joined(
+        "a b c x y z",
+        "90s",
+        "like = \"serf-0.9\"\n[[node]]\nname = \"x..z\"\ndown = true",
+    ) + &steps(&[(
+        "1s",
+        "rolling = { nodes = \"a..c\", onto = \"x..z\", end = \"leave\", like = \"villein\" }",
+    )]) + &expects(&[
+        "addresses = { a = \"x\", b = \"y\", c = \"z\" }",
+        "at = \"x..z\"\nlogs = \"encoding to native\"",
+        "converged = true",
+    ]);
+    met(&play(&text));
+}
+
+#[test]
+fn a_suspect_is_alive_too_and_is_seen_at_once() {
+    let text = joined("a b c", "20s", "")
+        + &steps(&[("1s", "pause = \"c\"")])
+        + &expects(&[
+            "by = \"4.5s\"\nat = \"a\"\nsees = { c = \"suspect\" }",
+            "by = \"4.5s\"\nat = \"a\"\nsees = { c = \"alive\" }",
+            "never = { sees = { c = \"suspect\" } }",
+        ]);
+    for like in BOTH {
+        let outcome = play_with(&text, &[like]);
+        let [unmet] = &outcome.unmet[..] else {
+            panic!("{like}: {:?}", outcome.unmet);
+        };
+        assert!(
+            unmet.seen.ends_with("sees c suspect") && (2 * SECOND..4 * SECOND).contains(&unmet.at),
+            "{unmet:?}"
+        );
+    }
+}
+
+#[test]
+fn a_step_gives_a_warning_if_and_only_if_it_has_no_effect() {
+    for (first, second, reason) in [
+        (
+            "crash = \"c\"",
+            "crash = \"c\"",
+            Some("no process runs there"),
+        ),
+        (
+            "crash = \"c\"",
+            "leave = \"c\"",
+            Some("no process runs there"),
+        ),
+        ("crash = \"c\"", "crash = [\"b\", \"c\"]", None),
+        ("pause = \"b\"", "resume = \"c\"", Some("it is not frozen")),
+        ("pause = \"b\"", "resume = \"*\"", None),
+        (
+            "cut = [[\"a\"], [\"b\"]]",
+            "heal = [[\"a\"], [\"c\"]]",
+            Some("nothing is cut there"),
+        ),
+        ("cut = [[\"a\"], [\"b\"]]", "heal = \"all\"", None),
+        ("unplug = \"a\"", "heal = \"all\"", Some("nothing is cut")),
+        (
+            "unplug = \"a\"",
+            "plug = \"b\"",
+            Some("it is not unplugged"),
+        ),
+        (
+            "link = { loss = \"50%\" }",
+            "link = { to = \"a\", loss = \"50%\" }",
+            Some("the links are like that already"),
+        ),
+        (
+            "pause = \"a\"",
+            "cpu_freed = \"a\"",
+            Some("the processor is not slow"),
+        ),
+        (
+            "pause = \"a\"",
+            "disk_freed = \"a\"",
+            Some("the disk has no fault"),
+        ),
+        (
+            "stall = { nodes = \"a\", activities = [\"receiver\"] }",
+            "unstall = \"a\"",
+            None,
+        ),
+    ] {
+        let warnings =
+            play(&(joined("a b c", "12s", "") + &steps(&[("1s", first), ("6s", second)]))).warnings;
+        let reasons = Vec::from_iter(warnings.iter().map(|text| text.rsplit(": ").next()));
+        assert_eq!(
+            reasons,
+            Vec::from_iter(reason.map(Some)),
+            "{second}: {warnings:?}"
+        );
+        assert!(
+            warnings
+                .iter()
+                .all(|text| text.starts_with("warning: line 12: at 6.00s ")),
+            "{warnings:?}"
+        );
+    }
+}
