@@ -4,7 +4,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::atomic::Ordering;
 
-use villein_sim::measure::tune::{Plan, json, measurements, read, text, tune};
+use villein_sim::measure::tune::{AgentSettings, Plan, json, measurements, read, text, tune};
+use villein_sim::scenario::ScenarioError;
+use villein_sim::{Chance, Delay};
 
 use super::progress::Progress;
 use crate::Format;
@@ -15,16 +17,22 @@ use crate::Format;
 /// far. Exit codes: 0 success; 2 wrong usage or configuration.
 #[derive(clap::Args)]
 pub(crate) struct Tune {
-    /// Configuration file of an agent, in JSON.
-    config: PathBuf,
+    /// Configuration file of an agent, in JSON (default: no settings).
+    config: Option<PathBuf>,
+    /// Override a setting, with the keys of a scenario, such as probe_interval=2s.
+    #[arg(long, value_name = "KEY=VALUE")]
+    set: Vec<String>,
+    /// Also measure with this setting on top, such as like=serf-0.9, and compare.
+    #[arg(long, value_name = "KEY=VALUE")]
+    against: Vec<String>,
     /// Number of nodes in the cluster.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(2..=2000))]
     nodes: u32,
     /// Share of packets that are lost.
-    #[arg(long, default_value = "0%")]
+    #[arg(long, default_value = "0%", value_parser = |text: &str| checked(text, Chance::read))]
     loss: String,
     /// Travel time of a packet.
-    #[arg(long, default_value = "0.2ms..2ms")]
+    #[arg(long, default_value = "0.2ms..2ms", value_parser = |text: &str| checked(text, Delay::read))]
     delay: String,
     /// Number of clusters for each measurement.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..))]
@@ -37,40 +45,65 @@ pub(crate) struct Tune {
     format: Format,
 }
 
+/// Returns a text that `read` accepts.
+fn checked<T>(text: &str, read: fn(&str) -> Result<T, String>) -> Result<String, String> {
+    read(text).map(|_| text.to_owned())
+}
+
 impl Tune {
     pub(crate) fn execute(self) -> Result<ExitCode, String> {
-        let file = self.config.display();
-        let text_of = |problem: String| {
-            problem
-                .lines()
-                .map(|line| format!("{file}: {line}"))
-                .collect::<Vec<_>>()
-                .join("\n")
-        };
-        let config = std::fs::read(&self.config)
-            .map_err(|error| text_of(format!("cannot be read: {error}")))?;
-        let settings = read(&config).map_err(text_of)?;
-        let plan = Plan {
+        let settings = self.settings()?.with(&self.set);
+        let other = (!self.against.is_empty()).then(|| settings.clone().with(&self.against));
+        let plans = [settings].into_iter().chain(other).map(|settings| Plan {
             nodes: self.nodes,
-            loss: self.loss,
-            delay: self.delay,
+            loss: self.loss.clone(),
+            delay: self.delay.clone(),
             settings,
             seeds: self.seeds,
-        };
-        let stop = super::interrupted();
-        let progress = Progress::new(measurements(&plan), "measurements");
-        let found = tune(&plan, super::threads(self.jobs), &stop, &|done| {
-            progress.reach(done)
         });
+        let plans = Vec::from_iter(plans);
+        // The lines of the scenario mean nothing to the user.
+        let problem = |error: ScenarioError| match error.line {
+            0 => error.to_string(),
+            _ => error.problem,
+        };
+        plans
+            .iter()
+            .try_for_each(|plan| plan.scenario().map(drop))
+            .map_err(problem)?;
+        let (stop, each) = (super::interrupted(), measurements(&plans[0]));
+        let progress = Progress::new(each * plans.len() as u64, "measurements");
+        let mut found = Vec::new();
+        for (before, plan) in (0..).zip(&plans) {
+            let reach = |done| progress.reach(before * each + done);
+            found.push(tune(plan, super::threads(self.jobs), &stop, &reach).map_err(problem)?);
+        }
         progress.finish();
-        let found = found.map_err(|error| format!("{file}: {}", error.problem))?;
+        let all = Vec::from_iter(plans.iter().zip(&found));
         super::print(&match self.format {
-            Format::Text => text(&plan, &found),
-            Format::Json => format!("{}\n", json(&plan, &found)),
+            Format::Text => text(&all),
+            Format::Json => all
+                .iter()
+                .map(|(plan, found)| format!("{}\n", json(plan, found)))
+                .collect(),
         });
         if stop.load(Ordering::Relaxed) {
             eprintln!("interrupted: the table contains the measurements so far");
         }
         Ok(ExitCode::SUCCESS)
+    }
+
+    /// Reads the configuration file. Each line of an error begins with its path.
+    fn settings(&self) -> Result<AgentSettings, String> {
+        let Some(path) = &self.config else {
+            return read(b"{}");
+        };
+        let file = std::fs::read(path).map_err(|error| format!("cannot be read: {error}"));
+        file.and_then(|file| read(&file)).map_err(|problems| {
+            let lines = problems
+                .lines()
+                .map(|line| format!("{}: {line}", path.display()));
+            Vec::from_iter(lines).join("\n")
+        })
     }
 }

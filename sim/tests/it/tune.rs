@@ -20,9 +20,12 @@ fn what_a_configuration_comes_to_is_said_in_words_and_in_numbers() {
     let plan = plan(r#"{ "profile": "local", "encrypt_key": "AAECAwQFBgcICQoLDA0ODw==" }"#);
     // The snapshot also shows that the same seeds always give the same values.
     let findings = tune(&plan, 2, &AtomicBool::new(false), &|_| {}).expect("the core takes it");
-    insta::assert_snapshot!(text(&plan, &findings));
+    insta::assert_snapshot!(text(&[(&plan, &findings)]));
     let numbers = json(&plan, &findings);
-    assert_eq!(numbers["crash_first"]["samples"], findings.first_ms.len());
+    assert_eq!(
+        numbers["crash_first"]["samples"],
+        findings.lost.first_ms.len()
+    );
     assert_eq!(numbers["heal"]["median_ms"], findings.heal_ms[0]);
 }
 
@@ -30,12 +33,12 @@ fn what_a_configuration_comes_to_is_said_in_words_and_in_numbers() {
 fn what_was_not_measured_is_not_made_up() {
     let plan = plan("{}");
     let nothing = tune(&plan, 1, &AtomicBool::new(true), &|_| {}).expect("the core takes it");
-    let text = text(&plan, &nothing);
+    let text = text(&[(&plan, &nothing)]);
     assert!(
         text.contains("no crashes measured") && text.contains("not measured"),
         "{text}"
     );
-    assert_eq!(measurements(&plan), 5);
+    assert_eq!(measurements(&plan), 6);
     let mut wrong = plan;
     wrong.loss = "much".to_owned();
     let error = tune(&wrong, 1, &AtomicBool::new(false), &|_| {}).expect_err("no loss");

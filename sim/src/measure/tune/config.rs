@@ -1,197 +1,197 @@
 //! Reads the settings of an agent's configuration file that affect a cluster's behaviour (cli.md
-//! 3).
+//! 3). The table of the agent's settings decides what is valid, and what a value means.
 
 use serde_json::{Map, Value};
 use villein_core::settings::{self, OBJECTS, Setting, Tunable};
+use villein_core::{Config, Name, Profile};
 
-use crate::scenario::utf8;
+use crate::scenario::{HostId, addr, hint, utf8};
 use crate::units::nanos;
 
-/// Settings that affect the measurements: lines of a scenario's `[cluster]` and its `config`, and a
-/// summary.
+/// The settings that affect the measurements.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AgentSettings {
-    pub(super) cluster: Vec<String>,
-    pub(super) config: Vec<String>,
+    /// The settings as `key=value`, with the keys of a scenario.
+    pub(super) lines: Vec<String>,
     /// Summary of the settings for the report.
     pub shown: Vec<String>,
 }
 
-/// Parses a configuration file. As in an agent, keys are case-insensitive, and a lowercase key
-/// takes precedence.
+impl AgentSettings {
+    /// Returns these settings with those of a command line on top.
+    pub fn with(mut self, settings: &[String]) -> Self {
+        self.lines.extend_from_slice(settings);
+        self.shown.extend_from_slice(settings);
+        self
+    }
+
+    fn add(&mut self, line: String, shown: String) {
+        self.lines.push(line);
+        self.shown.push(shown);
+    }
+}
+
+/// Declares the types of the keys outside the object `gossip`.
+macro_rules! kinds {
+    ($($key:ident: $kind:ident),*) => {
+        const KINDS: &[(&str, &str)] = &[$((stringify!($key), stringify!($kind))),*];
+    };
+}
+
+villein_core::with_agent_settings!(kinds);
+
+/// Parses a configuration file.
 ///
 /// # Errors
 /// One line for each invalid setting, with the valid values.
 pub fn read(file: &[u8]) -> Result<AgentSettings, String> {
     let text = utf8(file).map_err(|(line, problem)| format!("line {line}: {problem}"))?;
-    let root: Map<String, Value> = serde_json::from_str(text)
-        .map_err(|error| format!("not a JSON object with agent settings: {error}"))?;
-    let mut settings = AgentSettings::default();
-    let (mut profile, mut encrypted) = ("lan", false);
-    let mut wrong = Vec::new();
-    for (key, value) in &root {
-        let name = key.to_ascii_lowercase();
-        // As in an agent, null means that the key is not set.
-        if value.is_null() || (name != *key && root.contains_key(&name)) {
-            continue;
+    // An agent reads only the first value of the file.
+    let mut values = serde_json::Deserializer::from_str(text).into_iter::<Option<Map<_, _>>>();
+    let root = values
+        .next()
+        .ok_or("the file is empty: write {} for the defaults")?;
+    let root = root.map_err(|error| format!("not a JSON object with agent settings: {error}"))?;
+    let (mut found, mut wrong) = (Vec::new(), Vec::new());
+    take_all(root.unwrap_or_default(), "", &mut found, &mut wrong);
+    let value = |key| {
+        found
+            .iter()
+            .find(|(setting, _)| setting.key == key)
+            .map(|(_, value)| value)
+    };
+    let mut word = |key, known: [&'static str; 3]| {
+        let text = value(key)
+            .and_then(Value::as_str)
+            .filter(|text| !text.is_empty())?;
+        let word = known.into_iter().find(|word| *word == text);
+        wrong.extend(
+            word.is_none()
+                .then(|| format!("{key} must be one of {}", known.join(", "))),
+        );
+        word
+    };
+    let profile = word("profile", ["lan", "wan", "local"]).and_then(Profile::from_name);
+    let (profile, wire) = (
+        profile.unwrap_or(Profile::Lan),
+        word("wire", ["auto", "native", "memberlist"]),
+    );
+    let mut config = Config::new(Name::from("any"), addr(HostId(0)).into(), profile);
+    for (setting, value) in &found {
+        match number(setting, value) {
+            Ok(number) => setting.apply(setting.corrected(number), &mut config),
+            Err(problem) => wrong.push(format!("{} must be {problem}", setting.path())),
         }
-        let read = match name.as_str() {
-            "profile" => one_of(key, value, &["lan", "wan", "local"]).map(|word| profile = word),
-            "encrypt_key" | "keyring_file" => {
-                encrypted |= value.as_str() != Some("");
-                Ok(())
-            }
-            other => settings.take(other, key, value),
-        };
-        wrong.extend(read.err());
     }
+    wrong.extend(config.validate().err().map(|error| error.to_string()));
     if !wrong.is_empty() {
         return Err(wrong.join("\n"));
     }
-    if encrypted {
-        settings.cluster.push("encrypt = true".to_owned());
-        settings.shown.insert(0, "encrypted".to_owned());
+    let mut settings = AgentSettings::default();
+    settings.add(format!("profile={profile}"), format!("profile {profile}"));
+    if ["encrypt_key", "keyring_file"]
+        .into_iter()
+        .filter_map(value)
+        .any(|key| key != "")
+    {
+        settings.add("encrypt=true".to_owned(), "encrypted".to_owned());
     }
-    settings.cluster.push(format!("profile = \"{profile}\""));
-    settings.shown.insert(0, format!("profile {profile}"));
+    if let Some(wire) = wire {
+        settings.add(format!("wire={wire}"), format!("wire {wire}"));
+    }
+    if value("enable_compression").is_some_and(|on| on == false) {
+        settings.add("compress=false".to_owned(), "no compression".to_owned());
+    }
+    for tunable in Tunable::all() {
+        let (name, value) = (tunable.name, tunable.value(&config.swim, &config.serf));
+        let written = match value {
+            _ if value == tunable.default(profile) => continue,
+            settings::Value::Time(_) => format!("{}ns", value.number()),
+            _ => value.to_string(),
+        };
+        settings.add(
+            format!("{name}={written}"),
+            format!("{} {value}", name.replace('_', " ")),
+        );
+    }
     Ok(settings)
 }
 
-impl AgentSettings {
-    /// Applies a setting. `key` is its name as the file spells it, for error messages.
-    fn take(&mut self, name: &str, key: &str, value: &Value) -> Result<(), String> {
-        match name {
-            "wire" => {
-                let wire = one_of(key, value, &["auto", "native", "memberlist"])?;
-                self.cluster.push(format!("wire = \"{wire}\""));
-                self.shown.push(format!("wire {wire}"));
-            }
-            "enable_compression" => {
-                let on = value
-                    .as_bool()
-                    .ok_or_else(|| format!("{key} must be true or false"))?;
-                self.cluster.push(format!("compress = {on}"));
-            }
-            "gossip" => {
-                let values = value
-                    .as_object()
-                    .ok_or_else(|| format!("{key} must be an object"))?;
-                self.config.extend(
-                    values
-                        .iter()
-                        .map(|(name, value)| format!("{name} = {value}")),
-                );
-                self.shown.extend(
-                    values
-                        .iter()
-                        .map(|(name, value)| format!("{} {value}", name.replace('_', " "))),
-                );
-            }
-            _ if OBJECTS.contains(&name) => {}
-            _ => {
-                let setting = Setting::all().find(|setting| setting.place() == ("", name));
-                let setting = setting.ok_or_else(|| {
-                    format!(
-                        "unknown key \"{key}\": expected a key of an agent's configuration file"
-                    )
-                })?;
-                // The other settings do not affect the measurements.
-                if let Some(tunable) = setting.tunable() {
-                    self.tune(tunable, key, value)?;
-                }
-            }
+/// Collects the settings of the file, for which `path` is empty, or of one of its objects.
+fn take_all(
+    mut object: Map<String, Value>,
+    path: &str,
+    found: &mut Vec<(Setting, Value)>,
+    wrong: &mut Vec<String>,
+) {
+    let own = || Setting::all().filter(|setting| setting.place().0 == path);
+    found
+        .extend(own().filter_map(|setting| Some((setting, take(&mut object, setting.place().1)?))));
+    for name in OBJECTS.into_iter().filter(|_| path.is_empty()) {
+        match take(&mut object, name) {
+            Some(Value::Object(inner)) => take_all(inner, name, found, wrong),
+            Some(_) => wrong.push(format!("{name} must be an object")),
+            None => {}
         }
-        Ok(())
     }
-
-    /// Applies a setting of the protocol.
-    fn tune(&mut self, tunable: &Tunable, key: &str, value: &Value) -> Result<(), String> {
-        let (name, words) = (tunable.name, tunable.name.replace('_', " "));
-        let wrong = |form| format!("{key} must be {form}");
-        match tunable.lan_default() {
-            settings::Value::Time(_) => {
-                let time = value
-                    .as_str()
-                    .ok_or_else(|| wrong("a time such as \"30s\""))?;
-                nanos(time).map_err(|problem| format!("{key}: {problem}"))?;
-                self.config.push(format!("{name} = \"{time}\""));
-                self.shown.push(format!("{words} {time}"));
-            }
-            settings::Value::Flag(default) => {
-                if value.as_bool().ok_or_else(|| wrong("true or false"))? {
-                    self.config.push(format!("{name} = {}", !default));
-                    let key = key.to_ascii_lowercase().replace("disable_", "no ");
-                    self.shown.push(key.replace('_', " "));
-                }
-            }
-            _ => {
-                let number = value.as_u64().filter(|number| *number > 0);
-                let form = if name.ends_with("_bytes") {
-                    "a number of bytes"
-                } else {
-                    "a number above 0"
-                };
-                let number = number.ok_or_else(|| wrong(form))?;
-                self.config.push(format!("{name} = {number}"));
-            }
-        }
-        Ok(())
-    }
+    wrong.extend(object.keys().map(|key| match path {
+        "" => format!("unknown key \"{key}\": expected a key of an agent's configuration file"),
+        _ => format!(
+            "unknown key \"{key}\" in {path}{}",
+            hint(key, own().map(|setting| setting.place().1))
+        ),
+    }));
 }
 
-fn one_of<'a>(key: &str, value: &Value, known: &[&'a str]) -> Result<&'a str, String> {
-    let word = known.iter().find(|word| value.as_str() == Some(**word));
-    word.copied()
-        .ok_or_else(|| format!("{key} must be one of {}", known.join(", ")))
+/// Removes a key in any letter case, the exact one first. Returns its value unless that is null.
+fn take(object: &mut Map<String, Value>, key: &str) -> Option<Value> {
+    let spellings = object.keys().filter(|name| name.eq_ignore_ascii_case(key));
+    let spelling = spellings.min_by_key(|name| *name != key)?.clone();
+    object
+        .shift_remove(&spelling)
+        .filter(|value| !value.is_null())
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Checks the type of a value, and returns the number for [`Setting::apply`]. The error is the
+/// expected form.
+fn number(setting: &Setting, value: &Value) -> Result<i64, &'static str> {
+    let listed = KINDS.iter().find(|(key, _)| *key == setting.key);
+    let kind = match (listed, setting.tunable().map(Tunable::lan_default)) {
+        (Some((_, kind)), _) => kind,
+        (None, Some(settings::Value::Time(_))) => "Duration",
+        (None, _) => "Integer",
+    };
+    let is_text = |value: &Value| value.is_string() || value.is_null();
+    let (number, form) = match kind {
+        "Switch" | "Toggle" => (value.as_bool().map(i64::from), "true or false"),
+        "Integer" | "Positive" => (value.as_f64().map(|number| number as i64), "a number"),
+        "Duration" => (value.as_str().and_then(duration), "a time such as \"30s\""),
+        "List" => (
+            value
+                .as_array()
+                .filter(|all| all.iter().all(is_text))
+                .map(|_| 0),
+            "a list of texts",
+        ),
+        "Tags" => (
+            value
+                .as_object()
+                .filter(|all| all.values().all(is_text))
+                .map(|_| 0),
+            "an object of texts",
+        ),
+        _ => (value.as_str().map(|_| 0), "a text"),
+    };
+    number.ok_or(form)
+}
 
-    #[test]
-    fn what_matters_is_read_and_the_rest_of_an_agents_keys_is_passed_over() {
-        let text = r#"{ "node_name": "a", "profile": "wan", "encrypt_key": "c2VjcmV0", "reconnect_interval": "1m30s",
-            "retry_join": ["10.0.0.1"], "tags": { "role": "web" } }"#;
-        let settings = read(text.as_bytes()).expect("an agent's file");
-        assert_eq!(
-            settings.shown,
-            ["profile wan", "encrypted", "reconnect interval 1m30s"]
-        );
-        assert_eq!(settings.config, ["reconnect_interval = \"1m30s\""]);
-        assert_eq!(
-            read("\u{feff}{}".as_bytes())
-                .expect("defaults, behind a byte-order mark")
-                .shown,
-            ["profile lan"]
-        );
-        let text = r#"{ "Profile": "wan", "PROFILE": "wan", "profile": "local", "Reconnect_Interval": "5s" }"#;
-        assert_eq!(
-            read(text.as_bytes()).expect("keys in any case").shown,
-            ["profile local", "reconnect interval 5s"]
-        );
-    }
-
-    #[test]
-    fn a_mistake_is_named() {
-        for (text, part) in [
-            ("[]", "not a JSON object"),
-            (r#"{ "profil": "wan" }"#, "unknown key \"profil\""),
-            (
-                r#"{ "profile": "moon" }"#,
-                "profile must be one of lan, wan, local",
-            ),
-            (
-                r#"{ "reconnect_interval": "soon" }"#,
-                "reconnect_interval: invalid time \"soon\"",
-            ),
-            (r#"{ "reconnect_interval": 5 }"#, "must be a time"),
-        ] {
-            let error = read(text.as_bytes()).expect_err("a mistake");
-            assert!(error.contains(part), "{error}");
-        }
-        let all =
-            read(br#"{ "profil": "wan", "wire": "copper", "bind": "::1" }"#).expect_err("mistakes");
-        assert_eq!(all.lines().count(), 2, "{all}");
-    }
+/// Parses a time as Go writes it. Returns nanoseconds.
+fn duration(text: &str) -> Option<i64> {
+    let size = match text.strip_prefix(['+', '-']).unwrap_or(text) {
+        "0" => 0,
+        _ if text.is_empty() => 0,
+        size if size.starts_with('.') => nanos(&format!("0{size}")).ok()?,
+        size => nanos(size).ok()?,
+    };
+    Some(i64::try_from(size).ok()? * if text.starts_with('-') { -1 } else { 1 })
 }

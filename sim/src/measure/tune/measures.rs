@@ -7,7 +7,7 @@ use villein_core::event::{MemberEventKind, Status};
 use villein_core::scale::push_pull_interval;
 use villein_core::time::nanos;
 
-use super::{Findings, Plan};
+use super::{Detection, Findings, Plan};
 use crate::draw::{Draw, Purpose};
 use crate::scenario::{HostId, Scenario};
 use crate::world::hosts::Down;
@@ -38,15 +38,29 @@ pub(super) const RATE_MAX: u64 = 4_096;
 pub(super) type Measure = fn(&Plan, &Scenario, u64) -> Findings;
 
 /// All measurements.
-pub(super) const ALL: [Measure; 5] = [crashes, quiet, spread, capacity, partition];
+pub(super) const ALL: [Measure; 6] = [kills, losses, quiet, spread, capacity, partition];
+
+fn kills(plan: &Plan, scenario: &Scenario, seed: u64) -> Findings {
+    Findings {
+        killed: crashes(plan, scenario, seed, Down::Process),
+        ..Findings::default()
+    }
+}
+
+fn losses(plan: &Plan, scenario: &Scenario, seed: u64) -> Findings {
+    Findings {
+        lost: crashes(plan, scenario, seed, Down::Power),
+        ..Findings::default()
+    }
+}
 
 /// Measures detection times: members crash one after the other.
-fn crashes(plan: &Plan, scenario: &Scenario, seed: u64) -> Findings {
+fn crashes(plan: &Plan, scenario: &Scenario, seed: u64, down: Down) -> Detection {
     let (mut world, mut draw) = (
         World::settled(scenario, seed, QUIET),
         Draw::new(seed, Purpose::RandomScenario),
     );
-    let mut found = Findings::default();
+    let mut found = Detection::default();
     for _ in 0..(plan.nodes / 3).clamp(1, CRASHES) {
         let running: Vec<HostId> = scenario
             .hosts()
@@ -63,7 +77,7 @@ fn crashes(plan: &Plan, scenario: &Scenario, seed: u64) -> Findings {
         };
         let wanted = running.iter().filter(|host| believes(host)).count();
         world.observer.measure(Meter::default());
-        world.stop(victim, Down::Power);
+        world.stop(victim, down);
         let mut reports: BTreeMap<HostId, u64> = BTreeMap::new();
         while reports.len() < wanted && world.now() < begun + NOTICED_BY {
             world.run_until(world.now() + SECOND);
@@ -210,7 +224,7 @@ mod tests {
     use super::*;
     use crate::measure::tune::read;
 
-    fn crashes_with(nodes: u32, config: &str) -> Findings {
+    fn crashes_with(nodes: u32, config: &str, down: Down) -> Detection {
         let settings = read(config.as_bytes()).expect("an agent's file");
         let plan = Plan {
             nodes,
@@ -219,12 +233,12 @@ mod tests {
             settings,
             seeds: 1,
         };
-        crashes(&plan, &plan.scenario().expect("a scenario"), 1)
+        crashes(&plan, &plan.scenario().expect("a scenario"), 1, down)
     }
 
     #[test]
     fn a_crash_is_measured_in_a_cluster_of_two() {
-        let found = crashes_with(2, "{}");
+        let found = crashes_with(2, "{}", Down::Power);
         assert_eq!(
             (found.first_ms.len(), found.last_ms.len(), found.unnoticed),
             (1, 1, 0)
@@ -232,8 +246,16 @@ mod tests {
     }
 
     #[test]
+    fn a_killed_process_is_noticed_before_a_lost_host_unless_that_is_switched_off() {
+        let time = |config, down| crashes_with(6, config, down).first_ms.iter().sum::<u64>();
+        let (killed, off) = (time("{}", Down::Process), r#"{ "refused_grace": "-1s" }"#);
+        assert!(killed + 2_000 < time("{}", Down::Power), "{killed}");
+        assert!(killed + 2_000 < time(off, Down::Process), "{killed}");
+    }
+
+    #[test]
     fn a_profile_for_a_slower_network_notices_a_crash_later() {
-        let times = |config| crashes_with(6, config).first_ms;
+        let times = |config| crashes_with(6, config, Down::Power).first_ms;
         let (local, wan) = (
             times(r#"{ "profile": "local" }"#),
             times(r#"{ "profile": "wan" }"#),

@@ -1,7 +1,6 @@
 //! Predicts the behaviour of an agent configuration in a cluster of a given size: detection time,
 //! false failures, traffic, event rate and healing time.
 
-use std::fmt::Write as _;
 use std::sync::atomic::AtomicBool;
 
 mod config;
@@ -32,12 +31,10 @@ pub struct Plan {
 /// Measured values. Times are in milliseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
-    /// Times from a crash to its first report.
-    pub first_ms: Vec<u64>,
-    /// Times from a crash to the report of the last live member.
-    pub last_ms: Vec<u64>,
-    /// Crashes that some live member had not reported after 10 minutes.
-    pub unnoticed: u64,
+    /// The detection of killed processes, whose hosts refuse connections.
+    pub killed: Detection,
+    /// The detection of hosts that have lost their power, so that nothing answers.
+    pub lost: Detection,
     /// Simulated node-seconds without a crash.
     pub node_seconds: u64,
     /// Failure reports in that time, one for each node that marks a member failed.
@@ -60,12 +57,28 @@ pub struct Findings {
     pub unhealed: u64,
 }
 
+/// The times until members that have crashed are reported, in milliseconds.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Detection {
+    /// Times from a crash to its first report.
+    pub first_ms: Vec<u64>,
+    /// Times from a crash to the report of the last live member.
+    pub last_ms: Vec<u64>,
+    /// Crashes that some live member had not reported after 10 minutes.
+    pub unnoticed: u64,
+}
+
 impl Findings {
     /// Adds the values of another cluster.
     fn add(&mut self, other: Self) {
-        self.first_ms.extend(other.first_ms);
-        self.last_ms.extend(other.last_ms);
-        self.unnoticed += other.unnoticed;
+        for (own, other) in [
+            (&mut self.killed, other.killed),
+            (&mut self.lost, other.lost),
+        ] {
+            own.first_ms.extend(other.first_ms);
+            own.last_ms.extend(other.last_ms);
+            own.unnoticed += other.unnoticed;
+        }
         self.node_seconds += other.node_seconds;
         self.false_failures += other.false_failures;
         self.packets += other.packets;
@@ -76,8 +89,10 @@ impl Findings {
         self.heal_ms.extend(other.heal_ms);
         self.unhealed += other.unhealed;
         for list in [
-            &mut self.first_ms,
-            &mut self.last_ms,
+            &mut self.killed.first_ms,
+            &mut self.killed.last_ms,
+            &mut self.lost.first_ms,
+            &mut self.lost.last_ms,
             &mut self.spread_ms,
             &mut self.capacity,
             &mut self.heal_ms,
@@ -93,20 +108,13 @@ impl Plan {
     /// # Errors
     /// The loss or delay cannot be read, or the core rejects the configuration.
     pub fn scenario(&self) -> Result<Scenario, ScenarioError> {
-        let mut text = format!(
-            "[run]\nuntil = \"1h\"\n[cluster]\ncount = {}\nstart = \"joined\"\n",
-            self.nodes
+        let Self {
+            nodes, loss, delay, ..
+        } = self;
+        let text = format!(
+            "[run]\nuntil = \"1h\"\n[cluster]\ncount = {nodes}\nstart = \"joined\"\n[link]\ndelay = {delay:?}\nloss = {loss:?}\n"
         );
-        for line in &self.settings.cluster {
-            let _ = writeln!(text, "{line}");
-        }
-        let _ = writeln!(text, "config = {{ {} }}", self.settings.config.join(", "));
-        let _ = writeln!(
-            text,
-            "[link]\ndelay = \"{}\"\nloss = \"{}\"",
-            self.delay, self.loss
-        );
-        Scenario::parse("the configuration", &text)
+        Scenario::parse_with("the configuration", &text, &self.settings.lines)
     }
 }
 

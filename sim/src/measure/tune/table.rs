@@ -5,79 +5,83 @@ use std::fmt::Write as _;
 use serde_json::{Value, json as object};
 
 use super::measures::RATE_MAX;
-use super::{Findings, Plan};
+use super::{Detection, Findings, Plan};
 use crate::measure::experiment::Times;
 
 /// Seconds in a day.
 const DAY: u64 = 86_400;
 
-/// Formats the values as text.
-pub fn text(plan: &Plan, found: &Findings) -> String {
-    let mut text = format!(
-        "{} nodes, {}, loss {}, delay {}; each figure from the clusters of the seeds 1 to {}\n\n",
-        plan.nodes,
-        plan.settings.shown.join(", "),
-        plan.loss,
-        plan.delay,
-        plan.seeds,
-    );
-    let mut row = |name: &str, value: String| {
-        let _ = writeln!(text, "{name:<31}{value}");
+/// Formats the values of one configuration as text, or those of two, which are called A and B.
+pub fn text(all: &[(&Plan, &Findings)]) -> String {
+    let labels = if all.len() > 1 {
+        ["A  ", "B  "]
+    } else {
+        ["", ""]
     };
-    row(
-        "crash noticed by the first",
-        times(&found.first_ms, "crashes"),
-    );
-    row(
-        "crash noticed by the last",
-        times(&found.last_ms, "crashes"),
-    );
-    if found.unnoticed > 0 {
-        row(
-            "",
-            format!(
-                "{} crashes were not noticed by everybody within ten minutes",
-                found.unnoticed
-            ),
+    let mut text = String::new();
+    for (label, (plan, _)) in labels.iter().zip(all) {
+        let Plan {
+            nodes,
+            loss,
+            delay,
+            seeds,
+            ..
+        } = plan;
+        let settings = plan.settings.shown.join(", ");
+        let _ = writeln!(
+            text,
+            "{label}{nodes} nodes, {settings}, loss {loss}, delay {delay}; each figure from the clusters of the seeds 1 to {seeds}"
         );
     }
-    row("reports of false failures", false_failures(plan, found));
-    row(
-        "sent by a node when idle",
-        format!(
-            "{} bytes/s, {} packets/s",
-            per_second(found, found.bytes),
-            packets(found)
-        ),
-    );
-    row(
-        "an event reaches everybody",
-        times(&found.spread_ms, "events"),
-    );
-    if found.late > 0 {
-        row(
-            "",
-            format!(
-                "{} events had not reached everybody after ten seconds",
-                found.late
-            ),
-        );
-    }
-    row("events a second of one node", capacity(&found.capacity));
-    row(
-        "halves of 60 s find together",
-        times(&found.heal_ms, "partitions"),
-    );
-    if found.unhealed > 0 {
-        row(
-            "",
-            format!(
-                "{} partitions had not healed after twenty minutes",
-                found.unhealed
-            ),
-        );
+    text.push('\n');
+    let tables = Vec::from_iter(all.iter().map(|(plan, found)| rows(plan, found)));
+    for (place, (name, _)) in tables[0].iter().enumerate() {
+        for ((name, label), rows) in [name, ""].iter().zip(labels).zip(&tables) {
+            let _ = writeln!(text, "{name:<37}{label}{}", rows[place].1);
+        }
     }
     text
+}
+
+/// Returns the name and the text of each figure.
+fn rows(plan: &Plan, found: &Findings) -> [(&'static str, String); 9] {
+    let but = |times: String, count: u64, limit: &str| match count {
+        0 => times,
+        count => format!("{times}; {count} more took over {limit}"),
+    };
+    let first = |found: &Detection| times(&found.first_ms, "crashes");
+    let last = |found: &Detection| {
+        but(
+            times(&found.last_ms, "crashes"),
+            found.unnoticed,
+            "ten minutes",
+        )
+    };
+    let (bytes, packets) = (per_second(found, found.bytes), packets(found));
+    [
+        ("killed process noticed by the first", first(&found.killed)),
+        ("killed process noticed by the last", last(&found.killed)),
+        ("lost host noticed by the first", first(&found.lost)),
+        ("lost host noticed by the last", last(&found.lost)),
+        ("reports of false failures", false_failures(plan, found)),
+        (
+            "sent by a node when idle",
+            format!("{bytes} bytes/s, {packets} packets/s"),
+        ),
+        (
+            "an event reaches everybody",
+            but(times(&found.spread_ms, "events"), found.late, "ten seconds"),
+        ),
+        ("events a second of one node", capacity(&found.capacity)),
+        (
+            "halves of 60 s find together",
+            but(
+                times(&found.heal_ms, "partitions"),
+                found.unhealed,
+                "twenty minutes",
+            ),
+        ),
+    ]
 }
 
 /// Formats the values as a JSON object.
@@ -93,9 +97,10 @@ pub fn json(plan: &Plan, found: &Findings) -> Value {
         "loss": plan.loss,
         "delay": plan.delay,
         "settings": plan.settings.shown,
-        "crash_first": at(&found.first_ms),
-        "crash_last": at(&found.last_ms),
-        "unnoticed": found.unnoticed,
+        "crash_first": at(&found.lost.first_ms),
+        "crash_last": at(&found.lost.last_ms),
+        "unnoticed": found.lost.unnoticed,
+        "kill_first": at(&found.killed.first_ms), "kill_last": at(&found.killed.last_ms), "kill_unnoticed": found.killed.unnoticed,
         "false_failures": found.false_failures,
         "node_seconds": found.node_seconds,
         "bytes_per_second": found.bytes.checked_div(found.node_seconds),
