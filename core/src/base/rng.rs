@@ -1,5 +1,6 @@
 //! Random numbers: one ChaCha stream per purpose, all derived from one seed.
 
+use alloc::boxed::Box;
 use core::fmt;
 
 use rand_chacha::ChaCha8Rng;
@@ -92,7 +93,10 @@ impl Purpose {
 pub(crate) struct Rng {
     seed: Seed,
     nonce_seed: [u8; 32],
-    streams: [ChaCha8Rng; Purpose::COUNT],
+    /// A generator is created by its first draw, because a node rarely needs most of them.
+    streams: [Option<Box<ChaCha8Rng>>; Purpose::COUNT],
+    /// The position at which each generator is created.
+    starts: [u128; Purpose::COUNT],
 }
 
 impl Rng {
@@ -103,21 +107,11 @@ impl Rng {
     }
 
     fn at(seed: Seed, nonce_seed: [u8; 32], positions: [u128; Purpose::COUNT]) -> Self {
-        let streams = core::array::from_fn(|number| {
-            let bytes = if number == Purpose::Nonce as usize {
-                nonce_seed
-            } else {
-                seed.bytes
-            };
-            let mut stream = ChaCha8Rng::from_seed(bytes);
-            stream.set_stream(number as u64);
-            stream.set_word_pos(positions.get(number).copied().unwrap_or_default());
-            stream
-        });
         Self {
             seed,
             nonce_seed,
-            streams,
+            streams: Default::default(),
+            starts: positions,
         }
     }
 
@@ -187,9 +181,26 @@ impl Rng {
     }
 
     #[expect(clippy::indexing_slicing, reason = "every purpose is below COUNT")]
-    const fn stream(&mut self, purpose: Purpose) -> &mut ChaCha8Rng {
-        &mut self.streams[purpose as usize]
+    fn stream(&mut self, purpose: Purpose) -> &mut ChaCha8Rng {
+        self.streams[purpose as usize].get_or_insert_with(|| {
+            let is_nonce = purpose == Purpose::Nonce;
+            let bytes = if is_nonce {
+                self.nonce_seed
+            } else {
+                self.seed.bytes
+            };
+            start(bytes, purpose, self.starts[purpose as usize])
+        })
     }
+}
+
+/// Returns the generator of a purpose at a position, in words.
+#[cold]
+fn start(seed: [u8; 32], purpose: Purpose, position: u128) -> Box<ChaCha8Rng> {
+    let mut stream = Box::new(ChaCha8Rng::from_seed(seed));
+    stream.set_stream(purpose as u64);
+    stream.set_word_pos(position);
+    stream
 }
 
 #[derive(Serialize, Deserialize)]
@@ -201,9 +212,12 @@ struct Positions {
 
 impl Serialize for Rng {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let positions = core::array::from_fn(|number| {
-            self.streams.get(number).map_or(0, ChaCha8Rng::get_word_pos)
-        });
+        let mut positions = self.starts;
+        for (position, stream) in positions.iter_mut().zip(&self.streams) {
+            if let Some(stream) = stream {
+                *position = stream.get_word_pos();
+            }
+        }
         Positions {
             seed: self.seed.clone(),
             nonce_seed: self.nonce_seed,

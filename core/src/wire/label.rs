@@ -48,7 +48,8 @@ pub(super) fn split_label(bytes: &[u8]) -> Result<Option<Labelled<'_>>, WireErro
 
 /// Returns an error if the label is not ours.
 pub(super) fn check_label(got: &[u8], want: &[u8]) -> Result<(), WireError> {
-    if got == want {
+    // An empty slice points to no memory, for which `memcmp` is very slow on some processors.
+    if (got.is_empty() && want.is_empty()) || got == want {
         Ok(())
     } else {
         Err(WireError::Label {
