@@ -15,6 +15,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// Maximum entries of a chunk. An insertion moves no more than these, and now and then the list of
 /// chunks.
 const CHUNK: usize = 128;
+/// Entries by which a long chunk grows. Doubling would leave half of a large map unused.
+const STEP: usize = 16;
 /// Maximum entries for which an empty map keeps its memory. Many maps often have one entry for a
 /// moment.
 const KEPT: usize = 4;
@@ -67,7 +69,10 @@ impl<K, V> SortedMap<K, V> {
     }
 
     pub(crate) fn first_key_value(&self) -> Option<(&K, &V)> {
-        self.iter().next()
+        self.chunks
+            .first()?
+            .first()
+            .map(|(key, value)| (key, value))
     }
 
     pub(crate) fn last_key_value(&self) -> Option<(&K, &V)> {
@@ -103,7 +108,8 @@ impl<K, V> SortedMap<K, V> {
         let entry = chunk.remove(place);
         let left = chunk.len();
         // Queues empty some chunks while they fill others.
-        if left > KEPT && left <= chunk.capacity() / 3 {
+        let is_sparse = left <= chunk.capacity() / 3 || chunk.capacity() - left > 2 * STEP;
+        if left > KEPT && is_sparse {
             chunk.shrink_to_fit();
         }
         self.len = self.len.saturating_sub(1);
@@ -128,6 +134,9 @@ impl<K, V> SortedMap<K, V> {
             return (number, 0);
         };
         if chunk.len() < CHUNK {
+            if chunk.len() == chunk.capacity() && chunk.len() >= STEP {
+                chunk.reserve_exact(STEP.min(CHUNK - chunk.len()));
+            }
             chunk.insert(place, entry);
             return (number, place);
         }
@@ -135,9 +144,8 @@ impl<K, V> SortedMap<K, V> {
         let middle = if place == CHUNK { CHUNK } else { CHUNK / 2 };
         let mut next = chunk.split_off(middle);
         // Often only one of the halves grows again.
-        if place >= middle {
-            chunk.shrink_to_fit();
-        }
+        chunk.shrink_to(middle + usize::from(place < middle));
+        next.reserve_exact(usize::from(place >= middle));
         let at = match place.checked_sub(middle) {
             None => {
                 chunk.insert(place, entry);

@@ -12,10 +12,12 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::base::go_text::GoQuoted;
 
-/// A byte string that stores up to 22 bytes inline, without an allocation.
-#[derive(Clone)]
-enum InlineBytes {
-    Short(u8, [u8; SHORT]),
+/// A byte string that stores up to `N` bytes inline, without an allocation.
+#[derive(Clone, Debug)]
+pub(crate) enum InlineBytes<const N: usize = SHORT> {
+    /// The length, and the bytes followed by zeros.
+    Short(u8, [u8; N]),
+    /// More than `N` bytes.
     Long(Box<[u8]>),
 }
 
@@ -25,9 +27,9 @@ const _: () = assert!(
     "few bytes take the room of many"
 );
 
-impl InlineBytes {
+impl<const N: usize> InlineBytes<N> {
     fn new(bytes: &[u8]) -> Self {
-        let mut short = [0; SHORT];
+        let mut short = [0; N];
         match (short.get_mut(..bytes.len()), u8::try_from(bytes.len())) {
             (Some(place), Ok(len)) => {
                 place.copy_from_slice(bytes);
@@ -49,6 +51,63 @@ impl InlineBytes {
             Self::Short(..) => 0,
             Self::Long(bytes) => bytes.len(),
         }
+    }
+}
+
+// Short strings are compared with their zeros, because a fixed length needs no call of `memcmp`.
+impl InlineBytes {
+    #[inline]
+    fn equals(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Short(len, bytes), Self::Short(other_len, other)) => {
+                len == other_len && bytes == other
+            }
+            _ => self.as_bytes() == other.as_bytes(),
+        }
+    }
+
+    #[inline]
+    fn compare(&self, other: &Self) -> Ordering {
+        if let (Self::Short(len, bytes), Self::Short(other_len, other)) = (self, other) {
+            let head = |bytes: &[u8]| bytes.first_chunk().map(|&head| u64::from_be_bytes(head));
+            return head(bytes).cmp(&head(other)).then_with(|| {
+                // The lengths decide between strings that differ only in zeros at their end.
+                if bytes == other {
+                    len.cmp(other_len)
+                } else {
+                    bytes.cmp(other)
+                }
+            });
+        }
+        self.as_bytes().cmp(other.as_bytes())
+    }
+}
+
+impl<const N: usize> From<Box<[u8]>> for InlineBytes<N> {
+    fn from(bytes: Box<[u8]>) -> Self {
+        if bytes.len() > N {
+            Self::Long(bytes)
+        } else {
+            Self::new(&bytes)
+        }
+    }
+}
+
+impl<const N: usize> AsRef<[u8]> for InlineBytes<N> {
+    fn as_ref(&self) -> &[u8] {
+        self.as_bytes()
+    }
+}
+
+impl<const N: usize> Serialize for InlineBytes<N> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(self.as_bytes())
+    }
+}
+
+impl<'de, const N: usize> Deserialize<'de> for InlineBytes<N> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        <&[u8]>::deserialize(deserializer).map(Self::new)
     }
 }
 
@@ -132,8 +191,9 @@ pub enum NameError {
 macro_rules! like_bytes {
     ($name:ty) => {
         impl PartialEq for $name {
+            #[inline]
             fn eq(&self, other: &Self) -> bool {
-                self.as_bytes() == other.as_bytes()
+                self.0.equals(&other.0)
             }
         }
 
@@ -146,8 +206,9 @@ macro_rules! like_bytes {
         }
 
         impl Ord for $name {
+            #[inline]
             fn cmp(&self, other: &Self) -> Ordering {
-                self.as_bytes().cmp(other.as_bytes())
+                self.0.compare(&other.0)
             }
         }
 
@@ -253,7 +314,10 @@ impl GossipAddr {
 
     /// Returns `true` if both lead to the same place, whatever form they have.
     pub(crate) fn is_same(self, other: Self) -> bool {
-        self == other || self.socket_addr() == other.socket_addr()
+        match (self.ip, other.ip) {
+            (IpBytes::Four(one), IpBytes::Four(two)) => one == two && self.port == other.port,
+            _ => self.socket_addr() == other.socket_addr(),
+        }
     }
 
     /// The port.
@@ -645,6 +709,23 @@ mod tests {
     use super::*;
     use alloc::format;
     use alloc::string::ToString;
+
+    #[test]
+    fn names_compare_like_their_bytes() {
+        let mut texts = Vec::new();
+        for len in [0, 1, 7, 8, 9, 21, 22, 23] {
+            for (fill, end) in [(0, &[][..]), (1, &[]), (1, &[0]), (1, &[255]), (255, &[1])] {
+                texts.push([&alloc::vec![fill; len], end].concat());
+            }
+        }
+        for one in &texts {
+            for other in &texts {
+                let names = (Name::new(one), Name::new(other));
+                assert_eq!(names.0.cmp(&names.1), one.cmp(other), "{one:?}, {other:?}");
+                assert_eq!(names.0 == names.1, one == other, "{one:?}, {other:?}");
+            }
+        }
+    }
 
     #[test]
     fn both_forms_of_an_ipv4_address_go_to_one_place_and_differ() {

@@ -5,9 +5,13 @@ use alloc::vec::Vec;
 use crate::api::config::{Config, ConfigError};
 use crate::base::identity::Interner;
 use crate::node::Node;
+use crate::wire::native::Appended;
 
 /// Version of the checkpoint format. Checkpoints of other versions are refused.
-pub(crate) const CHECKPOINT_VERSION: u16 = 28;
+pub(crate) const CHECKPOINT_VERSION: u16 = 29;
+
+/// Bytes that are reserved for a checkpoint: enough for a cluster of about 20 members.
+const CHECKPOINT_BYTES: usize = 4096;
 
 /// The reason why a checkpoint cannot be restored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -32,7 +36,10 @@ impl Node {
         reason = "postcard fails only where a length is not known beforehand; all are"
     )]
     pub fn checkpoint(&self) -> Vec<u8> {
-        postcard::to_allocvec(&(CHECKPOINT_VERSION, self)).expect("every length is known")
+        let mut bytes = Vec::with_capacity(CHECKPOINT_BYTES);
+        postcard::serialize_with_flavor(&(CHECKPOINT_VERSION, self), Appended(&mut bytes))
+            .expect("every length is known");
+        bytes
     }
 
     /// Restores a node from a checkpoint, for example in a new process.

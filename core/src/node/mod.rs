@@ -26,6 +26,7 @@ use crate::base::lamport::{LamportClock, LamportTime};
 use crate::base::limits;
 use crate::base::rng::{Purpose, Rng, Seed};
 use crate::base::time::Time;
+use crate::base::types::Name;
 use crate::formats::snapshot::parse;
 #[cfg(feature = "record")]
 pub(crate) use crate::node::checkpoint::CHECKPOINT_VERSION;
@@ -38,7 +39,7 @@ use crate::serf::Serf;
 use crate::state::ctx::{Ctx, Phase, To};
 use crate::state::evidence::Evidence;
 use crate::state::junk::{Sources, network};
-use crate::state::members::{Bounds, Table};
+use crate::state::members::{Bounds, Guess, Table};
 use crate::state::queues::Queues;
 use crate::state::snapshot_lines::SnapshotLines;
 use crate::state::timers::Timers;
@@ -128,6 +129,7 @@ struct Rejected {
 #[derive(Clone, Debug, Default)]
 struct Scratch {
     incoming: Incoming,
+    guesses: Vec<Guess>,
     /// Source and error of the last input, if it was a datagram that could not be read.
     unusable: Option<(SocketAddr, WireError)>,
 }
@@ -357,7 +359,13 @@ impl Node {
                     .on_packet(ctx, serf.queries.seen().time(), from, &mut messages)
             });
         }
-        for received in messages.drain(..) {
+        let mut guesses = core::mem::take(&mut self.scratch.guesses);
+        if messages.len() > 1 {
+            let subjects = messages.iter().map(|received| subject(&received.message));
+            self.table.guess(subjects, &mut guesses);
+        }
+        for (index, received) in messages.drain(..).enumerate() {
+            self.table.prefer(guesses.get(index));
             let original = incoming.original(&received);
             let message = received.message;
             if let Message::Serf(_) = message {
@@ -377,6 +385,9 @@ impl Node {
             // The next message may be an intent about a member that this one has added.
             self.settle(out);
         }
+        self.table.prefer(None);
+        guesses.clear();
+        self.scratch.guesses = guesses;
         incoming.messages = messages;
         incoming.clear();
         self.scratch.incoming = incoming;
@@ -572,6 +583,19 @@ impl Node {
     /// input.
     pub fn next_deadline(&self) -> Option<Deadline> {
         self.timers.next()
+    }
+}
+
+/// Returns the member that a gossiped state is about.
+const fn subject(message: &Message) -> Option<&Name> {
+    match message {
+        Message::Suspect(accused) | Message::Dead(accused) => Some(&accused.node),
+        Message::Alive(alive) => Some(&alive.node),
+        Message::Ping(_)
+        | Message::IndirectPing(_)
+        | Message::Ack(_)
+        | Message::Nack(_)
+        | Message::Serf(_) => None,
     }
 }
 

@@ -217,7 +217,28 @@ impl Node {
     /// Returns the first violation.
     #[doc(hidden)]
     pub fn check(&self) -> Result<(), Violation> {
-        self.table.check().map_err(Violation)?;
+        self.check_since(None)
+    }
+
+    /// Returns a number that changes whenever the member table does. Only numbers of one `Node` can
+    /// be compared, not those of a restored copy.
+    #[doc(hidden)]
+    pub const fn revision(&self) -> u64 {
+        self.table.revision()
+    }
+
+    /// Same as [`Node::check`]. It skips the invariants within the member table if that is still at
+    /// the [`Node::revision`] that has been `checked`.
+    ///
+    /// # Errors
+    /// Returns the first violation.
+    #[doc(hidden)]
+    pub fn check_since(&self, checked: Option<u64>) -> Result<(), Violation> {
+        if checked == Some(self.revision()) {
+            self.table.defects.check().map_err(Violation)?;
+        } else {
+            self.table.check().map_err(Violation)?;
+        }
         self.timers.check().map_err(Violation)?;
         self.swim
             .check(&self.table, &self.timers)

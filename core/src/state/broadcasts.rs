@@ -3,13 +3,14 @@
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
-use core::cmp::Reverse;
+use core::cmp::Ordering;
 use core::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
 use crate::base::limits;
 use crate::base::sorted::SortedMap;
+use crate::base::types::InlineBytes;
 
 /// A procedure that waits until its broadcast is finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,12 +35,39 @@ pub(crate) enum Preference {
 
 /// Sort key of a broadcast. Deferred ones come last, then those with the fewest transmissions come
 /// first, then the queue's preference decides. Ages are never reused (U-07).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+///
+/// It is packed, so that it takes 16 bytes together with the number of its slot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[repr(C, packed(4))]
 pub(crate) struct Rank {
-    is_deferred: bool,
-    transmits: u16,
-    length: Reverse<u16>,
     age: u64,
+    /// `u16::MAX` minus the length that counts, so that long messages come first.
+    shortness: u16,
+    /// The number of transmissions, plus [`DEFERRED`] if the broadcast is deferred.
+    tier: u16,
+}
+
+/// The bit of a tier that marks a deferred broadcast. Transmit limits are far below it.
+const DEFERRED: u16 = 1 << 15;
+
+impl Rank {
+    const fn number(self) -> u128 {
+        (self.tier as u128) << 80 | (self.shortness as u128) << 64 | self.age as u128
+    }
+}
+
+impl Ord for Rank {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.number().cmp(&other.number())
+    }
+}
+
+impl PartialOrd for Rank {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 /// Queue length from which packets alternate between the newest and the oldest message. A new
@@ -52,16 +80,57 @@ const LATEST: usize = 8;
 const PLACES_KEPT: usize = 32;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Item<K> {
+struct Item<K, B> {
     rank: Rank,
-    bytes: Box<[u8]>,
+    bytes: B,
     subject: K,
 }
 
+/// The bytes of a membership message. Most need no allocation. Serf messages are never stored like
+/// this, because they may contain a key, and only freed memory is overwritten.
+pub(crate) type ShortMessage = InlineBytes<38>;
+
 const _: () = assert!(
-    size_of::<Option<Item<u64>>>() <= 40,
+    size_of::<Option<Item<u64, ShortMessage>>>() <= 64,
     "a large cluster with much to say has thousands of them"
 );
+
+/// Numbered slots in chunks of equal size. One growing list would be up to half empty, and would
+/// leave holes in the heap that no other queue fits into.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Slots<T>(Vec<Vec<Option<T>>>);
+
+const CHUNK: usize = 32;
+
+impl<T> Slots<T> {
+    fn len(&self) -> usize {
+        let full = self.0.len().saturating_sub(1) * CHUNK;
+        full + self.0.last().map_or(0, Vec::len)
+    }
+
+    /// Adds an empty slot and returns its number.
+    fn add(&mut self) -> u32 {
+        let place = self.len();
+        if place.is_multiple_of(CHUNK) {
+            // Most queues are short, so the first chunk starts small.
+            self.0.push(Vec::with_capacity(place.clamp(2, CHUNK)));
+        }
+        if let Some(chunk) = self.0.last_mut() {
+            chunk.push(None);
+        }
+        u32::try_from(place).unwrap_or(u32::MAX)
+    }
+
+    fn get(&self, place: u32) -> Option<&Option<T>> {
+        let place = place as usize;
+        self.0.get(place / CHUNK)?.get(place % CHUNK)
+    }
+
+    fn get_mut(&mut self, place: u32) -> Option<&mut Option<T>> {
+        let place = place as usize;
+        self.0.get_mut(place / CHUNK)?.get_mut(place % CHUNK)
+    }
+}
 
 /// A message that was selected for a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,12 +142,12 @@ pub(crate) struct Pick {
 /// A queue of encoded messages, at most one per subject. A new message replaces the previous one
 /// about its subject.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Broadcasts<K: Ord> {
+pub(crate) struct Broadcasts<K: Ord, B = Box<[u8]>> {
     preference: Preference,
     /// Message slots by priority. Sending a message only moves its entry here, not the message
     /// itself.
     order: SortedMap<Rank, u32>,
-    items: Vec<Option<Item<K>>>,
+    items: Slots<Item<K, B>>,
     /// Free slots.
     free: Vec<u32>,
     subjects: SortedMap<K, u32>,
@@ -94,13 +163,13 @@ pub(crate) struct Broadcasts<K: Ord> {
     finished: Vec<Waiter>,
 }
 
-impl<K: Ord + Clone> Broadcasts<K> {
+impl<K: Ord + Clone, B: AsRef<[u8]> + From<Box<[u8]>>> Broadcasts<K, B> {
     /// Makes an empty queue of at most `bound` messages.
     pub(crate) const fn new(preference: Preference, bound: usize) -> Self {
         Self {
             preference,
             order: SortedMap::new(),
-            items: Vec::new(),
+            items: Slots(Vec::new()),
             free: Vec::new(),
             subjects: SortedMap::new(),
             latest: VecDeque::new(),
@@ -122,21 +191,17 @@ impl<K: Ord + Clone> Broadcasts<K> {
             Preference::Oldest => self.queued,
         };
         let rank = Rank {
-            is_deferred: false,
-            transmits: 0,
-            length: length(self.preference, &bytes),
+            tier: 0,
+            shortness: shortness(self.preference, bytes.len()),
             age,
         };
-        let place = self.free.pop().unwrap_or_else(|| {
-            self.items.push(None);
-            u32::try_from(self.items.len().saturating_sub(1)).unwrap_or(u32::MAX)
-        });
+        let place = self.free.pop().unwrap_or_else(|| self.items.add());
         self.subjects.insert(subject.clone(), place);
         self.order.insert(rank, place);
-        if let Some(free) = self.items.get_mut(place as usize) {
+        if let Some(free) = self.items.get_mut(place) {
             *free = Some(Item {
                 rank,
-                bytes,
+                bytes: bytes.into(),
                 subject,
             });
         }
@@ -189,18 +254,21 @@ impl<K: Ord + Clone> Broadcasts<K> {
         is_doubted: impl Fn(&K) -> bool,
     ) {
         for (subject, &place) in self.subjects.range(range) {
-            let Some(item) = self.items.get_mut(place as usize).and_then(Option::as_mut) else {
+            let Some(item) = self.items.get_mut(place).and_then(Option::as_mut) else {
                 continue;
             };
             self.order.remove(&item.rank);
-            item.rank.is_deferred = is_doubted(subject);
+            item.rank.tier &= !DEFERRED;
+            if is_doubted(subject) {
+                item.rank.tier |= DEFERRED;
+            }
             self.order.insert(item.rank, place);
         }
     }
 
     /// Removes a message and finishes its waiter.
     fn remove(&mut self, place: u32) {
-        let Some(item) = self.items.get_mut(place as usize).and_then(Option::take) else {
+        let Some(item) = self.items.get_mut(place).and_then(Option::take) else {
             return;
         };
         self.free.push(place);
@@ -210,7 +278,7 @@ impl<K: Ord + Clone> Broadcasts<K> {
         self.finished.extend(self.waiting.remove(&place));
         // Free the memory of a burst that is over.
         if self.order.is_empty() && self.items.len() > PLACES_KEPT {
-            (self.items, self.free) = (Vec::new(), Vec::new());
+            (self.items, self.free) = (Slots(Vec::new()), Vec::new());
         }
     }
 
@@ -256,9 +324,8 @@ impl<K: Ord + Clone> Broadcasts<K> {
                 Preference::Longest => {
                     // No longer message of this tier can fit, so skip to the first one that may.
                     let fits = room.saturating_sub(overhead);
-                    let length = Reverse(u16::try_from(fits).unwrap_or(u16::MAX));
                     order = self.order.since(Bound::Included(&Rank {
-                        length,
+                        shortness: shortness(self.preference, fits),
                         age: 0,
                         ..rank
                     }));
@@ -275,7 +342,7 @@ impl<K: Ord + Clone> Broadcasts<K> {
     }
 
     fn pick_at(&self, place: u32) -> Option<Pick> {
-        let item = self.items.get(place as usize)?.as_ref()?;
+        let item = self.items.get(place)?.as_ref()?;
         Some(Pick {
             rank: item.rank,
             place,
@@ -285,24 +352,24 @@ impl<K: Ord + Clone> Broadcasts<K> {
     /// Returns the bytes of a selected message.
     pub(crate) fn bytes(&self, pick: Pick) -> &[u8] {
         self.items
-            .get(pick.place as usize)
+            .get(pick.place)
             .and_then(Option::as_ref)
-            .map_or(&[], |item| &item.bytes)
+            .map_or(&[], |item| item.bytes.as_ref())
     }
 
     /// Counts one transmission of each selected message. Messages that reach `limit` are removed.
     pub(crate) fn sent(&mut self, picked: &[Pick], limit: u32) {
         self.is_turn_of_latest = !self.is_turn_of_latest;
         for &Pick { rank, place } in picked {
-            let item = self.items.get_mut(place as usize).and_then(Option::as_mut);
+            let item = self.items.get_mut(place).and_then(Option::as_mut);
             let Some(item) = item.filter(|item| item.rank == rank) else {
                 continue;
             };
-            let transmits = rank.transmits.saturating_add(1);
-            if u32::from(transmits) >= limit {
+            let tier = rank.tier.saturating_add(1);
+            if u32::from(tier & !DEFERRED) >= limit {
                 self.remove(place);
             } else {
-                item.rank = Rank { transmits, ..rank };
+                item.rank = Rank { tier, ..rank };
                 self.order.remove(&rank);
                 self.order.insert(item.rank, place);
             }
@@ -324,15 +391,15 @@ impl<K: Ord + Clone> Broadcasts<K> {
     pub(crate) fn reencode(&mut self, mut encode: impl FnMut(&[u8]) -> Option<Box<[u8]>>) -> u64 {
         let mut lost = Vec::new();
         for place in core::mem::take(&mut self.order).into_values() {
-            let Some(item) = self.items.get_mut(place as usize).and_then(Option::as_mut) else {
+            let Some(item) = self.items.get_mut(place).and_then(Option::as_mut) else {
                 continue;
             };
-            if let Some(bytes) = encode(&item.bytes) {
+            if let Some(bytes) = encode(item.bytes.as_ref()) {
                 item.rank = Rank {
-                    length: length(self.preference, &bytes),
+                    shortness: shortness(self.preference, bytes.len()),
                     ..item.rank
                 };
-                item.bytes = bytes;
+                item.bytes = bytes.into();
                 self.order.insert(item.rank, place);
             } else {
                 lost.push(place);
@@ -354,10 +421,10 @@ impl<K: Ord + Clone> Broadcasts<K> {
 }
 
 /// The length as part of a message's rank. It is ignored with [`Preference::Oldest`].
-fn length(preference: Preference, bytes: &[u8]) -> Reverse<u16> {
+fn shortness(preference: Preference, len: usize) -> u16 {
     match preference {
-        Preference::Longest => Reverse(u16::try_from(bytes.len()).unwrap_or(u16::MAX)),
-        Preference::Oldest => Reverse(0),
+        Preference::Longest => !u16::try_from(len).unwrap_or(u16::MAX),
+        Preference::Oldest => 0,
     }
 }
 
@@ -431,7 +498,7 @@ mod tests {
 
     #[test]
     fn the_layer_above_sends_its_oldest_first() {
-        let mut queue = Broadcasts::new(Preference::Oldest, 8);
+        let mut queue = Broadcasts::<_>::new(Preference::Oldest, 8);
         for (subject, length) in [(1, 10), (2, 30), (3, 5)] {
             queue.push(subject, vec![0; length].into(), None);
         }
@@ -448,7 +515,7 @@ mod tests {
 
     #[test]
     fn a_new_message_of_the_layer_above_does_not_wait_for_hundreds_of_old_ones() {
-        let mut queue = Broadcasts::new(Preference::Oldest, 1_000);
+        let mut queue = Broadcasts::<_>::new(Preference::Oldest, 1_000);
         for subject in 0..500 {
             queue.push(subject, vec![1; 10].into(), None);
         }
@@ -463,7 +530,7 @@ mod tests {
     #[test]
     fn one_more_message_that_does_not_fit_than_the_bound_ends_the_search() {
         for (misfits, found) in [(limits::MISFITS_MAX - 1, 1), (limits::MISFITS_MAX, 0)] {
-            let mut queue = Broadcasts::new(Preference::Oldest, limits::EVENTS_QUEUED_MAX);
+            let mut queue = Broadcasts::<_>::new(Preference::Oldest, limits::EVENTS_QUEUED_MAX);
             for subject in 0..misfits {
                 queue.push(subject, vec![0; 30].into(), None);
             }

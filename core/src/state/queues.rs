@@ -11,7 +11,7 @@ use crate::base::limits;
 use crate::base::sorted::SortedMap;
 use crate::base::time::Time;
 use crate::base::types::{Name, Slot};
-use crate::state::broadcasts::{Broadcasts, Pick, Preference, Waiter};
+use crate::state::broadcasts::{Broadcasts, Pick, Preference, ShortMessage, Waiter};
 use crate::state::junk::OtherClusters;
 use crate::wire::Encoding;
 
@@ -64,7 +64,7 @@ impl BroadcastKey {
 /// The broadcast queues of the SWIM and the Serf layer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Queues {
-    pub(crate) swim: Broadcasts<BroadcastKey>,
+    pub(crate) swim: Broadcasts<BroadcastKey, ShortMessage>,
     /// Serf's intents. Only the newest one per member is kept (U-23).
     pub(crate) intents: Broadcasts<Name>,
     /// Queries. Each has its own number as its subject.

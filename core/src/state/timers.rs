@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::deadline::{Activity, Deadline, TimerKind};
 use crate::base::sorted::SortedMap;
 use crate::base::time::Time;
+use crate::base::types::Slot;
 
 type Key = (Time, u64);
 
@@ -80,6 +81,12 @@ impl Timers {
     /// Returns `true` if `kind` is armed.
     pub(crate) fn is_armed(&self, kind: TimerKind) -> bool {
         self.deadline(kind).is_some()
+    }
+
+    /// Returns `true` if the timer of any suspicion is armed.
+    pub(crate) fn has_suspicions(&self) -> bool {
+        let all = TimerKind::Suspicion(Slot(0))..=TimerKind::Suspicion(Slot(u32::MAX));
+        self.numbered.range(all).next().is_some()
     }
 
     /// Returns the deadline of `kind`, or `None` if it is not armed.
@@ -171,24 +178,23 @@ impl Timers {
     }
 
     fn find_first(&self) -> Option<(Key, TimerKind)> {
-        let few = self
-            .few
-            .iter()
-            .copied()
-            .filter(|(_, kind)| !self.is_stalled(kind.activity()))
-            .min();
-        if self.numbered.is_empty() {
-            return few;
+        let mut first: Option<(&Key, &TimerKind)> = None;
+        for (key, kind) in &self.few {
+            if first.is_none_or(|(first, _)| key < first) && !self.is_stalled(kind.activity()) {
+                first = Some((key, kind));
+            }
         }
-        let queues = self
-            .queues
-            .iter()
-            .zip(&self.stalled)
-            .filter(|&(_, &stalled)| !stalled);
-        let firsts = queues
-            .filter_map(|(queue, _)| queue.first_key_value())
-            .map(|(&key, &kind)| (key, kind));
-        firsts.chain(few).min()
+        if !self.numbered.is_empty() {
+            for (queue, &stalled) in self.queues.iter().zip(&self.stalled) {
+                if let Some((key, kind)) = queue.first_key_value()
+                    && !stalled
+                    && first.is_none_or(|(first, _)| key < first)
+                {
+                    first = Some((key, kind));
+                }
+            }
+        }
+        first.map(|(&key, &kind)| (key, kind))
     }
 
     #[expect(
@@ -211,7 +217,6 @@ impl Timers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::Slot;
 
     fn at(millis: u64) -> Time {
         Time::from_millis(millis)

@@ -179,8 +179,8 @@ pub(super) fn answer_accuser(ctx: &mut Ctx<'_>, from: To, accused: &Accused) {
         .filter(|&slot| slot != me && ctx.config.swim.lifeguard.ask_first)
         && ctx.table.find(slot).is_some_and(is_outdated)
         && ctx.table.named(&accused.from).is_some_and(is_accuser)
-        && let Some(member) = ctx.table.entry_mut(slot)
-        && member.may_answer(now, interval)
+        && ctx.table.may_answer(slot, now, interval)
+        && let Some(member) = ctx.table.entry(slot)
     {
         let alive = Message::Alive(member.alive());
         ctx.send(Activity::Gossip, from, &[alive]);

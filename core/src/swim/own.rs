@@ -98,7 +98,7 @@ impl Own {
         if self.leaving || ctx.queues.swim.contains(&BroadcastKey::state(me)) {
             return;
         }
-        if ctx.table.own_mut().may_answer(now, interval) {
+        if ctx.table.may_answer(ctx.table.me(), now, interval) {
             self.announce(ctx, None);
         }
     }

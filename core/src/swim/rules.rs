@@ -235,7 +235,7 @@ impl Rules {
         let (addr, incarnation) = (alive.addr, alive.incarnation);
         ctx.measured.push(Measurement::Alive);
         member.incarnation = incarnation;
-        member.accused_at = None;
+        ctx.table.forget_answer(slot);
         ctx.table.set_identity(slot, identity);
         self.suspects.end(ctx, &mut shared.pings, slot);
         if before != Some(SwimState::Alive) {
@@ -396,7 +396,7 @@ impl Rules {
             return None;
         }
         let me = ctx.table.me();
-        let member = ctx.table.entry_mut(slot)?;
+        let member = ctx.table.entry(slot)?;
         if accused.incarnation < member.incarnation {
             if slot == me {
                 self.own.repeat(ctx);
@@ -404,16 +404,17 @@ impl Rules {
             return None;
         }
         let is_newer = accused.incarnation > member.incarnation;
-        // This node's own incarnation is raised only by the refutation.
-        if slot != me {
-            member.incarnation = accused.incarnation;
-        }
-        member.is_live().then_some(Admitted {
+        let admitted = member.is_live().then_some(Admitted {
             slot,
             is_alive: member.is_alive(),
             enough_accusers: member.enough_accusers,
             is_newer,
-        })
+        });
+        // This node's own incarnation is raised only by the refutation.
+        if slot != me && accused.incarnation != member.incarnation {
+            ctx.table.entry_mut(slot)?.incarnation = accused.incarnation;
+        }
+        admitted
     }
 
     /// Handles the announcement of a member that it stops.
@@ -533,9 +534,10 @@ impl Rules {
         table: &Table,
         timers: &Timers,
     ) -> Result<(), String> {
+        let has_timers = timers.has_suspicions();
         for (slot, member) in table.entries() {
             let suspect = member.state() == Some(SwimState::Suspect);
-            let timer = timers.is_armed(TimerKind::Suspicion(slot));
+            let timer = has_timers && timers.is_armed(TimerKind::Suspicion(slot));
             let suspicion = self.suspects.get(slot);
             if suspicion.is_some_and(|suspicion| suspicion.is_confirmed() != member.enough_accusers)
             {
@@ -594,10 +596,10 @@ fn insert(ctx: &mut Ctx<'_>, alive: &Alive) -> Option<Slot> {
 /// interval. Returns `None` if it is not due.
 fn accuse_again(ctx: &mut Ctx<'_>, slot: Slot) -> Option<Message> {
     let (now, interval) = (ctx.now, ctx.config.swim.probe_interval);
-    let member = ctx.table.entry_mut(slot)?;
-    if !member.may_answer(now, interval) {
+    if !ctx.table.may_answer(slot, now, interval) {
         return None;
     }
+    let member = ctx.table.entry(slot)?;
     let suspicion = Message::Suspect(member.accused_by(&ctx.config.name));
     let key = BroadcastKey {
         slot,

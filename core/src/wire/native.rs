@@ -187,18 +187,24 @@ fn push(value: &(impl Serialize + ?Sized), out: &mut Vec<u8>) {
 
 /// Appends serialised data to a borrowed vector. Postcard's own flavors copy byte by byte, or need
 /// their own vector.
-struct Appended<'a>(&'a mut Vec<u8>);
+pub(crate) struct Appended<'a>(pub(crate) &'a mut Vec<u8>);
 
 impl Flavor for Appended<'_> {
     type Output = ();
 
+    #[inline]
     fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
         self.0.push(byte);
         Ok(())
     }
 
+    #[inline]
     fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
-        self.0.extend_from_slice(bytes);
+        // Most numbers have one byte, for which a call of `memcpy` is slow.
+        match *bytes {
+            [byte] => self.0.push(byte),
+            _ => self.0.extend_from_slice(bytes),
+        }
         Ok(())
     }
 

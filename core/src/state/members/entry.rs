@@ -2,7 +2,6 @@
 
 use alloc::sync::Arc;
 use core::net::SocketAddr;
-use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -14,17 +13,14 @@ use crate::base::types::{Incarnation, Name};
 use crate::wire::tags::shows_native;
 use crate::wire::{Accused, Alive, SwimState};
 
-/// The state of one member in both layers. Each entry fills one cache line, because in a large
-/// cluster the cache miss dominates the cost of a message about it.
+/// The state of one member in both layers. A simulation of 10,000 nodes has 10^8 of them, so data
+/// that few members have belongs elsewhere.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-#[repr(align(64))]
 pub(crate) struct Member {
     /// The data of its last accepted alive message. Changed by `Table::set_identity`.
     pub(crate) identity: Arc<Identity>,
     /// When `state` last changed.
     pub(crate) state_since: Time,
-    /// When a stale alive message about it was last answered with an accusation (U-04).
-    pub(crate) accused_at: Option<Time>,
     /// Lamport time of the last applied intent. A forgotten member has one only if it was pruned.
     pub(crate) status_ltime: LamportTime,
     /// When `status` last changed.
@@ -55,7 +51,7 @@ pub(crate) struct Member {
 }
 
 const _: () = assert!(
-    size_of::<Option<Member>>() == 64,
+    size_of::<Option<Member>>() == 48,
     "a member entry must stay small"
 );
 
@@ -66,7 +62,6 @@ impl Member {
         Self {
             identity,
             state_since: now,
-            accused_at: None,
             status_ltime: LamportTime::default(),
             status_since: now,
             incarnation: Incarnation::default(),
@@ -134,18 +129,6 @@ impl Member {
     /// Returns the member's name.
     pub(crate) fn name(&self) -> &Name {
         &self.identity.name
-    }
-
-    /// Returns `true` if a stale message about the member may be answered now, at most once per
-    /// `interval`. Records the answer.
-    pub(crate) fn may_answer(&mut self, now: Time, interval: Duration) -> bool {
-        let due = self
-            .accused_at
-            .is_none_or(|last| now.since(last) >= interval);
-        if due {
-            self.accused_at = Some(now);
-        }
-        due
     }
 
     /// Returns the member as shown in events and listings.

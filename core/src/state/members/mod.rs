@@ -3,6 +3,7 @@
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::hash::BuildHasher;
+use core::time::Duration;
 
 use hashbrown::HashTable;
 use serde::{Deserialize, Serialize};
@@ -13,7 +14,7 @@ use crate::base::hash_key::HashKey;
 use crate::base::identity::Identity;
 use crate::base::limits;
 use crate::base::rng::{Purpose, Rng};
-use crate::base::sorted::SortedSet;
+use crate::base::sorted::{SortedMap, SortedSet};
 use crate::base::time::Time;
 use crate::base::types::{GossipAddr, Name, Slot};
 use crate::state::defects::Defects;
@@ -52,6 +53,8 @@ pub(crate) struct Table {
     failed: SortedSet<Slot>,
     /// Members whose Serf status is left.
     left: SortedSet<Slot>,
+    /// When a stale message about a member was last answered (U-04).
+    answered: SortedMap<Slot, Time>,
     pub(crate) probe_order: ProbeOrder,
     /// Number of live members without support for the native encoding, not counting this node.
     without_native: usize,
@@ -66,6 +69,12 @@ pub(crate) struct Table {
     /// Digest of all members. `None` after a change.
     #[serde(skip)]
     digest: Option<u64>,
+    /// See [`Table::revision`].
+    #[serde(skip)]
+    revision: u64,
+    /// The slot that [`Table::slot`] tries first. It has no effect on the result.
+    #[serde(skip)]
+    likely: Slot,
     pub(crate) defects: Defects,
 }
 
@@ -90,6 +99,13 @@ impl OrderedLookup {
         self.next = slot.unwrap_or(self.next).next();
         slot
     }
+}
+
+/// The slot in which a name probably is.
+#[derive(Clone, Debug)]
+pub(crate) struct Guess {
+    hash: Option<u64>,
+    slot: Slot,
 }
 
 /// The limits of a table.
@@ -125,6 +141,7 @@ impl Table {
             tombstones: SortedSet::new(),
             failed: SortedSet::new(),
             left: SortedSet::new(),
+            answered: SortedMap::new(),
             probe_order: ProbeOrder::default(),
             without_native: 0,
             known: 0,
@@ -133,6 +150,8 @@ impl Table {
             misled: 0,
             evicted: 0,
             digest: None,
+            revision: 0,
+            likely: Slot(0),
             defects: Defects::default(),
         };
         table.me = table.place(me, now);
@@ -161,7 +180,17 @@ impl Table {
         self.cell(slot)?.as_mut()
     }
 
+    /// Returns a number that changes with each change of an entry, a list or a counter that
+    /// [`Table::check`] reads. It starts again after a restore.
+    ///
+    /// Lists and counters change only together with an entry, and entries only through
+    /// [`Table::cell`] and [`Table::append`].
+    pub(crate) const fn revision(&self) -> u64 {
+        self.revision
+    }
+
     fn cell(&mut self, slot: Slot) -> Option<&mut Option<Member>> {
+        self.revision = self.revision.wrapping_add(1);
         let (chunk, offset) = position(slot);
         self.chunks.get_mut(chunk)?.get_mut(offset)
     }
@@ -206,6 +235,46 @@ impl Table {
 
     /// Returns the slot of `name`.
     pub(crate) fn slot(&self, name: &Name) -> Option<Slot> {
+        match self.find(self.likely) {
+            Some(member) if member.name() == name => Some(self.likely),
+            Some(_) | None => self.search(name),
+        }
+    }
+
+    /// Finds the likely slot of each name, for [`Table::prefer`], and loads its entry into the
+    /// processor's cache.
+    ///
+    /// In a large table each step of a lookup waits for memory. Each step is therefore done for all
+    /// names in one loop, in which the processor overlaps the waits.
+    pub(crate) fn guess<'a>(
+        &self,
+        names: impl Iterator<Item = Option<&'a Name>>,
+        guesses: &mut Vec<Guess>,
+    ) {
+        guesses.extend(names.map(|name| Guess {
+            hash: name.map(|name| self.key.hash_one(name)),
+            slot: self.me,
+        }));
+        for guess in guesses.iter_mut() {
+            if let Some(&slot) = guess.hash.and_then(|hash| self.index.find(hash, |_| true)) {
+                guess.slot = slot;
+            }
+        }
+        for guess in guesses.iter() {
+            core::hint::black_box(
+                self.find(guess.slot)
+                    .map(|member| (member.name().allocated(), member.state)),
+            );
+        }
+    }
+
+    /// Lets the next lookups try a guess first. Without one they try this node.
+    pub(crate) fn prefer(&mut self, guess: Option<&Guess>) {
+        self.likely = guess.map_or(self.me, |guess| guess.slot);
+    }
+
+    /// Returns the slot of `name` according to the index.
+    fn search(&self, name: &Name) -> Option<Slot> {
         let hash = self.key.hash_one(name);
         self.index
             .find(hash, |&slot| {
@@ -360,6 +429,22 @@ impl Table {
         }
     }
 
+    /// Returns `true` if a stale message about a member may be answered now, at most once per
+    /// `interval`. Records the answer.
+    pub(crate) fn may_answer(&mut self, slot: Slot, now: Time, interval: Duration) -> bool {
+        let last = self.answered.get(&slot);
+        let due = last.is_none_or(|&last| now.since(last) >= interval);
+        if due {
+            self.answered.insert(slot, now);
+        }
+        due
+    }
+
+    /// Allows an answer to the next stale message about a member.
+    pub(crate) fn forget_answer(&mut self, slot: Slot) {
+        self.answered.remove(&slot);
+    }
+
     /// Returns `true` if the member in `slot` is unproven.
     pub(crate) fn is_doubted(&self, slot: Slot) -> bool {
         self.find(slot).is_some_and(|member| !member.is_proven)
@@ -457,6 +542,7 @@ impl Table {
 
     /// Appends an entry. A chunk is allocated at its full capacity.
     fn append(&mut self, member: Member) -> Slot {
+        self.revision = self.revision.wrapping_add(1);
         if self.chunks.last().is_none_or(|chunk| chunk.len() == CHUNK) {
             self.chunks.push(Vec::with_capacity(CHUNK));
         }
@@ -606,6 +692,7 @@ impl Table {
         if let Some(place) = self.cell(slot) {
             *place = None;
         }
+        self.forget_answer(slot);
         self.free.insert(slot);
         true
     }
@@ -630,7 +717,7 @@ impl Table {
     /// process.
     #[cfg(feature = "record")]
     pub(crate) fn rebuild(&mut self, interner: &crate::base::identity::Interner) {
-        self.index = HashTable::new();
+        self.index = HashTable::with_capacity(self.entries().count());
         interner.rekey(self.key);
         for member in self.chunks.iter_mut().flatten().flatten() {
             member.identity = interner.share((*member.identity).clone());
@@ -707,7 +794,7 @@ impl Table {
                     member.name()
                 ));
             }
-            if self.slot(member.name()) != Some(slot) {
+            if self.search(member.name()) != Some(slot) {
                 return Err(alloc::format!("{} is not found by its name", member.name()));
             }
             let lists = (self.failed.contains(&slot), self.left.contains(&slot));
@@ -823,14 +910,14 @@ mod tests {
     }
 
     #[test]
-    fn a_member_costs_64_bytes_and_its_places_in_the_lists_at_most_32() {
+    fn a_member_costs_48_bytes_and_its_places_in_the_lists_at_most_32() {
         // At each of these sizes a list or the index has just grown, so its spare capacity is
         // largest.
         for count in [1_026, 1_793, 2_050, 3_585, 4_098, 7_169, 8_194, 10_000] {
             let table = table(count);
             let (entries, lists) = bytes(table);
             assert!(
-                entries <= 64 * count,
+                entries <= 48 * count,
                 "{count} members: {entries} bytes of entries"
             );
             assert!(
@@ -850,6 +937,41 @@ mod tests {
                 true
             });
             assert_eq!(looks.get(), count);
+        }
+    }
+
+    #[test]
+    fn a_guess_never_changes_the_result_of_a_lookup() {
+        let mut table = table(300);
+        let names = ["n7", "n299", "unknown"].map(Name::from);
+        let mut guesses = Vec::new();
+        table.guess(names.iter().map(Some).chain([None]), &mut guesses);
+        assert_eq!(guesses.len(), 4);
+        for guess in &guesses {
+            table.prefer(Some(guess));
+            let slots = names.each_ref().map(|name| table.slot(name));
+            assert_eq!(slots, [Some(Slot(7)), Some(Slot(299)), None]);
+        }
+    }
+
+    #[test]
+    fn every_change_of_an_entry_changes_the_revision() {
+        const SLOT: Slot = Slot(1);
+        let changes: [fn(&mut Table); 8] = [
+            |table| table.own_mut().status_ltime.0 += 1,
+            |table| table.set_native(SLOT, true),
+            |table| table.set_status(SLOT, Status::Failed, Time::ZERO),
+            |table| table.set_state(SLOT, None, Time::ZERO),
+            |table| table.set_status(SLOT, Status::None, Time::ZERO),
+            |table| table.retire(Time::from_millis(1)),
+            |table| _ = table.insert(Arc::clone(&table.own().identity), Time::ZERO),
+            |table| _ = table.insert(Arc::clone(&table.own().identity), Time::ZERO),
+        ];
+        let mut table = table(3);
+        for (number, change) in changes.iter().enumerate() {
+            let before = table.revision();
+            change(&mut table);
+            assert_ne!(table.revision(), before, "change {number}");
         }
     }
 
