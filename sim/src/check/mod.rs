@@ -9,7 +9,6 @@ mod own;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
 use villein_core::command::Reply;
@@ -17,7 +16,7 @@ use villein_core::event::{MemberEventKind, QueryKey, Status, UserEvent};
 use villein_core::io::RequestId;
 use villein_core::lamport::LamportTime;
 use villein_core::node::{MemberView, Stats};
-use villein_core::types::{GossipAddr, Incarnation, Name, Tags};
+use villein_core::types::{Incarnation, Name};
 use villein_core::{Time, limits};
 
 use crate::scenario::HostId;
@@ -58,24 +57,15 @@ fn rule(holds: bool, rule: &'static str, seen: impl FnOnce() -> String) -> Resul
     if holds { Ok(()) } else { broken(rule, seen()) }
 }
 
-/// The last entry of one node for one member.
-#[derive(Clone, Debug)]
-struct Seen {
-    incarnation: Incarnation,
-    status: Status,
-    addr: GossipAddr,
-    tags: Arc<Tags>,
-    /// Time since which the member has had that status, by the node's own clock.
-    since: Time,
-}
-
 /// Time after which no window of coalesced events is still open.
 const WINDOW_MAX: Duration = Duration::from_secs(20);
 
 /// Minimum time between two full checks of an unchanged member list.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// Length of the longest member list that is kept to detect changes.
-const LISTED_MAX: usize = 64;
+
+/// Identifies the content of a node's member table within one process: a number that changes with
+/// each restore, and `Node::revision`.
+pub(crate) type Revision = (u64, u64);
 
 /// Observations of one process so far.
 #[derive(Debug, Default)]
@@ -84,9 +74,15 @@ struct Life {
     saved: Option<Incarnation>,
     coalesces: bool,
     health_limit: u8,
-    seen: BTreeMap<Name, Seen>,
-    /// Last member list, in a small cluster, and the time of its last full check.
+    /// The last member list, sorted by name.
     listed: Vec<MemberView>,
+    /// Time since which each of these members has had its status, by the node's own clock.
+    since: Vec<Time>,
+    /// The figures of that list which are checked after every input.
+    summary: Summary,
+    /// The table from which the list was read, if that is known.
+    revision: Option<Revision>,
+    /// Time of the last full check of the list.
     looked: Time,
     /// `true` if the process has reported a member event since then.
     told: bool,
@@ -96,6 +92,52 @@ struct Life {
     user_events: BTreeMap<LamportTime, Vec<UserEvent>>,
     queries: BTreeSet<QueryKey>,
     clocks: Clocks,
+}
+
+/// The figures of a member list.
+#[derive(Clone, Copy, Debug, Default)]
+struct Summary {
+    failed: usize,
+    left: usize,
+    /// The status of the node itself, if it is listed.
+    own: Option<Status>,
+}
+
+impl Summary {
+    fn of(members: &[MemberView], own: Option<&Name>) -> Self {
+        let infos = || members.iter().map(|member| &member.info);
+        let count = |status| infos().filter(|info| info.status == status).count();
+        let own = infos().find(|info| Some(&info.name) == own);
+        Self {
+            failed: count(Status::Failed),
+            left: count(Status::Left),
+            own: own.map(|own| own.status),
+        }
+    }
+}
+
+impl Life {
+    /// Returns the last entry for a member, and since when it has had its status. `likely` is the
+    /// index that is tried first.
+    fn seen(&self, name: &Name, likely: usize) -> Option<(&MemberView, Time)> {
+        let index = match self.listed.get(likely) {
+            Some(member) if member.info.name == *name => likely,
+            Some(_) | None => position(&self.listed, name)?,
+        };
+        Some((&self.listed[index], self.since[index]))
+    }
+
+    /// Returns `true` if an unchanged member list needs a full check. Apart from the list, its
+    /// result depends only on the events, and on the time if they are coalesced.
+    fn is_due(&self, at: Time) -> bool {
+        self.told || (self.coalesces && at.since(self.looked) >= LOOK_INTERVAL)
+    }
+}
+
+/// Returns the index of a member in a list that is sorted by name.
+fn position(members: &[MemberView], name: &Name) -> Option<usize> {
+    let found = members.binary_search_by(|member| member.info.name.cmp(name));
+    found.ok()
 }
 
 /// A command without a reply, or a query in progress.
@@ -298,70 +340,112 @@ impl Checkers {
         members: &[MemberView],
         stats: &Stats,
     ) -> Result<(), Broken> {
+        let mut members = members.to_vec();
+        members.sort_by(|one, other| one.info.name.cmp(&other.info.name));
+        self.view_of(host, at, None, || members, stats)
+    }
+
+    /// Same as [`Self::view`] for a list that is sorted by name. It calls `members` only if the
+    /// table has another revision than the last time.
+    pub(crate) fn view_of(
+        &mut self,
+        host: HostId,
+        at: Time,
+        revision: Option<Revision>,
+        members: impl FnOnce() -> Vec<MemberView>,
+        stats: &Stats,
+    ) -> Result<(), Broken> {
         let life = &mut self.lives[host.index()];
-        bounds(life, members, stats)?;
-        if !life.told && at.since(life.looked) < LOOK_INTERVAL && life.listed == members {
-            return Ok(());
+        let is_same_table = revision.is_some() && revision == life.revision;
+        let changed = (!is_same_table).then(members);
+        let changed = changed.filter(|members| *members != life.listed);
+        let members = changed.as_ref().unwrap_or(&life.listed);
+        let summary = changed.as_ref().map_or(life.summary, |members| {
+            Summary::of(members, life.name.as_ref())
+        });
+        bounds(life, summary, stats)?;
+        if changed.is_some() || life.is_due(at) {
+            life.since = listing(&self.names, life, at, members)?;
+            (life.told, life.looked) = (false, at);
         }
-        (life.told, life.looked) = (false, at);
-        if members.len() <= LISTED_MAX {
-            life.listed.clear();
-            life.listed.extend_from_slice(members);
+        if let Some(members) = changed {
+            (life.listed, life.summary) = (members, summary);
         }
-        let is_known = |name: &Name| self.names.binary_search(name).is_ok() || is_invented(name);
-        if let Some(stranger) = members.iter().find(|member| !is_known(&member.info.name)) {
-            let seen = format!("{} is listed", stranger.info.name);
-            return broken("only members of the cluster are listed", seen);
-        }
-        let mut now = BTreeMap::new();
-        for member in members {
-            let name = &member.info.name;
-            let status = member.info.status;
-            let before = life.seen.get(name);
-            let since = before
-                .filter(|before| before.status == status)
-                .map_or(at, |before| before.since);
-            let tags = member.info.tags();
-            let tags = match before {
-                Some(before) if *before.tags == tags => Arc::clone(&before.tags),
-                _ => Arc::new(tags),
-            };
-            let seen = Seen {
-                incarnation: member.incarnation,
-                status,
-                addr: member.info.addr,
-                tags,
-                since,
-            };
-            let own = life.name.as_ref() == Some(name);
-            match (before, life.saved) {
-                (Some(before), _) => succession(name, own, before, &seen)?,
-                (None, Some(saved)) if own && seen.incarnation <= saved => {
-                    let seen =
-                        format!("{name} begins at {} with {saved} on disk", seen.incarnation);
-                    return broken("the own incarnation strictly increases", seen);
-                }
-                (None, _) => {}
-            }
-            if !life.coalesces || at.since(since) >= WINDOW_MAX {
-                agreement(name, seen.status, life.events.get(name).copied())?;
-            }
-            now.insert(name.clone(), seen);
-        }
-        // Coalescing delays the event about a forgotten member, which has already left the list.
-        let gone = life.events.keys().find(|name| !now.contains_key(*name));
-        if let Some(gone) = gone.filter(|_| !life.coalesces) {
-            let seen = format!("{gone} is not listed any more");
-            return broken("a member is listed until it is forgotten", seen);
-        }
-        life.seen = now;
+        life.revision = revision;
         Ok(())
+    }
+
+    /// Returns the last member list of a node that has passed the checks.
+    pub(crate) fn listed(&self, host: HostId) -> &[MemberView] {
+        &self.lives[host.index()].listed
+    }
+
+    /// Returns the status of a node in that list.
+    pub(crate) fn listed_status(&self, host: HostId) -> Status {
+        self.lives[host.index()].summary.own.unwrap_or(Status::None)
+    }
+
+    /// Returns the revision of the table from which that list was read.
+    pub(crate) fn revision(&self, host: HostId) -> Option<Revision> {
+        self.lives[host.index()].revision
     }
 }
 
+/// Checks a member list against the last one and the events. Both `names` and `members` are sorted.
+/// Returns the time since which each member has had its status.
+fn listing(
+    names: &[Name],
+    life: &Life,
+    at: Time,
+    members: &[MemberView],
+) -> Result<Vec<Time>, Broken> {
+    let mut times = Vec::with_capacity(members.len());
+    for (index, member) in members.iter().enumerate() {
+        let (name, status) = (&member.info.name, member.info.status);
+        let before = life.seen(name, index);
+        let own = life.name.as_ref() == Some(name);
+        if let Some((before, _)) = before {
+            succession(own, before, member)?;
+        } else {
+            rule(
+                names.binary_search(name).is_ok() || is_invented(name),
+                "only members of the cluster are listed",
+                || format!("{name} is listed"),
+            )?;
+            if let Some(saved) = life.saved.filter(|_| own) {
+                let first = member.incarnation;
+                rule(
+                    first > saved,
+                    "the own incarnation strictly increases",
+                    || format!("{name} begins at {first} with {saved} on disk"),
+                )?;
+            }
+        }
+        let since = before
+            .filter(|(before, _)| before.info.status == status)
+            .map_or(at, |(_, since)| since);
+        if !life.coalesces || at.since(since) >= WINDOW_MAX {
+            agreement(name, status, life.events.get(name).copied())?;
+        }
+        times.push(since);
+    }
+    // Coalescing delays the event about a forgotten member, which has already left the list.
+    if !life.coalesces {
+        // Both are sorted, so each search continues where the last one ended.
+        let mut listed = members.iter().map(|member| &member.info.name);
+        let is_gone = |name: &&Name| !listed.any(|listed| listed == *name);
+        if let Some(gone) = life.events.keys().find(is_gone) {
+            let seen = format!("{gone} is not listed any more");
+            broken("a member is listed until it is forgotten", seen)?;
+        }
+    }
+    Ok(times)
+}
+
 /// Checks two successive entries for a member in the list of one process.
-fn succession(name: &Name, own: bool, before: &Seen, now: &Seen) -> Result<(), Broken> {
+fn succession(own: bool, before: &MemberView, now: &MemberView) -> Result<(), Broken> {
     let (old, new) = (before.incarnation, now.incarnation);
+    let (name, before, now) = (&now.info.name, &before.info, &now.info);
     let moved = before.addr != now.addr;
     // A forged incarnation that is far too high can be replaced by the member's real one.
     let jump = old.0.saturating_sub(new.0);
@@ -376,7 +460,8 @@ fn succession(name: &Name, own: bool, before: &Seen, now: &Seen) -> Result<(), B
     }
     // Tags that are set after a leave are announced by a rejoin.
     let is_silent = own && now.status == Status::Left;
-    if new == old && !moved && !is_silent && now.tags != before.tags {
+    let has_other_tags = || now.meta != before.meta && now.tags() != before.tags();
+    if new == old && !moved && !is_silent && has_other_tags() {
         let seen = format!("those of {name} changed at incarnation {new}");
         return broken("tags change with a higher incarnation only", seen);
     }
@@ -411,7 +496,7 @@ fn agreement(name: &Name, status: Status, last: Option<MemberEventKind>) -> Resu
     })
 }
 
-fn bounds(life: &Life, members: &[MemberView], stats: &Stats) -> Result<(), Broken> {
+fn bounds(life: &Life, summary: Summary, stats: &Stats) -> Result<(), Broken> {
     let bound = |what, count: usize, below: usize| {
         rule(count < below, "nothing grows beyond its bound", || {
             format!("{what} {count}, which must be below {below}")
@@ -420,11 +505,10 @@ fn bounds(life: &Life, members: &[MemberView], stats: &Stats) -> Result<(), Brok
     let (health, intents) = (stats.health_score.into(), stats.intent_queue);
     bound("health score", health, life.health_limit.into())?;
     bound("intent queue", intents, limits::INTENTS_QUEUED_MAX + 1)?;
-    for (status, count) in [(Status::Failed, stats.failed), (Status::Left, stats.left)] {
-        let listed = members
-            .iter()
-            .filter(|member| member.info.status == status)
-            .count();
+    for (status, count, listed) in [
+        (Status::Failed, stats.failed, summary.failed),
+        (Status::Left, stats.left, summary.left),
+    ] {
         if listed != count {
             let seen = format!("{count} {status}, {listed} listed");
             return broken("the numbers agree with the listing", seen);

@@ -39,9 +39,20 @@ impl Checkers {
         keys: Option<usize>,
         coordinate: Option<&Coordinate>,
     ) -> Result<(), Broken> {
-        let life = &mut self.lives[host.index()];
-        clocks(life, stats)?;
         let status = own.map_or(Status::None, |own| own.info.status);
+        self.own_status(host, status, stats, keys, coordinate)
+    }
+
+    /// Same as [`Self::own`], with the status in which the node lists itself.
+    pub(crate) fn own_status(
+        &mut self,
+        host: HostId,
+        status: Status,
+        stats: &Stats,
+        keys: Option<usize>,
+        coordinate: Option<&Coordinate>,
+    ) -> Result<(), Broken> {
+        clocks(&mut self.lives[host.index()], stats)?;
         rule(
             !matches!(status, Status::Failed | Status::None),
             "a node knows itself",
@@ -74,15 +85,15 @@ impl Checkers {
         name: &Name,
         remembered: Remembered,
     ) -> Result<(), Broken> {
-        let Some(seen) = self.lives[host.index()].seen.get(name) else {
+        let Some((seen, since)) = self.lives[host.index()].seen(name, 0) else {
             return Ok(());
         };
-        let long = match seen.status {
+        let long = match seen.info.status {
             Status::Failed => remembered.failed,
             Status::Left => remembered.left,
             Status::Alive | Status::Leaving | Status::None => return Ok(()),
         };
-        let (status, since) = (seen.status, at.since(seen.since));
+        let (status, since) = (seen.info.status, at.since(since));
         rule(
             since >= long,
             "a member that is gone is remembered long enough",

@@ -33,6 +33,8 @@ pub(crate) struct Queue<T> {
     filled: [u64; WORDS],
     /// The days after the open ones.
     later: BTreeMap<u64, Vec<Scheduled<T>>>,
+    /// Empty lists of past days. The last one is used first, because it is still in the cache.
+    spare: Vec<Vec<Scheduled<T>>>,
     order: u64,
 }
 
@@ -45,6 +47,7 @@ impl<T> Default for Queue<T> {
             open,
             filled: [0; WORDS],
             later: BTreeMap::new(),
+            spare: Vec::new(),
             order: 0,
         }
     }
@@ -121,7 +124,8 @@ impl<T> Queue<T> {
                 self.day = day;
                 let place = place(day);
                 self.filled[place / 64] &= !(1 << (place % 64));
-                std::mem::swap(&mut self.today, &mut self.open[place]);
+                let events = std::mem::take(&mut self.open[place]);
+                self.spare.push(std::mem::replace(&mut self.today, events));
             }
             None => {
                 let Some((day, things)) = self.later.pop_first() else {
@@ -146,6 +150,9 @@ impl<T> Queue<T> {
     fn open(&mut self, day: u64) -> &mut Vec<Scheduled<T>> {
         let place = place(day);
         self.filled[place / 64] |= 1 << (place % 64);
+        if self.open[place].capacity() == 0 {
+            self.open[place] = self.spare.pop().unwrap_or_default();
+        }
         &mut self.open[place]
     }
 

@@ -2,9 +2,16 @@
 
 use villein_core::Node;
 
-use super::Hosts;
+use super::{Host, Hosts};
 use crate::check::Broken;
 use crate::scenario::HostId;
+
+impl Host {
+    /// Returns a number that changes with each restore of the process: the time of the next one.
+    pub(crate) const fn restore_mark(&self) -> u64 {
+        self.restore_at
+    }
+}
 
 impl Hosts<'_> {
     /// Replaces a node with a copy restored from its own checkpoint, at random intervals.

@@ -1,5 +1,7 @@
 //! The check of one node after an input: its own invariants, its member list and its own state.
 
+use std::borrow::Cow;
+
 use super::Observer;
 use crate::check::Broken;
 use crate::scenario::HostId;
@@ -14,28 +16,38 @@ impl Observer<'_> {
         let Some(node) = state.core().filter(|_| watched || wanted) else {
             return;
         };
-        if let Err(violation) = node.check() {
+        let revision = (state.restore_mark(), node.revision());
+        let checked = self.checkers.revision(host);
+        let checked = checked.filter(|checked| checked.0 == revision.0);
+        if let Err(violation) = node.check_since(checked.map(|checked| checked.1)) {
             let broken = Broken {
                 rule: "the node's own invariants hold",
                 seen: violation.0,
             };
             return self.fail(agenda, Some(host), broken);
         }
-        let members = node.members();
         let stats = node.stats();
         if watched {
-            let own = members
-                .iter()
-                .find(|member| member.info.name == *state.name());
             let key = self.scenario.nodes[host.index()].key.as_ref();
             let keys = key.map(|_| node.keys().len());
             let coordinate = node.coordinate(state.name());
-            let checkers = &mut self.checkers;
+            let (checkers, at) = (&mut self.checkers, state.last_at());
             let checked = checkers
-                .view(host, state.last_at(), &members, &stats)
-                .and_then(|()| checkers.own(host, own, &stats, keys, coordinate.as_ref()));
+                .view_of(host, at, Some(revision), || node.members(), &stats)
+                .and_then(|()| {
+                    let status = checkers.listed_status(host);
+                    checkers.own_status(host, status, &stats, keys, coordinate.as_ref())
+                });
             self.check(agenda, host, checked);
         }
+        if !wanted {
+            return;
+        }
+        let members = if self.checkers.revision(host) == Some(revision) {
+            Cow::Borrowed(self.checkers.listed(host))
+        } else {
+            Cow::Owned(node.members())
+        };
         self.judge.view(agenda.time(), host, &members);
         if let Some(history) = &mut self.history {
             history.view(agenda.time(), host, &members, stats.health_score);
