@@ -3,7 +3,7 @@
 
     bench/report.py core                     instructions (valgrind), time and allocations (divan) of the core
     bench/report.py simulator                sim speed and sim sweep
-    bench/report.py large                    scale-10k and heal-1k: most of an hour, and 20 GiB
+    bench/report.py large                    scale-10k and heal-1k: most of an hour, and about 17 GiB
     bench/report.py agents --rounds 5        real agents beside Debian's `serf` (agent_bench.py): hours
     bench/report.py commands                 `serf members` of both programs against one agent with 100 members
 
@@ -114,7 +114,7 @@ def large():
     sim = built("villein-sim", "sim")
     rows = []
     for name in ("heal-1k", "scale-10k"):
-        text, cpu, peak = timed(sim, "run", f"scenarios/{name}.toml")
+        text, cpu, peak = timed("env", "GLIBC_TUNABLES=glibc.malloc.hugetlb=1", sim, "run", f"scenarios/{name}.toml")
         verdict = [line for line in text.splitlines() if line.startswith(("ok ", "FAILED"))]
         rows.append([name, f"{cpu / 60:.1f}", f"{peak / 2**20:.1f}", " ".join(verdict).replace("ok        ", "")])
     print_table(["scenario", "CPU-minutes", "GiB", "verdict"], rows)
