@@ -174,7 +174,7 @@ fn merge_file(merged: &mut Merged, path: &Path, sources: Sources) -> Result<(), 
 }
 
 /// Corrects settings that the agent cannot use as they are. Returns warnings.
-fn correct(settings: &mut Settings) -> Vec<String> {
+pub(super) fn correct(settings: &mut Settings) -> Vec<String> {
     const SECOND: i64 = 1_000_000_000;
     let mut warnings = Vec::new();
     if settings.node_name.is_empty() {

@@ -240,7 +240,12 @@ pub(crate) fn tag_pair(tag: &[u8]) -> Result<(Vec<u8>, Vec<u8>), String> {
 
 #[cfg(test)]
 mod tests {
+    use villein_core::{SerfConfig, SwimConfig};
+    use villein_sim::measure::tune;
+
     use super::*;
+    use crate::agent::json_file::JsonFile;
+    use crate::agent::{config, config_file};
 
     #[test]
     fn every_secret_is_a_text_that_the_agent_can_hide() {
@@ -254,48 +259,54 @@ mod tests {
     }
 
     #[test]
-    fn the_simulator_knows_every_key() {
-        let refused = |setting: &Setting| {
-            let mut settings = Settings::default();
-            let value = match settings.slot(setting) {
-                Slot::Text(_) if !setting.default().is_empty() => {
-                    format!("\"{}\"", setting.default())
-                }
-                Slot::Text(_) | Slot::Bytes(_) | Slot::File(_) => "\"x\"".into(),
-                Slot::Switch(_) | Slot::Toggle(_) => "true".into(),
-                Slot::Integer(_) if let Some(tunable) = setting.tunable() => {
-                    (tunable.lan_default().number() + 1).to_string()
-                }
-                Slot::Duration(_) if let Some(tunable) = setting.tunable() => {
-                    format!("\"{}ns\"", tunable.lan_default().number() + 1)
-                }
-                Slot::Integer(_) | Slot::Positive(_) => "5".into(),
+    fn the_simulator_accepts_the_values_that_the_agent_accepts_with_the_same_meaning() {
+        let values = r#"true false null 0 -1 3 2.9 600 99999 "" "0" "-1s" "+.5s" "1.5s" "2s" "9999h" "5" [] ["x"] [1] {} {"a":"b"}"#;
+        let elsewhere = [
+            "gossip.ask_first",
+            "gossip.refused_grace",
+            "mdns.bind",
+            "probe_interval",
+            "GOSSIP.Probe_Interval",
+        ];
+        // These take only some words, which the agent checks later.
+        let settings = Setting::all()
+            .filter(|setting| !["profile", "wire", "event_handler_timeout"].contains(&setting.key));
+        let paths = settings
+            .map(|setting| setting.path())
+            .chain(elsewhere.map(String::from));
+        for path in paths {
+            for value in values.split(' ') {
+                let text = path.rsplit('.').fold(value.to_owned(), |inner, key| {
+                    format!("{{\"{key}\": {inner}}}")
+                });
+                assert_eq!(of_simulator(&text), of_agent(&text), "{text}");
+            }
+        }
+    }
 
-                Slot::Duration(_) => "\"5s\"".into(),
-                Slot::List(_) => "[]".into(),
-                Slot::Tags(_) => "{}".into(),
-            };
-            let text = match setting.place() {
-                ("", key) => format!("{{\"{key}\": {value}}}"),
-                (object, key) => format!("{{\"{object}\": {{\"{key}\": {value}}}}}"),
-            };
-            let plan = |settings| villein_sim::measure::tune::Plan {
-                nodes: 3,
-                loss: "0%".into(),
-                delay: "1ms".into(),
-                settings,
-                seeds: 1,
-            };
-            let read = villein_sim::measure::tune::read(text.as_bytes());
-            read.map_or(true, |settings| plan(settings).scenario().is_err())
-        };
-        let refused: Vec<&str> = Setting::all()
-            .filter(refused)
-            .map(|setting| setting.key)
-            .collect();
-        assert_eq!(
-            refused, [""; 0],
-            "sim tune reads an agent's configuration file"
+    /// Returns the protocol's settings for a file, or `None` if an agent refuses it.
+    fn of_agent(text: &str) -> Option<(SwimConfig, SerfConfig)> {
+        let mut settings = Settings::defaults().expect("they are valid");
+        config_file::merge(&JsonFile::new("x.json", text.as_bytes()), &mut settings).ok()?;
+        config::correct(&mut settings);
+        let mut config = Config::new(
+            "any".into(),
+            SocketAddr::from((Ipv4Addr::LOCALHOST, 1)).into(),
+            Profile::Lan,
         );
+        settings.apply(&mut config);
+        config.validate().ok().map(|()| (config.swim, config.serf))
+    }
+
+    fn of_simulator(text: &str) -> Option<(SwimConfig, SerfConfig)> {
+        let plan = tune::Plan {
+            nodes: 2,
+            loss: "0%".into(),
+            delay: "1ms".into(),
+            settings: tune::read(text.as_bytes()).ok()?,
+            seeds: 1,
+        };
+        let node = plan.scenario().expect("it was read").nodes.remove(0);
+        Some((node.swim, node.serf))
     }
 }

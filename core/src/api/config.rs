@@ -59,7 +59,7 @@ pub enum Wire {
     Auto,
     /// The native encoding only. Agents without support for it cannot be members.
     Native,
-    /// Memberlist's encoding only, like a HashiCorp agent. Native messages are rejected.
+    /// Memberlist's encoding only, which HashiCorp's agents use. Native messages are rejected.
     Memberlist,
 }
 

@@ -44,6 +44,7 @@ pub(crate) struct Watch<'a> {
     pub(crate) exceeded: Option<(u64, String)>,
     /// Time since which the awaited condition has held, or at which it held too late.
     pub(crate) reached: Option<u64>,
+    pub(crate) is_judged: bool,
 }
 
 impl<'a> Watch<'a> {
@@ -56,6 +57,7 @@ impl<'a> Watch<'a> {
             spoiled: None,
             exceeded: None,
             reached: None,
+            is_judged: false,
         }
     }
 

@@ -70,14 +70,17 @@ pub(super) struct Io {
     pub(super) waits: BTreeSet<Wait>,
     /// The timers by their time and number.
     timers: BTreeMap<(Time, u64), Timer>,
+    /// Offset of the tickers in nanoseconds. Real processes never start in the same millisecond.
+    phase: u64,
     numbers: u64,
 }
 
 impl Io {
-    pub(super) fn new(mut config: Config, draw: Draw, now: Time) -> Self {
+    pub(super) fn new(mut config: Config, mut draw: Draw, now: Time) -> Self {
         Self {
             now,
             keyring: Keyring::new(std::mem::take(&mut config.keys)),
+            phase: draw.next() >> 16,
             config,
             draw,
             queues: Queues::default(),
@@ -102,6 +105,12 @@ impl Io {
 
     pub(super) fn after(&mut self, time: Duration, timer: Timer) {
         self.at(self.now + time, timer);
+    }
+
+    /// Arms a timer for the next tick of a ticker, which keeps its phase through any pause.
+    pub(super) fn at_tick(&mut self, interval: Duration, timer: Timer) {
+        let past = (self.now.as_nanos() + self.phase) % nanos(interval);
+        self.after(interval - Duration::from_nanos(past), timer);
     }
 
     pub(super) fn at(&mut self, time: Time, timer: Timer) {

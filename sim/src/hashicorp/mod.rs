@@ -26,7 +26,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use villein_core::scale::push_pull_interval;
-use villein_core::time::nanos;
 use villein_core::wire::{
     Alive, Budget, Fired, Incoming, Message, PushPull, SerfMessage, SerfState, StreamMessage,
 };
@@ -59,14 +58,14 @@ pub(crate) struct Model {
     queries: Queries,
     snapshot: Option<Snapshot>,
     coalescer: Coalescer,
-    /// A time at which a round of gossip is due, and `true` if the timer for the next one is armed.
-    gossip: (Time, bool),
+    /// `true` if the timer for the next round of gossip is armed.
+    gossips: bool,
     /// The last write of a process that stops, and the command that waits for it.
     stopping: Option<(PersistId, RequestId)>,
 }
 
 impl Model {
-    /// Starts a process. One that `is_old` has run for a while, so its timers have any phase. The
+    /// Starts a process. One that `is_old` has run for a while, so its timers and probes have any phase. The
     /// configuration must be valid.
     pub(crate) fn new(config: Config, draw: Draw, at: Time, saved: &Saved, is_old: bool) -> Self {
         let own = Alive {
@@ -81,7 +80,7 @@ impl Model {
         let last = book.as_ref().map(|book| book.numbers()).unwrap_or_default();
         let mut io = Io::new(config, draw, at);
         let mut model = Self {
-            table: Table::new(&mut io, own),
+            table: Table::new(&mut io, own, is_old),
             prober: Prober::default(),
             streams: Streams::default(),
             roster: Roster::new(Lamport::after(last.clock)),
@@ -90,7 +89,7 @@ impl Model {
             queries: Queries::after(last.query_clock),
             snapshot: book.is_some().then(Snapshot::default),
             coalescer: Coalescer::default(),
-            gossip: (at + io.within(io.config.swim.gossip_interval), false),
+            gossips: false,
             stopping: None,
             io,
         };
@@ -122,9 +121,7 @@ impl Model {
                 io.after(if is_old { phase } else { interval + delay }, timer);
             }
         }
-        // Real processes never start within the same millisecond.
-        let phase = io.within(swim.probe_interval);
-        io.after(phase, Timer::ProbeTick);
+        io.at_tick(swim.probe_interval, Timer::ProbeTick);
         io.after(Duration::ZERO, Timer::RetryJoin);
         io.after(Duration::ZERO, Timer::Clock);
     }
@@ -152,14 +149,10 @@ impl Model {
                 break;
             }
         }
-        if let (phase, false) = self.gossip
-            && !self.io.queues.is_empty()
-        {
-            let (now, step) = (self.io.now.as_nanos(), self.io.config.swim.gossip_interval);
-            let past = (now + nanos(step) - phase.as_nanos()) % nanos(step);
+        if !self.gossips && !self.io.queues.is_empty() {
+            self.gossips = true;
             self.io
-                .after(step - Duration::from_nanos(past), Timer::Gossip);
-            self.gossip.1 = true;
+                .at_tick(self.io.config.swim.gossip_interval, Timer::Gossip);
         }
     }
 
@@ -329,7 +322,7 @@ impl Model {
 
     /// Sends a round of gossip (protocol.md 1.8).
     fn gossip(&mut self) {
-        self.gossip.1 = false;
+        self.gossips = false;
         let io = &mut self.io;
         let (now, count, time) = (
             io.now,

@@ -33,7 +33,7 @@ pub(super) struct Prober {
 
 impl Prober {
     pub(super) fn on_tick(&mut self, io: &mut Io, table: &mut Table) {
-        io.after(io.config.swim.probe_interval, Timer::ProbeTick);
+        io.at_tick(io.config.swim.probe_interval, Timer::ProbeTick);
         self.is_due = true;
         self.begin(io, table);
     }

@@ -60,6 +60,8 @@ pub(super) struct Table {
     /// The names in the order of the probes.
     order: Vec<Name>,
     next_probe: usize,
+    /// `true` if the first round begins anywhere, as in a process that has run for a while.
+    is_old: bool,
     own: Name,
     /// The local health score. 0 is healthy.
     pub(super) health: u8,
@@ -68,11 +70,12 @@ pub(super) struct Table {
 }
 
 impl Table {
-    pub(super) fn new(io: &mut Io, own: Alive) -> Self {
+    pub(super) fn new(io: &mut Io, own: Alive, is_old: bool) -> Self {
         let mut table = Self {
             entries: BTreeMap::new(),
             order: Vec::new(),
             next_probe: 0,
+            is_old,
             own: own.node.clone(),
             health: 0,
             has_left: false,
@@ -127,6 +130,10 @@ impl Table {
 
     /// Returns the next member to probe. Dead members are forgotten at the end of each round.
     pub(super) fn next_target(&mut self, io: &mut Io) -> Option<&Entry> {
+        if std::mem::take(&mut self.is_old) {
+            self.end_round(io);
+            self.next_probe = io.draw.index(self.order.len());
+        }
         let mut tries = 0;
         while tries < self.order.len() {
             tries += 1;

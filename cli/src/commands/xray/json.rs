@@ -49,6 +49,8 @@ pub(super) fn render(survey: &Survey<'_>, picture: &Picture, links: Option<&Link
     let is_alias = |answer: &&Result<super::walk::View, _>| {
         answer.as_ref().is_ok_and(|view| view.me.is_none())
     };
+    // Only Serf's metadata are tags.
+    let is_serf = survey.views().any(|(_, view)| view.query_time.is_some());
     json!({
         "asked": survey.answers.values().filter(|answer| !is_alias(answer)).count(),
         "answered": survey.views().filter(|(_, view)| view.me.is_some()).count(),
@@ -56,7 +58,7 @@ pub(super) fn render(survey: &Survey<'_>, picture: &Picture, links: Option<&Link
         "bytes": survey.bytes,
         "ms": survey.took.as_millis() as u64,
         "agree": picture.findings.is_empty(),
-        "members": Map::from_iter(usual.iter().map(|&(member, belief)| (name(member), about(survey, member, belief)))),
+        "members": Map::from_iter(usual.iter().map(|&(member, belief)| (name(member), about(survey, member, belief, is_serf)))),
         "differ": differ,
         "sides": Value::from_iter(sides),
         "findings": Value::from_iter(picture.findings.iter().map(|own| finding(survey, own))),
@@ -65,7 +67,12 @@ pub(super) fn render(survey: &Survey<'_>, picture: &Picture, links: Option<&Link
     })
 }
 
-fn about(survey: &Survey<'_>, member: Member, (belief, incarnation): (Belief, u32)) -> Value {
+fn about(
+    survey: &Survey<'_>,
+    member: Member,
+    (belief, incarnation): (Belief, u32),
+    is_serf: bool,
+) -> Value {
     let (entry, addr) = (
         survey.members[member].entry.as_ref(),
         survey.addr_of(member),
@@ -74,8 +81,6 @@ fn about(survey: &Survey<'_>, member: Member, (belief, incarnation): (Belief, u3
     let view = answer
         .and_then(|answer| answer.as_ref().ok())
         .filter(|view| view.me == Some(member));
-    // Only Serf's metadata are tags.
-    let is_serf = survey.views().any(|(_, view)| view.query_time.is_some());
     let tags = entry
         .filter(|_| is_serf)
         .map(|entry| Vec::from_iter(tags::decode(&entry.meta)));

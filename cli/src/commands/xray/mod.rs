@@ -178,7 +178,7 @@ impl ClientCommand for Xray {
                     }
                 }
                 if let Some(page) = &mut page {
-                    page.add(&survey, &picture, &picture.findings, &[]);
+                    page.add(&survey, &picture, &[]);
                     page.write(&survey, &picture)?;
                 }
                 picture.findings.is_empty()

@@ -7,7 +7,7 @@ use std::time::Instant;
 use villein_page::{Bar, Belief, CHANGES_MAX, Change, NODES_MAX, Page, Process, Source};
 
 use super::ask::Silence;
-use super::picture::{Finding, Key, Kind, Picture};
+use super::picture::{Key, Kind, Picture};
 use super::shared::unix_millis;
 use super::text;
 use super::walk::{Member, Survey};
@@ -72,13 +72,7 @@ impl Chronicle {
     }
 
     /// Adds a look with its confirmed findings, and the lines about its changes.
-    pub(super) fn add(
-        &mut self,
-        survey: &Survey<'_>,
-        picture: &Picture,
-        findings: &[Finding],
-        lines: &[String],
-    ) {
+    pub(super) fn add(&mut self, survey: &Survey<'_>, picture: &Picture, lines: &[String]) {
         let now = if self.looks == 0 { 0 } else { self.now() };
         self.looks += 1;
         let count = survey.members.len().min(NODES_MAX);
@@ -138,7 +132,7 @@ impl Chronicle {
             }
         }
         let mut over = std::mem::take(&mut self.lasting);
-        for finding in findings {
+        for finding in &picture.findings {
             let place = over.remove(&finding.key()).or_else(|| {
                 let text =
                     text::findings(survey, picture, std::slice::from_ref(finding), false).join(";");

@@ -70,7 +70,7 @@ pub(super) fn watch(
             ));
         }
         if let Some(page) = &mut page {
-            page.add(&survey, &picture, &picture.findings, &lines);
+            page.add(&survey, &picture, &lines);
             if written.is_none_or(|at: std::time::Instant| at.elapsed() >= PAGE_EVERY) {
                 page.write(&survey, &picture)?;
                 written = Some(stopwatch());

@@ -4,11 +4,11 @@ use std::ops::Range;
 
 use serde_json::{Value, json as object};
 
-use super::{NEVER, Sample, Score, Trial, median};
+use super::{NEVER, Score, Trial, median};
 use crate::record::expected::expected;
 use crate::record::words;
 use crate::report::{options, repeat};
-use crate::scenario::Step;
+use crate::scenario::{Expect, Step};
 use crate::units::{Span, join};
 
 /// Formats the results as text. The configurations are called A and B if there are two.
@@ -61,7 +61,7 @@ pub fn text(trials: &[Trial<'_>], seeds: &Range<u64>) -> String {
                 trial
                     .scores
                     .get(index)
-                    .map(|score| format!("  {label}{}", row(score, zero))),
+                    .map(|score| format!("  {label}{}", row(expect, score, zero))),
             );
         }
     }
@@ -111,24 +111,14 @@ fn anchor<'a>(trials: &[Trial<'a>], index: usize) -> Option<&'a Step> {
 }
 
 /// Describes the results of one expectation. Awaited times count from `zero`.
-fn row(score: &Score, zero: u64) -> String {
+fn row(expect: &Expect, score: &Score, zero: u64) -> String {
     let mut parts = vec![match score.failed.len() {
         0 if score.judged == 0 => "not judged".to_owned(),
         0 => format!("met in all {}", score.judged),
         failed => format!("FAILED in {failed} of {}", score.judged),
     }];
-    let after = |time: u64| match time {
-        NEVER => "never".to_owned(),
-        time => Span(time.saturating_sub(zero)).to_string(),
-    };
-    let never = score
-        .reached
-        .iter()
-        .filter(|(time, _)| *time == NEVER)
-        .count();
-    let is_forbidden = score.reached.is_empty() || score.failed.len() > never && is_early(score);
     if let (Some(usual), Some((first, _))) = (median(&score.failed), score.failed.first())
-        && is_forbidden
+        && (score.reached.is_empty() || *first < expect.by)
     {
         parts.push(format!(
             "at {} (median), {} (earliest)",
@@ -136,25 +126,21 @@ fn row(score: &Score, zero: u64) -> String {
             Span(*first)
         ));
     }
-    match (median(&score.reached), score.reached.last()) {
-        _ if never > 0 && never == score.reached.len() => parts.push("never true".to_owned()),
-        (_, Some((worst, _))) if *worst <= zero && score.failed.is_empty() => {
+    let (times, never) = score
+        .reached
+        .split_at(score.reached.partition_point(|(time, _)| *time < NEVER));
+    if let (Some(usual), Some(&(worst, _))) = (median(times), times.last()) {
+        if worst <= zero && score.failed.is_empty() {
             return join(parts, "") + "; true at once";
         }
-        (Some(usual), Some((worst, _))) => {
-            let count = if never > 0 {
-                format!(", in {never}")
-            } else {
-                String::new()
-            };
-            parts.push(format!(
-                "true after {} (median), {} (worst{count})",
-                after(usual),
-                after(*worst)
-            ));
-        }
-        _ => {}
+        let [usual, worst] = [usual, worst].map(|time| Span(time.saturating_sub(zero)));
+        parts.push(format!("true after {usual} (median), {worst} (worst)"));
     }
+    parts.extend(match (times.len(), never.len()) {
+        (_, 0) => None,
+        (0, _) => Some("never true".to_owned()),
+        (_, count) => Some(format!("never true in {count}")),
+    });
     let seed = score.worst_seed();
     let is_example = seed == score.failed.first().map(|(_, seed)| *seed);
     parts.extend(
@@ -164,12 +150,6 @@ fn row(score: &Score, zero: u64) -> String {
         }),
     );
     join(parts, "; ")
-}
-
-/// Returns `true` if the failures have different times, so that not all are those of the verdict.
-fn is_early(score: &Score) -> bool {
-    let time = |sample: Option<&Sample>| sample.map(|(time, _)| *time);
-    time(score.failed.first()) != time(score.failed.last())
 }
 
 /// Returns a seed that fails: one that breaks a rule, or the worst of the expectation that fails most.

@@ -573,6 +573,7 @@ impl<'a> Observer<'a> {
         self.look_at_all(scene);
         self.look_at_window(scene, expect);
         self.time_expectation(scene, expect);
+        self.judge.watches[expect].is_judged = true;
         match Verdict::on(scene, &self.judge, expect) {
             None => self.judge.met += 1,
             Some(unmet) => self.judge.unmet.push(unmet),

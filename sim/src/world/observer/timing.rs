@@ -3,6 +3,7 @@
 use villein_core::{Activity, Output};
 
 use super::Observer;
+use crate::check::expectations::Watch;
 use crate::world::scene::Scene;
 use crate::world::verdicts::Verdict;
 
@@ -48,8 +49,10 @@ impl Observer<'_> {
     /// Until its verdict, an expectation can become false again. After it, the first time counts.
     pub(super) fn time_expectation(&mut self, scene: Scene<'_>, index: usize) {
         let (expect, now) = (&self.scenario.expects[index], scene.agenda.time());
-        let reached = self.judge.watches[index].reached;
-        if self.is_timed() && expect.what.waits() && (now <= expect.by || reached.is_none()) {
+        let Watch {
+            reached, is_judged, ..
+        } = self.judge.watches[index];
+        if self.is_timed() && expect.what.waits() && !(is_judged && reached.is_some()) {
             let holds = Verdict::has_happened(scene, &self.judge, index);
             self.judge.watches[index].reached = reached.or(Some(now)).filter(|_| holds);
         }
