@@ -2,6 +2,7 @@
 
 mod bite;
 mod clusters;
+mod controls;
 mod determinism;
 mod expectations;
 mod experiment;
