@@ -50,10 +50,11 @@ class Run:
     def running(self):
         return [host for host, agent in self.lab.agents.items() if agent.process and agent.process.poll() is None]
 
-    def start(self, host, name=None):
-        joins = [self.lab.agents[other] for other in sorted(self.running())[:1]]
+    def start(self, host, name=None, joins_first=True):
+        joins = [self.lab.agents[other] for other in sorted(self.running())[:1] if joins_first]
         agent = self.lab.agents[host] = Agent(self.lab.arguments.serf, self.lab.folder, self.names[host - 1], ip(host))
-        agent.start(f"-node={name or agent.name}", joins=joins, prefix=self.lab.prefix(host))
+        snapshot = [f"-snapshot={agent.path('snapshot')}"] if self.scenario["cluster"].get("snapshot") else []
+        agent.start(f"-node={name or agent.name}", *snapshot, joins=joins, prefix=self.lab.prefix(host))
         self.ended.discard(host)
 
     def command(self, host, command, *words):
@@ -86,7 +87,7 @@ class Run:
                 if keys.get("power"):
                     self.lab.drop(host, "")
             case "restart":
-                self.start(host, keys.get("as"))
+                self.start(host, keys.get("as"), keys.get("join") != [])
             case "pause" | "resume":
                 agent.process.send_signal(signal.SIGSTOP if verb == "pause" else signal.SIGCONT)
             case "unplug":

@@ -13,8 +13,9 @@ use crate::record::history::{History, NODES_MAX};
 use crate::record::tapes::Tapes;
 use crate::record::timeline::{EntrySink, Timeline};
 use crate::record::trace::Digest;
+use crate::record::words::first_few;
 use crate::scenario::{HostId, Like, Scenario};
-use crate::units::{Seconds, join};
+use crate::units::Seconds;
 use crate::world::World;
 
 /// The result of a run.
@@ -249,7 +250,7 @@ fn run(
         for (step, how) in [("plug", "unplugged"), ("heal", "cut from others")] {
             let hosts = scenario.hosts();
             let apart = hosts.filter(|&host| played.links.apart_until(host) == Some(step));
-            let apart = join(apart.take(10).map(|host| scenario.name(host)), ", ");
+            let apart = first_few(apart.map(|host| scenario.name(host)));
             if !apart.is_empty() {
                 warnings.push(format!(
                     "warning: still {how} at the end: {apart}; only the step {step} ends that"

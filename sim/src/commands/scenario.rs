@@ -5,7 +5,8 @@ use std::process::ExitCode;
 use villein_core::Profile;
 use villein_core::settings::Tunable;
 
-/// Returns scenarios/README.md, followed by the keys of `config`.
+/// Returns scenarios/README.md, followed by the keys of `config`. A link puts that file into this
+/// package.
 pub(crate) fn reference() -> String {
     let row = |tunable: &Tunable| {
         let defaults = Profile::ALL.map(|profile| tunable.default(profile).to_string());
@@ -18,7 +19,7 @@ pub(crate) fn reference() -> String {
     };
     let head = "\n## The keys of `config`\n\n| Key | lan | wan | local | Description |\n|---|---|---|---|---|\n";
     let rows: String = Tunable::all().map(row).collect();
-    [include_str!("scenario.md"), head, &rows].concat()
+    [include_str!("scenario.txt"), head, &rows].concat()
 }
 
 pub(crate) fn execute() -> ExitCode {

@@ -87,7 +87,7 @@ impl Model {
             joins: Joins::default(),
             events: Recent::after(last.event_clock),
             queries: Queries::after(last.query_clock),
-            snapshot: book.is_some().then(Snapshot::default),
+            snapshot: book.is_some().then(|| Snapshot::new(is_old)),
             coalescer: Coalescer::default(),
             gossips: false,
             stopping: None,

@@ -12,6 +12,8 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub(super) struct Snapshot {
+    /// `true` if the first members count as written, as in a process that has run for a while.
+    is_old: bool,
     /// Lines that are not written yet. Only a later line writes them, so a kill can lose them.
     buffer: Vec<u8>,
     written: Time,
@@ -20,6 +22,13 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
+    pub(super) fn new(is_old: bool) -> Self {
+        Self {
+            is_old,
+            ..Self::default()
+        }
+    }
+
     fn append(&mut self, io: &mut Io, line: &Line) {
         line.write(&mut self.buffer);
         if io.now.since(self.written) > INTERVAL {
@@ -56,6 +65,9 @@ impl Snapshot {
         if last > self.clock {
             self.clock = last;
             self.append(io, &Line::Clock(last));
+        }
+        if !self.buffer.is_empty() && std::mem::take(&mut self.is_old) {
+            self.flush(io);
         }
         io.after(INTERVAL, Timer::Clock);
     }

@@ -155,6 +155,12 @@ pub(crate) fn few(texts: &[&str]) -> String {
     }
 }
 
+/// Joins the first ten items with commas, and marks that there are more.
+pub(crate) fn first_few(items: impl IntoIterator<Item: ToString>) -> String {
+    let mut items = items.into_iter();
+    join(items.by_ref().take(10), ", ") + items.next().map_or("", |_| ", …")
+}
+
 pub(crate) fn short(names: &[impl std::borrow::Borrow<str>]) -> String {
     if names.len() <= NAMES_MAX {
         return names.join(",");

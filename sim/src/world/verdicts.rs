@@ -75,7 +75,10 @@ impl<'w> Verdict<'w> {
             }),
             Expectation::Tags(members) => self.wrong_entry(members, |tags, member| {
                 let seen = member.tags();
-                (seen != *tags).then(|| format!(":{}", shown(&seen)))
+                (seen != *tags).then(|| match seen.is_empty() {
+                    true => " without tags".to_owned(),
+                    false => format!(":{}", shown(&seen)),
+                })
             }),
             Expectation::Keys(words) => self.wrong_keys(words),
             Expectation::Converged => self.scene.disagreement(),
@@ -112,7 +115,7 @@ impl<'w> Verdict<'w> {
     }
 
     /// Returns the first problem at one of the nodes to check. By default these are the running
-    /// ones. `look` receives the name of the host and its node.
+    /// ones. `look` receives the name of the process and its node.
     fn wrong_at(&self, look: impl Fn(&str, &Agent) -> Option<String>) -> Option<String> {
         let hosts = self.scene.hosts;
         let watchers = self.expect.at.clone().unwrap_or_else(|| hosts.started());
@@ -120,7 +123,10 @@ impl<'w> Verdict<'w> {
             return Some("no process runs".to_owned());
         }
         watchers.iter().find_map(|&host| match hosts[host].node() {
-            Some(node) => look(self.name(host), node),
+            Some(node) => match (self.name(host), hosts[host].name().to_string()) {
+                (own, name) if own == name => look(own, node),
+                (own, name) => look(&format!("{name} (on {own})"), node),
+            },
             None => Some(format!("no process runs on {}", self.name(host))),
         })
     }

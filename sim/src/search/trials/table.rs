@@ -89,9 +89,10 @@ pub fn text(trials: &[Trial<'_>], seeds: &Range<u64>) -> String {
                 trial.played
             ),
             Some(seed) => format!(
-                "{label}FAILED    in {} of {} seeds; look at one:\n{}",
+                "{label}FAILED    in {} of {} seeds ({}); look at one:\n{}",
                 trial.failed.len(),
                 trial.played,
+                words::first_few(&trial.failed),
                 repeat(trial.scenario, seed)
             ),
         });

@@ -150,6 +150,7 @@ impl Mishap {
                 }
                 Self::Late => "delays in [link]".to_owned(),
                 Self::Unmapped => format!("nat of {}", scenario.name(link.1)),
+                Self::NoProcess => "it has stopped itself, or was never started".to_owned(),
                 _ => "no step has caused that".to_owned(),
             };
             return (0, text);
