@@ -4,20 +4,30 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use indicatif::ProgressBar;
+use villein_sim::scenario::Scenario;
 use villein_sim::search::shrink::{ShrinkError, shrink};
 
 /// Reduce a failing scenario to the smallest one that fails in the same way.
 ///
 /// Removes steps, nodes and settings, and shortens the run, as long as the same rule is broken or
-/// the same expectation is not met. Exit codes: 0 success; 1 the scenario does not fail; 2 wrong
-/// usage or scenario.
+/// the same expectation is not met. The steps that could meet that expectation stay, and so do the
+/// comments of all that stays. `# keep` at the end of a line or above it protects the line, or the
+/// whole section if the line is its header. The result contains --seed and --set.
+///
+/// Exit codes: 0 success; 1 the scenario does not fail; 2 wrong usage or scenario.
 #[derive(clap::Args)]
+#[command(after_help = "Examples:
+  sim shrink sweep-failures/seed-33.toml
+  sim shrink incident.toml --seed 7 --set like=serf-0.9 --out small.toml")]
 pub(crate) struct Shrink {
     /// Scenario file.
     file: PathBuf,
     /// Seed to use instead of the scenario's own.
     #[arg(long)]
     seed: Option<u64>,
+    /// Override a key of the scenario for all nodes, such as like=serf-0.9.
+    #[arg(long, value_name = "KEY=VALUE")]
+    set: Vec<String>,
     /// Write the result to this file instead of stdout.
     #[arg(long)]
     out: Option<PathBuf>,
@@ -26,18 +36,19 @@ pub(crate) struct Shrink {
 impl Shrink {
     pub(crate) fn execute(self) -> Result<ExitCode, String> {
         let file = self.file.display().to_string();
-        let text = std::fs::read_to_string(&self.file)
-            .map_err(|error| format!("{file}: cannot be read: {error}"))?;
+        let text = Scenario::read(&self.file).map_err(|error| error.to_string())?;
+        let mut settings = self.set;
+        settings.extend(self.seed.map(|seed| format!("seed={seed}")));
         let bar = ProgressBar::new_spinner();
-        let shrunk = shrink(&file, &text, self.seed, &|plays, steps, nodes| {
+        let shrunk = shrink(&file, &text, &settings, &|plays, steps, nodes| {
             bar.set_message(format!("{plays} plays: {steps} steps, {nodes} nodes"));
             bar.tick();
         });
         bar.finish_and_clear();
         match (shrunk, &self.out) {
-            (Ok(shrunk), None) => super::print(&shrunk.text),
+            (Ok(shrunk), None) => super::print(&shrunk),
             (Ok(shrunk), Some(path)) => {
-                std::fs::write(path, &shrunk.text)
+                std::fs::write(path, &shrunk)
                     .map_err(|error| format!("{}: cannot be written: {error}", path.display()))?;
             }
             (Err(ShrinkError::Passes), _) => {

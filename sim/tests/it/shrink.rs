@@ -1,8 +1,10 @@
-//! Shrinking of failing scenarios. The result has no unneeded parts and fails in the same way.
+//! Shrinking of failing scenarios. The result has no unneeded parts and is still the same incident.
 
-use villein_sim::play::{Verdict, play_twice};
+use villein_sim::play::{Verdict, play_once};
 use villein_sim::scenario::Scenario;
-use villein_sim::search::shrink::{Failure, ShrinkError, shrink};
+use villein_sim::search::shrink::{ShrinkError, shrink};
+
+const SERF: &[&str] = &["like=serf-0.9"];
 
 /// A scenario with many steps. It fails only because `c` crashes and other nodes report the
 /// failure, which an expectation forbids.
@@ -58,83 +60,300 @@ never_events = ["member-failed"]
 converged = true
 "#;
 
+fn parsed(text: &str) -> Scenario {
+    Scenario::parse("shrunk.toml", text).unwrap_or_else(|error| panic!("{error}\n{text}"))
+}
+
+/// Shrinks a scenario. Checks that the result fails by itself, and that it cannot be shrunk again.
+fn shrunk(text: &str, settings: &[&str]) -> String {
+    let settings = Vec::from_iter(settings.iter().map(ToString::to_string));
+    let small = shrink("busy.toml", text, &settings, &|_, _, _| {}).expect("it fails");
+    let scenario = parsed(&small);
+    assert_eq!(
+        play_once(&scenario, scenario.seed).verdict,
+        Verdict::Failed,
+        "{small}"
+    );
+    let again = shrink("small.toml", &small, &[], &|_, _, _| {}).expect("it fails");
+    assert_eq!(again, small);
+    small
+}
+
+fn assert_has(text: &str, stays: &[&str], goes: &[&str]) {
+    for part in stays {
+        assert!(text.contains(part), "{part} is missing:\n{text}");
+    }
+    for part in goes {
+        assert!(!text.contains(part), "{part} is left:\n{text}");
+    }
+}
+
+/// Shrinks an incident with a step that has no part in it. Checks that the result has fewer nodes
+/// and steps, and still has the texts of `stays`.
+fn incident(text: &str, settings: &[&str], stays: &[&str]) -> String {
+    let text =
+        format!("{text}\n[[step]]\nat = \"2s\"\nevent = {{ nodes = \"*\", name = \"noise\" }}\n");
+    let small = shrunk(&text, settings);
+    assert_has(&small, stays, &["noise"]);
+    let (before, after) = (parsed(&text), parsed(&small));
+    assert!(after.nodes.len() < before.nodes.len(), "{small}");
+    small
+}
+
 #[test]
 fn a_busy_scenario_shrinks_to_what_its_failure_needs() {
-    let shrunk = shrink("busy.toml", BUSY, None, &|_, _, _| {}).expect("it fails");
-    insta::assert_snapshot!("shrunk", shrunk.text);
-    let Failure::Unmet(expected) = &shrunk.failure else {
-        panic!("{:?}", shrunk.failure)
-    };
-    assert!(expected.contains("member-failed"), "{expected}");
-    let scenario =
-        Scenario::parse("shrunk.toml", &shrunk.text).unwrap_or_else(|error| panic!("{error}"));
-    assert_eq!(
-        play_twice(&scenario, scenario.seed, &|_, _| {}).verdict,
-        Verdict::Failed
-    );
-    let again = shrink("busy.toml", &shrunk.text, None, &|_, _, _| {}).expect("it fails");
-    assert_eq!(again.text, shrunk.text, "nothing is left to take away");
+    insta::assert_snapshot!("shrunk", shrunk(BUSY, &[]));
 }
 
-/// The event after a healed partition arrives too late. Shrinking must keep both the heal and the
-/// event, because without them it could not arrive at all.
+const OLD_POD: &str = r#"
+run = { until = "3m" }
+cluster = { nodes = ["p0", "p1", "p2", "p3", "p4", "fresh"], start = "joined" }
+node = [{ name = "fresh", down = true }]
+step = [
+    { at = "10s", cut = [["p0..p1", "p3..fresh"], ["p2"]] },
+    { at = "60s", restart = { nodes = "fresh", as = "p2" } },
+    { at = "2m", heal = "all" },
+    { at = "2s", event = { nodes = "p0", name = "noise" } },
+]
+expect = [{ from = "2m", by = "2m15s", shutdown = ["p2"] }]
+"#;
+
 #[test]
-fn what_is_waited_for_stays_possible() {
-    let steps = "[[step]]\nat = \"14s\"\nheal = \"all\"\n\n[[step]]\nat = \"15s\"\nevent = { nodes = [\"a\"], name = \"calm\" }\n";
-    let text = BUSY.replace("[[step]]\nat = \"14s\"\nheal = \"all\"\n", steps);
-    let expects = "[[expect]]\nby = \"15010ms\"\nat = [\"f\"]\nevents = { kind = \"user\", name = \"calm\" }\n";
+fn an_old_pod_that_should_stop_keeps_its_outage_and_its_replacement() {
+    let stays = [
+        "cut",
+        "as = \"p2\"",
+        "heal",
+        "down = true",
+        "p2 did not ask",
+    ];
+    assert_has(&shrunk(OLD_POD, SERF), &stays, &["noise", "p4"]);
+}
+
+#[test]
+fn a_replaced_container_keeps_its_name_and_its_tags() {
+    let text = r#"
+        run = { until = "60s" }
+        cluster = { nodes = ["web", "db", "cache", "spare"], retry_join = { targets = ["db", "cache"] } }
+        node = [{ name = "spare", down = true, tags = { host = "db" } }]
+        expect = [{ by = "24s", at = ["db", "cache"], tags = { web = { host = "db" } } }, { converged = true }]
+        [[step]]
+        at = "20s"
+        crash = { nodes = "web", power = true }
+        [[step]]
+        at = "21s"
+        restart = { nodes = "spare", as = "web" }"#;
+    let stays = ["as = \"web\"", "down = true, tags = { host = \"db\" }"];
+    incident(text, SERF, &stays);
+}
+
+#[test]
+fn a_cleanup_during_an_outage_keeps_the_outage_its_end_and_the_force_leave() {
+    let text = r#"
+        run = { until = "4m" }
+        cluster = { nodes = ["a1", "a2", "b1", "b2"], start = "joined", snapshot = true }
+        expect = [{ by = "150s", sees = { "*" = "alive" } }]
+        [[step]]
+        at = "10s"
+        cut = [["a1", "a2"], ["b1", "b2"]]
+        [[step]]
+        at = "60s"
+        force_leave = { nodes = "a1", target = "b1" }
+        [[step]]
+        at = "60s"
+        force_leave = { nodes = "a1", target = "b2" }
+        [[step]]
+        at = "60s"
+        force_leave = { nodes = "b1", target = "a1" }
+        [[step]]
+        at = "60s"
+        force_leave = { nodes = "b1", target = "a2" }
+        [[step]]
+        at = "2m"
+        heal = "all""#;
+    incident(text, SERF, &["cut", "force_leave", "heal", "b1 left"]);
+}
+
+#[test]
+fn two_sites_without_a_link_keep_the_third_that_reaches_both() {
+    let text = r#"
+        run = { until = "2m" }
+        cluster = { count = 13, start = "joined" }
+        expect = [{ never_events = ["member-failed"] }]
+        [[step]]
+        at = "10s"
+        cut = [["n1..n6"], ["n7..n12"]]"#;
+    let small = shrunk(text, SERF);
+    assert_has(&small, &["cut", "\"n13\""], &[]);
+    assert!(parsed(&small).nodes.len() < 13, "{small}");
+}
+
+#[test]
+fn pods_that_dns_has_misled_keep_the_means_to_find_each_other() {
+    let text = r#"
+        run = { until = "90s" }
+        cluster = { count = 4, start = "apart", retry_join = { targets = ["peers.example"], interval = "5s" } }
+        expect = [{ by = "55s", sees = { "*" = "alive" } }]
+        [[step]]
+        at = "0s"
+        dns = { "peers.example" = ["n1", "n2", "n3", "n4"] }
+        [[step]]
+        at = "0s"
+        cut = [["n1..n2"], ["n3..n4"]]
+        [[step]]
+        at = "30s"
+        heal = "all""#;
+    incident(text, SERF, &["retry_join", "dns", "cut", "heal"]);
+}
+
+/// No program, seed or deadline meets this expectation, so there is no witness.
+#[test]
+fn a_member_that_has_left_keeps_its_leave_and_the_event_that_it_misses() {
+    let text = r#"
+        run = { until = "30s" }
+        cluster = { nodes = ["a", "b", "c"] }
+        expect = [{ from = "14901ms", at = "b", events = { kind = "user", name = "calm", payload = "v1" } }]
+        [[step]]
+        at = "3400ms"
+        leave = "b"
+        [[step]]
+        at = "14901ms"
+        event = { nodes = "a", name = "calm", payload = "v1" }"#;
+    let stays = [
+        "leave",
+        "at = \"14901ms\"",
+        "\"a\", name = \"calm\", payload = \"v1\"",
+    ];
+    incident(text, &[], &stays);
+}
+
+/// There is no witness here either: the new process joins nobody.
+#[test]
+fn a_member_that_is_awaited_at_another_host_is_still_started_there() {
+    let text = r#"
+        run = { until = "40s" }
+        cluster = { nodes = ["a", "b", "c", "z"] }
+        node = [{ name = "z", down = true }]
+        expect = [{ at = "b", addresses = { a = "z" } }]
+        [[step]]
+        at = "9s"
+        leave = "a"
+        [[step]]
+        at = "20s"
+        restart = { nodes = "z", as = "a", join = [] }"#;
+    incident(text, &[], &["leave", "as = \"a\", join = []"]);
+}
+
+/// The deadline is too short for any program, but the event arrives later.
+#[test]
+fn an_event_that_arrives_late_is_still_sent() {
+    let steps = BUSY.split("[[expect]]").next().unwrap_or_default();
     let text = format!(
-        "{}{expects}",
-        text.split("[[expect]]").next().unwrap_or_default()
+        "{steps}[[step]]\nat = \"15s\"\nevent = {{ nodes = [\"a\"], name = \"calm\" }}\n\n\
+         [[expect]]\nby = \"15001ms\"\nat = [\"f\"]\nevents = {{ kind = \"user\", name = \"calm\" }}\n"
     );
-    let shrunk = shrink("busy.toml", &text, None, &|_, _, _| {}).expect("it fails");
-    assert!(
-        matches!(shrunk.failure, Failure::Missing(_)),
-        "{:?}",
-        shrunk.failure
-    );
-    insta::assert_snapshot!("shrunk_waiting", shrunk.text);
+    insta::assert_snapshot!("shrunk_waiting", shrunk(&text, &[]));
+}
+
+/// HashiCorp's agent cannot read the native encoding, so the cluster cannot start joined.
+#[test]
+fn a_broken_rule_needs_no_step_and_no_expectation() {
+    let text = format!("{BUSY}[[node]]\nname = \"d\"\nlike = \"serf-0.9\"\n");
+    let small = shrunk(&text, &["wire=native"]);
+    let goes = ["[[step]]", "[[expect]]", "[link]", "config", "role"];
+    assert_has(&small, &["the cluster forms", "until = \"1s\""], &goes);
+    assert_eq!(parsed(&small).nodes.len(), 2, "{small}");
+}
+
+const COMMENTED: &str = r#"# The head stays.
+
+# This goes with its section.
+[link]
+delay = "1ms"
+
+[run]
+until = '1m'  # one minute
+
+[cluster]
+nodes = [
+    "a", # the witness
+    "b", # a bystander
+    "c", # the victim
+    "d",
+    "e",
+    "f",
+    "g", # another bystander
+]
+# keep
+encrypt = true
+snapshot = true # not needed
+tags_file = true # keep: as in production
+
+[[step]] # keep
+at = "2500ms"
+event = { nodes = "d..f", name = "deploy", payload = "v1" }
+
+# This step is not needed.
+[[step]]
+at = "4s"
+event = { nodes = "a", name = "noise" }
+
+# The cause.
+[[step]]
+crash = { power = true, nodes = ["c"] } # at night
+at = "0m9s"
+
+[[expect]]
+at = "a"
+never_events = ["member-failed"]
+
+# keep
+[[expect]]
+by = "8s"
+at = "a"
+sees = { c = "alive" }
+# The end stays.
+"#;
+
+#[test]
+fn comments_stay_with_their_lines_and_keep_protects_a_line_and_its_nodes() {
+    insta::assert_snapshot!("shrunk_commented", shrunk(COMMENTED, &[]));
 }
 
 #[test]
-fn what_is_waited_for_is_not_said_before_its_window() {
-    let text = "[run]\nuntil = \"30s\"\n[cluster]\nnodes = [\"a\", \"b\"]\n\
-         [[step]]\nat = \"3400ms\"\nleave = { nodes = [\"b\"] }\n\
-         [[step]]\nat = \"14901ms\"\nevent = { nodes = [\"a\"], name = \"calm\" }\n\
-         [[expect]]\nfrom = \"14901ms\"\nat = [\"b\"]\nevents = { kind = \"user\", name = \"calm\", count = 1 }\n";
-    let shrunk = shrink("left.toml", text, None, &|_, _, _| {}).expect("it fails");
-    assert!(
-        matches!(shrunk.failure, Failure::Missing(_)),
-        "{:?}",
-        shrunk.failure
-    );
-    assert!(
-        shrunk.text.contains("leave") && shrunk.text.contains("14901ms"),
-        "{}",
-        shrunk.text
-    );
+fn a_file_from_windows_shrinks_like_any_other_and_keeps_its_line_ends() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let text = format!("\u{feff}{}", COMMENTED.replace('\n', "\r\n"));
+    std::fs::write(folder.path().join("busy.toml"), text).expect("a file");
+    let output = std::process::Command::new(env!("CARGO_BIN_EXE_sim"))
+        .args([
+            "shrink",
+            "busy.toml",
+            "--seed",
+            "3",
+            "--set",
+            "like=serf-0.9",
+        ])
+        .current_dir(folder.path())
+        .output()
+        .expect("sim runs");
+    let expected = shrunk(COMMENTED, &["like=serf-0.9", "seed=3"]).replace('\n', "\r\n");
+    assert_eq!(String::from_utf8_lossy(&output.stdout), expected);
 }
 
-/// Host `z` restarts member `a` without a join, so `b` never sees the new address. Shrinking must
-/// keep the restart, because without it no new address could be seen.
 #[test]
-fn a_member_that_is_waited_for_at_another_host_is_still_started_there() {
-    let text = "[run]\nuntil = \"40s\"\n[cluster]\nnodes = [\"a\", \"b\", \"c\", \"z\"]\n\
-         [[node]]\nname = \"z\"\ndown = true\n\
-         [[step]]\nat = \"9s\"\nleave = [\"a\"]\n\
-         [[step]]\nat = \"20s\"\nrestart = { nodes = [\"z\"], as = \"a\", join = [] }\n\
-         [[expect]]\nat = [\"b\"]\nsees = { a = \"left\", c = \"alive\" }\n\
-         [[expect]]\nat = [\"b\"]\naddresses = { a = \"z\" }\n";
-    let shrunk = shrink("moved.toml", text, None, &|_, _, _| {}).expect("it fails");
-    assert_eq!(
-        shrunk.failure,
-        Failure::Missing("to see a at the address of z".to_owned())
-    );
-    assert!(
-        shrunk.text.contains("as = \"a\"") && !shrunk.text.contains("\"c\""),
-        "{}",
-        shrunk.text
-    );
+fn settings_override_those_of_single_nodes_and_links_as_in_a_run() {
+    let text = r#"
+        run = { until = "20s" }
+        cluster = { nodes = ["a", "b"], start = "joined" }
+        expect = [{ never_events = ["member-failed"] }]
+        [[node]] # keep
+        name = "*"
+        config = { probe_interval = "1h" }
+        [link]
+        block = "none""#;
+    let small = shrunk(text, &["probe_interval=1s", "block=all", "until=30s"]);
+    assert_has(&small, &["block = \"all\"", "probe_interval = \"1s\""], &[]);
 }
 
 #[test]
@@ -144,11 +363,11 @@ fn a_scenario_that_does_not_fail_or_cannot_be_read_is_not_shrunk() {
         "never_events = [\"member-reap\"]",
     );
     assert!(matches!(
-        shrink("busy.toml", &passes, None, &|_, _, _| {}),
+        shrink("busy.toml", &passes, &[], &|_, _, _| {}),
         Err(ShrinkError::Passes)
     ));
     let bad = BUSY.replace("crash", "crsh");
-    let Err(ShrinkError::Scenario(error)) = shrink("busy.toml", &bad, None, &|_, _, _| {}) else {
+    let Err(ShrinkError::Scenario(error)) = shrink("busy.toml", &bad, &[], &|_, _, _| {}) else {
         panic!("it is read")
     };
     assert!(error.to_string().starts_with("busy.toml:"), "{error}");

@@ -1,47 +1,26 @@
 //! Finds the smallest scenario that still fails in the same way: few steps, nodes and settings, a
-//! short run and simple values.
+//! short run and simple times.
 //!
-//! It works on the TOML tables of the file, so it can remove anything that the format can express.
-//! Candidates that the scenario parser rejects are skipped.
+//! It edits the file, and plays each candidate that the scenario parser accepts. The candidate must
+//! have the same `failure`. If that is an expectation, a `witness` must still meet it, and the
+//! candidate must follow the rules of `story`.
 
-mod needs;
+mod document;
+mod failure;
+mod nodes;
+mod settings;
+mod story;
+mod witness;
 
-use std::fmt::Write as _;
+use std::ops::Range;
 
-use toml::{Table, Value};
-
-use crate::play::{self, play_caught};
 use crate::scenario::{Scenario, ScenarioError};
-use crate::units::{SECOND, nanos};
-use needs::Needs;
-
-/// The way in which a scenario fails. Texts are kept without their digits, so that similar failures
-/// compare equal.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Failure {
-    /// This protocol rule is broken.
-    Broken(&'static str),
-    /// The expectation with this text is not met.
-    Unmet(String),
-    /// The expectation with this text is not met because an event is missing. Removing the event's
-    /// cause would give the same failure, so shrinking keeps the cause.
-    Missing(String),
-    /// Two plays of the same seed differ.
-    Differs,
-    /// The core panics.
-    Panicked,
-}
-
-/// Result of shrinking.
-#[derive(Clone, Debug)]
-pub struct Shrunk {
-    /// The scenario, with the failure as a comment at the top.
-    pub text: String,
-    /// The way in which it fails.
-    pub failure: Failure,
-    /// Number of candidates that were played.
-    pub plays: u64,
-}
+use crate::units::SECOND;
+use document::Document;
+use failure::Failure;
+use nodes::Removal;
+use story::Story;
+use witness::Witness;
 
 /// The reason why a scenario cannot be shrunk.
 #[derive(Debug)]
@@ -55,390 +34,330 @@ pub enum ShrinkError {
 /// Maximum number of candidates that are played. The smallest scenario found by then is the result.
 const PLAYS_MAX: u64 = 4_000;
 
-/// Shrinks a scenario file. `progress` is called after each success with the numbers of plays,
-/// steps and nodes.
+/// Time for which a run goes on after its failure until nothing else can be removed, in nanoseconds.
+/// A smaller scenario often fails a little later.
+const SLACK: u64 = 60 * SECOND;
+
+/// Keys that define the nodes of an incident and how they find each other. Without one, it would be
+/// another incident.
+const ROLES: [&str; 13] = [
+    "as",
+    "down",
+    "for",
+    "from",
+    "join",
+    "key",
+    "label",
+    "like",
+    "name",
+    "onto",
+    "retry_join",
+    "start",
+    "to",
+];
+
+/// Shrinks a scenario file, with `settings` as for [`Scenario::parse_with`]. Returns a file that
+/// contains them, and the failure as a comment at the top. `progress` is called after each success
+/// with the numbers of plays, steps and nodes.
 ///
 /// # Errors
 /// The scenario cannot be read or does not fail.
 pub fn shrink(
     file: &str,
     text: &str,
-    seed: Option<u64>,
+    settings: &[String],
     progress: &dyn Fn(u64, usize, usize),
-) -> Result<Shrunk, ShrinkError> {
-    let scenario = Scenario::parse(file, text).map_err(ShrinkError::Scenario)?;
-    let seed = seed.unwrap_or(scenario.seed);
-    let (failure, at) = judge(&scenario, seed).ok_or(ShrinkError::Passes)?;
-    let mut root: Table = toml::from_str(text).expect("the scenario's reader has read it");
-    set(&mut root, &["run", "seed"], seed.cast_signed());
-    let needs = match &failure {
-        Failure::Missing(expected) => Some(Needs::of(&scenario, expected)),
-        _ => None,
-    };
+) -> Result<String, ShrinkError> {
+    let wanted = Scenario::parse_with(file, text, settings).map_err(ShrinkError::Scenario)?;
+    let mut document = Document::parse(file, text);
+    settings::write(&mut document, settings, &wanted);
+    let scenario = Scenario::parse(file, &document.to_string()).map_err(ShrinkError::Scenario)?;
+    let failure = Failure::of(&scenario, false).or_else(|| Failure::of(&scenario, true));
+    let (failure, summary) = failure.ok_or(ShrinkError::Passes)?;
+    if failure.needs_two_plays() {
+        document.remove(&["run", "plays"]);
+    }
     let mut shrinker = Shrinker {
-        root,
-        seed,
+        document,
+        scenario,
         failure,
-        needs,
-        at,
+        summary,
+        witnesses: Vec::new(),
         plays: 0,
         progress,
     };
-    shrinker.work();
-    let text = shrinker.result(file);
-    Ok(Shrunk {
-        text,
-        failure: shrinker.failure,
-        plays: shrinker.plays,
-    })
+    shrinker.one_expectation();
+    shrinker.work(SLACK);
+    shrinker.work(0);
+    Ok(shrinker.document.result(&shrinker.summary))
 }
 
-/// Returns how a scenario fails and when, in nanoseconds. Returns `None` if it passes.
-fn judge(scenario: &Scenario, seed: u64) -> Option<(Failure, u64)> {
-    judge_plays(scenario, seed, false).or_else(|| judge_plays(scenario, seed, true))
-}
-
-/// Judges one play, or two plays if `twice` is set.
-fn judge_plays(scenario: &Scenario, seed: u64, twice: bool) -> Option<(Failure, u64)> {
-    let Some(outcome) = play_caught(scenario, seed, twice) else {
-        return Some((Failure::Panicked, scenario.until));
-    };
-    outcome.failure().map(|failure| match failure {
-        play::Failure::Differs(_) => (Failure::Differs, u64::MAX),
-        play::Failure::Broken(at, broken) => (Failure::Broken(broken.rule), at),
-        play::Failure::Unmet(unmet) if unmet.missing => {
-            (Failure::Missing(digitless(&unmet.expected)), unmet.at)
-        }
-        play::Failure::Unmet(unmet) => (Failure::Unmet(digitless(&unmet.expected)), unmet.at),
-    })
-}
-
-fn digitless(text: &str) -> String {
-    text.chars().filter(|char| !char.is_ascii_digit()).collect()
-}
-
+/// The smallest scenario so far.
 struct Shrinker<'a> {
-    root: Table,
-    seed: u64,
+    document: Document,
+    scenario: Scenario,
     failure: Failure,
-    /// Parts that must be kept; `None` if anything may be removed.
-    needs: Option<Needs>,
-    /// Time of the failure, in nanoseconds.
-    at: u64,
+    /// The text of the failure.
+    summary: String,
+    /// The witness of each expectation that is not met.
+    witnesses: Vec<Option<Witness>>,
     plays: u64,
     progress: &'a dyn Fn(u64, usize, usize),
 }
 
 impl Shrinker<'_> {
-    /// Repeats all passes until none finds a smaller scenario or [`PLAYS_MAX`] is reached.
-    fn work(&mut self) {
-        loop {
-            let before = self.root.clone();
-            self.end_early();
-            self.less_time();
-            for list in ["step", "expect", "node"] {
-                self.fewer(list);
-            }
+    /// Repeats all passes until none finds a smaller scenario. A round depends only on the scenario
+    /// that it starts with, so shrinking the result again changes nothing.
+    fn work(&mut self, slack: u64) {
+        while self.plays < PLAYS_MAX {
+            let before = self.document.to_string();
+            let find = |unmet| Witness::find(&before, &self.scenario, unmet);
+            self.witnesses = self.failure.unmet().iter().map(find).collect();
+            self.end_early(slack);
+            self.fewer_entries("step");
             self.fewer_nodes();
-            self.fewer_settings();
+            self.fewer_repeats();
+            if !self.is_incident() {
+                self.fewer_entries("expect");
+                self.fewer_entries("node");
+            }
+            self.fewer_settings(&[]);
             self.simpler_times();
-            if self.root == before || self.plays >= PLAYS_MAX {
+            if self.document.to_string() == before {
                 return;
             }
         }
     }
 
-    /// Applies a change to a copy of the scenario and accepts the copy if it fails in the same way.
-    /// Returns `true` if it was accepted.
-    fn try_with(&mut self, change: impl FnOnce(&mut Table)) -> bool {
-        let mut candidate = self.root.clone();
-        change(&mut candidate);
-        if self.plays >= PLAYS_MAX || candidate == self.root {
-            return false;
-        }
-        let Ok(scenario) = Scenario::parse("candidate", &write(&candidate)) else {
-            return false;
-        };
-        if matches!(&self.needs, Some(needs) if !needs.are_met_by(&scenario)) {
-            return false;
-        }
-        self.plays += 1;
-        let judged = match self.failure {
-            // A single play cannot show a difference.
-            Failure::Differs => judge(&scenario, self.seed),
-            Failure::Broken(_) | Failure::Unmet(_) | Failure::Missing(_) | Failure::Panicked => {
-                judge_plays(&scenario, self.seed, false)
-            }
-        };
-        let Some((_, at)) = judged.filter(|(failure, _)| *failure == self.failure) else {
-            return false;
-        };
-        self.at = at;
-        self.root = candidate;
-        let nodes = scenario.nodes.len();
-        (self.progress)(self.plays, scenario.steps.len(), nodes);
-        true
+    /// Returns `true` if the failure is an expectation that is not met.
+    fn is_incident(&self) -> bool {
+        !self.failure.unmet().is_empty()
     }
 
-    /// Ends the run right after the failure.
-    fn end_early(&mut self) {
-        let end = self.at.div_ceil(SECOND);
-        if self
-            .until()
-            .is_some_and(|until| until >= end.saturating_mul(SECOND))
-        {
-            self.end_at(end);
+    /// Returns the document after a change, with its scenario. Returns `None` if the change fails,
+    /// has no effect, touches a protected line or gives no valid scenario.
+    fn changed(&self, change: impl FnOnce(&mut Document) -> bool) -> Option<(Document, Scenario)> {
+        let mut document = self.document.clone();
+        let is_allowed = change(&mut document) && document.protected() == self.document.protected();
+        let text = document.to_string();
+        if !is_allowed || text == self.document.to_string() {
+            return None;
         }
+        Some((document, Scenario::parse("", &text).ok()?))
     }
 
-    /// Tries a run of `seconds`, without the steps and expectations that come later.
-    fn end_at(&mut self, seconds: u64) -> bool {
-        let end = seconds.saturating_mul(1_000_000_000);
-        self.try_with(|root| {
-            set(root, &["run", "until"], format!("{seconds}s"));
-            for list in ["step", "expect"] {
-                if let Some(items) = root.get_mut(list).and_then(Value::as_array_mut) {
-                    items.retain(|item| {
-                        // A window that begins at the end is empty.
-                        let [at, by, from] = ["at", "by", "from"].map(|key| time(item, key));
-                        at.max(by).is_none_or(|last| last <= end)
-                            && from.is_none_or(|from| from < end)
-                    });
-                }
-            }
+    /// Accepts a change if the scenario still fails in the same way. Returns `true` if it does.
+    fn try_with(&mut self, change: impl FnOnce(&mut Document)) -> bool {
+        self.try_if(|document| {
+            change(document);
+            true
         })
     }
 
-    /// Halves the length of the run as long as it still fails. Skipped if an event is missing,
-    /// because a shorter run would fail for lack of time.
-    fn less_time(&mut self) {
-        while self.needs.is_none()
-            && let Some(half) = self.until().map(|until| until / 2_000_000_000)
-            && half > 0
-            && self.end_at(half)
-        {}
+    /// Like [`Self::try_with`], for a change that returns `false` if it is impossible.
+    fn try_if(&mut self, change: impl FnOnce(&mut Document) -> bool) -> bool {
+        if self.plays >= PLAYS_MAX {
+            return false;
+        }
+        let Some((document, scenario)) = self.changed(change) else {
+            return false;
+        };
+        self.plays += 1;
+        let twice = self.failure.needs_two_plays();
+        let Some((failure, summary)) = Failure::of(&scenario, twice) else {
+            return false;
+        };
+        if !self.failure.is_like(&failure, &self.scenario) {
+            return false;
+        }
+        let unmet = self.failure.unmet().iter().zip(failure.unmet());
+        for ((before, now), witness) in unmet.zip(&self.witnesses) {
+            let (story, smaller) = (Story::of(&self.scenario, before), Story::of(&scenario, now));
+            let passes = |witness: Witness| witness.passes(&document.to_string(), &scenario, now);
+            if !story.allows(&smaller, witness.is_some()) || !witness.is_none_or(passes) {
+                return false;
+            }
+        }
+        (self.progress)(self.plays, scenario.steps.len(), scenario.nodes.len());
+        (self.document, self.scenario) = (document, scenario);
+        (self.failure, self.summary) = (failure, summary);
+        true
     }
 
-    /// Returns the length of the run, in nanoseconds.
-    fn until(&self) -> Option<u64> {
-        time(self.root.get("run")?, "until")
-    }
-
-    /// Removes entries of a list: halves first, then smaller and smaller parts.
-    fn fewer(&mut self, list: &str) {
-        let length = |root: &Table| items(root.get(list)).len();
-        let mut part = length(&self.root).div_ceil(2);
-        while part > 0 {
-            let mut start = 0;
-            while start < length(&self.root) {
-                let taken = self.try_with(|root| {
-                    if let Some(items) = root.get_mut(list).and_then(Value::as_array_mut) {
-                        items.drain(start..(start + part).min(items.len()));
-                    }
-                    if length(root) == 0 {
-                        root.remove(list);
-                    }
-                });
-                if !taken {
-                    start += part;
+    /// Removes all expectations but the one that fails first and the protected ones. This needs no
+    /// play, because expectations only observe.
+    fn one_expectation(&mut self) {
+        let Some(first) = self.failure.unmet().first().map(|unmet| unmet.index) else {
+            return;
+        };
+        for index in (0..self.scenario.expects.len())
+            .rev()
+            .filter(|it| *it != first)
+        {
+            let smaller = self.changed(|document| {
+                document.remove(&["expect", &index.to_string()]);
+                true
+            });
+            if let Some((document, scenario)) = smaller
+                && let Failure::Unmet(all) = &mut self.failure
+            {
+                (self.document, self.scenario) = (document, scenario);
+                all.retain(|unmet| unmet.index != index);
+                for unmet in all {
+                    unmet.index -= usize::from(unmet.index > index);
                 }
             }
-            part = if part == 1 { 0 } else { part.div_ceil(2) };
         }
     }
 
-    /// Removes nodes, the last first, with everything that refers to them.
+    /// Ends the run as early as possible, but at least `slack` nanoseconds after the failure.
+    fn end_early(&mut self, slack: u64) {
+        let Some(last) = self.failure.unmet().iter().map(|unmet| unmet.at).max() else {
+            if let Failure::Broken(_, at) = self.failure {
+                self.end_at((at + slack).div_ceil(SECOND));
+            }
+            while self.scenario.until > 2 * slack && self.end_at(self.scenario.until / SECOND / 2) {
+            }
+            return;
+        };
+        // The witness may need later steps, such as the end of a short fault.
+        let steps = self.scenario.steps.iter().map(|step| step.at + 1);
+        let deadlines = self.scenario.expects.iter().map(|expect| expect.by);
+        let times = steps.chain(deadlines).chain([last, last + SLACK]);
+        let times = times.filter(|time| *time >= last + slack);
+        let mut ends = Vec::from_iter(times.map(|time| time.div_ceil(SECOND)));
+        ends.sort_unstable();
+        ends.dedup();
+        ends.into_iter().any(|end| self.end_at(end));
+    }
+
+    /// Tries a shorter run of `seconds`, without the steps that come later. Later expectations go
+    /// too, unless the failure is about them.
+    fn end_at(&mut self, seconds: u64) -> bool {
+        let end = seconds.saturating_mul(SECOND);
+        let lists: &[&str] = match self.is_incident() {
+            true => &["step"],
+            false => &["step", "expect"],
+        };
+        end < self.scenario.until
+            && self.try_with(|document| {
+                document.set(&["run"], "until", format!("{seconds}s"));
+                for list in lists {
+                    for index in document.parts(&[list]).iter().rev() {
+                        let [at, by, from] =
+                            ["at", "by", "from"].map(|key| document.time(&[list, index, key]));
+                        // A window that begins at the end is empty.
+                        if at.max(by) > Some(end) || from >= Some(end) {
+                            document.remove(&[list, index.as_str()]);
+                        }
+                    }
+                }
+            })
+    }
+
+    /// Tries to remove parts of a list of this length, from its end: first all of it, then halves,
+    /// and so on. `remove` returns `true` if it has removed a part.
+    fn fewer(&mut self, mut length: usize, remove: impl Fn(&mut Self, Range<usize>) -> bool) {
+        let mut size = length;
+        while size > 0 {
+            for end in (1..=length).rev().step_by(size) {
+                let part = end.saturating_sub(size)..end;
+                if remove(self, part.clone()) {
+                    length -= part.len();
+                }
+            }
+            size = if size == 1 {
+                0
+            } else {
+                size.div_ceil(2).min(length)
+            };
+        }
+    }
+
+    /// Removes entries of a list of sections.
+    fn fewer_entries(&mut self, list: &str) {
+        self.fewer(self.document.parts(&[list]).len(), |shrinker, part| {
+            shrinker.try_with(|document| {
+                part.rev()
+                    .for_each(|index| document.remove(&[list, &index.to_string()]));
+            })
+        });
+    }
+
     fn fewer_nodes(&mut self) {
-        let cluster = self.root["cluster"].clone();
-        if let Some(&Value::Integer(count)) = cluster.get("count") {
-            for fewer in (1..count).filter(|fewer| count / 2 == *fewer || count - 1 == *fewer) {
-                self.try_with(|root| set(root, &["cluster", "count"], fewer));
-            }
-        }
-        let names = items(cluster.get("nodes")).iter().filter_map(Value::as_str);
-        for name in names.rev() {
-            if let Some(Value::Table(smaller)) = without(self.root.clone().into(), name, true) {
-                self.try_with(|root| *root = smaller);
-            }
-        }
+        self.fewer(self.scenario.nodes.len(), |shrinker, part| {
+            let all = &Vec::from_iter(shrinker.scenario.names().map(str::to_owned));
+            let gone = &all[part];
+            shrinker.try_if(|document| Removal { all, gone }.apply(document))
+        });
     }
 
-    /// Removes optional settings, one by one.
-    fn fewer_settings(&mut self) {
-        let mut paths = Vec::new();
-        for (name, section) in self.root.iter().filter(|(name, _)| *name != "run") {
-            settings(section, std::slice::from_ref(name), &mut paths);
-            for (place, item) in items(Some(section)).iter().enumerate() {
-                settings(item, &[name.clone(), place.to_string()], &mut paths);
-            }
-        }
-        for path in paths {
-            // With another window it would be another expectation.
-            if self.needs.is_some() && path.first().is_some_and(|section| section == "expect") {
-                continue;
-            }
-            self.try_with(|root| remove(root, &path));
-        }
-    }
-
-    /// Returns how many expectation windows have begun or ended by a time.
-    fn windows_by(&self, at: u64) -> usize {
-        let expects = items(self.root.get("expect")).iter();
-        let times = expects.flat_map(|expect| ["from", "by"].map(|key| time(expect, key)));
-        times.flatten().filter(|window| *window <= at).count()
-    }
-
-    /// Rounds the times of steps to 10 s, 1 s or 0.1 s.
-    fn simpler_times(&mut self) {
-        let steps = items(self.root.get("step")).to_vec();
-        for (place, step) in steps.iter().enumerate() {
-            let Some(now) = time(step, "at") else {
+    /// Repeats steps only once, or half as often.
+    fn fewer_repeats(&mut self) {
+        for index in &self.document.parts(&["step"]) {
+            let times = self.document.get(&["step", index, "times"]);
+            let Some(times) = times.and_then(toml_edit::Item::as_integer) else {
                 continue;
             };
-            let length = step["at"].as_str().map_or(0, str::len);
-            for (unit, factor, name) in [
-                (10_000_000_000, 10, "s"),
-                (1_000_000_000, 1, "s"),
-                (100_000_000, 100, "ms"),
-            ] {
-                let simple = format!("{}{name}", now / unit * factor);
-                // A step must not move across the start or end of a window, because the window
-                // would then miss its event.
-                let is_another = self.needs.is_some()
-                    && self.windows_by(now / unit * unit) != self.windows_by(now);
-                if simple.len() >= length || is_another {
-                    continue;
-                }
-                if self.try_with(|root| root["step"][place]["at"] = simple.into()) {
+            let once = |document: &mut Document| {
+                document.remove(&["step", index, "every"]);
+                document.remove(&["step", index, "times"]);
+            };
+            if !self.try_with(once) && times > 3 {
+                self.try_with(|document| document.set(&["step", index], "times", times / 2));
+            }
+        }
+    }
+
+    /// Removes the optional keys below a path, one by one.
+    fn fewer_settings(&mut self, path: &[&str]) {
+        let is_incident = self.is_incident();
+        // Without a witness, any setting of a node or a step could be the one that meets the expectation.
+        let mut unmet = self.failure.unmet().iter().zip(&self.witnesses);
+        let is_unproven = unmet.any(|(unmet, witness)| unmet.missing && witness.is_none());
+        let is_table = self.document.get(path).is_some_and(|it| it.is_table_like());
+        for part in self.document.parts(path).iter().rev() {
+            let path = [path, &[part]].concat();
+            let is_optional = match path[..] {
+                ["run" | "expect"] => continue,
+                ["cluster" | "node" | "step"] if is_unproven => continue,
+                [.., key] if is_incident && ROLES.contains(&key) => continue,
+                ["link"] | ["link", _] => true,
+                // An entry with only its name has no effect.
+                ["node", _] => self.document.parts(&path).len() == 1,
+                [_] => false,
+                _ => is_table,
+            };
+            if !(is_optional && self.try_with(|document| document.remove(&path))) {
+                self.fewer_settings(&path);
+            }
+        }
+    }
+
+    /// Rounds the times of steps down to 10 s, 1 s or 0.1 s, if they have fractions of a second.
+    fn simpler_times(&mut self) {
+        for index in &self.document.parts(&["step"]) {
+            let at = self.document.time(&["step", index, "at"]);
+            let Some(at) = at.filter(|at| at % SECOND != 0) else {
+                continue;
+            };
+            let is_incident = self.is_incident();
+            let units = [10 * SECOND, SECOND, SECOND / 10].into_iter();
+            for simple in units.skip(is_incident.into()).map(|unit| at / unit * unit) {
+                // A window would miss the event of a step that moves across its start.
+                let mut windows = self.scenario.expects.iter().flat_map(|it| [it.from, it.by]);
+                let leaves_window = is_incident && windows.any(|it| simple < it && it <= at);
+                let text = match simple % SECOND {
+                    0 => format!("{}s", simple / SECOND),
+                    _ => format!("{}ms", simple / 1_000_000),
+                };
+                if simple < at
+                    && !leaves_window
+                    && self.try_with(|document| document.set(&["step", index], "at", text))
+                {
                     break;
                 }
             }
         }
-    }
-
-    /// Returns the scenario as text, with the failure as a comment at the top.
-    fn result(&self, file: &str) -> String {
-        let scenario = Scenario::parse(file, &write(&self.root)).expect("it has been played");
-        let what = match play_caught(&scenario, self.seed, true) {
-            Some(outcome) => outcome.failure().map_or_else(
-                || "nothing any more".to_owned(),
-                |failure| failure.to_string(),
-            ),
-            None => "the core panicked".to_owned(),
-        };
-        let comment: Vec<String> = what.lines().map(|line| format!("#   {line}")).collect();
-        format!(
-            "# Shrunk by `sim shrink` from {file}. What fails:\n{}\n{}",
-            comment.join("\n"),
-            write(&self.root)
-        )
-    }
-}
-
-/// Returns a time of a table, in nanoseconds.
-fn time(table: &Value, key: &str) -> Option<u64> {
-    nanos(table.get(key)?.as_str()?).ok()
-}
-
-/// Returns the items of a list. Any other value has none.
-fn items(list: Option<&Value>) -> &[Value] {
-    list.and_then(Value::as_array).map_or(&[], Vec::as_slice)
-}
-
-fn set(root: &mut Table, [table, key]: &[&str; 2], value: impl Into<Value>) {
-    if let Some(table) = root.get_mut(*table).and_then(Value::as_table_mut) {
-        table.insert((*key).to_owned(), value.into());
-    }
-}
-
-/// A path to a setting: keys of tables and indices in lists.
-type Path = Vec<String>;
-
-/// Collects the paths of all settings in the table at `at`, including those of inner tables.
-fn settings(table: &Value, at: &[String], paths: &mut Vec<Path>) {
-    for (key, value) in table.as_table().into_iter().flatten() {
-        let path = [at, std::slice::from_ref(key)].concat();
-        settings(value, &path, paths);
-        paths.push(path);
-    }
-}
-
-fn remove(root: &mut Table, path: &[String]) {
-    let [first, way @ .., key] = path else { return };
-    let Some(value) = root.get_mut(first) else {
-        return;
-    };
-    let place = way.iter().try_fold(value, |value, step| match value {
-        Value::Table(table) => table.get_mut(step),
-        Value::Array(items) => items.get_mut(step.parse::<usize>().ok()?),
-        _ => None,
-    });
-    if let Some(Value::Table(table)) = place {
-        table.remove(key);
-    }
-}
-
-/// Removes a node's name from a value. Returns `None` if nothing useful is left. At the `top`, only
-/// list entries are removed.
-fn without(value: Value, name: &str, top: bool) -> Option<Value> {
-    match value {
-        Value::String(text) => (text != name).then_some(Value::String(text)),
-        Value::Array(items) => {
-            let before = items.len();
-            let items: Vec<Value> = items
-                .into_iter()
-                .filter_map(|item| without(item, name, false))
-                .collect();
-            (!items.is_empty() || before == 0 || top).then_some(Value::Array(items))
-        }
-        Value::Table(table) => {
-            let mut kept = Table::new();
-            for (key, value) in table {
-                // `sees` and `tags` have member names as their keys.
-                if key == name {
-                    continue;
-                }
-                let is_section = top
-                    || value.is_array()
-                        && matches!(key.as_str(), "step" | "expect" | "node" | "link");
-                match without(value, name, is_section && key != "run") {
-                    Some(value) => _ = kept.insert(key, value),
-                    None if top => (),
-                    None => return None,
-                }
-            }
-            Some(Value::Table(kept))
-        }
-        other => Some(other),
-    }
-}
-
-/// Formats a scenario: sections in the usual order, and one line for each setting.
-fn write(root: &Table) -> String {
-    let mut text = String::new();
-    // The scenario parser accepts no other sections.
-    for name in ["run", "cluster", "node", "link", "step", "expect"] {
-        match root.get(name) {
-            Some(Value::Table(table)) if table.is_empty() => (),
-            Some(Value::Table(table)) => section(&format!("[{name}]"), table, &mut text),
-            Some(Value::Array(items)) => {
-                for item in items.iter().filter_map(Value::as_table) {
-                    section(&format!("[[{name}]]"), item, &mut text);
-                }
-            }
-            Some(_) | None => (),
-        }
-    }
-    text
-}
-
-fn section(head: &str, table: &Table, text: &mut String) {
-    if !text.is_empty() {
-        text.push('\n');
-    }
-    let _ = writeln!(text, "{head}");
-    for (key, value) in table {
-        // The parser accepts only its own keys here, and none of them needs quotes.
-        let _ = writeln!(text, "{key} = {value}");
     }
 }

@@ -1,0 +1,76 @@
+//! Writes the settings of `--set` into a scenario file, so that it needs no options.
+
+use toml_edit::{InlineTable, Item, Table, Value};
+
+use super::document::Document;
+use crate::scenario::Scenario;
+
+/// Writes settings that the scenario parser has accepted. `wanted` is the scenario that they give.
+pub(super) fn write(document: &mut Document, settings: &[String], wanted: &Scenario) {
+    let (mut node, mut config, mut link) = (Table::new(), InlineTable::new(), Table::new());
+    for (key, value) in settings
+        .iter()
+        .filter_map(|setting| setting.split_once('='))
+    {
+        let (key, value) = (key.trim(), value.trim());
+        // A shell has removed the quotes of a text.
+        let value: Value = value.parse().unwrap_or_else(|_| value.into());
+        if has_key(
+            "[run]\nuntil = \"1s\"\nKEY\n[cluster]\ncount = 1",
+            key,
+            &value,
+        ) {
+            document.set(&["run"], key, value);
+        } else if has_key(&format!("{SMALLEST}[[link]]\nKEY"), key, &value) {
+            link.insert(key, value.into());
+        } else if has_key(&format!("{SMALLEST}config = {{ KEY }}"), key, &value) {
+            if document.get(&["cluster", "config"]).is_none() {
+                document.set(&["cluster"], "config", InlineTable::new());
+            }
+            document.set(&["cluster", "config"], key, value.clone());
+            config.insert(key, value);
+        } else {
+            document.set(&["cluster"], key, value.clone());
+            if has_key(
+                &format!("{SMALLEST}[[node]]\nname = \"*\"\nKEY"),
+                key,
+                &value,
+            ) {
+                node.insert(key, value.into());
+            }
+        }
+    }
+    if !link.is_empty() {
+        append(document, "link", link);
+    }
+    // Settings also override those of single nodes, as a last entry for all nodes does.
+    let nodes = |scenario: &Scenario| format!("{:?}", scenario.nodes);
+    if !Scenario::parse("", &document.to_string()).is_ok_and(|it| nodes(&it) == nodes(wanted)) {
+        let mut all = Table::from_iter([("name", "*")]);
+        all.extend(node);
+        if !config.is_empty() {
+            all.insert("config", Item::Value(config.into()));
+        }
+        append(document, "node", all);
+    }
+}
+
+/// A scenario that ends in `[cluster]`.
+const SMALLEST: &str = "[run]\nuntil = \"1s\"\n[cluster]\ncount = 1\n";
+
+/// Returns `true` if the parser takes a key in the place of `KEY`, whatever it makes of the value.
+fn has_key(scenario: &str, key: &str, value: &Value) -> bool {
+    let text = scenario.replace("KEY", &format!("{key} = {value}"));
+    !Scenario::parse("", &text).is_err_and(|error| error.problem.starts_with("unknown key"))
+}
+
+/// Adds an entry to a list of sections. A single section becomes the first entry.
+fn append(document: &mut Document, section: &str, entry: Table) {
+    let item = &mut document.root[section];
+    let mut list = match std::mem::take(item).into_array_of_tables() {
+        Ok(list) => list,
+        Err(single) => single.into_table().into_iter().collect(),
+    };
+    list.push(entry);
+    *item = list.into();
+}

@@ -1,0 +1,67 @@
+//! Evidence that an expectation can be met: a variant of the scenario in which it is.
+//!
+//! A scenario without its `heal` still fails, but for another reason. Its variant then fails too.
+
+use crate::check::expectations::Unmet;
+use crate::play::{Outcome, play_caught, play_timed};
+use crate::scenario::{Like, Scenario};
+use crate::units::SECOND;
+
+/// Time by which a variant runs longer, in nanoseconds. Without it, a program that makes the same
+/// mistake a second later would count as a witness.
+const LONGER: u64 = 180 * SECOND;
+
+/// Number of other seeds that are tried.
+const SEEDS: u64 = 4;
+
+/// A variant of a scenario.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Witness {
+    /// All nodes run this program.
+    Program(Like),
+    /// The expectation has no deadline.
+    Late,
+    /// One of the next seeds is used.
+    Seed,
+}
+
+impl Witness {
+    /// Returns the strongest witness for an expectation of `scenario`, whose file is `text`.
+    pub(super) fn find(text: &str, scenario: &Scenario, unmet: &Unmet) -> Option<Self> {
+        let other = match scenario.has_model() {
+            true => Like::Villein,
+            false => Like::Serf,
+        };
+        let mut all = [Self::Program(other), Self::Late, Self::Seed].into_iter();
+        all.find(|witness| witness.passes(text, scenario, unmet))
+    }
+
+    /// Returns `true` if the expectation is met in this variant of `scenario`.
+    pub(super) fn passes(self, text: &str, scenario: &Scenario, unmet: &Unmet) -> bool {
+        let mut settings = vec![format!("until={}ns", scenario.until.saturating_add(LONGER))];
+        if let Self::Program(like) = self {
+            settings.push(format!("like={}", like.name()));
+        }
+        let Ok(variant) = Scenario::parse_with("", text, &settings) else {
+            return false;
+        };
+        let is_met = |outcome: &Outcome| {
+            outcome.broken.is_none() && outcome.unmet.iter().all(|it| it.index != unmet.index)
+        };
+        let is_met_with = |seed| play_caught(&variant, seed, false).is_some_and(|it| is_met(&it));
+        let came_true = |outcome: Outcome| {
+            is_met(&outcome)
+                || outcome
+                    .reached
+                    .get(unmet.index)
+                    .is_some_and(Option::is_some)
+        };
+        match self {
+            Self::Program(_) => is_met_with(scenario.seed),
+            Self::Late => {
+                unmet.missing && play_timed(&variant, scenario.seed).is_some_and(came_true)
+            }
+            Self::Seed => (1..=SEEDS).any(|next| is_met_with(scenario.seed + next)),
+        }
+    }
+}
