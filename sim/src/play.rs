@@ -3,8 +3,6 @@
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use villein_core::settings::Tunable;
-
 use crate::check::Broken;
 use crate::check::expectations::Unmet;
 use crate::draw::Purpose;
@@ -14,7 +12,7 @@ use crate::record::tapes::Tapes;
 use crate::record::timeline::{EntrySink, Timeline};
 use crate::record::trace::Digest;
 use crate::record::words::first_few;
-use crate::scenario::{HostId, Like, Scenario};
+use crate::scenario::{HostId, Scenario};
 use crate::units::Seconds;
 use crate::world::World;
 
@@ -244,7 +242,7 @@ fn run(
     }
     let mut warnings = played.warnings;
     warnings.extend(scenario.silent(&played.faults));
-    warnings.extend(foreign_settings(scenario));
+    warnings.extend(scenario.idle_settings());
     // `plug` does not end a cut, and `heal` plugs nobody in.
     if !seen.unmet.is_empty() {
         for (step, how) in [("plug", "unplugged"), ("heal", "cut from others")] {
@@ -272,24 +270,6 @@ fn run(
         inputs: played.inputs,
         verdict,
     }
-}
-
-/// Returns a warning for each setting that a node has but that its model of HashiCorp's agent lacks.
-fn foreign_settings(scenario: &Scenario) -> Vec<String> {
-    let models = || scenario.nodes.iter().filter(|node| node.like == Like::Serf);
-    let foreign = Tunable::all().filter(|tunable| tunable.is_own);
-    let is_set = |tunable: &&Tunable| {
-        models()
-            .any(|node| tunable.value(&node.swim, &node.serf) != tunable.default(scenario.profile))
-    };
-    let like = Like::Serf.name();
-    let warn = |tunable: &Tunable| {
-        format!(
-            "warning: {} has no effect on nodes like {like}",
-            tunable.name
-        )
-    };
-    foreign.filter(is_set).map(warn).collect()
 }
 
 #[cfg(test)]

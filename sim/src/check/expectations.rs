@@ -83,7 +83,7 @@ impl<'a> Watch<'a> {
 /// Counts events for all expectations and collects the verdicts.
 pub(crate) struct Judge<'a> {
     pub(crate) names: Vec<Name>,
-    places: BTreeMap<Name, HostId>,
+    pub(crate) places: BTreeMap<Name, HostId>,
     pub(crate) watches: Vec<Watch<'a>>,
     pub(crate) unmet: Vec<Unmet>,
     pub(crate) met: usize,

@@ -42,7 +42,7 @@ pub(crate) struct Run {
     /// Print an example of a scenario.
     #[arg(long, exclusive = true)]
     example: bool,
-    /// Seed to use instead of the scenario's own.
+    /// Play one seed instead of the scenario's own. It takes --set, but not --against.
     #[arg(long)]
     seed: Option<u64>,
     /// Play these seeds, without the last number, and sum the results up.
@@ -51,13 +51,13 @@ pub(crate) struct Run {
     /// Override a key of the scenario for all nodes, such as like=serf-0.9.
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
-    /// Also play with this setting on top, and compare (default: 100 seeds).
+    /// Also play with this setting on top, and compare --seeds (default: 0..100).
     #[arg(long, value_name = "KEY=VALUE", conflicts_with_all = ONE_SEED)]
     against: Vec<String>,
     /// Show only the steps and the entries of these nodes or about them.
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     node: Vec<String>,
-    /// Show the nodes' log lines from this level on (default: info).
+    /// Show the nodes' log lines from this level on (default: info). Put it behind the file.
     #[arg(long, value_name = "LEVEL", num_args = 0..=1, default_missing_value = "info", ignore_case = true,
         value_parser = ["debug", "info", "warn", "err"])]
     logs: Option<String>,
@@ -206,6 +206,13 @@ impl Run {
                 scenario.nodes.len()
             )
         })?;
+        let real = |path: &Path| std::fs::canonicalize(path).ok();
+        if real(path).is_some_and(|path| Some(path) == real(scenario.file.as_ref())) {
+            return Err(format!(
+                "{}: --report would overwrite the scenario: name an HTML file",
+                path.display()
+            ));
+        }
         let open = std::fs::OpenOptions::new()
             .write(true)
             .create(true)

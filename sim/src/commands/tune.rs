@@ -4,7 +4,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::atomic::Ordering;
 
-use villein_sim::measure::tune::{AgentSettings, Plan, json, measurements, read, text, tune};
+use villein_sim::measure::tune::{
+    AgentSettings, NODES, Plan, json, measurements, read, text, tune,
+};
 use villein_sim::scenario::ScenarioError;
 use villein_sim::{Chance, Delay};
 
@@ -26,7 +28,7 @@ pub(crate) struct Tune {
     #[arg(long, value_name = "KEY=VALUE")]
     against: Vec<String>,
     /// Number of nodes in the cluster.
-    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(2..=2000))]
+    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(i64::from(*NODES.start())..=i64::from(*NODES.end())))]
     nodes: u32,
     /// Share of packets that are lost.
     #[arg(long, default_value = "0%", value_parser = |text: &str| checked(text, Chance::read))]
@@ -35,7 +37,7 @@ pub(crate) struct Tune {
     #[arg(long, default_value = "0.2ms..2ms", value_parser = |text: &str| checked(text, Delay::read))]
     delay: String,
     /// Number of clusters for each measurement.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = count)]
     seeds: u64,
     /// Number of threads (default: one per core).
     #[arg(long, value_name = "N")]
@@ -45,6 +47,13 @@ pub(crate) struct Tune {
     format: Format,
 }
 
+fn count(text: &str) -> Result<u64, &'static str> {
+    text.parse()
+        .ok()
+        .filter(|count| *count > 0)
+        .ok_or("expected a number of clusters, such as 10")
+}
+
 /// Returns a text that `read` accepts.
 fn checked<T>(text: &str, read: fn(&str) -> Result<T, String>) -> Result<String, String> {
     read(text).map(|_| text.to_owned())
@@ -52,25 +61,26 @@ fn checked<T>(text: &str, read: fn(&str) -> Result<T, String>) -> Result<String,
 
 impl Tune {
     pub(crate) fn execute(self) -> Result<ExitCode, String> {
-        let settings = self.settings()?.with(&self.set);
-        let other = (!self.against.is_empty()).then(|| settings.clone().with(&self.against));
-        let plans = [settings].into_iter().chain(other).map(|settings| Plan {
+        let plan = Plan {
             nodes: self.nodes,
             loss: self.loss.clone(),
             delay: self.delay.clone(),
-            settings,
+            settings: self.settings()?,
             seeds: self.seeds,
-        });
-        let plans = Vec::from_iter(plans);
+        };
+        let mut plans = vec![plan.with(&self.set)?];
+        if !self.against.is_empty() {
+            plans.push(plans[0].clone().with(&self.against)?);
+        }
         // The lines of the scenario mean nothing to the user.
         let problem = |error: ScenarioError| match error.line {
             0 => error.to_string(),
             _ => error.problem,
         };
-        plans
-            .iter()
-            .try_for_each(|plan| plan.scenario().map(drop))
-            .map_err(problem)?;
+        for plan in &plans {
+            let warnings = plan.scenario().map_err(problem)?.idle_settings();
+            warnings.iter().for_each(|warning| eprintln!("{warning}"));
+        }
         let (stop, each) = (super::interrupted(), measurements(&plans[0]));
         let progress = Progress::new(each * plans.len() as u64, "measurements");
         let mut found = Vec::new();

@@ -96,20 +96,22 @@ pub enum Entry {
 }
 
 impl Entry {
-    /// Returns `true` unless the scenario shows only other nodes.
-    pub(crate) fn is_shown(&self, scenario: &Scenario) -> bool {
+    /// Returns `true` unless the scenario shows only other nodes. `guests` has the hosts whose
+    /// processes have other names, each with the host that has this name.
+    pub(crate) fn is_shown(&self, scenario: &Scenario, guests: &BTreeMap<HostId, HostId>) -> bool {
+        let is = |host: &HostId, one: &HostId| host == one || guests.get(host) == Some(one);
         scenario.shown.as_ref().is_none_or(|shown| match self {
             Self::Step { .. } => true,
             Self::Member {
                 host, name, place, ..
             } => shown.iter().any(|one| {
                 let runs_there = place.as_ref().is_some_and(|place| place.addr == addr(*one));
-                one == host || scenario.name(*one) == name || runs_there
+                is(host, one) || scenario.name(*one) == name || runs_there
             }),
             Self::Received { host, .. }
             | Self::Reply { host, .. }
             | Self::Shutdown { host, .. }
-            | Self::Log { host, .. } => shown.contains(host),
+            | Self::Log { host, .. } => shown.iter().any(|one| is(host, one)),
         })
     }
 }

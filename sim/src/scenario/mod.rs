@@ -7,6 +7,7 @@ use std::path::Path;
 
 use villein_core::config::{Profile, SerfConfig, SwimConfig, Wire};
 use villein_core::log::Level;
+use villein_core::settings::Tunable;
 use villein_core::types::{Name, Tags};
 
 use crate::faults::{Counter, Faults};
@@ -309,8 +310,46 @@ impl Scenario {
             asked.extend(link.faults());
         }
         asked.retain(|_, count| count(faults) == 0);
-        let warn = |name| format!("warning: the scenario asks for {name}, but it never happened");
+        let warn = |name: &&str| match name.starts_with("block") && self.is_stateful() {
+            true => format!("warning: {name} dropped nothing: a stateful filter lets answers pass"),
+            false => format!("warning: the scenario asks for {name}, but it never happened"),
+        };
         asked.keys().map(warn).collect()
+    }
+
+    /// Returns a warning for each setting that cannot have an effect.
+    pub fn idle_settings(&self) -> Vec<String> {
+        let models = || self.nodes.iter().filter(|node| node.like == Like::Serf);
+        let is_idle = |tunable: &&Tunable| {
+            let is_set = |node: &NodeSpec| {
+                tunable.value(&node.swim, &node.serf) != tunable.default(self.profile)
+            };
+            tunable.is_own && models().any(is_set)
+        };
+        let like = Like::Serf.name();
+        let warn = |tunable: &Tunable| {
+            format!(
+                "warning: {} has no effect on nodes like {like}",
+                tunable.name
+            )
+        };
+        let mut warnings = Vec::from_iter(Tunable::all().filter(is_idle).map(warn));
+        let mut blocks = self
+            .link_rules()
+            .filter_map(|rule| rule.block)
+            .chain([self.link.block]);
+        if self.is_stateful() && blocks.all(|block| block == Block::Nothing) {
+            warnings.push("warning: stateful has no effect without block".to_owned());
+        }
+        warnings
+    }
+
+    fn is_stateful(&self) -> bool {
+        let mut all = self
+            .link_rules()
+            .filter_map(|rule| rule.stateful)
+            .chain([self.link.stateful]);
+        all.any(|Stateful(time)| time > 0)
     }
 
     /// Returns the members that are not always at the address of their own host.
@@ -328,10 +367,7 @@ impl Scenario {
 
     /// Returns `true` if a gateway or a filter has to remember which hosts have sent datagrams.
     pub(crate) fn tracks_flows(&self) -> bool {
-        let mut rules = self.link_rules();
-        self.link.stateful.0 > 0
-            || rules.any(|rule| rule.stateful.is_some())
-            || self.nodes.iter().any(|node| node.nat.is_some())
+        self.is_stateful() || self.nodes.iter().any(|node| node.nat.is_some())
     }
 
     /// Returns the rules about links from the start, and then those of the steps.

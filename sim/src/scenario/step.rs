@@ -235,6 +235,7 @@ impl Verb {
             Self::Pause(_) => ("pause", |faults| faults.pauses),
             Self::Unplug(_) => ("unplug", |faults| faults.unsent),
             Self::Clock { .. } | Self::WallClock { .. } => ("clock", |faults| faults.clock_steps),
+            Self::Cpu { by: Some(_), .. } => ("cpu_slow", |faults| faults.slow_inputs),
             Self::Forge { .. } => ("forge", |faults| faults.forged),
             Self::Stall { .. } => ("stall", |faults| faults.stalled),
             Self::Disk { disk, .. } => match disk {
@@ -248,7 +249,7 @@ impl Verb {
             } => ("stop", |faults| faults.stops),
             Self::Heal(_)
             | Self::Rolling(_)
-            | Self::Cpu { .. }
+            | Self::Cpu { by: None, .. }
             | Self::Resume(_)
             | Self::Command { .. }
             | Self::Leave { .. }

@@ -5,7 +5,7 @@ use villein_core::event::Status;
 
 use crate::record::words;
 use crate::scenario::{DiskFault, HostId, Step, Verb, across, one_way};
-use crate::units::Seconds;
+use crate::units::{Delay, Seconds};
 use crate::world::hosts::Host;
 use crate::world::scene::Scene;
 
@@ -17,6 +17,31 @@ impl Scene<'_> {
         Some(format!(
             "warning: line {line}: at {at} \"{text}\" had no effect: {reason}"
         ))
+    }
+
+    /// Returns `true` if a node or a step has a join target with this name.
+    fn is_target(&self, name: &str) -> bool {
+        let retries = self
+            .scenario
+            .nodes
+            .iter()
+            .flat_map(|node| &node.serf.retry_join);
+        let stepped = self
+            .scenario
+            .verbs()
+            .flat_map(|verb| match (verb, verb.command()) {
+                (
+                    Verb::Restart {
+                        join: Some(targets),
+                        ..
+                    },
+                    _,
+                )
+                | (_, Some(Command::Join { targets, .. })) => &targets[..],
+                _ => &[],
+            });
+        let mut targets = retries.flat_map(|retry| &retry.targets).chain(stepped);
+        targets.any(|target| target.host_and_port(0).is_ok_and(|(host, _)| host == name))
     }
 
     /// Returns the reason why a step changes nothing at any of its nodes or links.
@@ -60,11 +85,19 @@ impl Scene<'_> {
             Verb::Cpu { by: None, .. } => {
                 (all(&|host| !host.is_slow()), "the processor is not slow")
             }
-            Verb::Restart { .. }
-            | Verb::Rolling(_)
-            | Verb::Dns(_)
-            | Verb::Cpu { .. }
-            | Verb::WallClock { .. } => return None,
+            Verb::Cpu {
+                by: Some(Delay::Fixed(0)),
+                ..
+            }
+            | Verb::WallClock { by: 0, .. }
+            | Verb::Clock { forward: 0, .. } => (true, "its time is zero"),
+            Verb::Dns(answers) => (
+                !answers.iter().any(|(name, _)| self.is_target(name)),
+                "no join target has that name",
+            ),
+            Verb::Restart { .. } | Verb::Rolling(_) | Verb::Cpu { .. } | Verb::WallClock { .. } => {
+                return None;
+            }
             _ if all(&|host| host.node().is_none()) => (true, "no process runs there"),
             Verb::Pause(_) => (all(&|host| !host.runs()), "it is frozen already"),
             Verb::Resume(_) => (

@@ -90,10 +90,8 @@ fn an_invalid_setting_is_named_with_its_cure() {
             "probe_intervall=2s",
             "setting probe_intervall=2s: unknown key \"probe_intervall\" in a setting; did you mean \"probe_interval\"?",
         ),
-        (
-            "loss=5",
-            "setting loss=5: loss must be a string, not a number: invalid probability \"5\"",
-        ),
+        ("loss=5", "setting loss=5: "),
+        ("mtu=0", "setting mtu=0: mtu must be between 1 and"),
         ("encrypt", "setting encrypt: expected key=value"),
         ("=1", "setting =1: "),
     ] {
@@ -156,6 +154,7 @@ fn the_timeline_can_be_limited_to_a_node_with_its_log() {
         "{text}"
     );
     let (_, about) = sim(&example(), "run x.toml --node d");
+    assert!(about.contains("spare: a,b,c joined"), "{about}");
     assert!(
         about.contains("d (10.0.0.4) failed") && about.contains("d (10.0.0.5 on spare) joined"),
         "{about}"
@@ -164,6 +163,51 @@ fn the_timeline_can_be_limited_to_a_node_with_its_log() {
     assert_eq!(
         sim(&example(), "run x.toml --node e"),
         (2, unknown.to_owned())
+    );
+}
+
+#[test]
+fn options_that_would_mislead_are_refused_or_explained() {
+    for (words, code, part) in [
+        (
+            "run x.toml --report ./x.toml",
+            2,
+            "--report would overwrite the scenario",
+        ),
+        (
+            "run x.toml --set probe_timeout=5s",
+            2,
+            "(with probe_timeout=5s)",
+        ),
+        (
+            "run x.toml --seeds 0..2 --against seed=4",
+            1,
+            "warning: B played exactly like A",
+        ),
+        (
+            "tune --set until=1s",
+            2,
+            "setting until=1s: tune chooses until itself",
+        ),
+    ] {
+        let (got, text) = sim(&example(), words);
+        assert!(got == code && text.contains(part), "{words}: {text}");
+    }
+}
+
+#[test]
+fn times_count_from_the_last_step_that_concerns_the_expectation() {
+    let text = joined("a b c", "30s", "")
+        + &steps(&[
+            ("10s", "crash = \"c\""),
+            ("11s", "wall_clock = { nodes = \"c\", by = \"1h\" }"),
+            ("12s", "disk_full = \"a\""),
+        ])
+        + &expects(&["sees = { c = \"failed\" }"]);
+    let (_, table) = sim(&text, "run x.toml --seeds 0..3");
+    assert!(
+        table.contains("due 20s after \"crash c\" at 10s"),
+        "{table}"
     );
 }
 

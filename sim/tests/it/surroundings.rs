@@ -58,6 +58,22 @@ fn a_stateful_firewall_lets_only_answers_in() {
 }
 
 #[test]
+fn a_memory_without_a_filter_gives_a_warning() {
+    let warnings = play(&joined("a b", "2s", "[link]\nstateful = true")).warnings;
+    assert_eq!(warnings, ["warning: stateful has no effect without block"]);
+}
+
+#[test]
+fn a_setting_for_all_links_leaves_the_rules_for_some_as_they_are() {
+    let text = joined(
+        "a b c",
+        "30s",
+        "[[link]]\nloss = \"100%\"\n[[link]]\nto = \"c\"\nloss = \"100%\"",
+    ) + &expects(&["at = \"a\"\nsees = { b = \"alive\", c = \"failed\" }"]);
+    met(&play_with(&text, &["loss=0%"]));
+}
+
+#[test]
 fn a_stateful_firewall_passes_the_streams_that_its_host_opens() {
     let join = |from, to| format!("join = {{ nodes = \"{from}\", targets = \"{to}\" }}");
     let text = joined(
@@ -296,6 +312,21 @@ fn a_step_gives_a_warning_if_and_only_if_it_has_no_effect() {
             "pause = \"a\"",
             "cpu_freed = \"a\"",
             Some("the processor is not slow"),
+        ),
+        (
+            "pause = \"a\"",
+            "cpu_slow = { nodes = \"b\", by = \"0s\" }",
+            Some("its time is zero"),
+        ),
+        (
+            "pause = \"a\"",
+            "dns = { \"a.example\" = [\"a\"] }",
+            Some("no join target has that name"),
+        ),
+        (
+            "join = { nodes = \"a\", targets = \"a.example:7946\" }",
+            "dns = { \"a.example\" = [\"a\"] }",
+            None,
         ),
         (
             "pause = \"a\"",

@@ -47,3 +47,16 @@ fn what_was_not_measured_is_not_made_up() {
         "{error}"
     );
 }
+
+#[test]
+fn a_size_or_a_loss_among_the_settings_replaces_that_of_the_plan() {
+    let settings = ["count=9", "loss=20%", "like=serf-0.9"].map(String::from);
+    let plan = plan("{}").with(&settings).expect("they are valid");
+    let head = text(&[(&plan, &Default::default())]);
+    assert!(
+        head.starts_with("9 nodes, profile lan, like=serf-0.9, loss 20%, delay")
+            && !head.contains("bytes/s"),
+        "{head}"
+    );
+    assert_eq!(plan.scenario().expect("a scenario").nodes.len(), 9);
+}

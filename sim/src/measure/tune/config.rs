@@ -18,14 +18,7 @@ pub struct AgentSettings {
 }
 
 impl AgentSettings {
-    /// Returns these settings with those of a command line on top.
-    pub fn with(mut self, settings: &[String]) -> Self {
-        self.lines.extend_from_slice(settings);
-        self.shown.extend_from_slice(settings);
-        self
-    }
-
-    fn add(&mut self, line: String, shown: String) {
+    pub(super) fn add(&mut self, line: String, shown: String) {
         self.lines.push(line);
         self.shown.push(shown);
     }

@@ -1,6 +1,7 @@
 //! Predicts the behaviour of an agent configuration in a cluster of a given size: detection time,
 //! false failures, traffic, event rate and healing time.
 
+use std::ops::RangeInclusive;
 use std::sync::atomic::AtomicBool;
 
 mod config;
@@ -11,7 +12,11 @@ pub use config::{AgentSettings, read};
 pub use table::{json, text};
 
 use crate::scenario::{Scenario, ScenarioError};
+use crate::units::{Chance, Delay};
 use crate::workers::work;
+
+/// The sizes of clusters that can be measured.
+pub const NODES: RangeInclusive<u32> = 2..=2000;
 
 /// Options of a measurement.
 #[derive(Clone, Debug)]
@@ -102,7 +107,54 @@ impl Findings {
     }
 }
 
+/// The keys of a scenario that the measurements choose themselves.
+const FIXED: [&str; 8] = [
+    "until",
+    "seed",
+    "plays",
+    "logs",
+    "title",
+    "description",
+    "nodes",
+    "start",
+];
+
 impl Plan {
+    /// Returns this plan with the settings of a command line on top.
+    ///
+    /// # Errors
+    /// A setting is invalid, or has no meaning for the measurements.
+    pub fn with(mut self, settings: &[String]) -> Result<Self, String> {
+        for setting in settings {
+            let (key, value) = setting.split_once('=').unwrap_or_default();
+            let (key, value) = (key.trim(), value.trim().trim_matches('"'));
+            let wrong = |problem: String| format!("setting {setting}: {problem}");
+            match key {
+                "count" => {
+                    let count = value.parse().ok().filter(|count| NODES.contains(count));
+                    self.nodes = count.ok_or_else(|| {
+                        wrong(format!(
+                            "count must be {} to {}",
+                            NODES.start(),
+                            NODES.end()
+                        ))
+                    })?;
+                }
+                "loss" => self.loss = Chance::read(value).map_err(wrong)?.to_string(),
+                "delay" => {
+                    self.delay = Delay::read(value)
+                        .map(|_| value.to_owned())
+                        .map_err(wrong)?
+                }
+                _ if FIXED.contains(&key) => {
+                    return Err(wrong(format!("tune chooses {key} itself")));
+                }
+                _ => self.settings.add(setting.clone(), setting.clone()),
+            }
+        }
+        Ok(self)
+    }
+
     /// Returns the scenario of an idle cluster with these options.
     ///
     /// # Errors

@@ -47,6 +47,7 @@ pub fn text(all: &[(&Plan, &Findings)]) -> String {
 fn rows(plan: &Plan, found: &Findings) -> [(&'static str, String); 9] {
     let but = |times: String, count: u64, limit: &str| match count {
         0 => times,
+        count if times.starts_with("no ") => format!("all {count} took over {limit}"),
         count => format!("{times}; {count} more took over {limit}"),
     };
     let first = |found: &Detection| times(&found.first_ms, "crashes");
@@ -66,7 +67,10 @@ fn rows(plan: &Plan, found: &Findings) -> [(&'static str, String); 9] {
         ("reports of false failures", false_failures(plan, found)),
         (
             "sent by a node when idle",
-            format!("{bytes} bytes/s, {packets} packets/s"),
+            match found.node_seconds {
+                0 => "not measured".to_owned(),
+                _ => format!("{bytes} bytes/s, {packets} packets/s"),
+            },
         ),
         (
             "an event reaches everybody",

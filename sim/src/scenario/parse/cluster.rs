@@ -35,10 +35,18 @@ const NODES_MAX: i64 = 20_000;
 pub(crate) fn scenario(file: &str, text: &str, settings: &[String]) -> Parsed<Scenario> {
     let parse = |wire| with_table(settings, |set| with_wire(file, text, set, wire));
     // HashiCorp's agents cannot read the native encoding.
-    match parse(Wire::Native)? {
-        scenario if scenario.has_model() => parse(Wire::Auto),
-        scenario => Ok(scenario),
+    let mut parsed = match parse(Wire::Native) {
+        Ok(scenario) if scenario.has_model() => parse(Wire::Auto),
+        other => other,
+    };
+    if let Err(error) = &mut parsed
+        && error.line > 0
+        && !settings.is_empty()
+        && scenario(file, text, &[]).is_ok()
+    {
+        error.problem += &format!(" (with {})", settings.join(" "));
     }
+    parsed
 }
 
 /// Parses a scenario with the settings of the command line, and with a default for `wire`.
@@ -69,7 +77,17 @@ fn with_wire(file: &str, text: &str, set: &Table<'_>, wire: Wire) -> Parsed<Scen
         .read("link", |value| links(&value, &Names(&nodes)))?
         .unwrap_or((Link::PERFECT, Vec::new()));
     let rule = LinkRule::read(set, &Names(&nodes))?;
-    rules.extend((rule != LinkRule::default()).then_some(rule));
+    if rule != LinkRule::default() {
+        // It replaces what the file says about all links. Rules for some links are the incident.
+        let is_general = |rule: &LinkRule| rule.from.is_none() && rule.to.is_none();
+        rules.insert(
+            rules
+                .iter()
+                .rposition(is_general)
+                .map_or(0, |last| last + 1),
+            rule,
+        );
+    }
     let mut scenario = Scenario {
         file: file.to_owned(),
         title: run.text("title")?.unwrap_or_default(),

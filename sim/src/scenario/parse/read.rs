@@ -153,7 +153,13 @@ impl<'a> Table<'a> {
 
     /// Returns the items of the list `key`. A missing list is empty.
     pub(crate) fn items(&self, key: &'static str) -> Parsed<Vec<Value<'a>>> {
-        Ok(self.read(key, |list| list.each(Ok))?.unwrap_or_default())
+        let items = self.read(key, |list| match list.is_table() {
+            true => Err(list.error(format!(
+                "{key} must be a list, not a table: write [[{key}]]"
+            ))),
+            false => list.each(Ok),
+        });
+        Ok(items?.unwrap_or_default())
     }
 
     /// Returns the value of `key`, or an error if it is missing.

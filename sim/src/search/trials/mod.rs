@@ -40,6 +40,8 @@ pub struct Trial<'a> {
     pub played: u64,
     /// The seeds that failed in any way, sorted.
     pub failed: Vec<u64>,
+    /// The sum of the digests of all runs.
+    pub digests: u128,
     /// The results of each expectation.
     pub scores: Vec<Score>,
     /// The seeds in which a safety rule was broken or the core panicked, by the rule.
@@ -77,6 +79,7 @@ impl<'a> Trial<'a> {
             scenario,
             played: 0,
             failed: Vec::new(),
+            digests: 0,
             scores: vec![Score::default(); scenario.expects.len()],
             broken: BTreeMap::new(),
             warnings: BTreeMap::new(),
@@ -96,6 +99,7 @@ impl<'a> Trial<'a> {
             );
             return;
         };
+        self.digests = self.digests.wrapping_add(outcome.digest.0);
         let mut end = u64::MAX;
         if let Some((at, _, broken)) = &outcome.broken {
             insert(self.broken.entry(broken.rule).or_default(), seed);
@@ -142,6 +146,12 @@ impl<'a> Trial<'a> {
 }
 
 impl Score {
+    /// Returns the times at which it came true, and the number of seeds in which it did not.
+    pub fn times(&self) -> (&[Sample], usize) {
+        let count = self.reached.partition_point(|(time, _)| *time < NEVER);
+        (&self.reached[..count], self.reached.len() - count)
+    }
+
     /// Returns the most telling seed: the slowest if the expectation waits for something, and
     /// otherwise the one that fails first.
     pub fn worst_seed(&self) -> Option<u64> {

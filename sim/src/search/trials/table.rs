@@ -3,12 +3,13 @@
 use std::ops::Range;
 
 use serde_json::{Value, json as object};
+use villein_core::Command;
 
-use super::{NEVER, Score, Trial, median};
+use super::{Score, Trial, median};
 use crate::record::expected::expected;
 use crate::record::words;
 use crate::report::{options, repeat};
-use crate::scenario::{Expect, Step};
+use crate::scenario::{Expect, Expectation, Step, Verb};
 use crate::units::{Span, join};
 
 /// Formats the results as text. The configurations are called A and B if there are two.
@@ -66,6 +67,12 @@ pub fn text(trials: &[Trial<'_>], seeds: &Range<u64>) -> String {
         }
     }
     lines.push(String::new());
+    if matches!(trials, [one, other] if one.digests == other.digests && one.played > 0) {
+        lines.push(
+            "warning: B played exactly like A in every seed. A setting changes no value of a step"
+                .to_owned(),
+        );
+    }
     for (label, trial) in labelled() {
         for (seed, warning, count) in trial.warnings.values() {
             lines.push(format!(
@@ -100,7 +107,7 @@ pub fn text(trials: &[Trial<'_>], seeds: &Range<u64>) -> String {
     lines.join("\n") + "\n"
 }
 
-/// Returns the step from which the times of an expectation count: the last one before it usually
+/// Returns the step from which the times of an expectation count: the last one that concerns it before it usually
 /// comes true, or before its verdict.
 fn anchor<'a>(trials: &[Trial<'a>], index: usize) -> Option<&'a Step> {
     let scenario = trials[0].scenario;
@@ -108,7 +115,35 @@ fn anchor<'a>(trials: &[Trial<'a>], index: usize) -> Option<&'a Step> {
         .iter()
         .filter_map(|trial| median(&trial.scores.get(index)?.reached));
     let usual = medians.max()?.min(scenario.expects[index].by - 1);
-    scenario.steps.iter().rfind(|step| step.at <= usual)
+    let what = &scenario.expects[index].what;
+    scenario
+        .steps
+        .iter()
+        .rfind(|step| step.at <= usual && concerns(&step.verb, what))
+}
+
+/// Returns `false` if a step is about other nodes than an expectation, or changes nothing that it sees.
+fn concerns(verb: &Verb, what: &Expectation) -> bool {
+    match (verb, what) {
+        (Verb::WallClock { .. }, _) => false,
+        // These can be about other members than the nodes that they act on.
+        (Verb::Restart { name: Some(_), .. }, _) => true,
+        _ if verb.nodes().is_empty()
+            || matches!(
+                verb.command(),
+                Some(Command::ForceLeave { .. } | Command::Join { .. })
+            ) =>
+        {
+            true
+        }
+        (Verb::Event { .. } | Verb::Key { .. }, Expectation::Sees(_) | Expectation::Converged) => {
+            false
+        }
+        (_, Expectation::Sees(sees)) => {
+            sees.iter().any(|(member, _)| verb.nodes().contains(member))
+        }
+        _ => true,
+    }
 }
 
 /// Describes the results of one expectation. Awaited times count from `zero`.
@@ -127,21 +162,23 @@ fn row(expect: &Expect, score: &Score, zero: u64) -> String {
             Span(*first)
         ));
     }
-    let (times, never) = score
-        .reached
-        .split_at(score.reached.partition_point(|(time, _)| *time < NEVER));
+    let (times, never) = score.times();
     if let (Some(usual), Some(&(worst, _))) = (median(times), times.last()) {
         if worst <= zero && score.failed.is_empty() {
             return join(parts, "") + "; true at once";
         }
         let [usual, worst] = [usual, worst].map(|time| Span(time.saturating_sub(zero)));
-        parts.push(format!("true after {usual} (median), {worst} (worst)"));
+        let only = if never > 0 {
+            format!(" in only {}, there", times.len())
+        } else {
+            String::new()
+        };
+        parts.push(format!(
+            "true{only} after {usual} (median), {worst} (worst)"
+        ));
+    } else if never > 0 {
+        parts.push("not true later either".to_owned());
     }
-    parts.extend(match (times.len(), never.len()) {
-        (_, 0) => None,
-        (0, _) => Some("never true".to_owned()),
-        (_, count) => Some(format!("never true in {count}")),
-    });
     let seed = score.worst_seed();
     let is_example = seed == score.failed.first().map(|(_, seed)| *seed);
     parts.extend(
@@ -162,21 +199,21 @@ fn seed_to_look_at(trial: &Trial<'_>) -> Option<u64> {
 }
 
 /// Formats the results as JSON: an object for each expectation of a configuration, and one for its
-/// verdict. A time that never came is `null`.
+/// verdict. Times count from the start of the scenario.
 pub fn json(trials: &[Trial<'_>], seeds: &Range<u64>) -> Vec<Value> {
     let mut lines = Vec::new();
-    let time = |time: Option<u64>| time.filter(|time| *time != NEVER);
     for (label, trial) in ["A", "B"].into_iter().zip(trials) {
         let scenario = trial.scenario;
-        for (expect, score) in scenario.expects.iter().zip(&trial.scores) {
+        for (index, (expect, score)) in scenario.expects.iter().zip(&trial.scores).enumerate() {
+            let (times, never) = score.times();
             lines.push(object!({
                 "kind": "expectation", "configuration": label, "line": expect.line,
                 "expected": expected(scenario, expect), "judged": score.judged, "failed": score.failed.len(),
                 "failed_median_ns": median(&score.failed),
                 "failed_earliest_ns": score.failed.first().map(|(time, _)| time),
-                "true_median_ns": time(median(&score.reached)),
-                "true_worst_ns": time(score.reached.last().map(|(time, _)| *time)),
-                "never_true": score.reached.iter().filter(|(time, _)| *time == NEVER).count(),
+                "step_ns": anchor(trials, index).map(|step| step.at), "true_median_ns": median(times),
+                "true_worst_ns": times.last().map(|(time, _)| time),
+                "never_true": never,
                 "seed": score.worst_seed(),
             }));
         }

@@ -66,6 +66,8 @@ pub(crate) struct Observer<'a> {
     is_model: Vec<bool>,
     /// The members whose addresses the timeline shows, because they are not always their own.
     movers: BTreeSet<Name>,
+    /// The hosts whose processes have other names, each with the host that has this name.
+    guests: BTreeMap<HostId, HostId>,
     /// Set if the times are wanted at which expectations come true: `true` after something has
     /// happened that can change a member list.
     has_changed: Option<bool>,
@@ -102,6 +104,7 @@ impl<'a> Observer<'a> {
             meter: None,
             is_model: vec![false; count],
             movers: scenario.movers(),
+            guests: BTreeMap::new(),
             has_changed: None,
             broken: None,
         }
@@ -191,6 +194,15 @@ impl<'a> Observer<'a> {
             node.swim.lifeguard.awareness_max,
         );
         self.is_model[host.index()] = state.core().is_none();
+        match self
+            .judge
+            .places
+            .get(state.name())
+            .filter(|owner| **owner != host)
+        {
+            Some(&owner) => self.guests.insert(host, owner),
+            None => self.guests.remove(&host),
+        };
         self.judge.runs(scene.agenda.time(), host);
         self.process(scene, host);
         if let (Some(tapes), Some(node)) = (&mut self.tapes, state.core()) {
@@ -539,7 +551,7 @@ impl<'a> Observer<'a> {
         if let Some(history) = &mut self.history {
             history.record(now, entry.clone());
         }
-        if !entry.is_shown(self.scenario) {
+        if !entry.is_shown(self.scenario, &self.guests) {
             return;
         }
         if let Some(entries) = &mut self.entries {
