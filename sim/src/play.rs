@@ -33,7 +33,7 @@ pub struct Outcome {
     pub warnings: Vec<String>,
     /// Number of expectations that were met.
     pub met: usize,
-    /// Expectations that were not met.
+    /// Expectations that were not met, by the time of their mistake.
     pub unmet: Vec<Unmet>,
     /// For each expectation, the time in nanoseconds since which what it waits for has held, or at
     /// which it held too late. `None` if it never did. Empty if such times were not looked for.
@@ -62,13 +62,10 @@ impl fmt::Display for Failure<'_> {
         match self {
             Self::Differs(from) => write!(f, "the two plays differ after {from}"),
             Self::Broken(_, broken) => broken.fmt(f),
-            Self::Unmet(unmet) => {
-                unmet
-                    .mistake
-                    .iter()
-                    .try_for_each(|mistake| write!(f, "{mistake}; "))?;
-                write!(f, "expected {}; {}", unmet.expected, unmet.seen)
-            }
+            Self::Unmet(unmet) => match &unmet.mistake {
+                Some(mistake) => write!(f, "{mistake}; expected {}", unmet.expected),
+                None => write!(f, "expected {}; {}", unmet.expected, unmet.seen),
+            },
         }
     }
 }
@@ -224,7 +221,8 @@ fn run(
         let world = World::new(scenario, seeds[place], restores[place], window, None);
         world.play(None, tick).seen.trace
     };
-    let seen = played.seen;
+    let mut seen = played.seen;
+    seen.unmet.sort_by_key(|unmet| unmet.at);
     let mut verdict = match (&seen.broken, &seen.unmet[..]) {
         (None, []) => Verdict::AsExpected,
         _ => Verdict::Failed,

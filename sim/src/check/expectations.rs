@@ -267,7 +267,12 @@ impl<'a> Judge<'a> {
                 .find(|(member, never)| fits(&names[member.index()], *never));
             watch.spoiled = bad.map(|(member, status)| {
                 let (name, member) = (&names[host.index()], &names[member.index()]);
-                (now, format!("{name} sees {member} {status}"))
+                let already = if now == watch.expect.from && now > 0 {
+                    " already"
+                } else {
+                    ""
+                };
+                (now, format!("{name} sees {member} {status}{already}"))
             });
         }
     }

@@ -14,6 +14,8 @@ use super::HostId;
 pub struct Expect {
     /// Line in the scenario file.
     pub line: usize,
+    /// Index of its `[[expect]]`. One with several `never_events` has an expectation for each.
+    pub table: usize,
     /// Start of the window, in nanoseconds.
     pub from: u64,
     /// End of the window and time of the verdict, in nanoseconds.

@@ -154,7 +154,7 @@ fn the_timeline_can_be_limited_to_a_node_with_its_log() {
         "{text}"
     );
     let (_, about) = sim(&example(), "run x.toml --node d");
-    assert!(about.contains("spare: a,b,c joined"), "{about}");
+    assert!(about.contains("spare: join a: contacted 1"), "{about}");
     assert!(
         about.contains("d (10.0.0.4) failed") && about.contains("d (10.0.0.5 on spare) joined"),
         "{about}"

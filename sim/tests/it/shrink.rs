@@ -372,3 +372,20 @@ fn a_scenario_that_does_not_fail_or_cannot_be_read_is_not_shrunk() {
     };
     assert!(error.to_string().starts_with("busy.toml:"), "{error}");
 }
+
+#[test]
+fn the_earliest_mistake_is_kept_wherever_its_expectation_stands() {
+    let text = super::joined("a b c", "60s", "")
+        + &super::steps(&[("1s", "crash = \"c\"")])
+        + &super::expects(&[
+            "never_events = [\"member-leave\", \"member-reap\"]",
+            "by = \"30s\"\nsees = { c = \"alive\" }",
+            "never_events = [\"member-failed\"]",
+        ]);
+    let small = shrink("x.toml", &text, &[], &|_, _, _| {}).expect("it fails");
+    assert_eq!(small.matches("[[expect]]").count(), 1, "{small}");
+    assert!(
+        small.contains("[\"member-failed\"]") && small.contains("crash"),
+        "{small}"
+    );
+}

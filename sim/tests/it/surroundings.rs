@@ -53,7 +53,7 @@ fn a_stateful_firewall_lets_only_answers_in() {
         assert_eq!(failed("stateful = true"), [0; 0], "{like}");
         // The acks for b arrive within that time, and the pings of a do not.
         assert_eq!(failed("stateful = \"1ms\""), [1], "{like}");
-        assert_eq!(failed("stateful = false"), [0, 1], "{like}");
+        assert_eq!(failed("stateful = false"), [1, 0], "{like}");
     }
 }
 

@@ -122,6 +122,9 @@ fn times(times: &[u64], what: &str) -> String {
     let (Some(median), Some(most)) = (times.at(500), times.at(990)) else {
         return format!("no {what} measured");
     };
+    if times.count() == 1 {
+        return format!("{} (measured once)", seconds(median));
+    }
     format!(
         "median {}, 99 % {} ({} {what})",
         seconds(median),
@@ -175,8 +178,9 @@ fn capacity(rates: &[u64]) -> String {
     };
     let median = Times::new(rates.to_vec()).at(500).unwrap_or_default();
     let bound = if median == RATE_MAX { "at least " } else { "" };
-    format!(
-        "{bound}{median} reach everybody, the last with a push/pull ({least} to {most} in {} clusters)",
-        rates.len()
-    )
+    let spread = match rates.len() {
+        1 => "measured once".to_owned(),
+        count => format!("{least} to {most} in {count} clusters"),
+    };
+    format!("{bound}{median} reach everybody, some only with a push/pull ({spread})")
 }

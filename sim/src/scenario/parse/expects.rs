@@ -51,7 +51,7 @@ const AT_ONCE: [&str; 5] = ["sees", "addresses", "tags", "keys", "converged"];
 pub(super) fn expects(root: &Table<'_>, scenario: &Scenario) -> Parsed<Vec<Expect>> {
     let (names, until) = (&Names(&scenario.nodes), scenario.until);
     let mut expects = Vec::new();
-    for item in root.items("expect")? {
+    for (index, item) in root.items("expect")?.iter().enumerate() {
         let table = item.table()?.named("[[expect]]");
         let by = table.time("by")?.unwrap_or(until);
         let begin = table.time("from")?;
@@ -93,6 +93,7 @@ pub(super) fn expects(root: &Table<'_>, scenario: &Scenario) -> Parsed<Vec<Expec
             }
             expects.push(Expect {
                 line,
+                table: index,
                 from,
                 by,
                 at: at.clone(),

@@ -40,7 +40,7 @@ const SLACK: u64 = 60 * SECOND;
 
 /// Keys that define the nodes of an incident and how they find each other. Without one, it would be
 /// another incident.
-const ROLES: [&str; 13] = [
+const ROLES: [&str; 14] = [
     "as",
     "down",
     "for",
@@ -53,6 +53,7 @@ const ROLES: [&str; 13] = [
     "onto",
     "retry_join",
     "start",
+    "stateful",
     "to",
 ];
 
@@ -187,24 +188,25 @@ impl Shrinker<'_> {
     /// Removes all expectations but the one that fails first and the protected ones. This needs no
     /// play, because expectations only observe.
     fn one_expectation(&mut self) {
-        let Some(first) = self.failure.unmet().first().map(|unmet| unmet.index) else {
+        let tables = Vec::from_iter(self.scenario.expects.iter().map(|expect| expect.table));
+        let (Some(first), Some(&last)) = (self.failure.unmet().first(), tables.last()) else {
             return;
         };
-        for index in (0..self.scenario.expects.len())
-            .rev()
-            .filter(|it| *it != first)
-        {
+        let kept = tables[first.index];
+        for table in (0..=last).rev().filter(|table| *table != kept) {
             let smaller = self.changed(|document| {
-                document.remove(&["expect", &index.to_string()]);
+                document.remove(&["expect", &table.to_string()]);
                 true
             });
             if let Some((document, scenario)) = smaller
                 && let Failure::Unmet(all) = &mut self.failure
             {
                 (self.document, self.scenario) = (document, scenario);
-                all.retain(|unmet| unmet.index != index);
-                for unmet in all {
-                    unmet.index -= usize::from(unmet.index > index);
+                let gone = tables.partition_point(|it| *it < table)
+                    ..tables.partition_point(|it| *it <= table);
+                all.retain(|unmet| !gone.contains(&unmet.index));
+                for unmet in all.iter_mut().filter(|unmet| unmet.index >= gone.end) {
+                    unmet.index -= gone.len();
                 }
             }
         }

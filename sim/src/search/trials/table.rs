@@ -69,7 +69,7 @@ pub fn text(trials: &[Trial<'_>], seeds: &Range<u64>) -> String {
     lines.push(String::new());
     if matches!(trials, [one, other] if one.digests == other.digests && one.played > 0) {
         lines.push(
-            "warning: B played exactly like A in every seed. A setting changes no value of a step"
+            "warning: B played exactly like A in every seed, so its settings have no effect"
                 .to_owned(),
         );
     }
@@ -168,14 +168,10 @@ fn row(expect: &Expect, score: &Score, zero: u64) -> String {
             return join(parts, "") + "; true at once";
         }
         let [usual, worst] = [usual, worst].map(|time| Span(time.saturating_sub(zero)));
-        let only = if never > 0 {
-            format!(" in only {}, there", times.len())
-        } else {
-            String::new()
-        };
-        parts.push(format!(
-            "true{only} after {usual} (median), {worst} (worst)"
-        ));
+        parts.push(format!("true after {usual} (median), {worst} (worst)"));
+        parts.extend((never > 0).then(|| {
+            format!("these times leave out {never} in which it was not true later either")
+        }));
     } else if never > 0 {
         parts.push("not true later either".to_owned());
     }
