@@ -125,6 +125,17 @@ impl LinkRule {
         let leads = |from, to| has(&self.from, from) && has(&self.to, to);
         leads(from, to) || (self.both && leads(to, from))
     }
+
+    const fn is_general(&self) -> bool {
+        self.from.is_none() && self.to.is_none()
+    }
+
+    /// Returns the index among a file's rules at which those of `--set` belong. They replace what the
+    /// file says about all links, but not the later rules for some links: these are the incident.
+    pub(crate) fn place_of_setting(rules: &[Self]) -> usize {
+        let last = rules.iter().rposition(Self::is_general);
+        last.map_or(0, |last| last + 1)
+    }
 }
 
 /// A filter on a link, like that of a firewall.
@@ -272,14 +283,15 @@ impl Block {
     }
 }
 
-/// Parses the links. `[link]` applies to all of them, and so do entries of `[[link]]` without
-/// `from` and `to`.
+/// Parses `[link]` or `[[link]]`. Without `from` and `to`, a section applies to all links.
 pub(super) fn links(value: &Value<'_>, names: &Names<'_>) -> Parsed<(Link, Vec<LinkRule>)> {
     let mut link = Link::PERFECT;
     if value.is_table() {
-        value
-            .whole(|table| LinkRule::read(table, names))?
-            .apply(&mut link);
+        let rule = value.whole(|table| LinkRule::read(table, names))?;
+        if !rule.is_general() {
+            return Ok((link, vec![rule]));
+        }
+        rule.apply(&mut link);
         return Ok((link, Vec::new()));
     }
     let rules = value.each(|item| item.whole(|table| LinkRule::read(table, names)))?;

@@ -212,6 +212,25 @@ fn times_count_from_the_last_step_that_concerns_the_expectation() {
 }
 
 #[test]
+fn an_expectation_can_be_due_at_the_start() {
+    let text = joined("a b", "5s", "") + "[[expect]]\nby = \"0s\"\nsees = { a = \"alive\" }\n";
+    let (code, table) = sim(&text, "run x.toml --seeds 0..2");
+    assert!(code == 0 && table.contains("true at once"), "{table}");
+}
+
+#[test]
+fn a_setting_overrides_the_retry_join_of_a_single_node() {
+    let text = r#"
+        run = { until = "20s" }
+        cluster = { nodes = ["a", "b"], start = "apart" }
+        node = [{ name = "*", retry_join = { targets = "nobody.example" } }]
+        expect = [{ sees = { "*" = "alive" } }]"#;
+    assert_eq!(sim(text, "run x.toml").0, 1);
+    let (code, report) = sim(text, "run x.toml --set retry_join={targets=\"a\"}");
+    assert_eq!(code, 0, "{report}");
+}
+
+#[test]
 fn the_reference_is_part_of_the_program() {
     let (code, text) = sim("", "help scenario");
     assert!(

@@ -357,6 +357,22 @@ fn settings_override_those_of_single_nodes_and_links_as_in_a_run() {
 }
 
 #[test]
+fn a_setting_for_all_links_leaves_the_rules_for_some_alone_as_in_a_run() {
+    for links in ["[[link]]\nloss = \"50%\"\n[[link]]", "[[link]]", "[link]"] {
+        let text = format!(
+            r#"
+            run = {{ until = "30s" }}
+            cluster = {{ nodes = ["a", "b", "c"], start = "joined" }}
+            expect = [{{ never_events = ["member-failed"] }}]
+            {links}
+            to = "c"
+            block = "all""#
+        );
+        assert_has(&shrunk(&text, &["block=none"]), &["to = \"c\""], &[]);
+    }
+}
+
+#[test]
 fn a_scenario_that_does_not_fail_or_cannot_be_read_is_not_shrunk() {
     let passes = BUSY.replace(
         "never_events = [\"member-failed\"]",

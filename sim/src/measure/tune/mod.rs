@@ -126,8 +126,8 @@ impl Plan {
     /// A setting is invalid, or has no meaning for the measurements.
     pub fn with(mut self, settings: &[String]) -> Result<Self, String> {
         for setting in settings {
-            let (key, value) = setting.split_once('=').unwrap_or_default();
-            let (key, value) = (key.trim(), value.trim().trim_matches('"'));
+            let (key, value) = crate::scenario::key_and_value(setting).unwrap_or_default();
+            let value = value.trim_matches('"');
             let wrong = |problem: String| format!("setting {setting}: {problem}");
             match key {
                 "count" => {

@@ -69,8 +69,10 @@ fn with_wire(file: &str, text: &str, set: &Table<'_>, wire: Wire) -> Parsed<Scen
     let follows = cluster.word("disk_follows", &[("host", false), ("name", true)])?;
     cluster.finish()?;
     overrides(&root, &mut nodes)?;
+    let retry = set.read("retry_join", |value| retry_join(&value, &Names(&nodes)))?;
     for node in &mut nodes {
         settings(set, node)?;
+        node.serf.retry_join = retry.clone().or_else(|| node.serf.retry_join.take());
         tunables::apply(set, &mut node.swim, &mut node.serf)?;
     }
     let (link, mut rules) = root
@@ -78,15 +80,7 @@ fn with_wire(file: &str, text: &str, set: &Table<'_>, wire: Wire) -> Parsed<Scen
         .unwrap_or((Link::PERFECT, Vec::new()));
     let rule = LinkRule::read(set, &Names(&nodes))?;
     if rule != LinkRule::default() {
-        // It replaces what the file says about all links. Rules for some links are the incident.
-        let is_general = |rule: &LinkRule| rule.from.is_none() && rule.to.is_none();
-        rules.insert(
-            rules
-                .iter()
-                .rposition(is_general)
-                .map_or(0, |last| last + 1),
-            rule,
-        );
+        rules.insert(LinkRule::place_of_setting(&rules), rule);
     }
     let mut scenario = Scenario {
         file: file.to_owned(),

@@ -17,7 +17,7 @@ mod tunables;
 
 pub(super) use cluster::scenario;
 pub use read::ScenarioError;
-pub(crate) use settings::settings;
+pub(crate) use settings::{key_and_value, settings};
 pub(crate) use steps::ACTIVITIES;
 
 /// Maximum number of node names in an error message.

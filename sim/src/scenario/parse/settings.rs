@@ -9,6 +9,12 @@ use super::tunables;
 /// The file in errors about a setting, until [`with_table`] puts the setting there.
 const FILE: &str = "\0";
 
+/// Splits a setting. Returns `None` if it is not one line with a `=`.
+pub(crate) fn key_and_value(setting: &str) -> Option<(&str, &str)> {
+    let (key, value) = setting.split_once('=')?;
+    (!setting.contains('\n')).then(|| (key.trim(), value.trim()))
+}
+
 /// Passes the settings to `read` as one table. Keys that it does not take are errors.
 pub(super) fn with_table<T>(
     settings: &[String],
@@ -21,8 +27,7 @@ pub(super) fn with_table<T>(
     };
     let (mut kept, mut lines): (Vec<(&str, &str)>, Vec<String>) = Default::default();
     for setting in settings.iter().rev() {
-        let parts = setting.split_once('=').filter(|_| !setting.contains('\n'));
-        let Some((key, value)) = parts.map(|(key, value)| (key.trim(), value.trim())) else {
+        let Some((key, value)) = key_and_value(setting) else {
             let form = "expected key=value, for example like=serf-0.9 or probe_interval=2s";
             return Err(about(setting, form.to_owned()));
         };

@@ -1,18 +1,14 @@
 //! Writes the settings of `--set` into a scenario file, so that it needs no options.
 
-use toml_edit::{InlineTable, Item, Table, Value};
+use toml_edit::{ArrayOfTables, InlineTable, Item, Table, Value};
 
 use super::document::Document;
-use crate::scenario::Scenario;
+use crate::scenario::{LinkRule, Scenario, key_and_value};
 
 /// Writes settings that the scenario parser has accepted. `wanted` is the scenario that they give.
 pub(super) fn write(document: &mut Document, settings: &[String], wanted: &Scenario) {
     let (mut node, mut config, mut link) = (Table::new(), InlineTable::new(), Table::new());
-    for (key, value) in settings
-        .iter()
-        .filter_map(|setting| setting.split_once('='))
-    {
-        let (key, value) = (key.trim(), value.trim());
+    for (key, value) in settings.iter().filter_map(|setting| key_and_value(setting)) {
         // A shell has removed the quotes of a text.
         let value: Value = value.parse().unwrap_or_else(|_| value.into());
         if has_key(
@@ -41,7 +37,10 @@ pub(super) fn write(document: &mut Document, settings: &[String], wanted: &Scena
         }
     }
     if !link.is_empty() {
-        append(document, "link", link);
+        make_list(document, "link");
+        let written = Scenario::parse("", &document.to_string());
+        let place = written.map_or(0, |it| LinkRule::place_of_setting(&it.rules));
+        make_list(document, "link").insert(place, link);
     }
     // Settings also override those of single nodes, as a last entry for all nodes does.
     let nodes = |scenario: &Scenario| format!("{:?}", scenario.nodes);
@@ -51,7 +50,7 @@ pub(super) fn write(document: &mut Document, settings: &[String], wanted: &Scena
         if !config.is_empty() {
             all.insert("config", Item::Value(config.into()));
         }
-        append(document, "node", all);
+        make_list(document, "node").push(all);
     }
 }
 
@@ -64,13 +63,13 @@ fn has_key(scenario: &str, key: &str, value: &Value) -> bool {
     !Scenario::parse("", &text).is_err_and(|error| error.problem.starts_with("unknown key"))
 }
 
-/// Adds an entry to a list of sections. A single section becomes the first entry.
-fn append(document: &mut Document, section: &str, entry: Table) {
+/// Returns a list of sections. A single section becomes its first entry.
+fn make_list<'a>(document: &'a mut Document, section: &str) -> &'a mut ArrayOfTables {
     let item = &mut document.root[section];
-    let mut list = match std::mem::take(item).into_array_of_tables() {
+    let list = match std::mem::take(item).into_array_of_tables() {
         Ok(list) => list,
         Err(single) => single.into_table().into_iter().collect(),
     };
-    list.push(entry);
     *item = list.into();
+    item.as_array_of_tables_mut().expect("it was just made one")
 }

@@ -156,13 +156,13 @@ impl Score {
     /// otherwise the one that fails first.
     pub fn worst_seed(&self) -> Option<u64> {
         let has_failed = |seed| self.failed.iter().any(|(_, failed)| *failed == seed);
-        let slowest = self
+        let longest = self.reached.last().map(|(time, _)| *time);
+        let mut slowest = self
             .reached
-            .last()
-            .filter(|(_, seed)| self.failed.is_empty() || has_failed(*seed));
-        let first_of = |(time, _): &Sample| self.reached.iter().find(|(other, _)| other == time);
+            .iter()
+            .filter(|(time, _)| Some(*time) == longest);
         slowest
-            .and_then(first_of)
+            .find(|(_, seed)| self.failed.is_empty() || has_failed(*seed))
             .or_else(|| self.failed.first())
             .map(|(_, seed)| *seed)
     }
@@ -180,4 +180,19 @@ fn insert<T: Ord>(sorted: &mut Vec<T>, item: T) -> usize {
     let index = sorted.partition_point(|other| *other < item);
     sorted.insert(index, item);
     index
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_worst_seed_is_one_that_fails_even_if_another_is_as_slow() {
+        let score = Score {
+            failed: vec![(9, 2)],
+            reached: vec![(5, 1), (5, 2)],
+            ..Score::default()
+        };
+        assert_eq!(score.worst_seed(), Some(2));
+    }
 }

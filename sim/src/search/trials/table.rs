@@ -114,7 +114,8 @@ fn anchor<'a>(trials: &[Trial<'a>], index: usize) -> Option<&'a Step> {
     let medians = trials
         .iter()
         .filter_map(|trial| median(&trial.scores.get(index)?.reached));
-    let usual = medians.max()?.min(scenario.expects[index].by - 1);
+    let before_verdict = scenario.expects[index].by.checked_sub(1)?;
+    let usual = medians.max()?.min(before_verdict);
     let what = &scenario.expects[index].what;
     scenario
         .steps
