@@ -198,15 +198,22 @@ impl Io {
             .fill(&mut parts, room, self.config.swim.retransmit_mult);
         let has_parts = !parts.is_empty();
         if has_parts {
-            self.send_bare(activity, to, &parts);
+            self.send_bare(activity, to, &parts, message.is_none());
         }
         has_parts
     }
 
-    /// Sends encoded messages without gossip.
-    pub(super) fn send_bare(&mut self, activity: Activity, to: SocketAddr, parts: &[Vec<u8>]) {
+    /// Sends encoded messages without gossip. Only gossip rounds and pings to suspects have a `crc`
+    /// (gossip-wire.md 1.3).
+    pub(super) fn send_bare(
+        &mut self,
+        activity: Activity,
+        to: SocketAddr,
+        parts: &[Vec<u8>],
+        crc: bool,
+    ) {
         let form = PacketForm {
-            crc: true,
+            crc,
             compress: self.config.compress,
         };
         let (nonce, parts) = (self.nonce(), parts.iter().map(Vec::as_slice));

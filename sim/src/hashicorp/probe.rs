@@ -51,7 +51,12 @@ impl Prober {
         let to = target.addr.socket_addr();
         if entry.state == SwimState::Suspect {
             let suspect = Message::Suspect(accuse(&target, &io.config.name));
-            io.send_bare(Activity::Probe, to, &[encoded(&ping), encoded(&suspect)]);
+            io.send_bare(
+                Activity::Probe,
+                to,
+                &[encoded(&ping), encoded(&suspect)],
+                true,
+            );
         } else {
             io.send(Activity::Probe, to, Some(&ping));
         }

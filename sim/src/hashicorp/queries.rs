@@ -217,5 +217,5 @@ fn send(io: &mut Io, roster: &Roster, query: &Query, response: &QueryResponse) {
 
 pub(super) fn send_to(io: &mut Io, to: GossipAddr, message: SerfMessage) {
     let parts = [encoded(&Message::Serf(message))];
-    io.send_bare(Activity::Serf, to.socket_addr(), &parts);
+    io.send_bare(Activity::Serf, to.socket_addr(), &parts, false);
 }
