@@ -62,7 +62,7 @@ pub struct Page<'a, N> {
     pub clues: Vec<(u64, N, N, u64, &'a str, usize)>,
     /// The faults that clues name, each with its start.
     pub blamed: Vec<(u64, &'a str)>,
-    /// Names of processes that run under another name than their host's.
+    /// Names of the processes on a host, from the first one that does not have the host's name.
     pub aliases: &'a [(u64, N, String)],
     /// Changes of the local health scores. `None` if they are not known.
     pub health: Option<&'a [(u64, N, u8)]>,
@@ -70,7 +70,8 @@ pub struct Page<'a, N> {
     pub traffic: Option<&'a Traffic>,
     /// Events and queries: the text, and the time and node of each delivery.
     pub spreads: &'a [(String, Vec<(u64, N)>)],
-    /// Timeline entries: time, kind, nodes, and a text or a list of members.
+    /// Timeline entries: time, kind, nodes, and a text, a list of members, or an object with both
+    /// as `text` and `about`.
     pub entries: Vec<(u64, &'a str, Vec<N>, Value)>,
     /// Lost packets: the time, the sender, the receiver and the text.
     pub lost: Vec<(u64, N, N, String)>,

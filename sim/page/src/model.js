@@ -41,6 +41,8 @@ const flow = (() => {
   return columns;
 })();
 
+const processName = (node, time) => data.aliases.findLast(([at, host]) => host === node && at <= time)?.[2] ?? names[node];
+
 // What everybody believes at a time, and of how many of the others each believes what.
 class Beliefs {
   constructor() {
@@ -48,6 +50,7 @@ class Beliefs {
     this.incarnation = new Uint32Array(count * count);
     this.since = new Float64Array(count * count);
     this.process = new Uint8Array(count);
+    this.self = new Uint16Array(count);
     this.counts = new Uint16Array(count * STATES.length);
     this.reset();
   }
@@ -58,7 +61,10 @@ class Beliefs {
     this.state.fill(0);
     this.process.fill(DOWN);
     this.counts.fill(0);
-    for (let node = 0; node < count; node++) this.counts[node * STATES.length] = count - 1;
+    for (let node = 0; node < count; node++) {
+      this.counts[node * STATES.length] = count - 1;
+      this.self[node] = node;
+    }
   }
 
   seek(time) {
@@ -72,6 +78,10 @@ class Beliefs {
     const node = flow.node[place], state = flow.state[place];
     const counts = node * STATES.length;
     if (state >= DOWN) {
+      if (hasNoBeliefs(this.process[node])) {
+        const member = names.indexOf(processName(node, flow.at[place]));
+        this.self[node] = member < 0 ? node : member;
+      }
       this.process[node] = state;
       if (hasNoBeliefs(state)) {
         this.state.fill(0, node * count, (node + 1) * count);
@@ -81,7 +91,7 @@ class Beliefs {
       return;
     }
     const of = flow.of[place], cell = node * count + of;
-    if (of !== node) {
+    if (of !== this.self[node]) {
       this.counts[counts + this.state[cell]]--;
       this.counts[counts + state]++;
     }
@@ -108,9 +118,8 @@ const blankText = (process, time, who) => `at ${clock(time)} ${process === DOWN 
 
 // The name of a node, and the one under which it ran at a time if that was another's.
 function nameAt(node, time) {
-  let name = names[node];
-  for (const [at, host, other] of data.aliases) if (host === node && at <= time) name = `${names[node]} (as ${other})`;
-  return name;
+  const name = processName(node, time);
+  return name === names[node] ? name : `${names[node]} (as ${name})`;
 }
 
 // A real agent without a recording has none, even if it is known to be frozen.
@@ -118,7 +127,7 @@ const hasView = (beliefs, node) => !hasNoBeliefs(beliefs.process[node]) && (data
 
 function beliefText(beliefs, node, of) {
   const time = beliefs.time, who = nameAt(node, time), cell = node * count + of;
-  const whom = node === of ? "itself" : names[of];
+  const whom = beliefs.self[node] === of ? "itself" : names[of];
   if (!hasView(beliefs, node)) return blankText(beliefs.process[node], time, who);
   const frozen = beliefs.process[node] === FROZEN ? ", frozen," : "";
   if (beliefs.state[cell] === 0) return `at ${clock(time)} ${who}${frozen} knows nothing of ${whom}`;

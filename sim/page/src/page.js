@@ -96,8 +96,8 @@ function markFindings() {
 const ROW = 24, NAMES_SHOWN = 6;
 const someNames = (nodes) => (nodes.length <= NAMES_SHOWN ? nodes.map((node) => names[node]).join(", ") : `${names[nodes[0]]}, ${names[nodes[1]]}, … (${nodes.length})`);
 const entries = data.entries.map(([at, kind, nodes, what]) => {
-  const about = Array.isArray(what) ? what : [];
-  const text = Array.isArray(what) ? `${someNames(what)} ${kind}` : what;
+  const about = Array.isArray(what) ? what : (what.about ?? []);
+  const text = Array.isArray(what) ? `${someNames(what)} ${kind}` : (what.text ?? what);
   return { at, kind, nodes, about, who: someNames(nodes), text };
 });
 for (const [at, from, to, text] of data.lost) entries.push({ at, kind: "lost", nodes: [from], about: [to], who: names[from], text });

@@ -75,7 +75,7 @@ pub struct History {
     pub(crate) changes: Vec<(u64, HostId, Change)>,
     /// Changes of the local health scores.
     pub(crate) health: Vec<(u64, HostId, u8)>,
-    /// Names of processes that run under another name than their host's.
+    /// Names of the processes on a host, from the first one that does not have the host's name.
     pub(crate) aliases: Vec<(u64, HostId, String)>,
     /// The causes of suspicions and reports: the time, the node, and the member.
     pub(crate) clues: Vec<(u64, HostId, HostId, Clue)>,
@@ -207,7 +207,8 @@ impl History {
         }
         watched.process = process;
         self.change(now, host, Change::Process(process));
-        if starts && self.places.get(name) != Some(&host) {
+        let was_guest = || self.aliases.iter().any(|(_, other, _)| *other == host);
+        if starts && (self.places.get(name) != Some(&host) || was_guest()) {
             self.aliases
                 .push((now / MILLISECOND, host, name.to_string()));
         }

@@ -276,6 +276,28 @@ fn a_failed_run_opens_at_its_first_mistake_and_leads_to_the_packet_and_the_fault
 }
 
 #[test]
+fn the_page_follows_a_member_to_another_host() {
+    if !has_chromium() {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("a directory");
+    let text = r#"
+        run = { until = "60s", plays = 1 }
+        cluster = { nodes = ["a", "b", "c", "spare"], start = "joined" }
+        node = [{ name = "spare", down = true }]
+        step = [
+            { at = "5s", crash = "c" },
+            { at = "6s", restart = { nodes = "spare", as = "c" } },
+            { at = "30s", restart = "spare" },
+        ]"#;
+    sim(&dir, text, &["--report=x.html"]);
+    let seen = look(&dir, include_str!("report/moved.js"));
+    seen.check("entry", "a,b,c (10.0.0.4 on spare) joined about a,b,c");
+    seen.check("guest", "spare (as c): 2 alive, 1 unknown");
+    seen.check("itself again", "spare: 2 alive, 1 failed");
+}
+
+#[test]
 fn the_page_of_recordings_shows_each_fault_in_wall_clock_time() {
     let dir = incident::record(&incident::NIGHT, "abc", Tapes::default());
     assert_eq!(incident::sim(&dir, "replay a b c --report=x.html").0, 0);

@@ -1,11 +1,13 @@
 //! Fills the page of `villein-page` with a run. Its bytes depend only on the scenario and the seed.
 
-use serde_json::Value;
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
 use villein_page::Page;
 
 use crate::play::{Outcome, Verdict};
 use crate::record::history::History;
-use crate::record::timeline::What;
+use crate::record::timeline::{Entry, What};
 use crate::record::words;
 use crate::report;
 use crate::scenario::{HostId, Scenario};
@@ -109,19 +111,34 @@ fn notes(history: &History) -> Vec<String> {
 }
 
 fn entries(names: &[&str], history: &History) -> Vec<(u64, &'static str, Vec<HostId>, Value)> {
-    let place = |name: &&str| names.iter().position(|other| other == name);
+    let place = |name: &str| names.iter().position(|other| *other == name);
+    // The members behind the labels that have an address.
+    let mut members = BTreeMap::new();
+    for (_, entry) in history.timeline.entries() {
+        if let Entry::Member {
+            name,
+            place: Some(place),
+            ..
+        } = entry
+        {
+            members.insert(place.label.as_str(), name.as_str());
+        }
+    }
     let entries = history.timeline.told().map(|told| {
         let (kind, what) = match told.what {
             What::Single(kind, text) => (kind, text.into()),
             What::Shared(None, texts) => ("heard", texts.join(", ").into()),
-            What::Shared(Some(kind), names) => {
-                // A member with its address is no name of a host.
-                let places: Option<Value> = names.iter().map(place).collect();
+            What::Shared(Some(kind), labels) => {
                 let word = words::word(kind);
-                (
-                    word,
-                    places.unwrap_or_else(|| format!("{} {word}", words::short(&names)).into()),
-                )
+                let name = |label| members.get(label).copied().unwrap_or(label);
+                let about = Vec::from_iter(labels.iter().copied().map(name).filter_map(place));
+                match labels.iter().all(|label| place(label).is_some()) {
+                    true => (word, about.into()),
+                    false => {
+                        let text = format!("{} {word}", words::short(&labels));
+                        (word, json!({ "text": text, "about": about }))
+                    }
+                }
             }
         };
         (told.until / 1_000_000, kind, told.hosts, what)
