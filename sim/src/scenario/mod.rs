@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use villein_core::config::{Profile, SerfConfig, SwimConfig, Wire};
+use villein_core::event::Status;
 use villein_core::log::Level;
 use villein_core::settings::Tunable;
 use villein_core::types::{Name, Tags};
@@ -295,6 +296,12 @@ impl Scenario {
         &self.nodes[host.index()].name
     }
 
+    /// Returns the address that the agent on a host announces.
+    pub(crate) fn announced(&self, host: HostId) -> SocketAddr {
+        let advertise = self.nodes[host.index()].advertise;
+        advertise.unwrap_or_else(|| addr(host))
+    }
+
     /// Returns `true` if two hosts have the same label, which makes them one cluster.
     pub(crate) fn is_one_cluster(&self, one: HostId, other: HostId) -> bool {
         self.nodes[one.index()].label == self.nodes[other.index()].label
@@ -317,7 +324,8 @@ impl Scenario {
         asked.keys().map(warn).collect()
     }
 
-    /// Returns a warning for each setting that cannot have an effect.
+    /// Returns a warning for each setting that cannot have an effect, and for some expectations that
+    /// cannot be met.
     pub fn idle_settings(&self) -> Vec<String> {
         let models = || self.nodes.iter().filter(|node| node.like == Like::Serf);
         let is_idle = |tunable: &&Tunable| {
@@ -341,7 +349,36 @@ impl Scenario {
         if self.is_stateful() && blocks.all(|block| block == Block::Nothing) {
             warnings.push("warning: stateful has no effect without block".to_owned());
         }
+        warnings.extend(self.absent_members());
         warnings
+    }
+
+    /// Returns a warning for each expectation that waits for a member that never exists. `"*"`
+    /// includes spare hosts.
+    fn absent_members(&self) -> impl Iterator<Item = String> {
+        let starts = |member: HostId, verb: &Verb| match verb {
+            Verb::Restart {
+                name: Some(name), ..
+            } => name == self.name(member),
+            Verb::Restart { nodes, .. } => nodes.contains(&member),
+            _ => false,
+        };
+        let is_absent = move |&(member, standing): &(HostId, Standing)| {
+            self.nodes[member.index()].down
+                && standing != Standing::Status(Status::None)
+                && !self.verbs().any(|verb| starts(member, verb))
+        };
+        self.expects.iter().filter_map(move |expect| {
+            let Expectation::Sees(sees) = &expect.what else {
+                return None;
+            };
+            let (member, _) = sees.iter().copied().find(is_absent)?;
+            Some(format!(
+                "warning: line {}: no process is ever named {}; list the members that you expect",
+                expect.line,
+                self.name(member)
+            ))
+        })
     }
 
     fn is_stateful(&self) -> bool {

@@ -4,13 +4,13 @@ use villein_core::keyring::Key;
 use villein_core::types::{GossipAddr, Name};
 use villein_core::{Config, Seed};
 
-use super::{HostId, Scenario, addr};
+use super::{HostId, Scenario};
 use crate::draw::{Draw, Purpose};
 
 /// Returns the configuration of a node. Its key is derived from the seed.
 pub(crate) fn config(scenario: &Scenario, host: HostId, seed: u64) -> Config {
     let node = &scenario.nodes[host.index()];
-    let addr = node.advertise.unwrap_or_else(|| addr(host));
+    let addr = scenario.announced(host);
     let addr = if node.any_address {
         GossipAddr::in_16_bytes(addr)
     } else {

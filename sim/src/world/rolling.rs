@@ -2,7 +2,7 @@
 
 use villein_core::event::Status;
 
-use crate::scenario::{HostId, Rolling, Scenario, Verb, addr};
+use crate::scenario::{HostId, Rolling, Scenario, Verb};
 use crate::units::Seconds;
 use crate::world::agenda::WorldEvent;
 use crate::world::hosts::Agent;
@@ -83,9 +83,7 @@ impl Scene<'_> {
     /// there are none, and each of them lists it as alive at its address.
     fn is_accepted(&self, host: HostId) -> bool {
         let lists = |node: &Agent, other: HostId| {
-            let there = self.scenario.nodes[other.index()]
-                .advertise
-                .unwrap_or_else(|| addr(other));
+            let there = self.scenario.announced(other);
             let member = node.member(self.hosts[other].name());
             member.is_some_and(|it| {
                 it.info.status == Status::Alive && it.info.addr.socket_addr() == there

@@ -64,6 +64,17 @@ fn a_memory_without_a_filter_gives_a_warning() {
 }
 
 #[test]
+fn waiting_for_a_host_that_never_runs_under_its_name_gives_a_warning() {
+    let text = joined("a b spare", "9s", "[[node]]\nname = \"spare\"\ndown = true")
+        + &expects(&["sees = { \"*\" = \"alive\" }"]);
+    let warnings = |step| play(&(text.clone() + &steps(&[("1s", step)]))).warnings;
+    let moved = warnings("restart = { nodes = \"spare\", as = \"b\" }");
+    let ending = "no process is ever named spare; list the members that you expect";
+    assert!(moved.iter().any(|it| it.ends_with(ending)), "{moved:?}");
+    assert_eq!(warnings("restart = \"spare\""), [""; 0]);
+}
+
+#[test]
 fn a_setting_for_all_links_leaves_the_rules_for_some_as_they_are() {
     let text = joined(
         "a b c",
