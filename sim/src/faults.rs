@@ -24,7 +24,12 @@ macro_rules! counters {
 
             /// Adds the counts of another run.
             pub const fn add(&mut self, other: &Self) {
-                $(self.$name += other.$name;)*
+                $(self.$name = self.$name.saturating_add(other.$name);)*
+            }
+
+            /// Reads the counts from a JSON object. An absent counter is 0.
+            pub(crate) fn from_json(object: &Value) -> Self {
+                Self { $($name: object[stringify!($name)].as_u64().unwrap_or(0),)* }
             }
         }
     };

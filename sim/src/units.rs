@@ -51,6 +51,13 @@ pub(crate) fn nanos(text: &str) -> Result<u64, String> {
     Ok(total)
 }
 
+/// Parses a duration that may begin with `+` or `-`. Returns nanoseconds.
+pub(crate) fn signed_nanos(text: &str) -> Result<i64, String> {
+    let size = nanos(text.strip_prefix(['+', '-']).unwrap_or(text))?;
+    let size = i64::try_from(size).map_err(|_| "the limit is 292 years")?;
+    Ok(if text.starts_with('-') { -size } else { size })
+}
+
 /// Returns `number * unit`, rounded down. The number may have a fraction.
 fn decimal(number: &str, unit: u64) -> Option<u64> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));

@@ -8,8 +8,8 @@ use std::ops::Range;
 
 use serde_json::{Value, json};
 
-use super::counts::FaultCounts;
 use super::sweep::Played;
+use crate::faults::Faults;
 
 /// The sweep that played a seed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub fn write(played: &Played, origin: &Origin) -> Value {
         "inputs": played.inputs,
         "scenario": played.kind,
         "simulated_ns": played.simulated_ns,
-        "faults": played.faults.json(),
+        "faults": Value::from_iter(played.faults.happened()),
         "range": [origin.seeds.start, origin.seeds.end],
         "shard": [origin.shard.0, origin.shard.1],
         "build": origin.build,
@@ -80,7 +80,7 @@ pub(super) fn read(line: &Value) -> Result<(Played, Origin), String> {
         digest: text_or_null("digest")?,
         kind: text("scenario")?,
         faults: field(line, "faults", |value| {
-            value.is_object().then(|| FaultCounts::from_json(value))
+            value.is_object().then(|| Faults::from_json(value))
         })?,
         inputs: number("inputs")?,
         simulated_ns: number("simulated_ns")?,

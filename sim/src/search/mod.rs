@@ -1,7 +1,6 @@
 //! Searches for failing scenarios: plays many random ones, then shrinks a failing one to the
 //! smallest that still fails.
 
-pub mod counts;
 pub mod line;
 pub mod merge;
 pub mod random;

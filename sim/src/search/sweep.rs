@@ -11,7 +11,6 @@ use serde_json::{Value, json};
 use crate::faults::Faults;
 use crate::play::play_caught;
 use crate::scenario::Scenario;
-use crate::search::counts::FaultCounts;
 use crate::search::random;
 use crate::workers::work;
 
@@ -39,7 +38,7 @@ pub struct Tally {
     /// Failing seeds, each with its first failure.
     pub failed: Vec<(u64, String)>,
     /// Fault counters, summed over all seeds.
-    pub faults: FaultCounts,
+    pub faults: Faults,
     /// Number of seeds played for each kind of scenario.
     pub kinds: BTreeMap<String, u64>,
     /// Inputs that the nodes processed.
@@ -62,7 +61,7 @@ pub struct Played {
     /// The title of the scenario: its kind.
     pub kind: String,
     /// Fault counters.
-    pub faults: FaultCounts,
+    pub faults: Faults,
     pub(super) inputs: u64,
     pub(super) simulated_ns: u64,
 }
@@ -80,10 +79,7 @@ impl Tally {
 
     /// Returns the results as a JSON object.
     pub fn json(&self) -> Value {
-        let mut line = Faults::default().json(0);
-        for (name, count) in self.faults.list() {
-            line[name] = count.into();
-        }
+        let mut line = self.faults.json(0);
         line["kind"] = "sweep".into();
         line["seeds"] = self.played.into();
         line["failed"] = self.failed.iter().map(|(seed, _)| *seed).collect();
@@ -146,7 +142,7 @@ pub fn play(seed: u64) -> Played {
             kind: scenario.title.clone(),
             inputs: outcome.inputs,
             simulated_ns: scenario.until,
-            faults: FaultCounts::from(&outcome.faults),
+            faults: outcome.faults,
         },
         None => broken("the core panicked".to_owned()),
     }

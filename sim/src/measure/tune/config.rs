@@ -6,7 +6,7 @@ use villein_core::settings::{self, OBJECTS, Setting, Tunable};
 use villein_core::{Config, Name, Profile};
 
 use crate::scenario::{HostId, addr, hint, utf8};
-use crate::units::nanos;
+use crate::units::signed_nanos;
 
 /// The settings that affect the measurements.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -180,11 +180,10 @@ fn number(setting: &Setting, value: &Value) -> Result<i64, &'static str> {
 
 /// Parses a time as Go writes it. Returns nanoseconds.
 fn duration(text: &str) -> Option<i64> {
-    let size = match text.strip_prefix(['+', '-']).unwrap_or(text) {
-        "0" => 0,
-        _ if text.is_empty() => 0,
-        size if size.starts_with('.') => nanos(&format!("0{size}")).ok()?,
-        size => nanos(size).ok()?,
-    };
-    Some(i64::try_from(size).ok()? * if text.starts_with('-') { -1 } else { 1 })
+    match text.strip_prefix(['+', '-']).unwrap_or(text) {
+        "0" => Some(0),
+        _ if text.is_empty() => Some(0),
+        size if size.starts_with('.') => signed_nanos(&text.replacen('.', "0.", 1)).ok(),
+        _ => signed_nanos(text).ok(),
+    }
 }

@@ -7,7 +7,7 @@ use self::Form::{Any, Keys, Nodes, NodesOrKeys};
 use super::read::{Parsed, Table, Value, hint};
 use super::{Names, commands, restarts};
 use crate::scenario::{Answer, DiskFault, HostId, LinkRule, Scenario, Step, Verb, addr};
-use crate::units::{Delay, Seconds, join, nanos};
+use crate::units::{Delay, Seconds, join, nanos, signed_nanos};
 
 /// The form of a verb's value, with the function that makes a step of it.
 #[derive(Clone, Copy)]
@@ -210,11 +210,7 @@ fn clock(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
 }
 
 fn wall_clock(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
-    let by = table.need("by")?.parsed(|text| {
-        let size = nanos(text.strip_prefix(['+', '-']).unwrap_or(text))?;
-        let size = i64::try_from(size).map_err(|_| "the limit is 292 years")?;
-        Ok(if text.starts_with('-') { -size } else { size })
-    })?;
+    let by = table.need("by")?.parsed(signed_nanos)?;
     let nodes = names.nodes(table)?;
     Ok(Verb::WallClock { nodes, by })
 }
