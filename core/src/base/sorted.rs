@@ -25,8 +25,26 @@ const KEPT: usize = 4;
 /// empty.
 #[derive(Clone)]
 pub(crate) struct SortedMap<K, V> {
-    chunks: Vec<Vec<(K, V)>>,
+    chunks: Vec<Chunk<K, V>>,
     len: usize,
+}
+
+/// Neighbouring entries of a map.
+#[derive(Clone)]
+pub(crate) struct Chunk<K, V> {
+    /// No key of this chunk is below it, and all keys of earlier chunks are. With it, a search reads
+    /// the entries of only one chunk. That of the first chunk has no meaning.
+    floor: K,
+    entries: Vec<(K, V)>,
+}
+
+impl<K, V> IntoIterator for Chunk<K, V> {
+    type Item = (K, V);
+    type IntoIter = vec::IntoIter<(K, V)>;
+
+    fn into_iter(self) -> Self::IntoIter {
+        self.entries.into_iter()
+    }
 }
 
 impl<K, V> SortedMap<K, V> {
@@ -69,14 +87,15 @@ impl<K, V> SortedMap<K, V> {
     }
 
     pub(crate) fn first_key_value(&self) -> Option<(&K, &V)> {
-        self.chunks
-            .first()?
-            .first()
-            .map(|(key, value)| (key, value))
+        self.at((0, 0)).map(|(key, value)| (key, value))
     }
 
     pub(crate) fn last_key_value(&self) -> Option<(&K, &V)> {
-        self.chunks.last()?.last().map(|(key, value)| (key, value))
+        self.chunks
+            .last()?
+            .entries
+            .last()
+            .map(|(key, value)| (key, value))
     }
 
     pub(crate) fn pop_first(&mut self) -> Option<(K, V)> {
@@ -85,26 +104,24 @@ impl<K, V> SortedMap<K, V> {
 
     pub(crate) fn pop_last(&mut self) -> Option<(K, V)> {
         let chunk = self.chunks.len().checked_sub(1)?;
-        self.take((chunk, self.chunks.last()?.len().saturating_sub(1)))
+        self.take((chunk, self.chunks.last()?.entries.len().saturating_sub(1)))
     }
 
     pub(crate) fn retain(&mut self, mut keep: impl FnMut(&K, &mut V) -> bool) {
         self.chunks
             .iter_mut()
-            .for_each(|chunk| chunk.retain_mut(|(key, value)| keep(key, value)));
-        self.chunks.retain(|chunk| !chunk.is_empty());
+            .for_each(|chunk| chunk.entries.retain_mut(|(key, value)| keep(key, value)));
+        self.chunks.retain(|chunk| !chunk.entries.is_empty());
         self.len = self
             .chunks
             .iter()
-            .fold(0, |sum, chunk| sum.saturating_add(chunk.len()));
+            .fold(0, |sum, chunk| sum.saturating_add(chunk.entries.len()));
     }
 
     /// Removes the entry at a place.
     fn take(&mut self, (number, place): Place) -> Option<(K, V)> {
-        let chunk = self
-            .chunks
-            .get_mut(number)
-            .filter(|chunk| place < chunk.len())?;
+        let chunk = &mut self.chunks.get_mut(number)?.entries;
+        chunk.get(place)?;
         let entry = chunk.remove(place);
         let left = chunk.len();
         // Queues empty some chunks while they fill others.
@@ -118,19 +135,25 @@ impl<K, V> SortedMap<K, V> {
                 self.chunks.remove(number);
             }
         } else if let Some(next) = self.chunks.get(number.saturating_add(1))
-            && left.saturating_add(next.len()) <= CHUNK / 2
+            && left.saturating_add(next.entries.len()) <= CHUNK / 2
         {
             let mut next = self.chunks.remove(number.saturating_add(1));
-            self.chunks.get_mut(number)?.append(&mut next);
+            self.chunks
+                .get_mut(number)?
+                .entries
+                .append(&mut next.entries);
         }
         Some(entry)
     }
 
     /// Inserts an entry at a place. Returns the place that it has then.
-    fn put(&mut self, (number, place): Place, entry: (K, V)) -> Place {
+    fn put(&mut self, (number, place): Place, entry: (K, V)) -> Place
+    where
+        K: Clone,
+    {
         self.len = self.len.saturating_add(1);
-        let Some(chunk) = self.chunks.get_mut(number) else {
-            self.chunks.push(Vec::from([entry]));
+        let Some(Chunk { entries: chunk, .. }) = self.chunks.get_mut(number) else {
+            self.add_chunk(number, Vec::from([entry]));
             return (number, 0);
         };
         if chunk.len() < CHUNK {
@@ -156,23 +179,32 @@ impl<K, V> SortedMap<K, V> {
                 (number.saturating_add(1), place)
             }
         };
-        self.chunks.insert(number.saturating_add(1), next);
+        self.add_chunk(number.saturating_add(1), next);
         at
     }
 
+    fn add_chunk(&mut self, number: usize, entries: Vec<(K, V)>)
+    where
+        K: Clone,
+    {
+        if let Some(floor) = entries.first().map(|(key, _)| key.clone()) {
+            self.chunks.insert(number, Chunk { floor, entries });
+        }
+    }
+
     fn at(&self, (number, place): Place) -> Option<&(K, V)> {
-        self.chunks.get(number)?.get(place)
+        self.chunks.get(number)?.entries.get(place)
     }
 
     fn at_mut(&mut self, (number, place): Place) -> Option<&mut (K, V)> {
-        self.chunks.get_mut(number)?.get_mut(place)
+        self.chunks.get_mut(number)?.entries.get_mut(place)
     }
 }
 
 /// The number of a chunk, and a position in it.
 type Place = (usize, usize);
 
-impl<K: Ord, V> SortedMap<K, V> {
+impl<K: Ord + Clone, V> SortedMap<K, V> {
     /// Returns the place of a key, or the place at which it belongs. Most maps are empty most of
     /// the time.
     #[inline]
@@ -191,17 +223,9 @@ impl<K: Ord, V> SortedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        let is_before = |chunk: &Vec<(K, V)>| {
-            chunk
-                .first()
-                .is_some_and(|(first, _)| first.borrow() <= key)
-        };
-        let number = if self.chunks.len() < 2 {
-            0
-        } else {
-            self.chunks.partition_point(is_before).saturating_sub(1)
-        };
-        let chunk = self.chunks.get(number).map_or(&[][..], Vec::as_slice);
+        let later = self.chunks.get(1..).unwrap_or_default();
+        let number = later.partition_point(|chunk| chunk.floor.borrow() <= key);
+        let chunk = self.chunks.get(number).map_or(&[][..], |it| &it.entries);
         let found = chunk.binary_search_by(|(other, _)| other.borrow().cmp(key));
         found
             .map(|place| (number, place))
@@ -266,7 +290,7 @@ impl<K: Ord, V> SortedMap<K, V> {
         let (number, place) = self
             .find(&key)
             .unwrap_or_else(|place| self.put(place, (key, value())));
-        &mut self.chunks[number][place].1
+        &mut self.chunks[number].entries[place].1
     }
 
     /// Returns the entries from a bound on.
@@ -282,7 +306,7 @@ impl<K: Ord, V> SortedMap<K, V> {
         let mut chunks = self.chunks.get(number..).unwrap_or_default().iter();
         let entries = chunks
             .next()
-            .and_then(|chunk| chunk.get(place..))
+            .and_then(|chunk| chunk.entries.get(place..))
             .unwrap_or_default()
             .iter();
         Iter { chunks, entries }
@@ -297,7 +321,7 @@ impl<K: Ord, V> SortedMap<K, V> {
 
 /// The entries of a map in order.
 pub(crate) struct Iter<'a, K, V> {
-    chunks: slice::Iter<'a, Vec<(K, V)>>,
+    chunks: slice::Iter<'a, Chunk<K, V>>,
     entries: slice::Iter<'a, (K, V)>,
 }
 
@@ -309,13 +333,13 @@ impl<'a, K, V> Iterator for Iter<'a, K, V> {
             if let Some((key, value)) = self.entries.next() {
                 return Some((key, value));
             }
-            self.entries = self.chunks.next()?.iter();
+            self.entries = self.chunks.next()?.entries.iter();
         }
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
         let len = self.chunks.clone().fold(self.entries.len(), |sum, chunk| {
-            sum.saturating_add(chunk.len())
+            sum.saturating_add(chunk.entries.len())
         });
         (len, Some(len))
     }
@@ -343,7 +367,7 @@ impl<K: PartialEq, V: PartialEq> PartialEq for SortedMap<K, V> {
 
 impl<K: Eq, V: Eq> Eq for SortedMap<K, V> {}
 
-impl<K: Ord, V> FromIterator<(K, V)> for SortedMap<K, V> {
+impl<K: Ord + Clone, V> FromIterator<(K, V)> for SortedMap<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
         let mut map = Self::new();
         for (key, value) in entries {
@@ -355,7 +379,7 @@ impl<K: Ord, V> FromIterator<(K, V)> for SortedMap<K, V> {
 
 impl<K, V> IntoIterator for SortedMap<K, V> {
     type Item = (K, V);
-    type IntoIter = Flatten<vec::IntoIter<Vec<(K, V)>>>;
+    type IntoIter = Flatten<vec::IntoIter<Chunk<K, V>>>;
 
     fn into_iter(self) -> Self::IntoIter {
         self.chunks.into_iter().flatten()
@@ -377,7 +401,9 @@ impl<K: Serialize, V: Serialize> Serialize for SortedMap<K, V> {
     }
 }
 
-impl<'de, K: Ord + Deserialize<'de>, V: Deserialize<'de>> Deserialize<'de> for SortedMap<K, V> {
+impl<'de, K: Ord + Clone + Deserialize<'de>, V: Deserialize<'de>> Deserialize<'de>
+    for SortedMap<K, V>
+{
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Vec::<(K, V)>::deserialize(deserializer).map(Self::from_iter)
     }
@@ -385,7 +411,7 @@ impl<'de, K: Ord + Deserialize<'de>, V: Deserialize<'de>> Deserialize<'de> for S
 
 /// An ordered set.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent, bound(deserialize = "T: Ord + Deserialize<'de>"))]
+#[serde(transparent, bound(deserialize = "T: Ord + Clone + Deserialize<'de>"))]
 pub(crate) struct SortedSet<T>(SortedMap<T, ()>);
 
 impl<T> SortedSet<T> {
@@ -422,7 +448,7 @@ impl<T> SortedSet<T> {
     }
 }
 
-impl<T: Ord> SortedSet<T> {
+impl<T: Ord + Clone> SortedSet<T> {
     pub(crate) fn contains<Q: Ord + ?Sized>(&self, value: &Q) -> bool
     where
         T: Borrow<Q>,
@@ -461,7 +487,7 @@ impl<T: fmt::Debug> fmt::Debug for SortedSet<T> {
     }
 }
 
-impl<T: Ord> FromIterator<T> for SortedSet<T> {
+impl<T: Ord + Clone> FromIterator<T> for SortedSet<T> {
     fn from_iter<I: IntoIterator<Item = T>>(values: I) -> Self {
         Self(values.into_iter().map(|value| (value, ())).collect())
     }
@@ -476,7 +502,7 @@ impl<T> IntoIterator for SortedSet<T> {
     }
 }
 
-impl<T: Ord> Extend<T> for SortedSet<T> {
+impl<T: Ord + Clone> Extend<T> for SortedSet<T> {
     fn extend<I: IntoIterator<Item = T>>(&mut self, values: I) {
         for value in values {
             self.insert(value);
@@ -496,8 +522,9 @@ mod tests {
             let entries: Vec<&K> = self.keys().collect();
             assert!(entries.is_sorted_by(|one, other| one < other));
             assert_eq!(entries.len(), self.len);
-            assert!(self.chunks.iter().all(|chunk| chunk.len() <= CHUNK));
-            assert!(self.chunks.iter().all(|chunk| !chunk.is_empty()) || self.chunks.len() == 1);
+            let lengths = || self.chunks.iter().map(|chunk| chunk.entries.len());
+            assert!(lengths().all(|len| len <= CHUNK));
+            assert!(lengths().all(|len| len > 0) || self.chunks.len() == 1);
         }
     }
 

@@ -363,6 +363,7 @@ impl Node {
         if messages.len() > 1 {
             let subjects = messages.iter().map(|received| subject(&received.message));
             self.table.guess(subjects, &mut guesses);
+            self.swim.load(&self.table, &guesses);
         }
         for (index, received) in messages.drain(..).enumerate() {
             self.table.prefer(guesses.get(index));

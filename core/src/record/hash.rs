@@ -37,8 +37,9 @@ impl OutputHash {
     }
 
     /// Adds a number.
+    #[inline]
     pub fn number(&mut self, number: u64) {
-        self.hasher.write(&number.to_le_bytes());
+        self.hasher.write_u64(number.to_le());
     }
 
     fn bytes(&mut self, bytes: &[u8]) {

@@ -88,10 +88,10 @@ struct Item<K, B> {
 
 /// The bytes of a membership message. Most need no allocation. Serf messages are never stored like
 /// this, because they may contain a key, and only freed memory is overwritten.
-pub(crate) type ShortMessage = InlineBytes<38>;
+pub(crate) type ShortMessage = InlineBytes<30>;
 
 const _: () = assert!(
-    size_of::<Option<Item<u64, ShortMessage>>>() <= 64,
+    size_of::<Option<Item<u64, ShortMessage>>>() <= 56,
     "a large cluster with much to say has thousands of them"
 );
 
@@ -142,7 +142,7 @@ pub(crate) struct Pick {
 /// A queue of encoded messages, at most one per subject. A new message replaces the previous one
 /// about its subject.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Broadcasts<K: Ord, B = Box<[u8]>> {
+pub(crate) struct Broadcasts<K: Ord + Clone, B = Box<[u8]>> {
     preference: Preference,
     /// Message slots by priority. Sending a message only moves its entry here, not the message
     /// itself.

@@ -24,7 +24,7 @@ impl Digester {
     }
 
     fn number(mut self, number: u64) -> Self {
-        self.0.write(&number.to_le_bytes());
+        self.0.write_u64(number.to_le());
         self
     }
 

@@ -13,9 +13,9 @@ const REMINDER: Duration = Duration::from_secs(24 * 3600);
 
 /// The sources of lasting problems. Each is logged once a day, and when its cause changes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Reminders<S: Ord, C>(SortedMap<S, (Time, C)>);
+pub(crate) struct Reminders<S: Ord + Clone, C>(SortedMap<S, (Time, C)>);
 
-impl<S: Ord, C> Default for Reminders<S, C> {
+impl<S: Ord + Clone, C> Default for Reminders<S, C> {
     fn default() -> Self {
         Self(SortedMap::new())
     }

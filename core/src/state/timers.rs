@@ -83,10 +83,10 @@ impl Timers {
         self.deadline(kind).is_some()
     }
 
-    /// Returns `true` if the timer of any suspicion is armed.
-    pub(crate) fn has_suspicions(&self) -> bool {
+    /// Returns the armed timers of suspicions, in slot order.
+    pub(crate) fn suspicions(&self) -> impl Iterator<Item = TimerKind> {
         let all = TimerKind::Suspicion(Slot(0))..=TimerKind::Suspicion(Slot(u32::MAX));
-        self.numbered.range(all).next().is_some()
+        self.numbered.range(all).map(|(&kind, _)| kind)
     }
 
     /// Returns the deadline of `kind`, or `None` if it is not armed.

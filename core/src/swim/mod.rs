@@ -16,7 +16,7 @@ use crate::base::time::Time;
 use crate::base::types::{Incarnation, Meta, SeqNo};
 use crate::state::broadcasts::Waiter;
 use crate::state::ctx::{Ctx, To};
-use crate::state::members::{Member, Table};
+use crate::state::members::{Guess, Member, Table};
 use crate::state::timers::Timers;
 use crate::wire::{Alive, Message, NodeState, Ping, SwimState};
 
@@ -175,6 +175,11 @@ impl Swim {
     ) -> Result<(), ExchangeError> {
         let Self { shared, rules, .. } = self;
         push_pull::merge_members(ctx, shared, rules, speaker, nodes, exchange)
+    }
+
+    /// Loads what the messages of a packet will need into the processor's cache.
+    pub(crate) fn load(&self, table: &Table, guesses: &[Guess]) {
+        self.rules.suspects().load(table, guesses);
     }
 
     /// Handles one message of a packet. Answers go to `from`. Serf messages are ignored here.

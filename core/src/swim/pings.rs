@@ -240,13 +240,22 @@ impl Pings {
         Ok(())
     }
 
-    /// Returns the pings that belong to a suspicion or a claim.
-    pub(super) fn of_members(&self) -> SortedMap<SeqNo, Asked> {
-        self.asked
-            .iter()
-            .filter(|(_, asked)| asked.is_of_member())
-            .map(|(&seq, &asked)| (seq, asked))
-            .collect()
+    /// Checks that the pings of suspicions and claims are exactly those that these have `owned`.
+    pub(super) fn check_owners(
+        &self,
+        mut owned: impl Iterator<Item = (SeqNo, Asked)>,
+    ) -> Result<(), alloc::string::String> {
+        let count = owned.try_fold(0, |count, (seq, asked)| {
+            (self.purpose(seq) == Some(asked)).then(|| count + 1)
+        });
+        let waiting = self.asked.values().filter(|asked| asked.is_of_member());
+        if count == Some(waiting.count()) {
+            return Ok(());
+        }
+        Err(alloc::format!(
+            "pings are waited for that belong to nothing, or the reverse: {:?}",
+            self.asked
+        ))
     }
 }
 

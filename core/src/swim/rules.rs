@@ -9,7 +9,6 @@ use core::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::api::config::Wire;
-use crate::api::deadline::TimerKind;
 use crate::api::io::Activity;
 use crate::api::log::{Accusation, Log};
 use crate::api::measurement::Measurement;
@@ -534,37 +533,16 @@ impl Rules {
         table: &Table,
         timers: &Timers,
     ) -> Result<(), String> {
-        let has_timers = timers.has_suspicions();
-        for (slot, member) in table.entries() {
-            let suspect = member.state() == Some(SwimState::Suspect);
-            let timer = has_timers && timers.is_armed(TimerKind::Suspicion(slot));
-            let suspicion = self.suspects.get(slot);
-            if suspicion.is_some_and(|suspicion| suspicion.is_confirmed() != member.enough_accusers)
-            {
-                return Err(format!(
-                    "{}: the accusers of its entry are not those of its suspicion",
-                    member.name()
-                ));
-            }
-            if suspect != timer || suspect != suspicion.is_some() {
-                return Err(format!(
-                    "{}: suspect {suspect}, suspicion timer {timer}",
-                    member.name()
-                ));
-            }
-        }
+        self.suspects.check(table, timers)?;
         let is_gone = |slot| !table.find(slot).is_some_and(Member::is_live);
         if let Some(slot) = self.stopping.slots().find(|&slot| is_gone(slot)) {
             return Err(format!(
                 "the member in {slot:?} is gone, but still expected to stop"
             ));
         }
-        let asked = shared.pings.of_members();
-        if asked != self.suspects.pings().chain(self.claims.pings()).collect() {
-            return Err(format!(
-                "pings are waited for that belong to nothing: {asked:?}"
-            ));
-        }
+        shared
+            .pings
+            .check_owners(self.suspects.pings().chain(self.claims.pings()))?;
         if let Some(slot) = shared.ways.members().find(|&slot| is_gone(slot)) {
             return Err(format!(
                 "there is a way to or through {slot:?}, which is gone"

@@ -1,13 +1,14 @@
 //! The suspicion of a member. It expires unless the suspect answers, and sooner with each new
 //! accuser (protocol.md 1.6).
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::base::scale::suspicion_timeout;
-use crate::base::time::Time;
+use crate::base::time::{Time, nanos};
 use crate::base::types::{Name, SeqNo};
 
 /// Timing of the direct pings to a suspect.
@@ -25,8 +26,9 @@ pub(super) struct PingTiming {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Suspicion {
     started: Time,
-    min: Duration,
-    max: Duration,
+    /// The shortest and the longest duration, in nanoseconds.
+    min: u64,
+    max: u64,
     /// Confirmations that shorten the suspicion to `min`. With 0 it lasts `min` from the start.
     needed: u8,
     /// Confirmations received so far.
@@ -47,8 +49,8 @@ pub(super) struct Suspicion {
     /// When another member declared the suspect dead. The next unanswered direct ping then ends the
     /// suspicion.
     condemned: Option<Time>,
-    /// The last probe by this node that the suspect's host refused.
-    refusal: Option<Refusal>,
+    /// The last probe by this node that the suspect's host refused. Few suspicions have one.
+    refusal: Option<Box<Refusal>>,
     /// Number of direct pings since the last answer.
     pings: u8,
 
@@ -58,6 +60,11 @@ pub(super) struct Suspicion {
     /// `true` if its host has refused another member since its last answer.
     refused_other: bool,
 }
+
+const _: () = assert!(
+    size_of::<Suspicion>() <= 136,
+    "a simulation of a large outage has 10^7 of them"
+);
 
 /// A refused probe, kept until the suspect is probed again.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -75,8 +82,8 @@ impl Suspicion {
     /// `min` after `needed` of them.
     pub(super) fn new(now: Time, accuser: Name, needed: u8, min: Duration, max: Duration) -> Self {
         let mut suspicion = Self {
-            min,
-            max,
+            min: nanos(min),
+            max: nanos(max),
             needed,
             ..Self::default()
         };
@@ -119,6 +126,7 @@ impl Suspicion {
         if self.is_confirmed() {
             self.accusers = Vec::new();
         } else {
+            self.accusers.reserve_exact(1);
             self.accusers.push(accuser.clone());
         }
         true
@@ -129,6 +137,11 @@ impl Suspicion {
         self.confirmations >= self.needed
     }
 
+    /// Returns the accusers that a confirmation is compared with.
+    pub(super) fn accusers(&self) -> &[Name] {
+        &self.accusers
+    }
+
     /// Returns the number of confirmations so far.
     pub(super) const fn confirmations(&self) -> u8 {
         self.confirmations
@@ -137,7 +150,8 @@ impl Suspicion {
     /// Returns the expiry time: `started + max - (max - min) * ln(confirmations + 1) / ln(needed +
     /// 1)`. If `needed` is 0 it is `started + min`.
     pub(super) fn deadline(&self) -> Time {
-        self.started + suspicion_timeout(self.confirmations(), self.needed, self.min, self.max)
+        let [min, max] = [self.min, self.max].map(Duration::from_nanos);
+        self.started + suspicion_timeout(self.confirmations(), self.needed, min, max)
     }
 
     /// Returns when to ping the suspect next, or when the suspicion ends if no further ping is due.
@@ -269,13 +283,13 @@ impl Suspicion {
     /// Records that the suspect's host refused the probe `seq`, and schedules the next probe for
     /// `again`. Returns the sequence number of the previous refused probe.
     pub(super) fn refuse(&mut self, seq: SeqNo, again: Time) -> Option<SeqNo> {
-        let seconded = self.refusal.is_some_and(|before| before.seconded);
+        let seconded = self.refusal.as_ref().is_some_and(|before| before.seconded);
         self.refusal
-            .replace(Refusal {
+            .replace(Box::new(Refusal {
                 seq,
                 again: Some(again),
                 seconded,
-            })
+            }))
             .map(|before| before.seq)
     }
 
@@ -288,7 +302,9 @@ impl Suspicion {
 
     /// Returns `true` if a member other than `me` got no answer from the suspect either.
     pub(super) fn is_seconded(&self, me: &Name) -> bool {
-        self.refusal.is_some_and(|refusal| refusal.seconded)
+        self.refusal
+            .as_ref()
+            .is_some_and(|refusal| refusal.seconded)
             || self.confirmations > 0
             || self.accusers.first().is_some_and(|first| first != me)
     }
@@ -302,7 +318,7 @@ impl Suspicion {
     /// Returns when to probe the suspect again out of turn, or `None` if no such probe is
     /// scheduled.
     pub(super) fn again(&self) -> Option<Time> {
-        self.refusal.and_then(|refusal| refusal.again)
+        self.refusal.as_ref().and_then(|refusal| refusal.again)
     }
 
     /// Records that the out-of-turn probe has started.
@@ -317,7 +333,7 @@ impl Suspicion {
         self.last_ping
             .map(|(seq, _)| seq)
             .into_iter()
-            .chain(self.refusal.map(|refusal| refusal.seq))
+            .chain(self.refusal.as_ref().map(|refusal| refusal.seq))
     }
 }
 

@@ -14,6 +14,9 @@
 //!    refuse twice.
 
 use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
 
@@ -28,10 +31,11 @@ use crate::base::limits;
 use crate::base::rng::Purpose;
 use crate::base::sorted::SortedMap;
 use crate::base::time::Time;
-use crate::base::types::{SeqNo, Slot};
+use crate::base::types::{Name, SeqNo, Slot};
 use crate::state::ctx::{Ctx, To};
-use crate::state::members::Member;
+use crate::state::members::{Guess, Member, Table};
 use crate::state::queues::{BroadcastKey, BroadcastKind};
+use crate::state::timers::Timers;
 use crate::swim::pings::{Asked, Pings, reply_to};
 use crate::swim::shared::Shared;
 use crate::swim::stopping::Stopping;
@@ -285,6 +289,21 @@ impl Suspects {
         self.0.get(&slot).map(|suspicion| &**suspicion)
     }
 
+    /// Loads the suspicions that still count their accusers into the processor's cache, step by
+    /// step as in [`Table::guess`].
+    pub(super) fn load(&self, table: &Table, guesses: &[Guess]) {
+        if self.0.is_empty() {
+            return;
+        }
+        let is_open = |member: &Member| member.is_suspect() && !member.enough_accusers;
+        let slots = guesses.iter().map(|guess| guess.slot);
+        let open = slots.filter(|&slot| table.find(slot).is_some_and(is_open));
+        let found: Vec<&Suspicion> = open.filter_map(|slot| self.get(slot)).collect();
+        for suspicion in found {
+            core::hint::black_box(suspicion.accusers().last().map(Name::allocated));
+        }
+    }
+
     /// Runs the next step of a suspicion. Returns the dead message if the suspicion is over.
     pub(super) fn on_timer(
         &mut self,
@@ -413,6 +432,32 @@ impl Suspects {
             time_suspicion(ctx, slot, suspicion);
         }
         counts
+    }
+
+    /// Checks that exactly the suspects have a suspicion and its timer.
+    pub(super) fn check(&self, table: &Table, timers: &Timers) -> Result<(), String> {
+        let suspects = || table.entries().filter(|(_, member)| member.is_suspect());
+        let slots = || self.0.keys().copied();
+        let has_timers = slots().map(TimerKind::Suspicion).eq(timers.suspicions());
+        if !slots().eq(suspects().map(|(slot, _)| slot)) || !has_timers {
+            return Err(format!(
+                "{:?} are suspects, {:?} have suspicions, and the timers are {:?}",
+                Vec::from_iter(suspects().map(|(slot, _)| slot)),
+                Vec::from_iter(slots()),
+                Vec::from_iter(timers.suspicions())
+            ));
+        }
+        for (&slot, suspicion) in &self.0 {
+            if let Some(member) = table.find(slot)
+                && suspicion.is_confirmed() != member.enough_accusers
+            {
+                return Err(format!(
+                    "{}: the accusers of its entry are not those of its suspicion",
+                    member.name()
+                ));
+            }
+        }
+        Ok(())
     }
 }
 

@@ -101,6 +101,11 @@ impl Member {
         matches!(self.state, Some(SwimState::Alive))
     }
 
+    /// Returns `true` if the member is suspected.
+    pub(crate) const fn is_suspect(&self) -> bool {
+        matches!(self.state, Some(SwimState::Suspect))
+    }
+
     /// Returns the state in the failure detector, or `None` if the member is forgotten.
     pub(crate) const fn state(&self) -> Option<SwimState> {
         self.state

@@ -105,7 +105,7 @@ impl OrderedLookup {
 #[derive(Clone, Debug)]
 pub(crate) struct Guess {
     hash: Option<u64>,
-    slot: Slot,
+    pub(crate) slot: Slot,
 }
 
 /// The limits of a table.
