@@ -174,6 +174,13 @@ pub fn play_caught(scenario: &Scenario, seed: u64, twice: bool) -> Option<Outcom
     catch_unwind(AssertUnwindSafe(play)).ok()
 }
 
+/// Plays `scenario` once, with few restores: without a second play, they show only whether a
+/// checkpoint can be read. Returns `None` if the core panicked.
+pub fn play_quickly(scenario: &Scenario, seed: u64) -> Option<Outcome> {
+    let play = || run(scenario, [seed; 2], 1, Detail::Quick, &|_, _| {});
+    catch_unwind(AssertUnwindSafe(play)).ok()
+}
+
 /// Plays `scenario` once, and finds the times at which its expectations come true. Returns `None` if
 /// the core panicked.
 pub fn play_timed(scenario: &Scenario, seed: u64) -> Option<Outcome> {
@@ -183,6 +190,8 @@ pub fn play_timed(scenario: &Scenario, seed: u64) -> Option<Outcome> {
 
 /// The results that are wanted of a play. Each includes those before it, and takes longer.
 enum Detail<'a> {
+    /// The verdict, with few restores.
+    Quick,
     Verdict,
     /// The times at which expectations come true.
     Times,
@@ -202,16 +211,21 @@ fn run(
     progress: &dyn Fn(u8, u64),
 ) -> Outcome {
     let restores = [Purpose::RestoreFirst, Purpose::RestoreSecond];
-    let is_timed = !matches!(detail, Detail::Verdict) && scenario.nodes.len() <= TIMED_NODES_MAX;
+    let is_quick = matches!(detail, Detail::Quick);
+    let is_timed = matches!(detail, Detail::Times | Detail::Full(_))
+        && scenario.nodes.len() <= TIMED_NODES_MAX;
     let (explains, records) = match detail {
         Detail::Full(records) => (scenario.nodes.len() <= NODES_MAX, records),
-        Detail::Verdict | Detail::Times => (false, Records::default()),
+        Detail::Quick | Detail::Verdict | Detail::Times => (false, Records::default()),
     };
     let mut world = World::new(scenario, seeds[0], restores[0], None, records.history);
     world.observer.record_to(records.tapes);
     if explains {
         world.network.keep_trail();
         world.observer.follow_timeline();
+    }
+    if is_quick {
+        world.hosts.restore_rarely();
     }
     if is_timed {
         world.observer.time();
@@ -273,6 +287,16 @@ fn run(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_quick_play_has_the_same_outputs_with_fewer_restores() {
+        let text = "[run]\nuntil = \"60s\"\n[cluster]\ncount = 4\n";
+        let scenario = Scenario::parse("test.toml", text).expect("a scenario");
+        let quick = play_quickly(&scenario, 1).expect("no panic");
+        let usual = play_once(&scenario, 1);
+        assert_eq!(quick.digest, usual.digest);
+        assert!((1..usual.faults.restores / 4).contains(&quick.faults.restores));
+    }
 
     #[test]
     fn two_plays_that_differ_are_told_apart_and_the_first_difference_is_shown() {

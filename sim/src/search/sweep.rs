@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use serde_json::{Value, json};
 
 use crate::faults::Faults;
-use crate::play::play_caught;
+use crate::play::{play_caught, play_quickly};
 use crate::scenario::Scenario;
 use crate::search::random;
 use crate::workers::work;
@@ -133,8 +133,11 @@ pub fn play(seed: u64) -> Played {
         Ok(scenario) => scenario,
         Err(error) => return broken(format!("the random scenario cannot be read: {error}")),
     };
-    let twice = seed.is_multiple_of(TWICE_EVERY);
-    match play_caught(&scenario, seed, twice) {
+    let outcome = match seed.is_multiple_of(TWICE_EVERY) {
+        true => play_caught(&scenario, seed, true),
+        false => play_quickly(&scenario, seed),
+    };
+    match outcome {
         Some(outcome) => Played {
             seed,
             failure: outcome.failure().map(|failure| failure.to_string()),

@@ -185,8 +185,8 @@ impl Scene<'_> {
         let are_ours = self.hosts[host].core().is_some() && self.hosts[other].core().is_some();
         host != other
             && are_ours
-            && self.lists(other, host)
             && !self.lists(host, other)
+            && self.lists(other, host)
             && namesakes.count() == 1
     }
 

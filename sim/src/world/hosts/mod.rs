@@ -64,6 +64,7 @@ pub(crate) struct Host {
     gates: [Gate; Activity::COUNT],
     parked: Vec<Output>,
     restore_at: u64,
+    restores: u64,
     inputs: u64,
 }
 
@@ -89,6 +90,7 @@ impl Host {
             gates: [Gate::Open; Activity::COUNT],
             parked: Vec::new(),
             restore_at: u64::MAX,
+            restores: 0,
             inputs: 0,
         }
     }
@@ -196,6 +198,9 @@ pub(crate) struct Hosts<'a> {
     /// Times that lookups, writes, handlers and first joins take.
     schedule: Draw,
     restores: Draw,
+    /// Number of restores that have come due, and one of how many happens.
+    restores_due: u64,
+    restore_every: u64,
     faults: Faults,
 }
 
@@ -239,6 +244,8 @@ impl<'a> Hosts<'a> {
             volumes: BTreeMap::new(),
             schedule: Draw::new(seed, Purpose::Schedule),
             restores: Draw::new(seed, restores),
+            restores_due: 0,
+            restore_every: 1,
             faults: Faults::default(),
         }
     }

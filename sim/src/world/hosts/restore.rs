@@ -6,14 +6,23 @@ use super::{Host, Hosts};
 use crate::check::Broken;
 use crate::scenario::HostId;
 
+/// One of this many restores happens after [`Hosts::restore_rarely`].
+const RARELY: u64 = 8;
+
 impl Host {
-    /// Returns a number that changes with each restore of the process: the time of the next one.
-    pub(crate) const fn restore_mark(&self) -> u64 {
-        self.restore_at
+    /// Returns the number of restores on this host.
+    pub(crate) const fn restores(&self) -> u64 {
+        self.restores
     }
 }
 
 impl Hosts<'_> {
+    /// Skips most restores from now on. The others keep their times, so a play with all of them
+    /// repeats their failures.
+    pub(crate) const fn restore_rarely(&mut self) {
+        self.restore_every = RARELY;
+    }
+
     /// Replaces a node with a copy restored from its own checkpoint, at random intervals.
     pub(crate) fn restore_if_due(&mut self, host: HostId, now: u64) -> Result<(), Broken> {
         if now < self.list[host.index()].restore_at {
@@ -21,9 +30,14 @@ impl Hosts<'_> {
         }
         let mean = self.restore_mean();
         let next = mean / 2 + self.restores.below(mean);
-        self.faults.restores += 1;
         let state = &mut self.list[host.index()];
         state.restore_at = now + next;
+        self.restores_due += 1;
+        if !self.restores_due.is_multiple_of(self.restore_every) {
+            return Ok(());
+        }
+        self.faults.restores += 1;
+        state.restores += 1;
         if let Some(node) = state.core_mut() {
             let copy = Node::restore_exact_in(&node.checkpoint(), self.interner.clone());
             *node = copy.map_err(|error| Broken {

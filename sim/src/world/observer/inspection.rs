@@ -16,7 +16,7 @@ impl Observer<'_> {
         let Some(node) = state.core().filter(|_| watched || wanted) else {
             return;
         };
-        let revision = (state.restore_mark(), node.revision());
+        let revision = (state.restores(), node.revision());
         let checked = self.checkers.revision(host);
         let checked = checked.filter(|checked| checked.0 == revision.0);
         if let Err(violation) = node.check_since(checked.map(|checked| checked.1)) {
