@@ -68,7 +68,7 @@ function drawMatrix() {
     for (let of = 0; of < count; of++) {
       pen.fillStyle = colours[beliefs.state[node * count + of]];
       pen.fillRect(left + of * cell, y, cell - gap, cell - gap);
-      if (of === node && cell >= 12) {
+      if (of === beliefs.self[node] && cell >= 12) {
         pen.fillStyle = colour("panel");
         pen.fillRect(left + (of + 0.5) * cell - 2, y + cell / 2 - 2, 3, 3);
       }

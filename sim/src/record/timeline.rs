@@ -110,10 +110,20 @@ impl Entry {
             }),
             Self::Received { host, .. }
             | Self::Reply { host, .. }
-            | Self::Shutdown { host, .. }
-            | Self::Log { host, .. } => shown.iter().any(|one| is(host, one)),
+            | Self::Shutdown { host, .. } => shown.iter().any(|one| is(host, one)),
+            Self::Log { host, text } => shown
+                .iter()
+                .any(|one| is(host, one) || mentions(text, scenario.name(*one))),
         })
     }
+}
+
+/// Returns `true` if a text has a name, and not only as a part of a longer one.
+fn mentions(text: &str, name: &str) -> bool {
+    let continues = |char: char| char.is_alphanumeric() || "-_".contains(char);
+    text.match_indices(name).any(|(at, _)| {
+        !text[..at].ends_with(continues) && !text[at + name.len()..].starts_with(continues)
+    })
 }
 
 /// Receives each entry with its time in nanoseconds.

@@ -4,7 +4,7 @@
 use super::HostId;
 use super::parse::Names;
 use super::parse::read::{Parsed, Table, Value};
-use crate::faults::Counter;
+use crate::faults::{Counter, Faults};
 use crate::units::{Chance, Delay, Length, SECOND, Span, nanos};
 
 /// The value of a property.
@@ -19,9 +19,9 @@ trait Property: Copy {
 }
 
 /// Declares the properties of a link once: type, value in a perfect network, and the counter in
-/// [`Faults`](crate::faults::Faults) if the property can do harm.
+/// [`Faults`] if the property can do harm.
 macro_rules! properties {
-    ($($(#[$doc:meta])* $name:ident: $type:ty = $perfect:expr $(, counted as $counter:ident)?;)*) => {
+    ($($(#[$doc:meta])* $name:ident: $type:ty = $perfect:expr $(, counted by $counter:expr)?;)*) => {
         /// Properties of a link for packets and streams.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub struct Link {
@@ -35,7 +35,7 @@ macro_rules! properties {
             /// Returns the faults of the link, each with its counter.
             pub fn faults(&self) -> impl Iterator<Item = (&'static str, Counter)> {
                 let all: [(bool, _, Counter); _] = [
-                    $($((self.$name.is_fault(), stringify!($name), |faults| faults.$counter),)?)*
+                    $($((self.$name.is_fault(), stringify!($name), $counter),)?)*
                 ];
                 let faults = all.into_iter().filter(|(is_fault, ..)| *is_fault);
                 faults.map(|(_, name, counter)| (name, counter)).chain(self.block.fault())
@@ -59,6 +59,11 @@ macro_rules! properties {
             /// Applies the rule to `link`.
             pub fn apply(&self, link: &mut Link) {
                 $(link.$name = self.$name.unwrap_or(link.$name);)*
+            }
+
+            /// Replaces the properties that both rules have.
+            fn replace_in(&self, other: &mut Self) {
+                $(other.$name = other.$name.map(|value| self.$name.unwrap_or(value));)*
             }
 
             /// Parses the keys of a rule. The table may have others.
@@ -87,30 +92,38 @@ macro_rules! properties {
     };
 }
 
+/// Returns the number of lost datagrams and segments. Cuts and filters make streams repeat segments, too.
+const fn lost(faults: &Faults) -> u64 {
+    faults.lost
+        + faults
+            .resent
+            .saturating_sub(faults.cut + faults.tcp_blocked)
+}
+
 properties! {
     /// Travel time of a packet.
     delay: Delay = Delay::Fixed(200_000);
     /// Probability that a packet is lost. Streams send the segment again, which delays them.
-    loss: Chance = Chance(0), counted as lost;
+    loss: Chance = Chance(0), counted by lost;
     /// Probability that a packet gets a copy, which arrives even if the packet is lost.
-    duplicate: Chance = Chance(0), counted as duplicated;
+    duplicate: Chance = Chance(0), counted by |it| it.duplicated;
     /// Probability that a packet is held back.
-    reorder: Chance = Chance(0), counted as reordered;
+    reorder: Chance = Chance(0), counted by |it| it.reordered;
     /// Additional delay of packets that are held back.
     reorder_delay: Delay = Delay::Uniform(5_000_000, 50_000_000);
     /// Probability that bits of a packet are flipped.
-    corrupt: Chance = Chance(0), counted as corrupted;
+    corrupt: Chance = Chance(0), counted by |it| it.corrupted;
     /// Probability that a packet is truncated.
-    truncate: Chance = Chance(0), counted as truncated;
+    truncate: Chance = Chance(0), counted by |it| it.truncated;
     /// Probability that a connection is refused.
-    refuse: Chance = Chance(0), counted as refused;
+    refuse: Chance = Chance(0), counted by |it| it.refused;
     /// Probability that a stream segment causes a reset of its stream.
-    reset: Chance = Chance(0), counted as resets;
+    reset: Chance = Chance(0), counted by |it| it.resets;
     /// Size of the largest datagram that passes, in bytes. `None` means no limit.
-    mtu: Option<u32> = None, counted as oversized;
+    mtu: Option<u32> = None, counted by |it| it.oversized;
     /// Interval in nanoseconds at whose multiples held-back datagrams are released together. 0
     /// disables this.
-    clog: u64 = 0, counted as clogged;
+    clog: u64 = 0, counted by |it| it.clogged;
     /// Traffic that the link blocks.
     block: Block = Block::Nothing;
     /// The memory of a filter that lets answers pass.
@@ -130,11 +143,15 @@ impl LinkRule {
         self.from.is_none() && self.to.is_none()
     }
 
-    /// Returns the index among a file's rules at which those of `--set` belong. They replace what the
-    /// file says about all links, but not the later rules for some links: these are the incident.
-    pub(crate) fn place_of_setting(rules: &[Self]) -> usize {
-        let last = rules.iter().rposition(Self::is_general);
-        last.map_or(0, |last| last + 1)
+    /// Applies the rule of `--set`. It replaces what a file says about all links, but not its rules
+    /// for some links: these are the incident.
+    pub(super) fn set_in(self, link: &mut Link, rules: &mut Vec<Self>) {
+        if !self.is_general() {
+            return rules.push(self);
+        }
+        self.apply(link);
+        let general = rules.iter_mut().filter(|rule| rule.is_general());
+        general.for_each(|rule| self.replace_in(rule));
     }
 }
 

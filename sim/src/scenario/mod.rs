@@ -353,8 +353,7 @@ impl Scenario {
         warnings
     }
 
-    /// Returns a warning for each expectation that waits for a member that never exists. `"*"`
-    /// includes spare hosts.
+    /// Returns a warning for each expectation about a member that never exists, such as a spare host.
     fn absent_members(&self) -> impl Iterator<Item = String> {
         let starts = |member: HostId, verb: &Verb| match verb {
             Verb::Restart {
@@ -363,20 +362,37 @@ impl Scenario {
             Verb::Restart { nodes, .. } => nodes.contains(&member),
             _ => false,
         };
-        let is_absent = move |&(member, standing): &(HostId, Standing)| {
-            self.nodes[member.index()].down
-                && standing != Standing::Status(Status::None)
-                && !self.verbs().any(|verb| starts(member, verb))
+        let is_absent = move |member: &HostId| {
+            self.nodes[member.index()].down && !self.verbs().any(|verb| starts(*member, verb))
+        };
+        let listed = move |sees: &[(HostId, Standing)]| {
+            let listed = sees
+                .iter()
+                .filter(|(_, it)| *it != Standing::Status(Status::None));
+            listed
+                .map(|(member, _)| *member)
+                .filter(is_absent)
+                .collect()
         };
         self.expects.iter().filter_map(move |expect| {
-            let Expectation::Sees(sees) = &expect.what else {
-                return None;
+            // What is forbidden for several members can still happen to the others.
+            let (absent, all): (Vec<HostId>, _) = match &expect.what {
+                Expectation::Sees(sees) => (listed(sees), 1),
+                Expectation::NeverSees(sees) => (listed(sees), sees.len()),
+                Expectation::Count {
+                    what: Counted::Members { of: Some(of), .. },
+                    ..
+                } => (of.iter().copied().filter(is_absent).collect(), of.len()),
+                _ => return None,
             };
-            let (member, _) = sees.iter().copied().find(is_absent)?;
+            let name = self.name(*absent.first().filter(|_| absent.len() >= all)?);
+            let cure = match expect.what {
+                Expectation::Sees(_) => format!("leave it out, or add {name} = \"none\""),
+                _ => "use the name that a restart gives it".to_owned(),
+            };
+            let line = expect.line;
             Some(format!(
-                "warning: line {}: no process is ever named {}; list the members that you expect",
-                expect.line,
-                self.name(member)
+                "warning: line {line}: no process is ever named {name}; {cure}"
             ))
         })
     }

@@ -94,6 +94,14 @@ fn an_invalid_setting_is_named_with_its_cure() {
         ("mtu=0", "setting mtu=0: mtu must be between 1 and"),
         ("encrypt", "setting encrypt: expected key=value"),
         ("=1", "setting =1: "),
+        (
+            "config={suspicion_mult=4}",
+            "setting config={suspicion_mult=4}: give each key of config as a setting of its own",
+        ),
+        (
+            "retry_join.max=1",
+            "setting retry_join.max=1: give the whole value",
+        ),
     ] {
         for command in [
             "run x.toml --set wire=auto --set",
@@ -163,6 +171,20 @@ fn the_timeline_can_be_limited_to_a_node_with_its_log() {
     assert_eq!(
         sim(&example(), "run x.toml --node e"),
         (2, unknown.to_owned())
+    );
+}
+
+#[test]
+fn the_timeline_of_a_node_has_the_log_lines_of_others_about_it() {
+    let text = joined("a b c", "20s", "") + &steps(&[("1s", "unplug = \"c\"")]);
+    let (_, report) = sim(&text, "run x.toml --node c --logs");
+    assert!(
+        report.contains("a: [INFO] serf: EventMemberFailed: c"),
+        "{report}"
+    );
+    assert!(
+        !report.contains("a: [INFO] serf: EventMemberJoin: b"),
+        "{report}"
     );
 }
 

@@ -358,7 +358,11 @@ fn settings_override_those_of_single_nodes_and_links_as_in_a_run() {
 
 #[test]
 fn a_setting_for_all_links_leaves_the_rules_for_some_alone_as_in_a_run() {
-    for links in ["[[link]]\nloss = \"50%\"\n[[link]]", "[[link]]", "[link]"] {
+    for (links, later) in [
+        ("[[link]]\nblock = \"udp\"\n[[link]]", ""),
+        ("[[link]]", "[[link]]\ndelay = \"1ms\""),
+        ("[link]", ""),
+    ] {
         let text = format!(
             r#"
             run = {{ until = "30s" }}
@@ -366,10 +370,21 @@ fn a_setting_for_all_links_leaves_the_rules_for_some_alone_as_in_a_run() {
             expect = [{{ never_events = ["member-failed"] }}]
             {links}
             to = "c"
-            block = "all""#
+            block = "all"
+            {later}"#
         );
         assert_has(&shrunk(&text, &["block=none"]), &["to = \"c\""], &[]);
     }
+}
+
+#[test]
+fn a_crash_stays_even_if_loss_alone_can_make_the_member_fail() {
+    let text = r#"
+        run = { until = "60s" }
+        cluster = { count = 4 }
+        step = [{ at = "20s", crash = { nodes = "n3", power = true } }]
+        expect = [{ by = "32s", at = "n1", sees = { n3 = "failed" } }]"#;
+    assert_has(&shrunk(text, &["link.loss=90%"]), &["crash"], &[]);
 }
 
 #[test]

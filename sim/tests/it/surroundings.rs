@@ -69,7 +69,7 @@ fn waiting_for_a_host_that_never_runs_under_its_name_gives_a_warning() {
         + &expects(&["sees = { \"*\" = \"alive\" }"]);
     let warnings = |step| play(&(text.clone() + &steps(&[("1s", step)]))).warnings;
     let moved = warnings("restart = { nodes = \"spare\", as = \"b\" }");
-    let ending = "no process is ever named spare; list the members that you expect";
+    let ending = "no process is ever named spare; leave it out, or add spare = \"none\"";
     assert!(moved.iter().any(|it| it.ends_with(ending)), "{moved:?}");
     assert_eq!(warnings("restart = \"spare\""), [""; 0]);
 }
@@ -82,6 +82,46 @@ fn a_setting_for_all_links_leaves_the_rules_for_some_as_they_are() {
         "[[link]]\nloss = \"100%\"\n[[link]]\nto = \"c\"\nloss = \"100%\"",
     ) + &expects(&["at = \"a\"\nsees = { b = \"alive\", c = \"failed\" }"]);
     met(&play_with(&text, &["loss=0%"]));
+}
+
+#[test]
+fn a_setting_for_all_links_also_leaves_a_rule_alone_that_a_general_one_follows() {
+    let links = "[[link]]\nto = \"c\"\nloss = \"100%\"\n[[link]]\ndelay = \"1ms\"";
+    let text = joined("a b c", "30s", links) + &expects(&["at = \"a\"\nsees = { c = \"failed\" }"]);
+    met(&play_with(&text, &["loss=1%"]));
+}
+
+#[test]
+fn a_setting_with_its_section_keeps_the_other_keys_there() {
+    let text = joined("a b", "9s", "config = { probe_interval = \"3s\" }");
+    let digest = |setting| play_with(&text, &[setting]).digest;
+    assert_eq!(
+        digest("config.suspicion_mult=5"),
+        digest("suspicion_mult=5")
+    );
+}
+
+#[test]
+fn loss_gives_no_warning_if_it_is_switched_off_or_hits_only_streams() {
+    let text = "[run]\nuntil = \"9s\"\n[cluster]\ncount = 2\n[link]\nloss = \"30%\"";
+    for setting in ["loss=0%", "loss=100%"] {
+        assert_eq!(play_with(text, &[setting]).warnings, [""; 0], "{setting}");
+    }
+}
+
+#[test]
+fn forbidding_something_about_a_member_that_never_exists_gives_a_warning() {
+    for what in [
+        "never = { sees = { spare = \"failed\" } }",
+        "events = { kind = \"member-failed\", of = \"spare\", count = 0 }",
+    ] {
+        let text = joined("a b spare", "2s", "[[node]]\nname = \"spare\"\ndown = true");
+        let warnings = play(&(text + &expects(&[what]))).warnings.concat();
+        assert!(
+            warnings.contains("no process is ever named spare"),
+            "{what}"
+        );
+    }
 }
 
 #[test]

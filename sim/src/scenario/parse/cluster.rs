@@ -75,13 +75,10 @@ fn with_wire(file: &str, text: &str, set: &Table<'_>, wire: Wire) -> Parsed<Scen
         node.serf.retry_join = retry.clone().or_else(|| node.serf.retry_join.take());
         tunables::apply(set, &mut node.swim, &mut node.serf)?;
     }
-    let (link, mut rules) = root
+    let (mut link, mut rules) = root
         .read("link", |value| links(&value, &Names(&nodes)))?
         .unwrap_or((Link::PERFECT, Vec::new()));
-    let rule = LinkRule::read(set, &Names(&nodes))?;
-    if rule != LinkRule::default() {
-        rules.insert(LinkRule::place_of_setting(&rules), rule);
-    }
+    LinkRule::read(set, &Names(&nodes))?.set_in(&mut link, &mut rules);
     let mut scenario = Scenario {
         file: file.to_owned(),
         title: run.text("title")?.unwrap_or_default(),

@@ -9,10 +9,16 @@ use super::tunables;
 /// The file in errors about a setting, until [`with_table`] puts the setting there.
 const FILE: &str = "\0";
 
-/// Splits a setting. Returns `None` if it is not one line with a `=`.
+/// Splits a setting, and drops a section before its key, as in `config.probe_interval`. Returns `None`
+/// if it is not one line with a `=`.
 pub(crate) fn key_and_value(setting: &str) -> Option<(&str, &str)> {
     let (key, value) = setting.split_once('=')?;
-    (!setting.contains('\n')).then(|| (key.trim(), value.trim()))
+    let mut key = key.trim();
+    for section in ["run.", "link.", "cluster.", "config."] {
+        key = key.strip_prefix(section).unwrap_or(key);
+    }
+    let key = key.trim_matches(['"', '\'']);
+    (!setting.contains('\n')).then(|| (key, value.trim()))
 }
 
 /// Passes the settings to `read` as one table. Keys that it does not take are errors.
@@ -31,6 +37,15 @@ pub(super) fn with_table<T>(
             let form = "expected key=value, for example like=serf-0.9 or probe_interval=2s";
             return Err(about(setting, form.to_owned()));
         };
+        // Both would replace a whole table of the file.
+        if key == "config" {
+            let cure = "give each key of config as a setting of its own";
+            return Err(about(setting, cure.to_owned()));
+        }
+        if let Some((table, _)) = key.split_once('.') {
+            let cure = format!("give the whole value, as in {table}={{…}}, or a key without a dot");
+            return Err(about(setting, cure));
+        }
         if kept.iter().all(|(known, _)| *known != key) {
             kept.push((key, setting));
             // A shell has removed the quotes of a text.

@@ -2,8 +2,8 @@
 
 use toml_edit::{ArrayOfTables, InlineTable, Item, Table, Value};
 
-use super::document::Document;
-use crate::scenario::{LinkRule, Scenario, key_and_value};
+use super::document::{Document, replace};
+use crate::scenario::{Scenario, key_and_value};
 
 /// Writes settings that the scenario parser has accepted. `wanted` is the scenario that they give.
 pub(super) fn write(document: &mut Document, settings: &[String], wanted: &Scenario) {
@@ -37,10 +37,7 @@ pub(super) fn write(document: &mut Document, settings: &[String], wanted: &Scena
         }
     }
     if !link.is_empty() {
-        make_list(document, "link");
-        let written = Scenario::parse("", &document.to_string());
-        let place = written.map_or(0, |it| LinkRule::place_of_setting(&it.rules));
-        make_list(document, "link").insert(place, link);
+        write_link(make_list(document, "link"), link);
     }
     // Settings also override those of single nodes, as a last entry for all nodes does.
     let nodes = |scenario: &Scenario| format!("{:?}", scenario.nodes);
@@ -52,6 +49,22 @@ pub(super) fn write(document: &mut Document, settings: &[String], wanted: &Scena
         }
         make_list(document, "node").push(all);
     }
+}
+
+/// Writes the settings for links, with the effect of `LinkRule::set_in`.
+fn write_link(links: &mut ArrayOfTables, setting: Table) {
+    let is_general = |link: &Table| !link.contains_key("from") && !link.contains_key("to");
+    if !is_general(&setting) {
+        return links.push(setting);
+    }
+    for link in links.iter_mut().filter(|link| is_general(link)) {
+        for (key, new) in &setting {
+            if let (Some(Item::Value(old)), Item::Value(new)) = (link.get_mut(key), new) {
+                replace(old, new.clone());
+            }
+        }
+    }
+    links.insert(0, setting);
 }
 
 /// A scenario that ends in `[cluster]`.

@@ -26,6 +26,9 @@ pub(super) struct Story {
     /// The number of steps of each kind that could meet the expectation, by the member that they are
     /// about. The member is empty if a step is about all.
     actions: BTreeMap<(String, &'static str), usize>,
+    /// The members that are expected to be other than alive, with a step that can cause that. The
+    /// member is empty if only the network changes.
+    causes: BTreeSet<String>,
 }
 
 impl Story {
@@ -65,7 +68,17 @@ impl Story {
                 merged.for_each(|part| *part = one);
             }
         }
+        let mut causes = BTreeSet::new();
+        if let Expectation::Sees(sees) = &scenario.expects[unmet.index].what {
+            let alive = Standing::Status(Status::Alive);
+            for (member, _) in sees.iter().filter(|(_, standing)| *standing != alive) {
+                let own = actions.keys().find(|(it, _)| it == scenario.name(*member));
+                let cause = own.or_else(|| actions.keys().find(|(_, kind)| *kind == "network"));
+                causes.extend(cause.map(|(member, _)| member.clone()));
+            }
+        }
         Self {
+            causes,
             is_missing: unmet.missing,
             faults,
             parts: scenario.hosts().map(name).zip(parts).collect(),
@@ -77,7 +90,8 @@ impl Story {
     pub(super) fn allows(&self, smaller: &Self, has_witness: bool) -> bool {
         let ends_faults = smaller.faults.is_subset(&self.faults);
         match has_witness {
-            true => ends_faults || !self.is_missing,
+            // With much loss, a member can fail in the witness without its crash.
+            true => !self.is_missing || (ends_faults && self.has_causes_in(smaller)),
             false => ends_faults && self.has_paths_in(smaller) && self.has_actions_in(smaller),
         }
     }
@@ -89,11 +103,20 @@ impl Story {
         parts.all(|(name, part)| *now.entry(self.parts.get(name)).or_insert(part) == part)
     }
 
+    /// Returns `true` if the remaining members still have a cause for their expected status.
+    fn has_causes_in(&self, smaller: &Self) -> bool {
+        let mut lost = self.causes.difference(&smaller.causes);
+        lost.all(|member| self.is_gone(member, smaller))
+    }
+
+    fn is_gone(&self, member: &str, smaller: &Self) -> bool {
+        self.parts.contains_key(member) && !smaller.parts.contains_key(member)
+    }
+
     /// Returns `true` if the actions about the remaining members are still there.
     fn has_actions_in(&self, smaller: &Self) -> bool {
         self.actions.iter().all(|(action @ (member, _), count)| {
-            let is_gone = self.parts.contains_key(member) && !smaller.parts.contains_key(member);
-            is_gone || smaller.actions.get(action) >= Some(count)
+            self.is_gone(member, smaller) || smaller.actions.get(action) >= Some(count)
         })
     }
 }

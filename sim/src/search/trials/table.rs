@@ -62,7 +62,7 @@ pub fn text(trials: &[Trial<'_>], seeds: &Range<u64>) -> String {
                 trial
                     .scores
                     .get(index)
-                    .map(|score| format!("  {label}{}", row(expect, score, zero))),
+                    .map(|score| format!("  {label}{}", row(expect, score, trial.played, zero))),
             );
         }
     }
@@ -148,12 +148,18 @@ fn concerns(verb: &Verb, what: &Expectation) -> bool {
 }
 
 /// Describes the results of one expectation. Awaited times count from `zero`.
-fn row(expect: &Expect, score: &Score, zero: u64) -> String {
+fn row(expect: &Expect, score: &Score, played: u64, zero: u64) -> String {
     let mut parts = vec![match score.failed.len() {
         0 if score.judged == 0 => "not judged".to_owned(),
         0 => format!("met in all {}", score.judged),
         failed => format!("FAILED in {failed} of {}", score.judged),
     }];
+    if (1..played).contains(&score.judged) {
+        parts[0] += &format!(
+            " ({} more ended early with a broken rule)",
+            played - score.judged
+        );
+    }
     if let (Some(usual), Some((first, _))) = (median(&score.failed), score.failed.first())
         && (score.reached.is_empty() || *first < expect.by)
     {
