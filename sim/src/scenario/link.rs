@@ -139,18 +139,17 @@ impl LinkRule {
         leads(from, to) || (self.both && leads(to, from))
     }
 
-    const fn is_general(&self) -> bool {
-        self.from.is_none() && self.to.is_none()
+    /// Returns `true` if the rule applies to all links between this number of hosts.
+    pub(crate) fn is_general(&self, hosts: usize) -> bool {
+        let is_all = |some: &Option<Vec<_>>| some.as_ref().is_none_or(|it| it.len() == hosts);
+        is_all(&self.from) && is_all(&self.to)
     }
 
     /// Applies the rule of `--set`. It replaces what a file says about all links, but not its rules
     /// for some links: these are the incident.
-    pub(super) fn set_in(self, link: &mut Link, rules: &mut Vec<Self>) {
-        if !self.is_general() {
-            return rules.push(self);
-        }
+    pub(super) fn set_in(&self, link: &mut Link, rules: &mut [Self], hosts: usize) {
         self.apply(link);
-        let general = rules.iter_mut().filter(|rule| rule.is_general());
+        let general = rules.iter_mut().filter(|rule| rule.is_general(hosts));
         general.for_each(|rule| self.replace_in(rule));
     }
 }
@@ -305,7 +304,7 @@ pub(super) fn links(value: &Value<'_>, names: &Names<'_>) -> Parsed<(Link, Vec<L
     let mut link = Link::PERFECT;
     if value.is_table() {
         let rule = value.whole(|table| LinkRule::read(table, names))?;
-        if !rule.is_general() {
+        if rule.from.is_some() || rule.to.is_some() {
             return Ok((link, vec![rule]));
         }
         rule.apply(&mut link);

@@ -94,6 +94,7 @@ fn an_invalid_setting_is_named_with_its_cure() {
         ("mtu=0", "setting mtu=0: mtu must be between 1 and"),
         ("encrypt", "setting encrypt: expected key=value"),
         ("=1", "setting =1: "),
+        ("to=a", "setting to=a: a setting applies to all links"),
         (
             "config={suspicion_mult=4}",
             "setting config={suspicion_mult=4}: give each key of config as a setting of its own",
@@ -207,6 +208,11 @@ fn options_that_would_mislead_are_refused_or_explained() {
             "warning: B played exactly like A",
         ),
         (
+            "tune --nodes 3 --seeds 1 --set profile=local",
+            0,
+            "3 nodes, profile=local",
+        ),
+        (
             "tune --set until=1s",
             2,
             "setting until=1s: tune chooses until itself",
@@ -231,6 +237,17 @@ fn times_count_from_the_last_step_that_concerns_the_expectation() {
         table.contains("due 20s after \"crash c\" at 10s"),
         "{table}"
     );
+}
+
+#[test]
+fn the_table_says_how_long_each_configuration_was_played() {
+    let text = joined("a b", "9s", "") + &expects(&["sees = { b = \"failed\" }"]);
+    let (_, table) = sim(&text, "run x.toml --seeds 0..2 --against until=4s");
+    let parts = [
+        "not true until the run ends at 9s",
+        "B  (by 4s) FAILED in 2 of 2",
+    ];
+    assert!(parts.iter().all(|part| table.contains(part)), "{table}");
 }
 
 #[test]

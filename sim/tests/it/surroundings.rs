@@ -92,6 +92,13 @@ fn a_setting_for_all_links_also_leaves_a_rule_alone_that_a_general_one_follows()
 }
 
 #[test]
+fn a_setting_replaces_a_rule_that_names_all_hosts() {
+    let links = "[[link]]\nfrom = \"*\"\nto = [\"b\", \"a\"]\nloss = \"100%\"";
+    let text = joined("a b", "30s", links) + &expects(&["never_events = [\"member-failed\"]"]);
+    met(&play_with(&text, &["loss=0%"]));
+}
+
+#[test]
 fn a_setting_with_its_section_keeps_the_other_keys_there() {
     let text = joined("a b", "9s", "config = { probe_interval = \"3s\" }");
     let digest = |setting| play_with(&text, &[setting]).digest;

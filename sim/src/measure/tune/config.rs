@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 use villein_core::settings::{self, OBJECTS, Setting, Tunable};
 use villein_core::{Config, Name, Profile};
 
-use crate::scenario::{HostId, addr, hint, utf8};
+use crate::scenario::{HostId, addr, hint, key_and_value, utf8};
 use crate::units::signed_nanos;
 
 /// The settings that affect the measurements.
@@ -18,7 +18,13 @@ pub struct AgentSettings {
 }
 
 impl AgentSettings {
+    /// Adds a setting, in the place of an earlier one with its key.
     pub(super) fn add(&mut self, line: String, shown: String) {
+        let key = |line| key_and_value(line).map(|(key, _)| key);
+        if let Some(old) = self.lines.iter().position(|it| key(it) == key(&line)) {
+            self.lines.remove(old);
+            self.shown.remove(old);
+        }
         self.lines.push(line);
         self.shown.push(shown);
     }

@@ -78,7 +78,7 @@ fn with_wire(file: &str, text: &str, set: &Table<'_>, wire: Wire) -> Parsed<Scen
     let (mut link, mut rules) = root
         .read("link", |value| links(&value, &Names(&nodes)))?
         .unwrap_or((Link::PERFECT, Vec::new()));
-    LinkRule::read(set, &Names(&nodes))?.set_in(&mut link, &mut rules);
+    LinkRule::read(set, &Names(&nodes))?.set_in(&mut link, &mut rules, nodes.len());
     let mut scenario = Scenario {
         file: file.to_owned(),
         title: run.text("title")?.unwrap_or_default(),

@@ -37,7 +37,11 @@ pub(super) fn with_table<T>(
             let form = "expected key=value, for example like=serf-0.9 or probe_interval=2s";
             return Err(about(setting, form.to_owned()));
         };
-        // Both would replace a whole table of the file.
+        if ["from", "to", "both"].contains(&key) {
+            let cure = "a setting applies to all links; write a [[link]] for some into the file";
+            return Err(about(setting, cure.to_owned()));
+        }
+        // These two would replace a whole table of the file.
         if key == "config" {
             let cure = "give each key of config as a setting of its own";
             return Err(about(setting, cure.to_owned()));

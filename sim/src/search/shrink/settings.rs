@@ -37,7 +37,7 @@ pub(super) fn write(document: &mut Document, settings: &[String], wanted: &Scena
         }
     }
     if !link.is_empty() {
-        write_link(make_list(document, "link"), link);
+        write_link(document, link);
     }
     // Settings also override those of single nodes, as a last entry for all nodes does.
     let nodes = |scenario: &Scenario| format!("{:?}", scenario.nodes);
@@ -52,12 +52,17 @@ pub(super) fn write(document: &mut Document, settings: &[String], wanted: &Scena
 }
 
 /// Writes the settings for links, with the effect of `LinkRule::set_in`.
-fn write_link(links: &mut ArrayOfTables, setting: Table) {
-    let is_general = |link: &Table| !link.contains_key("from") && !link.contains_key("to");
-    if !is_general(&setting) {
-        return links.push(setting);
-    }
-    for link in links.iter_mut().filter(|link| is_general(link)) {
+fn write_link(document: &mut Document, setting: Table) {
+    make_list(document, "link");
+    let written = Scenario::parse("", &document.to_string());
+    let (rules, hosts) =
+        written.map_or_else(|_| Default::default(), |it| (it.rules, it.nodes.len()));
+    let links = make_list(document, "link");
+    let general = links
+        .iter_mut()
+        .zip(rules)
+        .filter(|(_, rule)| rule.is_general(hosts));
+    for (link, _) in general {
         for (key, new) in &setting {
             if let (Some(Item::Value(old)), Item::Value(new)) = (link.get_mut(key), new) {
                 replace(old, new.clone());

@@ -5,11 +5,11 @@ use std::ops::Range;
 use serde_json::{Value, json as object};
 use villein_core::Command;
 
-use super::{Score, Trial, median};
+use super::{Trial, median};
 use crate::record::expected::expected;
 use crate::record::words;
 use crate::report::{options, repeat};
-use crate::scenario::{Expect, Expectation, Step, Verb};
+use crate::scenario::{Expectation, Step, Verb};
 use crate::units::{Span, join};
 
 /// Formats the results as text. The configurations are called A and B if there are two.
@@ -58,12 +58,12 @@ pub fn text(trials: &[Trial<'_>], seeds: &Range<u64>) -> String {
             ));
         }
         for (label, trial) in labelled() {
-            lines.extend(
-                trial
-                    .scores
-                    .get(index)
-                    .map(|score| format!("  {label}{}", row(expect, score, trial.played, zero))),
-            );
+            let Some(own) = trial.scenario.expects.get(index) else {
+                continue;
+            };
+            let by = (own.by != expect.by).then(|| format!("(by {}) ", Span(own.by)));
+            let (by, row) = (by.unwrap_or_default(), row(trial, index, zero));
+            lines.push(format!("  {label}{by}{row}"));
         }
     }
     lines.push(String::new());
@@ -148,7 +148,9 @@ fn concerns(verb: &Verb, what: &Expectation) -> bool {
 }
 
 /// Describes the results of one expectation. Awaited times count from `zero`.
-fn row(expect: &Expect, score: &Score, played: u64, zero: u64) -> String {
+fn row(trial: &Trial<'_>, index: usize, zero: u64) -> String {
+    let (expect, score) = (&trial.scenario.expects[index], &trial.scores[index]);
+    let (played, end) = (trial.played, Span(trial.scenario.until));
     let mut parts = vec![match score.failed.len() {
         0 if score.judged == 0 => "not judged".to_owned(),
         0 => format!("met in all {}", score.judged),
@@ -177,10 +179,10 @@ fn row(expect: &Expect, score: &Score, played: u64, zero: u64) -> String {
         let [usual, worst] = [usual, worst].map(|time| Span(time.saturating_sub(zero)));
         parts.push(format!("true after {usual} (median), {worst} (worst)"));
         parts.extend((never > 0).then(|| {
-            format!("these times leave out {never} in which it was not true later either")
+            format!("these times leave out {never} in which it was not true until {end}")
         }));
     } else if never > 0 {
-        parts.push("not true later either".to_owned());
+        parts.push(format!("not true until the run ends at {end}"));
     }
     let seed = score.worst_seed();
     let is_example = seed == score.failed.first().map(|(_, seed)| *seed);
