@@ -3,7 +3,7 @@
 
     bench/report.py core                     instructions (valgrind), time and allocations (divan) of the core
     bench/report.py simulator                sim speed and sim sweep
-    bench/report.py large                    scale-10k and heal-1k: half an hour, and 17 GiB
+    bench/report.py large                    scale-10k and heal-1k: half an hour, and 16 GiB
     bench/report.py agents --rounds 5        real agents beside Debian's `serf` (agent_bench.py): hours
     bench/report.py commands                 `serf members` of both programs against one agent with 100 members
 
