@@ -16,7 +16,7 @@ use crate::base::limits;
 use crate::base::rng::{Purpose, Rng};
 use crate::base::sorted::{SortedMap, SortedSet};
 use crate::base::time::Time;
-use crate::base::types::Slot;
+use crate::base::types::{GossipAddr, Name, Slot};
 use crate::state::defects::Defects;
 use crate::state::digest;
 use crate::state::junk::network;
@@ -24,16 +24,15 @@ use crate::wire::Encoding;
 use crate::wire::SwimState;
 use crate::wire::tags::shows_native;
 
-mod check;
 mod entry;
-mod lookup;
 mod probe_order;
-mod proof;
-mod tombstones;
 
 pub(crate) use entry::Member;
-pub(crate) use lookup::{Guess, OrderedLookup};
 use probe_order::ProbeOrder;
+
+/// Number of silent unproven members from which most unproven members count as invented.
+const MISLED: u8 = 4;
+const MISLED_MAX: u8 = 8;
 
 /// All members by slot and by name, and the lists from which the protocol draws members.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -62,7 +61,8 @@ pub(crate) struct Table {
     known: usize,
     me: Slot,
     bounds: Bounds,
-    /// Number of unproven members that did not answer a ping, minus those that did (`proof.rs`).
+    /// Number of unproven members that did not answer a ping, minus those that did. At most
+    /// [`MISLED_MAX`].
     misled: u8,
     /// Tombstones that were dropped because of a limit since the last [`Table::take_evicted`].
     evicted: u64,
@@ -76,6 +76,36 @@ pub(crate) struct Table {
     #[serde(skip)]
     likely: Slot,
     pub(crate) defects: Defects,
+}
+
+/// Looks up members in the order in which another member lists them. That is mostly slot order, so
+/// the next slot is tried first.
+#[derive(Debug, Default)]
+pub(crate) struct OrderedLookup {
+    next: Slot,
+}
+
+impl OrderedLookup {
+    /// Returns the slot of `name` in `table`.
+    pub(crate) fn slot(&mut self, table: &Table, name: &Name) -> Option<Slot> {
+        let is_there = table
+            .find(self.next)
+            .is_some_and(|member| member.name() == name);
+        let slot = if is_there {
+            Some(self.next)
+        } else {
+            table.slot(name)
+        };
+        self.next = slot.unwrap_or(self.next).next();
+        slot
+    }
+}
+
+/// The slot in which a name probably is.
+#[derive(Clone, Debug)]
+pub(crate) struct Guess {
+    hash: Option<u64>,
+    pub(crate) slot: Slot,
 }
 
 /// The limits of a table.
@@ -203,6 +233,74 @@ impl Table {
         self.find_mut(self.me).expect("the node's own entry")
     }
 
+    /// Returns the slot of `name`.
+    pub(crate) fn slot(&self, name: &Name) -> Option<Slot> {
+        match self.find(self.likely) {
+            Some(member) if member.name() == name => Some(self.likely),
+            Some(_) | None => self.search(name),
+        }
+    }
+
+    /// Finds the likely slot of each name, for [`Table::prefer`], and loads its entry into the
+    /// processor's cache.
+    ///
+    /// In a large table each step of a lookup waits for memory. Each step is therefore done for all
+    /// names in one loop, in which the processor overlaps the waits.
+    pub(crate) fn guess<'a>(
+        &self,
+        names: impl Iterator<Item = Option<&'a Name>>,
+        guesses: &mut Vec<Guess>,
+    ) {
+        guesses.extend(names.map(|name| Guess {
+            hash: name.map(|name| self.key.hash_one(name)),
+            slot: self.me,
+        }));
+        for guess in guesses.iter_mut() {
+            if let Some(&slot) = guess.hash.and_then(|hash| self.index.find(hash, |_| true)) {
+                guess.slot = slot;
+            }
+        }
+        for guess in guesses.iter() {
+            core::hint::black_box(
+                self.find(guess.slot)
+                    .map(|member| (member.name().allocated(), member.state)),
+            );
+        }
+    }
+
+    /// Lets the next lookups try a guess first. Without one they try this node.
+    pub(crate) fn prefer(&mut self, guess: Option<&Guess>) {
+        self.likely = guess.map_or(self.me, |guess| guess.slot);
+    }
+
+    /// Returns the slot of `name` according to the index.
+    fn search(&self, name: &Name) -> Option<Slot> {
+        let hash = self.key.hash_one(name);
+        self.index
+            .find(hash, |&slot| {
+                self.find(slot).is_some_and(|member| member.name() == name)
+            })
+            .copied()
+    }
+
+    /// Returns the member with this name, even if it is forgotten.
+    pub(crate) fn named(&self, name: &Name) -> Option<&Member> {
+        self.find(self.slot(name)?)
+    }
+
+    /// Returns the member with this name if it has this address.
+    pub(crate) fn named_at(&self, name: &Name, addr: GossipAddr) -> Option<(Slot, &Member)> {
+        let slot = self.slot(name)?;
+        let member = self.entry(slot)?;
+        member.identity.addr.is_same(addr).then_some((slot, member))
+    }
+
+    /// Returns the first member with this address. It searches the whole table.
+    pub(crate) fn at(&self, addr: GossipAddr) -> Option<(Slot, &Member)> {
+        self.entries()
+            .find(|(_, member)| member.identity.addr.is_same(addr))
+    }
+
     /// Returns the entries of the members whose Serf status is failed.
     pub(crate) fn failed_members(&self) -> impl Iterator<Item = &Member> {
         self.failed.iter().filter_map(|&slot| self.entry(slot))
@@ -252,10 +350,21 @@ impl Table {
         self.live.iter().any(|&slot| slot != self.me)
     }
 
+    /// Returns `true` if another live member has proved to be at its address.
+    pub(crate) fn has_proven_others(&self) -> bool {
+        self.live_others().any(|member| member.is_proven)
+    }
+
     /// Returns `true` if another live member has an address in that network.
     pub(crate) fn has_live_in(&self, wanted: u128) -> bool {
         self.live_others()
             .any(|member| network(member.identity.addr.ip()) == wanted)
+    }
+
+    /// Returns `true` if another live member with a proven address is in that network.
+    pub(crate) fn has_proven_in(&self, wanted: u128) -> bool {
+        self.live_others()
+            .any(|member| member.is_proven && network(member.identity.addr.ip()) == wanted)
     }
 
     /// Returns the encoding for gossip with all live members. [`Wire::Auto`] selects the native
@@ -290,6 +399,18 @@ impl Table {
         self.set_native(slot, native);
     }
 
+    /// Marks a member as proven if `addr` is its address. Returns `true` if it was unproven before.
+    pub(crate) fn prove(&mut self, slot: Slot, addr: GossipAddr) -> bool {
+        let is_news = |member: &Member| !member.is_proven && member.identity.addr.is_same(addr);
+        if self.find(slot).is_some_and(is_news)
+            && let Some(member) = self.entry_mut(slot)
+        {
+            member.is_proven = true;
+            return true;
+        }
+        false
+    }
+
     /// Counts the direct ping of a probe. An answer resets the count.
     pub(crate) fn count_ping(&mut self, slot: Slot, answered: bool) {
         let Some(before) = self.find(slot).map(|member| member.unanswered) else {
@@ -322,6 +443,35 @@ impl Table {
     /// Allows an answer to the next stale message about a member.
     pub(crate) fn forget_answer(&mut self, slot: Slot) {
         self.answered.remove(&slot);
+    }
+
+    /// Returns `true` if the member in `slot` is unproven.
+    pub(crate) fn is_doubted(&self, slot: Slot) -> bool {
+        self.find(slot).is_some_and(|member| !member.is_proven)
+    }
+
+    /// Counts unproven members that were just pinged, by whether they have answered. Returns `true`
+    /// if many members seem to be invented from now on.
+    pub(crate) fn count_unproven(&mut self, answered: usize, silent: usize) -> bool {
+        let before = self.misled;
+        let misled = usize::from(before)
+            .saturating_add(silent)
+            .saturating_sub(answered);
+        self.misled = u8::try_from(misled).unwrap_or(u8::MAX).min(MISLED_MAX);
+        before < MISLED && self.misled >= MISLED
+    }
+
+    /// Returns `true` if many members seem to be invented. Proven members are preferred then.
+    /// Otherwise invented ones would replace real ones as helpers and as targets of probes, gossip
+    /// and push/pulls, and failures would go unnoticed.
+    pub(crate) fn is_misled(&self) -> bool {
+        self.misled >= MISLED && self.has_proven_others()
+    }
+
+    /// Returns `true` if more unproven members were silent than answered lately. A push/pull with
+    /// one of them would probably fail, and the next push/pull may be minutes away.
+    pub(crate) fn may_be_misled(&self) -> bool {
+        self.misled > 0 && self.has_proven_others()
     }
 
     /// Sets whether a member supports the native encoding.
@@ -481,6 +631,72 @@ impl Table {
         &self.left
     }
 
+    /// Registers the entry as a tombstone if both layers have forgotten it. Above the limit the
+    /// oldest tombstone is dropped.
+    fn note_tombstone(&mut self, slot: Slot) {
+        let Some(member) = self.entry(slot) else {
+            return;
+        };
+        if member.state.is_none() && member.status == Status::None && slot != self.me {
+            let key = (member.state_since, slot);
+            self.tombstones.insert(key);
+            if self.tombstones.len() > self.bounds.tombstones {
+                self.evict();
+            }
+        }
+    }
+
+    /// Frees the tombstones that are older than `before`.
+    pub(crate) fn retire(&mut self, before: Time) {
+        while self
+            .tombstones
+            .first()
+            .is_some_and(|&(since, _)| since < before)
+        {
+            self.free_oldest_tombstone();
+        }
+    }
+
+    /// Returns the time of the oldest tombstone.
+    pub(crate) fn oldest_tombstone(&self) -> Option<Time> {
+        self.tombstones.first().map(|&(since, _)| since)
+    }
+
+    /// Frees the oldest tombstone early. Returns `false` if there is none.
+    fn evict(&mut self) -> bool {
+        let done = self.free_oldest_tombstone();
+        self.evicted = self.evicted.saturating_add(u64::from(done));
+        done
+    }
+
+    /// Returns `true` if no tombstone was dropped because of a limit since the last
+    /// [`Table::take_evicted`].
+    pub(crate) const fn is_settled(&self) -> bool {
+        self.evicted == 0
+    }
+
+    /// Takes the number of tombstones that were dropped because of a limit.
+    pub(crate) const fn take_evicted(&mut self) -> u64 {
+        core::mem::replace(&mut self.evicted, 0)
+    }
+
+    fn free_oldest_tombstone(&mut self) -> bool {
+        let Some((_, slot)) = self.tombstones.pop_first() else {
+            return false;
+        };
+        let (key, chunks) = (self.key, &self.chunks);
+        let hash = hash_of(key, chunks, slot);
+        if let Ok(entry) = self.index.find_entry(hash, |&other| other == slot) {
+            entry.remove();
+        }
+        if let Some(place) = self.cell(slot) {
+            *place = None;
+        }
+        self.forget_answer(slot);
+        self.free.insert(slot);
+        true
+    }
+
     /// Ends a pass over the probe list: forgets members that have been gone since `before`, and
     /// shuffles the rest (protocol.md 1.4).
     pub(crate) fn end_probe_pass(&mut self, before: Time, now: Time, rng: &mut Rng) {
@@ -562,6 +778,60 @@ impl Table {
             drawn.push(rest.swap_remove(place));
         }
         drawn
+    }
+
+    /// Checks that the lists and counters match the entries.
+    pub(crate) fn check(&self) -> Result<(), alloc::string::String> {
+        self.defects.check()?;
+        let mut known = 0_usize;
+        for (slot, member) in self.entries() {
+            known = known.saturating_add(usize::from(member.state.is_some()));
+            let dead = (member.state == Some(SwimState::Dead)).then_some(&self.dead);
+            let list = member.is_live().then_some(&self.live).or(dead);
+            if list.is_some_and(|list| list.get(member.listed_at as usize) != Some(&slot)) {
+                return Err(alloc::format!(
+                    "{} is not in the list of its state",
+                    member.name()
+                ));
+            }
+            if self.search(member.name()) != Some(slot) {
+                return Err(alloc::format!("{} is not found by its name", member.name()));
+            }
+            let lists = (self.failed.contains(&slot), self.left.contains(&slot));
+            if lists
+                != (
+                    member.status == Status::Failed,
+                    member.status == Status::Left,
+                )
+            {
+                return Err(alloc::format!(
+                    "{} is {} and in the lists {lists:?}",
+                    member.name(),
+                    member.status
+                ));
+            }
+            let tombstone =
+                member.state.is_none() && member.status == Status::None && slot != self.me;
+            if tombstone != self.tombstones.contains(&(member.state_since, slot)) {
+                return Err(alloc::format!(
+                    "{} is wrongly counted as forgotten",
+                    member.name()
+                ));
+            }
+        }
+        if self.live_without_native().count() != self.without_native {
+            return Err(alloc::format!(
+                "{} members without native support are counted",
+                self.without_native
+            ));
+        }
+        if known != self.known || self.live.len().saturating_add(self.dead.len()) > known {
+            return Err(alloc::format!(
+                "{known} members are known, {} are counted",
+                self.known
+            ));
+        }
+        Ok(())
     }
 }
 

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::base::rng::Seed;
-use crate::base::types::{GossipAddr, Name};
 use alloc::format;
 
 /// Makes a table of `count` live members.
