@@ -375,7 +375,7 @@ impl Scenario {
                 .collect()
         };
         self.expects.iter().filter_map(move |expect| {
-            // What is forbidden for several members can still happen to the others.
+            // A ban for several members can still be broken by the others.
             let (absent, all): (Vec<HostId>, _) = match &expect.what {
                 Expectation::Sees(sees) => (listed(sees), 1),
                 Expectation::NeverSees(sees) => (listed(sees), sees.len()),
