@@ -166,25 +166,28 @@ pub fn play_once(scenario: &Scenario, seed: u64) -> Outcome {
     )
 }
 
-/// Plays `scenario` once or twice. Returns `None` if the core panicked. Unwinding is safe, because
-/// nothing of a failed play is used again.
+/// Plays `scenario` once or twice. Returns `None` if the core panicked.
 pub fn play_caught(scenario: &Scenario, seed: u64, twice: bool) -> Option<Outcome> {
     let plays = if twice { 2 } else { 1 };
-    let play = || run(scenario, [seed; 2], plays, Detail::Verdict, &|_, _| {});
-    catch_unwind(AssertUnwindSafe(play)).ok()
+    caught(scenario, seed, plays, Detail::Verdict)
 }
 
 /// Plays `scenario` once, with few restores: without a second play, they show only whether a
 /// checkpoint can be read. Returns `None` if the core panicked.
 pub fn play_quickly(scenario: &Scenario, seed: u64) -> Option<Outcome> {
-    let play = || run(scenario, [seed; 2], 1, Detail::Quick, &|_, _| {});
-    catch_unwind(AssertUnwindSafe(play)).ok()
+    caught(scenario, seed, 1, Detail::Quick)
 }
 
 /// Plays `scenario` once, and finds the times at which its expectations come true. Returns `None` if
 /// the core panicked.
 pub fn play_timed(scenario: &Scenario, seed: u64) -> Option<Outcome> {
-    let play = || run(scenario, [seed; 2], 1, Detail::Times, &|_, _| {});
+    caught(scenario, seed, 1, Detail::Times)
+}
+
+/// Returns `None` if the core panicked. Unwinding is safe, because nothing of a failed play is used
+/// again.
+fn caught(scenario: &Scenario, seed: u64, plays: u8, detail: Detail<'_>) -> Option<Outcome> {
+    let play = || run(scenario, [seed; 2], plays, detail, &|_, _| {});
     catch_unwind(AssertUnwindSafe(play)).ok()
 }
 

@@ -22,7 +22,7 @@ use crate::swim::pings::{nack_delay, ping, source};
 use crate::swim::rules::Rules;
 use crate::swim::shared::Shared;
 use crate::swim::verdict::RefusedProbe;
-use crate::wire::{Accused, Ack, IndirectPing, Message, SwimState};
+use crate::wire::{Accused, Ack, IndirectPing, Message};
 
 /// The prober: at most one probe runs at a time.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -153,7 +153,7 @@ impl Probe {
         let Some(member) = ctx.table.entry(slot) else {
             return;
         };
-        let is_suspect = member.state() == Some(SwimState::Suspect);
+        let is_suspect = member.is_suspect();
         let suspicion = (is_suspect && ctx.config.swim.lifeguard.buddy)
             .then(|| Message::Suspect(member.accused_by(&ctx.config.name)));
         let (identity, incarnation) = (Arc::clone(&member.identity), member.incarnation);
