@@ -9,6 +9,7 @@ pub(crate) mod level;
 pub mod limits;
 pub(crate) mod rng;
 pub mod scale;
+pub(crate) mod slot_map;
 pub(crate) mod sorted;
 pub mod time;
 pub(crate) mod token_bucket;

@@ -13,10 +13,8 @@ use core::slice;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Maximum entries of a chunk. An insertion moves no more than these, and now and then the list of
-/// chunks.
-const CHUNK: usize = 128;
-/// Entries by which a long chunk grows. Doubling would leave half of a large map unused.
-const STEP: usize = 16;
+/// chunks. All chunks of a large map have this capacity, so that a freed one fits the next.
+const CHUNK: usize = 32;
 /// Maximum entries for which an empty map keeps its memory. Many maps often have one entry for a
 /// moment.
 const KEPT: usize = 4;
@@ -124,11 +122,6 @@ impl<K, V> SortedMap<K, V> {
         chunk.get(place)?;
         let entry = chunk.remove(place);
         let left = chunk.len();
-        // Queues empty some chunks while they fill others.
-        let is_sparse = left <= chunk.capacity() / 3 || chunk.capacity() - left > 2 * STEP;
-        if left > KEPT && is_sparse {
-            chunk.shrink_to_fit();
-        }
         self.len = self.len.saturating_sub(1);
         if left == 0 {
             if self.len > 0 || chunk.capacity() > KEPT {
@@ -157,18 +150,13 @@ impl<K, V> SortedMap<K, V> {
             return (number, 0);
         };
         if chunk.len() < CHUNK {
-            if chunk.len() == chunk.capacity() && chunk.len() >= STEP {
-                chunk.reserve_exact(STEP.min(CHUNK - chunk.len()));
-            }
             chunk.insert(place, entry);
             return (number, place);
         }
         // Entries often arrive in order. Then the chunks before the last one stay full.
         let middle = if place == CHUNK { CHUNK } else { CHUNK / 2 };
-        let mut next = chunk.split_off(middle);
-        // Often only one of the halves grows again.
-        chunk.shrink_to(middle + usize::from(place < middle));
-        next.reserve_exact(usize::from(place >= middle));
+        let mut next = Vec::with_capacity(CHUNK);
+        next.extend(chunk.drain(middle..));
         let at = match place.checked_sub(middle) {
             None => {
                 chunk.insert(place, entry);

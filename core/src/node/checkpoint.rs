@@ -8,7 +8,7 @@ use crate::node::Node;
 use crate::wire::native::Appended;
 
 /// Version of the checkpoint format. Checkpoints of other versions are refused.
-pub(crate) const CHECKPOINT_VERSION: u16 = 30;
+pub(crate) const CHECKPOINT_VERSION: u16 = 31;
 
 /// Bytes that are reserved for a checkpoint: enough for a cluster of about 20 members.
 const CHECKPOINT_BYTES: usize = 4096;

@@ -9,6 +9,7 @@ use serde::Serialize;
 use siphasher::sip128::{Hasher128 as _, SipHasher13};
 
 use crate::api::io::{Output, StreamAction};
+use crate::wire::native::Appended;
 
 /// Hashes outputs one after the other.
 #[derive(Clone)]
@@ -98,9 +99,8 @@ impl OutputHash {
         self.number(tag);
         let mut scratch = core::mem::take(&mut self.scratch);
         scratch.clear();
-        let written = postcard::to_extend(value, scratch);
+        let written = postcard::serialize_with_flavor(value, Appended(&mut scratch));
         debug_assert!(written.is_ok(), "all lengths are known");
-        let scratch = written.unwrap_or_default();
         self.bytes(&scratch);
         self.scratch = scratch;
     }

@@ -112,7 +112,7 @@ impl UserEvents {
         }
         self.seen.clock().increment();
         self.on_event(ctx, &event);
-        ctx.broadcast_numbered(SerfMessage::Event(event), &[]);
+        ctx.broadcast_unique(SerfMessage::Event(event), &[]);
         reply(ctx, id, Reply::EventSent);
     }
 
@@ -135,7 +135,7 @@ impl UserEvents {
     pub(super) fn on_gossip(&mut self, ctx: &mut Ctx<'_>, event: UserEvent, original: &[u8]) {
         ctx.log(Log::Message("messageUserEventType", Name::new(&event.name)));
         if self.on_event(ctx, &event) {
-            ctx.broadcast_numbered(SerfMessage::Event(event), original);
+            ctx.broadcast_unique(SerfMessage::Event(event), original);
         }
     }
 

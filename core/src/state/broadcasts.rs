@@ -79,9 +79,27 @@ const LATEST: usize = 8;
 /// Slots that an empty queue keeps allocated.
 const PLACES_KEPT: usize = 32;
 
+/// What a message is about. Subjects belong to topics, and a topic has few of them: for example the
+/// suspicions of one member by each of its accusers.
+pub(crate) trait Subject: Clone + PartialEq {
+    /// The slot of the newest message of each topic.
+    type Topics: Default;
+
+    /// Returns the slot of the newest message of this subject's topic.
+    fn newest(&self, topics: &Self::Topics) -> Option<u32>;
+
+    /// Sets that slot. It is `None` if the topic has no message left.
+    fn set_newest(&self, topics: &mut Self::Topics, place: Option<u32>);
+}
+
+/// Stands for no slot, because an `Option` would make each item larger.
+const NOWHERE: u32 = u32::MAX;
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Item<K, B> {
     rank: Rank,
+    /// The slot of the next older message of its topic, or [`NOWHERE`].
+    older: u32,
     bytes: B,
     subject: K,
 }
@@ -121,12 +139,16 @@ impl<T> Slots<T> {
         u32::try_from(place).unwrap_or(u32::MAX)
     }
 
-    fn get(&self, place: u32) -> Option<&Option<T>> {
+    fn get(&self, place: u32) -> Option<&T> {
         let place = place as usize;
-        self.0.get(place / CHUNK)?.get(place % CHUNK)
+        self.0.get(place / CHUNK)?.get(place % CHUNK)?.as_ref()
     }
 
-    fn get_mut(&mut self, place: u32) -> Option<&mut Option<T>> {
+    fn get_mut(&mut self, place: u32) -> Option<&mut T> {
+        self.cell(place)?.as_mut()
+    }
+
+    fn cell(&mut self, place: u32) -> Option<&mut Option<T>> {
         let place = place as usize;
         self.0.get_mut(place / CHUNK)?.get_mut(place % CHUNK)
     }
@@ -142,7 +164,7 @@ pub(crate) struct Pick {
 /// A queue of encoded messages, at most one per subject. A new message replaces the previous one
 /// about its subject.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Broadcasts<K: Ord + Clone, B = Box<[u8]>> {
+pub(crate) struct Broadcasts<K: Subject, B = Box<[u8]>> {
     preference: Preference,
     /// Message slots by priority. Sending a message only moves its entry here, not the message
     /// itself.
@@ -150,7 +172,7 @@ pub(crate) struct Broadcasts<K: Ord + Clone, B = Box<[u8]>> {
     items: Slots<Item<K, B>>,
     /// Free slots.
     free: Vec<u32>,
-    subjects: SortedMap<K, u32>,
+    topics: K::Topics,
     /// Slots of the newest messages, newest first. Only used with [`Preference::Oldest`].
     latest: VecDeque<u32>,
     /// Whether the next packet may start with the newest message.
@@ -163,15 +185,15 @@ pub(crate) struct Broadcasts<K: Ord + Clone, B = Box<[u8]>> {
     finished: Vec<Waiter>,
 }
 
-impl<K: Ord + Clone, B: AsRef<[u8]> + From<Box<[u8]>>> Broadcasts<K, B> {
+impl<K: Subject, B: AsRef<[u8]> + From<Box<[u8]>>> Broadcasts<K, B> {
     /// Makes an empty queue of at most `bound` messages.
-    pub(crate) const fn new(preference: Preference, bound: usize) -> Self {
+    pub(crate) fn new(preference: Preference, bound: usize) -> Self {
         Self {
             preference,
             order: SortedMap::new(),
             items: Slots(Vec::new()),
             free: Vec::new(),
-            subjects: SortedMap::new(),
+            topics: K::Topics::default(),
             latest: VecDeque::new(),
             is_turn_of_latest: false,
             waiting: SortedMap::new(),
@@ -196,11 +218,13 @@ impl<K: Ord + Clone, B: AsRef<[u8]> + From<Box<[u8]>>> Broadcasts<K, B> {
             age,
         };
         let place = self.free.pop().unwrap_or_else(|| self.items.add());
-        self.subjects.insert(subject.clone(), place);
+        let older = subject.newest(&self.topics).unwrap_or(NOWHERE);
+        subject.set_newest(&mut self.topics, Some(place));
         self.order.insert(rank, place);
-        if let Some(free) = self.items.get_mut(place) {
+        if let Some(free) = self.items.cell(place) {
             *free = Some(Item {
                 rank,
+                older,
                 bytes: bytes.into(),
                 subject,
             });
@@ -229,51 +253,80 @@ impl<K: Ord + Clone, B: AsRef<[u8]> + From<Box<[u8]>>> Broadcasts<K, B> {
 
     /// Removes the message about `subject`.
     pub(crate) fn invalidate(&mut self, subject: &K) {
-        if let Some(&place) = self.subjects.get(subject) {
+        if let Some(place) = self.find(subject) {
             self.remove(place);
         }
     }
 
-    /// Removes the messages about every subject in `range`.
-    pub(crate) fn invalidate_range(&mut self, range: impl core::ops::RangeBounds<K>) {
-        let places: Vec<u32> = self
-            .subjects
-            .range(range)
-            .map(|(_, &place)| place)
-            .collect();
-        for place in places {
-            self.remove(place);
-        }
-    }
-
-    /// Defers the messages about the subjects in `range` for which `is_doubted` returns `true`,
-    /// until all others have been sent. Ends the deferral of the others in `range`.
-    pub(crate) fn defer(
-        &mut self,
-        range: impl core::ops::RangeBounds<K>,
-        is_doubted: impl Fn(&K) -> bool,
-    ) {
-        for (subject, &place) in self.subjects.range(range) {
-            let Some(item) = self.items.get_mut(place).and_then(Option::as_mut) else {
-                continue;
+    /// Removes all messages of the topic of `subject`.
+    pub(crate) fn invalidate_topic(&mut self, subject: &K) {
+        loop {
+            let Some((place, _)) = self.topic(subject).next() else {
+                return;
             };
+            self.remove(place);
+        }
+    }
+
+    /// Returns the messages of the topic of `subject` with their slots, newest first.
+    fn topic(&self, subject: &K) -> impl Iterator<Item = (u32, &Item<K, B>)> {
+        let at = |place: u32| Some((place, self.items.get(place)?));
+        let newest = subject.newest(&self.topics).and_then(at);
+        core::iter::successors(newest, move |(_, item)| at(item.older))
+    }
+
+    /// Returns the slot of the message about `subject`.
+    fn find(&self, subject: &K) -> Option<u32> {
+        self.topic(subject)
+            .find_map(|(place, item)| (item.subject == *subject).then_some(place))
+    }
+
+    /// Defers the message about `subject` until all others have been sent.
+    pub(crate) fn defer(&mut self, subject: &K) {
+        if let Some(place) = self.find(subject) {
+            self.set_deferred(place, |_| true);
+        }
+    }
+
+    /// Defers the messages for which `is_doubted` returns `true`, and ends the deferral of the others.
+    pub(crate) fn defer_only(&mut self, is_doubted: impl Fn(&K) -> bool) {
+        for place in Vec::from_iter(self.order.values().copied()) {
+            self.set_deferred(place, &is_doubted);
+        }
+    }
+
+    /// Ends the deferral of all messages of the topic of `subject`.
+    pub(crate) fn end_deferral(&mut self, subject: &K) {
+        for place in Vec::from_iter(self.topic(subject).map(|(place, _)| place)) {
+            self.set_deferred(place, |_| false);
+        }
+    }
+
+    fn set_deferred(&mut self, place: u32, is_deferred: impl Fn(&K) -> bool) {
+        if let Some(item) = self.items.get_mut(place)
+            && is_deferred(&item.subject) != (item.rank.tier & DEFERRED != 0)
+        {
             self.order.remove(&item.rank);
-            item.rank.tier &= !DEFERRED;
-            if is_doubted(subject) {
-                item.rank.tier |= DEFERRED;
-            }
+            item.rank.tier ^= DEFERRED;
             self.order.insert(item.rank, place);
         }
     }
 
     /// Removes a message and finishes its waiter.
     fn remove(&mut self, place: u32) {
-        let Some(item) = self.items.get_mut(place).and_then(Option::take) else {
+        let Some(item) = self.items.cell(place).and_then(Option::take) else {
             return;
         };
         self.free.push(place);
         self.order.remove(&item.rank);
-        self.subjects.remove(&item.subject);
+        let newer = self.topic(&item.subject).find(|(_, it)| it.older == place);
+        let newer = newer.map(|(newer, _)| newer);
+        if let Some(newer) = newer.and_then(|newer| self.items.get_mut(newer)) {
+            newer.older = item.older;
+        } else {
+            let older = Some(item.older).filter(|&older| older != NOWHERE);
+            item.subject.set_newest(&mut self.topics, older);
+        }
         self.latest.retain(|&latest| latest != place);
         self.finished.extend(self.waiting.remove(&place));
         // Free the memory of a burst that is over.
@@ -284,7 +337,7 @@ impl<K: Ord + Clone, B: AsRef<[u8]> + From<Box<[u8]>>> Broadcasts<K, B> {
 
     /// Returns `true` if a message about `subject` is queued.
     pub(crate) fn contains(&self, subject: &K) -> bool {
-        self.subjects.contains_key(subject)
+        self.find(subject).is_some()
     }
 
     /// Selects messages that fit into `room` bytes, highest priority first, and appends them to
@@ -312,7 +365,12 @@ impl<K: Ord + Clone, B: AsRef<[u8]> + From<Box<[u8]>>> Broadcasts<K, B> {
             && let Some((&rank, &place)) = order.next()
         {
             let pick = Pick { rank, place };
-            let cost = self.bytes(pick).len().saturating_add(overhead);
+            // The rank has the length, so the message is not loaded before it is needed.
+            let len = match self.preference {
+                Preference::Longest => usize::from(!rank.shortness),
+                Preference::Oldest => self.bytes(pick).len(),
+            };
+            let cost = len.saturating_add(overhead);
             if cost <= room {
                 if !picked.iter().take(before).any(|&other| other == pick) {
                     room = room.saturating_sub(cost);
@@ -342,7 +400,7 @@ impl<K: Ord + Clone, B: AsRef<[u8]> + From<Box<[u8]>>> Broadcasts<K, B> {
     }
 
     fn pick_at(&self, place: u32) -> Option<Pick> {
-        let item = self.items.get(place)?.as_ref()?;
+        let item = self.items.get(place)?;
         Some(Pick {
             rank: item.rank,
             place,
@@ -353,7 +411,6 @@ impl<K: Ord + Clone, B: AsRef<[u8]> + From<Box<[u8]>>> Broadcasts<K, B> {
     pub(crate) fn bytes(&self, pick: Pick) -> &[u8] {
         self.items
             .get(pick.place)
-            .and_then(Option::as_ref)
             .map_or(&[], |item| item.bytes.as_ref())
     }
 
@@ -361,7 +418,7 @@ impl<K: Ord + Clone, B: AsRef<[u8]> + From<Box<[u8]>>> Broadcasts<K, B> {
     pub(crate) fn sent(&mut self, picked: &[Pick], limit: u32) {
         self.is_turn_of_latest = !self.is_turn_of_latest;
         for &Pick { rank, place } in picked {
-            let item = self.items.get_mut(place).and_then(Option::as_mut);
+            let item = self.items.get_mut(place);
             let Some(item) = item.filter(|item| item.rank == rank) else {
                 continue;
             };
@@ -391,7 +448,7 @@ impl<K: Ord + Clone, B: AsRef<[u8]> + From<Box<[u8]>>> Broadcasts<K, B> {
     pub(crate) fn reencode(&mut self, mut encode: impl FnMut(&[u8]) -> Option<Box<[u8]>>) -> u64 {
         let mut lost = Vec::new();
         for place in core::mem::take(&mut self.order).into_values() {
-            let Some(item) = self.items.get_mut(place).and_then(Option::as_mut) else {
+            let Some(item) = self.items.get_mut(place) else {
                 continue;
             };
             if let Some(bytes) = encode(item.bytes.as_ref()) {
@@ -433,11 +490,49 @@ mod tests {
     use super::*;
     use alloc::vec;
 
-    fn queue() -> Broadcasts<u32> {
+    /// Numbers that differ only in their last digit have the same topic.
+    impl Subject for usize {
+        type Topics = SortedMap<Self, u32>;
+
+        fn newest(&self, topics: &Self::Topics) -> Option<u32> {
+            topics.get(&(self / 10)).copied()
+        }
+
+        fn set_newest(&self, topics: &mut Self::Topics, place: Option<u32>) {
+            match place {
+                Some(place) => topics.insert(self / 10, place),
+                None => topics.remove(&(self / 10)),
+            };
+        }
+    }
+
+    #[test]
+    fn the_messages_of_a_topic_are_found_whichever_of_them_has_left() {
+        for gone in 10..13 {
+            let mut queue = queue();
+            for subject in [10, 20, 11, 12] {
+                queue.push(subject, vec![0; 10].into(), None);
+            }
+            queue.invalidate(&gone);
+            for subject in 10..13 {
+                assert_eq!(
+                    queue.contains(&subject),
+                    subject != gone,
+                    "{subject}, {gone}"
+                );
+            }
+            queue.invalidate_topic(&gone);
+            assert!(queue.len() == 1 && queue.contains(&20), "{gone}");
+            queue.invalidate(&20);
+            assert!(queue.topics.is_empty(), "{gone}");
+        }
+    }
+
+    fn queue() -> Broadcasts<usize> {
         Broadcasts::new(Preference::Longest, 8)
     }
 
-    fn fill<K: Ord + Clone>(queue: &mut Broadcasts<K>, room: usize, limit: u32) -> Vec<Vec<u8>> {
+    fn fill<K: Subject>(queue: &mut Broadcasts<K>, room: usize, limit: u32) -> Vec<Vec<u8>> {
         let mut picked = Vec::new();
         queue.pick(room, 2, &mut picked);
         let bytes = picked
@@ -498,7 +593,7 @@ mod tests {
 
     #[test]
     fn the_layer_above_sends_its_oldest_first() {
-        let mut queue = Broadcasts::<_>::new(Preference::Oldest, 8);
+        let mut queue = Broadcasts::<usize>::new(Preference::Oldest, 8);
         for (subject, length) in [(1, 10), (2, 30), (3, 5)] {
             queue.push(subject, vec![0; length].into(), None);
         }
@@ -515,7 +610,7 @@ mod tests {
 
     #[test]
     fn a_new_message_of_the_layer_above_does_not_wait_for_hundreds_of_old_ones() {
-        let mut queue = Broadcasts::<_>::new(Preference::Oldest, 1_000);
+        let mut queue = Broadcasts::<usize>::new(Preference::Oldest, 1_000);
         for subject in 0..500 {
             queue.push(subject, vec![1; 10].into(), None);
         }
@@ -530,7 +625,7 @@ mod tests {
     #[test]
     fn one_more_message_that_does_not_fit_than_the_bound_ends_the_search() {
         for (misfits, found) in [(limits::MISFITS_MAX - 1, 1), (limits::MISFITS_MAX, 0)] {
-            let mut queue = Broadcasts::<_>::new(Preference::Oldest, limits::EVENTS_QUEUED_MAX);
+            let mut queue = Broadcasts::<usize>::new(Preference::Oldest, limits::EVENTS_QUEUED_MAX);
             for subject in 0..misfits {
                 queue.push(subject, vec![0; 30].into(), None);
             }

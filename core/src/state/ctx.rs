@@ -25,7 +25,7 @@ use crate::base::types::{GossipAddr, Name, Slot};
 use crate::formats::snapshot::Line;
 use crate::state::broadcasts::Waiter;
 use crate::state::evidence::Evidence;
-use crate::state::members::{Member, Table};
+use crate::state::members::{Draw, Member, Table};
 use crate::state::queues::{BroadcastKey, BroadcastKind, Queues, transcode};
 use crate::state::snapshot_lines::SnapshotLines;
 use crate::state::timers::Timers;
@@ -232,7 +232,7 @@ impl Ctx<'_> {
     ) -> Vec<Slot> {
         let me = self.table.me();
         let fits = |slot, member: &Member| slot != me && fits(member);
-        self.table.draw(self.rng, purpose, count, false, fits)
+        Draw::live(purpose, count).among(self.table, self.rng, fits)
     }
 
     /// Returns the encoding in use for gossip.
@@ -478,9 +478,7 @@ impl Ctx<'_> {
         waiter: Option<Waiter>,
     ) {
         if key.kind == BroadcastKind::STATE {
-            self.queues
-                .swim
-                .invalidate_range(BroadcastKey::all(key.slot));
+            self.queues.forget(key.slot);
         } else {
             self.queues.swim.invalidate(&BroadcastKey::state(key.slot));
         }
@@ -491,7 +489,7 @@ impl Ctx<'_> {
     /// deferred.
     pub(crate) fn prove(&mut self, slot: Slot, addr: GossipAddr) {
         if self.table.prove(slot, addr) {
-            self.queues.swim.defer(BroadcastKey::all(slot), |_| false);
+            self.queues.swim.end_deferral(&BroadcastKey::state(slot));
         }
     }
 
@@ -503,7 +501,7 @@ impl Ctx<'_> {
         if is_news {
             self.queues
                 .swim
-                .defer(.., |key| self.table.is_doubted(key.slot));
+                .defer_only(|key| self.table.is_doubted(key.slot));
         }
         is_news
     }
@@ -517,7 +515,7 @@ impl Ctx<'_> {
             self.dropped("broadcast queue", limits::BROADCASTS_MAX, 1);
         }
         if self.table.is_misled() && self.table.is_doubted(key.slot) {
-            self.queues.swim.defer(key..=key, |_| true);
+            self.queues.swim.defer(&key);
         }
         self.arm_gossip();
     }
@@ -543,18 +541,17 @@ impl Ctx<'_> {
 
     /// Queues a user event or a query. `original` contains the received bytes if it is forwarded,
     /// else it is empty.
-    pub(crate) fn broadcast_numbered(&mut self, message: SerfMessage, original: &[u8]) {
+    pub(crate) fn broadcast_unique(&mut self, message: SerfMessage, original: &[u8]) {
         let query = matches!(message, SerfMessage::Query(_));
         let Some(bytes) = self.encode_broadcast(&Message::Serf(message), original) else {
             return;
         };
-        let number = self.queues.next_number();
         let (queue, what) = if query {
             (&mut self.queues.queries, "query queue")
         } else {
             (&mut self.queues.events, "event queue")
         };
-        let fits = queue.push(number, bytes, None);
+        let fits = queue.push((), bytes, None);
         let depth = queue.len();
         if !fits {
             self.dropped(what, limits::EVENTS_QUEUED_MAX, 1);

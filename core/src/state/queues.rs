@@ -8,16 +8,16 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::base::limits;
+use crate::base::slot_map::SlotMap;
 use crate::base::sorted::SortedMap;
 use crate::base::time::Time;
 use crate::base::types::{Name, Slot};
-use crate::state::broadcasts::{Broadcasts, Pick, Preference, ShortMessage, Waiter};
+use crate::state::broadcasts::{Broadcasts, Pick, Preference, ShortMessage, Subject, Waiter};
 use crate::state::junk::OtherClusters;
 use crate::wire::Encoding;
 
-/// Identifies a queued membership broadcast. Keys for one member sort together, so they can be
-/// removed as a range.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// Identifies a queued membership broadcast. Its topic is the member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BroadcastKey {
     pub(crate) slot: Slot,
     pub(crate) kind: BroadcastKind,
@@ -26,7 +26,7 @@ pub(crate) struct BroadcastKey {
 /// The kind of a membership broadcast, as one number to save memory: 0 for the latest state, 1 for
 /// a suspicion by an unknown accuser, 2 for a claim to the name. A suspicion by the accuser in slot
 /// `n` is `n + 3` (U-11).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BroadcastKind(u32);
 
 const _: () = assert!(
@@ -51,14 +51,48 @@ impl BroadcastKey {
             kind: BroadcastKind::STATE,
         }
     }
+}
 
-    /// Returns the range of all broadcasts about the member in `slot`.
-    pub(crate) const fn all(slot: Slot) -> core::ops::RangeInclusive<Self> {
-        Self::state(slot)..=Self {
-            slot,
-            kind: BroadcastKind(u32::MAX),
-        }
+impl Subject for BroadcastKey {
+    type Topics = SlotMap<u32>;
+
+    fn newest(&self, topics: &Self::Topics) -> Option<u32> {
+        topics.get(self.slot).copied()
     }
+
+    fn set_newest(&self, topics: &mut Self::Topics, place: Option<u32>) {
+        match place {
+            Some(place) => topics.insert(self.slot, place),
+            None => topics.remove(self.slot),
+        };
+    }
+}
+
+/// Intents have one topic and one subject per name.
+impl Subject for Name {
+    type Topics = SortedMap<Self, u32>;
+
+    fn newest(&self, topics: &Self::Topics) -> Option<u32> {
+        topics.get(self).copied()
+    }
+
+    fn set_newest(&self, topics: &mut Self::Topics, place: Option<u32>) {
+        match place {
+            Some(place) => topics.insert(self.clone(), place),
+            None => topics.remove(self),
+        };
+    }
+}
+
+/// Queries and user events never replace each other.
+impl Subject for () {
+    type Topics = ();
+
+    fn newest(&self, (): &()) -> Option<u32> {
+        None
+    }
+
+    fn set_newest(&self, (): &mut (), _: Option<u32>) {}
 }
 
 /// The broadcast queues of the SWIM and the Serf layer.
@@ -67,12 +101,8 @@ pub(crate) struct Queues {
     pub(crate) swim: Broadcasts<BroadcastKey, ShortMessage>,
     /// Serf's intents. Only the newest one per member is kept (U-23).
     pub(crate) intents: Broadcasts<Name>,
-    /// Queries. Each has its own number as its subject.
-    pub(crate) queries: Broadcasts<u64>,
-    /// User events. Each has its own number as its subject.
-    pub(crate) events: Broadcasts<u64>,
-    /// Number of queries and events queued so far.
-    numbered: u64,
+    pub(crate) queries: Broadcasts<()>,
+    pub(crate) events: Broadcasts<()>,
     /// Number of records emitted for storage so far.
     pub(crate) persists: u64,
     /// The encoding of the queued messages.
@@ -173,7 +203,6 @@ impl Queues {
             intents: Broadcasts::new(Preference::Oldest, limits::INTENTS_QUEUED_MAX),
             queries: Broadcasts::new(Preference::Oldest, limits::EVENTS_QUEUED_MAX),
             events: Broadcasts::new(Preference::Oldest, limits::EVENTS_QUEUED_MAX),
-            numbered: 0,
             persists: 0,
             encoding: Encoding::default(),
             native_again: Time::ZERO,
@@ -278,9 +307,9 @@ impl Queues {
         self.events.sent(events, limit);
     }
 
-    pub(crate) fn next_number(&mut self) -> u64 {
-        self.numbered = self.numbered.saturating_add(1);
-        self.numbered
+    /// Removes all membership broadcasts about a member.
+    pub(crate) fn forget(&mut self, slot: Slot) {
+        self.swim.invalidate_topic(&BroadcastKey::state(slot));
     }
 }
 

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use crate::api::deadline::{Activity, Deadline, TimerKind};
+use crate::base::slot_map::SlotMap;
 use crate::base::sorted::SortedMap;
 use crate::base::time::Time;
 use crate::base::types::Slot;
@@ -21,12 +22,46 @@ pub(crate) struct Timers {
     few: Vec<(Key, TimerKind)>,
     /// Timers of numbered kinds, by activity and deadline. There may be thousands.
     queues: [SortedMap<Key, TimerKind>; Activity::COUNT],
-    numbered: SortedMap<TimerKind, Key>,
+    numbered: Numbered,
     stalled: [bool; Activity::COUNT],
     insertions: u64,
     /// The earliest timer that is not stalled. Cached, because every input reads it and few change
     /// it.
     first: Option<(Key, TimerKind)>,
+}
+
+/// The deadlines of the numbered timers. Only suspicions come in thousands.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Numbered {
+    suspicions: SlotMap<Key>,
+    others: SortedMap<TimerKind, Key>,
+}
+
+impl Numbered {
+    const fn len(&self) -> usize {
+        self.suspicions.len().saturating_add(self.others.len())
+    }
+
+    fn get(&self, kind: TimerKind) -> Option<Key> {
+        if let TimerKind::Suspicion(slot) = kind {
+            return self.suspicions.get(slot).copied();
+        }
+        self.others.get(&kind).copied()
+    }
+
+    fn insert(&mut self, kind: TimerKind, key: Key) -> Option<Key> {
+        if let TimerKind::Suspicion(slot) = kind {
+            return self.suspicions.insert(slot, key);
+        }
+        self.others.insert(kind, key)
+    }
+
+    fn remove(&mut self, kind: TimerKind) -> Option<Key> {
+        if let TimerKind::Suspicion(slot) = kind {
+            return self.suspicions.remove(slot);
+        }
+        self.others.remove(&kind)
+    }
 }
 
 impl Timers {
@@ -63,7 +98,7 @@ impl Timers {
     /// Disarms `kind`. Does nothing if it is not armed.
     pub(crate) fn disarm(&mut self, kind: TimerKind) {
         if kind.is_numbered() {
-            let Some(key) = self.numbered.remove(&kind) else {
+            let Some(key) = self.numbered.remove(kind) else {
                 return;
             };
             self.queue(kind.activity()).remove(&key);
@@ -83,16 +118,15 @@ impl Timers {
         self.deadline(kind).is_some()
     }
 
-    /// Returns the armed timers of suspicions, in slot order.
-    pub(crate) fn suspicions(&self) -> impl Iterator<Item = TimerKind> {
-        let all = TimerKind::Suspicion(Slot(0))..=TimerKind::Suspicion(Slot(u32::MAX));
-        self.numbered.range(all).map(|(&kind, _)| kind)
+    /// Returns the members whose suspicions have an armed timer, in slot order.
+    pub(crate) fn suspicions(&self) -> impl Iterator<Item = Slot> {
+        self.numbered.suspicions.slots()
     }
 
     /// Returns the deadline of `kind`, or `None` if it is not armed.
     pub(crate) fn deadline(&self, kind: TimerKind) -> Option<Time> {
         if kind.is_numbered() {
-            return self.numbered.get(&kind).map(|&(at, _)| at);
+            return self.numbered.get(kind).map(|(at, _)| at);
         }
         self.few
             .iter()
@@ -184,7 +218,7 @@ impl Timers {
                 first = Some((key, kind));
             }
         }
-        if !self.numbered.is_empty() {
+        if self.numbered.len() > 0 {
             for (queue, &stalled) in self.queues.iter().zip(&self.stalled) {
                 if let Some((key, kind)) = queue.first_key_value()
                     && !stalled

@@ -71,7 +71,7 @@ fn look_at_asker(
         return;
     }
     let named = named.and_then(|slot| Some((slot, ctx.table.entry(slot)?)));
-    let asker = named.or_else(|| ctx.table.at(from));
+    let asker = named.or_else(|| ctx.table.at(from).next());
     if let Some((slot, _)) = asker.filter(|(_, member)| member.is_proven && member.is_live()) {
         shared.ways.note_pinger(slot);
     }

@@ -16,7 +16,7 @@ use crate::base::time::Time;
 use crate::base::types::{Incarnation, Meta, SeqNo};
 use crate::state::broadcasts::Waiter;
 use crate::state::ctx::{Ctx, To};
-use crate::state::members::{Guess, Member, Table};
+use crate::state::members::{Draw, Guess, Member, Table};
 use crate::state::timers::Timers;
 use crate::wire::{Alive, Message, NodeState, Ping, SwimState};
 
@@ -282,22 +282,21 @@ impl Swim {
 fn on_gossip_tick(ctx: &mut Ctx<'_>) {
     let me = ctx.table.me();
     let (now, window) = (ctx.now, ctx.config.swim.gossip_to_dead);
-    let misled = ctx.table.is_misled();
-    let targets = ctx.table.draw(
-        ctx.rng,
-        Purpose::GossipTargets,
-        gossip_targets(ctx.config.swim.gossip_nodes, ctx.members()),
-        true,
-        |slot, member| {
-            slot != me
-                && (member.state() != Some(SwimState::Dead)
-                    || now.since(member.state_since) <= window)
-                && (member.is_proven || !misled)
-        },
-    );
+    let draw = Draw {
+        purpose: Purpose::GossipTargets,
+        count: gossip_targets(ctx.config.swim.gossip_nodes, ctx.members()),
+        with_dead: true,
+        only_proven: ctx.table.is_misled(),
+    };
+    let targets = draw.among(ctx.table, ctx.rng, |slot, member| {
+        slot != me
+            && (member.state() != Some(SwimState::Dead) || now.since(member.state_since) <= window)
+    });
     let any_counts = !ctx.config.swim.lifeguard.ask_first;
     let answers = |member: &Member| member.is_alive() && (member.unanswered == 0 || any_counts);
-    let alone = !ctx.table.live_others().any(answers);
+    // The targets come first, because thousands of suspects can precede the first that answers.
+    let drawn = targets.iter().filter_map(|&slot| ctx.table.find(slot));
+    let alone = !drawn.chain(ctx.table.live_others()).any(answers);
     for slot in targets {
         let Some(to) = ctx.to_slot(slot) else {
             continue;

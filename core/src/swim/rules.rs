@@ -260,7 +260,7 @@ impl Rules {
             Rebroadcast::Yes => {
                 ctx.broadcast(BroadcastKey::state(slot), &Message::Alive(alive), None)
             }
-            Rebroadcast::No => ctx.queues.swim.invalidate_range(BroadcastKey::all(slot)),
+            Rebroadcast::No => ctx.queues.forget(slot),
         }
         self.stopping.end_before(slot, incarnation);
         self.claims

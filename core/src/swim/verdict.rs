@@ -29,7 +29,7 @@ use crate::api::log::Log;
 use crate::api::measurement::Measurement;
 use crate::base::limits;
 use crate::base::rng::Purpose;
-use crate::base::sorted::SortedMap;
+use crate::base::slot_map::SlotMap;
 use crate::base::time::Time;
 use crate::base::types::{Name, SeqNo, Slot};
 use crate::state::ctx::{Ctx, To};
@@ -83,7 +83,7 @@ const fn was_silent(member: &Member) -> bool {
 /// The suspicions of members. Boxed to keep the map compact, so that a lookup touches little
 /// memory.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Suspects(SortedMap<Slot, Box<Suspicion>>);
+pub(super) struct Suspects(SlotMap<Box<Suspicion>>);
 
 impl Suspects {
     /// Starts the suspicion of an alive member, and gossips it.
@@ -118,7 +118,7 @@ impl Suspects {
         {
             self.ask(ctx, shared, slot);
         }
-        ctx.queues.swim.invalidate_range(BroadcastKey::all(slot));
+        ctx.queues.forget(slot);
         gossip(ctx, slot, accused);
     }
 
@@ -132,7 +132,7 @@ impl Suspects {
         slot: Slot,
     ) -> Option<Duration> {
         let grace = ctx.config.swim.refused_grace;
-        let was_silent = match self.0.get(&slot) {
+        let was_silent = match self.0.get(slot) {
             Some(suspicion) => suspicion.was_silent(),
             None => ctx.table.find(slot).is_some_and(was_silent),
         };
@@ -149,7 +149,7 @@ impl Suspects {
         slot: Slot,
         RefusedProbe { seq, grace, .. }: RefusedProbe,
     ) {
-        if let Some(suspicion) = self.0.get_mut(&slot) {
+        if let Some(suspicion) = self.0.get_mut(slot) {
             let due = suspicion.started() + grace;
             let again = if due > ctx.now { due } else { ctx.now + grace };
             if let Some(before) = suspicion.refuse(seq, again) {
@@ -161,14 +161,14 @@ impl Suspects {
 
     /// Records that the suspect's host has refused a probe by another member.
     pub(super) fn hear_of_refusal(&mut self, slot: Slot) {
-        if let Some(suspicion) = self.0.get_mut(&slot) {
+        if let Some(suspicion) = self.0.get_mut(slot) {
             suspicion.hear_of_refusal();
         }
     }
 
     /// Records that a helper got no answer from the suspect either.
     pub(super) fn second(&mut self, slot: Slot) {
-        if let Some(suspicion) = self.0.get_mut(&slot) {
+        if let Some(suspicion) = self.0.get_mut(slot) {
             suspicion.second();
         }
     }
@@ -180,18 +180,18 @@ impl Suspects {
         let due = self
             .0
             .iter()
-            .filter_map(|(&slot, suspicion)| Some((suspicion.again()?, slot)));
+            .filter_map(|(slot, suspicion)| Some((suspicion.again()?, slot)));
         let due = due.filter(|&(again, slot)| {
             again <= ctx.now && !(is_misled && ctx.table.is_doubted(slot))
         });
         let (_, slot) = due.min()?;
-        self.0.get_mut(&slot)?.probed_again();
+        self.0.get_mut(slot)?.probed_again();
         Some(slot)
     }
 
     /// Returns `true` if a probe that has just failed proves that the process is gone.
     pub(super) fn is_gone(&self, ctx: &Ctx<'_>, slot: Slot, probe: RefusedProbe) -> bool {
-        let Some(suspicion) = self.0.get(&slot) else {
+        let Some(suspicion) = self.0.get(slot) else {
             return false;
         };
         // A node in poor health waits longer for its probes. Its evidence is then too old, and the
@@ -207,12 +207,12 @@ impl Suspects {
     /// Restarts a suspicion because the accusation has a higher incarnation: the suspect has
     /// refuted the last one.
     pub(super) fn renew(&mut self, ctx: &mut Ctx<'_>, slot: Slot, accused: Accused) {
-        let Some(suspicion) = self.0.get_mut(&slot) else {
+        let Some(suspicion) = self.0.get_mut(slot) else {
             return;
         };
         suspicion.renew(ctx.now, &accused.from);
         time_suspicion(ctx, slot, suspicion);
-        ctx.queues.swim.invalidate_range(BroadcastKey::all(slot));
+        ctx.queues.forget(slot);
         gossip(ctx, slot, accused);
     }
 
@@ -226,7 +226,7 @@ impl Suspects {
         if source == SuspicionSource::PushPull && !ctx.config.swim.lifeguard.hearsay_confirms {
             return;
         }
-        let Some(suspicion) = self.0.get_mut(&slot) else {
+        let Some(suspicion) = self.0.get_mut(slot) else {
             return;
         };
         if accused.from == ctx.config.name {
@@ -239,7 +239,7 @@ impl Suspects {
     }
 
     pub(super) fn end(&mut self, ctx: &mut Ctx<'_>, pings: &mut Pings, slot: Slot) {
-        if let Some(suspicion) = self.0.remove(&slot) {
+        if let Some(suspicion) = self.0.remove(slot) {
             ctx.timers.disarm(TimerKind::Suspicion(slot));
             suspicion.pings().for_each(|seq| pings.end(seq));
         }
@@ -258,26 +258,26 @@ impl Suspects {
         if let Some(member) = named.and_then(|slot| ctx.table.entry(slot)) {
             return (member.state().is_some() && !member.is_alive()).then(|| accuse(member));
         }
-        let is_there = |member: &&Member| member.socket_addr() == to.addr;
-        let suspects = self.0.keys().take(limits::SUSPECTS_SEARCHED_MAX);
-        let suspect = suspects
-            .filter_map(|&slot| ctx.table.find(slot))
-            .find(is_there);
-        let accused = suspect.or_else(|| {
-            // The search visits every member, so it is skipped while all are live.
-            if ctx.table.known() == ctx.table.live().len() {
-                return None;
-            }
-            let members = ctx.table.entries().map(|(_, member)| member);
-            let mut gone = members.filter(|member| member.state().is_some() && !member.is_live());
-            gone.find(is_there)
-        });
-        accused.map(accuse)
+        let there = || {
+            let members = ctx.table.at(to.addr.into());
+            members.filter(|(_, member)| member.socket_addr() == to.addr)
+        };
+        let is_gone = |(_, member): &(Slot, &Member)| member.state().is_some() && !member.is_live();
+        let is_searched = |&(slot, member): &(Slot, &Member)| {
+            let mut first = self.0.slots().take(limits::SUSPECTS_SEARCHED_MAX);
+            member.is_suspect() && first.any(|other| other == slot)
+        };
+        // The search reads the address of every member, so it is skipped while all are alive.
+        if self.0.is_empty() && ctx.table.known() == ctx.table.live().len() {
+            return None;
+        }
+        let accused = there().find(is_searched).or_else(|| there().find(is_gone));
+        accused.map(|(_, member)| accuse(member))
     }
 
     /// Returns the pings whose acks restart a suspicion.
     pub(super) fn pings(&self) -> impl Iterator<Item = (SeqNo, Asked)> {
-        self.0.iter().flat_map(|(&slot, suspicion)| {
+        self.0.iter().flat_map(|(slot, suspicion)| {
             suspicion
                 .pings()
                 .map(move |seq| (seq, Asked::Suspect(slot)))
@@ -286,7 +286,7 @@ impl Suspects {
 
     /// Returns the suspicion of a member.
     pub(super) fn get(&self, slot: Slot) -> Option<&Suspicion> {
-        self.0.get(&slot).map(|suspicion| &**suspicion)
+        self.0.get(slot).map(|suspicion| &**suspicion)
     }
 
     /// Loads the suspicions that still count their accusers into the processor's cache, step by
@@ -311,7 +311,7 @@ impl Suspects {
         shared: &mut Shared,
         slot: Slot,
     ) -> Option<Accused> {
-        let suspicion = self.0.get(&slot)?;
+        let suspicion = self.0.get(slot)?;
         if ctx.config.swim.lifeguard.ask_first && !suspicion.is_over(ctx.now, ping_timing(ctx)) {
             self.ask(ctx, shared, slot);
             return None;
@@ -334,7 +334,7 @@ impl Suspects {
     /// counts as unanswered.
     fn ask(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, slot: Slot) {
         let seq = shared.pings.new_seq(ctx);
-        let (Some(suspicion), Some(member)) = (self.0.get_mut(&slot), ctx.table.entry(slot)) else {
+        let (Some(suspicion), Some(member)) = (self.0.get_mut(slot), ctx.table.entry(slot)) else {
             return;
         };
         let (addr, is_unreached) = (member.identity.addr, member.unanswered > 0);
@@ -391,7 +391,7 @@ impl Suspects {
         slot: Slot,
         from: Option<SocketAddr>,
     ) {
-        let (Some(suspicion), Some(member)) = (self.0.get_mut(&slot), ctx.table.entry(slot)) else {
+        let (Some(suspicion), Some(member)) = (self.0.get_mut(slot), ctx.table.entry(slot)) else {
             return;
         };
         let (name, to) = (member.name().clone(), member.socket_addr());
@@ -424,7 +424,7 @@ impl Suspects {
         if ctx.table.find(slot).is_some_and(Member::is_alive) {
             self.start(ctx, shared, slot, accused.clone());
         }
-        let Some(suspicion) = self.0.get_mut(&slot) else {
+        let Some(suspicion) = self.0.get_mut(slot) else {
             return false;
         };
         let counts = suspicion.condemn(ctx.now, ping_timing(ctx));
@@ -437,8 +437,8 @@ impl Suspects {
     /// Checks that exactly the suspects have a suspicion and its timer.
     pub(super) fn check(&self, table: &Table, timers: &Timers) -> Result<(), String> {
         let suspects = || table.entries().filter(|(_, member)| member.is_suspect());
-        let slots = || self.0.keys().copied();
-        let has_timers = slots().map(TimerKind::Suspicion).eq(timers.suspicions());
+        let slots = || self.0.slots();
+        let has_timers = slots().eq(timers.suspicions());
         if !slots().eq(suspects().map(|(slot, _)| slot)) || !has_timers {
             return Err(format!(
                 "{:?} are suspects, {:?} have suspicions, and the timers are {:?}",
@@ -447,7 +447,7 @@ impl Suspects {
                 Vec::from_iter(timers.suspicions())
             ));
         }
-        for (&slot, suspicion) in &self.0 {
+        for (slot, suspicion) in self.0.iter() {
             if let Some(member) = table.find(slot)
                 && suspicion.is_confirmed() != member.enough_accusers
             {

@@ -16,7 +16,7 @@ use crate::base::sorted::SortedMap;
 use crate::base::time::nanos;
 use crate::base::types::{GossipAddr, Name, SeqNo, Slot};
 use crate::state::ctx::Ctx;
-use crate::state::members::Member;
+use crate::state::members::{Draw, Member};
 use crate::state::reminders::Reminders;
 use crate::swim::pings::{UNANSWERED_MIN, source};
 use crate::wire::{IndirectPing, Message};
@@ -69,12 +69,13 @@ impl Ways {
         helpers.extend(pinger);
         helpers.truncate(count);
         let missing = count.saturating_sub(helpers.len());
-        let more = ctx
-            .table
-            .draw(ctx.rng, Purpose::Helpers, missing, false, |slot, member| {
-                let is_other = slot != me && slot != target && !helpers.contains(&slot);
-                is_other && member.is_alive() && (member.is_proven || !only_proven)
-            });
+        let draw = Draw {
+            only_proven,
+            ..Draw::live(Purpose::Helpers, missing)
+        };
+        let more = draw.among(ctx.table, ctx.rng, |slot, member| {
+            slot != me && slot != target && !helpers.contains(&slot) && member.is_alive()
+        });
         helpers.extend(more);
         helpers
     }

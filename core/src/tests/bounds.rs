@@ -227,7 +227,7 @@ fn one_more_relayed_ping_than_the_bound_is_not_sent() {
 
 #[test]
 fn the_broadcast_queue_drops_its_lowest_priority_beyond_the_bound() {
-    let mut queue = Broadcasts::<_>::new(Preference::Longest, limits::BROADCASTS_MAX);
+    let mut queue = Broadcasts::<usize>::new(Preference::Longest, limits::BROADCASTS_MAX);
     for subject in 0..limits::BROADCASTS_MAX {
         assert!(queue.push(subject, Box::new([0; 8]), None));
     }

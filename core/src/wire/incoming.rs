@@ -71,7 +71,10 @@ impl Incoming {
     pub fn clear(&mut self) {
         if !self.plain.is_empty() {
             self.plain.fill(0);
-            self.originals.fill(0);
+            // With AVX-512, filling a list without memory takes as long as decoding a packet.
+            if !self.originals.is_empty() {
+                self.originals.fill(0);
+            }
         }
         self.plain.clear();
         self.originals.clear();

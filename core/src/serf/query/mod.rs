@@ -216,7 +216,7 @@ impl Queries {
         }
         self.begin(ctx, key, asker, &query);
         self.on_query(ctx, &query);
-        ctx.broadcast_numbered(SerfMessage::Query(Box::new(query)), &[]);
+        ctx.broadcast_unique(SerfMessage::Query(Box::new(query)), &[]);
         self.end_if_complete(ctx, key);
         Ok(())
     }
@@ -301,7 +301,7 @@ impl Queries {
     pub(super) fn on_gossip(&mut self, ctx: &mut Ctx<'_>, query: Box<Query>, original: &[u8]) {
         ctx.log(Log::Message("messageQueryType", Name::new(&query.name)));
         if self.on_query(ctx, &query) && !query.no_broadcast {
-            ctx.broadcast_numbered(SerfMessage::Query(query), original);
+            ctx.broadcast_unique(SerfMessage::Query(query), original);
         }
     }
 
@@ -495,7 +495,7 @@ impl Queries {
             if !ctx.take_one(&mut self.nameless, "relays without a name") {
                 return;
             }
-            ctx.table.at(to)
+            ctx.table.at(to).next()
         } else {
             ctx.table.named_at(&node, to)
         };

@@ -43,7 +43,7 @@ pub(crate) struct Member {
     /// Whether enough members have confirmed the suspicion, so that further ones change nothing.
     pub(crate) enough_accusers: bool,
     /// Whether a connection or a ping has shown that a member is at its address. Anybody can invent
-    /// a member.
+    /// a member. Changed by `Table::prove` and `Table::set_identity`.
     pub(crate) is_proven: bool,
     /// Number of probes in a row whose direct ping it did not answer. Changed by
     /// `Table::count_ping`.

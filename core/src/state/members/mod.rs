@@ -13,8 +13,9 @@ use crate::api::event::Status;
 use crate::base::hash_key::HashKey;
 use crate::base::identity::Identity;
 use crate::base::limits;
-use crate::base::rng::{Purpose, Rng};
-use crate::base::sorted::{SortedMap, SortedSet};
+use crate::base::rng::Rng;
+use crate::base::slot_map::SlotMap;
+use crate::base::sorted::SortedSet;
 use crate::base::time::Time;
 use crate::base::types::{GossipAddr, Name, Slot};
 use crate::state::defects::Defects;
@@ -24,9 +25,13 @@ use crate::wire::Encoding;
 use crate::wire::SwimState;
 use crate::wire::tags::shows_native;
 
+mod addresses;
+mod draw;
 mod entry;
 mod probe_order;
 
+use addresses::Addresses;
+pub(crate) use draw::Draw;
 pub(crate) use entry::Member;
 use probe_order::ProbeOrder;
 
@@ -40,6 +45,8 @@ pub(crate) struct Table {
     key: HashKey,
     #[serde(skip)]
     index: HashTable<Slot>,
+    #[serde(skip)]
+    addresses: Addresses,
     /// Chunks of equal capacity, so that growing never copies an entry. All but the last are full.
     chunks: Vec<Vec<Option<Member>>>,
     free: SortedSet<Slot>,
@@ -53,8 +60,12 @@ pub(crate) struct Table {
     failed: SortedSet<Slot>,
     /// Members whose Serf status is left.
     left: SortedSet<Slot>,
+    /// Members that are proven to be at their address.
+    proven: SlotMap<()>,
+    /// Number of live members among them, not counting this node.
+    proven_live: usize,
     /// When a stale message about a member was last answered (U-04).
-    answered: SortedMap<Slot, Time>,
+    answered: SlotMap<Time>,
     pub(crate) probe_order: ProbeOrder,
     /// Number of live members without support for the native encoding, not counting this node.
     without_native: usize,
@@ -134,6 +145,7 @@ impl Table {
         let mut table = Self {
             key,
             index: HashTable::new(),
+            addresses: Addresses::default(),
             chunks: Vec::new(),
             free: SortedSet::new(),
             live: Vec::new(),
@@ -141,7 +153,9 @@ impl Table {
             tombstones: SortedSet::new(),
             failed: SortedSet::new(),
             left: SortedSet::new(),
-            answered: SortedMap::new(),
+            proven: SlotMap::new(),
+            proven_live: 0,
+            answered: SlotMap::new(),
             probe_order: ProbeOrder::default(),
             without_native: 0,
             known: 0,
@@ -295,10 +309,12 @@ impl Table {
         member.identity.addr.is_same(addr).then_some((slot, member))
     }
 
-    /// Returns the first member with this address. It searches the whole table.
-    pub(crate) fn at(&self, addr: GossipAddr) -> Option<(Slot, &Member)> {
-        self.entries()
-            .find(|(_, member)| member.identity.addr.is_same(addr))
+    /// Returns the members with this address, in slot order.
+    pub(crate) fn at(&self, addr: GossipAddr) -> impl Iterator<Item = (Slot, &Member)> {
+        self.addresses.candidates(addr).filter_map(move |slot| {
+            let member = self.find(slot)?;
+            member.identity.addr.is_same(addr).then_some((slot, member))
+        })
     }
 
     /// Returns the entries of the members whose Serf status is failed.
@@ -351,8 +367,13 @@ impl Table {
     }
 
     /// Returns `true` if another live member has proved to be at its address.
-    pub(crate) fn has_proven_others(&self) -> bool {
-        self.live_others().any(|member| member.is_proven)
+    pub(crate) const fn has_proven_others(&self) -> bool {
+        self.proven_live > 0
+    }
+
+    /// Returns the members that have proved to be at their address, whatever their state.
+    const fn proven(&self) -> &SlotMap<()> {
+        &self.proven
     }
 
     /// Returns `true` if another live member has an address in that network.
@@ -391,10 +412,15 @@ impl Table {
     /// Replaces the identity of a member. Its address must be proven again if it has changed.
     pub(crate) fn set_identity(&mut self, slot: Slot, identity: Arc<Identity>) {
         let native = shows_native(&identity.meta);
+        let addr = identity.addr;
         if let Some(member) = self.entry_mut(slot) {
-            member.is_proven &= member.identity.addr.is_same(identity.addr);
+            let has_moved = !member.identity.addr.is_same(addr);
             member.identity = identity;
             member.announces_native = native;
+            if has_moved {
+                self.addresses.set(slot, addr);
+                self.set_proven(slot, false);
+            }
         }
         self.set_native(slot, native);
     }
@@ -402,13 +428,27 @@ impl Table {
     /// Marks a member as proven if `addr` is its address. Returns `true` if it was unproven before.
     pub(crate) fn prove(&mut self, slot: Slot, addr: GossipAddr) -> bool {
         let is_news = |member: &Member| !member.is_proven && member.identity.addr.is_same(addr);
-        if self.find(slot).is_some_and(is_news)
-            && let Some(member) = self.entry_mut(slot)
-        {
-            member.is_proven = true;
-            return true;
+        let is_news = self.find(slot).is_some_and(is_news);
+        if is_news {
+            self.set_proven(slot, true);
         }
-        false
+        is_news
+    }
+
+    fn set_proven(&mut self, slot: Slot, is_proven: bool) {
+        let me = self.me;
+        let Some(member) = self.entry_mut(slot) else {
+            return;
+        };
+        let before = core::mem::replace(&mut member.is_proven, is_proven);
+        if slot != me && member.is_live() {
+            recount(&mut self.proven_live, before, is_proven);
+        }
+        if is_proven {
+            self.proven.insert(slot, ());
+        } else {
+            self.proven.remove(slot);
+        }
     }
 
     /// Counts the direct ping of a probe. An answer resets the count.
@@ -432,7 +472,7 @@ impl Table {
     /// Returns `true` if a stale message about a member may be answered now, at most once per
     /// `interval`. Records the answer.
     pub(crate) fn may_answer(&mut self, slot: Slot, now: Time, interval: Duration) -> bool {
-        let last = self.answered.get(&slot);
+        let last = self.answered.get(slot);
         let due = last.is_none_or(|&last| now.since(last) >= interval);
         if due {
             self.answered.insert(slot, now);
@@ -442,7 +482,7 @@ impl Table {
 
     /// Allows an answer to the next stale message about a member.
     pub(crate) fn forget_answer(&mut self, slot: Slot) {
-        self.answered.remove(&slot);
+        self.answered.remove(slot);
     }
 
     /// Returns `true` if the member in `slot` is unproven.
@@ -464,13 +504,13 @@ impl Table {
     /// Returns `true` if many members seem to be invented. Proven members are preferred then.
     /// Otherwise invented ones would replace real ones as helpers and as targets of probes, gossip
     /// and push/pulls, and failures would go unnoticed.
-    pub(crate) fn is_misled(&self) -> bool {
+    pub(crate) const fn is_misled(&self) -> bool {
         self.misled >= MISLED && self.has_proven_others()
     }
 
     /// Returns `true` if more unproven members were silent than answered lately. A push/pull with
     /// one of them would probably fail, and the next push/pull may be minutes away.
-    pub(crate) fn may_be_misled(&self) -> bool {
+    pub(crate) const fn may_be_misled(&self) -> bool {
         self.misled > 0 && self.has_proven_others()
     }
 
@@ -509,6 +549,7 @@ impl Table {
         let more = more.min(self.bounds.members);
         let (key, chunks) = (self.key, &self.chunks);
         self.index.reserve(more, |&slot| hash_of(key, chunks, slot));
+        self.addresses.reserve(more);
         self.live.reserve_exact(more);
         self.probe_order.reserve(more);
     }
@@ -524,6 +565,7 @@ impl Table {
 
     fn place(&mut self, identity: Arc<Identity>, now: Time) -> Slot {
         let hash = self.key.hash_one(&identity.name);
+        let addr = identity.addr;
         let member = Member::new(identity, now);
         let slot = match self.free.pop_first() {
             Some(slot) => {
@@ -534,6 +576,7 @@ impl Table {
             }
             None => self.append(member),
         };
+        self.addresses.set(slot, addr);
         let (key, chunks) = (self.key, &self.chunks);
         self.index
             .insert_unique(hash, slot, |&slot| hash_of(key, chunks, slot));
@@ -564,6 +607,7 @@ impl Table {
         let before = core::mem::replace(&mut member.state, state);
         let since = core::mem::replace(&mut member.state_since, now);
         let (at, status, native) = (member.listed_at, member.status, member.native);
+        let is_proven = member.is_proven;
         let (was_live, is_live) = (before.is_some_and(SwimState::is_live), member.is_live());
         if !is_live {
             member.unanswered = 0;
@@ -583,6 +627,9 @@ impl Table {
         }
         if slot != self.me && !native {
             recount(&mut self.without_native, was_live, is_live);
+        }
+        if slot != self.me && is_proven {
+            recount(&mut self.proven_live, was_live, is_live);
         }
         recount(&mut self.known, before.is_some(), state.is_some());
         self.note_tombstone(slot);
@@ -604,15 +651,18 @@ impl Table {
             return;
         };
         let tombstone = (member.state_since, slot);
-        member.status = status;
+        let before = core::mem::replace(&mut member.status, status);
         member.status_since = now;
         // A tombstone's age counts from the time when the last layer forgot the member.
         if member.state.is_none() && status == Status::None {
             member.state_since = now;
         }
-        self.tombstones.remove(&tombstone);
-        self.failed.remove(&slot);
-        self.left.remove(&slot);
+        match before {
+            Status::None => _ = self.tombstones.remove(&tombstone),
+            Status::Failed => _ = self.failed.remove(&slot),
+            Status::Left => _ = self.left.remove(&slot),
+            Status::Alive | Status::Leaving => (),
+        }
         match status {
             Status::Failed => _ = self.failed.insert(slot),
             Status::Left => _ = self.left.insert(slot),
@@ -692,6 +742,7 @@ impl Table {
         if let Some(place) = self.cell(slot) {
             *place = None;
         }
+        self.proven.remove(slot);
         self.forget_answer(slot);
         self.free.insert(slot);
         true
@@ -713,7 +764,7 @@ impl Table {
         self.probe_order = ProbeOrder::shuffled(order, rng);
     }
 
-    /// Restores what a checkpoint omits: the name index, and the identities shared within the
+    /// Restores what a checkpoint omits: the indexes, and the identities shared within the
     /// process.
     #[cfg(feature = "record")]
     pub(crate) fn rebuild(&mut self, interner: &crate::base::identity::Interner) {
@@ -722,62 +773,17 @@ impl Table {
         for member in self.chunks.iter_mut().flatten().flatten() {
             member.identity = interner.share((*member.identity).clone());
         }
-        let slots: Vec<_> = self.entries().map(|(slot, _)| slot).collect();
+        let members = self.entries().map(|(slot, it)| (slot, it.identity.addr));
+        let members: Vec<_> = members.collect();
         let (key, chunks) = (self.key, &self.chunks);
-        for slot in slots {
+        self.addresses.reserve(members.len());
+        for (slot, addr) in members {
+            self.addresses.set(slot, addr);
             self.index
                 .insert_unique(hash_of(key, chunks, slot), slot, |&slot| {
                     hash_of(key, chunks, slot)
                 });
         }
-    }
-
-    /// Draws up to `count` distinct members uniformly from the `eligible` ones (D-02). Includes the
-    /// dead ones if `with_dead` is set. Uses rejection sampling if few of many are wanted, else a
-    /// partial shuffle.
-    pub(crate) fn draw(
-        &self,
-        rng: &mut Rng,
-        purpose: Purpose,
-        count: usize,
-        with_dead: bool,
-        eligible: impl Fn(Slot, &Member) -> bool,
-    ) -> Vec<Slot> {
-        let dead: &[Slot] = if with_dead { &self.dead } else { &[] };
-        let total = self.live.len().saturating_add(dead.len());
-        let nth = |number: usize| {
-            self.live
-                .get(number)
-                .or_else(|| dead.get(number.checked_sub(self.live.len())?))
-                .copied()
-        };
-        let fits = |slot: Slot| self.find(slot).is_some_and(|member| eligible(slot, member));
-        let mut drawn: Vec<Slot> = Vec::with_capacity(count.min(total));
-        if count.saturating_mul(2) <= total {
-            for _ in 0..count.saturating_mul(8) {
-                if drawn.len() == count {
-                    break;
-                }
-                if let Some(slot) = nth(rng.index(purpose, total))
-                    .filter(|&slot| fits(slot) && !drawn.contains(&slot))
-                {
-                    drawn.push(slot);
-                }
-            }
-        }
-        // The search below visits every member.
-        if drawn.len() == count {
-            return drawn;
-        }
-        let mut rest: Vec<Slot> = (0..total)
-            .filter_map(nth)
-            .filter(|&slot| fits(slot) && !drawn.contains(&slot))
-            .collect();
-        while drawn.len() < count && !rest.is_empty() {
-            let place = rng.index(purpose, rest.len());
-            drawn.push(rest.swap_remove(place));
-        }
-        drawn
     }
 
     /// Checks that the lists and counters match the entries.
@@ -796,6 +802,18 @@ impl Table {
             }
             if self.search(member.name()) != Some(slot) {
                 return Err(alloc::format!("{} is not found by its name", member.name()));
+            }
+            if !self.addresses.has(slot, member.identity.addr) {
+                return Err(alloc::format!(
+                    "{} is not found by its address",
+                    member.name()
+                ));
+            }
+            if self.proven.contains(slot) != member.is_proven {
+                return Err(alloc::format!(
+                    "{} is wrongly counted as proven",
+                    member.name()
+                ));
             }
             let lists = (self.failed.contains(&slot), self.left.contains(&slot));
             if lists
@@ -823,6 +841,12 @@ impl Table {
             return Err(alloc::format!(
                 "{} members without native support are counted",
                 self.without_native
+            ));
+        }
+        if self.live_others().filter(|it| it.is_proven).count() != self.proven_live {
+            return Err(alloc::format!(
+                "{} proven members are counted",
+                self.proven_live
             ));
         }
         if known != self.known || self.live.len().saturating_add(self.dead.len()) > known {

@@ -1,7 +1,7 @@
 //! The sizes of the table, its lookups and its revision.
 
 use super::*;
-use crate::base::rng::Seed;
+use crate::base::rng::{Purpose, Seed};
 use alloc::format;
 
 /// Makes a table of `count` live members.
@@ -35,7 +35,7 @@ fn bytes(mut table: Table) -> (usize, usize) {
     let slots = table.live.capacity() + table.dead.capacity() + table.probe_order.take().capacity();
     (
         entries,
-        slots * size_of::<Slot>() + table.index.allocation_size(),
+        slots * size_of::<Slot>() + table.index.allocation_size() + table.addresses.bytes(),
     )
 }
 
@@ -62,11 +62,66 @@ fn a_draw_of_few_members_looks_at_no_others() {
     let (table, mut rng) = (table(1_000), Rng::new(Seed::simulated(1)));
     for count in [0, 1] {
         let looks = core::cell::Cell::new(0);
-        table.draw(&mut rng, Purpose::Helpers, count, false, |_, _| {
+        Draw::live(Purpose::Helpers, count).among(&table, &mut rng, |_, _| {
             looks.set(looks.get() + 1);
             true
         });
         assert_eq!(looks.get(), count);
+    }
+}
+
+/// Gives a member another address.
+fn relocate(table: &mut Table, slot: Slot, addr: GossipAddr) {
+    let name = table.find(slot).expect("it is there").name().clone();
+    table.set_identity(slot, Arc::new(Identity::new(name, addr)));
+}
+
+#[test]
+fn members_are_found_at_their_current_address_in_either_form() {
+    let mut table = table(200);
+    let addr = core::net::SocketAddr::from(([10, 0, 0, 1], 7946));
+    let (short, long) = (addr.into(), GossipAddr::in_16_bytes(addr));
+    let at = |table: &Table, addr| Vec::from_iter(table.at(addr).map(|(slot, _)| slot.0));
+    relocate(&mut table, Slot(199), short);
+    relocate(&mut table, Slot(64), long);
+    assert_eq!(
+        (at(&table, short), at(&table, long)),
+        ([64, 199].into(), [64, 199].into())
+    );
+    assert_eq!(at(&table, table.own().identity.addr).len(), 198);
+    table.set_state(Slot(64), None, Time::ZERO);
+    table.retire(Time::from_millis(1));
+    assert_eq!(at(&table, short), [199]);
+    assert_eq!(table.check(), Ok(()));
+}
+
+#[test]
+fn a_draw_of_proven_members_has_the_result_of_a_search_among_all() {
+    let mut table = table(1_000);
+    let addr = table.own().identity.addr;
+    for slot in [999, 3, 500, 7, 8, 9, 10].map(Slot) {
+        table.prove(slot, addr);
+    }
+    table.set_state(Slot(7), Some(SwimState::Dead), Time::ZERO);
+    table.set_state(Slot(8), Some(SwimState::Left), Time::ZERO);
+    relocate(
+        &mut table,
+        Slot(9),
+        GossipAddr::from_bytes(&[10; 4], 1).expect("4 bytes"),
+    );
+    assert_eq!(table.check(), Ok(()));
+    for (seed, with_dead) in (0..20).zip([false, true].into_iter().cycle()) {
+        let draw = |only_proven| {
+            let draw = Draw {
+                with_dead,
+                only_proven,
+                ..Draw::live(Purpose::Helpers, 9)
+            };
+            let eligible = |_, member: &Member| only_proven || member.is_proven;
+            draw.among(&table, &mut Rng::new(Seed::simulated(seed)), eligible)
+        };
+        assert_eq!(draw(true), draw(false));
+        assert_eq!(draw(true).len(), 4 + usize::from(with_dead));
     }
 }
 
