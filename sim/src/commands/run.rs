@@ -11,7 +11,7 @@ use villein_sim::play::{Outcome, Records, play_recorded};
 use villein_sim::record::history::{History, NODES_MAX};
 use villein_sim::report::html::{self, Ending};
 use villein_sim::report::{self, JsonReport};
-use villein_sim::scenario::Scenario;
+use villein_sim::scenario::{Scenario, effective};
 use villein_sim::search::trials::{self, trials};
 
 use super::progress::Progress;
@@ -86,7 +86,8 @@ impl Run {
             return Ok(ExitCode::SUCCESS);
         };
         let text = Scenario::read(path).map_err(|error| error.to_string())?;
-        let load = |settings: &[String]| self.load((path, &text), settings);
+        super::check_against(&self.against)?;
+        let load = |settings: &[String]| self.load((path, &text), &effective(settings));
         let mut scenarios = vec![load(&self.set)?];
         if !self.against.is_empty() {
             scenarios.push(load(&[&self.set[..], &self.against].concat())?);

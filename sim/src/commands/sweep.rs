@@ -62,9 +62,14 @@ fn shard(text: &str) -> Result<(u64, u64), String> {
     let parts = text
         .split_once('/')
         .and_then(|(part, parts)| Some((part.parse().ok()?, parts.parse().ok()?)));
-    parts
-        .filter(|(part, parts)| part < parts)
-        .ok_or_else(|| "expected a part and the number of parts, from 0/4 to 3/4".to_owned())
+    match parts {
+        Some((part, parts)) if part < parts => Ok((part, parts)),
+        Some((_, parts @ 1..)) => Err(format!(
+            "expected a part from 0/{parts} to {}/{parts}",
+            parts - 1
+        )),
+        Some(_) | None => Err("expected a part and the number of parts, such as 0/4".to_owned()),
+    }
 }
 
 fn duration(text: &str) -> Result<Duration, String> {

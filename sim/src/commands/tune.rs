@@ -61,6 +61,7 @@ fn checked<T>(text: &str, read: fn(&str) -> Result<T, String>) -> Result<String,
 
 impl Tune {
     pub(crate) fn execute(self) -> Result<ExitCode, String> {
+        super::check_against(&self.against)?;
         let plan = Plan {
             nodes: self.nodes,
             loss: self.loss.clone(),
@@ -99,6 +100,8 @@ impl Tune {
         });
         if stop.load(Ordering::Relaxed) {
             eprintln!("interrupted: the table contains the measurements so far");
+        } else if matches!(&found[..], [one, other] if one == other) {
+            eprintln!("warning: B measures exactly like A, so its settings have no effect here");
         }
         Ok(ExitCode::SUCCESS)
     }

@@ -27,6 +27,7 @@ pub use expect::{Counted, Expect, Expectation, Standing};
 pub use link::{Block, Link, LinkRule, Stateful};
 pub(crate) use node::{config, key, model_draw, seed};
 pub use parse::ScenarioError;
+pub use parse::effective;
 pub(crate) use parse::read::hint;
 pub(crate) use parse::{ACTIVITIES, key_and_value, settings};
 pub use step::{Answer, DiskFault, KeyOperation, Rolling, Step, Verb};
@@ -327,7 +328,13 @@ impl Scenario {
     /// Returns a warning for each setting that cannot have an effect, and for some expectations that
     /// cannot be met.
     pub fn idle_settings(&self) -> Vec<String> {
-        let models = || self.nodes.iter().filter(|node| node.like == Like::Serf);
+        let migrates = |host: HostId, verb: &Verb| matches!(verb, Verb::Restart { nodes, like: Some(Like::Villein), .. } if nodes.contains(&host));
+        let stays = |host: &HostId| {
+            self.nodes[host.index()].like == Like::Serf
+                && !self.verbs().any(|verb| migrates(*host, verb))
+        };
+        let models = Vec::from_iter(self.hosts().filter(stays));
+        let models = || models.iter().map(|host| &self.nodes[host.index()]);
         let is_idle = |tunable: &&Tunable| {
             let is_set = |node: &NodeSpec| {
                 tunable.value(&node.swim, &node.serf) != tunable.default(self.profile)
@@ -335,13 +342,12 @@ impl Scenario {
             tunable.is_own && models().any(is_set)
         };
         let like = Like::Serf.name();
-        let warn = |tunable: &Tunable| {
-            format!(
-                "warning: {} has no effect on nodes like {like}",
-                tunable.name
-            )
-        };
-        let mut warnings = Vec::from_iter(Tunable::all().filter(is_idle).map(warn));
+        let warn = |name| format!("warning: {name} has no effect on nodes like {like}");
+        let idle = Tunable::all().filter(is_idle).map(|tunable| tunable.name);
+        let wire = models()
+            .any(|node| node.wire == Wire::Native)
+            .then_some("wire");
+        let mut warnings = Vec::from_iter(idle.chain(wire).map(warn));
         let mut blocks = self
             .link_rules()
             .filter_map(|rule| rule.block)

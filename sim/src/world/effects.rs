@@ -1,10 +1,10 @@
 //! Finds steps that have no effect. They are usually mistakes, which make a scenario too mild.
 
-use villein_core::command::Command;
+use villein_core::command::{Command, CommandError};
 use villein_core::event::Status;
 
 use crate::record::words;
-use crate::scenario::{DiskFault, HostId, Step, Verb, across, one_way};
+use crate::scenario::{DiskFault, HostId, KeyOperation, Step, Verb, across, one_way};
 use crate::units::{Delay, Seconds};
 use crate::world::hosts::Host;
 use crate::world::scene::Scene;
@@ -17,6 +17,32 @@ impl Scene<'_> {
         Some(format!(
             "warning: line {line}: at {at} \"{text}\" had no effect: {reason}"
         ))
+    }
+
+    /// Returns a warning if a node has refused the command of a step, and no expectation is about
+    /// that. `text` has the command and the reply.
+    pub(super) fn refusal(
+        &self,
+        line: usize,
+        host: HostId,
+        error: &CommandError,
+        text: &str,
+    ) -> Option<String> {
+        // These two come from faults of the scenario, after the command has begun.
+        let has_begun = matches!(
+            error,
+            CommandError::ForceLeaveTimedOut | CommandError::NotKept(_)
+        );
+        let mut replies = self
+            .scenario
+            .expects
+            .iter()
+            .filter_map(|it| it.what.reply());
+        let is_expected = replies.any(|reply| text.contains(reply));
+        let (at, name) = (Seconds(self.agenda.time()), self.hosts[host].name());
+        (!has_begun && !is_expected).then(|| {
+            format!("warning: line {line}: at {at} the step had no effect at {name} ({text})")
+        })
     }
 
     /// Returns `true` if a node or a step has a join target with this name.
@@ -97,6 +123,15 @@ impl Scene<'_> {
             ),
             Verb::Restart { .. } | Verb::Rolling(_) | Verb::Cpu { .. } | Verb::WallClock { .. } => {
                 return None;
+            }
+            Verb::Crash { power: true, .. } => (all(&Host::is_off), "the host has no power"),
+            Verb::Key { operation, .. }
+                if *operation != KeyOperation::List && !all(&|host| host.node().is_none()) =>
+            {
+                (
+                    all(&|host| host.node().is_none_or(|node| node.keys().next().is_none())),
+                    "the cluster is not encrypted: set encrypt = true in [cluster]",
+                )
             }
             _ if all(&|host| host.node().is_none()) => (true, "no process runs there"),
             Verb::Pause(_) => (all(&|host| !host.runs()), "it is frozen already"),

@@ -56,7 +56,16 @@ impl World<'_> {
             self.hosts.disturb(&[host], self.agenda.now());
         }
         let (stops, shown) = (reply == Reply::Stopping, reply != Reply::EventSent);
+        let refused = match &reply {
+            Reply::Failed(error) => self.script.line(host, id).zip(Some(error.clone())),
+            _ => None,
+        };
         if let Some((text, ends)) = self.script.reply(host, id, reply, self.agenda.now()) {
+            if let Some((line, error)) = refused
+                && let Some(warning) = self.scene().refusal(line, host, &error, &text)
+            {
+                self.warnings.entry(line).or_insert(warning);
+            }
             if ends {
                 self.faults.stops += u64::from(stops);
                 let revives = false;

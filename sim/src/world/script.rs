@@ -22,6 +22,8 @@ struct Pending {
     until: u64,
     /// True time at which the command was given.
     since: u64,
+    /// The line of the step that gave it.
+    line: Option<usize>,
     words: QueryTally,
 }
 
@@ -34,6 +36,8 @@ pub(crate) struct Script<'a> {
     pending: BTreeMap<(HostId, RequestId), Pending>,
     /// Number of commands that each host has received.
     given: BTreeMap<HostId, u64>,
+    /// The line of the step that is being performed.
+    line: Option<usize>,
 }
 
 impl<'a> Script<'a> {
@@ -42,7 +46,18 @@ impl<'a> Script<'a> {
             scenario,
             pending: BTreeMap::new(),
             given: BTreeMap::new(),
+            line: None,
         }
+    }
+
+    /// Sets the line of the step that gives the next commands.
+    pub(crate) const fn set_line(&mut self, line: Option<usize>) {
+        self.line = line;
+    }
+
+    /// Returns the line of the step that gave a command which has not ended.
+    pub(crate) fn line(&self, host: HostId, id: RequestId) -> Option<usize> {
+        self.pending.get(&(host, id))?.line
     }
 
     /// Records a command, which the timeline shows as `text`. If `stay` is set, the process keeps
@@ -64,6 +79,7 @@ impl<'a> Script<'a> {
             stay,
             until,
             since,
+            line: self.line,
             words: QueryTally::default(),
         };
         self.pending.insert((host, id), pending);

@@ -23,7 +23,9 @@ impl World<'_> {
         if let Some(warning) = self.scene().warning(step) {
             self.warnings.entry(step.line).or_insert(warning);
         }
+        self.script.set_line(Some(step.line));
         self.act(&step.verb);
+        self.script.set_line(None);
         if let Verb::Rolling(_) = step.verb {
             self.roll(index);
         }
@@ -174,6 +176,9 @@ impl World<'_> {
         for &host in nodes {
             self.faults.crashes += u64::from(self.hosts[host].node().is_some());
             self.stop(host, if power { Down::Power } else { Down::Process });
+            if power {
+                self.hosts[host].power_off();
+            }
             // A process that has exited is not restarted any more.
             self.agenda
                 .take(host, |what| matches!(what, ProcessEvent::Revive));

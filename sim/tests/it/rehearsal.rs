@@ -4,7 +4,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use super::{expects, joined, steps};
+use super::{expects, joined, play_with, steps};
 
 /// Runs `sim` in an empty directory with the file `x.toml`. Returns the exit code, and stdout
 /// followed by stderr.
@@ -94,6 +94,10 @@ fn an_invalid_setting_is_named_with_its_cure() {
         ("mtu=0", "setting mtu=0: mtu must be between 1 and"),
         ("encrypt", "setting encrypt: expected key=value"),
         ("=1", "setting =1: "),
+        (
+            "nat=true",
+            "setting nat=true: nat describes single nodes: write it in a [[node]]",
+        ),
         ("to=a", "setting to=a: a setting applies to all links"),
         (
             "config={suspicion_mult=4}",
@@ -213,6 +217,26 @@ fn options_that_would_mislead_are_refused_or_explained() {
             "3 nodes, profile=local",
         ),
         (
+            "run x.toml --against suspicion_mult=6 --against config.suspicion_mult=8",
+            2,
+            "setting suspicion_mult=6: a later --against has the same key",
+        ),
+        (
+            "run x.toml --seeds 0..1 --set loss=1% --set dead_reclaim=off --against loss=2%",
+            1,
+            "\nB         dead_reclaim=off: loss=2%: ",
+        ),
+        (
+            "tune --nodes 3 --seeds 1 --set profile=local --against persist=false",
+            0,
+            "warning: B measures exactly like A",
+        ),
+        (
+            "sweep --shard 16/16",
+            2,
+            "expected a part from 0/16 to 15/16",
+        ),
+        (
             "tune --set until=1s",
             2,
             "setting until=1s: tune chooses until itself",
@@ -267,6 +291,86 @@ fn a_setting_overrides_the_retry_join_of_a_single_node() {
     assert_eq!(sim(text, "run x.toml").0, 1);
     let (code, report) = sim(text, "run x.toml --set retry_join={targets=\"a\"}");
     assert_eq!(code, 0, "{report}");
+}
+
+#[test]
+fn a_setting_of_lifeguard_has_the_effect_of_that_key_in_the_file() {
+    let file = |cluster: &str, node: &str| {
+        let more = format!(
+            "config = {{ {cluster} suspicion_max_mult = 1, ask_first = false }}\n\
+             [[node]]\nname = \"b\"\nconfig = {{ {node} indirect_checks = 1 }}"
+        );
+        joined("a b c d", "20s", &more) + &steps(&[("1s", "crash = \"c\"")])
+    };
+    for (old, new) in [("upstream", "ours"), ("ours", "upstream")] {
+        let [old_key, new_key] = [old, new].map(|value| format!("lifeguard = {value:?},"));
+        for (before, after) in [
+            (file("", ""), file(&new_key, "")),
+            (file(&old_key, &old_key), file(&new_key, &new_key)),
+        ] {
+            let set = play_with(&before, &[&format!("lifeguard={new}")]);
+            assert_eq!(set.digest, play_with(&after, &[]).digest, "{after}");
+        }
+    }
+}
+
+#[test]
+fn a_setting_that_the_model_ignores_gets_a_warning_unless_its_nodes_become_villein() {
+    let stays = joined("a b", "20s", "like = \"serf-0.9\"");
+    let migrates =
+        stays.clone() + &steps(&[("1s", r#"rolling = { nodes = "*", like = "villein" }"#)]);
+    for (key, setting) in [
+        ("refused_grace", "refused_grace=3s"),
+        ("wire", "wire=native"),
+    ] {
+        assert_eq!(
+            play_with(&stays, &[setting]).warnings,
+            [format!(
+                "warning: {key} has no effect on nodes like serf-0.9"
+            )]
+        );
+    }
+    assert_eq!(
+        play_with(&migrates, &["refused_grace=3s"]).warnings,
+        [""; 0]
+    );
+}
+
+#[test]
+fn a_step_that_a_node_refuses_gets_a_warning_unless_the_refusal_is_expected() {
+    let file = |verb| joined("a b", "5s", "like = \"serf-0.9\"") + &steps(&[("1s", verb)]);
+    for (verb, part) in [
+        (
+            "rejoin = \"a\"",
+            "at 1.00s the step had no effect at a (rejoin: refused",
+        ),
+        (
+            r#"key = { nodes = "a", install = "second" }"#,
+            "set encrypt = true",
+        ),
+    ] {
+        let warnings = play_with(&file(verb), &[]).warnings;
+        assert!(
+            matches!(&warnings[..], [one] if one.contains(part)),
+            "{warnings:?}"
+        );
+    }
+    let expected = file("rejoin = \"a\"") + &expects(&["at = \"a\"\nreplies = \"not supported\""]);
+    assert_eq!(play_with(&expected, &[]).warnings, [""; 0]);
+}
+
+#[test]
+fn a_host_can_lose_its_power_after_its_process_has_ended() {
+    let off = r#"crash = { nodes = "c", power = true }"#;
+    let file = joined("a b c", "15s", "")
+        + &steps(&[("1s", "crash = \"c\""), ("1001ms", off), ("2s", off)]);
+    let outcome = play_with(&file, &[]);
+    assert_eq!(outcome.faults.refused, 0);
+    let warnings = outcome.warnings;
+    assert!(
+        matches!(&warnings[..], [one] if one.contains("at 2.00s")),
+        "{warnings:?}"
+    );
 }
 
 #[test]

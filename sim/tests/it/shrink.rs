@@ -388,6 +388,20 @@ fn a_crash_stays_even_if_loss_alone_can_make_the_member_fail() {
 }
 
 #[test]
+fn a_setting_of_lifeguard_is_written_in_the_place_of_the_files_own() {
+    let text = r#"
+        run = { until = "30s" }
+        cluster = { count = 3, start = "joined" }
+        step = [{ at = "1s", crash = "n3" }]
+        expect = [{ by = "5s", at = "n1", sees = { n3 = "failed" } }]
+        [[node]]
+        name = "n1..n2"
+        config = { lifeguard = "ours" } # keep"#;
+    let small = shrunk(text, &["lifeguard=upstream"]);
+    assert_has(&small, &["lifeguard = \"upstream\" } # keep"], &["ours"]);
+}
+
+#[test]
 fn a_scenario_that_does_not_fail_or_cannot_be_read_is_not_shrunk() {
     let passes = BUSY.replace(
         "never_events = [\"member-failed\"]",

@@ -134,7 +134,12 @@ fn take_all(
         }
     }
     wrong.extend(object.keys().map(|key| match path {
-        "" => format!("unknown key \"{key}\": expected a key of an agent's configuration file"),
+        "" => match Setting::all().find(|setting| setting.place().1 == key) {
+            Some(setting) => format!("\"{key}\" belongs in the object \"{}\"", setting.place().0),
+            None => {
+                format!("unknown key \"{key}\": expected a key of an agent's configuration file")
+            }
+        },
         _ => format!(
             "unknown key \"{key}\" in {path}{}",
             hint(key, own().map(|setting| setting.place().1))

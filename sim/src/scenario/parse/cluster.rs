@@ -11,6 +11,7 @@ use villein_core::types::Tags;
 
 use super::read::{Parsed, Source, Table, Value};
 use super::settings::with_table;
+use super::tunables::Preset;
 use super::{Names, expects, steps, tunables};
 use crate::scenario::link::links;
 use crate::scenario::{
@@ -59,7 +60,9 @@ fn with_wire(file: &str, text: &str, set: &Table<'_>, wire: Wire) -> Parsed<Scen
     let root = Table::new(source, "the scenario", root.span(), root.get_ref());
     let run = root.need("run")?.table()?.named("[run]").under(set);
     let cluster = root.need("cluster")?.table()?.named("[cluster]").under(set);
-    let (profile, mut nodes) = nodes(&cluster, wire)?;
+    // It takes the place of the file's `lifeguard`, so the file's single settings override it.
+    let preset = Preset::read(set)?;
+    let (profile, mut nodes) = nodes(&cluster, wire, preset)?;
     let starts = [
         ("join", Start::Join),
         ("joined", Start::Joined),
@@ -68,12 +71,12 @@ fn with_wire(file: &str, text: &str, set: &Table<'_>, wire: Wire) -> Parsed<Scen
     let start = cluster.word("start", &starts)?.unwrap_or(Start::Join);
     let follows = cluster.word("disk_follows", &[("host", false), ("name", true)])?;
     cluster.finish()?;
-    overrides(&root, &mut nodes)?;
+    overrides(&root, preset, &mut nodes)?;
     let retry = set.read("retry_join", |value| retry_join(&value, &Names(&nodes)))?;
     for node in &mut nodes {
-        settings(set, node)?;
+        settings(set, preset, node)?;
         node.serf.retry_join = retry.clone().or_else(|| node.serf.retry_join.take());
-        tunables::apply(set, &mut node.swim, &mut node.serf)?;
+        tunables::apply_singles(set, &mut node.swim, &mut node.serf)?;
     }
     let (mut link, mut rules) = root
         .read("link", |value| links(&value, &Names(&nodes)))?
@@ -121,7 +124,11 @@ fn logs(value: &Value<'_>) -> Parsed<Option<Level>> {
 }
 
 /// Parses the nodes of `[cluster]`, with the settings that apply to all of them.
-fn nodes(cluster: &Table<'_>, wire: Wire) -> Parsed<(Profile, Vec<NodeSpec>)> {
+fn nodes(
+    cluster: &Table<'_>,
+    wire: Wire,
+    preset: Option<Preset>,
+) -> Parsed<(Profile, Vec<NodeSpec>)> {
     let profiles = [
         ("lan", Profile::Lan),
         ("wan", Profile::Wan),
@@ -166,7 +173,10 @@ fn nodes(cluster: &Table<'_>, wire: Wire) -> Parsed<(Profile, Vec<NodeSpec>)> {
         drift_ppm: 0,
         answers: BTreeMap::new(),
     };
-    settings(cluster, &mut node)?;
+    if let Some(preset) = preset {
+        preset.apply(&mut node.swim);
+    }
+    settings(cluster, preset, &mut node)?;
     if cluster.flag("encrypt", false)? {
         node.key = Some(FIRST_KEY.to_owned());
     }
@@ -184,9 +194,9 @@ fn nodes(cluster: &Table<'_>, wire: Wire) -> Parsed<(Profile, Vec<NodeSpec>)> {
 }
 
 /// Parses the settings that `[cluster]` and `[[node]]` have in common.
-fn settings(table: &Table<'_>, node: &mut NodeSpec) -> Parsed<()> {
+fn settings(table: &Table<'_>, preset: Option<Preset>, node: &mut NodeSpec) -> Parsed<()> {
     if let Some(config) = table.take("config") {
-        config.whole(|table| tunables::apply(table, &mut node.swim, &mut node.serf))?;
+        config.whole(|table| tunables::apply(table, preset, &mut node.swim, &mut node.serf))?;
     }
     files(table, &mut node.serf)?;
     if let Some(answers) = table.take("answers") {
@@ -205,7 +215,7 @@ fn settings(table: &Table<'_>, node: &mut NodeSpec) -> Parsed<()> {
 }
 
 /// Parses `[[node]]`, which overrides the settings of some nodes.
-fn overrides(root: &Table<'_>, nodes: &mut [NodeSpec]) -> Parsed<()> {
+fn overrides(root: &Table<'_>, preset: Option<Preset>, nodes: &mut [NodeSpec]) -> Parsed<()> {
     for (gateway, item) in (0..).zip(root.items("node")?) {
         let table = item.table()?.named("[[node]]");
         let names = Names(nodes);
@@ -216,7 +226,7 @@ fn overrides(root: &Table<'_>, nodes: &mut [NodeSpec]) -> Parsed<()> {
         let drift = table.number("drift_ppm", -100_000, 100_000)?;
         for host in hosts {
             let node = &mut nodes[host.index()];
-            settings(&table, node)?;
+            settings(&table, preset, node)?;
             node.serf.retry_join = retry.clone().or_else(|| node.serf.retry_join.take());
             node.down = table.flag("down", node.down)?;
             node.advertise = advertise.or(node.advertise);

@@ -17,6 +17,7 @@ mod tunables;
 
 pub(super) use cluster::scenario;
 pub use read::ScenarioError;
+pub use settings::effective;
 pub(crate) use settings::{key_and_value, settings};
 pub(crate) use steps::ACTIVITIES;
 

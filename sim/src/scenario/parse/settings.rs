@@ -9,6 +9,9 @@ use super::tunables;
 /// The file in errors about a setting, until [`with_table`] puts the setting there.
 const FILE: &str = "\0";
 
+/// The keys that only `[[node]]` has.
+const OF_SINGLE_NODES: [&str; 6] = ["advertise", "down", "drift_ppm", "key", "nat", "tags"];
+
 /// Splits a setting, and drops a section before its key, as in `config.probe_interval`. Returns `None`
 /// if it is not one line with a `=`.
 pub(crate) fn key_and_value(setting: &str) -> Option<(&str, &str)> {
@@ -21,6 +24,17 @@ pub(crate) fn key_and_value(setting: &str) -> Option<(&str, &str)> {
     (!setting.contains('\n')).then(|| (key, value.trim()))
 }
 
+/// Returns the settings that count: the last one with each key.
+pub fn effective(settings: &[String]) -> Vec<String> {
+    let key = |setting| key_and_value(setting).map(|(key, _)| key);
+    let is_last = |(place, setting): &(usize, _)| {
+        let mut later = settings[place + 1..].iter();
+        key(*setting).is_none_or(|own| later.all(|other| key(other) != Some(own)))
+    };
+    let texts = settings.iter().map(String::as_str).enumerate();
+    texts.filter(is_last).map(|(_, it)| it.to_owned()).collect()
+}
+
 /// Passes the settings to `read` as one table. Keys that it does not take are errors.
 pub(super) fn with_table<T>(
     settings: &[String],
@@ -31,8 +45,8 @@ pub(super) fn with_table<T>(
         line: 0,
         problem,
     };
-    let (mut kept, mut lines): (Vec<(&str, &str)>, Vec<String>) = Default::default();
-    for setting in settings.iter().rev() {
+    let (settings, mut lines) = (effective(settings), Vec::new());
+    for setting in &settings {
         let Some((key, value)) = key_and_value(setting) else {
             let form = "expected key=value, for example like=serf-0.9 or probe_interval=2s";
             return Err(about(setting, form.to_owned()));
@@ -50,17 +64,20 @@ pub(super) fn with_table<T>(
             let cure = format!("give the whole value, as in {table}={{…}}, or a key without a dot");
             return Err(about(setting, cure));
         }
-        if kept.iter().all(|(known, _)| *known != key) {
-            kept.push((key, setting));
-            // A shell has removed the quotes of a text.
-            let line = format!("{key} = {value}");
-            let quoted = || format!("{key} = {}", toml::Value::from(value));
-            lines.push(if DeTable::parse(&line).is_ok() {
-                line
-            } else {
-                quoted()
-            });
+        if OF_SINGLE_NODES.contains(&key) {
+            let cure = format!(
+                "{key} describes single nodes: write it in a [[node]] of a copy of the scenario"
+            );
+            return Err(about(setting, cure));
         }
+        // A shell has removed the quotes of a text.
+        let line = format!("{key} = {value}");
+        let quoted = || format!("{key} = {}", toml::Value::from(value));
+        lines.push(if DeTable::parse(&line).is_ok() {
+            line
+        } else {
+            quoted()
+        });
     }
     let text = &lines.join("\n");
     let source = &Source { file: FILE, text };
@@ -72,7 +89,7 @@ pub(super) fn with_table<T>(
         table.finish().map(|()| result)
     });
     result.map_err(|error| match error.file.as_str() {
-        FILE => about(kept[error.line - 1].1, error.problem),
+        FILE => about(&settings[error.line - 1], error.problem),
         _ => error,
     })
 }
@@ -86,6 +103,6 @@ pub(crate) fn settings(
     swim: &mut SwimConfig,
     serf: &mut SerfConfig,
 ) -> Result<(), String> {
-    with_table(settings, |table| tunables::apply(table, swim, serf))
+    with_table(settings, |table| tunables::apply(table, None, swim, serf))
         .map_err(|error| error.to_string())
 }

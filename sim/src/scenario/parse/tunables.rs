@@ -8,24 +8,52 @@ use villein_core::settings::{self, Range, Tunable};
 use super::read::{ScenarioError, Table, Value};
 use crate::units::nanos;
 
-/// Applies the settings of a table. It may have other keys.
+/// The two values of `lifeguard`.
+#[derive(Clone, Copy)]
+pub(super) enum Preset {
+    Ours,
+    Upstream,
+}
+
+impl Preset {
+    pub(super) fn read(table: &Table<'_>) -> Result<Option<Self>, ScenarioError> {
+        table.word(
+            "lifeguard",
+            &[("ours", Self::Ours), ("upstream", Self::Upstream)],
+        )
+    }
+
+    pub(super) const fn apply(self, swim: &mut SwimConfig) {
+        match self {
+            Self::Ours => swim.lifeguard = Lifeguard::OURS,
+            Self::Upstream => {
+                swim.lifeguard = Lifeguard::UPSTREAM;
+                swim.refused_grace = Duration::ZERO;
+            }
+        }
+    }
+}
+
+/// Applies the settings of a table, which may have other keys. `forced` replaces its `lifeguard`.
 pub(super) fn apply(
     table: &Table<'_>,
+    forced: Option<Preset>,
     swim: &mut SwimConfig,
     serf: &mut SerfConfig,
 ) -> Result<(), ScenarioError> {
     // Applied first, because other settings change single fields of it.
-    if let Some(value) = table.take("lifeguard") {
-        let ours = value.word(&[("ours", true), ("upstream", false)])?;
-        swim.lifeguard = if ours {
-            Lifeguard::OURS
-        } else {
-            Lifeguard::UPSTREAM
-        };
-        if !ours {
-            swim.refused_grace = Duration::ZERO;
-        }
+    if let Some(own) = Preset::read(table)? {
+        forced.unwrap_or(own).apply(swim);
     }
+    apply_singles(table, swim, serf)
+}
+
+/// Applies the settings of a table except for `lifeguard`.
+pub(super) fn apply_singles(
+    table: &Table<'_>,
+    swim: &mut SwimConfig,
+    serf: &mut SerfConfig,
+) -> Result<(), ScenarioError> {
     for tunable in Tunable::all() {
         if let Some(value) = table.take(tunable.name) {
             let number = match (tunable.lan_default(), tunable.range) {
@@ -46,8 +74,11 @@ pub(super) fn apply(
     Ok(())
 }
 
-/// Parses a time. As in an agent's file, a negative one is zero.
+/// Parses a time. As in an agent's file, a negative one is zero. So is `off`, as tables show it.
 fn time(text: &str) -> Result<u64, String> {
+    if text == "off" {
+        return Ok(0);
+    }
     text.strip_prefix('-')
         .map_or_else(|| nanos(text), |rest| nanos(rest).map(|_| 0))
 }

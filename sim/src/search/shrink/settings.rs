@@ -24,7 +24,12 @@ pub(super) fn write(document: &mut Document, settings: &[String], wanted: &Scena
                 document.set(&["cluster"], "config", InlineTable::new());
             }
             document.set(&["cluster", "config"], key, value.clone());
-            config.insert(key, value);
+            // In a last entry for all nodes, it would undo the file's single settings.
+            if key == "lifeguard" {
+                replace_in_nodes(document, key, &value);
+            } else {
+                config.insert(key, value);
+            }
         } else {
             document.set(&["cluster"], key, value.clone());
             if has_key(
@@ -48,6 +53,15 @@ pub(super) fn write(document: &mut Document, settings: &[String], wanted: &Scena
             all.insert("config", Item::Value(config.into()));
         }
         make_list(document, "node").push(all);
+    }
+}
+
+/// Replaces a key of `config` in each `[[node]]` that has it.
+fn replace_in_nodes(document: &mut Document, key: &str, value: &Value) {
+    for node in document.parts(&["node"]) {
+        if document.get(&["node", &node, "config", key]).is_some() {
+            document.set(&["node", &node, "config"], key, value.clone());
+        }
     }
 }
 

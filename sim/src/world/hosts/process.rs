@@ -35,6 +35,11 @@ impl Host {
         std::mem::replace(&mut self.paused, false)
     }
 
+    /// Switches off a host whose process has ended.
+    pub(crate) const fn power_off(&mut self) {
+        self.down = Down::Power;
+    }
+
     /// Replaces the node of the running process.
     #[cfg(test)]
     pub(crate) fn replace(&mut self, node: Node) {
