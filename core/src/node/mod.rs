@@ -366,7 +366,8 @@ impl Node {
             self.swim.load(&self.table, &guesses);
         }
         for (index, received) in messages.drain(..).enumerate() {
-            self.table.prefer(guesses.get(index));
+            self.table
+                .prefer(guesses.get(index).map(|guess| guess.slot));
             let original = incoming.original(&received);
             let message = received.message;
             if let Message::Serf(_) = message {

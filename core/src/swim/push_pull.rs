@@ -44,7 +44,7 @@ pub(super) fn merge_members(
     shared: &mut Shared,
     rules: &mut Rules,
     speaker: Option<&Alive>,
-    nodes: Vec<NodeState>,
+    mut nodes: Vec<NodeState>,
     exchange: Option<&Exchange>,
 ) -> Result<(), ExchangeError> {
     if nodes.is_empty() && exchange.is_some() {
@@ -66,12 +66,13 @@ pub(super) fn merge_members(
     let told = nodes.len();
     // Skip entries that equal the stored ones, which are most of the list.
     let mut walk = OrderedLookup::default();
-    let is_news = |node: &NodeState| {
-        !walk
-            .slot(ctx.table, &node.alive.node)
-            .is_some_and(|slot| is_known(ctx, slot, node))
-    };
-    let nodes: Vec<NodeState> = nodes.into_iter().filter(is_news).collect();
+    let mut slots = Vec::new();
+    nodes.retain(|node| {
+        let slot = walk.slot(ctx.table, &node.alive.node);
+        let is_news = !slot.is_some_and(|slot| is_known(ctx, slot, node));
+        slots.extend(is_news.then_some(slot));
+        is_news
+    });
     let is_namesake = |node: &NodeState| {
         node.alive.node == ctx.config.name
             && node.state == SwimState::Alive
@@ -103,7 +104,8 @@ pub(super) fn merge_members(
     let lacks_suspect =
         ctx.config.swim.lifeguard.ask_first && ask_unknown_suspects(ctx, shared, &nodes);
     let mut any = false;
-    for NodeState { mut alive, state } in nodes {
+    for (NodeState { mut alive, state }, slot) in nodes.into_iter().zip(slots) {
+        ctx.table.prefer(slot);
         if state == SwimState::Alive && !versions.accepts(alive.versions) {
             ctx.log(Log::Incompatible(alive.node));
             continue;
@@ -118,6 +120,7 @@ pub(super) fn merge_members(
             rebroadcast,
         );
     }
+    ctx.table.prefer(None);
     if any {
         shared.arm_periodic(ctx);
     }
@@ -181,13 +184,13 @@ fn merge_node(
         incarnation: alive.incarnation,
         from,
     };
-    let known = ctx.table.named(&alive.node).and_then(Member::state);
+    let known = || ctx.table.named(&alive.node).and_then(Member::state);
     match state {
         SwimState::Alive => return rules.on_alive(ctx, shared, alive, rebroadcast),
         // Nobody gossips any more about a death that we missed, and our own suspicion would
         // take its full time.
         SwimState::Dead
-            if known == Some(SwimState::Suspect) && ctx.config.swim.lifeguard.ask_first =>
+            if known() == Some(SwimState::Suspect) && ctx.config.swim.lifeguard.ask_first =>
         {
             rules.on_dead(ctx, shared, accused(peer.clone()));
         }

@@ -33,6 +33,8 @@ pub struct Unmet {
 /// Progress of one expectation.
 pub(crate) struct Watch<'a> {
     expect: &'a Expect,
+    /// For each host, `true` if the expectation is about it.
+    is_at: Vec<bool>,
     pub(crate) counts: Vec<u64>,
     /// For each host, `true` if anything could be counted there, for example because a process ran.
     pub(crate) possible: Vec<bool>,
@@ -49,8 +51,13 @@ pub(crate) struct Watch<'a> {
 
 impl<'a> Watch<'a> {
     fn new(expect: &'a Expect, hosts: usize) -> Self {
+        let mut is_at = vec![expect.at.is_none(); hosts];
+        for host in expect.at.iter().flatten() {
+            is_at[host.index()] = true;
+        }
         Self {
             expect,
+            is_at,
             counts: vec![0; hosts],
             possible: vec![false; hosts],
             last: vec![LamportTime(0); hosts],
@@ -76,7 +83,7 @@ impl<'a> Watch<'a> {
     }
 
     fn is_at(&self, host: HostId) -> bool {
-        self.expect.at.as_ref().is_none_or(|at| at.contains(&host))
+        self.is_at[host.index()]
     }
 }
 

@@ -61,11 +61,12 @@ impl Scene<'_> {
     fn undisturbed_through_others(&self, host: HostId, other: HostId) -> Option<u64> {
         let links = &self.network.links;
         // Cuts come first, because a look into each member list of a large cluster takes long.
+        // Those from one host are next to each other in memory.
         let thirds = self
             .scenario
             .hosts()
             .filter(|&third| third != host && third != other)
-            .filter(|&third| !links.is_cut(host, third) && !links.is_cut(third, other))
+            .filter(|&third| !links.is_cut(host, third) && !links.is_cut(other, third))
             .filter(|&third| self.lists(host, third) && self.lists(third, other));
         let times = thirds.filter_map(|third| {
             let here = self.undisturbed(host, third, PROBES_PASS)?;

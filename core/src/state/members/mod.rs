@@ -282,9 +282,9 @@ impl Table {
         }
     }
 
-    /// Lets the next lookups try a guess first. Without one they try this node.
-    pub(crate) fn prefer(&mut self, guess: Option<&Guess>) {
-        self.likely = guess.map_or(self.me, |guess| guess.slot);
+    /// Lets the next lookups try a slot first. Without one they try this node.
+    pub(crate) fn prefer(&mut self, slot: Option<Slot>) {
+        self.likely = slot.unwrap_or(self.me);
     }
 
     /// Returns the slot of `name` according to the index.

@@ -133,7 +133,7 @@ fn a_guess_never_changes_the_result_of_a_lookup() {
     table.guess(names.iter().map(Some).chain([None]), &mut guesses);
     assert_eq!(guesses.len(), 4);
     for guess in &guesses {
-        table.prefer(Some(guess));
+        table.prefer(Some(guess.slot));
         let slots = names.each_ref().map(|name| table.slot(name));
         assert_eq!(slots, [Some(Slot(7)), Some(Slot(299)), None]);
     }
