@@ -283,6 +283,8 @@ impl Rules {
             self.own.refute(ctx, shared, accused, Accusation::Suspect);
         } else if admitted.is_alive {
             self.suspects.start(ctx, shared, slot, accused);
+            // Members that have started since the announcement would hear only the suspicion.
+            self.stopping.gossip(ctx, slot);
         } else if ctx.config.swim.lifeguard.ask_first && admitted.is_newer {
             self.suspects.renew(ctx, slot, accused);
         } else if !admitted.enough_accusers {

@@ -71,11 +71,15 @@ impl Stopping {
             return;
         }
         self.0.insert(slot, stops);
-        let key = BroadcastKey {
-            slot,
-            kind: BroadcastKind::suspicion(Some(slot)),
-        };
-        ctx.push(key, &Message::Suspect(announced.clone()), None);
+        self.gossip(ctx, slot);
+    }
+
+    /// Queues the announcement of a member, if it has made one.
+    pub(super) fn gossip(&self, ctx: &mut Ctx<'_>, slot: Slot) {
+        if let Some(announcement) = self.announcement(ctx, slot) {
+            let kind = BroadcastKind::suspicion(Some(slot));
+            ctx.push(BroadcastKey { slot, kind }, &announcement, None);
+        }
     }
 }
 

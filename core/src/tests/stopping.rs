@@ -92,6 +92,16 @@ fn a_helper_informs_a_member_that_has_missed_the_announcement() {
 }
 
 #[test]
+fn the_announcement_is_gossiped_again_with_the_suspicion_for_members_that_have_started_since() {
+    let mut lone = Lone::with_peers(3, |_| ());
+    let announcement = Message::Suspect(accused(1, 0, 1));
+    lone.hear(1, std::slice::from_ref(&announcement));
+    lone.hear(2, &[Message::Suspect(accused(1, 1, 2))]);
+    lone.wait(300 * MILLISECOND);
+    assert!(lone.sent().contains(&(addr(3), announcement)));
+}
+
+#[test]
 fn a_member_that_has_returned_and_dies_is_reported_like_any_other() {
     let mut cluster = Cluster::joined(5, |_| ());
     let incarnation = cluster.node(1).alive().incarnation;
