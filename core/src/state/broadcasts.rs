@@ -79,7 +79,7 @@ const LATEST: usize = 8;
 /// Slots that an empty queue keeps allocated.
 const PLACES_KEPT: usize = 32;
 
-/// What a message is about. Subjects belong to topics, and a topic has few of them: for example the
+/// The subject of a message. Subjects belong to topics, and a topic has few of them: for example the
 /// suspicions of one member by each of its accusers.
 pub(crate) trait Subject: Clone + PartialEq {
     /// The slot of the newest message of each topic.

@@ -51,13 +51,13 @@ fn exit_code(passed: bool) -> ExitCode {
     ExitCode::from(u8::from(!passed))
 }
 
-/// Refuses two values of one key in `--against`, which look like two comparisons.
-fn check_against(against: &[String]) -> Result<(), String> {
-    let effective = villein_sim::scenario::effective(against);
-    match against.iter().find(|setting| !effective.contains(setting)) {
+/// Refuses two values of one key in one option, because only the last would count.
+fn check_repeats(option: &str, settings: &[String]) -> Result<(), String> {
+    let effective = villein_sim::scenario::effective(settings);
+    match settings.iter().find(|setting| !effective.contains(setting)) {
         Some(lost) => Err(format!(
-            "setting {}: a later --against has the same key, but all of them make one configuration; \
-             give one value to --set, or compare the values one by one",
+            "setting {}: a later {option} has the same key; \
+             to compare two values, give one to --set and the other to --against",
             lost.escape_debug()
         )),
         None => Ok(()),

@@ -86,7 +86,8 @@ impl Run {
             return Ok(ExitCode::SUCCESS);
         };
         let text = Scenario::read(path).map_err(|error| error.to_string())?;
-        super::check_against(&self.against)?;
+        super::check_repeats("--set", &self.set)?;
+        super::check_repeats("--against", &self.against)?;
         let load = |settings: &[String]| self.load((path, &text), &effective(settings));
         let mut scenarios = vec![load(&self.set)?];
         if !self.against.is_empty() {

@@ -37,6 +37,7 @@ impl Shrink {
     pub(crate) fn execute(self) -> Result<ExitCode, String> {
         let file = self.file.display().to_string();
         let text = Scenario::read(&self.file).map_err(|error| error.to_string())?;
+        super::check_repeats("--set", &self.set)?;
         let mut settings = self.set;
         settings.extend(self.seed.map(|seed| format!("seed={seed}")));
         let bar = ProgressBar::new_spinner();

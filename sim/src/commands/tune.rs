@@ -61,7 +61,8 @@ fn checked<T>(text: &str, read: fn(&str) -> Result<T, String>) -> Result<String,
 
 impl Tune {
     pub(crate) fn execute(self) -> Result<ExitCode, String> {
-        super::check_against(&self.against)?;
+        super::check_repeats("--set", &self.set)?;
+        super::check_repeats("--against", &self.against)?;
         let plan = Plan {
             nodes: self.nodes,
             loss: self.loss.clone(),

@@ -347,7 +347,8 @@ impl Scenario {
         let wire = models()
             .any(|node| node.wire == Wire::Native)
             .then_some("wire");
-        let mut warnings = Vec::from_iter(idle.chain(wire).map(warn));
+        let persist = models().any(|node| !node.persist).then_some("persist");
+        let mut warnings = Vec::from_iter(idle.chain(wire).chain(persist).map(warn));
         let mut blocks = self
             .link_rules()
             .filter_map(|rule| rule.block)

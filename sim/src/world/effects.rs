@@ -1,13 +1,24 @@
 //! Finds steps that have no effect. They are usually mistakes, which make a scenario too mild.
 
-use villein_core::command::{Command, CommandError};
+use villein_core::command::{Command, CommandError, Reply};
 use villein_core::event::Status;
 
 use crate::record::words;
-use crate::scenario::{DiskFault, HostId, KeyOperation, Step, Verb, across, one_way};
+use crate::scenario::{DiskFault, HostId, Step, Verb, across, one_way};
 use crate::units::{Delay, Seconds};
 use crate::world::hosts::Host;
 use crate::world::scene::Scene;
+
+/// Returns `true` if a reply says that its command has changed nothing.
+pub(super) fn is_refusal(reply: &Reply) -> bool {
+    match reply {
+        // These two come from faults of the scenario, after the command has begun.
+        Reply::Failed(CommandError::ForceLeaveTimedOut | CommandError::NotKept(_)) => false,
+        Reply::Failed(_) => true,
+        Reply::Keys(outcome) => outcome.errors > 0 && outcome.errors == outcome.nodes,
+        _ => false,
+    }
+}
 
 impl Scene<'_> {
     /// Returns a warning if a step is about to change nothing.
@@ -19,28 +30,16 @@ impl Scene<'_> {
         ))
     }
 
-    /// Returns a warning if a node has refused the command of a step, and no expectation is about
-    /// that. `text` has the command and the reply.
-    pub(super) fn refusal(
-        &self,
-        line: usize,
-        host: HostId,
-        error: &CommandError,
-        text: &str,
-    ) -> Option<String> {
-        // These two come from faults of the scenario, after the command has begun.
-        let has_begun = matches!(
-            error,
-            CommandError::ForceLeaveTimedOut | CommandError::NotKept(_)
-        );
+    /// Returns a warning about a step whose command was refused, unless an expectation is about that.
+    /// `text` has the command and the reply.
+    pub(super) fn refusal(&self, line: usize, host: HostId, text: &str) -> Option<String> {
         let mut replies = self
             .scenario
             .expects
             .iter()
             .filter_map(|it| it.what.reply());
-        let is_expected = replies.any(|reply| text.contains(reply));
         let (at, name) = (Seconds(self.agenda.time()), self.hosts[host].name());
-        (!has_begun && !is_expected).then(|| {
+        (!replies.any(|reply| text.contains(reply))).then(|| {
             format!("warning: line {line}: at {at} the step had no effect at {name} ({text})")
         })
     }
@@ -125,14 +124,6 @@ impl Scene<'_> {
                 return None;
             }
             Verb::Crash { power: true, .. } => (all(&Host::is_off), "the host has no power"),
-            Verb::Key { operation, .. }
-                if *operation != KeyOperation::List && !all(&|host| host.node().is_none()) =>
-            {
-                (
-                    all(&|host| host.node().is_none_or(|node| node.keys().next().is_none())),
-                    "the cluster is not encrypted: set encrypt = true in [cluster]",
-                )
-            }
             _ if all(&|host| host.node().is_none()) => (true, "no process runs there"),
             Verb::Pause(_) => (all(&|host| !host.runs()), "it is frozen already"),
             Verb::Resume(_) => (

@@ -8,6 +8,7 @@ use villein_core::io::{RequestId, StreamAction};
 use crate::scenario::HostId;
 use crate::world::World;
 use crate::world::agenda::ProcessEvent;
+use crate::world::effects::is_refusal;
 
 impl World<'_> {
     /// Performs one output of a node.
@@ -56,13 +57,10 @@ impl World<'_> {
             self.hosts.disturb(&[host], self.agenda.now());
         }
         let (stops, shown) = (reply == Reply::Stopping, reply != Reply::EventSent);
-        let refused = match &reply {
-            Reply::Failed(error) => self.script.line(host, id).zip(Some(error.clone())),
-            _ => None,
-        };
+        let refused = self.script.line(host, id).filter(|_| is_refusal(&reply));
         if let Some((text, ends)) = self.script.reply(host, id, reply, self.agenda.now()) {
-            if let Some((line, error)) = refused
-                && let Some(warning) = self.scene().refusal(line, host, &error, &text)
+            if let Some(line) = refused
+                && let Some(warning) = self.scene().refusal(line, host, &text)
             {
                 self.warnings.entry(line).or_insert(warning);
             }

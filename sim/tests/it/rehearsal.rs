@@ -232,6 +232,11 @@ fn options_that_would_mislead_are_refused_or_explained() {
             "warning: B measures exactly like A",
         ),
         (
+            "run x.toml --set loss=1% --set link.loss=5%",
+            2,
+            "setting loss=1%: a later --set has the same key",
+        ),
+        (
             "sweep --shard 16/16",
             2,
             "expected a part from 0/16 to 15/16",
@@ -322,6 +327,7 @@ fn a_setting_that_the_model_ignores_gets_a_warning_unless_its_nodes_become_ville
     for (key, setting) in [
         ("refused_grace", "refused_grace=3s"),
         ("wire", "wire=native"),
+        ("persist", "persist=false"),
     ] {
         assert_eq!(
             play_with(&stays, &[setting]).warnings,
@@ -346,7 +352,7 @@ fn a_step_that_a_node_refuses_gets_a_warning_unless_the_refusal_is_expected() {
         ),
         (
             r#"key = { nodes = "a", install = "second" }"#,
-            "set encrypt = true",
+            "the step had no effect at a (keys install second: ",
         ),
     ] {
         let warnings = play_with(&file(verb), &[]).warnings;

@@ -413,3 +413,23 @@ fn a_step_gives_a_warning_if_and_only_if_it_has_no_effect() {
         );
     }
 }
+
+#[test]
+fn of_two_faults_that_each_suffice_the_earlier_one_is_named_as_the_cause() {
+    let (crash, off) = ("crash = \"c\"", r#"crash = { nodes = "c", power = true }"#);
+    let (cut, unplug) = (r#"cut = [["c"], ["a", "b"]]"#, "unplug = \"c\"");
+    for (first, second) in [
+        (cut, crash),
+        (crash, cut),
+        (unplug, crash),
+        (off, crash),
+        (crash, off),
+    ] {
+        let faults = steps(&[("1s", first), ("1001ms", second)]);
+        let causes = causes(&play(&(joined("a b c", "30s", "") + &faults)));
+        assert!(
+            causes.contains("(line 9)") && !causes.contains("(line 12)"),
+            "{first}, {second}: {causes}"
+        );
+    }
+}

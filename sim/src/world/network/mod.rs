@@ -107,7 +107,15 @@ impl<'a> Network<'a> {
             _ if hosts[to].is_slow() || hosts[from].is_slow() => Mishap::Slow,
             _ => return,
         };
-        trail.note(agenda.time(), (from, to), (sender, bytes), mishap);
+        let barrier = fate
+            .mishap
+            .filter(|it| matches!(it, Mishap::Cut | Mishap::Unplugged));
+        trail.note(
+            agenda.time(),
+            (from, to),
+            (sender, bytes),
+            (mishap, barrier),
+        );
     }
 
     /// Returns the counted faults of the network.

@@ -7,7 +7,7 @@ use villein_core::types::Name;
 
 use crate::record::clue::{Clue, Probe, Sniffer};
 use crate::record::words;
-use crate::scenario::{HostId, Scenario, Verb, host_at};
+use crate::scenario::{HostId, Scenario, Step, Verb, host_at};
 use crate::units::Chance;
 use crate::world::hosts::Agent;
 
@@ -39,6 +39,8 @@ struct Miss {
     at: u64,
     is_ack: bool,
     mishap: Mishap,
+    /// The packet would not have arrived anyway, because of a cut or an unplugged host.
+    barrier: Option<Mishap>,
 }
 
 /// The last miss by pinged host and pinging host. Times are those of the scenario.
@@ -61,7 +63,7 @@ impl Trail {
         at: u64,
         (from, to): (HostId, HostId),
         (sender, bytes): (&Agent, &[u8]),
-        mishap: Mishap,
+        (mishap, barrier): (Mishap, Option<Mishap>),
     ) {
         if let Some(probe) = self
             .sniffer
@@ -69,7 +71,15 @@ impl Trail {
         {
             let is_ack = matches!(probe, Probe::Ack(_));
             let pair = if is_ack { (from, to) } else { (to, from) };
-            self.last.insert(pair, Miss { at, is_ack, mishap });
+            self.last.insert(
+                pair,
+                Miss {
+                    at,
+                    is_ack,
+                    mishap,
+                    barrier,
+                },
+            );
         }
     }
 
@@ -116,10 +126,13 @@ impl Trail {
             false => ("ping", (pinger, target)),
         };
         let (from, to) = (scenario.name(link.0), scenario.name(link.1));
-        let (since, fault) = miss.mishap.fault(scenario, miss.at, link);
+        // Of two faults that each suffice, the earlier one is the cause.
+        let mishaps = std::iter::once(miss.mishap).chain(miss.barrier);
+        let faults = mishaps.map(|mishap| (mishap, mishap.fault(scenario, miss.at, link)));
+        let (mishap, (since, fault)) = faults.min_by_key(|(_, (since, _))| *since)?;
         Some(Clue {
             at: miss.at,
-            packet: format!("the {kind} from {from} to {to} {}", miss.mishap.fate()),
+            packet: format!("the {kind} from {from} to {to} {}", mishap.fate()),
             since,
             fault,
         })
@@ -137,13 +150,20 @@ impl Mishap {
         }
     }
 
-    /// Returns the time and the text of the last step that can have caused it at `at`.
+    /// Returns the time and the text of the last step that can have caused it at `at`. A process is
+    /// ended by the first such step after its start.
     fn fault(self, scenario: &Scenario, at: u64, link: (HostId, HostId)) -> (u64, String) {
         let before = &scenario.steps[..scenario.steps.partition_point(|step| step.at <= at)];
-        let Some(step) = before
-            .iter()
-            .rfind(|step| step.verb.with_parts().any(|verb| self.follows(verb, link)))
-        else {
+        let is_cause = |step: &&Step| step.verb.with_parts().any(|verb| self.follows(verb, link));
+        let starts =
+            |verb: &Verb| matches!(verb, Verb::Restart { nodes, .. } if nodes.contains(&link.1));
+        let life = before
+            .rsplit(|step| step.verb.with_parts().any(starts))
+            .next();
+        let end = life
+            .filter(|_| self == Self::NoProcess)
+            .and_then(|life| life.iter().find(is_cause));
+        let Some(step) = end.or_else(|| before.iter().rfind(is_cause)) else {
             let text = match self {
                 Self::Dropped(property) | Self::Damaged(property) => {
                     format!("{property} in [link]")
