@@ -13,8 +13,12 @@ use core::slice;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Maximum entries of a chunk. An insertion moves no more than these, and now and then the list of
-/// chunks. All chunks of a large map have this capacity, so that a freed one fits the next.
+/// chunks. Chunks are allocated with this capacity, so that a freed one fits the next.
 const CHUNK: usize = 32;
+/// Number of chunks from which they take [`LONG_CHUNK`] entries. A peer can list a million names,
+/// and moving a list of short chunks for them would take seconds.
+const MANY_CHUNKS: usize = 2_048;
+const LONG_CHUNK: usize = 256;
 /// Maximum entries for which an empty map keeps its memory. Many maps often have one entry for a
 /// moment.
 const KEPT: usize = 4;
@@ -145,16 +149,19 @@ impl<K, V> SortedMap<K, V> {
         K: Clone,
     {
         self.len = self.len.saturating_add(1);
+        let is_huge = self.chunks.len() >= MANY_CHUNKS;
+        let most = if is_huge { LONG_CHUNK } else { CHUNK };
         let Some(Chunk { entries: chunk, .. }) = self.chunks.get_mut(number) else {
             self.add_chunk(number, Vec::from([entry]));
             return (number, 0);
         };
-        if chunk.len() < CHUNK {
+        if chunk.len() < most {
             chunk.insert(place, entry);
             return (number, place);
         }
         // Entries often arrive in order. Then the chunks before the last one stay full.
-        let middle = if place == CHUNK { CHUNK } else { CHUNK / 2 };
+        let len = chunk.len();
+        let middle = if place == len { len } else { len / 2 };
         let mut next = Vec::with_capacity(CHUNK);
         next.extend(chunk.drain(middle..));
         let at = match place.checked_sub(middle) {
@@ -511,7 +518,7 @@ mod tests {
             assert!(entries.is_sorted_by(|one, other| one < other));
             assert_eq!(entries.len(), self.len);
             let lengths = || self.chunks.iter().map(|chunk| chunk.entries.len());
-            assert!(lengths().all(|len| len <= CHUNK));
+            assert!(lengths().all(|len| len <= LONG_CHUNK));
             assert!(lengths().all(|len| len > 0) || self.chunks.len() == 1);
         }
     }
@@ -566,6 +573,13 @@ mod tests {
     fn entries_that_arrive_in_order_fill_their_chunks() {
         let map: SortedMap<usize, ()> = (0..CHUNK * 3).map(|key| (key, ())).collect();
         assert_eq!(map.chunks.len(), 3);
+    }
+
+    #[test]
+    fn a_huge_map_has_few_chunks_even_if_each_key_is_the_lowest_so_far() {
+        let map: SortedMap<usize, ()> = (0..200_000).rev().map(|key| (key, ())).collect();
+        map.check();
+        assert!(map.chunks.len() < 2 * MANY_CHUNKS, "{}", map.chunks.len());
     }
 
     #[test]
