@@ -518,7 +518,9 @@ mod tests {
             assert!(entries.is_sorted_by(|one, other| one < other));
             assert_eq!(entries.len(), self.len);
             let lengths = || self.chunks.iter().map(|chunk| chunk.entries.len());
-            assert!(lengths().all(|len| len <= LONG_CHUNK));
+            let is_huge = self.chunks.len() >= MANY_CHUNKS;
+            let most = if is_huge { LONG_CHUNK } else { CHUNK };
+            assert!(lengths().all(|len| len <= most));
             assert!(lengths().all(|len| len > 0) || self.chunks.len() == 1);
         }
     }

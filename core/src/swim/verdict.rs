@@ -258,21 +258,22 @@ impl Suspects {
         if let Some(member) = named.and_then(|slot| ctx.table.entry(slot)) {
             return (member.state().is_some() && !member.is_alive()).then(|| accuse(member));
         }
-        let there = || {
-            let members = ctx.table.at(to.addr.into());
-            members.filter(|(_, member)| member.socket_addr() == to.addr)
-        };
-        let is_gone = |(_, member): &(Slot, &Member)| member.state().is_some() && !member.is_live();
-        let is_searched = |&(slot, member): &(Slot, &Member)| {
-            let mut first = self.0.slots().take(limits::SUSPECTS_SEARCHED_MAX);
-            member.is_suspect() && first.any(|other| other == slot)
-        };
         // The search reads the address of every member, so it is skipped while all are alive.
         if self.0.is_empty() && ctx.table.known() == ctx.table.live().len() {
             return None;
         }
-        let accused = there().find(is_searched).or_else(|| there().find(is_gone));
-        accused.map(|(_, member)| accuse(member))
+        let is_accused = |&(slot, member): &(Slot, &Member)| {
+            let mut searched = self.0.slots().take(limits::SUSPECTS_SEARCHED_MAX);
+            let is_gone = member.state().is_some() && !member.is_live();
+            is_gone || (member.is_suspect() && searched.any(|other| other == slot))
+        };
+        let members = ctx.table.at(to.addr.into());
+        let there = members.filter(|(_, member)| member.socket_addr() == to.addr);
+        // The first suspect, or else the first member that is gone.
+        let accused = there.filter(is_accused).map(|(_, member)| member);
+        accused
+            .min_by_key(|member| !member.is_suspect())
+            .map(accuse)
     }
 
     /// Returns the pings whose acks restart a suspicion.

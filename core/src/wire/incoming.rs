@@ -71,7 +71,7 @@ impl Incoming {
     pub fn clear(&mut self) {
         if !self.plain.is_empty() {
             self.plain.fill(0);
-            // With AVX-512, filling a list without memory takes as long as decoding a packet.
+            // An empty list may point to no memory, for which `memset` is slow on some processors.
             if !self.originals.is_empty() {
                 self.originals.fill(0);
             }
