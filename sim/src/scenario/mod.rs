@@ -328,13 +328,16 @@ impl Scenario {
     /// Returns a warning for each setting that cannot have an effect, and for some expectations that
     /// cannot be met.
     pub fn idle_settings(&self) -> Vec<String> {
-        let migrates = |host: HostId, verb: &Verb| matches!(verb, Verb::Restart { nodes, like: Some(Like::Villein), .. } if nodes.contains(&host));
-        let stays = |host: &HostId| {
-            self.nodes[host.index()].like == Like::Serf
-                && !self.verbs().any(|verb| migrates(*host, verb))
+        let upgraded = self.verbs().flat_map(|verb| match verb {
+            Verb::Restart { nodes, like, .. } if *like == Some(Like::Villein) => &nodes[..],
+            _ => &[],
+        });
+        let upgraded = BTreeSet::from_iter(upgraded);
+        let models = || {
+            let others = self.hosts().filter(|host| !upgraded.contains(host));
+            let nodes = others.map(|host| &self.nodes[host.index()]);
+            nodes.filter(|node| node.like == Like::Serf)
         };
-        let models = Vec::from_iter(self.hosts().filter(stays));
-        let models = || models.iter().map(|host| &self.nodes[host.index()]);
         let is_idle = |tunable: &&Tunable| {
             let is_set = |node: &NodeSpec| {
                 tunable.value(&node.swim, &node.serf) != tunable.default(self.profile)

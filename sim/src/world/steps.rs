@@ -160,7 +160,7 @@ impl World<'_> {
         self.input_now(host, Stimulus::Tick);
     }
 
-    /// Ends a process.
+    /// Ends a process. A host can lose its power without one, too.
     pub(crate) fn stop(&mut self, host: HostId, down: Down) {
         if self.hosts[host].node().is_some() {
             let agenda = &mut self.agenda;
@@ -169,6 +169,8 @@ impl World<'_> {
             self.hosts.stop(host, down, agenda);
             self.script.forget(host);
             self.observe(|observer, scene| observer.stopped(scene, host));
+        } else if down == Down::Power {
+            self.hosts[host].power_off();
         }
     }
 
@@ -176,9 +178,6 @@ impl World<'_> {
         for &host in nodes {
             self.faults.crashes += u64::from(self.hosts[host].node().is_some());
             self.stop(host, if power { Down::Power } else { Down::Process });
-            if power {
-                self.hosts[host].power_off();
-            }
             // A process that has exited is not restarted any more.
             self.agenda
                 .take(host, |what| matches!(what, ProcessEvent::Revive));
