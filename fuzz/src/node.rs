@@ -441,11 +441,11 @@ impl World {
 
     /// Replaces a node by one restored from its checkpoint, and checks that no state is lost.
     fn restore(&mut self, number: usize) {
-        let before = self.nodes[number].checkpoint();
+        let before = self.nodes[number].checkpoint_exact();
         let node = Node::restore_exact(&before).expect("a checkpoint of our own");
         assert_eq!(
             before,
-            node.checkpoint(),
+            node.checkpoint_exact(),
             "a checkpoint of what was restored is another one"
         );
         self.nodes[number] = node;

@@ -59,6 +59,8 @@ pub fn build() -> String {
     )
 }
 
+/// Later releases list the inputs of a recording, so new variants go at the end and the others do
+/// not change.
 #[derive(Debug, Serialize, Deserialize)]
 enum Frame<'a> {
     Head(Cow<'a, Head>),
@@ -339,10 +341,14 @@ pub struct OtherBuild {
 
 impl fmt::Display for OtherBuild {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // That release was numbered after it had been built.
+        let recorded = match self.recorded.as_str() {
+            "0.1.0+31" => "0.2.0 (build 0.1.0+31)",
+            other => other,
+        };
         write!(
             f,
-            "recorded by villein {}, this is villein {}: use the program sim of the build that recorded it",
-            self.recorded,
+            "recorded by villein {recorded}, this is villein {}: reproducing its outputs needs the sim of the release that recorded it",
             build()
         )
     }

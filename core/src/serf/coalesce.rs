@@ -132,3 +132,23 @@ impl Coalescer {
         }
     }
 }
+
+#[cfg(feature = "record")]
+impl Coalescer {
+    /// Returns the latest event of each member in the open window.
+    pub(super) fn save(&self) -> Vec<(MemberEventKind, MemberInfo)> {
+        let pending = self.pending.values();
+        pending.map(|held| (held.kind, held.info.clone())).collect()
+    }
+
+    /// Opens a window with these events.
+    pub(super) fn load(&mut self, ctx: &mut Ctx<'_>, held: Vec<(MemberEventKind, MemberInfo)>) {
+        for (kind, info) in held {
+            // An update may have replaced a join. `flush` skips the join if it was reported.
+            if kind == MemberEventKind::Update {
+                self.add(ctx, MemberEventKind::Join, info.clone());
+            }
+            self.add(ctx, kind, info);
+        }
+    }
+}

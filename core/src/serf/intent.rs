@@ -351,7 +351,7 @@ impl Serf {
         }
     }
 
-    fn arm_leaving_check(&self, ctx: &mut Ctx<'_>) {
+    pub(super) fn arm_leaving_check(&self, ctx: &mut Ctx<'_>) {
         match self.leaving.first() {
             Some(&(since, _)) => ctx.arm(TimerKind::LeavingCheck, since + leaving_patience(ctx)),
             None => ctx.timers.disarm(TimerKind::LeavingCheck),

@@ -34,6 +34,8 @@ mod query;
 mod reap;
 mod seen;
 mod snapshot;
+#[cfg(feature = "record")]
+mod stable;
 mod tags;
 mod user_event;
 mod waits;

@@ -10,6 +10,8 @@ use crate::base::lamport::{LamportClock, LamportTime};
 use crate::base::limits;
 use crate::base::sorted::{SortedMap, SortedSet};
 use crate::state::ctx::Ctx;
+#[cfg(feature = "record")]
+use crate::state::stable::StableSeen;
 
 /// The items seen at the last [`limits::SEEN_TIMES`] Lamport times, in order of arrival.
 ///
@@ -233,6 +235,49 @@ impl<T: Weight> Seen<T> {
             )),
             Some(_) | None => Ok(()),
         }
+    }
+}
+
+#[cfg(feature = "record")]
+impl<T: Weight> Seen<T> {
+    /// Returns the state that survives an upgrade.
+    pub(super) fn save<S>(&self, stable: impl Fn(&T) -> S) -> StableSeen<S> {
+        let items = self
+            .times()
+            .flat_map(|(ltime, items)| items.iter().map(move |item| (ltime, item)));
+        StableSeen {
+            clock: self.time(),
+            min: self.min,
+            items: items.map(|(ltime, item)| (ltime, stable(item))).collect(),
+        }
+    }
+
+    /// Loads that state. `insert` passes each item to [`Self::insert`].
+    pub(super) fn load<S>(&mut self, saved: StableSeen<S>, insert: fn(&mut Self, LamportTime, S)) {
+        let last = LamportTime(saved.clock.0.saturating_sub(1));
+        self.clock.witness(last);
+        for (ltime, item) in saved.items {
+            insert(self, ltime, item);
+        }
+        self.shrink();
+        self.raise_min(saved.min);
+    }
+
+    /// Remembers an item that was delivered before the upgrade.
+    pub(super) fn insert<Q: Into<T> + Hash>(&mut self, ltime: LamportTime, told: Q)
+    where
+        T: PartialEq<Q>,
+    {
+        if ltime < self.time() {
+            self.admit(self.time(), ltime, told);
+        }
+    }
+
+    /// Returns the highest Lamport time that was delivered or is rejected.
+    pub(super) fn last(&self) -> LamportTime {
+        let rejected = LamportTime(self.min.0.saturating_sub(1));
+        let newest = self.times.last_key_value();
+        newest.map_or(rejected, |(&ltime, _)| ltime.max(rejected))
     }
 }
 

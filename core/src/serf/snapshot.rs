@@ -51,6 +51,15 @@ impl SnapshotFile {
         }
     }
 
+    /// Continues a file whose content is unknown.
+    #[cfg(feature = "record")]
+    pub(super) fn stale() -> Self {
+        Self {
+            stale: true,
+            ..Self::default()
+        }
+    }
+
     /// Returns `true` while the record of our leave is not durable.
     pub(super) const fn awaits_leave(&self) -> bool {
         self.leave.is_some()

@@ -21,6 +21,8 @@ use crate::formats::snapshot::Line;
 use crate::serf::reply;
 use crate::serf::seen::{Seen, Weight};
 use crate::state::ctx::Ctx;
+#[cfg(feature = "record")]
+use crate::state::stable::{StableEvent, StableSeen};
 use crate::wire::{EventsAt, Fired, SerfMessage, UserEvent, memberlist};
 
 impl Weight for Fired {
@@ -208,5 +210,35 @@ impl UserEvents {
         for event in events {
             ctx.emit(Event::User(event));
         }
+    }
+}
+
+#[cfg(feature = "record")]
+impl UserEvents {
+    /// Returns the seen events, and those that wait in the coalescing window.
+    pub(super) fn save(&self) -> (StableSeen<StableEvent>, Vec<UserEvent>) {
+        let seen = self
+            .seen
+            .save(|fired| (fired.name.clone(), fired.payload.clone()));
+        (seen, self.coalesced.values().flatten().cloned().collect())
+    }
+
+    /// Loads the result of [`Self::save`].
+    pub(super) fn load(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        seen: StableSeen<StableEvent>,
+        held: Vec<UserEvent>,
+    ) {
+        self.seen.load(seen, |seen, ltime, (name, payload)| {
+            let event = UserEvent {
+                ltime,
+                name,
+                payload,
+                coalesce: false,
+            };
+            seen.insert(ltime, EventKey(&event));
+        });
+        held.iter().for_each(|event| self.hold_back(ctx, event));
     }
 }

@@ -10,4 +10,6 @@ pub(crate) mod members;
 pub(crate) mod queues;
 pub(crate) mod reminders;
 pub(crate) mod snapshot_lines;
+#[cfg(feature = "record")]
+pub(crate) mod stable;
 pub(crate) mod timers;

@@ -145,6 +145,24 @@ impl Swim {
         self.rules.bootstrap(ctx, &mut self.shared);
     }
 
+    /// Returns the largest incarnation that this node has used.
+    #[cfg(feature = "record")]
+    pub(crate) const fn incarnation(&self) -> Incarnation {
+        self.rules.own().incarnation()
+    }
+
+    /// Continues with a member table that was loaded from a checkpoint of another release. This
+    /// node's own state is announced again, because the broadcast queues were not kept.
+    #[cfg(feature = "record")]
+    pub(crate) fn resume(&mut self, ctx: &mut Ctx<'_>) {
+        if ctx.is_member() {
+            self.rules.own().announce(ctx, None);
+        } else {
+            self.leave(ctx);
+        }
+        self.shared.arm_periodic(ctx);
+    }
+
     /// Changes this node's metadata and announces it.
     pub(crate) fn update(&mut self, ctx: &mut Ctx<'_>, meta: Meta, waiter: Waiter) {
         self.rules.update(ctx, &mut self.shared, meta, waiter);

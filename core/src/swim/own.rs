@@ -39,6 +39,12 @@ impl Own {
         }
     }
 
+    /// Returns the largest incarnation that this node has used.
+    #[cfg(feature = "record")]
+    pub(super) const fn incarnation(&self) -> Incarnation {
+        self.incarnation
+    }
+
     /// Records whether this node leaves.
     pub(super) const fn set_leaving(&mut self, leaving: bool) {
         self.leaving = leaving;

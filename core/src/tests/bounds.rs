@@ -597,7 +597,7 @@ fn a_packet_of_more_broadcasts_than_parts_leaves_the_rest_for_the_next() {
 fn a_suspicion_remembers_no_more_accusers_than_confirm_it() {
     let mut lone = Lone::with_peers(9, |_| ());
     lone.hear(1, &[Message::Suspect(accused(1, 1, 2))]);
-    let before = lone.node.checkpoint().len();
+    let before = lone.node.checkpoint_exact().len();
     for number in 0..500 {
         let from = Name::from(format!("accuser{number}").as_str());
         lone.hear(
@@ -608,7 +608,7 @@ fn a_suspicion_remembers_no_more_accusers_than_confirm_it() {
             })],
         );
     }
-    let grown = lone.node.checkpoint().len().saturating_sub(before);
+    let grown = lone.node.checkpoint_exact().len().saturating_sub(before);
     assert!(grown < 1_000, "500 accusers have left {grown} bytes");
 }
 

@@ -325,9 +325,9 @@ fn a_name_beyond_the_bound_that_is_made_to_leave_is_not_kept() {
         node: Name::new(vec![b'x'; bytes]),
         prune: false,
     };
-    let before = lone.node.checkpoint().len();
+    let before = lone.node.checkpoint_exact().len();
     lone.command(leave(limits::NAME_BYTES_MAX));
-    let kept = lone.node.checkpoint().len();
+    let kept = lone.node.checkpoint_exact().len();
     assert!(
         kept > before + limits::NAME_BYTES_MAX,
         "it may be somebody's who comes"
@@ -338,7 +338,7 @@ fn a_name_beyond_the_bound_that_is_made_to_leave_is_not_kept() {
         (lone.replies(), lone.drops("names of members to leave")),
         (vec![Reply::ForceLeft; 2], 1)
     );
-    assert!(lone.node.checkpoint().len() < kept + limits::NAME_BYTES_MAX);
+    assert!(lone.node.checkpoint_exact().len() < kept + limits::NAME_BYTES_MAX);
     lone.works_on();
 }
 

@@ -68,7 +68,7 @@ fn two_nodes_from_one_checkpoint_use_no_nonce_twice() {
 }
 
 /// If this fails because a type of the node has changed, raise `CHECKPOINT_VERSION`: an old
-/// checkpoint would be misread.
+/// checkpoint would be misread. It needs no migration.
 #[test]
 fn the_format_of_checkpoints_changes_only_with_its_version() {
     let bytes = node(1, &Interner::default()).checkpoint();

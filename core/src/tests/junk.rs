@@ -143,9 +143,9 @@ fn more_sources_than_are_watched_harm_nobody() {
     assert_eq!(answered(&mut lone, addr(1), &ping(None)), Some(addr(1)));
     let most = limits::JUNK_SOURCES_MAX * 64;
     assert!(
-        lone.node.checkpoint().len() < most,
+        lone.node.checkpoint_exact().len() < most,
         "what is remembered is bounded: {} bytes",
-        lone.node.checkpoint().len()
+        lone.node.checkpoint_exact().len()
     );
 }
 

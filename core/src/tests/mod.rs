@@ -81,6 +81,7 @@ mod snapshot;
 mod snapshots_seeds;
 mod stopping;
 mod tags;
+mod upgrade;
 mod verdict;
 mod ways;
 mod why;

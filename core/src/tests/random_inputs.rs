@@ -805,6 +805,7 @@ impl World {
             self.seed
         );
         self.twin = Node::restore_exact(&checkpoint).expect("a checkpoint");
+        upgrade::assert_survives(&self.node);
     }
 
     /// Resumes all activities, fails all streams and resolves names to no address, until every

@@ -53,10 +53,10 @@ fn the_tests_of_a_healthy_cluster_find_nothing_and_leave_no_trace() {
         diagnosis.matrix[1].1,
         ["ok", "-", "ok", "ok", "ok", "ok", "ok"]
     );
-    let busy = cluster.node(3).checkpoint().len();
+    let busy = cluster.node(3).checkpoint_exact().len();
     cluster.run(40 * SECOND);
     assert!(
-        cluster.node(3).checkpoint().len() + 300 < busy,
+        cluster.node(3).checkpoint_exact().len() + 300 < busy,
         "the results are freed"
     );
     assert_eq!(state(&cluster), before);

@@ -267,6 +267,24 @@ impl Keyring {
         ring
     }
 
+    /// Returns the keys, each with the number of messages that were encrypted with it.
+    #[cfg(feature = "record")]
+    pub(crate) fn with_usage(&self) -> Vec<(Key, u64)> {
+        let usage = self.0.iter().map(|entry| entry.wear.sealed);
+        self.keys().cloned().zip(usage).collect()
+    }
+
+    /// Makes a keyring from the result of [`Self::with_usage`].
+    #[cfg(feature = "record")]
+    pub(crate) fn from_usage(keys: Vec<(Key, u64)>) -> Self {
+        let (keys, usage): (Vec<Key>, Vec<u64>) = keys.into_iter().unzip();
+        let mut ring = Self::new(keys);
+        for (entry, sealed) in ring.0.iter_mut().zip(usage) {
+            entry.wear.sealed = sealed;
+        }
+        ring
+    }
+
     /// Makes a keyring without keys.
     pub const fn empty() -> Self {
         Self(Vec::new())

@@ -75,6 +75,18 @@ impl FormerMembers {
         }
     }
 
+    /// Continues with the former members of a checkpoint.
+    #[cfg(feature = "record")]
+    pub(super) fn resumed(former: Vec<(Name, GossipAddr, bool)>) -> Self {
+        let peers = former.into_iter();
+        Self {
+            peers: peers
+                .map(|(name, addr, alive)| (name, Peer { addr, alive }))
+                .collect(),
+            ..Self::default()
+        }
+    }
+
     /// Returns the next members to ping. After a restart all are pinged once, and again as long as
     /// this node is alone.
     pub(super) fn next_called(&mut self, ctx: &Ctx<'_>) -> Vec<(Name, GossipAddr)> {

@@ -79,6 +79,21 @@ enum Origin {
 }
 
 impl Joins {
+    /// Continues after a checkpoint, without the addresses of the seeds.
+    #[cfg(feature = "record")]
+    pub(super) fn resumed(has_joined: bool) -> Self {
+        Self {
+            standing: has_joined,
+            ..Self::default()
+        }
+    }
+
+    /// Returns `true` once a retry-join target has responded.
+    #[cfg(feature = "record")]
+    pub(super) const fn has_joined(&self) -> bool {
+        self.standing
+    }
+
     /// Returns the addresses of the retry-join targets, except this node's `own`.
     pub(super) fn target_addrs(&self, own: GossipAddr) -> SortedSet<Addr> {
         let mut addrs: SortedSet<Addr> = self
@@ -141,7 +156,8 @@ impl Contacts {
             return;
         };
         let (targets, replay) = (retry.targets.clone(), retry.replay);
-        if self.joins.standing {
+        // After an upgrade the addresses of the seeds are unknown, and a join finds them.
+        if self.joins.standing && !self.joins.seeds.is_empty() {
             if self.seed_lives(ctx) {
                 return self.queue_join(ctx, swim, Origin::Refresh, targets, replay);
             }

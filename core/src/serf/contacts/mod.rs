@@ -141,3 +141,28 @@ impl Contacts {
         self.departures.moved()
     }
 }
+
+#[cfg(feature = "record")]
+impl Contacts {
+    /// Returns whether a retry-join has succeeded, and the former members.
+    pub(super) fn save(&self) -> (bool, alloc::vec::Vec<(Name, GossipAddr, bool)>) {
+        let former = self.former.all();
+        let former = former.map(|(name, addr, alive)| (name.clone(), addr, alive));
+        (self.joins.has_joined(), former.collect())
+    }
+
+    /// Loads the result of [`Self::save`], and starts to look for the members that are missing.
+    pub(super) fn load(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        has_joined: bool,
+        former: alloc::vec::Vec<(Name, GossipAddr, bool)>,
+    ) {
+        self.joins = Joins::resumed(has_joined);
+        self.former = FormerMembers::resumed(former);
+        if !self.former.is_empty() {
+            ctx.arm(TimerKind::SnapshotJoin, ctx.now);
+        }
+        self.arm_reconnect(ctx);
+    }
+}

@@ -39,7 +39,7 @@ impl Hosts<'_> {
         self.faults.restores += 1;
         state.restores += 1;
         if let Some(node) = state.core_mut() {
-            let copy = Node::restore_exact_in(&node.checkpoint(), self.interner.clone());
+            let copy = Node::restore_exact_in(&node.checkpoint_exact(), self.interner.clone());
             *node = copy.map_err(|error| Broken {
                 rule: "a checkpoint can be restored",
                 seen: error.to_string(),

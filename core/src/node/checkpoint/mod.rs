@@ -1,0 +1,162 @@
+//! Checkpoints: the whole state of a node as bytes.
+//!
+//! A checkpoint has three parts in postcard: the format version, the [`StableState`] as a byte
+//! string, and the whole [`Node`]. A build with the same version reads the last part and continues
+//! exactly. All other builds read the stable part, so a change of internal fields only needs a new
+//! version and no migration.
+
+mod format31;
+mod stable;
+
+use alloc::vec::Vec;
+
+use serde::Serialize;
+use zeroize::Zeroizing;
+
+use crate::api::config::{Config, ConfigError};
+use crate::base::identity::Interner;
+use crate::node::Node;
+use crate::state::stable::StableState;
+use crate::wire::native::Appended;
+
+/// Version of the encoding of [`Node`].
+pub(crate) const CHECKPOINT_VERSION: u16 = 32;
+
+/// Bytes that are reserved for a checkpoint: enough for a cluster of about 20 members.
+const CHECKPOINT_BYTES: usize = 4096;
+
+/// The reason why a checkpoint cannot be restored.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RestoreError {
+    /// The bytes are not a checkpoint, or are truncated.
+    #[error("the bytes are no checkpoint")]
+    Malformed,
+    /// The checkpoint has a format that this build cannot read, such as that of release 0.1.0.
+    #[error("the checkpoint has format {0}, this build reads {CHECKPOINT_VERSION}")]
+    Version(u16),
+    /// The configuration is invalid.
+    #[error("{0}")]
+    Config(ConfigError),
+}
+
+// The hidden methods are for the simulator and recordings.
+impl Node {
+    /// Serializes the whole state. The result is secret, because it contains the keys and the
+    /// random state.
+    pub fn checkpoint(&self) -> Vec<u8> {
+        let stable = Zeroizing::new(encode(&stable::save(self)));
+        encode(&(CHECKPOINT_VERSION, stable.as_slice(), self))
+    }
+
+    /// Same as [`Node::checkpoint`] without the part for other releases.
+    #[doc(hidden)]
+    pub fn checkpoint_exact(&self) -> Vec<u8> {
+        encode(&(CHECKPOINT_VERSION, b"".as_slice(), self))
+    }
+
+    /// Restores a node from a checkpoint of any release from 0.2.0 on, for example in a new
+    /// process. The times of its inputs continue from those before the checkpoint.
+    ///
+    /// `entropy` must be fresh bytes from the operating system. With only the random state of the
+    /// checkpoint, the node would reuse nonces for new packets, which breaks AES-GCM.
+    ///
+    /// From a checkpoint of another release, the node keeps its configuration, keys, incarnation,
+    /// tags, members and Lamport clocks, the events and queries that it has seen, and the events
+    /// that wait to be coalesced. It drops what was in flight: probes, suspicions, streams and
+    /// queued gossip. Commands that were running get no reply, and a leave that was running counts
+    /// as complete. Network coordinates are measured again.
+    ///
+    /// # Errors
+    /// Returns an error if the bytes are not a checkpoint, or are one of release 0.1.0.
+    pub fn restore(bytes: &[u8], entropy: &[u8; 32]) -> Result<Self, RestoreError> {
+        let (version, rest) = split_version(bytes)?;
+        let state: Option<StableState> = match version {
+            CHECKPOINT_VERSION => {
+                let mut node = Self::restore_exact(bytes)?;
+                node.rng.mix_nonce(entropy);
+                return Ok(node);
+            }
+            ..format31::VERSION => return Err(RestoreError::Version(version)),
+            format31::VERSION => format31::read(rest),
+            _ => postcard::from_bytes(rest)
+                .and_then(postcard::from_bytes)
+                .ok(),
+        };
+        let state = state.ok_or(if version > CHECKPOINT_VERSION {
+            RestoreError::Version(version)
+        } else {
+            RestoreError::Malformed
+        })?;
+        stable::load(state, entropy).map_err(RestoreError::Config)
+    }
+
+    /// Restores a node that continues exactly like the one that made the checkpoint. It is only for
+    /// replays and simulations that send no packets, because it reuses nonces. In all other cases
+    /// use [`Node::restore`].
+    ///
+    /// # Errors
+    /// Returns an error if the bytes are not a checkpoint of this format.
+    #[doc(hidden)]
+    pub fn restore_exact(bytes: &[u8]) -> Result<Self, RestoreError> {
+        let mut node = Self::decode(bytes)?;
+        node.adopt(Interner::new(node.table.hash_key()));
+        Ok(node)
+    }
+
+    /// Same as [`Node::restore_exact`], sharing member identities with other nodes of the process.
+    ///
+    /// # Errors
+    /// Returns an error if the bytes are not a checkpoint of this format.
+    #[doc(hidden)]
+    pub fn restore_exact_in(bytes: &[u8], interner: Interner) -> Result<Self, RestoreError> {
+        let mut node = Self::decode(bytes)?;
+        node.adopt(interner);
+        Ok(node)
+    }
+
+    /// Same as [`Node::restore_exact`], but `change` modifies the configuration first. This shows
+    /// how the node would have behaved with other settings.
+    ///
+    /// # Errors
+    /// Returns an error if the bytes are not a checkpoint of this format, or the configuration is
+    /// invalid.
+    #[doc(hidden)]
+    pub fn restore_exact_with(
+        bytes: &[u8],
+        change: impl FnOnce(&mut Config),
+    ) -> Result<Self, RestoreError> {
+        let mut node = Self::restore_exact(bytes)?;
+        change(&mut node.config);
+        node.config.validate().map_err(RestoreError::Config)?;
+        Ok(node)
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, RestoreError> {
+        let (version, rest) = split_version(bytes)?;
+        if version != CHECKPOINT_VERSION {
+            return Err(RestoreError::Version(version));
+        }
+        let (_stable, node): (&[u8], Self) =
+            postcard::from_bytes(rest).map_err(|_| RestoreError::Malformed)?;
+        Ok(node)
+    }
+
+    fn adopt(&mut self, interner: Interner) {
+        self.table.rebuild(&interner);
+        self.interner = interner;
+    }
+}
+
+fn split_version(bytes: &[u8]) -> Result<(u16, &[u8]), RestoreError> {
+    postcard::take_from_bytes(bytes).map_err(|_| RestoreError::Malformed)
+}
+
+#[expect(
+    clippy::expect_used,
+    reason = "postcard fails only where a length is not known beforehand; all are"
+)]
+fn encode(value: &impl Serialize) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(CHECKPOINT_BYTES);
+    postcard::serialize_with_flavor(value, Appended(&mut bytes)).expect("every length is known");
+    bytes
+}

@@ -1,0 +1,109 @@
+//! Converts between a node and the part of its checkpoint that every release reads.
+
+use alloc::vec::Vec;
+
+use crate::api::config::ConfigError;
+use crate::api::io::Saved;
+use crate::base::identity::Identity;
+use crate::base::lamport::LamportTime;
+use crate::base::rng::Seed;
+use crate::node::Node;
+use crate::state::ctx::{Ctx, Phase};
+use crate::state::members::Member;
+use crate::state::stable::{StableMember, StableState};
+use crate::wire::SwimState;
+use crate::wire::keyring::Keyring;
+
+/// Returns the stable part of a node's state.
+pub(super) fn save(node: &Node) -> StableState {
+    let members = node.table.entries().filter(|_| node.started);
+    StableState {
+        config: node.config.clone(),
+        now: node.now,
+        keys: node.keyring.with_usage(),
+        incarnation: node.swim.incarnation(),
+        has_left: node.phase != Phase::Alive,
+        member_clock: node.clock.time(),
+        members: members.map(|(_, member)| save_member(member)).collect(),
+        serf: node.serf.save(),
+    }
+}
+
+fn save_member(member: &Member) -> StableMember {
+    StableMember {
+        info: member.info(),
+        incarnation: member.incarnation,
+        state: member.state(),
+        state_since: member.state_since,
+        status_ltime: member.status_ltime,
+        status_since: member.status_since,
+        last_event: member.last_event,
+        is_proven: member.is_proven,
+    }
+}
+
+/// Creates a node with this state. It reports none of the members again.
+pub(super) fn load(state: StableState, entropy: &[u8; 32]) -> Result<Node, ConfigError> {
+    let saved = Saved {
+        incarnation: Some(state.incarnation),
+        snapshot: None,
+    };
+    let seed = Seed::from_entropy(*entropy);
+    let mut node = Node::new(state.config, seed, state.now, saved)?;
+    node.keyring = Keyring::from_usage(state.keys);
+    node.started = !state.members.is_empty();
+    // The driver has seen all that happens here before the checkpoint, so the outputs are dropped.
+    node.with(&mut Vec::new(), |ctx, swim, serf| {
+        if state.has_left {
+            *ctx.phase = Phase::Left;
+        }
+        let last = LamportTime(state.member_clock.0.saturating_sub(1));
+        ctx.clock.witness(last);
+        let has_started = !state.members.is_empty();
+        for member in state.members {
+            load_member(ctx, member);
+        }
+        if has_started {
+            swim.resume(ctx);
+        }
+        serf.load(ctx, state.serf);
+    });
+    Ok(node)
+}
+
+fn load_member(ctx: &mut Ctx<'_>, saved: StableMember) {
+    let StableMember { info, .. } = saved;
+    let identity = ctx.interner.share(Identity {
+        meta: info.meta,
+        versions: info.versions,
+        ..Identity::new(info.name, info.addr)
+    });
+    let me = ctx.table.me();
+    let slot = match ctx.table.slot(&identity.name) {
+        Some(slot) if slot == me => {
+            ctx.table.set_identity(me, identity);
+            Some(me)
+        }
+        Some(_) => None,
+        None => ctx.table.insert(identity, saved.state_since),
+    };
+    let Some(slot) = slot else { return };
+    if let Some(member) = ctx.table.entry_mut(slot) {
+        member.incarnation = saved.incarnation;
+        member.status_ltime = saved.status_ltime;
+        member.last_event = saved.last_event;
+    }
+    if saved.is_proven {
+        ctx.table.prove(slot, info.addr);
+    }
+    if saved.state.is_some() && slot != me {
+        ctx.table.probe_order.insert(slot, ctx.rng);
+    }
+    // The evidence of a suspicion is not kept. The next probe finds it again.
+    let state = saved.state.map(|state| match state {
+        SwimState::Suspect => SwimState::Alive,
+        SwimState::Alive | SwimState::Dead | SwimState::Left => state,
+    });
+    ctx.table.set_status(slot, info.status, saved.status_since);
+    ctx.table.set_state(slot, state, saved.state_since);
+}

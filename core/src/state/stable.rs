@@ -1,0 +1,75 @@
+//! The part of a checkpoint that every release reads.
+//!
+//! The encoding of these types must never change, so they contain only closed public types, which
+//! CI compares with the last release. Internal state that is missing here starts afresh in another
+//! release. To keep more, append a second struct after [`StableState`]: earlier releases ignore
+//! trailing bytes, and later ones use defaults if there are none.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+use crate::api::config::Config;
+use crate::api::event::{MemberEventKind, MemberInfo};
+use crate::base::lamport::LamportTime;
+use crate::base::time::Time;
+use crate::base::types::{GossipAddr, Incarnation, Name, QueryId};
+use crate::wire::keyring::Key;
+use crate::wire::{SwimState, UserEvent};
+
+/// What a node keeps when another release restores its checkpoint.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct StableState {
+    pub(crate) config: Config,
+    pub(crate) now: Time,
+    /// The keys, primary first, each with the number of messages encrypted with it.
+    pub(crate) keys: Vec<(Key, u64)>,
+    pub(crate) incarnation: Incarnation,
+    /// Set once a leave has begun.
+    pub(crate) has_left: bool,
+    pub(crate) member_clock: LamportTime,
+    /// All entries of the member table, including this node. Empty before the first input.
+    pub(crate) members: Vec<StableMember>,
+    pub(crate) serf: StableSerf,
+}
+
+/// An entry of the member table.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct StableMember {
+    pub(crate) info: MemberInfo,
+    pub(crate) incarnation: Incarnation,
+    pub(crate) state: Option<SwimState>,
+    pub(crate) state_since: Time,
+    pub(crate) status_ltime: LamportTime,
+    pub(crate) status_since: Time,
+    pub(crate) last_event: Option<MemberEventKind>,
+    pub(crate) is_proven: bool,
+}
+
+/// The state of the Serf layer.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct StableSerf {
+    /// Member events that wait in a coalescing window.
+    pub(crate) held_members: Vec<(MemberEventKind, MemberInfo)>,
+    /// Set once a retry-join target has responded.
+    pub(crate) has_joined: bool,
+    /// Former members, and whether each was last known as alive.
+    pub(crate) former: Vec<(Name, GossipAddr, bool)>,
+    pub(crate) events: StableSeen<StableEvent>,
+    /// User events that wait in a coalescing window.
+    pub(crate) held_events: Vec<UserEvent>,
+    pub(crate) queries: StableSeen<QueryId>,
+}
+
+/// Name and payload of a user event.
+pub(crate) type StableEvent = (Box<[u8]>, Box<[u8]>);
+
+/// The user events or queries that must not be delivered again.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct StableSeen<T> {
+    pub(crate) clock: LamportTime,
+    /// Older items are rejected.
+    pub(crate) min: LamportTime,
+    pub(crate) items: Vec<(LamportTime, T)>,
+}
