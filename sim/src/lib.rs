@@ -1,6 +1,9 @@
 //! Villein's simulator: whole clusters of [`villein_core::Node`]s in virtual time, on a network
 //! that misbehaves.
 //!
+//! **This library is not a stable interface.** It exists for the `sim` binary and its tests, and any
+//! release may change it. The commands of `sim`, their output and the scenario format are stable.
+//!
 //! A run is a [`Scenario`](scenario::Scenario) and a seed. [`play_twice`](play::play_twice) returns
 //! its [`Outcome`](play::Outcome), which is the same on every machine. The nodes run the code of
 //! production. The simulator uses what any driver of the core uses, and the getters.

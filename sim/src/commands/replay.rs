@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use villein_core::Node;
 use villein_core::record::EXTENSION;
 use villein_sim::replay::incident::{Incident, Moment, Rehearsal};
+use villein_sim::replay::listing::{Line, list};
 use villein_sim::replay::{Difference, End, Plan, Run, replay, segments};
 use villein_sim::{Seconds, printable, report};
 
@@ -17,7 +18,8 @@ use crate::Format;
 /// Replay recordings of `serf agent -record`, and show their faults and reports.
 ///
 /// The recordings of several agents are one incident. Each replay also compares its outputs with the
-/// recorded ones.
+/// recorded ones. For a recording of another release it lists the inputs instead, because only the
+/// sim of that release can reproduce the outputs.
 ///
 /// Exit codes: 0 all outputs are equal; 1 an output differs; 2 wrong usage, or a recording that is
 /// damaged or from another build; 101 the core panicked.
@@ -82,8 +84,13 @@ impl Replay {
         });
         progress.finish();
         let (runs, skipped) = runs.map_err(|error| error.to_string())?;
+        if let Some(other_build) = skipped.first().filter(|_| runs.is_empty()) {
+            list(&segments, self.until, |line| self.print_listed(&line))
+                .map_err(|error| error.to_string())?;
+            return Err(other_build.to_string());
+        }
         for run in skipped {
-            eprintln!("skipped   {run}");
+            eprintln!("skipped   {run}. Pass its segments alone to list their inputs");
         }
         let incident = Incident::new(&runs, self.from, self.to)?;
         let is_asked = self.paths.len() > 1 || self.from.or(self.to).is_some();
@@ -105,6 +112,36 @@ impl Replay {
         self.write_files(incident.as_ref())?;
         let worst = runs.iter().map(|run| exit_code(&run.end)).max();
         Ok(ExitCode::from(worst.unwrap_or_default()))
+    }
+
+    fn print_listed(&self, line: &Line<'_>) {
+        let (text, json) = match line {
+            Line::Run {
+                name,
+                build,
+                started,
+            } => (
+                format!(
+                    "node      {}, recorded by villein {}\nstarted   {} (Unix time)",
+                    printable(name.as_deref().unwrap_or("unknown")),
+                    printable(build),
+                    Seconds(*started)
+                ),
+                json!({ "kind": "listing", "node": name, "build": build, "started_unix_ns": started }),
+            ),
+            Line::Segment(path) => (
+                format!("segment   {}", path.display()),
+                json!({ "kind": "listed-segment", "path": path.to_string_lossy() }),
+            ),
+            Line::Input(since, input) => (
+                format!("{:>9} {}", Seconds(*since).to_string(), short(input)),
+                json!({ "kind": "input", "t_ns": since, "stimulus": input }),
+            ),
+        };
+        super::print(&match self.format {
+            Format::Text => format!("{text}\n"),
+            Format::Json => format!("{json}\n"),
+        });
     }
 
     /// Writes the page and the scenario, if they are requested.

@@ -14,6 +14,7 @@ use villein_core::{Config, Input, Node, Output, Time};
 use crate::record::trace::Digest;
 
 pub mod incident;
+pub mod listing;
 mod notes;
 mod words;
 
@@ -162,7 +163,7 @@ pub fn segments(paths: &[PathBuf]) -> Result<Vec<PathBuf>, ReplayError> {
 /// is returned with the reason.
 ///
 /// # Errors
-/// The recording cannot be replayed, or other builds have recorded all of it.
+/// The recording is damaged, or has no complete segment.
 pub fn replay(
     plan: &Plan,
     segments: &[PathBuf],
@@ -215,13 +216,12 @@ pub fn replay(
         }
         each(path);
     }
-    match segments.first().filter(|_| runs.is_empty()) {
-        Some(path) => Err(skipped.into_iter().next().unwrap_or_else(|| {
-            refused(
-                path,
-                "cut off before its first checkpoint was complete, so there is nothing to replay",
-            )
-        })),
+    let is_empty = runs.is_empty() && skipped.is_empty();
+    match segments.first().filter(|_| is_empty) {
+        Some(path) => Err(refused(
+            path,
+            "cut off before its first checkpoint was complete, so there is nothing to replay",
+        )),
         None => Ok((runs, skipped)),
     }
 }
@@ -441,7 +441,7 @@ mod tests {
             build: String::new(),
             run: 1,
             number: 0,
-            checkpoint: node.checkpoint(),
+            checkpoint: node.checkpoint_exact(),
         };
         let path = Path::new("x");
         let mut run = Run::begin(&Plan::default(), path, &head).expect("a checkpoint");

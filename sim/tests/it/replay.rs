@@ -400,8 +400,9 @@ fn what_cannot_be_replayed_is_refused_with_its_place() {
     Writer::begin(&head("9.9.9+9"), &mut bytes).end(&mut bytes);
     let other = tempfile::tempdir().expect("a directory");
     fs::write(other.path().join("1.villein"), &bytes).expect("a file");
-    let refusal = "DIR/1.villein: recorded by villein 9.9.9+9, this is villein BUILD: use the program sim of the build that recorded it\n".to_owned();
-    assert_eq!(sim(other.path(), &[]), (2, refusal.clone()));
+    let refusal = "DIR/1.villein: recorded by villein 9.9.9+9, this is villein BUILD: reproducing its outputs needs the sim of the release that recorded it\n".to_owned();
+    let (code, text) = sim(other.path(), &[]);
+    assert!(code == 2 && text.ends_with(&refusal), "{text}");
     // Before format 3, the entries after the head had another form.
     bytes[7] = 2;
     fs::write(other.path().join("1.villein"), &bytes).expect("a file");

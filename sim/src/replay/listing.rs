@@ -1,0 +1,90 @@
+//! Lists the inputs of a recording that another release made. Only that release can reproduce the
+//! outputs.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use villein_core::record::{Entry, Reader};
+use villein_core::{Command, Node, Stimulus, Time};
+
+use super::{ReplayError, refused, words};
+use crate::printable;
+
+/// One line of a listing.
+#[derive(Debug)]
+pub enum Line<'a> {
+    /// A process of the agent begins.
+    Run {
+        /// The node's name, if the checkpoint can be read.
+        name: Option<String>,
+        /// The build that recorded the run.
+        build: &'a str,
+        /// Start time of the process, in nanoseconds of Unix time.
+        started: u64,
+    },
+    /// A segment begins.
+    Segment(&'a Path),
+    /// An input, with the nanoseconds since the first input of its run.
+    Input(u64, String),
+}
+
+/// Passes the lines of all segments that other builds recorded to `each`. Inputs later than `until`
+/// nanoseconds into their run are left out.
+///
+/// # Errors
+/// A segment cannot be read, or is damaged.
+pub fn list(
+    segments: &[PathBuf],
+    until: Option<u64>,
+    mut each: impl FnMut(Line<'_>),
+) -> Result<(), ReplayError> {
+    let (mut run, mut first) = (None, None::<Time>);
+    for path in segments {
+        let bytes = std::fs::read(path).map_err(|error| refused(path, error))?;
+        let opened = Reader::open(&bytes).ok().flatten();
+        let Some((head, mut reader)) = opened.filter(|(head, _)| head.check_build().is_err())
+        else {
+            continue;
+        };
+        if run.replace(head.run) != Some(head.run) {
+            first = None;
+            let node = Node::restore(&head.checkpoint, &[0; 32]);
+            each(Line::Run {
+                name: node.ok().map(|node| node.config().name.to_string()),
+                build: &head.build,
+                started: head.run,
+            });
+        }
+        each(Line::Segment(path));
+        while let Some(entry) = reader.entry().map_err(|error| refused(path, error))? {
+            let Entry::Input { at, stimulus, .. } = entry else {
+                break;
+            };
+            let first = *first.get_or_insert(at);
+            if until.is_some_and(|until| at.since(first) > Duration::from_nanos(until)) {
+                break;
+            }
+            let since = at.as_nanos().saturating_sub(first.as_nanos());
+            each(Line::Input(since, describe(&stimulus)));
+        }
+    }
+    Ok(())
+}
+
+fn describe(stimulus: &Stimulus<'_>) -> String {
+    let named = |kind: &str, name: &[u8], payload: &[u8]| {
+        let name = String::from_utf8_lossy(name);
+        format!("send the {kind} {name} with {} bytes", payload.len())
+    };
+    printable(&match stimulus {
+        Stimulus::Command {
+            command: Command::UserEvent { name, payload, .. },
+            ..
+        } => named("event", name, payload),
+        Stimulus::Command {
+            command: Command::Query(question),
+            ..
+        } => named("query", &question.name, &question.payload),
+        other => words::stimulus(other),
+    })
+}
