@@ -180,7 +180,15 @@ fn show(
             &origins,
         ));
     }
+    let mut warnings = settings.check_warnings(&live.event_handlers);
     if let Some(chosen) = chosen {
+        warnings.extend(chosen.former.map(|former| {
+            format!(
+                "'advertise': this agent will advertise {}, but Villein 0.1.0 advertised {former} on this host. If you upgrade \
+                 from 0.1.0 and other members reach only {former}, set 'advertise' to it",
+                chosen.ip
+            )
+        }));
         settings.advertise = chosen.ip.to_string();
         origins.insert(
             "advertise",
@@ -191,7 +199,7 @@ fn show(
         );
     }
     ui::print(agent::listing(&settings, &origins, plan.profile));
-    show_notes(&settings.check_warnings(&live.event_handlers));
+    show_notes(&warnings);
     let problems = settings.check_host(plan);
     problems
         .iter()

@@ -52,6 +52,8 @@ pub struct DefaultAddress {
     pub has_route: bool,
     /// Set if the default route is on another interface.
     pub is_doubtful: bool,
+    /// The address that release 0.1.0 chose on this host, if that is another one.
+    pub former: Option<IpAddr>,
 }
 
 /// Returns the address to advertise if the agent listens on all addresses. Returns `None` if the
@@ -77,6 +79,7 @@ pub(crate) fn default_address() -> Option<DefaultAddress> {
 /// /proc/net/route.
 fn choose(interfaces: Vec<Interface>, routes: &str) -> Option<DefaultAddress> {
     let [via_gateway, direct] = [true, false].map(|has_gateway| default_route(routes, has_gateway));
+    let former = first_private(&interfaces);
     let candidates: Vec<Interface> = interfaces
         .into_iter()
         .filter(|found| found.is_up && is_private(found.ip))
@@ -107,7 +110,19 @@ fn choose(interfaces: Vec<Interface>, routes: &str) -> Option<DefaultAddress> {
         reason: format!("{}, {why}", chosen.name),
         has_route,
         is_doubtful,
+        former: former.filter(|&former| former != chosen.ip),
     })
+}
+
+/// Returns the choice of release 0.1.0: the first private IPv4 address, or else the first unique
+/// local IPv6 address.
+fn first_private(interfaces: &[Interface]) -> Option<IpAddr> {
+    let ips = interfaces.iter().map(|found| found.ip);
+    ips.filter(|ip| match ip {
+        IpAddr::V4(ip) => ip.is_private() || is_shared(*ip),
+        IpAddr::V6(ip) => ip.is_unique_local(),
+    })
+    .min_by_key(IpAddr::is_ipv6)
 }
 
 /// Returns the interface of the IPv4 default route with the lowest metric, among those with or
