@@ -5,6 +5,7 @@ mod client;
 mod files;
 mod installed;
 mod msgpack;
+mod releases;
 
 mod wait;
 
@@ -12,6 +13,7 @@ pub use client::Client;
 pub use files::Folder;
 pub use installed::installed;
 pub use msgpack::{Value, map, text};
+pub use releases::releases;
 pub use wait::{Output, PATIENCE, poll, untimed, wait_until};
 
 /// Keys of 32 bytes in base64.

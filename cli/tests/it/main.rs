@@ -31,6 +31,7 @@ mod play;
 mod process;
 mod program;
 mod recorded;
+mod releases;
 mod rotation;
 mod rpc_access;
 mod serf;

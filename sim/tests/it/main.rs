@@ -11,6 +11,7 @@ mod hashicorp;
 mod incident;
 mod merge;
 mod rehearsal;
+mod releases;
 mod replay;
 mod report;
 mod scenarios;

@@ -1,0 +1,52 @@
+//! Scenarios and recordings of earlier releases.
+
+use std::process::Command;
+
+use villein_testing::releases;
+
+use crate::{met, play};
+
+#[test]
+fn a_stored_scenario_still_passes() {
+    for (_, files) in releases() {
+        let text = std::fs::read_to_string(files.join("scenario.toml"));
+        met(&play(&text.expect("a scenario")));
+    }
+}
+
+#[test]
+fn the_inputs_of_a_stored_recording_are_listed() {
+    for (version, files) in releases() {
+        let replay = |options: &[&str]| {
+            let mut sim = Command::new(env!("CARGO_BIN_EXE_sim"));
+            let output = sim.arg("replay").arg(files.join("recording")).args(options);
+            let output = output.output().expect("sim runs");
+            let [out, err] = [output.stdout, output.stderr].map(String::from_utf8);
+            (output.status.code(), out.unwrap(), err.unwrap())
+        };
+        let (code, listing, problem) = replay(&[]);
+        // The newest release replays its own recording until the node's state changes.
+        if code == Some(0) && version == env!("CARGO_PKG_VERSION") {
+            assert!(listing.contains("replays exactly"), "{listing}");
+            continue;
+        }
+        assert_eq!(code, Some(2), "{problem}");
+        assert!(
+            problem.contains(&format!("recorded by villein {version}"))
+                && problem.contains("needs the sim of the release that recorded it"),
+            "{problem}"
+        );
+        for line in [
+            "node      n1, recorded by",
+            "a datagram of ",
+            "installing a key of 32 bytes",
+            "send the event deploy with 2 bytes",
+            "send the query role with 0 bytes",
+        ] {
+            assert!(listing.contains(line), "{line}: {listing}");
+        }
+        let inputs = |options| replay(options).1.matches(r#""kind":"input""#).count();
+        assert_eq!(inputs(&["--format=json"]), listing.lines().count() - 3);
+        assert!(inputs(&["--format=json", "--until=1ms"]) < inputs(&["--format=json"]));
+    }
+}

@@ -1,0 +1,187 @@
+//! Runs the programs of earlier releases on today's libraries, and opens what the libraries stored.
+
+use std::fs;
+use std::io::Write as _;
+use std::net::{TcpListener, UdpSocket};
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use villein::{Agent, Feed};
+use villein_core::{Config, Event, Node, Status};
+use villein_releases::{Cluster, config, describe, event};
+use villein_testing::{PATIENCE, releases, wait_until};
+
+const IP: &str = "127.0.0.1";
+
+fn restore(files: &Path, number: u8) -> Node {
+    let bytes = fs::read(files.join(format!("n{number}.checkpoint"))).expect("a checkpoint");
+    Node::restore(&bytes, &[number + 100; 32]).expect("it is restored")
+}
+
+/// Returns a cluster with these restored nodes.
+fn restored(files: &Path, numbers: &[u8]) -> Cluster {
+    let mut cluster = Cluster::default();
+    let nodes = numbers.iter().map(|&it| (it, restore(files, it)));
+    cluster.nodes.extend(nodes);
+    cluster
+}
+
+fn user_events(cluster: &Cluster, number: u8) -> Vec<String> {
+    let events = cluster.events.iter().filter(|(at, _)| *at == number);
+    Vec::from_iter(events.filter_map(|(_, event)| match event {
+        Event::User(event) => Some(event.name.escape_ascii().to_string()),
+        _ => None,
+    }))
+}
+
+#[test]
+fn a_serialized_config_has_the_same_values() {
+    for (_, files) in releases() {
+        let bytes = fs::read(files.join("config.postcard")).expect("a file");
+        let stored: Config = postcard::from_bytes(&bytes).expect("it is a Config");
+        assert_eq!(format!("{stored:#?}"), format!("{:#?}", config(1)));
+        assert_eq!(stored.keys, config(1).keys);
+    }
+}
+
+#[test]
+fn a_checkpoint_keeps_settings_keys_members_and_clocks() {
+    for (_, files) in releases() {
+        for number in 1..=3 {
+            let node = restore(&files, number);
+            let described = fs::read_to_string(files.join(format!("n{number}.txt")));
+            assert_eq!(describe(&node), described.expect("a file"));
+            let (stored, made) = (node.config(), config(number));
+            assert_eq!((&stored.swim, &stored.serf), (&made.swim, &made.serf));
+        }
+    }
+}
+
+#[test]
+fn a_restored_cluster_continues_and_repeats_no_event() {
+    for (_, files) in releases() {
+        let mut cluster = restored(&files, &[1, 2, 3]);
+        cluster.run(200);
+        for number in 1..=3 {
+            assert_eq!(user_events(&cluster, number), ["held"]);
+        }
+        assert_eq!(cluster.events.len(), 3, "{:?}", cluster.events);
+    }
+}
+
+#[test]
+fn a_restored_node_rejoins_a_cluster_that_has_reported_it() {
+    for (_, files) in releases() {
+        let mut cluster = restored(&files, &[2, 3]);
+        let status = |cluster: &Cluster, at| cluster.nodes[&at].status(&"n1".into());
+        cluster.run(100);
+        assert_eq!(status(&cluster, 2), Status::Failed);
+        cluster.command(2, event("missed", false));
+        cluster.run(100);
+        cluster.nodes.insert(1, restore(&files, 1));
+        cluster.run(100);
+        assert_eq!([2, 3].map(|at| status(&cluster, at)), [Status::Alive; 2]);
+        assert_eq!(user_events(&cluster, 1), ["held", "missed"]);
+    }
+}
+
+#[test]
+fn a_damaged_checkpoint_causes_no_panic() {
+    for (_, files) in releases() {
+        let bytes = fs::read(files.join("n1.checkpoint")).expect("a checkpoint");
+        for place in 0..bytes.len() {
+            let mut damaged = bytes.clone();
+            damaged[place] ^= 0x81;
+            _ = Node::restore(&damaged, &[0; 32]);
+        }
+        for end in 0..300 {
+            assert!(Node::restore(&bytes[..end], &[0; 32]).is_err());
+        }
+    }
+}
+
+/// A frozen program, which is killed if the test fails.
+struct Program(Child);
+
+impl Program {
+    fn start(name: &str, version: &str, arguments: &[&str]) -> Self {
+        let file = format!("{name}-{}", version.replace('.', "-"));
+        let mut command = Command::new(Path::new(env!("CARGO_BIN_EXE_store")).with_file_name(file));
+        command.args(arguments).stdin(Stdio::piped());
+        Self(command.stdout(Stdio::null()).spawn().expect("it is built"))
+    }
+
+    fn succeeds(mut self) {
+        drop(self.0.stdin.take());
+        wait_until(|| self.0.try_wait().expect("a child").is_some());
+        assert!(self.0.wait().expect("a child").success());
+    }
+}
+
+impl Drop for Program {
+    fn drop(&mut self) {
+        _ = self.0.kill();
+    }
+}
+
+/// Starts an agent, and a frozen example that joins it. Returns once the example is a member.
+fn beside_an_agent(name: &str, version: &str) -> (Agent, Feed<villein::Event>, Program) {
+    let agent = Agent::builder("today").bind(format!("{IP}:0")).start();
+    let agent = agent.expect("it starts");
+    let mut events = agent.events();
+    let free = std::iter::repeat_with(|| TcpListener::bind((IP, 0))?.local_addr())
+        .find_map(|addr| addr.ok().filter(|addr| UdpSocket::bind(addr).is_ok()));
+    let [own, member] = [free.expect("a port"), agent.addr()].map(|addr| addr.to_string());
+    let program = Program::start(name, version, &["frozen", &own, &member]);
+    wait_for(
+        &mut events,
+        |event| matches!(event, villein::Event::Joined(member) if member.name == "frozen"),
+    );
+    (agent, events, program)
+}
+
+fn wait_for(events: &mut Feed<villein::Event>, is_it: impl Fn(&villein::Event) -> bool) {
+    while !is_it(&events.wait_for(PATIENCE).expect("an event arrives")) {}
+}
+
+fn has_left(event: &villein::Event) -> bool {
+    matches!(event, villein::Event::Left(member) if member.name == "frozen")
+}
+
+#[test]
+fn examples_of_the_agent_join_answer_and_leave() {
+    for (version, _) in releases() {
+        for (name, query) in [("tasks", "version"), ("threads", "load")] {
+            let (agent, mut events, program) = beside_an_agent(name, &version);
+            // The example may not listen for queries yet.
+            wait_until(|| {
+                let question = villein::Question::new(query).to(["frozen"]);
+                let answers = agent.query(question).wait().expect("it is sent");
+                answers.into_iter().any(|answer| answer.from == "frozen")
+            });
+            agent.event("stop", "").wait().expect("it is sent");
+            wait_for(&mut events, has_left);
+            program.succeeds();
+        }
+    }
+}
+
+#[test]
+fn the_example_of_the_core_joins_sends_and_leaves() {
+    for (version, _) in releases() {
+        let (_agent, mut events, mut program) = beside_an_agent("std_sockets", &version);
+        writeln!(program.0.stdin.as_mut().expect("a pipe"), "hello").expect("it reads");
+        wait_for(&mut events, |event| {
+            matches!(event, villein::Event::User(_))
+        });
+        program.succeeds();
+        wait_for(&mut events, has_left);
+    }
+}
+
+#[test]
+fn failures_keep_their_variants() {
+    for (version, _) in releases() {
+        Program::start("errors", &version, &[IP]).succeeds();
+    }
+}
