@@ -138,6 +138,7 @@ pub use formats::{go_regex, msgpack, snapshot};
 pub use wire::keyring;
 
 pub use api::measurement::Measurement;
+pub use api::open::{Note, Options, Request};
 pub use api::why::{Cause, Diagnosis, Failure, Finding, Reason};
 pub use base::rng::Seed;
 pub use command::{

@@ -152,7 +152,17 @@ timers! {
     }
 }
 
+// `TimerKind` is closed. Newer timers are a broadcast wait with a number that no command reaches.
 impl TimerKind {
+    /// The next direct datagrams are due.
+    pub(crate) const DIRECT_SEND: Self = Self::BroadcastWait(u64::MAX);
+    /// Members that have not responded to our queries are asked again.
+    pub(crate) const QUERY_RETRY: Self = Self::BroadcastWait(u64::MAX - 1);
+    /// Cached responses to queries that are over are dropped.
+    pub(crate) const RESPONSES_END: Self = Self::BroadcastWait(u64::MAX - 2);
+    /// The next summary of our user events is due.
+    pub(crate) const CATCH_UP: Self = Self::BroadcastWait(u64::MAX - 3);
+
     /// Returns `true` if there can be many timers of this kind, each with its own number.
     pub(crate) const fn is_numbered(self) -> bool {
         matches!(

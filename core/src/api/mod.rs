@@ -8,5 +8,6 @@ pub mod event;
 pub mod io;
 pub mod log;
 pub(crate) mod measurement;
+pub(crate) mod open;
 pub mod settings;
 pub(crate) mod why;

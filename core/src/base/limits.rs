@@ -226,9 +226,34 @@ pub const FILTER_TEXT_BYTES: usize = 8;
 /// Maximum cost of finding the members that a query of our own addresses, in the same unit. That is
 /// about 0.1 seconds of work. A query beyond the limit runs until its timeout.
 pub const FILTERS_AWAITED_BYTES_MAX: usize = 32 << 20;
-/// Highest configurable limit for the encoded length of queries and responses. Each travels in one
-/// datagram.
+/// Highest configurable limit for the encoded length of queries. Also the longest response to an
+/// agent that cannot fetch it, which travels in one datagram.
 pub const QUERY_BYTES_MAX: usize = 65_000;
+/// Highest configurable limit for the payload of a response.
+pub const RESPONSE_BYTES_MAX: usize = 1 << 20;
+/// Maximum bytes of the responses that a node keeps in order to send them again. Beyond it those to
+/// the oldest queries are dropped.
+pub const RESPONSES_CACHED_BYTES_MAX: usize = 16 << 20;
+/// Maximum times that one cached response is fetched. An attacker can replay the request.
+pub const FETCHES_PER_RESPONSE_MAX: u8 = 8;
+/// Maximum large responses that a node fetches at a time.
+pub const FETCHES_MAX: usize = 4;
+/// Retries of queries and summaries of events that a node reacts to per second. An attacker can
+/// replay them.
+pub const CONTROLS_PER_SECOND_MAX: u32 = 256;
+/// Direct datagrams per millisecond. Each can cause an ack and a response, and a driver reads 64
+/// datagrams per turn.
+pub const DIRECT_PER_STEP: usize = 32;
+/// Maximum bytes of events and queries that go to one member in a row.
+pub const DIRECT_BATCH_BYTES_MAX: usize = 16 << 10;
+/// Maximum bytes of messages that wait to be sent directly. Beyond it only gossip carries them.
+pub const DIRECT_WAITING_BYTES_MAX: usize = 256 << 10;
+/// Direct datagrams per second to one host on which no member has proved its address.
+pub const DIRECT_UNPROVEN_PER_HOST_MAX: usize = 32;
+/// The same for all such hosts together. A node that has just joined has proven few members.
+pub const DIRECT_UNPROVEN_PER_SECOND_MAX: usize = 16_384;
+/// Maximum user events that wait for a node's first push/pull. That or the next one brings the rest.
+pub const EARLY_EVENTS_MAX: usize = 64;
 /// Maximum queued key operations.
 pub const KEY_REQUESTS_MAX: usize = 64;
 /// Maximum different keys that are counted in a cluster.

@@ -166,6 +166,14 @@ impl Book {
         self.left
     }
 
+    /// Returns `true` if the node called `own` was in a cluster or has seen an event, and no leave
+    /// has cleared that. Its clocks then tell which events it has missed.
+    pub(crate) fn has_history(&self, own: &Name) -> bool {
+        let mut members = self.alive().chain(self.failed());
+        (self.rejoin || !self.left)
+            && (self.numbers.event_clock.0 > 0 || members.any(|(name, _)| name != own))
+    }
+
     /// Returns the number of members that were dropped because of a limit.
     pub const fn dropped(&self) -> u64 {
         self.dropped

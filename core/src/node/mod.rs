@@ -16,9 +16,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::config::{Config, ConfigError, Wire};
 use crate::api::deadline::Timer;
-use crate::api::io::{Deadline, Input, Output, Saved, Stimulus, StreamEvent, StreamId};
+use crate::api::io::{Deadline, Input, Output, RequestId, Saved, Stimulus, StreamEvent, StreamId};
 use crate::api::log::Log;
 use crate::api::measurement::Measurement;
+use crate::api::open::{Note, Options, Request};
 use crate::base::coordinate::Vivaldi;
 use crate::base::hash_key::HashKey;
 use crate::base::identity::{Identity, Interner};
@@ -105,7 +106,7 @@ pub struct Node {
     evidence: Evidence,
     queues: Queues,
     swim: Swim,
-    serf: Serf,
+    pub(crate) serf: Serf,
     now: Time,
     started: bool,
     rejected: Rejected,
@@ -115,6 +116,9 @@ pub struct Node {
     /// The measurements of the last input.
     #[serde(skip)]
     measured: Vec<Measurement>,
+    /// The notes of the last input.
+    #[serde(skip)]
+    notes: Vec<Note>,
 }
 
 /// Counts unusable packets. They are logged at most once per second.
@@ -146,16 +150,31 @@ impl Node {
     /// Returns an error if a configuration value is invalid, or if a simulated seed is used with
     /// keys outside a simulation.
     pub fn new(config: Config, seed: Seed, at: Time, saved: Saved) -> Result<Self, ConfigError> {
-        Self::new_in(config, seed, at, saved, Interner::default())
+        Self::with_options(config, &Options::default(), seed, at, saved)
     }
 
-    /// Same as [`Node::new`], sharing member identities with other nodes of the process.
+    /// Same as [`Node::new`], with more settings.
+    ///
+    /// # Errors
+    /// Same as [`Node::new`].
+    pub fn with_options(
+        config: Config,
+        options: &Options,
+        seed: Seed,
+        at: Time,
+        saved: Saved,
+    ) -> Result<Self, ConfigError> {
+        Self::new_in(config, options, seed, at, saved, Interner::default())
+    }
+
+    /// Same as [`Node::with_options`], sharing member identities with other nodes of the process.
     ///
     /// # Errors
     /// Same as [`Node::new`].
     #[doc(hidden)]
     pub fn new_in(
         mut config: Config,
+        options: &Options,
         seed: Seed,
         at: Time,
         saved: Saved,
@@ -207,6 +226,7 @@ impl Node {
             evidence: &mut evidence,
             out: &mut out,
             measured: &mut Vec::new(),
+            notes: &mut Vec::new(),
         };
         let file = saved.snapshot.as_deref().unwrap_or_default();
         let recalled = ctx
@@ -222,7 +242,7 @@ impl Node {
             &mut ctx,
             saved.incarnation.unwrap_or_default().max(recorded),
         );
-        let serf = Serf::new(&mut ctx, recalled.as_ref(), file.len());
+        let serf = Serf::new(&mut ctx, options, recalled.as_ref(), file.len());
         Ok(Self {
             config,
             interner,
@@ -244,6 +264,7 @@ impl Node {
             sources: Sources::new(hash_key, limits::JUNK_PER_SECOND_MAX),
             scratch: Scratch::default(),
             measured: Vec::new(),
+            notes: Vec::new(),
         })
     }
 
@@ -256,8 +277,36 @@ impl Node {
 
     /// Same as [`Node::handle`], appending to the caller's `out`.
     pub fn handle_into(&mut self, input: Input<'_>, out: &mut Vec<Output>) {
+        self.step(input.at, out, |node, out| node.apply(input.stimulus, out));
+    }
+
+    /// Same as [`Node::handle`], for a request. A reply has the given `id`.
+    pub fn request(&mut self, at: Time, id: RequestId, request: Request) -> Vec<Output> {
+        let mut out = Vec::new();
+        self.step(at, &mut out, |node, out| {
+            node.with(out, |ctx, swim, serf| {
+                serf.delivery().on_request(ctx, swim, id, request)
+            });
+        });
+        out
+    }
+
+    /// Returns the notes of the last input.
+    pub fn notes(&self) -> &[Note] {
+        &self.notes
+    }
+
+    /// Handles one input with `act`, and the timers that are due before and after it.
+    #[inline]
+    fn step(
+        &mut self,
+        at: Time,
+        out: &mut Vec<Output>,
+        act: impl FnOnce(&mut Self, &mut Vec<Output>),
+    ) {
         // The node's clock never goes back, even if the driver's does.
-        self.now = self.now.max(input.at);
+        self.now = self.now.max(at);
+        self.notes.clear();
         self.scratch.unusable = None;
         self.measured.clear();
         self.measured.shrink_to(MEASUREMENTS_KEPT);
@@ -273,7 +322,7 @@ impl Node {
             self.evidence.note_timer(self.now, due);
         }
         self.run_due_timers(out);
-        self.apply(input.stimulus, out);
+        act(self, out);
         self.settle(out);
         // Timers of a resumed activity may have come due meanwhile.
         self.run_due_timers(out);
@@ -375,7 +424,7 @@ impl Node {
                     .push(Measurement::SerfReceived(received.len as usize));
             }
             self.with(out, |ctx, swim, serf| match message {
-                Message::Serf(message) => serf.on_message(ctx, source, message, original),
+                Message::Serf(message) => serf.on_message(ctx, swim, source, message, original),
                 Message::Ping(_)
                 | Message::IndirectPing(_)
                 | Message::Ack(_)
@@ -466,12 +515,12 @@ impl Node {
                 }
                 StreamStep::Begin(id, exchange) => send_state(ctx, swim, serf, id, exchange),
                 StreamStep::AnswerDigest(id, theirs) => {
-                    serf.witness_clocks(ctx, theirs.clocks, false);
+                    serf.delivery().witness_clocks(ctx, theirs.clocks, false);
                     let digest = serf.digest(ctx, theirs.events_since);
                     swim.streams().send(ctx, id, &StreamMessage::Digest(digest));
                 }
                 StreamStep::Compare(id, exchange, theirs) => {
-                    serf.witness_clocks(ctx, theirs.clocks, false);
+                    serf.delivery().witness_clocks(ctx, theirs.clocks, false);
                     // Both digests must cover the same user events, so the peer's window applies.
                     let ours = serf.digest(ctx, theirs.events_since);
                     if (ours.members, ours.events) == (theirs.members, theirs.events) {
@@ -493,7 +542,7 @@ impl Node {
                 }
                 StreamStep::User(id, from, bytes) => {
                     let answer = match memberlist::decode_serf(&bytes) {
-                        Ok(message) => serf.on_stream_message(ctx, from, message),
+                        Ok(message) => serf.on_stream_message(ctx, swim, from, message),
                         Err(error) => {
                             ctx.log(Log::StreamRejected(from, error));
                             None
@@ -577,6 +626,7 @@ impl Node {
             evidence: &mut self.evidence,
             out,
             measured: &mut self.measured,
+            notes: &mut self.notes,
         };
         act(&mut ctx, &mut self.swim, &mut self.serf);
     }

@@ -10,7 +10,7 @@ use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::sorted::SortedSet;
 use crate::base::types::{GossipAddr, Name};
-use crate::serf::Serf;
+use crate::serf::{Peer, Serf};
 use crate::state::ctx::{Ctx, To};
 use crate::state::members::Member;
 use crate::swim::push_pull::local_nodes;
@@ -122,17 +122,32 @@ pub(super) fn merge(
         repeat_prunes(ctx, peer.addr, &state);
     }
     let returned = returned_since(ctx, &state);
+    let peer = describe_peer(ctx, speaker, &state, exchange);
     swim.merge_members(ctx, speaker, state.nodes, exchange)?;
+    let meeting = serf.delivery().meet(ctx, peer, &state.serf);
     for event in swim.take_events() {
         serf.on_swim_event(ctx, swim, event);
     }
-    serf.merge_state(
-        ctx,
-        state.serf,
-        &returned,
-        exchange.is_some_and(|exchange| exchange.kind.is_join()),
-    );
+    serf.merge_statuses(ctx, &state.serf, &returned);
+    serf.delivery()
+        .merge_events(ctx, meeting, state.serf.events);
     Ok(())
+}
+
+fn describe_peer(
+    ctx: &Ctx<'_>,
+    speaker: Option<&Alive>,
+    state: &PushPull,
+    exchange: Option<&Exchange>,
+) -> Peer {
+    let own = &ctx.config.name;
+    let names = || state.nodes.iter().map(|node| &node.alive.node);
+    let statuses = state.serf.statuses.iter().map(|(name, _)| name);
+    Peer {
+        kind: exchange.map(|exchange| exchange.kind),
+        is_member: speaker.is_none_or(|peer| peer.node != *own) && names().any(|name| name != own),
+        lists_us: names().chain(statuses).any(|name| name == own),
+    }
 }
 
 /// Sends a peer the prunes that it has missed, of members that it still lists as failed or

@@ -35,7 +35,7 @@ impl Node {
     pub fn reach(&self) -> Reach {
         if !self.table.has_live_others() {
             return Reach {
-                missed: self.missed(),
+                missed: missed(self),
                 ..Reach::default()
             };
         }
@@ -66,25 +66,25 @@ impl Node {
             missed: Vec::new(),
         }
     }
+}
 
-    /// Returns the agents that this node should have joined, if it is alone.
-    fn missed(&self) -> Vec<String> {
-        if self.swim.is_left_alone() {
-            return Vec::new();
-        }
-        let missed = self
-            .serf
-            .contacts
-            .missed_addrs(&self.table, self.config.advertise);
-        if missed.is_empty() && self.serf.contacts.lacks_target_addrs() {
-            let targets = self
-                .config
-                .serf
-                .retry_join
-                .iter()
-                .flat_map(|retry| &retry.targets);
-            return targets.map(ToString::to_string).collect();
-        }
-        missed.iter().map(|addr| addr.0.to_string()).collect()
+/// Returns the agents that a node should have joined, if it is alone.
+fn missed(node: &Node) -> Vec<String> {
+    if node.swim.is_left_alone() {
+        return Vec::new();
     }
+    let missed = node
+        .serf
+        .contacts
+        .missed_addrs(&node.table, node.config.advertise);
+    if missed.is_empty() && node.serf.contacts.lacks_target_addrs() {
+        let targets = node
+            .config
+            .serf
+            .retry_join
+            .iter()
+            .flat_map(|retry| &retry.targets);
+        return targets.map(ToString::to_string).collect();
+    }
+    missed.iter().map(|addr| addr.0.to_string()).collect()
 }

@@ -200,6 +200,12 @@ impl Node {
         self.timers.deadline(kind)
     }
 
+    /// Returns `true` after the first push/pull with another member.
+    #[doc(hidden)]
+    pub const fn has_contact(&self) -> bool {
+        self.serf.history.has_contact()
+    }
+
     /// Returns the number of names in memory, forgotten members included.
     #[doc(hidden)]
     pub fn entries(&self) -> usize {

@@ -9,6 +9,7 @@ use serde::Serialize;
 use siphasher::sip128::{Hasher128 as _, SipHasher13};
 
 use crate::api::io::{Output, StreamAction};
+use crate::api::open::Note;
 use crate::wire::native::Appended;
 
 /// Hashes outputs one after the other.
@@ -92,6 +93,11 @@ impl OutputHash {
             Output::Persist { id, record } => self.tagged(0x203, &(id, record)),
             Output::Log(log) => self.tagged(0x204, log),
         }
+    }
+
+    /// Adds a note.
+    pub fn note(&mut self, note: &Note) {
+        self.tagged(0x205, note);
     }
 
     /// Adds the postcard encoding of a value, so that no field can be forgotten.

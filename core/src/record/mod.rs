@@ -20,7 +20,8 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::io::{Input, Output, Stimulus};
+use crate::api::io::{Input, Output, RequestId, Stimulus};
+use crate::api::open::{Note, Request};
 use crate::base::limits;
 use crate::base::time::Time;
 
@@ -75,6 +76,13 @@ enum Frame<'a> {
     End {
         hash: u64,
     },
+    /// A request, and the hash of all outputs before it.
+    Request {
+        hash: u64,
+        at: u64,
+        id: RequestId,
+        request: Cow<'a, Request>,
+    },
 }
 
 /// Encodes one segment. The caller stores the bytes.
@@ -99,9 +107,22 @@ impl Writer {
         frame(&Frame::Input { hash, at, stimulus }, out);
     }
 
-    /// Adds the node's outputs to the hash.
-    pub fn outputs(&mut self, outputs: &[Output]) {
+    /// Appends a request. Call this before the node handles it.
+    pub fn request(&self, at: Time, id: RequestId, request: &Request, out: &mut Vec<u8>) {
+        let (hash, at, request) = (self.hash.short(), at.as_nanos(), Cow::Borrowed(request));
+        let content = Frame::Request {
+            hash,
+            at,
+            id,
+            request,
+        };
+        frame(&content, out);
+    }
+
+    /// Adds the node's outputs and notes to the hash.
+    pub fn outputs(&mut self, outputs: &[Output], notes: &[Note]) {
         outputs.iter().for_each(|output| self.hash.output(output));
+        notes.iter().for_each(|note| self.hash.note(note));
     }
 
     /// Ends the segment.
@@ -143,6 +164,17 @@ pub enum Entry<'a> {
         at: Time,
         /// The stimulus.
         stimulus: Stimulus<'a>,
+    },
+    /// A request.
+    Request {
+        /// Hash of all outputs before the request.
+        hash: u64,
+        /// Time of the request.
+        at: Time,
+        /// The id for its reply.
+        id: RequestId,
+        /// The request.
+        request: Request,
     },
     /// The end of the segment.
     End {
@@ -266,7 +298,9 @@ impl<'a> Reader<'a> {
         match reader.frame()? {
             None => Ok(None),
             Some(Frame::Head(head)) => Ok(Some((head.into_owned(), reader))),
-            Some(Frame::Input { .. } | Frame::End { .. }) => Err(Problem::Head.at(MAGIC.len())),
+            Some(Frame::Input { .. } | Frame::Request { .. } | Frame::End { .. }) => {
+                Err(Problem::Head.at(MAGIC.len()))
+            }
         }
     }
 
@@ -290,11 +324,22 @@ impl<'a> Reader<'a> {
                 at: Time::from_nanos(at),
                 stimulus: stimulus.into_owned(),
             },
+            Some(Frame::Request {
+                hash,
+                at,
+                id,
+                request,
+            }) => Entry::Request {
+                hash,
+                at: Time::from_nanos(at),
+                id,
+                request: request.into_owned(),
+            },
             Some(Frame::End { hash }) => Entry::End { hash },
             Some(Frame::Head(_)) => return Err(Problem::Entry.at(offset)),
             None => Entry::Cut,
         };
-        self.is_over = !matches!(entry, Entry::Input { .. });
+        self.is_over = matches!(entry, Entry::End { .. } | Entry::Cut);
         Ok(Some(entry))
     }
 

@@ -37,12 +37,14 @@ pub const RECORDS_MAX: usize = 512;
 /// it.
 pub const RECORD_BYTES_MAX: usize = 8 << 20;
 /// Maximum bytes of one header or body, and of requests that wait behind an unanswered one.
-pub const REQUEST_BYTES_MAX: usize = 1 << 20;
+/// The largest response to a query fits.
+pub const REQUEST_BYTES_MAX: usize = crate::base::limits::RESPONSE_BYTES_MAX + 1_024;
 /// Maximum bytes of queued replies before the next request is read. The last reply may exceed it.
 pub const REPLY_BYTES_MAX: usize = 1 << 16;
 /// Maximum bytes of query records queued for one client. Beyond it, acks and responses are dropped,
-/// but not the last record of a query.
-pub const QUERY_RECORD_BYTES_MAX: usize = 1 << 22;
+/// but not the last record of a query. It has room for the large responses that are being fetched
+/// when the agent pauses a query.
+pub const QUERY_RECORD_BYTES_MAX: usize = 10 << 20;
 /// Maximum number of streams per connection.
 pub const SUBSCRIPTIONS_MAX: usize = 1_024;
 /// Maximum length of a stream's filter, in bytes.

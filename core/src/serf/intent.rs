@@ -15,7 +15,6 @@ use crate::base::types::{Name, Slot};
 use crate::formats::snapshot::Line;
 use crate::serf::Serf;
 use crate::state::ctx::Ctx;
-use crate::state::digest;
 use crate::state::members::{Member, OrderedLookup};
 use crate::wire::{Clocks, Digest, Intent, NodeState, SerfMessage, SerfState};
 
@@ -228,48 +227,25 @@ impl Serf {
     /// Returns the digest of this node's state. It covers the user events since `since` that are
     /// still in this node's own window.
     pub(crate) fn digest(&self, ctx: &mut Ctx<'_>, since: LamportTime) -> Digest {
-        let (events_since, events) = self.events.seen().times_since(since);
+        let seen = self.events.seen();
+        let events_since = since.max(seen.oldest());
         Digest {
             clocks: self.clocks(ctx),
-            members: ctx.table.digest(),
+            // Equal digests would skip the exchange that a first contact needs.
+            members: ctx.table.digest() ^ u64::from(!self.history.has_contact()),
             events_since,
-            events: digest::of_events(events),
+            events: seen.digest(events_since..LamportTime(u64::MAX)),
         }
     }
 
-    /// Advances our clocks to those of a peer. With `is_join` there is no limit, because this node
-    /// knows no other clocks yet.
-    pub(crate) fn witness_clocks(&mut self, ctx: &mut Ctx<'_>, clocks: Clocks, is_join: bool) {
-        for (clock, remote) in [
-            (&mut *ctx.clock, clocks.members),
-            (self.events.seen_mut().clock(), clocks.events),
-            (self.queries.seen_mut().clock(), clocks.queries),
-        ] {
-            if is_join {
-                clock.witness(LamportTime(remote.0.saturating_sub(1)));
-            } else {
-                clock.approach(ctx.now, remote);
-            }
-        }
-    }
-
-    /// Merges the Serf part of a peer's push/pull. Nothing in it is rebroadcast.
-    ///
-    /// A join can leave out past user events. They are then rejected from all other peers too
-    /// (protocol.md 2.3). Leaves of members in `returned` are outdated and ignored.
-    pub(crate) fn merge_state(
+    /// Merges the statuses of a peer's push/pull. None of them is rebroadcast. Leaves of members in
+    /// `returned` are outdated and ignored.
+    pub(crate) fn merge_statuses(
         &mut self,
         ctx: &mut Ctx<'_>,
-        state: SerfState,
+        state: &SerfState,
         returned: &SortedSet<Name>,
-        is_join: bool,
     ) {
-        let clocks = Clocks {
-            members: state.ltime,
-            events: state.event_ltime,
-            queries: state.query_ltime,
-        };
-        self.witness_clocks(ctx, clocks, is_join);
         let left: SortedSet<&Name> = state.left.iter().collect();
         for &(ref node, ltime) in state
             .statuses
@@ -329,17 +305,6 @@ impl Serf {
             }
             self.repeat_refutation(ctx, node, ltime);
         }
-        if is_join {
-            // Older queries are over. An attacker could replay recorded ones, for example to change
-            // our keys back.
-            self.queries
-                .seen_mut()
-                .raise_min(LamportTime(state.query_ltime.0.saturating_sub(1)));
-        }
-        if is_join && self.contacts.joins_without_replay() {
-            self.events.seen_mut().raise_min(state.event_ltime);
-        }
-        self.events.replay(ctx, state.events);
     }
 
     /// U-20: repeats the join intent that refuted a leave, if a peer has an older Lamport time for

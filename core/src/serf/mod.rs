@@ -12,6 +12,7 @@ use crate::api::event::{Event, MemberEventKind, QueryKey, Status};
 use crate::api::io::{Output, PersistError, PersistId, RequestId};
 use crate::api::log::Log;
 use crate::api::measurement::Measurement;
+use crate::api::open::Options;
 use crate::base::limits;
 use crate::base::sorted::{SortedMap, SortedSet};
 use crate::base::time::Time;
@@ -25,8 +26,13 @@ use crate::state::timers::Timers;
 use crate::swim::{Swim, SwimEvent};
 use crate::wire::SerfMessage;
 
+pub(crate) mod carrier;
+mod catch_up;
 mod coalesce;
 mod contacts;
+mod delivery;
+mod direct;
+mod history;
 mod intent;
 mod leave;
 mod prune;
@@ -35,14 +41,20 @@ mod reap;
 mod seen;
 mod snapshot;
 #[cfg(feature = "record")]
-mod stable;
+pub(crate) mod stable;
 mod tags;
 mod user_event;
 mod waits;
 mod why;
 
+pub(crate) use history::Peer;
+
+use carrier::Control;
 use coalesce::Coalescer;
 use contacts::Contacts;
+use delivery::Delivery;
+use direct::Direct;
+use history::History;
 use intent::{BufferedIntent, announce_join, leaving_patience};
 use leave::LeaveRun;
 use prune::Prunes;
@@ -74,6 +86,8 @@ pub(crate) struct Serf {
     waits: Waits,
     tags: TagChanges,
     snapshot: SnapshotFile,
+    pub(crate) history: History,
+    direct: Direct,
     pub(crate) contacts: Contacts,
     pub(crate) events: UserEvents,
     pub(crate) queries: Queries,
@@ -83,7 +97,13 @@ pub(crate) struct Serf {
 impl Serf {
     /// Creates the Serf layer. `snapshot` is the parsed snapshot file of an earlier run, and
     /// `file_bytes` its length.
-    pub(crate) fn new(ctx: &mut Ctx<'_>, snapshot: Option<&Parsed>, file_bytes: usize) -> Self {
+    pub(crate) fn new(
+        ctx: &mut Ctx<'_>,
+        options: &Options,
+        snapshot: Option<&Parsed>,
+        file_bytes: usize,
+    ) -> Self {
+        let has_snapshot = snapshot.is_some_and(|it| it.book.has_history(&ctx.config.name));
         let mut layer = Self {
             intents: SortedMap::new(),
             leaving: SortedSet::new(),
@@ -96,9 +116,11 @@ impl Serf {
             snapshot: snapshot
                 .map(|parsed| SnapshotFile::new(parsed, file_bytes))
                 .unwrap_or_default(),
+            history: History::new(options.replay, has_snapshot),
+            direct: Direct::new(options.direct_send),
             contacts: Contacts::new(ctx, snapshot),
             events: UserEvents::new(ctx.table.hash_key()),
-            queries: Queries::new(ctx.table.hash_key()),
+            queries: Queries::new(ctx, has_snapshot),
             why: Why::new(),
         };
         if let Some(parsed) = snapshot {
@@ -106,10 +128,24 @@ impl Serf {
             let numbers = parsed.book.numbers();
             *ctx.snapshot = SnapshotLines::new(numbers);
             ctx.clock.witness(numbers.clock);
-            layer.events.seen_mut().recall(numbers.event_clock);
+            // An event that arrived during a leave does not make the cleared snapshot count again.
+            if has_snapshot {
+                layer.events.seen_mut().recall(numbers.event_clock);
+            }
             layer.queries.seen_mut().recall(numbers.query_clock);
         }
         layer
+    }
+
+    /// Lends the parts that deliver user events and queries.
+    pub(crate) const fn delivery(&mut self) -> Delivery<'_> {
+        Delivery {
+            history: &mut self.history,
+            direct: &mut self.direct,
+            contacts: &mut self.contacts,
+            events: &mut self.events,
+            queries: &mut self.queries,
+        }
     }
 
     /// Handles an operator's command.
@@ -121,7 +157,9 @@ impl Serf {
         command: Command,
     ) {
         match command {
-            Command::Join { targets, replay } => self.contacts.join(ctx, swim, id, targets, replay),
+            Command::Join { targets, replay } => {
+                self.delivery().join(ctx, swim, id, targets, Some(replay))
+            }
             Command::Leave => self.begin_leave(ctx, swim, id),
             Command::Stop => {
                 // Members that know of the leave do not report a failure.
@@ -136,8 +174,10 @@ impl Serf {
                 name,
                 payload,
                 coalesce,
-            } => self.events.send(ctx, id, name, payload, coalesce),
-            Command::Query(question) => self.queries.send(ctx, id, *question),
+            } => self
+                .events
+                .send(ctx, &mut self.direct, id, name, payload, coalesce),
+            Command::Query(question) => self.queries.send(ctx, &mut self.direct, id, *question),
             Command::Respond { query, payload } => self.queries.respond(ctx, id, query, payload),
             Command::SetTags { set, delete } => {
                 let change = TagChange::Some { set, delete };
@@ -151,6 +191,7 @@ impl Serf {
             Command::EndQuery(query) => self.queries.end_early(ctx, id, query),
             Command::Why(focus) => self.why.on_command(ctx, &self.contacts, id, focus),
         }
+        self.direct.start(ctx, swim.streams());
     }
 
     /// Handles a Serf message from `source`. A new message is rebroadcast, as its `original` bytes
@@ -158,6 +199,7 @@ impl Serf {
     pub(crate) fn on_message(
         &mut self,
         ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
         source: SocketAddr,
         message: SerfMessage,
         original: &[u8],
@@ -173,8 +215,16 @@ impl Serf {
                     ctx.broadcast_intent(intent.node.clone(), message, original, None);
                 }
             }
-            SerfMessage::Event(event) => self.events.on_gossip(ctx, event, original),
-            SerfMessage::Query(query) => self.queries.on_gossip(ctx, query, original),
+            SerfMessage::Event(event) => {
+                if let Some(event) = self.history.admit(ctx, &self.contacts, event) {
+                    self.events.on_gossip(ctx, event, original);
+                }
+            }
+            SerfMessage::Query(query) if Control::is_in(&query) => {
+                self.delivery()
+                    .on_control(ctx, swim, (source, false), &query);
+            }
+            SerfMessage::Query(query) => self.queries.on_gossip(ctx, swim, query, original),
             // This node handles its own responses locally, so it did not send this one.
             SerfMessage::Response(response) if response.from == ctx.config.name => {
                 ctx.log(Log::OwnResponse(QueryKey {
@@ -182,9 +232,12 @@ impl Serf {
                     id: response.id,
                 }));
             }
-            SerfMessage::Response(response) => self.queries.on_response(ctx, source, response),
+            SerfMessage::Response(response) => {
+                self.queries.on_response(ctx, source, response);
+                self.queries.fetch_next(ctx, swim);
+            }
             SerfMessage::Relay(relay) => {
-                self.queries.forward(
+                self.queries.responder.forward(
                     ctx,
                     (relay.node, relay.to),
                     SerfMessage::Response(relay.response),
@@ -192,7 +245,7 @@ impl Serf {
             }
             SerfMessage::RelayedPing(ping) => {
                 let ping = *ping;
-                self.queries.forward(
+                self.queries.responder.forward(
                     ctx,
                     (ping.node, ping.to),
                     SerfMessage::Query(ping.query.into()),
@@ -205,13 +258,19 @@ impl Serf {
     pub(crate) fn on_stream_message(
         &mut self,
         ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
         source: SocketAddr,
         message: SerfMessage,
     ) -> Option<Box<[u8]>> {
         if let Some(note) = why::payload(&message) {
             return self.why.on_stream(ctx, self.queries.seen().time(), note);
         }
-        self.on_message(ctx, source, message, &[]);
+        if let SerfMessage::Query(query) = &message
+            && Control::is_in(query)
+        {
+            return self.delivery().on_control(ctx, swim, (source, true), query);
+        }
+        self.on_message(ctx, swim, source, message, &[]);
         None
     }
 
@@ -234,13 +293,26 @@ impl Serf {
     }
 
     /// Handles a timer of the Serf layer.
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "matches numbers of one kind"
+    )]
     pub(crate) fn on_timer(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, timer: SerfTimer) {
         match timer {
             SerfTimer::Reap => self.on_reap(ctx),
             SerfTimer::Reconnect => self.contacts.on_reconnect(ctx, swim),
-            SerfTimer::RetryJoin => self.contacts.on_retry_join(ctx, swim),
+            SerfTimer::RetryJoin => {
+                let is_first = !self.history.has_contact();
+                self.contacts.on_retry_join(ctx, swim, is_first);
+            }
             SerfTimer::Leave => self.on_leave_timer(ctx, swim),
-            SerfTimer::BroadcastWait(number) => self.waits.end(ctx, number, true),
+            SerfTimer::BroadcastWait(number) => match TimerKind::BroadcastWait(number) {
+                TimerKind::DIRECT_SEND => self.direct.step(ctx, swim.streams()),
+                TimerKind::QUERY_RETRY => self.queries.on_retry(ctx, swim, &mut self.direct),
+                TimerKind::RESPONSES_END => self.queries.responder.expire_responses(ctx),
+                TimerKind::CATCH_UP => self.events.send_summary(ctx, self.queries.seen().time()),
+                _ => self.waits.end(ctx, number, true),
+            },
             SerfTimer::LeavingCheck => self.on_leaving_check(ctx),
             SerfTimer::CoalescePeriod | SerfTimer::CoalesceQuiet => self.coalescer.flush(ctx),
             SerfTimer::UserCoalescePeriod | SerfTimer::UserCoalesceQuiet => self.events.flush(ctx),
@@ -271,6 +343,7 @@ impl Serf {
         match event {
             SwimEvent::Join(slot) => self.on_member_join(ctx, swim, slot),
             SwimEvent::Moved(slot, from) => self.contacts.on_moved(ctx, slot, from),
+            SwimEvent::Refuted => self.events.on_return(ctx, false),
             SwimEvent::Leave(slot) => {
                 self.on_member_gone(ctx, slot);
                 self.hasten_leave(ctx, swim);
@@ -321,6 +394,11 @@ impl Serf {
         }
         if self.contacts.on_arrival(slot, &name) || has_failed {
             swim.shared.schedule.compare_soon(ctx);
+            self.events.on_return(ctx, true);
+        }
+        // A member that is known only from gossip shows that the cluster has found this node.
+        if !self.history.has_contact() && slot != ctx.table.me() && !swim.streams().exchanges() {
+            self.contacts.on_unknown_sender(ctx, swim, addr);
         }
         self.set_status(ctx, slot, Status::Alive);
         ctx.note(&Line::Alive(name.clone(), addr));

@@ -2,6 +2,7 @@
 
 use alloc::vec::Vec;
 use core::hash::{BuildHasher, Hash};
+use core::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +27,8 @@ pub(crate) struct Seen<T> {
     times: SortedMap<LamportTime, At<T>>,
     /// Older items are rejected.
     min: LamportTime,
+    /// The same, until [`Self::unskip`].
+    skipped: LamportTime,
     len: usize,
     bytes: usize,
     len_max: usize,
@@ -38,6 +41,8 @@ struct At<T> {
     items: Vec<T>,
     /// Hash and position of each item.
     index: SortedSet<(u64, usize)>,
+    /// The sum of [`Weight::digest`] of the items.
+    digest: u64,
 }
 
 impl<T> At<T> {
@@ -45,6 +50,7 @@ impl<T> At<T> {
         Self {
             items: Vec::new(),
             index: SortedSet::new(),
+            digest: 0,
         }
     }
 
@@ -66,6 +72,11 @@ impl<T> At<T> {
 /// The size of an item in bytes, for the limit on memory.
 pub(crate) trait Weight {
     fn bytes(&self) -> usize;
+
+    /// Returns a hash that is the same on all nodes, for kinds of items that nodes compare.
+    fn digest(&self, _ltime: LamportTime) -> u64 {
+        0
+    }
 }
 
 impl<T: Weight> Seen<T> {
@@ -75,6 +86,7 @@ impl<T: Weight> Seen<T> {
             key,
             times: SortedMap::new(),
             min: LamportTime(0),
+            skipped: LamportTime(0),
             len: 0,
             bytes: 0,
             len_max,
@@ -135,6 +147,7 @@ impl<T: Weight> Seen<T> {
         let item: T = told.into();
         self.len = self.len.saturating_add(1);
         self.bytes = self.bytes.saturating_add(item.bytes());
+        at.digest = at.digest.wrapping_add(item.digest(ltime));
         at.push(hash, item);
         while self
             .times
@@ -172,6 +185,25 @@ impl<T: Weight> Seen<T> {
         self.min = self.min.max(min);
     }
 
+    /// Rejects items older than `min` until [`Self::unskip`].
+    pub(super) fn skip(&mut self, min: LamportTime) {
+        self.skipped = self.skipped.max(min);
+    }
+
+    /// Accepts the items again that [`Self::skip`] has excluded.
+    pub(super) const fn unskip(&mut self) {
+        self.skipped = LamportTime(0);
+    }
+
+    /// Returns `true` if an item would be accepted as new.
+    pub(super) fn is_new<Q: Hash>(&self, ltime: LamportTime, told: &Q) -> bool
+    where
+        T: PartialEq<Q>,
+    {
+        let has = |at: &At<T>| at.has(self.key.hash_one(told), told);
+        ltime >= self.oldest() && !self.times.get(&ltime).is_some_and(has)
+    }
+
     /// Continues after an earlier run, which saw `last`. Zero means that it saw none.
     pub(super) fn recall(&mut self, last: LamportTime) {
         self.clock.witness(last);
@@ -182,20 +214,18 @@ impl<T: Weight> Seen<T> {
 
     /// Returns the oldest Lamport time that is accepted while the clock is at `clock`.
     fn since(&self, clock: LamportTime) -> LamportTime {
-        self.min.max(window_start(clock))
+        self.min.max(self.skipped).max(window_start(clock))
     }
 
-    /// Returns the first Lamport time of the window, or `since` if that is later, and the remembered
-    /// items from then on.
-    pub(super) fn times_since(
-        &self,
-        since: LamportTime,
-    ) -> (LamportTime, impl Iterator<Item = (LamportTime, &[T])>) {
-        let since = since.max(self.since(self.clock.time()));
-        (
-            since,
-            self.times().filter(move |&(ltime, _)| ltime >= since),
-        )
+    /// Returns the oldest Lamport time that is accepted.
+    pub(super) fn oldest(&self) -> LamportTime {
+        self.since(self.time())
+    }
+
+    /// Returns the digest of the remembered items with these Lamport times.
+    pub(super) fn digest(&self, range: Range<LamportTime>) -> u64 {
+        let times = self.times.iter().filter(|(ltime, _)| range.contains(ltime));
+        times.fold(0, |sum, (_, at)| sum.wrapping_add(at.digest))
     }
 
     /// Returns all remembered items, oldest first.
@@ -247,7 +277,7 @@ impl<T: Weight> Seen<T> {
             .flat_map(|(ltime, items)| items.iter().map(move |item| (ltime, item)));
         StableSeen {
             clock: self.time(),
-            min: self.min,
+            min: self.min.max(self.skipped),
             items: items.map(|(ltime, item)| (ltime, stable(item))).collect(),
         }
     }

@@ -12,22 +12,33 @@ use crate::api::deadline::TimerKind;
 use crate::api::event::Event;
 use crate::api::io::RequestId;
 use crate::api::log::Log;
+use crate::api::open::Note;
 use crate::base::hash_key::HashKey;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::sorted::SortedMap;
-use crate::base::types::Name;
+use crate::base::types::{Name, Slot};
 use crate::formats::snapshot::Line;
+use crate::serf::carrier::Summary;
+use crate::serf::catch_up::CatchUp;
+use crate::serf::direct::Direct;
+use crate::serf::history::Past;
 use crate::serf::reply;
 use crate::serf::seen::{Seen, Weight};
 use crate::state::ctx::Ctx;
+use crate::state::digest;
 #[cfg(feature = "record")]
 use crate::state::stable::{StableEvent, StableSeen};
+use crate::swim::Streams;
 use crate::wire::{EventsAt, Fired, SerfMessage, UserEvent, memberlist};
 
 impl Weight for Fired {
     fn bytes(&self) -> usize {
         self.name.len().saturating_add(self.payload.len())
+    }
+
+    fn digest(&self, ltime: LamportTime) -> u64 {
+        digest::of_event(ltime, self)
     }
 }
 
@@ -66,6 +77,7 @@ pub(crate) struct UserEvents {
     coalesced: SortedMap<Box<[u8]>, Vec<UserEvent>>,
     /// Total number of events in `coalesced`.
     coalesced_len: usize,
+    catch_up: CatchUp,
 }
 
 impl UserEvents {
@@ -74,6 +86,7 @@ impl UserEvents {
             seen: Seen::new(key, limits::EVENTS_SEEN_MAX, limits::EVENTS_SEEN_BYTES_MAX),
             coalesced: SortedMap::new(),
             coalesced_len: 0,
+            catch_up: CatchUp::default(),
         }
     }
 
@@ -90,6 +103,7 @@ impl UserEvents {
     pub(super) fn send(
         &mut self,
         ctx: &mut Ctx<'_>,
+        direct: &mut Direct,
         id: RequestId,
         name: Box<[u8]>,
         payload: Box<[u8]>,
@@ -114,7 +128,8 @@ impl UserEvents {
         }
         self.seen.clock().increment();
         self.on_event(ctx, &event);
-        ctx.broadcast_unique(SerfMessage::Event(event), &[]);
+        let is_sent = direct.add_event(ctx, event.clone());
+        ctx.broadcast_unique(SerfMessage::Event(event), &[], is_sent);
         reply(ctx, id, Reply::EventSent);
     }
 
@@ -125,6 +140,7 @@ impl UserEvents {
             return false;
         }
         ctx.note(&Line::EventClock(event.ltime));
+        self.catch_up.on_news(ctx, &self.seen);
         if event.coalesce && ctx.config.serf.coalesce.is_some() {
             self.hold_back(ctx, event);
         } else {
@@ -137,7 +153,7 @@ impl UserEvents {
     pub(super) fn on_gossip(&mut self, ctx: &mut Ctx<'_>, event: UserEvent, original: &[u8]) {
         ctx.log(Log::Message("messageUserEventType", Name::new(&event.name)));
         if self.on_event(ctx, &event) {
-            ctx.broadcast_unique(SerfMessage::Event(event), original);
+            ctx.broadcast_unique(SerfMessage::Event(event), original, true);
         }
     }
 
@@ -152,23 +168,79 @@ impl UserEvents {
             .collect()
     }
 
-    /// Processes the user events of a push/pull, sorted by Lamport time. None of them is
-    /// rebroadcast.
-    pub(super) fn replay(&mut self, ctx: &mut Ctx<'_>, mut events: Vec<EventsAt>) {
+    /// Applies a decision about the events below `clock`, which is that of a peer.
+    pub(super) fn apply(&mut self, ctx: &mut Ctx<'_>, past: Past, clock: LamportTime) {
+        // Our clock follows only a plausible one.
+        let min = clock.min(self.seen.time());
+        match past {
+            Past::Deliver => return,
+            Past::Replay => return self.seen.unskip(),
+            Past::Skip => self.seen.raise_min(min),
+            Past::SkipForNow => self.seen.skip(min),
+        }
+        // The next process must not take the skipped events for missed ones.
+        ctx.note(&Line::EventClock(LamportTime(min.0.saturating_sub(1))));
+    }
+
+    /// Processes the user events of a push/pull, sorted by Lamport time. With `pass_on`, new ones
+    /// are gossiped, because the members around this node have probably missed them too.
+    pub(super) fn replay(&mut self, ctx: &mut Ctx<'_>, mut events: Vec<EventsAt>, pass_on: bool) {
         events.sort_by_key(|at| at.ltime);
         for EventsAt { ltime, events } in events {
             // An honest peer never sends Lamport time 0.
             for Fired { name, payload } in events.into_iter().filter(|_| ltime > LamportTime(0)) {
-                self.on_event(
-                    ctx,
-                    &UserEvent {
-                        ltime,
-                        name,
-                        payload,
-                        coalesce: false,
-                    },
-                );
+                let event = UserEvent {
+                    ltime,
+                    name,
+                    payload,
+                    coalesce: false,
+                };
+                if self.on_event(ctx, &event) && pass_on {
+                    ctx.broadcast_unique(SerfMessage::Event(event), &[], true);
+                }
             }
+        }
+    }
+
+    /// Handles a member that has returned after it had failed, or has only been suspected.
+    pub(super) fn on_return(&mut self, ctx: &mut Ctx<'_>, has_failed: bool) {
+        self.catch_up.on_return(ctx, &self.seen, has_failed);
+    }
+
+    /// Sends the next summary. `clock` is the time of the query clock.
+    pub(super) fn send_summary(&mut self, ctx: &mut Ctx<'_>, clock: LamportTime) {
+        self.catch_up.on_timer(ctx, &self.seen, clock);
+    }
+
+    /// Handles the summary of a member.
+    pub(super) fn on_summary(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        streams: &mut Streams,
+        clock: LamportTime,
+        summary: (Slot, Summary),
+    ) {
+        self.catch_up
+            .on_summary(ctx, streams, (&self.seen, clock), summary);
+    }
+
+    /// Sets the snapshot's clock back before the events that no handler has started, including
+    /// those in the coalescing window. It never goes below `started`.
+    pub(super) fn record_unhandled(
+        &self,
+        ctx: &mut Ctx<'_>,
+        started: LamportTime,
+        waiting: &[LamportTime],
+    ) {
+        let held = || self.coalesced.values().flatten();
+        let notes = held().map(|event| Note::Unhandled(event.name.clone(), event.ltime));
+        ctx.notes.extend(notes);
+        let times = waiting.iter().copied().chain(held().map(|it| it.ltime));
+        if let Some(first) = times.filter(|&ltime| ltime > started).min()
+            && ctx.config.serf.snapshot.is_some()
+        {
+            let before = LamportTime(first.0.saturating_sub(1));
+            ctx.snapshot.rewind_events(before);
         }
     }
 
@@ -183,10 +255,16 @@ impl UserEvents {
             .coalesced
             .get_or_insert_with(event.name.clone(), Vec::new);
         match latest.first().map(|first| event.ltime.cmp(&first.ltime)) {
-            Some(Ordering::Less) => return,
+            Some(Ordering::Less) => {
+                return ctx
+                    .notes
+                    .push(Note::Coalesced(event.name.clone(), event.ltime));
+            }
             Some(Ordering::Greater) => {
                 self.coalesced_len = self.coalesced_len.saturating_sub(latest.len());
-                latest.clear();
+                let skipped = latest.drain(..);
+                ctx.notes
+                    .extend(skipped.map(|old| Note::Coalesced(old.name, old.ltime)));
             }
             Some(Ordering::Equal) | None => (),
         }

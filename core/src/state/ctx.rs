@@ -13,6 +13,7 @@ use crate::api::event::Event;
 use crate::api::io::{Activity, Output, Persist, PersistId};
 use crate::api::log::Log;
 use crate::api::measurement::Measurement;
+use crate::api::open::Note;
 use crate::base::coordinate::{Coordinate, Vivaldi};
 use crate::base::identity::Interner;
 use crate::base::lamport::LamportClock;
@@ -51,6 +52,7 @@ pub(crate) struct Ctx<'a> {
     pub(crate) evidence: &'a mut Evidence,
     pub(crate) out: &'a mut Vec<Output>,
     pub(crate) measured: &'a mut Vec<Measurement>,
+    pub(crate) notes: &'a mut Vec<Note>,
 }
 
 /// This node's own state as a member.
@@ -304,7 +306,7 @@ impl Ctx<'_> {
     }
 
     /// Returns the length of the longest message that fits into a packet of broadcasts.
-    fn broadcast_room(&self, encoding: Encoding) -> usize {
+    pub(crate) fn broadcast_room(&self, encoding: Encoding) -> usize {
         let overhead = encoding
             .packet_overhead(self.envelope())
             .saturating_add(encoding.part_overhead());
@@ -376,6 +378,18 @@ impl Ctx<'_> {
         self.transmit(activity, to.addr, bytes, piggyback == Piggyback::Counted);
         self.empty(&mut encoded);
         self.queues.scratch.encoded = encoded;
+    }
+
+    /// Sends messages that are already in the encoding of `to` as one packet.
+    pub(crate) fn send_parts(&mut self, activity: Activity, to: To, parts: &[Vec<u8>]) {
+        let nonce = self.nonce();
+        let bytes = self.seal(to, nonce, parts.iter().map(Vec::as_slice));
+        let to = to.addr;
+        self.out.push(Output::Datagram {
+            activity,
+            to,
+            bytes,
+        });
     }
 
     /// Clears the buffer of an encoded message. With encryption it is overwritten first, because
@@ -540,11 +554,20 @@ impl Ctx<'_> {
     }
 
     /// Queues a user event or a query. `original` contains the received bytes if it is forwarded,
-    /// else it is empty.
-    pub(crate) fn broadcast_unique(&mut self, message: SerfMessage, original: &[u8]) {
+    /// else it is empty. One that is too long for gossip is logged unless it `is_delivered` in
+    /// another way.
+    pub(crate) fn broadcast_unique(
+        &mut self,
+        message: SerfMessage,
+        original: &[u8],
+        is_delivered: bool,
+    ) {
         let query = matches!(message, SerfMessage::Query(_));
-        let Some(bytes) = self.encode_broadcast(&Message::Serf(message), original) else {
-            return;
+        let message = Message::Serf(message);
+        let bytes = match self.encode_fitting(&message, original) {
+            Ok(bytes) => bytes,
+            Err(_) if is_delivered => return,
+            Err(length) => return self.log_too_long(&message, length),
         };
         let (queue, what) = if query {
             (&mut self.queues.queries, "query queue")
@@ -560,14 +583,21 @@ impl Ctx<'_> {
         self.arm_gossip();
     }
 
-    /// Encodes a message for gossip. Returns `None` if no packet has room for it, because it would
-    /// block the queue forever (gossip-wire.md 1.6). A user event of that length still travels by
-    /// push/pull.
+    /// Encodes a message for gossip, or logs that it is too long.
+    fn encode_broadcast(&mut self, message: &Message, original: &[u8]) -> Option<Box<[u8]>> {
+        let encoded = self.encode_fitting(message, original);
+        encoded
+            .map_err(|length| self.log_too_long(message, length))
+            .ok()
+    }
+
+    /// Encodes a message for gossip. Fails with its length if no packet has room for it, because it
+    /// would block the queue forever (gossip-wire.md 1.6).
     ///
     /// The message must fit in memberlist's encoding, whichever encoding is in use. Serf messages
     /// that were received in that encoding are forwarded unchanged, because other versions may know
     /// fields that we do not.
-    fn encode_broadcast(&mut self, message: &Message, original: &[u8]) -> Option<Box<[u8]>> {
+    fn encode_fitting(&mut self, message: &Message, original: &[u8]) -> Result<Box<[u8]>, usize> {
         self.sync_encoding();
         let most = self.broadcast_room(Encoding::Memberlist);
         let mut bytes = core::mem::take(&mut self.queues.scratch.encoded);
@@ -586,15 +616,12 @@ impl Ctx<'_> {
         let encoded = fits.then(|| bytes.as_slice().into());
         self.empty(&mut bytes);
         self.queues.scratch.encoded = bytes;
-        if encoded.is_none() {
-            self.log_too_long(message, length, most);
-        }
-        encoded
+        encoded.ok_or(length)
     }
 
-    /// Logs that no packet has room for a message, at most once per second. `length` and `most` are
-    /// in bytes.
-    fn log_too_long(&mut self, message: &Message, length: usize, most: usize) {
+    /// Logs that no packet has room for a message, at most once per second. `length` is in bytes.
+    fn log_too_long(&mut self, message: &Message, length: usize) {
+        let most = self.broadcast_room(Encoding::Memberlist);
         let (what, count, log) = if let Message::Serf(SerfMessage::Query(query)) = message {
             (
                 "length of a query",

@@ -72,14 +72,8 @@ fn of_member(member: &Member) -> u64 {
         .finish()
 }
 
-/// Hashes user events with their Lamport times. The order does not matter.
-pub(crate) fn of_events<'a>(times: impl Iterator<Item = (LamportTime, &'a [Fired])>) -> u64 {
-    let each =
-        times.flat_map(|(ltime, events)| events.iter().map(move |event| of_event(ltime, event)));
-    each.fold(0, u64::wrapping_add)
-}
-
-fn of_event(ltime: LamportTime, Fired { name, payload }: &Fired) -> u64 {
+/// Hashes a user event. The digest of several is the wrapping sum, so their order does not matter.
+pub(crate) fn of_event(ltime: LamportTime, Fired { name, payload }: &Fired) -> u64 {
     Digester::new()
         .number(ltime.0)
         .bytes(name)

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::lamport::LamportTime;
 use crate::formats::snapshot::{Line, Numbers};
 
 /// Lines that are not written yet, and what they and the file say already.
@@ -39,6 +40,14 @@ impl SnapshotLines {
         };
         if is_news {
             _ = line.write(&mut self.bytes);
+        }
+    }
+
+    /// Sets the event clock back. The last line in the file counts.
+    pub(crate) fn rewind_events(&mut self, time: LamportTime) {
+        if time < self.numbers.event_clock {
+            self.numbers.event_clock = time;
+            _ = Line::EventClock(time).write(&mut self.bytes);
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! The encoding of these types must never change, so they contain only closed public types, which
 //! CI compares with the last release. Internal state that is missing here starts afresh in another
-//! release. To keep more, append a second struct after [`StableState`]: earlier releases ignore
+//! release. To keep more, append another struct after the last one: earlier releases ignore
 //! trailing bytes, and later ones use defaults if there are none.
 
 use alloc::boxed::Box;
@@ -18,7 +18,7 @@ use crate::base::types::{GossipAddr, Incarnation, Name, QueryId};
 use crate::wire::keyring::Key;
 use crate::wire::{SwimState, UserEvent};
 
-/// What a node keeps when another release restores its checkpoint.
+/// The state that a node keeps when another release restores its checkpoint.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct StableState {
     pub(crate) config: Config,
@@ -72,4 +72,13 @@ pub(crate) struct StableSeen<T> {
     /// Older items are rejected.
     pub(crate) min: LamportTime,
     pub(crate) items: Vec<(LamportTime, T)>,
+}
+
+/// The struct that follows [`StableState`]. Checkpoints of 0.2.0 lack it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct StableDelivery {
+    pub(crate) replay: bool,
+    pub(crate) direct_send: bool,
+    /// Set after the first push/pull with another member.
+    pub(crate) has_contact: bool,
 }

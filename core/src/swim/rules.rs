@@ -249,6 +249,9 @@ impl Rules {
                 if changed {
                     shared.events.push(SwimEvent::Update(slot));
                 }
+                if before == Some(SwimState::Suspect) {
+                    shared.events.push(SwimEvent::Refuted);
+                }
             }
             Some(SwimState::Dead | SwimState::Left) => shared.events.push(SwimEvent::Join(slot)),
             None => {

@@ -43,6 +43,8 @@ pub(crate) struct Shared {
 /// An event for Serf.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum SwimEvent {
+    /// A suspect has refuted its suspicion.
+    Refuted,
     /// A member joined or came back.
     Join(Slot),
     /// A member comes back at another address than this one. [`SwimEvent::Join`] follows.

@@ -84,16 +84,16 @@ enum Role {
     Ping(Ping),
     /// A push/pull that this node started.
     Exchange(Exchange),
-    /// A stream that this node opened for a diagnosis.
+    /// A stream that this node opened for a diagnosis or a large message.
     Check(Check),
 }
 
-/// The message on a stream of a diagnosis.
+/// The message on such a stream.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Check {
     /// A ping, whose result is kept for [`Streams::take_checked`].
     Ping(Ping),
-    /// An encoded Serf message, which the peer answers with another one.
+    /// An encoded Serf message, which the peer may answer with another one.
     Request(Box<[u8]>),
 }
 
@@ -197,7 +197,7 @@ impl Streams {
         self.open(ctx, to, Role::Ping(ping), deadline)
     }
 
-    /// Opens a stream for a diagnosis. Returns `None` if many streams are open.
+    /// Opens a stream for a diagnosis or a large message. Returns `None` if many streams are open.
     pub(crate) fn open_check(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -205,8 +205,18 @@ impl Streams {
         check: Check,
     ) -> Option<StreamId> {
         let deadline = ctx.now + CHECK_TIMEOUT.max(ctx.config.swim.probe_timeout);
-        (self.outbound() < limits::STREAMS_FOR_CHECKS_MAX)
+        self.has_spare()
             .then(|| self.open(ctx, to, Role::Check(check), deadline))?
+    }
+
+    /// Returns `true` if a stream can be opened without using those reserved for joins and probes.
+    pub(crate) fn has_spare(&self) -> bool {
+        self.outbound() < limits::STREAMS_FOR_CHECKS_MAX
+    }
+
+    /// Returns `true` until a stream has ended.
+    pub(crate) fn is_open(&self, id: StreamId) -> bool {
+        self.open.contains_key(&id)
     }
 
     /// Takes the results of the pings that [`Self::open_check`] has sent.

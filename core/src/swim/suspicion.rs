@@ -218,6 +218,11 @@ impl Suspicion {
         self.is_last(now, timing) || ((self.ours || self.pings > 1) && self.pings.is_power_of_two())
     }
 
+    /// Returns `true` if a direct ping has timed out since the suspect's last answer.
+    pub(super) const fn has_missed_ping(&self) -> bool {
+        self.missed.is_some()
+    }
+
     /// Returns `true` if only others accuse the suspect, and it was pinged once since.
     pub(super) const fn is_first_check(&self) -> bool {
         !self.ours && self.pings == 1

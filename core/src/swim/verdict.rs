@@ -361,7 +361,7 @@ impl Suspects {
         // A verdict of another member can make the first ping the last one.
         let may_decide = is_unreached && suspicion.is_first_check();
         let seeks_helper = may_decide || suspicion.seeks_helper(ctx.now, ping_timing(ctx));
-        let tries_all = is_unreached
+        let tries_all = (is_unreached || suspicion.has_missed_ping())
             && !suspicion.is_confirmed()
             && suspicion.is_last(ctx.now, ping_timing(ctx));
         let needs_stream = suspicion.was_silent() || shared.pings.has_only_streams(ctx);

@@ -194,8 +194,8 @@ fn a_message_that_no_packet_has_room_for_is_not_queued_and_holds_nobody_up() {
         .count();
     assert_eq!(
         (warnings, lone.node.stats().dropped),
-        (1, 0),
-        "push/pulls still contain them"
+        (0, 0),
+        "their sender passes them to all members"
     );
     lone.hear(1, core::slice::from_ref(&fits));
     assert!(lone.gossips(&fits));

@@ -31,7 +31,15 @@ fn script(mut node: Node) -> Vec<Vec<Output>> {
 
 fn node(seed: u64, interner: &Interner) -> Node {
     let (config, seed) = (config(0, Profile::Lan), Seed::simulated(seed));
-    Node::new_in(config, seed, Time::ZERO, Saved::default(), interner.clone()).expect("valid")
+    Node::new_in(
+        config,
+        &crate::Options::default(),
+        seed,
+        Time::ZERO,
+        Saved::default(),
+        interner.clone(),
+    )
+    .expect("valid")
 }
 
 #[test]

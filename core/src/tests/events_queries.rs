@@ -204,7 +204,7 @@ fn u35_who_is_joined_while_it_joins_still_hears_the_past_of_those_who_join_it() 
 
 #[test]
 fn a_query_or_event_that_no_packet_has_room_for_is_sent_with_a_warning() {
-    let mut lone = Lone::with_peers(1, |config| {
+    let mut lone = Lone::gossiping(|config| {
         config.serf.query_bytes = 9_000;
         config.serf.user_event_bytes = 9_000;
     });

@@ -304,7 +304,15 @@ impl Lone {
         lone
     }
 
+    /// Returns a node that behaves as if it had had its first push/pull.
     pub(super) fn saved(change: impl FnOnce(&mut Config), saved: Saved) -> Self {
+        let mut lone = Self::starting(change, saved);
+        lone.node.serf.delivery().assume_contact();
+        lone
+    }
+
+    /// Returns a node that has had no contact with its cluster yet.
+    pub(super) fn starting(change: impl FnOnce(&mut Config), saved: Saved) -> Self {
         let mut config = config(0, Profile::Lan);
         config.swim.lifeguard.ask_first = false;
         change(&mut config);
@@ -312,6 +320,21 @@ impl Lone {
             .expect("a valid configuration");
         let mut lone = Self::running(node, Time::from_millis(1));
         lone.give(Stimulus::Tick);
+        lone.out.clear();
+        lone
+    }
+
+    /// Returns a node with one proven peer that leaves its events and queries to gossip.
+    pub(super) fn gossiping(change: impl FnOnce(&mut Config)) -> Self {
+        let options = crate::Options {
+            direct_send: false,
+            ..crate::Options::default()
+        };
+        let (mut config, seed) = (config(0, Profile::Lan), Seed::simulated(1));
+        change(&mut config);
+        let node = Node::with_options(config, &options, seed, Time::ZERO, Saved::default());
+        let mut lone = Self::running(node.expect("a valid configuration"), Time::ZERO);
+        lone.meet(1);
         lone.out.clear();
         lone
     }
@@ -996,7 +1019,7 @@ impl Cluster {
         }
     }
 
-    fn perform(&mut self, number: usize, output: Output) {
+    pub(super) fn perform(&mut self, number: usize, output: Output) {
         match output {
             Output::Datagram { to, bytes, .. } => {
                 self.packets += 1;

@@ -366,7 +366,7 @@ fn a_node_that_lives_again_puts_out_the_same() {
             stimulus,
         };
         writer.input(&input, &mut bytes);
-        writer.outputs(&node.handle(input));
+        writer.outputs(&node.handle(input), &[]);
     }
     writer.end(&mut bytes);
     let (head, mut reader) = Reader::open(&bytes).expect("a segment").expect("a head");
@@ -384,7 +384,7 @@ fn a_node_that_lives_again_puts_out_the_same() {
                 outputs.iter().for_each(|output| hash.output(output));
             }
             Entry::End { hash: end } => assert_eq!(end, hash.short()),
-            Entry::Cut => panic!("the segment is whole"),
+            Entry::Cut | Entry::Request { .. } => panic!("the segment has only whole inputs"),
         }
     }
     assert_eq!(again.checkpoint(), node.checkpoint());

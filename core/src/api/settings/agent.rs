@@ -125,11 +125,14 @@ settings! {
     /// A killed process is reported after this time plus one probe interval; negative: after the suspicion timeout
     refused_grace: Duration [Own] => refused_grace;
 
-    /// Maximum size of a user event in bytes. Events above about 1,300 bytes can take a minute to reach all members
+    /// Maximum size of a user event in bytes. Events above about 1,300 bytes travel over TCP
     user_event_size_limit: Integer [Capped] => user_event_bytes;
-    /// Maximum size of an encoded query in bytes. Queries above about 1,300 bytes reach no other member
+    /// Maximum size of an encoded query in bytes. Queries above about 1,300 bytes travel over TCP
     query_size_limit: Integer => query_bytes;
+    /// Maximum size of this agent's responses to queries in bytes, up to 1048576. Responses above about 1,300 bytes travel over TCP
     query_response_size_limit: Integer => query_response_bytes;
+    /// Send events and queries only by gossip, not also directly to each member
+    disable_direct_send: Switch [Own];
     /// Keep running if another member has the same name
     disable_name_resolution: Switch => resolve_conflicts;
     /// Refuse member names with characters other than letters, digits, dots and hyphens

@@ -172,8 +172,8 @@ tunables! {
         /// It applies to those that this node sends.
         query_bytes: usize = [1_024], Within(1, limits::QUERY_BYTES_MAX);
         /// Maximum size of an encoded query response in bytes.
-        /// It applies to those that this node sends.
-        query_response_bytes: usize = [1_024], Within(1, limits::QUERY_BYTES_MAX);
+        /// It applies to those that this node sends. Above 65,000, only the payload counts.
+        query_response_bytes: usize = [1_024], Within(1, limits::RESPONSE_BYTES_MAX);
         /// Factor of the default timeout of a query.
         /// That is `query_timeout_mult * max(1, ceil(log10(n + 1))) * gossip_interval`.
         query_timeout_mult: u32 = [16], Within(1, 1_024);

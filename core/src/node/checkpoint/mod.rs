@@ -20,7 +20,7 @@ use crate::state::stable::StableState;
 use crate::wire::native::Appended;
 
 /// Version of the encoding of [`Node`].
-pub(crate) const CHECKPOINT_VERSION: u16 = 32;
+pub(crate) const CHECKPOINT_VERSION: u16 = 33;
 
 /// Bytes that are reserved for a checkpoint: enough for a cluster of about 20 members.
 const CHECKPOINT_BYTES: usize = 4096;
@@ -70,24 +70,24 @@ impl Node {
     /// Returns an error if the bytes are not a checkpoint, or are one of release 0.1.0.
     pub fn restore(bytes: &[u8], entropy: &[u8; 32]) -> Result<Self, RestoreError> {
         let (version, rest) = split_version(bytes)?;
-        let state: Option<StableState> = match version {
+        let state: Option<(StableState, &[u8])> = match version {
             CHECKPOINT_VERSION => {
                 let mut node = Self::restore_exact(bytes)?;
                 node.rng.mix_nonce(entropy);
                 return Ok(node);
             }
             ..format31::VERSION => return Err(RestoreError::Version(version)),
-            format31::VERSION => format31::read(rest),
+            format31::VERSION => format31::read(rest).map(|state| (state, &[][..])),
             _ => postcard::from_bytes(rest)
-                .and_then(postcard::from_bytes)
+                .and_then(postcard::take_from_bytes)
                 .ok(),
         };
-        let state = state.ok_or(if version > CHECKPOINT_VERSION {
+        let (state, more) = state.ok_or(if version > CHECKPOINT_VERSION {
             RestoreError::Version(version)
         } else {
             RestoreError::Malformed
         })?;
-        stable::load(state, entropy).map_err(RestoreError::Config)
+        stable::load(state, more, entropy).map_err(RestoreError::Config)
     }
 
     /// Restores a node that continues exactly like the one that made the checkpoint. It is only for
@@ -98,9 +98,7 @@ impl Node {
     /// Returns an error if the bytes are not a checkpoint of this format.
     #[doc(hidden)]
     pub fn restore_exact(bytes: &[u8]) -> Result<Self, RestoreError> {
-        let mut node = Self::decode(bytes)?;
-        node.adopt(Interner::new(node.table.hash_key()));
-        Ok(node)
+        decode(bytes, None)
     }
 
     /// Same as [`Node::restore_exact`], sharing member identities with other nodes of the process.
@@ -109,9 +107,7 @@ impl Node {
     /// Returns an error if the bytes are not a checkpoint of this format.
     #[doc(hidden)]
     pub fn restore_exact_in(bytes: &[u8], interner: Interner) -> Result<Self, RestoreError> {
-        let mut node = Self::decode(bytes)?;
-        node.adopt(interner);
-        Ok(node)
+        decode(bytes, Some(interner))
     }
 
     /// Same as [`Node::restore_exact`], but `change` modifies the configuration first. This shows
@@ -130,21 +126,19 @@ impl Node {
         node.config.validate().map_err(RestoreError::Config)?;
         Ok(node)
     }
+}
 
-    fn decode(bytes: &[u8]) -> Result<Self, RestoreError> {
-        let (version, rest) = split_version(bytes)?;
-        if version != CHECKPOINT_VERSION {
-            return Err(RestoreError::Version(version));
-        }
-        let (_stable, node): (&[u8], Self) =
-            postcard::from_bytes(rest).map_err(|_| RestoreError::Malformed)?;
-        Ok(node)
+/// Decodes the last part of a checkpoint. Without an `interner`, the node gets its own.
+fn decode(bytes: &[u8], interner: Option<Interner>) -> Result<Node, RestoreError> {
+    let (version, rest) = split_version(bytes)?;
+    if version != CHECKPOINT_VERSION {
+        return Err(RestoreError::Version(version));
     }
-
-    fn adopt(&mut self, interner: Interner) {
-        self.table.rebuild(&interner);
-        self.interner = interner;
-    }
+    let (_stable, mut node): (&[u8], Node) =
+        postcard::from_bytes(rest).map_err(|_| RestoreError::Malformed)?;
+    node.interner = interner.unwrap_or_else(|| Interner::new(node.table.hash_key()));
+    node.table.rebuild(&node.interner);
+    Ok(node)
 }
 
 fn split_version(bytes: &[u8]) -> Result<(u16, &[u8]), RestoreError> {

@@ -4,20 +4,21 @@ use alloc::vec::Vec;
 
 use crate::api::config::ConfigError;
 use crate::api::io::Saved;
+use crate::api::open::Options;
 use crate::base::identity::Identity;
 use crate::base::lamport::LamportTime;
 use crate::base::rng::Seed;
 use crate::node::Node;
 use crate::state::ctx::{Ctx, Phase};
 use crate::state::members::Member;
-use crate::state::stable::{StableMember, StableState};
+use crate::state::stable::{StableDelivery, StableMember, StableState};
 use crate::wire::SwimState;
 use crate::wire::keyring::Keyring;
 
 /// Returns the stable part of a node's state.
-pub(super) fn save(node: &Node) -> StableState {
+pub(super) fn save(node: &Node) -> (StableState, StableDelivery) {
     let members = node.table.entries().filter(|_| node.started);
-    StableState {
+    let state = StableState {
         config: node.config.clone(),
         now: node.now,
         keys: node.keyring.with_usage(),
@@ -25,8 +26,9 @@ pub(super) fn save(node: &Node) -> StableState {
         has_left: node.phase != Phase::Alive,
         member_clock: node.clock.time(),
         members: members.map(|(_, member)| save_member(member)).collect(),
-        serf: node.serf.save(),
-    }
+        serf: crate::serf::stable::save(&node.serf),
+    };
+    (state, crate::serf::stable::save_delivery(&node.serf))
 }
 
 fn save_member(member: &Member) -> StableMember {
@@ -43,13 +45,24 @@ fn save_member(member: &Member) -> StableMember {
 }
 
 /// Creates a node with this state. It reports none of the members again.
-pub(super) fn load(state: StableState, entropy: &[u8; 32]) -> Result<Node, ConfigError> {
+/// `more` is what follows the state in the checkpoint.
+pub(super) fn load(
+    state: StableState,
+    more: &[u8],
+    entropy: &[u8; 32],
+) -> Result<Node, ConfigError> {
+    let mut options = Options::default();
+    let mut has_contact = state.members.len() > 1 || !state.serf.former.is_empty();
+    if let Ok(delivery) = postcard::from_bytes::<StableDelivery>(more) {
+        (options.replay, options.direct_send) = (delivery.replay, delivery.direct_send);
+        has_contact = delivery.has_contact;
+    }
     let saved = Saved {
         incarnation: Some(state.incarnation),
         snapshot: None,
     };
     let seed = Seed::from_entropy(*entropy);
-    let mut node = Node::new(state.config, seed, state.now, saved)?;
+    let mut node = Node::with_options(state.config, &options, seed, state.now, saved)?;
     node.keyring = Keyring::from_usage(state.keys);
     node.started = !state.members.is_empty();
     // The driver has seen all that happens here before the checkpoint, so the outputs are dropped.
@@ -66,7 +79,7 @@ pub(super) fn load(state: StableState, entropy: &[u8; 32]) -> Result<Node, Confi
         if has_started {
             swim.resume(ctx);
         }
-        serf.load(ctx, state.serf);
+        crate::serf::stable::load(serf, ctx, state.serf, has_contact);
     });
     Ok(node)
 }

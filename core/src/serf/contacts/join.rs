@@ -50,10 +50,20 @@ struct Join {
     addrs: VecDeque<Addr>,
     /// The pending DNS lookup: its id, the target, and the target's host name.
     resolving: Option<(ResolveId, JoinTarget, String)>,
-    replay: bool,
+    kind: JoinKind,
     begun: Option<Time>,
     contacted: u32,
     errors: Vec<JoinError>,
+}
+
+/// The properties of a join that decide whether it skips past user events.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(in crate::serf) struct JoinKind {
+    pub(in crate::serf) replay: bool,
+    /// Set unless an operator has asked for it.
+    pub(in crate::serf) is_automatic: bool,
+    /// Set if it began before this node's first contact with its cluster.
+    pub(in crate::serf) is_first: bool,
 }
 
 impl Join {
@@ -128,14 +138,14 @@ impl Joins {
 }
 
 impl Contacts {
-    /// Queues an operator's join. One join runs at a time.
+    /// Queues a join that gets a reply. One join runs at a time.
     pub(in crate::serf) fn join(
         &mut self,
         ctx: &mut Ctx<'_>,
         swim: &mut Swim,
         id: RequestId,
         targets: Vec<JoinTarget>,
-        replay: bool,
+        kind: JoinKind,
     ) {
         if !ctx.is_member() {
             return reply(ctx, id, Reply::Failed(CommandError::NotAlive));
@@ -143,12 +153,17 @@ impl Contacts {
         if self.joins.queue.len() >= limits::JOINS_MAX || targets.len() > limits::JOIN_TARGETS_MAX {
             return reply(ctx, id, Reply::Failed(CommandError::Busy));
         }
-        self.queue_join(ctx, swim, Origin::Command(id), targets, replay);
+        self.queue_join(ctx, swim, Origin::Command(id), targets, kind);
     }
 
     /// Starts an attempt to reach the retry-join targets. If a seed is alive, it only resolves
-    /// their names again.
-    pub(in crate::serf) fn on_retry_join(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
+    /// their names again. `is_first` is set before this node's first contact with its cluster.
+    pub(in crate::serf) fn on_retry_join(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
+        is_first: bool,
+    ) {
         if !ctx.is_member() {
             return;
         }
@@ -156,15 +171,20 @@ impl Contacts {
             return;
         };
         let (targets, replay) = (retry.targets.clone(), retry.replay);
+        let kind = JoinKind {
+            replay,
+            is_automatic: true,
+            is_first,
+        };
         // After an upgrade the addresses of the seeds are unknown, and a join finds them.
         if self.joins.standing && !self.joins.seeds.is_empty() {
             if self.seed_lives(ctx) {
-                return self.queue_join(ctx, swim, Origin::Refresh, targets, replay);
+                return self.queue_join(ctx, swim, Origin::Refresh, targets, kind);
             }
             ctx.log(Log::SeedsGone);
         }
         ctx.log(Log::RetryJoin(replay));
-        self.queue_join(ctx, swim, Origin::Retry, targets, replay);
+        self.queue_join(ctx, swim, Origin::Retry, targets, kind);
     }
 
     fn queue_join(
@@ -173,14 +193,14 @@ impl Contacts {
         swim: &mut Swim,
         origin: Origin,
         targets: Vec<JoinTarget>,
-        replay: bool,
+        kind: JoinKind,
     ) {
         self.joins.queue.push_back(Join {
             origin,
             targets: targets.into(),
             addrs: VecDeque::new(),
             resolving: None,
-            replay,
+            kind,
             begun: None,
             contacted: 0,
             errors: Vec::new(),
@@ -197,7 +217,7 @@ impl Contacts {
             if join.begun.replace(ctx.now).is_none() && join.origin != Origin::Refresh {
                 ctx.log(Log::Joining(
                     join.targets.iter().cloned().collect(),
-                    join.replay,
+                    join.kind.replay,
                 ));
             }
             // All addresses of one target are contacted before the next target is looked up.
@@ -242,10 +262,18 @@ impl Contacts {
         }
     }
 
-    /// Returns `true` if the join in progress leaves out past user events. That applies only to its
-    /// own exchanges (U-35).
-    pub(in crate::serf) fn joins_without_replay(&self) -> bool {
-        self.joins.queue.front().is_some_and(|join| !join.replay)
+    /// Returns the kinds of the pending joins. The first is in progress, and its kind applies only to
+    /// its own exchanges (U-35).
+    pub(in crate::serf) fn join_kinds(&self) -> impl Iterator<Item = JoinKind> {
+        self.joins.queue.iter().map(|join| join.kind)
+    }
+
+    /// Handles a first contact that has overtaken the pending joins. It has decided about the past
+    /// events, and they must not skip those that are sent from now on.
+    pub(in crate::serf) fn overtake_joins(&mut self) {
+        for join in self.joins.queue.iter_mut().filter(|join| !join.kind.replay) {
+            join.kind.is_automatic = true;
+        }
     }
 
     /// Handles the result of a DNS lookup. Results that no join waits for are ignored.
@@ -464,8 +492,8 @@ impl Contacts {
         self.joins.retries > 0 && self.joins.seeds.is_empty()
     }
 
-    /// Returns `true` if this node has never known another member. Its first contact must be a
-    /// join, because only a join can leave out past user events.
+    /// Returns `true` if this node has never known another member. It then contacts its targets
+    /// only by joins, which count the attempts and announce it.
     pub(super) fn awaits_join(&self, ctx: &Ctx<'_>) -> bool {
         let knows = ctx.table.has_live_others()
             || !ctx.table.failed().is_empty()

@@ -20,6 +20,7 @@ mod reconnect;
 use departures::Departures;
 use entry_points::EntryPoints;
 use former::FormerMembers;
+pub(super) use join::JoinKind;
 use join::Joins;
 use reconnect::Reconnects;
 

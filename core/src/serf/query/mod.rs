@@ -9,20 +9,24 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+mod cache;
 mod conflict;
 mod filter;
 mod internal;
 mod key_payload;
 mod keys;
 mod open;
+mod respond;
+mod responder;
+mod retry;
 
 use crate::api::command::{CommandError, Question, Reply};
 use crate::api::deadline::TimerKind;
 use crate::api::event::{Event, QueryEvent, QueryKey};
-use crate::api::io::{Activity, PersistId, RequestId};
+use crate::api::io::{PersistId, RequestId};
 use crate::api::log::Log;
 use crate::api::measurement::Measurement;
-use crate::base::hash_key::HashKey;
+use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::rng::Purpose;
 use crate::base::scale::ceil_log10;
@@ -30,27 +34,32 @@ use crate::base::sorted::{SortedMap, SortedSet};
 use crate::base::token_bucket::TokenBucket;
 use crate::base::types::{GossipAddr, Name, QueryId};
 use crate::formats::snapshot::Line;
+use crate::serf::direct::Direct;
 use crate::serf::reply;
 use crate::serf::seen::{Seen, Weight};
 use crate::state::ctx::Ctx;
 use crate::state::timers::Timers;
-use crate::wire::{Message, Query, QueryResponse, Relay, SerfMessage, memberlist};
+use crate::swim::Swim;
+use crate::wire::{Query, QueryResponse, SerfMessage, memberlist};
 use conflict::Vote;
 use filter::Filters;
 use keys::KeyRun;
-use open::{Open, OpenQueries};
+use responder::Responder;
+use retry::{Fetches, Retry};
 
-/// Oldest memberlist protocol version that relays responses (protocol.md 2.8).
-const RELAY_PROTOCOL: u8 = 5;
 /// Oldest Serf protocol version with queries (gossip-wire.md 5.3).
 const QUERY_PROTOCOL: u8 = 4;
-/// Number of members that can be scanned in the time that it takes to relay one response.
-const MEMBERS_PER_RELAY: usize = 64;
-/// Maximum relay factor for a response to an address where no member has been proven to be.
-const STRANGER_RELAYS_MAX: u8 = 3;
 /// Acks, and responses, that one query accepts beyond the number of live members at its start. They
 /// allow for members that join meanwhile.
 const LATE_JOINERS_MAX: usize = 64;
+
+/// The bit of a query's id which says that its asker polls for lost responses and fetches large
+/// ones. HashiCorp's agents and Villein 0.2.0 draw ids without it.
+const RETRY_BIT: u32 = 1 << 31;
+
+const fn can_retry(key: QueryKey) -> bool {
+    key.id.0 & RETRY_BIT != 0
+}
 
 impl Weight for QueryId {
     fn bytes(&self) -> usize {
@@ -62,27 +71,21 @@ impl Weight for QueryId {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Queries {
     seen: Seen<QueryId>,
-    /// Queries that this node may still answer, its own included.
-    open: OpenQueries,
+    pub(super) responder: Responder,
     /// Our own queries that wait for acks and responses.
     running: SortedMap<QueryKey, Running>,
     begun: u64,
     /// Budget for the filter patterns of gossiped queries, in bytes per second.
     patterns: TokenBucket,
-    /// Rate limit for responses that other members relay for us.
-    relayed: TokenBucket,
-    /// Rate limit for acks and responses to addresses where no member has been proven to be.
-    to_unproven: TokenBucket,
-    /// Rate limit for relaying the responses of others to addresses where no member has been proven
-    /// to be.
-    relayed_to_unproven: TokenBucket,
-    /// Rate limit for relaying to an address without a member name.
-    nameless: TokenBucket,
     /// The key operations of operators. The first one is in progress.
     key_runs: VecDeque<KeyRun>,
     /// Key queries that are answered once the changed keyring is durable.
     unsaved: SortedMap<PersistId, Origin>,
     vote: Vote,
+    /// Gossiped queries of applications are run from this Lamport time on. It is unknown before the
+    /// first contact of a process without a snapshot, whose predecessor may have run them.
+    first_run: Option<LamportTime>,
+    fetches: Fetches,
 }
 
 /// The destination of acks and responses to a query.
@@ -106,6 +109,8 @@ struct Running {
     awaited: Option<SortedSet<Name>>,
     acks_wanted: bool,
     senders_max: usize,
+    /// Set for the queries of applications.
+    retry: Option<Box<Retry>>,
 }
 
 /// The sender of one of our own queries, which gets the responses.
@@ -120,20 +125,18 @@ enum Asker {
 }
 
 impl Queries {
-    pub(super) fn new(key: HashKey) -> Self {
+    pub(super) fn new(ctx: &mut Ctx<'_>, has_snapshot: bool) -> Self {
         Self {
-            seen: Seen::new(key, limits::QUERIES_SEEN_MAX, usize::MAX),
-            open: OpenQueries::default(),
+            seen: Seen::new(ctx.table.hash_key(), limits::QUERIES_SEEN_MAX, usize::MAX),
+            responder: Responder::new(ctx),
             running: SortedMap::new(),
             begun: 0,
             patterns: TokenBucket::new(limits::FILTERS_PROGRAM_BYTES_MAX),
-            relayed: TokenBucket::new(limits::RELAYED_PER_SECOND_MAX),
-            to_unproven: TokenBucket::new(limits::UNPROVEN_RESPONSES_PER_SECOND_MAX),
-            relayed_to_unproven: TokenBucket::new(limits::UNPROVEN_RELAYS_PER_SECOND_MAX),
-            nameless: TokenBucket::new(limits::NAMELESS_RELAYS_PER_SECOND_MAX),
             key_runs: VecDeque::new(),
             unsaved: SortedMap::new(),
             vote: Vote::default(),
+            first_run: has_snapshot.then_some(LamportTime(0)),
+            fetches: Fetches::default(),
         }
     }
 
@@ -146,8 +149,28 @@ impl Queries {
         &mut self.seen
     }
 
+    /// Rejects the queries before the last one of a peer with this clock, because they are over. An
+    /// attacker could replay recorded ones, for example to change our keys back.
+    pub(super) fn skip_old(&mut self, clock: LamportTime) {
+        let last = clock.min(self.seen.time()).0.saturating_sub(1);
+        self.seen.raise_min(LamportTime(last));
+    }
+
+    /// Handles the first contact. `clock` is that of a cluster in which an earlier process of this
+    /// node may have been.
+    pub(super) fn on_first_contact(&mut self, clock: Option<LamportTime>) {
+        let first = clock.unwrap_or_default().min(self.seen.time());
+        self.first_run.get_or_insert(first);
+    }
+
     /// Sends an operator's query.
-    pub(super) fn send(&mut self, ctx: &mut Ctx<'_>, id: RequestId, question: Question) {
+    pub(super) fn send(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        direct: &mut Direct,
+        id: RequestId,
+        question: Question,
+    ) {
         let ping = *question.name == *internal::PING && question.payload.is_empty();
         if question.name.starts_with(internal::PREFIX) && !ping {
             return reply(ctx, id, Reply::Failed(CommandError::ReservedQuery));
@@ -156,16 +179,30 @@ impl Queries {
             .timeout
             .unwrap_or_else(|| default_timeout(ctx))
             .min(limits::DURATION_MAX);
-        if let Err(error) = self.ask(ctx, Asker::Command(id), question, timeout) {
+        // The ping tests the gossip, so only gossip may carry it.
+        let direct = (!ping).then_some(direct);
+        if let Err(error) = self.start(ctx, direct, Asker::Command(id), question, timeout) {
             reply(ctx, id, Reply::Failed(error));
         }
     }
 
-    /// Sends a query. Acks and responses are accepted until its timeout, or until no more can
-    /// arrive.
+    /// Gossips an internal query.
     fn ask(
         &mut self,
         ctx: &mut Ctx<'_>,
+        asker: Asker,
+        question: Question,
+        timeout: Duration,
+    ) -> Result<(), CommandError> {
+        self.start(ctx, None, asker, question, timeout)
+    }
+
+    /// Sends a query, with `direct` also directly and with retries. Acks and responses are accepted
+    /// until its timeout, or until no more can arrive.
+    fn start(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        direct: Option<&mut Direct>,
         asker: Asker,
         question: Question,
         timeout: Duration,
@@ -191,7 +228,7 @@ impl Queries {
         .unwrap_or_default();
         let key = QueryKey {
             ltime: self.seen.time(),
-            id: QueryId(id),
+            id: QueryId(if direct.is_some() { id | RETRY_BIT } else { id }),
         };
         let query = Query {
             ltime: key.ltime,
@@ -215,8 +252,9 @@ impl Queries {
             reply(ctx, id, Reply::QueryStarted);
         }
         self.begin(ctx, key, asker, &query);
+        let is_sent = direct.is_some_and(|direct| self.begin_retries(ctx, direct, &query));
         self.on_query(ctx, &query);
-        ctx.broadcast_unique(SerfMessage::Query(Box::new(query)), &[]);
+        ctx.broadcast_unique(SerfMessage::Query(Box::new(query)), &[], is_sent);
         self.end_if_complete(ctx, key);
         Ok(())
     }
@@ -246,6 +284,7 @@ impl Queries {
             awaited,
             acks_wanted: query.ack,
             senders_max: ctx.table.live().len().saturating_add(LATE_JOINERS_MAX),
+            retry: None,
         };
         self.running.insert(key, running);
         ctx.arm_in(TimerKind::QueryEnd(number), query.timeout);
@@ -279,7 +318,7 @@ impl Queries {
     pub(super) fn end_early(&mut self, ctx: &mut Ctx<'_>, id: RequestId, query: RequestId) {
         if let Some(key) = self.find(|running| running.asker == Asker::Command(query)) {
             let until = ctx.now + default_timeout(ctx);
-            self.open.end_by(key, until);
+            self.responder.open.end_by(key, until);
             self.end_query(ctx, key);
         }
         reply(ctx, id, Reply::QueryEnded);
@@ -290,6 +329,7 @@ impl Queries {
             return;
         };
         ctx.timers.disarm(TimerKind::QueryEnd(running.number));
+        self.end_retries(ctx, key, &running);
         match running.asker {
             Asker::Command(id) => reply(ctx, id, Reply::QueryDone),
             Asker::Keys => self.end_key_query(ctx),
@@ -298,10 +338,23 @@ impl Queries {
     }
 
     /// Handles a gossiped query. A new one is rebroadcast even if its filters exclude this node.
-    pub(super) fn on_gossip(&mut self, ctx: &mut Ctx<'_>, query: Box<Query>, original: &[u8]) {
+    pub(super) fn on_gossip(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
+        query: Box<Query>,
+        original: &[u8],
+    ) {
         ctx.log(Log::Message("messageQueryType", Name::new(&query.name)));
-        if self.on_query(ctx, &query) && !query.no_broadcast {
-            ctx.broadcast_unique(SerfMessage::Query(query), original);
+        // The asker repeats the query if this process is old enough not to have a predecessor.
+        let is_doubtful = self.first_run.is_none_or(|first| query.ltime < first);
+        if (is_doubtful && !query.name.starts_with(internal::PREFIX)) || !self.on_query(ctx, &query)
+        {
+            return;
+        }
+        self.responder.prove_asker(ctx, swim, &query);
+        if !query.no_broadcast {
+            ctx.broadcast_unique(SerfMessage::Query(query), original, true);
         }
     }
 
@@ -339,12 +392,13 @@ impl Queries {
             relay_factor: query.relay_factor,
         };
         if query.ack {
-            _ = self.send_response(ctx, &origin, true, [].into());
+            _ = self.send_response(ctx, &origin, true, responder::ack_payload(key));
         }
         if let Some(internal) = query.name.strip_prefix(internal::PREFIX) {
             self.on_internal_query(ctx, origin, internal, &query.payload);
         } else {
             if !self
+                .responder
                 .open
                 .insert(ctx.now, key, origin, ctx.now + query.timeout)
             {
@@ -358,157 +412,6 @@ impl Queries {
             }));
         }
         true
-    }
-
-    /// Answers a query for the application, at most once and only before its deadline.
-    pub(super) fn respond(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        id: RequestId,
-        key: QueryKey,
-        payload: Box<[u8]>,
-    ) {
-        let answer = match self.open.get(key).cloned() {
-            None => Err(CommandError::UnknownQuery),
-            Some(Open {
-                answered: true,
-                until,
-                ..
-            }) => Err(CommandError::AlreadyResponded {
-                is_over: ctx.now > until,
-            }),
-            Some(Open { until, .. }) if ctx.now > until => Err(CommandError::PastDeadline),
-            Some(Open { origin, .. }) => self.send_response(ctx, &origin, false, payload),
-        };
-        match answer {
-            Ok(()) => {
-                self.open.set_answered(key);
-                reply(ctx, id, Reply::Responded);
-            }
-            Err(error) => reply(ctx, id, Reply::Failed(error)),
-        }
-    }
-
-    /// Sends an ack or response to the asker, directly and through `relay_factor` members.
-    fn send_response(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        origin: &Origin,
-        ack: bool,
-        payload: Box<[u8]>,
-    ) -> Result<(), CommandError> {
-        let QueryKey { ltime, id } = origin.key;
-        let response = QueryResponse {
-            ltime,
-            id,
-            from: ctx.config.name.clone(),
-            ack,
-            payload,
-        };
-        let limit = ctx.config.serf.query_response_bytes;
-        if memberlist::response(&response).len() > limit {
-            return Err(CommandError::ResponseTooLong { limit });
-        }
-        if origin.addr.is_same(ctx.config.advertise) {
-            self.on_response(ctx, ctx.config.advertise.socket_addr(), response);
-            return Ok(());
-        }
-        let is_proven = ctx.is_proven(&origin.node, origin.addr);
-        // An attacker may have invented a member there, to make the whole cluster send packets to a
-        // victim.
-        if !is_proven && !ctx.take_one(&mut self.to_unproven, "responses to unproven addresses") {
-            return Ok(());
-        }
-        let relay = Relay {
-            to: origin.addr,
-            node: origin.node.clone(),
-            response,
-        };
-        if memberlist::relay(&relay).len() <= limit {
-            let helpers = if is_proven {
-                origin.relay_factor
-            } else {
-                origin.relay_factor.min(STRANGER_RELAYS_MAX)
-            };
-            self.relay_response(ctx, usize::from(helpers), &relay, is_proven);
-        }
-        let message = Message::Serf(SerfMessage::Response(relay.response));
-        let to = ctx.to_named(&origin.node, origin.addr);
-        ctx.send(Activity::Serf, to, &[message]);
-        Ok(())
-    }
-
-    /// Sends a response through up to `wanted` other members, within the rate limit. If the asker
-    /// is not proven, only proven members relay it, because an attacker may have invented a
-    /// thousand members at a victim's address.
-    fn relay_response(&mut self, ctx: &mut Ctx<'_>, wanted: usize, relay: &Relay, is_proven: bool) {
-        if wanted == 0 || ctx.table.known() <= wanted {
-            return;
-        }
-        let helpers = wanted.min(self.relayed.left(ctx.now));
-        let lost = wanted.saturating_sub(helpers) as u64;
-        if lost > 0 {
-            ctx.dropped(
-                "relayed answers",
-                limits::RELAYED_PER_SECOND_MAX as usize,
-                lost,
-            );
-        }
-        if helpers == 0 {
-            return;
-        }
-        let any = is_proven || !ctx.table.has_proven_others();
-        // U-25: the asker does not relay responses to itself.
-        let picked = ctx.draw_others(Purpose::Relay, helpers, |member| {
-            !member.identity.addr.is_same(relay.to)
-                && member.is_alive()
-                && (any || member.is_proven)
-                && member.identity.versions.protocol_max() >= RELAY_PROTOCOL
-        });
-        // If too few members were found, all of them were scanned. That work counts against the
-        // rate limit.
-        let searched = if picked.len() < helpers {
-            ctx.table.live().len() / MEMBERS_PER_RELAY
-        } else {
-            0
-        };
-        self.relayed
-            .take(ctx.now, picked.len().saturating_add(searched));
-        let message = Message::Serf(SerfMessage::Relay(relay.clone()));
-        for slot in picked {
-            if let Some(to) = ctx.to_slot(slot) {
-                ctx.send(Activity::Serf, to, core::slice::from_ref(&message));
-            }
-        }
-    }
-
-    /// Relays a response or a ping to the member that it names. Unknown addresses get nothing, so that peers
-    /// cannot aim our traffic at a third party.
-    pub(super) fn forward(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        (node, to): (Name, GossipAddr),
-        message: SerfMessage,
-    ) {
-        let member = if node.as_bytes().is_empty() {
-            // Without a name, the address must be searched among all members.
-            if !ctx.take_one(&mut self.nameless, "relays without a name") {
-                return;
-            }
-            ctx.table.at(to).next()
-        } else {
-            ctx.table.named_at(&node, to)
-        };
-        let is_proven = member.is_some_and(|(_, member)| member.is_proven);
-        match member.and_then(|(slot, _)| ctx.to_slot(slot)) {
-            Some(to) => {
-                let budget = &mut self.relayed_to_unproven;
-                if is_proven || ctx.take_one(budget, "relays to unproven addresses") {
-                    ctx.send(Activity::Serf, to, &[Message::Serf(message)]);
-                }
-            }
-            None => ctx.log(Log::RelayRefused(node, to)),
-        }
     }
 
     /// Handles an ack or response to one of our own queries. Each member may send one of each.
@@ -547,6 +450,10 @@ impl Queries {
             return ctx.dropped("words on one query", running.senders_max, 1);
         }
         senders.insert(from.clone());
+        if let Some(retry) = running.retry.as_mut().filter(|_| ack && payload.is_empty()) {
+            // It is HashiCorp's agent or Villein 0.2.0, which ignore polls.
+            retry.give_up(&from);
+        }
         ctx.measure(if ack {
             Measurement::QueryAck
         } else {
@@ -575,7 +482,7 @@ impl Queries {
                 return Err(alloc::format!("query {key:?} has no end"));
             }
         }
-        self.open.check()?;
+        self.responder.check()?;
         self.seen.check(self.seen.time())
     }
 }

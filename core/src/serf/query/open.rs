@@ -14,6 +14,8 @@ pub(super) struct Open {
     pub(super) origin: Origin,
     pub(super) until: Time,
     pub(super) answered: bool,
+    /// Set if the application has said that it will not respond.
+    pub(super) is_declined: bool,
 }
 
 /// The open queries, at most [`limits::QUERIES_OPEN_MAX`].
@@ -36,6 +38,13 @@ impl OpenQueries {
         }
     }
 
+    /// Marks a query as one that will get no response.
+    pub(super) fn set_declined(&mut self, key: QueryKey) {
+        if let Some(open) = self.queries.get_mut(&key) {
+            open.is_declined = true;
+        }
+    }
+
     /// Adds a query. A full table evicts expired queries, then the one with the latest deadline,
     /// because the asker picks the deadline. Returns `false` if a live query was evicted.
     pub(super) fn insert(&mut self, now: Time, key: QueryKey, origin: Origin, until: Time) -> bool {
@@ -55,6 +64,7 @@ impl OpenQueries {
                 origin,
                 until,
                 answered: false,
+                is_declined: false,
             },
         ) {
             self.ends.remove(&(before.until, key));

@@ -1,7 +1,4 @@
-//! The messages of a diagnosis.
-//!
-//! A note travels as the payload of a query that is not gossiped and whose filter selects nobody.
-//! So it fits into both encodings, and agents that do not know it drop it without a warning.
+//! The messages of a diagnosis. Each travels in a [`carrier`].
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -13,12 +10,13 @@ use crate::api::event::Status;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::rng::Purpose;
-use crate::base::types::{GossipAddr, Name, QueryId};
+use crate::base::types::{GossipAddr, Name};
 use crate::diagnosis::survey::{Link, Own};
+use crate::serf::carrier::carrier;
 use crate::state::ctx::Ctx;
 use crate::state::evidence::Stranger;
 use crate::state::members::{Member, Table};
-use crate::wire::{Filter, Message, Query, Received, SerfMessage, memberlist};
+use crate::wire::{Message, Received, SerfMessage, memberlist};
 
 /// The name of the query. Every change of an encoded field needs a new one.
 const NAME: &[u8] = b"_serf_why1";
@@ -168,28 +166,13 @@ impl Note {
 
     /// Returns the note as a message. `clock` is the time of this node's query clock.
     pub(super) fn message(&self, ctx: &Ctx<'_>, clock: LamportTime) -> Message {
-        Message::Serf(SerfMessage::Query(Box::new(self.query(ctx, clock))))
+        Message::Serf(SerfMessage::Query(Box::new(carrier(
+            ctx, clock, NAME, self,
+        ))))
     }
 
     /// Returns the note as a stream carries it.
     pub(super) fn encoded(&self, ctx: &Ctx<'_>, clock: LamportTime) -> Box<[u8]> {
-        memberlist::query(&self.query(ctx, clock)).into()
-    }
-
-    fn query(&self, ctx: &Ctx<'_>, clock: LamportTime) -> Query {
-        Query {
-            // This time advances no clock, and is not logged as too old.
-            ltime: LamportTime(clock.0.saturating_sub(1)),
-            id: QueryId(0),
-            origin: ctx.config.advertise,
-            node: Name::from(""),
-            filters: [Filter::Nodes(Vec::new())].into(),
-            ack: false,
-            no_broadcast: true,
-            relay_factor: 0,
-            timeout: Duration::ZERO,
-            name: NAME.into(),
-            payload: postcard::to_allocvec(self).unwrap_or_default().into(),
-        }
+        memberlist::query(&carrier(ctx, clock, NAME, self)).into()
     }
 }

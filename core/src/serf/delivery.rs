@@ -1,0 +1,166 @@
+//! Connects the parts that deliver user events and queries: the first contact, direct sends,
+//! retries and catching up.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::net::SocketAddr;
+
+use crate::api::io::RequestId;
+use crate::api::open::Request;
+use crate::base::lamport::LamportTime;
+use crate::base::types::JoinTarget;
+use crate::serf::carrier::Control;
+use crate::serf::contacts::{Contacts, JoinKind};
+use crate::serf::direct::Direct;
+use crate::serf::history::{History, Past, Peer};
+use crate::serf::query::Queries;
+use crate::serf::user_event::UserEvents;
+use crate::state::ctx::Ctx;
+use crate::swim::Swim;
+use crate::wire::{Clocks, EventsAt, Query, SerfState, UserEvent};
+
+/// The work that remains of a push/pull once its members are merged.
+#[must_use]
+pub(crate) struct Meeting {
+    early: Vec<UserEvent>,
+    /// Set if new events are ones that were missed, and not the history of a cluster just joined.
+    is_repair: bool,
+}
+
+/// The parts of the Serf layer that deliver user events and queries.
+pub(crate) struct Delivery<'a> {
+    pub(super) history: &'a mut History,
+    pub(super) direct: &'a mut Direct,
+    pub(super) contacts: &'a mut Contacts,
+    pub(super) events: &'a mut UserEvents,
+    pub(super) queries: &'a mut Queries,
+}
+
+impl Delivery<'_> {
+    /// Handles a request of the program.
+    pub(crate) fn on_request(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
+        id: RequestId,
+        request: Request,
+    ) {
+        match request {
+            Request::JoinDiscovered(targets) => self.join(ctx, swim, id, targets, None),
+            Request::Decline(query) => self.queries.responder.decline(query),
+            Request::PauseResponses(query) => self.queries.pause(ctx, swim, query, true),
+            Request::ResumeResponses(query) => self.queries.pause(ctx, swim, query, false),
+            Request::RecordUnhandled { started, waiting } => {
+                self.events.record_unhandled(ctx, started, &waiting);
+            }
+        }
+    }
+
+    /// Queues a join. Only an operator's join has its own value of `replay`.
+    pub(super) fn join(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
+        id: RequestId,
+        targets: Vec<JoinTarget>,
+        replay: Option<bool>,
+    ) {
+        let kind = JoinKind {
+            replay: replay.unwrap_or_else(|| self.history.replays()),
+            is_automatic: replay.is_none(),
+            is_first: !self.history.has_contact(),
+        };
+        self.contacts.join(ctx, swim, id, targets, kind);
+    }
+
+    /// Continues after a first contact that an earlier process has made.
+    #[cfg(feature = "record")]
+    pub(crate) fn assume_contact(&mut self) {
+        self.history.make_contact();
+        self.queries.on_first_contact(None);
+    }
+
+    /// Advances our clocks to those of a peer. With `is_join` there is no limit, because this node
+    /// knows no other clocks yet.
+    pub(crate) fn witness_clocks(&mut self, ctx: &mut Ctx<'_>, clocks: Clocks, is_join: bool) {
+        for (clock, remote) in [
+            (&mut *ctx.clock, clocks.members),
+            (self.events.seen_mut().clock(), clocks.events),
+            (self.queries.seen_mut().clock(), clocks.queries),
+        ] {
+            if is_join {
+                clock.witness(LamportTime(remote.0.saturating_sub(1)));
+            } else {
+                clock.approach(ctx.now, remote);
+            }
+        }
+    }
+
+    /// Begins to merge a peer's push/pull: follows its clocks, and decides about its past events and
+    /// queries. That comes before its members, so that a snapshot with members has the decision too.
+    pub(crate) fn meet(&mut self, ctx: &mut Ctx<'_>, peer: Peer, state: &SerfState) -> Meeting {
+        let before = self.events.seen().time();
+        let past = self.history.decide(ctx, self.contacts, peer, before);
+        let clocks = Clocks {
+            members: state.ltime,
+            events: state.event_ltime,
+            queries: state.query_ltime,
+        };
+        self.witness_clocks(ctx, clocks, peer.is_joined());
+        self.events.apply(ctx, past, clocks.events);
+        let is_first = peer.is_member && !self.history.has_contact();
+        if is_first || past != Past::Deliver {
+            self.queries.skip_old(clocks.queries);
+        }
+        let mut early = Vec::new();
+        if is_first {
+            early = self.history.make_contact();
+            self.queries
+                .on_first_contact(peer.is_our_cluster().then_some(clocks.queries));
+            if !peer.is_joined() {
+                self.contacts.overtake_joins();
+            }
+        }
+        Meeting {
+            early,
+            is_repair: !is_first && past == Past::Deliver,
+        }
+    }
+
+    /// Ends that merge with the peer's user events.
+    pub(crate) fn merge_events(&mut self, ctx: &mut Ctx<'_>, met: Meeting, events: Vec<EventsAt>) {
+        self.events.replay(ctx, events, met.is_repair);
+        for event in met.early {
+            self.events.on_gossip(ctx, event, &[]);
+        }
+    }
+
+    /// Handles the control message in a carrier. Returns the encoded answer for a stream.
+    pub(super) fn on_control(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
+        (source, is_stream): (SocketAddr, bool),
+        carrier: &Query,
+    ) -> Option<Box<[u8]>> {
+        let (from, control) = Control::read(carrier)?;
+        let Control::Summary(summary) = control else {
+            let sender = (from, carrier.origin, is_stream);
+            let answer = self
+                .queries
+                .on_control(ctx, swim, self.direct, sender, control);
+            self.direct.start(ctx, swim.streams());
+            return answer;
+        };
+        let (slot, member) = ctx.table.named_at(&from, carrier.origin)?;
+        // Nobody may aim our push/pull at a third party.
+        let is_there = member.is_proven || member.socket_addr() == source;
+        if is_there && member.is_live() && ctx.is_member() && self.queries.responder.may_react(ctx)
+        {
+            let clock = self.queries.seen().time();
+            self.events
+                .on_summary(ctx, swim.streams(), clock, (slot, summary));
+        }
+        None
+    }
+}

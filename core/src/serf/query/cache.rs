@@ -1,0 +1,91 @@
+//! This node's responses, kept until their queries end so that they can be sent again or fetched.
+
+use alloc::boxed::Box;
+use alloc::string::String;
+
+use serde::{Deserialize, Serialize};
+
+use crate::api::deadline::TimerKind;
+use crate::api::event::QueryKey;
+use crate::base::limits;
+use crate::base::sorted::SortedMap;
+use crate::base::time::Time;
+use crate::state::ctx::Ctx;
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Cache {
+    responses: SortedMap<QueryKey, Cached>,
+    bytes: usize,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Cached {
+    payload: Box<[u8]>,
+    until: Time,
+    fetches: u8,
+}
+
+impl Cache {
+    /// Keeps a response. Those to the oldest queries make room, because they have probably arrived.
+    pub(super) fn insert(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        key: QueryKey,
+        payload: Box<[u8]>,
+        until: Time,
+    ) {
+        self.bytes = self.bytes.saturating_add(payload.len());
+        while (self.bytes > limits::RESPONSES_CACHED_BYTES_MAX
+            || self.responses.len() >= limits::QUERIES_OPEN_MAX)
+            && let Some((_, oldest)) = self.responses.pop_first()
+        {
+            self.bytes = self.bytes.saturating_sub(oldest.payload.len());
+        }
+        let cached = Cached {
+            payload,
+            until,
+            fetches: 0,
+        };
+        self.responses.insert(key, cached);
+        let armed = ctx.timers.deadline(TimerKind::RESPONSES_END);
+        if armed.is_none_or(|at| until < at) {
+            ctx.arm(TimerKind::RESPONSES_END, until);
+        }
+    }
+
+    pub(super) fn get(&self, key: QueryKey) -> Option<&[u8]> {
+        Some(&self.responses.get(&key)?.payload)
+    }
+
+    /// Returns a response for a stream, unless it was fetched too often.
+    pub(super) fn fetch(&mut self, key: QueryKey) -> Option<&[u8]> {
+        let cached = self.responses.get_mut(&key)?;
+        cached.fetches = cached.fetches.saturating_add(1);
+        (cached.fetches <= limits::FETCHES_PER_RESPONSE_MAX).then_some(&cached.payload)
+    }
+
+    /// Drops the responses to queries that are over.
+    pub(super) fn expire(&mut self, ctx: &mut Ctx<'_>) {
+        self.responses.retain(|_, cached| cached.until > ctx.now);
+        self.bytes = self.count_bytes();
+        if let Some(next) = self.responses.values().map(|cached| cached.until).min() {
+            ctx.arm(TimerKind::RESPONSES_END, next);
+        }
+    }
+
+    fn count_bytes(&self) -> usize {
+        let lengths = self.responses.values().map(|cached| cached.payload.len());
+        lengths.fold(0, usize::saturating_add)
+    }
+
+    pub(super) fn check(&self) -> Result<(), String> {
+        let bytes = self.count_bytes();
+        if bytes == self.bytes && bytes <= limits::RESPONSES_CACHED_BYTES_MAX {
+            return Ok(());
+        }
+        Err(alloc::format!(
+            "cached responses have {bytes} bytes, {} are counted",
+            self.bytes
+        ))
+    }
+}

@@ -1,0 +1,204 @@
+//! The past events that a process handles: the table in docs/operators/events-and-queries.md.
+
+use super::*;
+use crate::api::open::{Note, Options, Request};
+use crate::wire::{EventsAt, Fired, native};
+
+/// A snapshot whose process has seen the first event.
+const SNAPSHOT: &str = "alive: n1 10.0.0.1:7946\nevent-clock: 1\n";
+
+/// Returns the push/pull of node 1, which has `count` events and lists these members.
+fn state(count: u64, members: &[usize]) -> PushPull {
+    let deploy = || Fired {
+        name: b"deploy"[..].into(),
+        payload: [].into(),
+    };
+    let events = (1..=count).map(|ltime| EventsAt {
+        ltime: LamportTime(ltime),
+        events: vec![deploy()],
+    });
+    let mut state = view_of(members.iter().copied());
+    state.serf.event_ltime = LamportTime(count + 1);
+    state.serf.events = events.collect();
+    state
+}
+
+/// Starts a process, which has a retry-join through a load balancer if `joins` is set.
+fn start(snapshot: Option<&str>, joins: bool, replay: bool) -> Lone {
+    let mut config = config(0, Profile::Lan);
+    config.serf.snapshot = snapshot.map(|_| SnapshotConfig {
+        rejoin_after_leave: false,
+    });
+    let retry = retry_join(&["10.0.0.9"], SECOND, 0).filter(|_| joins);
+    config.serf.retry_join = retry.map(|retry| RetryJoin { replay, ..retry });
+    let saved = Saved {
+        snapshot: snapshot.map(|text| text.as_bytes().into()),
+        ..Saved::default()
+    };
+    let options = Options {
+        replay,
+        ..Options::default()
+    };
+    let node = Node::with_options(config, &options, Seed::simulated(1), Time::ZERO, saved);
+    let mut lone = Lone::running(node.expect("a valid configuration"), Time::ZERO);
+    lone.wait(MILLISECOND);
+    lone
+}
+
+/// Answers the push/pulls that the node has started. Returns their number.
+fn answer(lone: &mut Lone, state: &PushPull) -> usize {
+    let dials = lone.dials();
+    for &(id, _) in &dials {
+        lone.stream(id, StreamEvent::Connected);
+        let message = StreamMessage::PushPull(state.clone());
+        let frame = native::seal_stream(&message, OPEN, [0; 12], false);
+        lone.stream(id, StreamEvent::Bytes(&frame));
+    }
+    dials.len()
+}
+
+/// Takes the Lamport times of the user events that the node has delivered.
+fn handled(lone: &mut Lone) -> Vec<u64> {
+    let ltime = |text: &String| text.strip_prefix("user ")?.split(' ').next()?.parse().ok();
+    lone.events().iter().filter_map(ltime).collect()
+}
+
+#[test]
+fn the_table_holds_whichever_side_makes_contact() {
+    let cleared = "alive: n1 10.0.0.1:7946\nevent-clock: 1\nleave\nevent-clock: 2\n";
+    let rows: [(_, _, _, &[u64]); 10] = [
+        (None, false, false, &[]),
+        (None, true, false, &[]),
+        (None, false, true, &[1, 2, 3]),
+        (None, true, true, &[1, 2, 3]),
+        (Some(SNAPSHOT), false, false, &[2, 3]),
+        (Some(SNAPSHOT), true, false, &[]),
+        (Some(SNAPSHOT), true, true, &[2, 3]),
+        (Some(""), false, false, &[]),
+        (Some(cleared), false, false, &[]),
+        (Some(cleared), true, true, &[1, 2, 3]),
+    ];
+    for (snapshot, joins, replay, wanted) in rows {
+        for is_found_first in [false, true] {
+            let mut lone = start(snapshot, joins, replay);
+            // Gossip about the last event is still going round.
+            lone.hear(1, &[event(3, "deploy")]);
+            if !is_found_first {
+                answer(&mut lone, &state(3, &[1, 0]));
+            }
+            lone.is_told(1, state(3, &[1, 0]));
+            answer(&mut lone, &state(3, &[1, 0]));
+            lone.hear(1, &[event(4, "deploy")]);
+            let mut times = handled(&mut lone);
+            times.sort_unstable();
+            let row = (snapshot, joins, replay, is_found_first);
+            assert_eq!(times, [wanted, &[4]].concat(), "{row:?}");
+        }
+    }
+}
+
+#[test]
+fn a_repeated_retry_join_skips_nothing() {
+    let mut lone = start(None, true, false);
+    assert_eq!(answer(&mut lone, &state(2, &[1])), 1);
+    assert_eq!(handled(&mut lone), [0; 0]);
+    // No member has the balancer's address, so the node joins there again.
+    let rejoined = (0..120).any(|_| {
+        lone.live(SECOND, |number| number == 1);
+        let is_balancer = |output: &Output| {
+            matches!(output, Output::Stream { action: StreamAction::Connect(to), .. } if *to == addr(9))
+        };
+        let is_joining = lone.out.iter().any(is_balancer);
+        answer(&mut lone, &state(if is_joining { 3 } else { 2 }, &[1, 0]));
+        is_joining
+    });
+    assert!(rejoined);
+    assert_eq!(handled(&mut lone), [3]);
+}
+
+#[test]
+fn an_operator_can_replay_what_the_first_contact_skipped() {
+    for (replay, wanted) in [(false, &[][..]), (true, &[1, 2])] {
+        let mut lone = start(None, false, false);
+        lone.is_told(1, state(2, &[1, 0]));
+        assert_eq!(handled(&mut lone), [0; 0]);
+        lone.command(Command::Join {
+            targets: ["10.0.0.1".into()].into(),
+            replay,
+        });
+        answer(&mut lone, &state(2, &[1, 0]));
+        assert_eq!(handled(&mut lone), wanted);
+    }
+}
+
+#[test]
+fn a_new_agent_takes_the_events_of_a_member_that_joins_it() {
+    let mut lone = start(None, false, false);
+    lone.is_told(1, state(2, &[1]));
+    assert_eq!(handled(&mut lone), [1, 2]);
+}
+
+#[test]
+fn unhandled_events_are_delivered_to_the_next_process() {
+    for (started, wanted) in [(2, &[3, 4][..]), (4, &[])] {
+        let mut lone = start(Some(SNAPSHOT), false, false);
+        answer(&mut lone, &state(4, &[1, 0]));
+        let request = Request::RecordUnhandled {
+            started: LamportTime(started),
+            waiting: vec![LamportTime(3)],
+        };
+        let outputs = lone.node.request(lone.now, RequestId(2), request);
+        lone.out.extend(outputs);
+        let mut file = String::from(SNAPSHOT);
+        for _ in 0..4 {
+            lone.live(SECOND, |_| true);
+            for (id, record) in lone.persists() {
+                if let Persist::Snapshot { lines, replace } = record {
+                    file.retain(|_| !replace);
+                    file += &String::from_utf8_lossy(&lines);
+                }
+                lone.persisted(id, Ok(()));
+            }
+        }
+        let mut next = start(Some(&file), false, false);
+        answer(&mut next, &state(4, &[1, 0]));
+        assert_eq!(handled(&mut next), wanted, "{file}");
+    }
+}
+
+#[test]
+fn coalescing_names_the_event_that_it_skips() {
+    let mut lone = Lone::new(|config| {
+        config.serf.coalesce = Some(Coalesce {
+            period: 3 * SECOND,
+            quiet: SECOND,
+        });
+    });
+    let deploy = || Command::UserEvent {
+        name: b"deploy"[..].into(),
+        payload: [].into(),
+        coalesce: true,
+    };
+    lone.command(deploy());
+    assert_eq!(lone.node.notes(), []);
+    lone.command(deploy());
+    let skipped = Note::Coalesced(b"deploy"[..].into(), LamportTime(1));
+    assert_eq!(lone.node.notes(), [skipped]);
+}
+
+#[test]
+fn a_whole_side_catches_up_after_a_partition() {
+    for seconds in [2, 8, 100] {
+        let mut cluster = Cluster::joined(12, |_| ());
+        cluster.cut(&[0, 1, 2, 3, 4, 5], &[6, 7, 8, 9, 10, 11]);
+        cluster.command(0, send_event("deploy", b"a"));
+        cluster.command(6, send_event("deploy", b"b"));
+        cluster.run(seconds * SECOND);
+        cluster.heal();
+        cluster
+            .seconds_until(60, Cluster::all_see_all)
+            .expect("the partition ends");
+        let has_all = |cluster: &Cluster| cluster.count_events("user 1 deploy") == 24;
+        assert!(cluster.seconds_until(9, has_all).is_some(), "{seconds} s");
+    }
+}

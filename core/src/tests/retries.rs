@@ -1,0 +1,164 @@
+//! Complete queries: lost queries and responses, restarts, and responses that need a stream.
+
+use super::*;
+use crate::api::open::Request;
+
+/// Returns a cluster of three in which node 0 has asked, while `deaf` received no datagrams.
+fn asked(deaf: &[usize], change: fn(&mut Config)) -> Cluster {
+    let mut cluster = Cluster::joined(3, change);
+    cluster.deaf.extend(deaf);
+    let timeout = Some(8 * SECOND);
+    cluster.command(
+        0,
+        ask(Question {
+            timeout,
+            ..question("load")
+        }),
+    );
+    cluster.run(MILLISECOND);
+    cluster
+}
+
+/// Lets each node respond to the queries that it has got since the last call. Returns those nodes.
+fn respond(cluster: &mut Cluster, payload: &[u8]) -> Vec<usize> {
+    let queries = core::mem::take(&mut cluster.queries);
+    for &(number, query) in &queries {
+        let payload = payload.into();
+        cluster.command(number, Command::Respond { query, payload });
+    }
+    queries.into_iter().map(|(number, _)| number).collect()
+}
+
+/// Returns the sorted acks, and the responses with their lengths.
+fn results(cluster: &Cluster) -> String {
+    let line = |(.., reply): &(Time, usize, u64, Reply)| match reply {
+        Reply::QueryAck { from } => Some(format!("ack {from}")),
+        Reply::QueryResponse { from, payload } => Some(format!("{from}={}", payload.len())),
+        _ => None,
+    };
+    let mut lines = Vec::from_iter(cluster.heard.iter().filter_map(line));
+    lines.sort();
+    lines.join(", ")
+}
+
+fn large(config: &mut Config) {
+    config.serf.query_response_bytes = limits::RESPONSE_BYTES_MAX;
+}
+
+#[test]
+fn lost_acks_and_responses_are_sent_again() {
+    let mut cluster = asked(&[0], |_| ());
+    assert_eq!(respond(&mut cluster, b"1").len(), 3);
+    cluster.run(SECOND);
+    assert_eq!(results(&cluster), "ack n0, n0=1");
+    cluster.deaf.clear();
+    cluster.run(SECOND);
+    assert_eq!(
+        results(&cluster),
+        "ack n0, ack n1, ack n2, n0=1, n1=1, n2=1"
+    );
+    assert_eq!(cluster.count_events("query"), 3);
+}
+
+#[test]
+fn a_lost_query_is_repeated() {
+    let mut cluster = asked(&[2], |_| ());
+    // Gossip has ended by then.
+    cluster.run(2 * SECOND);
+    assert_eq!(respond(&mut cluster, b"1"), [0, 1]);
+    cluster.deaf.clear();
+    cluster.run(SECOND);
+    assert_eq!(respond(&mut cluster, b"1"), [2]);
+    cluster.run(SECOND);
+    assert_eq!(
+        results(&cluster),
+        "ack n0, ack n1, ack n2, n0=1, n1=1, n2=1"
+    );
+}
+
+#[test]
+fn a_restarted_agent_does_not_run_a_query_again() {
+    for millis in [0, 100, 1_000, 4_000] {
+        let mut cluster = asked(&[], |_| ());
+        cluster.run(millis * MILLISECOND);
+        cluster.start(2, 2);
+        cluster.run(300 * MILLISECOND);
+        cluster.join(2, 1);
+        cluster.run(10 * SECOND);
+        assert_eq!(cluster.count_events("query"), 3, "after {millis} ms");
+    }
+}
+
+#[test]
+fn polls_end_when_no_response_will_come() {
+    let packets = |declines: bool| {
+        let mut cluster = asked(&[], |_| ());
+        for (number, key) in cluster.queries.clone().into_iter().filter(|_| declines) {
+            let node = cluster.nodes[number].as_mut().expect("it runs");
+            assert_eq!(
+                node.request(cluster.now, RequestId(9), Request::Decline(key)),
+                []
+            );
+        }
+        cluster.run(8 * SECOND);
+        cluster.packets
+    };
+    assert!(packets(true) + 30 < packets(false));
+}
+
+#[test]
+fn a_large_response_is_fetched() {
+    let mut cluster = asked(&[], large);
+    respond(&mut cluster, &vec![7; 1 << 20]);
+    cluster.run(50 * MILLISECOND);
+    let wanted = "ack n0, ack n1, ack n2, n0=1048576, n1=1048576, n2=1048576";
+    assert_eq!(results(&cluster), wanted);
+}
+
+#[test]
+fn large_responses_wait_for_a_slow_reader() {
+    let mut cluster = asked(&[], large);
+    let (_, _, id, _) = *cluster.heard.last().expect("the query has started");
+    let request = |cluster: &mut Cluster, request| {
+        let node = cluster.nodes[0].as_mut().expect("it runs");
+        let outputs = node.request(cluster.now, RequestId(9), request);
+        outputs
+            .into_iter()
+            .for_each(|output| cluster.perform(0, output));
+        cluster.run(SECOND);
+    };
+    request(&mut cluster, Request::PauseResponses(RequestId(id)));
+    respond(&mut cluster, &[7; 5_000]);
+    cluster.run(2 * SECOND);
+    assert_eq!(results(&cluster), "ack n0, ack n1, ack n2, n0=5000");
+    request(&mut cluster, Request::ResumeResponses(RequestId(id)));
+    assert!(results(&cluster).ends_with("n1=5000, n2=5000"));
+}
+
+#[test]
+fn replayed_polls_get_few_small_answers() {
+    let mut cluster = asked(&[0], large);
+    respond(&mut cluster, &vec![7; 1 << 20]);
+    cluster.tape.clear();
+    cluster.run(150 * MILLISECOND);
+    let is_poll = |message: &Message| matches!(message, Message::Serf(SerfMessage::Query(query)) if query.no_broadcast);
+    let poll = cluster.tape.iter().find_map(|(_, to, said)| match said {
+        Said::Datagram(bytes) if *to == 1 && unpack(bytes).iter().any(is_poll) => {
+            Some(bytes.clone())
+        }
+        _ => None,
+    });
+    let poll = poll.expect("the asker polls");
+    cluster.astray.clear();
+    for _ in 0..2_000 {
+        cluster.inject(1, &poll);
+    }
+    // The asker is deaf, so the answers are counted as lost. None goes to the attacker's address.
+    let (packets, bytes) = cluster.astray[&addr(0)];
+    assert_eq!(cluster.astray.len(), 1);
+    assert!(
+        packets <= 2 * limits::CONTROLS_PER_SECOND_MAX as usize,
+        "{packets}"
+    );
+    assert!(bytes < packets * 100, "{bytes}");
+}
