@@ -68,6 +68,8 @@ pub(crate) const CLIENTS_GONE_MAX: usize = CLIENTS_MAX;
 /// client with the most queued data loses records or is closed. The session limits each single
 /// client.
 pub(crate) const CLIENTS_OWED_BYTES_MAX: usize = 64 << 20;
+/// Bytes queued for one client above which the fetching of large query responses pauses.
+pub(crate) const CLIENT_BEHIND_BYTES: usize = 256 << 10;
 /// Time for a client to complete the handshake and authenticate. After that it may stay idle for
 /// ever, as with upstream.
 pub(crate) const CLIENT_GREETING_MAX: Duration = Duration::from_secs(10);
@@ -104,9 +106,12 @@ pub(crate) const SEARCHES_MAX: usize = 8;
 pub const HANDLER_CONCURRENCY_MAX: usize = 64;
 /// Events waiting for their scripts. Upstream has the same limit (cli.md 4.4).
 pub(crate) const EVENTS_WAITING_MAX: usize = 1_024;
+/// Names of waiting events in one log line at shutdown.
+pub(crate) const EVENTS_NAMED_PER_LINE: usize = 128;
 /// Total bytes of the events waiting for their scripts.
 pub(crate) const EVENTS_WAITING_BYTES_MAX: usize = 16 << 20;
-/// Bytes kept from the end of a script's output (cli.md 4.4).
+/// Bytes kept from the end of a script's output (cli.md 4.4). For a query, a higher
+/// `query_response_size_limit` raises it.
 pub(crate) const SCRIPT_OUTPUT_BYTES_MAX: usize = 8_192;
 /// Reads from all scripts per turn, but at least one per script. A script that writes constantly
 /// must not delay the rest.

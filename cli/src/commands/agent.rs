@@ -263,6 +263,9 @@ fn options(
     node.keys = kept.keys;
     let reload = reloader(words, &config, kept.tags.is_some());
     let (files, record) = (files(&config), record(&config));
+    let mut options = villein_core::Options::default();
+    options.replay = config.replay_on_join;
+    options.direct_send = !config.disable_direct_send;
     let daemon = DaemonOptions {
         log_format: plan.log_format,
         log_to_journal: plan.log_to_journal,
@@ -287,6 +290,7 @@ fn options(
         ..DaemonOptions::default()
     };
     Options {
+        node: options,
         advertise: plan.advertise,
         encrypt_key: plan.encrypt_key,
         log_level: plan.log_level,

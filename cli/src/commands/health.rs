@@ -42,6 +42,9 @@ pub(crate) struct Health {
     /// Number of live members without a warning that do not answer direct pings
     #[arg(long, value_name = "N", default_value_t = 0)]
     max_silent: u64,
+    /// Seconds without a warning for which a running event handler keeps other events waiting
+    #[arg(long, value_name = "N", default_value_t = 30)]
+    max_blocked: u64,
     #[command(flatten)]
     rpc: RpcArgs,
 }
@@ -95,6 +98,7 @@ impl Health {
             self.max_score,
             self.max_queue,
             self.max_silent,
+            self.max_blocked,
         ];
         let rpc = self.rpc;
         // A thread, because connecting and reading can each take longer than the whole check may.
@@ -160,9 +164,34 @@ fn unreached(stats: &Stats, max_silent: u64) -> Option<String> {
     ))
 }
 
+/// Describes why events wait too long for their handlers, or are dropped.
+fn congestion(stats: &Stats, max_blocked: u64) -> Option<String> {
+    let value = |key| statistic(stats, "running_handlers", key).map(lossy);
+    let (running, waiting) = (value("running")?, value("events_waiting")?);
+    if value("queue_full").is_some() {
+        return Some(format!(
+            "the queue of event handlers is full and drops events: {waiting} wait behind '{running}'"
+        ));
+    }
+    let seconds = value("blocked_seconds")?.parse::<u64>().ok()?;
+    (seconds > max_blocked).then(|| {
+        format!(
+            "the event handler '{running}' has blocked others for {seconds} s ({waiting} waiting): see event_handler_timeout \
+             and event_handler_concurrency"
+        )
+    })
+}
+
 fn judge(
     answer: &Answer,
-    [min_alive, max_failed, max_score, max_queue, max_silent]: [u64; 5],
+    [
+        min_alive,
+        max_failed,
+        max_score,
+        max_queue,
+        max_silent,
+        max_blocked,
+    ]: [u64; 6],
 ) -> (State, String) {
     let number = |name| {
         statistic(&answer.stats, "serf", name)
@@ -198,6 +227,7 @@ fn judge(
         problems.push(format!("{failed} of {members} members failed ({names})"));
     }
     problems.extend(unreached(&answer.stats, max_silent));
+    problems.extend(congestion(&answer.stats, max_blocked));
     if let Some(pause) = statistic(&answer.stats, "pauses", "longest_in_last_minute").map(lossy) {
         problems.push(format!("this agent's process stood still for {pause} in the last minute: look for CPU limits or swapping"));
     }
@@ -251,7 +281,7 @@ mod tests {
                 stats,
                 failed: failed.iter().map(member).collect(),
             },
-            [2, 0, 2, 1024, 0],
+            [2, 0, 2, 1024, 0, 30],
         )
     }
 
@@ -272,7 +302,7 @@ mod tests {
                 stats: stats.into(),
                 failed: Vec::new(),
             },
-            [1, 0, 2, 1024, 1],
+            [1, 0, 2, 1024, 1, 30],
         )
     }
 

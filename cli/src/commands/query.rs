@@ -1,12 +1,14 @@
 //! The `serf query` command.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
+use std::io::{self, IsTerminal as _};
 use std::os::unix::ffi::OsStringExt;
 
 use clap::Parser;
 use serde_json::{Value, json};
 use villein::daemon::escape_line;
+use villein_core::go_regex::GoRegex;
 use villein_core::rpc;
 
 use super::{
@@ -15,8 +17,9 @@ use super::{
 };
 use crate::go::duration::parse_flag;
 use crate::go::number::parse_int;
-use crate::output::{self, Form, Output, OutputArgs, lossy};
+use crate::output::{self, Form, Output, OutputArgs, lossy, shown};
 use crate::rpc::{Client, RpcArgs, Word};
+use crate::ui;
 
 /// Sends a query to all members, or to those that match the filters. Prints acknowledgements and
 /// responses until the timeout. The regular expression of a tag may match any part of its value.
@@ -57,7 +60,7 @@ impl ClientCommand for Query {
             .output
             .form()
             .map_err(|_| format!("Invalid format: {}", self.output.format))?;
-        let shown = name.to_string_lossy().into_owned();
+        let title = name.to_string_lossy().into_owned();
         explain_tag_patterns(&tags);
         let mut nodes: Vec<Vec<u8>> = self.node.into_iter().map(OsString::into_vec).collect();
         let query = rpc::Query {
@@ -69,10 +72,13 @@ impl ClientCommand for Query {
             name: name.into_vec(),
             payload: payload.map(OsString::into_vec),
         };
+        // Scripts and cron jobs get nothing new on standard error.
+        let members = io::stderr().is_terminal().then(|| client.members());
+        let asked = selected(members.and_then(Result::ok).unwrap_or_default(), &query);
         // An interrupt ends the command without totals.
         exit_on_interrupt(1)?;
         client.query(query)?;
-        form.progress(format!("Query '{shown}' dispatched"));
+        form.progress(format!("Query '{title}' dispatched"));
         let mut outcome = Outcome {
             no_ack: self.no_ack,
             ..Outcome::default()
@@ -81,10 +87,27 @@ impl ClientCommand for Query {
             outcome.take(word, form);
         }
         output::show(&outcome, form)?;
+        outcome.missing(&asked).into_iter().for_each(ui::complain);
         nodes.retain(|node| !outcome.acks.contains(node) && !outcome.responses.contains_key(node));
         explain_strangers(&mut client, &nodes);
         Ok(())
     }
+}
+
+/// Returns the members that a query's filters select, except those that have left.
+fn selected(mut members: Vec<rpc::Member>, query: &rpc::Query) -> Vec<rpc::Member> {
+    let nodes = &query.filter_nodes;
+    members.retain(|it| it.status != b"left" && (nodes.is_empty() || nodes.contains(&it.name)));
+    for (key, pattern) in &query.filter_tags {
+        let pattern = GoRegex::new(pattern);
+        members.retain(|member| {
+            let tag = member.tags.iter().find(|(name, _)| name == key);
+            let value = tag.map_or(&[][..], |(_, value)| value);
+            pattern.as_ref().is_ok_and(|it| it.is_match(value))
+        });
+    }
+    members.sort_by(|one, other| one.name.cmp(&other.name));
+    members
 }
 
 /// Results of a query.
@@ -104,10 +127,44 @@ impl Outcome {
             return self.acks.push(from);
         };
         // The payload keeps its line breaks, because it is often the output of a script.
-        let shown = payload.strip_suffix(b"\n").unwrap_or(&payload);
-        form.progress([b"Response from '", &escape_line(&from)[..], b"': ", shown].concat());
+        let text = payload.strip_suffix(b"\n").unwrap_or(&payload);
+        let line = [b"Response from '", &escape_line(&from)[..], b"': ", text].concat();
+        // Control characters can harm a terminal, but a script needs the exact bytes.
+        match form {
+            Form::Text if io::stdout().is_terminal() => ui::print(line),
+            Form::Text => ui::print_exact(line),
+            Form::Json => (),
+        }
         self.count += 1;
-        self.responses.insert(from, payload);
+        let kept = if form == Form::Json {
+            payload
+        } else {
+            Vec::new()
+        };
+        self.responses.insert(from, kept);
+    }
+
+    /// Returns lines that name the members without a response, by what is known about them.
+    fn missing(&self, asked: &[rpc::Member]) -> Vec<String> {
+        let acks: BTreeSet<&Vec<u8>> = self.acks.iter().collect();
+        let mut groups: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        for member in asked
+            .iter()
+            .filter(|it| !self.responses.contains_key(&it.name))
+        {
+            let why = match (acks.contains(&member.name), &member.status[..]) {
+                (true, _) => {
+                    " (acknowledged: no handler, or it failed, was slow, or printed nothing or too much)"
+                }
+                (false, b"failed") => " (not acknowledged: failed)",
+                (false, _) if self.no_ack => "",
+                (false, _) => " (not acknowledged)",
+            };
+            groups.entry(why).or_default().push(shown(&member.name));
+        }
+        let line =
+            |(why, names): (_, Vec<String>)| format!("No response from {}{why}", names.join(", "));
+        groups.into_iter().map(line).collect()
     }
 }
 

@@ -33,14 +33,14 @@ fn names_and_tags_cannot_command_the_terminal_or_forge_a_row() {
 }
 
 #[test]
-fn a_response_keeps_its_line_breaks_and_nothing_else_that_a_terminal_obeys() {
+fn a_pipe_gets_exact_responses_and_escaped_names() {
     let records = [
         ("ack", HOSTILE, ""),
         ("response", HOSTILE, "1\t2\n\x1b[2J3\u{202e}\n"),
         ("done", "", ""),
     ];
     let (run, _) = against(vec![query(2, &records)], &["query", "x"]);
-    let answers = format!("Ack from '{SHOWN}'\nResponse from '{SHOWN}': 1\t2\n\\x1b[2J3\\u202e\n");
+    let answers = format!("Ack from '{SHOWN}'\nResponse from '{SHOWN}': 1\t2\n\x1b[2J3\u{202e}\n");
     assert_eq!(
         success(run),
         format!("Query 'x' dispatched\n{answers}Total Acks: 1\nTotal Responses: 1\n")

@@ -11,6 +11,7 @@ mod demo;
 mod discovery;
 mod disk;
 mod escapes;
+mod events;
 mod fake_agent;
 mod fake_members;
 mod floods;

@@ -124,8 +124,10 @@ fn our_agent_sends_every_metric_that_the_originals_sends() {
                 .iter()
                 .any(|of_go| name.starts_with(&format!("{of_go}|")))
         };
+        // The original also counts the internal queries that carry Villein's own messages.
         let missing = theirs
             .difference(&ours)
+            .filter(|name| !name.starts_with("serf.queries._serf_"))
             .filter(|name| !is_of_go(name) && !name.starts_with("memberlist.degraded."));
         let missing: Vec<String> = missing.cloned().collect();
         (unseen, missing)

@@ -153,7 +153,7 @@ fn an_eventful_life_of_three_agents_replays_exactly() {
 }
 
 /// Checks recordings with defects. A truncated one replays up to the cut. A damaged one is refused
-/// with the position. One of another build is refused, too.
+/// with the position. One of another build is skipped.
 fn damaged(path: &Path, inputs: u64) {
     let [segment] = <[PathBuf; 1]>::try_from(segments(&[path.to_owned()]).expect("segments"))
         .expect("one segment");
@@ -195,9 +195,9 @@ fn damaged(path: &Path, inputs: u64) {
     let sum = crc(&other[18..18 + length]);
     other[14..18].copy_from_slice(&sum.to_le_bytes());
     fs::write(&segment, &other).expect("it is another build's");
-    let error = runs(path, &Plan::default())
-        .expect_err("another build's")
-        .to_string();
+    let (_, skipped) =
+        replay(&Plan::default(), std::slice::from_ref(&segment), &|_| {}).expect("it opens");
+    let error = skipped[0].to_string();
     assert!(
         error.contains("recorded by villein 9") && error.contains(&build),
         "{error}"

@@ -46,6 +46,7 @@ pub struct Builder {
     record: Option<PathBuf>,
     log: Option<Sink>,
     crashes_on_drop: bool,
+    replay: bool,
 }
 
 /// The distances between the members. All members of a cluster need the same.
@@ -91,6 +92,7 @@ impl Builder {
             record: None,
             log: None,
             crashes_on_drop: false,
+            replay: false,
         }
     }
 
@@ -150,6 +152,13 @@ impl Builder {
         self
     }
 
+    /// Also receives the user events that were sent before the agent joined, as far as the cluster
+    /// remembers them. With a [snapshot](Builder::snapshot), these are only the ones that it missed.
+    pub const fn replay(mut self) -> Self {
+        self.replay = true;
+        self
+    }
+
     /// Sets a directory for a recording, which `sim replay` plays again. It contains the key and
     /// all messages. Only the newest GiB is kept. Needs the feature `record`.
     #[cfg(feature = "record")]
@@ -188,6 +197,7 @@ impl Builder {
         }
         let mut options = Options::new(self.config(bind)?, bind);
         options.advertise = advertise;
+        options.node.replay = self.replay;
         options.files.snapshot = self.snapshot;
         #[cfg(feature = "record")]
         {
@@ -247,7 +257,7 @@ impl Builder {
                 targets,
                 interval: JOIN_INTERVAL,
                 max: 0,
-                replay: false,
+                replay: self.replay,
             });
         }
         // A program that stops leaves the cluster, and its next start must find the others

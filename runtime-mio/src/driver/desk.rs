@@ -7,7 +7,7 @@ use std::time::Duration;
 use mio::Registry;
 use villein_core::command::Command;
 use villein_core::io::RequestId;
-use villein_core::{Node, Stimulus, Time};
+use villein_core::{Node, Request, Stimulus, Time};
 
 use crate::driver::options::OnReply;
 use crate::driver::parts::{Installed, Ticket};
@@ -38,9 +38,15 @@ pub(crate) struct Desk<'a> {
 pub(crate) struct Commands {
     askers: BTreeMap<RequestId, Asker>,
     next: u64,
-    given: Vec<(RequestId, Command)>,
+    given: Vec<(RequestId, Given)>,
     /// Set once a leave has been requested.
     leaves: bool,
+}
+
+/// A command or a request for the core.
+enum Given {
+    Command(Command),
+    Request(Request),
 }
 
 /// The requester of a command, which gets the reply.
@@ -56,12 +62,16 @@ pub(crate) enum Asker {
 impl Commands {
     /// Gives a command. The reply goes to `asker`.
     pub(crate) fn give(&mut self, asker: Asker, command: Command) {
+        self.push(asker, Given::Command(command));
+    }
+
+    fn push(&mut self, asker: Asker, given: Given) {
         let id = RequestId(self.next);
         self.next += 1;
         if !matches!(asker, Asker::Nobody) {
             self.askers.insert(id, asker);
         }
-        self.given.push((id, command));
+        self.given.push((id, given));
     }
 
     /// Returns the requester of a command until [`Self::expect_more`] is called.
@@ -84,6 +94,20 @@ impl Desk<'_> {
     /// Gives a command to the core. The reply comes with `ticket`, often in the same turn.
     pub(crate) fn command(&mut self, ticket: Ticket, command: Command) {
         self.commands.give(Asker::Part(ticket), command);
+    }
+
+    /// Gives a request to the core. Its reply, if it has one, goes to `asker`.
+    pub(crate) fn request(&mut self, asker: Asker, request: Request) {
+        self.commands.push(asker, Given::Request(request));
+    }
+
+    /// Returns the tickets of the commands that wait for a reply.
+    pub(crate) fn tickets(&self) -> impl Iterator<Item = (RequestId, &Ticket)> {
+        let askers = self.commands.askers.iter();
+        askers.filter_map(|(&id, asker)| match asker {
+            Asker::Part(ticket) => Some((id, ticket)),
+            Asker::Program(_) | Asker::Nobody => None,
+        })
     }
 
     /// Returns `true` if commands wait for the end of this call.
@@ -178,8 +202,12 @@ impl Driver {
     }
 
     fn carry_out_commands(&mut self) {
-        for (id, command) in mem::take(&mut self.commands.given) {
-            self.feed(self.clock.now(), Stimulus::Command { id, command });
+        for (id, given) in mem::take(&mut self.commands.given) {
+            let now = self.clock.now();
+            match given {
+                Given::Command(command) => self.feed(now, Stimulus::Command { id, command }),
+                Given::Request(request) => self.feed_request(now, id, request),
+            }
         }
     }
 }

@@ -24,7 +24,7 @@ use villein_core::keyring::{self, Key};
 use villein_core::limits;
 use villein_core::log::Level;
 use villein_core::types::GossipAddr;
-use villein_core::{Input, Node, Output, Saved, Seed, Stimulus, Time};
+use villein_core::{Input, Node, Output, Request, RequestId, Saved, Seed, Stimulus, Time};
 
 use crate::driver::desk::{Asker, Commands};
 use crate::driver::options::{Control, Controls, Exit, Listener, Options, StartError};
@@ -173,7 +173,7 @@ impl Driver {
             snapshot,
             ..Saved::default()
         };
-        let node = Node::new(config, Seed::from_entropy(seed), now, saved)
+        let node = Node::with_options(config, &options.node, Seed::from_entropy(seed), now, saved)
             .map_err(|error| StartError::Serf(error.to_string()))?;
         #[cfg(feature = "record")]
         let recorder = options
@@ -460,6 +460,24 @@ impl Driver {
         self.last = self.last.max(at);
         let mut outputs = mem::take(&mut self.outputs);
         self.handle(stimulus, &mut outputs);
+        self.perform_all(outputs);
+    }
+
+    /// Passes one request to the core and performs all resulting outputs.
+    fn feed_request(&mut self, at: Time, id: RequestId, request: Request) {
+        self.last = self.last.max(at);
+        #[cfg(feature = "record")]
+        if let Some(recorder) = &mut self.recorder
+            && let Some(notice) = recorder.request(&self.node, self.last, id, &request)
+        {
+            notice.log(&mut self.journal);
+        }
+        let outputs = self.node.request(self.last, id, request);
+        self.handled(&outputs);
+        self.perform_all(outputs);
+    }
+
+    fn perform_all(&mut self, mut outputs: Vec<Output>) {
         loop {
             for output in outputs.drain(..) {
                 self.perform(output);
@@ -472,7 +490,7 @@ impl Driver {
         self.outputs = outputs;
     }
 
-    /// Passes one input to the core. No other function does this. The recorder gets the input
+    /// Passes one stimulus to the core. No other function does this. The recorder gets the input
     /// first, so that the recording contains an input that causes a panic. If the recording cannot
     /// be written, it pauses and the agent continues.
     fn handle(&mut self, stimulus: Stimulus<'_>, outputs: &mut Vec<Output>) {
@@ -487,7 +505,20 @@ impl Driver {
             notice.log(&mut self.journal);
         }
         self.node.handle_into(input, outputs);
+        self.handled(outputs);
+    }
+
+    /// Measures and records the result of an input, and logs its notes.
+    #[cfg_attr(
+        not(feature = "record"),
+        expect(unused_variables, reason = "only for the recorder")
+    )]
+    fn handled(&mut self, outputs: &[Output]) {
         self.parts.measure_core(&self.node, self.last, &self.clock);
+        for note in self.node.notes() {
+            self.journal.log(note.level(), format_args!("{note}"));
+            self.stirred = true;
+        }
         #[cfg(feature = "record")]
         if let Some(recorder) = &mut self.recorder {
             recorder.outputs(&self.node, outputs);

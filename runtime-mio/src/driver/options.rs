@@ -24,6 +24,8 @@ pub struct Options {
     /// Configuration of the node. [`crate::driver::Driver::start`] sets `advertise` and
     /// `sends_from_advertise` in it.
     pub config: Config,
+    /// More settings of the node.
+    pub node: villein_core::Options,
     /// Address for gossip. Port 0 lets the system choose. Both `0.0.0.0` and `::` listen on IPv4
     /// and IPv6.
     pub bind: SocketAddr,
@@ -57,6 +59,7 @@ impl Options {
     pub fn new(config: Config, bind: SocketAddr) -> Self {
         Self {
             config,
+            node: villein_core::Options::default(),
             bind,
             advertise: None,
             encrypt_key: None,

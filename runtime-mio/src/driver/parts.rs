@@ -55,7 +55,7 @@ pub(crate) trait Parts {
         false
     }
 
-    /// Logs what is left undone by the shutdown.
+    /// Logs and records what is left undone by the shutdown.
     fn log_undone(&mut self, _desk: &mut Desk<'_>) {}
 
     /// Sends what clients are still owed. Returns `true` if some of it is left.

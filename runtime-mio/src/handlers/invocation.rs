@@ -21,7 +21,7 @@ pub(crate) struct Occurrence {
     /// Name of the user event or query; empty for other events.
     pub(crate) name: Box<[u8]>,
     /// Lamport time of the user event or query; 0 for other events.
-    ltime: u64,
+    pub(crate) ltime: u64,
     /// Standard input of the script.
     pub(crate) input: Box<[u8]>,
     /// Key of the query, for the response.

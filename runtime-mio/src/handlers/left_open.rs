@@ -2,11 +2,11 @@
 
 use std::mem;
 
-use villein_core::Time;
+use villein_core::{QueryKey, Time};
 
 use crate::handlers::Cause;
 use crate::handlers::process::{Output, Tail};
-use crate::limits::{LATE_OUTPUT_MAX, SCRIPT_OUTPUT_BYTES_MAX};
+use crate::limits::LATE_OUTPUT_MAX;
 
 /// An output pipe that processes of an ended script still have open.
 pub(crate) struct LeftOpen {
@@ -19,11 +19,11 @@ pub(crate) struct LeftOpen {
 }
 
 impl LeftOpen {
-    pub(crate) fn new(output: Output, cause: Option<Cause>) -> Self {
+    pub(crate) const fn new(output: Output, cause: Option<Cause>, limit: usize) -> Self {
         Self {
             output,
             cause,
-            tail: Tail::default(),
+            tail: Tail::new(limit),
             complete_at: None,
         }
     }
@@ -44,14 +44,19 @@ impl LeftOpen {
         self.output
             .read(reads, buffer, |bytes| self.tail.push(bytes));
         // A process that never pauses is not waited for once its first output would be lost.
-        let may_wait =
-            self.complete_at.is_none() || self.tail.total <= SCRIPT_OUTPUT_BYTES_MAX as u64;
+        let may_wait = self.complete_at.is_none() || self.tail.total <= self.tail.limit as u64;
         if self.tail.total > before && may_wait {
             self.complete_at = Some(now + LATE_OUTPUT_MAX);
         }
         self.complete_at
             .take_if(|at| self.output.has_ended() || now >= *at)?;
-        Some((cause.clone(), mem::take(&mut self.tail)))
+        let empty = Tail::new(self.tail.limit);
+        Some((cause.clone(), mem::replace(&mut self.tail, empty)))
+    }
+
+    /// Returns the query that the output may answer.
+    pub(crate) fn query(&self) -> Option<QueryKey> {
+        self.cause.as_ref()?.query
     }
 
     /// Discards further output if it is for the same query and script.

@@ -19,18 +19,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mio::{Registry, Waker};
-use villein_core::Time;
 use villein_core::event::{Event, QueryKey};
 use villein_core::log::Level;
 use villein_core::types::{Name, Tags};
+use villein_core::{LamportTime, Request, Time};
 
 use crate::handlers::event_script::{EventKind, EventScript};
 use crate::handlers::invocation::Occurrence;
 use crate::handlers::left_open::LeftOpen;
 use crate::handlers::process::{Ended, SLOW, Script, Tail};
 use crate::limits::{
-    EVENTS_WAITING_BYTES_MAX, EVENTS_WAITING_MAX, HANDLER_CONCURRENCY_MAX, OUTPUTS_LEFT_OPEN_MAX,
-    SCRIPT_READS_PER_TURN,
+    EVENTS_NAMED_PER_LINE, EVENTS_WAITING_BYTES_MAX, EVENTS_WAITING_MAX, HANDLER_CONCURRENCY_MAX,
+    OUTPUTS_LEFT_OPEN_MAX, SCRIPT_READS_PER_TURN,
 };
 use crate::log::Journal;
 
@@ -46,6 +46,24 @@ pub(crate) struct Handlers {
     left_open: VecDeque<LeftOpen>,
     /// Number of pipes created so far; the next pipe's id.
     pipes: u64,
+    counts: Counts,
+    /// Set from a dropped event until the queue is half empty.
+    has_overflowed: bool,
+    /// The highest Lamport time of a user event whose scripts have started.
+    started: u64,
+    /// User events that arrived after the agent had begun to stop.
+    late: Vec<Occurrence>,
+    /// Queries whose scripts have all ended, or that have none.
+    finished: Vec<QueryKey>,
+}
+
+/// Figures for the metrics. The counters run from the start of the agent.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Counts {
+    pub(crate) runs: u64,
+    pub(crate) failures: u64,
+    pub(crate) dropped: u64,
+    pub(crate) waiting: usize,
 }
 
 /// An event whose scripts are running.
@@ -68,7 +86,7 @@ pub(crate) struct Cause {
 
 impl Handlers {
     /// Creates an empty queue.
-    pub(crate) const fn new(waker: Arc<Waker>) -> Self {
+    pub(crate) fn new(waker: Arc<Waker>) -> Self {
         Self {
             waker,
             waiting: VecDeque::new(),
@@ -77,6 +95,11 @@ impl Handlers {
             current: Vec::new(),
             left_open: VecDeque::new(),
             pipes: 0,
+            counts: Counts::default(),
+            has_overflowed: false,
+            started: 0,
+            late: Vec::new(),
+            finished: Vec::new(),
         }
     }
 
@@ -85,37 +108,89 @@ impl Handlers {
         self.current.len() < most.get().min(HANDLER_CONCURRENCY_MAX)
     }
 
-    /// Queues an event; at most `most` are handled at once. While other events wait, an event is
-    /// queued even if no script matches it, because the configuration may change before its turn.
-    pub(crate) fn add(
-        &mut self,
-        event: &Event,
-        scripts: &[EventScript],
-        most: NonZeroUsize,
-        journal: &mut Journal,
-    ) {
-        let its_turn = self.has_room(most) && self.waiting.is_empty();
+    /// Queues an event if a script matches it. In a full queue, a member event takes the place of
+    /// the newest user events and queries, because a missed failure leaves lasting damage.
+    pub(crate) fn add(&mut self, event: &Event, scripts: &[EventScript], journal: &mut Journal) {
         let Some(occurrence) = Occurrence::of(event) else {
             return;
         };
-        if its_turn && !scripts.iter().any(|script| occurrence.matches(script)) {
+        if !scripts.iter().any(|script| occurrence.matches(script)) {
+            self.finished.extend(occurrence.query);
             log_received(&occurrence, journal);
             return log_unmatched(&occurrence, scripts, journal);
         }
-        let bytes = self.waiting_bytes + occurrence.bytes();
-        if self.waiting.len() >= EVENTS_WAITING_MAX || bytes > EVENTS_WAITING_BYTES_MAX {
-            self.dropped += 1;
-            if self.dropped == 1 {
-                let count = self.waiting.len();
-                let problem = format_args!(
-                    "agent: event handlers lag behind: {count} events wait, new ones are dropped"
-                );
-                journal.warn(problem);
-            }
-            return;
+        let is_member = |event: &Occurrence| matches!(event.kind, EventKind::Members(_));
+        while self.waiting.len() >= EVENTS_WAITING_MAX
+            || self.waiting_bytes + occurrence.bytes() > EVENTS_WAITING_BYTES_MAX
+        {
+            self.count_dropped(journal);
+            let victim = is_member(&occurrence)
+                .then(|| self.waiting.iter().rposition(|event| !is_member(event)));
+            let Some(victim) = victim.flatten().and_then(|at| self.waiting.remove(at)) else {
+                return self.finished.extend(occurrence.query);
+            };
+            self.waiting_bytes -= victim.bytes();
+            self.finished.extend(victim.query);
         }
-        self.waiting_bytes = bytes;
+        self.waiting_bytes += occurrence.bytes();
         self.waiting.push_back(occurrence);
+    }
+
+    fn count_dropped(&mut self, journal: &mut Journal) {
+        self.dropped += 1;
+        self.counts.dropped += 1;
+        self.has_overflowed = true;
+        if self.dropped == 1 {
+            let count = self.waiting.len();
+            let problem = format_args!(
+                "agent: event handlers lag behind: {count} events wait, new ones are dropped"
+            );
+            journal.warn(problem);
+        }
+    }
+
+    /// Remembers a user event that is not handled because the agent is stopping.
+    pub(crate) fn add_late(&mut self, event: &Event, scripts: &[EventScript]) {
+        let is_missed = |event: &Occurrence| {
+            event.kind == EventKind::User && scripts.iter().any(|script| event.matches(script))
+        };
+        if self.late.len() < EVENTS_WAITING_MAX {
+            self.late.extend(Occurrence::of(event).filter(is_missed));
+        }
+    }
+
+    pub(crate) fn counts(&self) -> Counts {
+        Counts {
+            waiting: self.waiting.len(),
+            ..self.counts
+        }
+    }
+
+    /// Returns `true` if the queue drops events, or is about to.
+    pub(crate) fn is_full(&self) -> bool {
+        self.has_overflowed || self.waiting.len() >= EVENTS_WAITING_MAX
+    }
+
+    /// Returns when the longest-running script has started.
+    pub(crate) fn oldest_start(&self) -> Option<Time> {
+        self.running().map(|script| script.started).min()
+    }
+
+    /// Takes the queries that no script and no background process will respond to any more.
+    pub(crate) fn take_finished(&mut self) -> Vec<QueryKey> {
+        let mut finished = std::mem::take(&mut self.finished);
+        finished.retain(|&key| self.left_open.iter().all(|it| it.query() != Some(key)));
+        finished
+    }
+
+    /// Returns the request that lets the next process get the user events that have not started.
+    pub(crate) fn unhandled(&self) -> Request {
+        let waiting = self.waiting.iter().chain(&self.late);
+        let waiting = waiting.filter(|event| event.kind == EventKind::User);
+        Request::RecordUnhandled {
+            started: LamportTime(self.started),
+            waiting: waiting.map(|event| LamportTime(event.ltime)).collect(),
+        }
     }
 
     /// Returns the next command line to run and the index of its event. Returns `None` if nothing
@@ -131,7 +206,9 @@ impl Handlers {
             if let Some((at, idle)) = events.find(|(_, event)| event.script.is_none()) {
                 match idle.lines.pop_front() {
                     Some(line) => return Some((at, line)),
-                    None => drop(self.current.remove(at)),
+                    None => self
+                        .finished
+                        .extend(self.current.remove(at).occurrence.query),
                 }
             } else if self.has_room(most) {
                 self.take_up(scripts, journal)?;
@@ -145,6 +222,11 @@ impl Handlers {
     fn take_up(&mut self, scripts: &[EventScript], journal: &mut Journal) -> Option<()> {
         let occurrence = self.waiting.pop_front()?;
         self.waiting_bytes -= occurrence.bytes();
+        self.has_overflowed &= self.waiting.len() > EVENTS_WAITING_MAX / 2
+            || self.waiting_bytes > EVENTS_WAITING_BYTES_MAX / 2;
+        if occurrence.kind == EventKind::User {
+            self.started = self.started.max(occurrence.ltime);
+        }
         self.say_dropped(journal);
         log_received(&occurrence, journal);
         let started = scripts.iter().filter(|script| occurrence.matches(script));
@@ -186,20 +268,28 @@ impl Handlers {
         !(self.current.is_empty() && self.waiting.is_empty())
     }
 
-    /// Logs at shutdown the scripts that still run, and the number of events that were never
-    /// handled.
+    /// Logs at shutdown the scripts that still run, and the events that were never handled.
     pub(crate) fn log_unhandled(&self, journal: &mut Journal) {
         for line in self.state().0 {
             journal.info(format_args!(
                 "agent: Script '{line}' still runs at shutdown"
             ));
         }
-        let count = self.dropped + self.waiting.len() as u64;
+        let unstarted = Vec::from_iter(self.waiting.iter().chain(&self.late));
+        let count = self.dropped + unstarted.len() as u64;
         if count > 0 {
             let problem = format_args!(
                 "agent: dropped {count} events at shutdown: their handlers had not started"
             );
             journal.warn(problem);
+        }
+        for events in unstarted.chunks(EVENTS_NAMED_PER_LINE) {
+            let names = Vec::from_iter(events.iter().map(|event| match event.ltime {
+                0 => event.to_string(),
+                ltime => format!("{:.128} (LTime: {ltime})", event.to_string()),
+            }));
+            let names = names.join(", ");
+            journal.warn(format_args!("agent: Not handled at shutdown: {names}"));
         }
     }
 
@@ -210,19 +300,25 @@ impl Handlers {
         (node, tags): (&Name, &Tags),
         registry: &Registry,
         limit: (Time, Option<Duration>),
+        response_bytes: usize,
     ) -> io::Result<()> {
         let Some(current) = self.current.get_mut(at) else {
             return Ok(());
         };
-        let environment = current
-            .occurrence
-            .environment(node, tags)
-            .map_err(|error| process::refused(&line, &error))?;
         let pipes = [self.pipes, self.pipes + 1];
         self.pipes += 2;
         let input = current.occurrence.input.clone();
         let poll = (registry, &self.waker);
-        current.script = Some(Script::start(line, environment, input, pipes, poll, limit)?);
+        let started = match current.occurrence.environment(node, tags) {
+            Ok(environment) => Script::start(line, environment, input, pipes, poll, limit),
+            Err(error) => Err(process::refused(&line, &error)),
+        };
+        self.counts.runs += 1;
+        self.counts.failures += u64::from(started.is_err());
+        let script = current.script.insert(started?);
+        if current.occurrence.query.is_some() {
+            script.keep_response(response_bytes);
+        }
         Ok(())
     }
 
@@ -262,6 +358,7 @@ impl Handlers {
             current.script = Some(script);
         }
         for (cause, ended) in &mut ended {
+            self.counts.failures += u64::from(ended.problem.is_some());
             self.leave_open(cause, ended, journal);
         }
         ended
@@ -304,7 +401,8 @@ impl Handlers {
             is_late: true,
             ..cause.clone()
         });
-        self.left_open.push_back(LeftOpen::new(output, late));
+        self.left_open
+            .push_back(LeftOpen::new(output, late, ended.output.limit));
         if self.left_open.len() > OUTPUTS_LEFT_OPEN_MAX {
             self.left_open.pop_front();
             let problem = format_args!(
@@ -411,29 +509,20 @@ mod tests {
     }
 
     #[test]
-    fn an_event_that_no_script_is_for_waits_only_behind_others() {
+    fn an_event_without_a_handler_takes_no_place() {
         let (mut handlers, mut journal, scripts) = make();
-        handlers.add(&user("b", 0), &scripts, NonZeroUsize::MIN, &mut journal);
+        handlers.add(&user("b", 0), &scripts, &mut journal);
         assert!(handlers.waiting.is_empty());
-        handlers.add(&user("a", 0), &scripts, NonZeroUsize::MIN, &mut journal);
-        handlers.add(&user("b", 0), &scripts, NonZeroUsize::MIN, &mut journal);
-        assert_eq!(handlers.waiting.len(), 2);
-    }
-
-    #[test]
-    fn an_event_without_a_handler_is_logged_also_if_it_had_to_wait() {
-        let (mut handlers, mut journal, scripts) = make();
-        handlers.add(&user("a", 0), &scripts, NonZeroUsize::MIN, &mut journal);
-        handlers.add(&user("A", 0), &scripts, NonZeroUsize::MIN, &mut journal);
-        while handlers.take_up(&scripts, &mut journal).is_some() {}
-        assert_eq!(lines(&journal, "No handler for"), 1);
+        handlers.add(&user("a", 0), &scripts, &mut journal);
+        handlers.add(&user("b", 0), &scripts, &mut journal);
+        assert_eq!(handlers.waiting.len(), 1);
     }
 
     #[test]
     fn a_filter_that_differs_in_case_is_named() {
         let (mut handlers, mut journal, scripts) = make();
-        handlers.add(&user("A", 0), &scripts, NonZeroUsize::MIN, &mut journal);
-        handlers.add(&user("b", 0), &scripts, NonZeroUsize::MIN, &mut journal);
+        handlers.add(&user("A", 0), &scripts, &mut journal);
+        handlers.add(&user("b", 0), &scripts, &mut journal);
         let near =
             "[WARN] agent: No handler for user-event: A: the filter 'user:a' differs in case";
         assert_eq!(
@@ -449,14 +538,14 @@ mod tests {
     fn beyond_the_bound_the_newest_events_are_dropped_and_that_is_said() {
         let (mut handlers, mut journal, scripts) = make();
         for _ in 0..EVENTS_WAITING_MAX {
-            handlers.add(&user("a", 0), &scripts, NonZeroUsize::MIN, &mut journal);
+            handlers.add(&user("a", 0), &scripts, &mut journal);
         }
         assert_eq!(
             (handlers.waiting.len(), lines(&journal, "lag behind")),
             (EVENTS_WAITING_MAX, 0)
         );
         for _ in 0..3 {
-            handlers.add(&user("a", 0), &scripts, NonZeroUsize::MIN, &mut journal);
+            handlers.add(&user("a", 0), &scripts, &mut journal);
         }
         assert_eq!(
             (
@@ -490,7 +579,7 @@ mod tests {
         let poll = Poll::new().expect("a poll");
         let two = NonZeroUsize::new(2).expect("is not zero");
         for _ in 0..3 {
-            handlers.add(&user("a", 0), &scripts, two, &mut journal);
+            handlers.add(&user("a", 0), &scripts, &mut journal);
         }
         // This line starts no shell and fails at once. The result does not matter here.
         let start = |handlers: &mut Handlers, at| {
@@ -502,6 +591,7 @@ mod tests {
                     (&"n1".into(), &Tags::new()),
                     poll.registry(),
                     (now, None),
+                    0,
                 )
                 .expect("starts");
         };
@@ -550,12 +640,18 @@ mod tests {
         let scripts = EventScript::parse("user:a=argv:/nonexistent").expect("reads");
         let poll = Poll::new().expect("a poll");
         for _ in 0..=HANDLER_CONCURRENCY_MAX {
-            handlers.add(&user("a", 0), &scripts, NonZeroUsize::MAX, &mut journal);
+            handlers.add(&user("a", 0), &scripts, &mut journal);
         }
         while let Some(line) = handlers.next_line(&scripts, NonZeroUsize::MAX, &mut journal) {
             let limit = (Time::ZERO, None);
             handlers
-                .start(line, (&"n1".into(), &Tags::new()), poll.registry(), limit)
+                .start(
+                    line,
+                    (&"n1".into(), &Tags::new()),
+                    poll.registry(),
+                    limit,
+                    0,
+                )
                 .expect("starts");
         }
         assert_eq!(
@@ -578,7 +674,7 @@ mod tests {
                 took: Duration::ZERO,
                 problem: None,
                 cause: None,
-                output: Tail::default(),
+                output: Tail::new(0),
                 left_open: Some(output),
             };
             let cause = Cause {
@@ -619,10 +715,9 @@ mod tests {
         handlers.add(
             &user("a", EVENTS_WAITING_BYTES_MAX - 1),
             &scripts,
-            NonZeroUsize::MIN,
             &mut journal,
         );
-        handlers.add(&user("a", 0), &scripts, NonZeroUsize::MIN, &mut journal);
+        handlers.add(&user("a", 0), &scripts, &mut journal);
         assert_eq!((handlers.waiting.len(), handlers.dropped), (1, 1));
     }
 }

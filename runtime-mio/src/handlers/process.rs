@@ -48,7 +48,7 @@ pub(crate) const SLOW: Duration = Duration::from_secs(1);
 pub(crate) struct Script {
     /// Command line from the configuration.
     pub(crate) line: String,
-    started: Time,
+    pub(crate) started: Time,
     /// `true` once [`Self::turns_slow`] has returned `true`.
     is_slow: bool,
     input: Option<Input>,
@@ -146,7 +146,7 @@ impl Script {
             is_slow: false,
             input,
             output,
-            tail: Tail::default(),
+            tail: Tail::new(SCRIPT_OUTPUT_BYTES_MAX),
             ended,
             process,
             limit,
@@ -154,6 +154,12 @@ impl Script {
             killed: false,
             end: None,
         })
+    }
+
+    /// Keeps enough output for a response of `limit` bytes, and one byte more, so that a longer one
+    /// is refused instead of being sent truncated.
+    pub(crate) fn keep_response(&mut self, limit: usize) {
+        self.tail.limit = self.tail.limit.max(limit + 1);
     }
 
     /// Handles a readiness event for a pipe.
@@ -422,16 +428,26 @@ fn register(pipe: &impl AsFd, id: u64, interest: Interest, registry: &Registry) 
 }
 
 /// The last bytes of the output and the total length.
-#[derive(Default)]
 pub(crate) struct Tail {
     pub(crate) bytes: VecDeque<u8>,
     pub(crate) total: u64,
+    /// The number of bytes that are kept.
+    pub(crate) limit: usize,
 }
 
 impl Tail {
+    pub(crate) const fn new(limit: usize) -> Self {
+        Self {
+            bytes: VecDeque::new(),
+            total: 0,
+            limit,
+        }
+    }
+
     pub(crate) fn push(&mut self, bytes: &[u8]) {
         self.total += bytes.len() as u64;
-        let excess = |len: usize| len.saturating_sub(SCRIPT_OUTPUT_BYTES_MAX);
+        let limit = self.limit;
+        let excess = |len: usize| len.saturating_sub(limit);
         self.bytes.extend(bytes.iter().skip(excess(bytes.len())));
         self.bytes.drain(..excess(self.bytes.len()));
     }
@@ -479,7 +495,7 @@ mod tests {
 
     #[test]
     fn the_last_bytes_are_kept() {
-        let mut tail = Tail::default();
+        let mut tail = Tail::new(SCRIPT_OUTPUT_BYTES_MAX);
         tail.push(b"abc");
         assert_eq!((tail.total, tail.bytes.len()), (3, 3));
         tail.push(&[b'x'; SCRIPT_OUTPUT_BYTES_MAX - 3]);

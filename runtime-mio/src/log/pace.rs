@@ -116,7 +116,8 @@ struct Bucket {
     room: u32,
     /// The second in which `room` was last updated.
     second: i64,
-    held: Option<Held>,
+    /// Boxed, because the unused bytes of a `None` would keep data of the stack, such as a key.
+    held: Option<Box<Held>>,
 }
 
 /// Counts the lines about each member in the current minute. Members whose names have the same hash
@@ -184,11 +185,11 @@ impl Paces {
                 return true;
             }
             None => {
-                bucket.held = Some(Held {
+                bucket.held = Some(Box::new(Held {
                     level,
                     text: text.to_string(),
                     more: count.saturating_sub(1),
-                });
+                }));
                 self.held += 1;
             }
         }

@@ -3,7 +3,7 @@
 use villein_core::log::Level;
 
 use super::{Client, RpcServer};
-use crate::limits::CLIENTS_OWED_BYTES_MAX;
+use crate::limits::{CLIENT_BEHIND_BYTES, CLIENTS_OWED_BYTES_MAX};
 use crate::log::Journal;
 use crate::log::pace::Pace;
 use crate::rpc::socket::Peer;
@@ -20,6 +20,12 @@ impl RpcServer {
         if self.owed > CLIENTS_OWED_BYTES_MAX {
             self.make_room_for_records(journal);
         }
+    }
+
+    /// Returns `true` if a client has so much to read that no more large responses are fetched.
+    pub(crate) fn is_behind(&self, id: u64) -> bool {
+        let client = self.clients.get(&id);
+        client.is_some_and(|client| client.owed_bytes() > CLIENT_BEHIND_BYTES)
     }
 
     /// Updates the size of the data queued for each client, and their sum.

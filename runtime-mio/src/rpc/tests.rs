@@ -306,7 +306,7 @@ fn a_slow_asker_loses_answers_but_not_the_end_and_each_is_said() {
         from: b"n1".to_vec(),
         payload: Some(vec![b'x'; 1 << 20]),
     };
-    for _ in 0..5 {
+    for _ in 0..11 {
         server.rpc.query_record(0, 7, &answer, &mut server.journal);
     }
     server
@@ -318,7 +318,7 @@ fn a_slow_asker_loses_answers_but_not_the_end_and_each_is_said() {
     );
     let client = server.rpc.client(0).expect("is connected");
     let waiting = std::iter::from_fn(|| client.session.next_output()).count();
-    assert_eq!(waiting, 3 + 1, "less than four of them fit into the bound");
+    assert_eq!(waiting, 9 + 1, "less than ten of them fit into the bound");
 }
 
 #[test]

@@ -381,7 +381,7 @@ fn an_event_is_logged_when_its_turn_comes_and_those_left_at_shutdown_are_counted
     });
     assert_eq!(
         events.map(|(_, name)| name).collect::<Vec<_>>(),
-        ["a", "a", "b"],
+        ["a", "a", "b", "c (LTime: 3), user-event: d (LTime: 4)"],
         "{text}"
     );
     assert!(

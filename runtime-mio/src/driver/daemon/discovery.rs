@@ -4,13 +4,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use mio::Waker;
-use villein_core::command::{Command, Reply};
+use villein_core::command::Reply;
 use villein_core::log::Level;
 use villein_core::types::JoinTarget;
-use villein_core::{Node, Time};
+use villein_core::{Node, Request, Time};
 
 use crate::driver::daemon::{Ticket, join_failure};
-use crate::driver::desk::Desk;
+use crate::driver::desk::{Asker, Desk};
 use crate::driver::options::StartError;
 use crate::log::Journal;
 use crate::log::text::Breaks;
@@ -40,7 +40,7 @@ impl Joiner {
     }
 
     /// Receives the agents that were found and joins them, a few at a time.
-    pub(super) fn poll(&mut self, desk: &mut Desk<'_>, replay: bool) {
+    pub(super) fn poll(&mut self, desk: &mut Desk<'_>) {
         while let Ok(found) = self.discovery.found.try_recv() {
             match found {
                 Found::Problem(problem) => {
@@ -59,7 +59,8 @@ impl Joiner {
                 .iter()
                 .map(|addr| JoinTarget::from(addr.to_string().as_str()))
                 .collect();
-            desk.command(Ticket::Discovery(hosts), Command::Join { targets, replay });
+            let asker = Asker::Part(Ticket::Discovery(hosts));
+            desk.request(asker, Request::JoinDiscovered(targets));
         }
     }
 

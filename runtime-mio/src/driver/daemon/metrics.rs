@@ -42,6 +42,11 @@ impl Metrics {
         self.telemetry.count(now, name, n);
     }
 
+    /// Sets a gauge.
+    pub(super) fn gauge(&mut self, now: Time, name: &'static str, value: usize) {
+        self.telemetry.gauge(now, name, to_float(value as u64));
+    }
+
     /// Records what the core measured while it handled the last input.
     pub(super) fn on_core(&mut self, node: &Node, now: Time, clock: &Clock) {
         let bytes = |bytes: usize| Some(to_float(bytes as u64));

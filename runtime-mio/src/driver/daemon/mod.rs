@@ -24,7 +24,7 @@ use villein_core::command::{Command, JoinErrors, Reply};
 use villein_core::event::Event;
 use villein_core::io::PersistId;
 use villein_core::types::JoinTarget;
-use villein_core::{Node, Output, Time};
+use villein_core::{Node, Output, Request, Time};
 
 use crate::driver::End;
 use crate::driver::daemon::clients::{Clients, Pending, stats};
@@ -35,7 +35,7 @@ use crate::driver::daemon::options::DaemonOptions;
 use crate::driver::daemon::ready::{Readiness, Supervisor};
 use crate::driver::daemon::scripts::Scripts;
 use crate::driver::daemon::signals::SignalSource;
-use crate::driver::desk::Desk;
+use crate::driver::desk::{Asker, Desk};
 use crate::driver::options::StartError;
 use crate::driver::parts::{Parts, Polled};
 use crate::gossip::Arrival;
@@ -172,9 +172,21 @@ impl Daemon {
         desk.stop(End::ABRUPT);
     }
 
+    /// Tells the core about the queries that no handler will respond to any more. A client with a
+    /// stream may still respond.
+    fn decline_queries(&mut self, desk: &mut Desk<'_>) {
+        let finished = self.scripts.take_finished();
+        if !finished.is_empty() && !self.clients.is_subscribed() {
+            for query in finished {
+                desk.request(Asker::Nobody, Request::Decline(query));
+            }
+        }
+    }
+
     fn serve_clients(&mut self, desk: &mut Desk<'_>) -> Polled {
         let (node, handlers) = (desk.node, &self.configuration.live().event_handlers);
-        let stats = || stats::sections(node, handlers, self.scripts.handlers().state());
+        let now = desk.now;
+        let stats = || stats::sections(node, handlers, &self.scripts.load(now));
         if self.clients.poll(desk, &mut self.metrics, &stats) {
             Polled::GoesOn
         } else {
@@ -244,9 +256,7 @@ impl Parts for Daemon {
     fn poll(&mut self, part: usize, desk: &mut Desk<'_>) -> Option<Polled> {
         Some(Polled::Done(match part {
             0 => {
-                self.joiner
-                    .iter_mut()
-                    .for_each(|joiner| joiner.poll(desk, self.replay));
+                self.joiner.iter_mut().for_each(|joiner| joiner.poll(desk));
                 for signal in self.signals.take() {
                     self.on_signal(desk, signal);
                 }
@@ -256,6 +266,7 @@ impl Parts for Daemon {
             1 => {
                 self.scripts
                     .poll(desk, self.configuration.live(), &mut self.metrics);
+                self.decline_queries(desk);
                 "event handlers"
             }
             2 => return Some(self.serve_clients(desk)),
@@ -306,6 +317,7 @@ impl Parts for Daemon {
 
     fn log_undone(&mut self, desk: &mut Desk<'_>) {
         self.scripts.handlers().log_unhandled(desk.journal);
+        desk.request(Asker::Nobody, self.scripts.handlers().unhandled());
         self.clients.log_missed(desk.journal);
     }
 

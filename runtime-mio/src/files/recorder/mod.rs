@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use villein_core::record::{self, Head, build};
-use villein_core::{Input, Node, Output, Time};
+use villein_core::{Input, Node, Output, Request, RequestId, Time};
 
 use self::segments::{Job, Segments, segments};
 use self::writer::Writer;
@@ -158,8 +158,28 @@ impl Recorder {
     /// Records the input that the node is about to handle. Returns a notice for the log, if there
     /// is one.
     pub(crate) fn input(&mut self, node: &Node, input: &Input<'_>) -> Option<Notice> {
-        let notice = self.check_writer(input.at);
-        if self.pause.is_some_and(|until| input.at < until) {
+        self.record(node, input.at, |writer, out| writer.input(input, out))
+    }
+
+    /// Same as [`Self::input`], for a request.
+    pub(crate) fn request(
+        &mut self,
+        node: &Node,
+        at: Time,
+        id: RequestId,
+        request: &Request,
+    ) -> Option<Notice> {
+        self.record(node, at, |writer, out| writer.request(at, id, request, out))
+    }
+
+    fn record(
+        &mut self,
+        node: &Node,
+        at: Time,
+        write: impl FnOnce(&record::Writer, &mut Vec<u8>),
+    ) -> Option<Notice> {
+        let notice = self.check_writer(at);
+        if self.pause.is_some_and(|until| at < until) {
             return notice;
         }
         if self
@@ -171,8 +191,8 @@ impl Recorder {
         }
         if let Some(segment) = &mut self.segment {
             let mut record = Vec::new();
-            segment.record.input(input, &mut record);
-            segment.handling = Some(input.at);
+            write(&segment.record, &mut record);
+            segment.handling = Some(at);
             self.writer.hold(record);
         }
         notice
@@ -194,7 +214,7 @@ impl Recorder {
             bytes
         });
         segment.bytes += self.writer.settle(shorter) as u64;
-        segment.record.outputs(outputs);
+        segment.record.outputs(outputs, node.notes());
     }
 
     /// Checks what the writing thread has reported since the last input.

@@ -5,7 +5,7 @@ pub(super) mod stats;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use villein_core::go_text::GoQuoted;
 use villein_core::keyring::decode_base64;
 use villein_core::rpc::{self, Body, CloseReason, KeyOperation, Request, SessionAction, Stats};
 use villein_core::types::{JoinTarget, Name};
-use villein_core::{Time, limits, wire};
+use villein_core::{RequestId, Time, limits, wire};
 
 use crate::driver::daemon::Ticket;
 use crate::driver::daemon::metrics::Metrics;
@@ -37,6 +37,8 @@ pub(super) struct Clients {
     round: VecDeque<u64>,
     /// Number of requests that the first of them has had.
     actions: usize,
+    /// The queries whose large responses are not fetched, because their client is behind.
+    paused: BTreeSet<RequestId>,
 }
 
 /// A client's pending request.
@@ -56,6 +58,7 @@ impl Clients {
             rpc: RpcServer::new(listener, auth),
             round: VecDeque::new(),
             actions: 0,
+            paused: BTreeSet::new(),
         })
     }
 
@@ -112,7 +115,34 @@ impl Clients {
         self.rpc.tell_missed(desk.journal);
         self.flush(desk);
         self.end_queries(desk);
+        self.pace_queries(desk);
         false
+    }
+
+    /// Returns `true` if any client has an open stream or monitor.
+    pub(super) fn is_subscribed(&self) -> bool {
+        self.rpc.is_subscribed()
+    }
+
+    /// Lets the core fetch large responses only as fast as their clients read them.
+    fn pace_queries(&mut self, desk: &mut Desk<'_>) {
+        if self.paused.is_empty() && !self.rpc.is_owed() {
+            return;
+        }
+        let is_behind = |(id, ticket): (RequestId, &Ticket)| match ticket {
+            Ticket::Client(pending) if matches!(pending.request, Request::Query(_)) => {
+                self.rpc.is_behind(pending.client).then_some(id)
+            }
+            _ => None,
+        };
+        let paused: BTreeSet<RequestId> = desk.tickets().filter_map(is_behind).collect();
+        for &id in paused.difference(&self.paused) {
+            desk.request(Asker::Nobody, villein_core::Request::PauseResponses(id));
+        }
+        for &id in self.paused.difference(&paused) {
+            desk.request(Asker::Nobody, villein_core::Request::ResumeResponses(id));
+        }
+        self.paused = paused;
     }
 
     /// Sends queued data. Returns `true` if some of it is left.

@@ -10,6 +10,7 @@ use villein_core::rpc::{Pairs, Stats};
 use villein_core::time::About;
 use villein_core::{Node, Reach};
 
+use crate::driver::daemon::scripts::Load;
 use crate::handlers::event_script::EventScript;
 
 /// Maximum number of members or addresses that are listed for one reason. The rest are counted.
@@ -19,7 +20,7 @@ const SHOWN_MAX: usize = 5;
 pub(in crate::driver::daemon) fn sections(
     node: &Node,
     scripts: &[EventScript],
-    (running, waiting): (Vec<&str>, usize),
+    load: &Load<'_>,
 ) -> Stats {
     let stats = node.stats();
     let mut serf = vec![
@@ -72,11 +73,17 @@ pub(in crate::driver::daemon) fn sections(
             pairs([("longest_in_last_minute", About(pause).to_string())]),
         ));
     }
-    if !running.is_empty() {
-        let busy = [
-            ("running", running.join("; ")),
-            ("events_waiting", waiting.to_string()),
+    if !load.running.is_empty() {
+        let mut busy = vec![
+            ("running", load.running.join("; ")),
+            ("events_waiting", load.waiting.to_string()),
         ];
+        if load.waiting > 0 {
+            busy.push(("blocked_seconds", load.blocked.as_secs().to_string()));
+        }
+        if load.is_full {
+            busy.push(("queue_full", "true".to_owned()));
+        }
         sections.push(("running_handlers".into(), pairs(busy)));
     }
     sections

@@ -3,11 +3,13 @@
 mod warnings;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use mio::Waker;
 use rustix::process::geteuid;
+use villein_core::Time;
 use villein_core::command::{Command, CommandError, Reply};
-use villein_core::event::Event;
+use villein_core::event::{Event, QueryKey};
 use villein_core::log::Level;
 
 use crate::driver::Stage;
@@ -17,7 +19,7 @@ use crate::driver::daemon::options::LiveOptions;
 use crate::driver::desk::Desk;
 use crate::handlers::check::HandlerCheck;
 use crate::handlers::process::{Ended, Tail};
-use crate::handlers::{Cause, Handlers};
+use crate::handlers::{Cause, Counts, Handlers};
 use crate::limits::SCRIPT_OUTPUT_BYTES_MAX;
 use crate::log::Journal;
 use crate::log::text::Breaks;
@@ -29,6 +31,20 @@ pub(super) struct Scripts {
     check: HandlerCheck,
     /// The last warnings about tags that share an environment variable.
     shared_variables: Vec<String>,
+    /// Since when events have been waiting without a break.
+    waiting_since: Option<Time>,
+    /// The figures that the metrics have, once there are handlers.
+    reported: Option<Counts>,
+}
+
+/// How busy the handlers are, for `serf info` and `serf health`.
+pub(in crate::driver::daemon) struct Load<'a> {
+    /// The command lines that are running.
+    pub(in crate::driver::daemon) running: Vec<&'a str>,
+    pub(in crate::driver::daemon) waiting: usize,
+    /// How long one of these scripts has kept other events waiting.
+    pub(in crate::driver::daemon) blocked: Duration,
+    pub(in crate::driver::daemon) is_full: bool,
 }
 
 impl Scripts {
@@ -37,21 +53,18 @@ impl Scripts {
             handlers: Handlers::new(Arc::clone(waker)),
             check: HandlerCheck::new(Arc::clone(waker)),
             shared_variables: Vec::new(),
+            waiting_since: None,
+            reported: None,
         }
     }
 
     /// Queues an event for its handlers and starts the scripts that can run now. An agent that
-    /// waits for its last handlers ignores new events.
+    /// waits for its last handlers starts no more.
     pub(super) fn on_event(&mut self, desk: &mut Desk<'_>, live: &LiveOptions, event: &Event) {
         if matches!(desk.stage(), Stage::Finishing { .. }) {
-            return;
+            return self.handlers.add_late(event, &live.event_handlers);
         }
-        self.handlers.add(
-            event,
-            &live.event_handlers,
-            live.handler_concurrency,
-            desk.journal,
-        );
+        self.handlers.add(event, &live.event_handlers, desk.journal);
         self.start_scripts(desk, live);
     }
 
@@ -65,6 +78,7 @@ impl Scripts {
                 (&desk.node.config().name, &desk.node.tags()),
                 desk.registry,
                 (desk.clock.now(), live.handler_limit),
+                desk.node.config().serf.query_response_bytes,
             );
             if let Err(error) = started {
                 // System errors are worded as in Go. Our own errors keep their text.
@@ -76,6 +90,43 @@ impl Scripts {
                 desk.journal.error(problem);
             }
         }
+        let is_waiting = self.handlers.counts().waiting > 0;
+        self.waiting_since = is_waiting.then(|| self.waiting_since.unwrap_or(desk.now));
+    }
+
+    /// Passes on to the metrics what has changed. The first call creates all series.
+    fn report(&mut self, now: Time, metrics: &mut Metrics) {
+        let counts = self.handlers.counts();
+        let before = self.reported.replace(counts);
+        let old = before.unwrap_or_default();
+        for (name, more) in [
+            ("agent.handlers.runs", counts.runs - old.runs),
+            ("agent.handlers.failures", counts.failures - old.failures),
+            ("agent.handlers.dropped", counts.dropped - old.dropped),
+        ] {
+            if more > 0 || before.is_none() {
+                metrics.count(now, name, more);
+            }
+        }
+        if counts.waiting != old.waiting || before.is_none() {
+            metrics.gauge(now, "agent.handlers.waiting", counts.waiting);
+        }
+    }
+
+    pub(super) fn load(&self, now: Time) -> Load<'_> {
+        let (running, waiting) = self.handlers.state();
+        let since = self.waiting_since.zip(self.handlers.oldest_start());
+        Load {
+            running,
+            waiting,
+            blocked: since.map_or(Duration::ZERO, |(one, other)| now.since(one.max(other))),
+            is_full: self.handlers.is_full(),
+        }
+    }
+
+    /// Takes the queries that no script will respond to any more.
+    pub(super) fn take_finished(&mut self) -> Vec<QueryKey> {
+        self.handlers.take_finished()
     }
 
     /// Transfers data to and from running scripts, and handles those that have ended.
@@ -87,14 +138,17 @@ impl Scripts {
             log_output(&cause, &mut output, desk.journal);
             answer_query(cause, output, desk);
         }
-        if ended.is_empty() {
-            return;
-        }
+        let has_ended = !ended.is_empty();
         for (cause, ended) in ended {
             metrics.on_script(&cause.line, ended.took, desk.clock.now());
             conclude(cause, ended, desk);
         }
-        self.start_scripts(desk, live);
+        if has_ended {
+            self.start_scripts(desk, live);
+        }
+        if self.reported.is_some() || !live.event_handlers.is_empty() {
+            self.report(desk.now, metrics);
+        }
     }
 
     /// Logs why the core rejected a script's response.
@@ -156,14 +210,16 @@ fn conclude(cause: Cause, mut ended: Ended, desk: &mut Desk<'_>) {
 }
 
 fn log_output(Cause { line, kind, .. }: &Cause, output: &mut Tail, journal: &mut Journal) {
-    let total = output.total;
-    if total > SCRIPT_OUTPUT_BYTES_MAX as u64 {
+    let (total, limit) = (output.total, output.limit);
+    if total > limit as u64 {
         let problem = format_args!(
-            "agent: Script '{line}' generated {total} bytes of output, truncated to {SCRIPT_OUTPUT_BYTES_MAX}"
+            "agent: Script '{line}' generated {total} bytes of output, truncated to {limit}"
         );
         journal.warn(problem);
     }
-    let said = String::from_utf8_lossy(output.bytes.make_contiguous());
+    let bytes = output.bytes.make_contiguous();
+    let said =
+        String::from_utf8_lossy(&bytes[bytes.len().saturating_sub(SCRIPT_OUTPUT_BYTES_MAX)..]);
     let said = said.strip_suffix('\n').unwrap_or(&said);
     let said = format_args!("agent: Event '{}' script output: {said}", kind.as_str());
     journal.log_lines(Level::Debug, Breaks::None, said);

@@ -1,0 +1,206 @@
+//! Events and queries of real agents: restarts, handlers under pressure, and large answers.
+
+use std::path::Path;
+use std::process::Command;
+
+use rustix::process::Signal;
+use villein_testing::{Folder, installed};
+
+use crate::process::{Agent, Net, wait_for_members};
+
+/// Returns a handler that appends the payloads of `deploy` events to the file `seen`.
+fn deploy_handler(folder: &Folder) -> String {
+    folder.write("seen", "");
+    format!("-event-handler=user:deploy=cat >>{}", folder.path("seen"))
+}
+
+/// Returns a handler for the event `block` that runs for as long as the file `blocked` exists.
+fn blocking_handler(folder: &Folder) -> String {
+    let file = folder.write("blocked", "");
+    format!("-event-handler=user:block=while [ -e {file} ]; do sleep 0.1; done")
+}
+
+fn send(agent: &Agent, name: &str, payload: &str) {
+    agent.ask(&["event", "-coalesce=false", name, payload]);
+}
+
+/// Waits until the last line of the file `seen` is `last`, and returns the whole file.
+fn seen_until(agent: &Agent, folder: &Folder, last: &str) -> String {
+    let is_last = |seen: &String| seen.lines().last() == Some(last);
+    agent.wait_until(last, |_| folder.read("seen"), is_last)
+}
+
+/// Runs a command line of `serf` on the terminal that the program `script` provides.
+fn on_terminal(script: &Path, agent: &Agent, words: &str) -> String {
+    let (serf, rpc_addr) = (env!("CARGO_BIN_EXE_serf"), &agent.rpc_addr);
+    let line = format!("SERF_RPC_ADDR={rpc_addr} '{serf}' {words}");
+    let output = Command::new(script)
+        .args(["-qec", &line, "/dev/null"])
+        .output();
+    String::from_utf8_lossy(&output.expect("it starts").stdout).into_owned()
+}
+
+fn wait_for_info(agent: &Agent, wanted: &str) {
+    let has_it = |info: &String| info.contains(wanted);
+    agent.wait_until(wanted, |agent| agent.ask(&["info"]), has_it);
+}
+
+#[test]
+fn a_restarted_agent_that_the_cluster_finds_runs_no_old_events() {
+    let (net, folder) = (Net::new(), Folder::new());
+    let one = Agent::start(net, 11, "n1", &[]);
+    let two = Agent::start(net, 12, "n2", &["-join", &one.ip]);
+    send(&one, "deploy", "old");
+    drop(two);
+    one.wait_for_members("n1 alive, n2 failed");
+    let two = Agent::start(net, 12, "n2", &[&deploy_handler(&folder)]);
+    wait_for_members([&one, &two], "n1 alive, n2 alive");
+    two.ask(&["join", &one.ip]);
+    send(&one, "deploy", "new");
+    assert_eq!(seen_until(&two, &folder, "new"), "new\n");
+}
+
+#[test]
+fn a_snapshot_and_a_join_run_missed_events_only_with_replay() {
+    let (net, folder) = (Net::new(), Folder::new());
+    let one = Agent::start(net, 11, "n1", &[]);
+    let handler = deploy_handler(&folder);
+    let words = [
+        &*handler,
+        "-join",
+        &one.ip,
+        "-snapshot",
+        &folder.path("snapshot"),
+    ];
+    let mut two = Agent::start(net, 12, "n2", &words);
+    for (replay, wanted) in [("-replay=false", "new\n"), ("-replay", "missed\nnew\n")] {
+        two.process.end_by(Signal::TERM, 1);
+        folder.write("seen", "");
+        send(&one, "deploy", "missed");
+        two = Agent::start(net, 12, "n2", &[&words[..], &[replay]].concat());
+        wait_for_members([&one, &two], "n1 alive, n2 alive");
+        send(&one, "deploy", "new");
+        assert_eq!(seen_until(&two, &folder, "new"), wanted);
+    }
+}
+
+#[test]
+fn an_event_that_waits_at_shutdown_runs_after_the_restart() {
+    let (net, folder) = (Net::new(), Folder::new());
+    let (deploy, block) = (deploy_handler(&folder), blocking_handler(&folder));
+    let words = [&*deploy, &block, "-snapshot", &folder.path("snapshot")];
+    let one = Agent::start(net, 11, "n1", &[]);
+    let two = Agent::start(net, 12, "n2", &words);
+    two.ask(&["join", &one.ip]);
+    send(&one, "deploy", "v1");
+    send(&one, "block", "");
+    send(&one, "deploy", "v2");
+    seen_until(&two, &folder, "v1");
+    wait_for_info(&two, "blocked_seconds = 1");
+    let log = two.process.end_by(Signal::TERM, 1);
+    assert!(
+        log.contains("Not handled at shutdown: user-event: deploy (LTime: 3)"),
+        "{log}"
+    );
+    let two = Agent::start(net, 12, "n2", &words);
+    assert_eq!(seen_until(&two, &folder, "v2"), "v1\nv2\n");
+}
+
+#[test]
+fn a_full_queue_keeps_member_events_and_fails_the_health_check() {
+    let (net, folder) = (Net::new(), Folder::new());
+    folder.write("seen", "");
+    let leave = format!(
+        "-event-handler=member-leave=cut -f1 >>{}",
+        folder.path("seen")
+    );
+    let noise = "-event-handler=user:noise=argv:true";
+    let one = Agent::start(net, 11, "n1", &[&blocking_handler(&folder), &leave, noise]);
+    let two = Agent::start(net, 12, "n2", &["-join", &one.ip]);
+    let mut client = one.client();
+    client.event("block", "");
+    (0..1_100).for_each(|_| client.event("unhandled", ""));
+    one.ask(&["health", "-max-queue=9999"]);
+    (0..1_100).for_each(|_| client.event("noise", ""));
+    let health = one.run(&["health"]);
+    assert_eq!(health.code, Some(1));
+    assert!(
+        health
+            .stdout
+            .contains("the queue of event handlers is full"),
+        "{}",
+        health.stdout
+    );
+    two.ask(&["leave"]);
+    one.wait_for_members("n1 alive, n2 left");
+    std::fs::remove_file(folder.path("blocked")).expect("it exists");
+    seen_until(&one, &folder, "n2");
+}
+
+#[test]
+fn health_warns_about_a_handler_that_blocks_others() {
+    let (net, folder) = (Net::new(), Folder::new());
+    let one = Agent::start(net, 11, "n1", &[&blocking_handler(&folder)]);
+    send(&one, "block", "1");
+    send(&one, "block", "2");
+    let health = |agent: &Agent| agent.run(&["health", "-max-blocked=0"]).stdout;
+    one.wait_until("a warning", health, |text| {
+        text.contains("has blocked others")
+    });
+    one.ask(&["health"]);
+}
+
+#[test]
+fn a_pipe_gets_the_exact_bytes_of_an_answer() {
+    let handler = r"-event-handler=query=printf 'Release: 7\r\n'";
+    let one = Agent::start(Net::new(), 11, "n1", &[handler]);
+    let output = one.ask(&["query", "release"]);
+    assert!(output.contains("'n1': Release: 7\r\n"), "{output:?}");
+}
+
+#[test]
+fn a_terminal_is_told_which_members_did_not_answer() {
+    let net = Net::new();
+    let one = Agent::start(net, 11, "n1", &["-event-handler=query=echo ok"]);
+    let _two = Agent::start(
+        net,
+        12,
+        "n2",
+        &["-join", &one.ip, "-event-handler=query=exit 3"],
+    );
+    one.wait_for_members("n1 alive, n2 alive");
+    // Without a terminal, standard error stays empty.
+    one.ask(&["query", "-timeout=1s", "deploy"]);
+    let Some(script) = installed("script", None) else {
+        return;
+    };
+    let text = |one: &Agent| on_terminal(&script, one, "query -timeout=3s deploy >/dev/null");
+    one.wait_until("n2", text, |text| {
+        text.starts_with("No response from n2 (acknowledged")
+    });
+}
+
+#[test]
+fn one_setting_allows_answers_of_one_mebibyte() {
+    let (net, folder) = (Net::new(), Folder::new());
+    let config = folder.write("c.json", r#"{"query_response_size_limit": 1048576}"#);
+    let handler = r"-event-handler=query=head -c 1048576 /dev/zero | tr '\0' '#'";
+    let agents = crate::process::three(net, &["-config-file", &config, handler]);
+    let output = agents[1].ask(&["query", "-timeout=60s", "dump"]);
+    assert_eq!(output.matches('#').count(), 3 << 20);
+}
+
+#[test]
+fn a_terminal_gets_no_escape_sequences_of_an_answer() {
+    let Some(script) = installed("script", None) else {
+        return;
+    };
+    let one = Agent::start(
+        Net::new(),
+        11,
+        "n1",
+        &[r"-event-handler=query=printf '\033[2J'"],
+    );
+    let text = on_terminal(&script, &one, "query clear");
+    assert!(text.contains(r"'n1': \x1b[2J"), "{text:?}");
+}
