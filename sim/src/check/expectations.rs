@@ -1,12 +1,13 @@
 //! Counts the events that expectations are about while the scenario runs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 
 use villein_core::event::{MemberEventKind, UserEvent};
 use villein_core::lamport::LamportTime;
-use villein_core::log::Log;
 use villein_core::node::MemberView;
 use villein_core::types::Name;
+use villein_core::{Command, Reply, RequestId};
 
 use crate::record::words::word;
 use crate::scenario::{Counted, Expect, Expectation, HostId, Scenario, Standing};
@@ -94,6 +95,8 @@ pub(crate) struct Judge<'a> {
     pub(crate) watches: Vec<Watch<'a>>,
     pub(crate) unmet: Vec<Unmet>,
     pub(crate) met: usize,
+    /// The names of the running queries.
+    queries: BTreeMap<(HostId, RequestId), Box<[u8]>>,
 }
 
 impl<'a> Judge<'a> {
@@ -105,6 +108,7 @@ impl<'a> Judge<'a> {
             places: scenario.places(),
             unmet: Vec::new(),
             met: 0,
+            queries: BTreeMap::new(),
         }
     }
 
@@ -194,6 +198,26 @@ impl<'a> Judge<'a> {
         });
     }
 
+    /// Records a command, so that the responses to a query can be counted.
+    pub(crate) fn command(&mut self, host: HostId, id: RequestId, command: &Command) {
+        if let Command::Query(question) = command {
+            self.queries.insert((host, id), question.name.clone());
+        }
+    }
+
+    /// Counts a reply if it is a response to a query.
+    pub(crate) fn answer(&mut self, now: u64, host: HostId, id: RequestId, reply: &Reply) {
+        match (reply, self.queries.get(&(host, id))) {
+            (Reply::QueryResponse { from, .. }, Some(query)) => {
+                let text = || format!("{} got an answer from {from}", self.names[host.index()]);
+                let is_meant = |what: &_| matches!(what, Counted::Answers(name) if *name.as_bytes() == **query);
+                count(&mut self.watches, (now, host), text, is_meant);
+            }
+            (Reply::QueryDone, _) => _ = self.queries.remove(&(host, id)),
+            _ => {}
+        }
+    }
+
     pub(crate) fn reply(&mut self, now: u64, host: HostId, line: &str) {
         for watch in open(&mut self.watches, now) {
             watch.possible[host.index()] |= watch.expect.what.reply().is_some();
@@ -207,7 +231,7 @@ impl<'a> Judge<'a> {
         );
     }
 
-    pub(crate) fn log(&mut self, now: u64, host: HostId, log: &Log) {
+    pub(crate) fn log(&mut self, now: u64, host: HostId, log: &dyn Display) {
         let text = || format!("{} logged \"{log}\"", self.names[host.index()]);
         count(&mut self.watches, (now, host), text, |what| match what {
             Counted::Logs(text) => log.to_string().contains(text),

@@ -19,10 +19,10 @@ use crate::Format;
 ///
 /// The recordings of several agents are one incident. Each replay also compares its outputs with the
 /// recorded ones. For a recording of another release it lists the inputs instead, because only the
-/// sim of that release can reproduce the outputs.
+/// sim of that release can reproduce the outputs, or write a report or scenario.
 ///
-/// Exit codes: 0 all outputs are equal; 1 an output differs; 2 wrong usage, or a recording that is
-/// damaged or from another build; 101 the core panicked.
+/// Exit codes: 0 all outputs are equal; 1 an output differs; 2 wrong usage, a damaged recording, or
+/// only recordings of other builds; 101 the core panicked.
 #[derive(clap::Args)]
 pub(crate) struct Replay {
     /// Directories or segment files of the recordings.

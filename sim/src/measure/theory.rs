@@ -19,7 +19,8 @@ const A: HostId = HostId(0);
 
 fn scenario(nodes: u32, config: &str, link: &str) -> Scenario {
     let text = format!(
-        "[run]\nuntil = \"1h\"\n[cluster]\ncount = {nodes}\nstart = \"joined\"\nwire = \"memberlist\"\ncompress = false\nconfig = {{ {config} \
+        "[run]\nuntil = \"1h\"\n[cluster]\ncount = {nodes}\nstart = \"joined\"\nwire = \"memberlist\"\ncompress = false\n\
+         direct_send = false\nconfig = {{ {config} \
          }}\n[link]\ndelay = \"0.1ms..0.2ms\"\n{link}\n"
     );
     Scenario::parse("theory", &text).unwrap_or_else(|error| panic!("{error}"))

@@ -47,6 +47,7 @@ pub fn expected(scenario: &Scenario, expect: &Expect) -> String {
             ),
         },
         Expectation::Converged => "all running nodes that reach each other to agree".to_owned(),
+        Expectation::Delivered => "all events and responses to be delivered".to_owned(),
     }
 }
 
@@ -69,6 +70,7 @@ fn counted(scenario: &Scenario, what: &Counted) -> String {
             let texts: String = name.iter().chain(payload).map(quoted).collect();
             format!("{}{texts}", if *query { "queries" } else { "user events" })
         }
+        Counted::Answers(name) => format!("answers to \"{name}\""),
         Counted::Replies(text) => format!("replies with \"{text}\""),
         Counted::Logs(text) => format!("log lines with \"{text}\""),
     }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use villein_core::record::{Head, Writer, build};
-use villein_core::{Input, Node, Output, Time};
+use villein_core::{Input, Node, Note, Output, Time};
 
 use crate::scenario::HostId;
 
@@ -43,9 +43,9 @@ impl Tapes {
         }
     }
 
-    pub(crate) fn outputs(&mut self, host: HostId, outputs: &[Output]) {
+    pub(crate) fn outputs(&mut self, host: HostId, outputs: &[Output], notes: &[Note]) {
         if let Some((_, writer)) = self.open.get_mut(&host) {
-            writer.outputs(outputs);
+            writer.outputs(outputs, notes);
         }
     }
 }

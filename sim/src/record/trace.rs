@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use villein_core::Output;
 use villein_core::record::OutputHash;
+use villein_core::{Note, Output};
 
 use crate::scenario::HostId;
 use crate::units::Seconds;
@@ -53,6 +53,11 @@ impl Trace {
                 self.lines.push(line);
             }
         }
+    }
+
+    /// Adds a note of the same input.
+    pub(crate) fn note(&mut self, note: &Note) {
+        self.hash.note(note);
     }
 
     /// Returns the digest so far.

@@ -8,7 +8,7 @@ use villein_core::record::{Entry, Reader};
 use villein_core::{Command, Node, Stimulus, Time};
 
 use super::{ReplayError, refused, words};
-use crate::printable;
+use crate::record::words::printable;
 
 /// One line of a listing.
 #[derive(Debug)]
@@ -57,15 +57,17 @@ pub fn list(
         }
         each(Line::Segment(path));
         while let Some(entry) = reader.entry().map_err(|error| refused(path, error))? {
-            let Entry::Input { at, stimulus, .. } = entry else {
-                break;
+            let (at, text) = match entry {
+                Entry::Input { at, stimulus, .. } => (at, describe(&stimulus)),
+                Entry::Request { at, request, .. } => (at, printable(&format!("{request:?}"))),
+                Entry::End { .. } | Entry::Cut => break,
             };
             let first = *first.get_or_insert(at);
             if until.is_some_and(|until| at.since(first) > Duration::from_nanos(until)) {
                 break;
             }
             let since = at.as_nanos().saturating_sub(first.as_nanos());
-            each(Line::Input(since, describe(&stimulus)));
+            each(Line::Input(since, text));
         }
     }
     Ok(())

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use villein_core::event::Event;
 use villein_core::record::{EXTENSION, Entry, Head, OutputHash, Problem, Reader};
-use villein_core::{Config, Input, Node, Output, Time};
+use villein_core::{Config, Input, Node, Output, Request, RequestId, Stimulus, Time};
 
 use crate::record::trace::Digest;
 
@@ -295,24 +295,34 @@ impl Run {
         let mut last: Option<Last<'_>> = None;
         while !self.is_over {
             let entry = reader.entry().map_err(|error| refused(path, error))?;
-            match entry {
+            let (hash, at, given) = match entry {
                 None => return Ok(()),
                 Some(Entry::Cut) => {
                     self.end = End::Cut;
                     return Ok(());
                 }
-                Some(Entry::End { hash }) => self.check(path, hash, last.as_ref()),
-                Some(Entry::Input { hash, at, stimulus }) => {
+                Some(Entry::End { hash }) => {
                     self.check(path, hash, last.as_ref());
-                    let begun = self.span.map_or(at, |(first, _)| first);
-                    self.is_over |= plan
-                        .until
-                        .is_some_and(|until| at.since(begun) > Duration::from_nanos(until));
-                    if !self.is_over {
-                        self.span = Some((begun, at));
-                        last = self.input(path, Input { at, stimulus });
-                    }
+                    continue;
                 }
+                Some(Entry::Input { hash, at, stimulus }) => {
+                    (hash, at, Given::Input(Input { at, stimulus }))
+                }
+                Some(Entry::Request {
+                    hash,
+                    at,
+                    id,
+                    request,
+                }) => (hash, at, Given::Request(at, id, request)),
+            };
+            self.check(path, hash, last.as_ref());
+            let begun = self.span.map_or(at, |(first, _)| first);
+            self.is_over |= plan
+                .until
+                .is_some_and(|until| at.since(begun) > Duration::from_nanos(until));
+            if !self.is_over {
+                self.span = Some((begun, at));
+                last = self.input(path, given);
             }
         }
         Ok(())
@@ -338,7 +348,7 @@ impl Run {
     }
 
     /// Passes an input to the node. Returns `None` if the core panicked.
-    fn input<'a>(&mut self, path: &Path, input: Input<'a>) -> Option<Last<'a>> {
+    fn input<'a>(&mut self, path: &Path, input: Given<'a>) -> Option<Last<'a>> {
         let number = self.segments.last_mut().map_or(0, |(_, inputs)| {
             *inputs += 1;
             *inputs
@@ -349,17 +359,23 @@ impl Run {
             outputs: Vec::new(),
         };
         // The notes use the core's decoder, too.
-        let noted = catch_unwind(AssertUnwindSafe(|| self.notes.input(&self.node, &input)));
+        let noted = catch_unwind(AssertUnwindSafe(|| {
+            self.notes.input(&self.node, &input.as_input())
+        }));
         let Some(outputs) = noted.ok().and_then(|()| handle(&mut self.node, &input)) else {
             self.ends(End::Panicked(Box::new(last.difference(path, &[]))));
             return None;
         };
         self.notes
-            .outputs(&self.node, input.at.as_nanos(), &outputs);
+            .outputs(&self.node, input.as_input().at.as_nanos(), &outputs);
         last.outputs = outputs;
         for output in &last.outputs {
             self.hash.output(output);
             self.whole.output(output);
+        }
+        for note in self.node.notes() {
+            self.hash.note(note);
+            self.whole.note(note);
         }
         self.events.0 += member_events(&last.outputs);
         if let Some(changed) = &mut self.changed {
@@ -378,27 +394,53 @@ impl Run {
 
 /// Passes an input to a node. Returns `None` if the core panics. The node must not be used again
 /// then.
-fn handle(node: &mut Node, input: &Input<'_>) -> Option<Vec<Output>> {
-    catch_unwind(AssertUnwindSafe(|| node.handle(input.clone()))).ok()
+fn handle(node: &mut Node, input: &Given<'_>) -> Option<Vec<Output>> {
+    let handle = || match input.clone() {
+        Given::Input(input) => node.handle(input),
+        Given::Request(at, id, request) => node.request(at, id, request),
+    };
+    catch_unwind(AssertUnwindSafe(handle)).ok()
+}
+
+/// A recorded input of either kind.
+#[derive(Clone)]
+enum Given<'a> {
+    Input(Input<'a>),
+    Request(Time, RequestId, Request),
+}
+
+impl<'a> Given<'a> {
+    /// Returns the input. For the story of an incident, a request is only a moment in time.
+    fn as_input(&self) -> Input<'a> {
+        match *self {
+            Self::Input(ref input) => input.clone(),
+            Self::Request(at, ..) => Input {
+                at,
+                stimulus: Stimulus::Tick,
+            },
+        }
+    }
 }
 
 /// The last input and its outputs. They are only formatted if there is a difference.
 struct Last<'a> {
     /// Number of the input in its segment.
     number: u64,
-    input: Input<'a>,
+    input: Given<'a>,
     outputs: Vec<Output>,
 }
 
 impl Last<'_> {
     fn difference(&self, path: &Path, other: &[Output]) -> Difference {
         let words = |outputs: &[Output]| outputs.iter().map(words::output).collect();
-        let Input { at, stimulus } = &self.input;
         Difference {
             path: path.to_owned(),
             input: self.number,
-            at: *at,
-            stimulus: words::stimulus(stimulus),
+            at: self.input.as_input().at,
+            stimulus: match &self.input {
+                Given::Input(input) => words::stimulus(&input.stimulus),
+                Given::Request(.., request) => format!("{request:?}"),
+            },
             outputs: [words(&self.outputs), words(other)],
             hashes: None,
         }
@@ -420,9 +462,9 @@ fn member_events(outputs: &[Output]) -> u64 {
 mod tests {
     use villein_core::command::Command;
     use villein_core::config::Profile;
-    use villein_core::io::{RequestId, StreamEvent};
+    use villein_core::io::StreamEvent;
     use villein_core::types::{GossipAddr, JoinTarget, Name};
-    use villein_core::{Saved, Seed, Stimulus};
+    use villein_core::{Saved, Seed};
 
     use super::*;
 
@@ -467,7 +509,10 @@ mod tests {
                 command,
             },
         };
-        let outputs = run.input(path, join).expect("nothing is sent yet").outputs;
+        let outputs = run
+            .input(path, Given::Input(join))
+            .expect("nothing is sent yet")
+            .outputs;
         let id = outputs.iter().find_map(|output| {
             if let Output::Stream { id, .. } = output {
                 Some(*id)
@@ -482,10 +527,10 @@ mod tests {
         assert!(
             run.input(
                 path,
-                Input {
+                Given::Input(Input {
                     at: Time::ZERO,
                     stimulus
-                }
+                })
             )
             .is_none()
         );

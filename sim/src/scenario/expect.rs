@@ -56,6 +56,9 @@ pub enum Expectation {
     /// At `by`, all running nodes that can reach each other agree on every member and list each
     /// other as alive.
     Converged,
+    /// At `by`, each process has handled the user events that it must and none that it must skip,
+    /// and each query so far got the responses of the members that its asker could reach.
+    Delivered,
 }
 
 /// The way in which a node lists a member.
@@ -97,7 +100,8 @@ impl Expectation {
             | Self::Addresses(_)
             | Self::Tags(_)
             | Self::Keys(_)
-            | Self::Converged => true,
+            | Self::Converged
+            | Self::Delivered => true,
         }
     }
 
@@ -132,6 +136,8 @@ pub enum Counted {
         /// Payload to match. `None` matches any.
         payload: Option<String>,
     },
+    /// Responses to the queries with this name that the node has sent.
+    Answers(String),
     /// Replies whose timeline entry contains this text.
     Replies(String),
     /// Log lines that contain this text.

@@ -141,6 +141,10 @@ pub struct NodeSpec {
     pub swim: SwimConfig,
     /// Settings for Serf: events, queries, reaping and reconnects.
     pub serf: SerfConfig,
+    /// More settings of Villein's agent.
+    pub options: villein_core::Options,
+    /// The address of a load balancer that passes TCP connections on to this host.
+    pub balancer: Option<SocketAddr>,
     /// Tags at the start.
     pub tags: Tags,
     /// Label of the cluster. Nodes with different labels ignore each other.

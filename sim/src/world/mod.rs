@@ -6,6 +6,7 @@
 //! parameter. [`Scene`] is the view that checks have.
 
 mod agenda;
+mod deliveries;
 mod effects;
 pub(crate) mod hosts;
 mod meter;
@@ -340,9 +341,7 @@ impl<'a> World<'a> {
         self.observer.input(host, at, &stimulus);
         let mut outputs = std::mem::take(&mut self.outputs);
         let deadline = self.hosts[host].handle(at, stimulus, &mut outputs);
-        let agenda = &self.agenda;
-        self.observer
-            .outputs(agenda, (host, at), deadline, &outputs);
+        self.observe(|observer, scene| observer.outputs(scene, (host, at), deadline, &outputs));
         for output in outputs.drain(..) {
             self.perform(host, output);
         }

@@ -248,7 +248,7 @@ impl Scene<'_> {
     }
 
     /// Returns `true` if a node lists the process on another host as alive.
-    fn lists(&self, host: HostId, other: HostId) -> bool {
+    pub(super) fn lists(&self, host: HostId, other: HostId) -> bool {
         let node = self.hosts[host].node();
         let member = node.and_then(|node| node.member(self.hosts[other].name()));
         member.is_some_and(|member| {

@@ -263,7 +263,7 @@ impl World<'_> {
 
     /// Gives a node the command to join others.
     pub(crate) fn join(&mut self, host: HostId, targets: Vec<JoinTarget>) {
-        let replay = false;
+        let replay = self.scenario.nodes[host.index()].options.replay;
         let command = Command::Join { targets, replay };
         self.commands(&[host], &words::command(self.scenario, &command), &command);
     }

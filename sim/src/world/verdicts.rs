@@ -1,12 +1,16 @@
 //! The verdict on each expectation, with its text.
 
+use std::collections::BTreeMap;
+
 use villein_core::event::MemberInfo;
 use villein_core::keyring::Key;
 use villein_core::types::Name;
 
 use crate::check::expectations::{Judge, Unmet, Watch};
 use crate::record::expected::{LISTED_MAX, expected, shown};
-use crate::scenario::{Expect, Expectation, HostId, Standing, addr, host_at};
+use crate::scenario::{Counted, Expect, Expectation, HostId, Standing, addr, host_at};
+use crate::units::join;
+use crate::world::deliveries::Deliveries;
 use crate::world::hosts::Agent;
 use crate::world::scene::Scene;
 
@@ -17,21 +21,26 @@ pub(crate) struct Verdict<'w> {
     watch: &'w Watch<'w>,
     /// The names of the members that an expectation means, whichever hosts they run on.
     members: &'w [Name],
+    deliveries: &'w Deliveries,
 }
 
+/// The observations of a run so far.
+type Seen<'w> = (&'w Judge<'w>, &'w Deliveries);
+
 impl<'w> Verdict<'w> {
-    fn new(scene: Scene<'w>, judge: &'w Judge<'w>, index: usize) -> Self {
+    fn new(scene: Scene<'w>, (judge, deliveries): Seen<'w>, index: usize) -> Self {
         Self {
             scene,
             expect: &scene.scenario.expects[index],
             watch: &judge.watches[index],
             members: &judge.names,
+            deliveries,
         }
     }
 
     /// Returns `true` if what an expectation waits for is the case now.
-    pub(crate) fn has_happened(scene: Scene<'w>, judge: &'w Judge<'w>, index: usize) -> bool {
-        let verdict = Self::new(scene, judge, index);
+    pub(crate) fn has_happened(scene: Scene<'w>, seen: Seen<'w>, index: usize) -> bool {
+        let verdict = Self::new(scene, seen, index);
         match &verdict.expect.what {
             Expectation::Count { min, .. } => verdict.miscounted(*min, u64::MAX).is_none(),
             Expectation::Shutdown(nodes) => nodes
@@ -42,8 +51,8 @@ impl<'w> Verdict<'w> {
     }
 
     /// Judges an expectation. Returns `None` if it is met.
-    pub(crate) fn on(scene: Scene<'w>, judge: &'w Judge<'w>, index: usize) -> Option<Unmet> {
-        let verdict = Self::new(scene, judge, index);
+    pub(crate) fn on(scene: Scene<'w>, seen: Seen<'w>, index: usize) -> Option<Unmet> {
+        let verdict = Self::new(scene, seen, index);
         // If something forbidden happened, the verdict has its time.
         let (at, (seen, missing)) = match verdict.watch.spoiled.clone() {
             Some((at, seen)) => (at, (seen, false)),
@@ -82,6 +91,7 @@ impl<'w> Verdict<'w> {
             }),
             Expectation::Keys(words) => self.wrong_keys(words),
             Expectation::Converged => self.scene.disagreement(),
+            Expectation::Delivered => self.deliveries.problem(self.scene),
             Expectation::NeverSees(_) | Expectation::Ordered => self.impossible(),
             Expectation::Count { min, max, .. } => match self.miscounted(*min, *max) {
                 Some(seen) => return Some((seen, self.miscounted(0, *max).is_none())),
@@ -186,10 +196,29 @@ impl<'w> Verdict<'w> {
     fn miscounted(&self, min: u64, max: u64) -> Option<String> {
         let all = || self.scene.scenario.hosts().collect();
         let hosts = self.expect.at.clone().unwrap_or_else(all);
-        hosts.into_iter().find_map(|host| {
-            let count = self.watch.counts[host.index()];
-            (!(min..=max).contains(&count)).then(|| format!("{count} at {}", self.name(host)))
-        })
+        let count = |host: HostId| self.watch.counts[host.index()];
+        let wrong = hosts
+            .into_iter()
+            .filter(|&host| !(min..=max).contains(&count(host)));
+        // All members that missed an event are named.
+        let most = match self.expect.what {
+            Expectation::Count {
+                what: Counted::Received { .. },
+                ..
+            } => usize::MAX,
+            _ => 1,
+        };
+        let mut by_count: BTreeMap<u64, Vec<&str>> = BTreeMap::new();
+        for host in wrong.take(most) {
+            by_count
+                .entry(count(host))
+                .or_default()
+                .push(self.name(host));
+        }
+        let texts = by_count
+            .iter()
+            .map(|(count, names)| format!("{count} at {}", names.join(", ")));
+        Some(join(texts, "; ")).filter(|text| !text.is_empty())
     }
 
     fn wrong_shutdown(&self, wanted: &[HostId]) -> Option<String> {

@@ -206,7 +206,7 @@ fn the_model_coalesces_events_if_it_is_told_to() {
             "events = { kind = \"user\", payload = \"5\" }",
         ]);
     met(&play_with(&text, &["coalesce=true"]));
-    assert_eq!(play_with(&text, &[]).unmet[0].seen, "5 at a");
+    assert_eq!(play_with(&text, &[]).unmet[0].seen, "5 at a, b");
 }
 
 #[test]

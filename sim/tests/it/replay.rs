@@ -86,7 +86,7 @@ impl Life {
         };
         let input = Input { at, stimulus };
         writer.input(&input, &mut self.bytes);
-        writer.outputs(&self.node.handle(input));
+        writer.outputs(&self.node.handle(input), &[]);
     }
 
     /// Sends a tick to the node at every deadline up to `end`.
@@ -305,7 +305,10 @@ fn a_life_that_comes_out_differently_says_at_which_input() {
         }),
     };
     life.feed(second(2), Stimulus::Entropy { bytes: [7; 32] });
-    life.writer.as_mut().expect("a segment").outputs(&[other]);
+    life.writer
+        .as_mut()
+        .expect("a segment")
+        .outputs(&[other], &[]);
     life.feed(second(3), Stimulus::Tick);
     life.keep();
     let (code, text) = sim(directory.path(), &[]);

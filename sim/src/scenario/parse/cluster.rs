@@ -16,6 +16,7 @@ use super::{Names, expects, steps, tunables};
 use crate::scenario::link::links;
 use crate::scenario::{
     HandlerAnswer, HostId, Like, Link, LinkRule, Nat, NodeSpec, Scenario, Start, Stateful, addr,
+    host_at,
 };
 use crate::units::{Delay, SECOND, nanos};
 
@@ -160,6 +161,8 @@ fn nodes(
         like: Like::Villein,
         swim: SwimConfig::new(profile),
         serf: SerfConfig::new(profile),
+        options: villein_core::Options::default(),
+        balancer: None,
         tags: Tags::new(),
         label: String::new(),
         key: None,
@@ -208,6 +211,8 @@ fn settings(table: &Table<'_>, preset: Option<Preset>, node: &mut NodeSpec) -> P
     node.wire = table.word("wire", &WIRES)?.unwrap_or(node.wire);
     node.any_address = table.flag("any_address", node.any_address)?;
     node.persist = table.flag("persist", node.persist)?;
+    node.options.replay = table.flag("replay", node.options.replay)?;
+    node.options.direct_send = table.flag("direct_send", node.options.direct_send)?;
     if let Some(label) = table.take("label") {
         label.text()?.clone_into(&mut node.label);
     }
@@ -223,6 +228,7 @@ fn overrides(root: &Table<'_>, preset: Option<Preset>, nodes: &mut [NodeSpec]) -
         let retry = table.read("retry_join", |value| retry_join(&value, &names))?;
         let advertise = table.read("advertise", |value| advertised(&value, &names))?;
         let nat = table.read("nat", |value| nat(&value, gateway))?;
+        let balancer = table.read("balancer", |value| balancer(&value, nodes.len()))?;
         let drift = table.number("drift_ppm", -100_000, 100_000)?;
         for host in hosts {
             let node = &mut nodes[host.index()];
@@ -230,6 +236,7 @@ fn overrides(root: &Table<'_>, preset: Option<Preset>, nodes: &mut [NodeSpec]) -
             node.serf.retry_join = retry.clone().or_else(|| node.serf.retry_join.take());
             node.down = table.flag("down", node.down)?;
             node.advertise = advertise.or(node.advertise);
+            node.balancer = balancer.or(node.balancer);
             node.nat = nat.unwrap_or(node.nat);
             node.drift_ppm = drift.unwrap_or(node.drift_ppm);
             if let Some(value) = table.take("tags") {
@@ -256,6 +263,16 @@ fn advertised(value: &Value<'_>, names: &Names<'_>) -> Parsed<SocketAddr> {
         Ok(addr) => Ok(addr),
         Err(_) => names.one(text, value, "advertise").map(addr),
     }
+}
+
+/// Parses `balancer`: an IP address that none of the `hosts` has.
+fn balancer(value: &Value<'_>, hosts: usize) -> Parsed<SocketAddr> {
+    let port = addr(HostId(0)).port();
+    let written = value.text()?.parse().map(|ip| SocketAddr::new(ip, port));
+    let free = written.ok().filter(|&addr| host_at(addr, hosts).is_none());
+    free.ok_or_else(|| {
+        value.error("balancer must be an IP address that no node has, such as \"10.9.9.9\"")
+    })
 }
 
 /// Parses `nat`: a flag, or a table with the gateway's options.

@@ -12,7 +12,7 @@ use super::read::{Parsed, Table, Value, hint};
 use crate::scenario::{Counted, Expect, Expectation, HostId, Scenario, Standing, Step, Verb};
 use crate::units::Seconds;
 
-const KINDS: [&str; 12] = [
+const KINDS: [&str; 14] = [
     "sees",
     "addresses",
     "never",
@@ -25,6 +25,8 @@ const KINDS: [&str; 12] = [
     "logs",
     "shutdown",
     "converged",
+    "answers",
+    "delivered",
 ];
 
 const STATUSES: [(&str, Standing); 7] = [
@@ -46,7 +48,14 @@ const EVENTS: [(&str, MemberEventKind); 5] = [
 ];
 
 /// Expectations about one moment. All others are about a window.
-const AT_ONCE: [&str; 5] = ["sees", "addresses", "tags", "keys", "converged"];
+const AT_ONCE: [&str; 6] = [
+    "sees",
+    "addresses",
+    "tags",
+    "keys",
+    "converged",
+    "delivered",
+];
 
 pub(super) fn expects(root: &Table<'_>, scenario: &Scenario) -> Parsed<Vec<Expect>> {
     let (names, until) = (&Names(&scenario.nodes), scenario.until);
@@ -80,7 +89,7 @@ pub(super) fn expects(root: &Table<'_>, scenario: &Scenario) -> Parsed<Vec<Expec
             let at = Seconds(by);
             return Err(value.error(format!("the window from {at} to {at} is empty")));
         }
-        if ["converged", "shutdown"].contains(&kind) && at.is_some() {
+        if ["converged", "shutdown", "delivered"].contains(&kind) && at.is_some() {
             return Err(value.error(format!("{kind} applies to all nodes; remove \"at\"")));
         }
         let line = value.source.line(&value.span);
@@ -90,6 +99,11 @@ pub(super) fn expects(root: &Table<'_>, scenario: &Scenario) -> Parsed<Vec<Expec
                 && let Some(name) = name
             {
                 can_be_sent(*query, name, &value, &scenario.steps)?;
+            }
+            if let Expectation::Count { what, .. } = &what
+                && let Counted::Answers(name) = what
+            {
+                can_be_sent(true, name, &value, &scenario.steps)?;
             }
             expects.push(Expect {
                 line,
@@ -182,11 +196,17 @@ fn what(kind: &str, value: &Value<'_>, names: &Names<'_>) -> Parsed<Vec<Expectat
         }
         "logs" => texts(value, Counted::Logs)?,
         "replies" => texts(value, Counted::Replies)?,
-        "in_order" | "converged" if !value.flag()? => {
+        "in_order" | "converged" | "delivered" if !value.flag()? => {
             return Err(value.error(format!("{kind} must be true")));
         }
         "in_order" => Expectation::Ordered,
         "converged" => Expectation::Converged,
+        "delivered" => Expectation::Delivered,
+        "answers" => value.whole(|table| {
+            let (min, max) = counts(table)?;
+            let what = Counted::Answers(table.need("name")?.text()?.to_owned());
+            Ok(Expectation::Count { what, min, max })
+        })?,
         "tags" => Expectation::Tags(by_member(value, names, tags)?),
         "keys" => Expectation::Keys(value.texts(|word, _| Ok(word.to_owned()))?),
         "shutdown" if value.is_list() && value.each(Ok)?.is_empty() => {

@@ -10,6 +10,7 @@ impl RandomScenario {
         self.join_the_lost(at + 1_000);
         self.script.expect("converged = true");
         self.script.expect("shutdown = []");
+        self.script.expect("delivered = true");
         let converged = at + profile.converges;
         if !self.slandered {
             self.script.expect_by(converged, "converged = true");

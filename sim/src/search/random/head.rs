@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use super::traffic::BALANCER;
 use super::{BEGIN, PROFILES, Profile, RandomScenario, SEEDS, SPARE, Start};
 
 impl RandomScenario {
@@ -40,26 +41,33 @@ impl RandomScenario {
             },
             if wire == "mixed" { "auto" } else { wire },
         );
+        text += "answers = { load = \"1\" }\n";
         self.snapshot = self.draw.chance(30);
         for (line, wanted) in [
             ("encrypt = true\n", self.encrypted),
             ("snapshot = true\n", self.snapshot),
             ("tags_file = true\n", self.draw.chance(30)),
             ("persist = false\n", self.draw.chance(30)),
+            ("replay = true\n", self.traffic.chance(15)),
+            ("direct_send = false\n", self.traffic.chance(15)),
         ] {
             if wanted {
                 text += line;
             }
         }
         self.seeded = self.start == Start::Islands || self.draw.chance(60);
+        let mut is_balanced = false;
         if self.seeded {
             self.named = self.start != Start::Joined && self.draw.chance(50);
             // With a spare host there are two seeds at least, so that one remains when the other
             // moves there.
             let least = if self.spare { 2 } else { 1 };
             let seeds = least + self.draw.index(self.names.len() + 1 - least);
+            is_balanced = !self.named && !self.spare && self.traffic.chance(40);
             let targets = if self.named {
                 vec![SEEDS.to_owned()]
+            } else if is_balanced {
+                vec![BALANCER.to_owned()]
             } else {
                 self.names[..seeds].to_vec()
             };
@@ -79,6 +87,13 @@ impl RandomScenario {
             let _ = write!(
                 text,
                 "\n[[node]]\nname = \"{SPARE}\"\ndown = true\ntags = {{ host = \"{SPARE}\" }}\n"
+            );
+        }
+        if is_balanced {
+            let first = &self.names[0];
+            let _ = write!(
+                text,
+                "\n[[node]]\nname = {first:?}\nbalancer = {BALANCER:?}\n"
             );
         }
         if self.named {

@@ -11,6 +11,7 @@ mod calm;
 mod faults;
 mod head;
 mod incident;
+mod traffic;
 
 /// Time of the first fault, in milliseconds.
 const BEGIN: u64 = 5_000;
@@ -86,6 +87,8 @@ const PROFILES: [Profile; 3] = [
 /// A scenario while it is being drawn.
 struct RandomScenario {
     draw: Draw,
+    /// The draws for events, queries and balancers.
+    traffic: Draw,
     names: Vec<String>,
     doing: Vec<Doing>,
     /// Members that received a rejoin command. A rejoin is refused while the leave is still in
@@ -142,6 +145,7 @@ pub fn scenario(seed: u64) -> String {
         } else {
             random.fault(at)
         }
+        random.traffic_around(at, number);
     }
     // A fault that starts last can still last this long.
     let end = random.long_cut(BEGIN + length + LASTS);
@@ -162,6 +166,7 @@ impl RandomScenario {
         let (doing, no) = (vec![Doing::Running; names.len()], vec![false; names.len()]);
         Self {
             draw,
+            traffic: Draw::new(!seed, Purpose::RandomScenario),
             names,
             doing,
             there,

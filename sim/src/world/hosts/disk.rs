@@ -63,6 +63,11 @@ impl Disk {
         self.tags.as_ref()
     }
 
+    /// Returns the content of the snapshot file.
+    pub(crate) fn snapshot(&self) -> &[u8] {
+        self.snapshot.as_deref().unwrap_or_default()
+    }
+
     /// Returns the stored incarnation.
     pub(crate) const fn incarnation(&self) -> Option<Incarnation> {
         self.incarnation

@@ -78,7 +78,8 @@ impl Hosts<'_> {
         state.node = Some(match state.like {
             Like::Villein => {
                 let (seed, interner) = (seed(self.seed, host, life), self.interner.clone());
-                let node = Node::new_in(config, seed, at, saved, interner);
+                let options = &self.scenario.nodes[host.index()].options;
+                let node = Node::new_in(config, options, seed, at, saved, interner);
                 Agent::Villein(
                     node.expect("the scenario's configurations are checked when it is read"),
                 )

@@ -184,7 +184,14 @@ impl Network<'_> {
         if self.links.is_unplugged(host) {
             return fail(0, StreamError::NetworkUnreachable);
         }
-        let Some(server) = host_at(to, self.scenario.nodes.len()) else {
+        let nodes = &self.scenario.nodes;
+        let balanced = || {
+            let hosts = self.scenario.hosts();
+            let behind = Vec::from_iter(hosts.filter(|it| nodes[it.index()].balancer == Some(to)));
+            let turn = self.streams.opened.checked_rem(behind.len() as u64)?;
+            Some(behind[turn as usize])
+        };
+        let Some(server) = host_at(to, nodes.len()).or_else(balanced) else {
             return fail(NO_ROUTE, StreamError::HostUnreachable);
         };
         let number = self.streams.opened;

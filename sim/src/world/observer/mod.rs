@@ -4,13 +4,14 @@ mod inspection;
 mod timing;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 
 use villein_core::command::{Command, Reply};
 use villein_core::event::{MemberEventKind, MemberInfo, QueryEvent, ShutdownReason, UserEvent};
 use villein_core::io::{Activity, RequestId};
 use villein_core::log::Log;
 use villein_core::types::Name;
-use villein_core::{Input, Output, Stimulus, Time};
+use villein_core::{Input, Level, Node, Output, Stimulus, Time};
 use villein_page::Process;
 
 use crate::check::expectations::{Judge, Unmet};
@@ -23,6 +24,7 @@ use crate::record::trace::Trace;
 use crate::record::words;
 use crate::scenario::{Expectation, HostId, Scenario, Step, Verb};
 use crate::world::agenda::Agenda;
+use crate::world::deliveries::Deliveries;
 use crate::world::meter::Meter;
 use crate::world::network::CHECKSUM;
 use crate::world::scene::Scene;
@@ -44,6 +46,7 @@ pub(crate) struct Observer<'a> {
     scenario: &'a Scenario,
     trace: Trace,
     checkers: Checkers,
+    deliveries: Deliveries,
     judge: Judge<'a>,
     timeline: Timeline,
     /// Set if a report is requested.
@@ -89,6 +92,7 @@ impl<'a> Observer<'a> {
             scenario,
             trace: Trace::new((key.next(), key.next()), window),
             checkers: Checkers::new(&judge.names),
+            deliveries: Deliveries::new(scenario),
             judge,
             timeline: Timeline::new(),
             history,
@@ -204,6 +208,7 @@ impl<'a> Observer<'a> {
             None => self.guests.remove(&host),
         };
         self.judge.runs(scene.agenda.time(), host);
+        self.deliveries.started(scene, host);
         self.process(scene, host);
         if let (Some(tapes), Some(node)) = (&mut self.tapes, state.core()) {
             tapes.begin(host, node, (scene.agenda.now(), state.last_at()));
@@ -222,7 +227,9 @@ impl<'a> Observer<'a> {
         if let Stimulus::Command { id, command } = stimulus {
             let is_query = matches!(command, Command::Query(_));
             self.checkers.command(host, *id, is_query);
+            self.judge.command(host, *id, command);
         }
+        self.deliveries.input(host, stimulus);
         if let Some(tapes) = &mut self.tapes {
             let stimulus = stimulus.clone();
             tapes.input(host, &Input { at, stimulus });
@@ -232,18 +239,25 @@ impl<'a> Observer<'a> {
     /// Records the outputs of a node for one input.
     pub(crate) fn outputs(
         &mut self,
-        agenda: &Agenda,
+        scene: Scene<'_>,
         (host, at): (HostId, Time),
         deadline: Option<Time>,
         outputs: &[Output],
     ) {
         if !self.measures() {
+            let agenda = scene.agenda;
+            let notes = scene.hosts[host].core().map_or(&[][..], Node::notes);
             let checked = self.checkers.deadline(at, deadline);
             self.check(agenda, host, checked);
             self.trace.record(agenda.now(), host, outputs);
             self.note_outputs(outputs);
             if let Some(tapes) = &mut self.tapes {
-                tapes.outputs(host, outputs);
+                tapes.outputs(host, outputs, notes);
+            }
+            self.deliveries.outputs(scene, host, outputs);
+            for note in notes {
+                self.trace.note(note);
+                self.line(scene, host, note.level(), note);
             }
         }
     }
@@ -350,7 +364,6 @@ impl<'a> Observer<'a> {
             meter.suspicions += u64::from(matches!(log, Log::Suspect(_)));
             return;
         }
-        self.judge.log(agenda.time(), host, log);
         if let (Log::Suspect(name), Some(node)) = (log, scene.hosts[host].node())
             && self.judge.wants_view(agenda.time(), host)
         {
@@ -362,13 +375,18 @@ impl<'a> Observer<'a> {
         {
             history.explain(agenda.time(), host, name, clue);
         }
-        let least = self.scenario.logs;
-        if least.is_some_and(|least| log.level() >= least) {
+        self.line(scene, host, log.level(), log);
+    }
+
+    /// Records a line of a node's log.
+    fn line(&mut self, scene: Scene<'_>, host: HostId, level: Level, line: &dyn Display) {
+        self.judge.log(scene.agenda.time(), host, line);
+        if self.scenario.logs.is_some_and(|least| level >= least) {
             let text = match scene.hosts[host].ahead() {
-                0 => format!("[{}] {log}", log.level()),
-                ahead => format!("(its clock {}) [{}] {log}", words::jump(ahead), log.level()),
+                0 => format!("[{level}] {line}"),
+                ahead => format!("(its clock {}) [{level}] {line}", words::jump(ahead)),
             };
-            self.record(agenda, Entry::Log { host, text });
+            self.record(scene.agenda, Entry::Log { host, text });
         }
     }
 
@@ -386,7 +404,11 @@ impl<'a> Observer<'a> {
         }
         if self.watches(host) && !self.is_model[host.index()] {
             match kind {
-                MemberEventKind::Failed => self.check_failed(scene, host, &member),
+                MemberEventKind::Failed if let Some(reach) = scene.reach(host, &member) => {
+                    let interval = self.scenario.nodes[host.index()].swim.probe_interval;
+                    let checked = self.checkers.failed(&member.name, reach, interval);
+                    self.check(scene.agenda, host, checked);
+                }
                 MemberEventKind::Reap => self.check_reap(scene, host, &member.name),
                 _ => {}
             }
@@ -433,15 +455,6 @@ impl<'a> Observer<'a> {
             );
         } else {
             self.timeline.leave_out();
-        }
-    }
-
-    /// Checks a report that a member has failed.
-    fn check_failed(&mut self, scene: Scene<'_>, host: HostId, member: &MemberInfo) {
-        if let Some(reach) = scene.reach(host, member) {
-            let interval = self.scenario.nodes[host.index()].swim.probe_interval;
-            let checked = self.checkers.failed(&member.name, reach, interval);
-            self.check(scene.agenda, host, checked);
         }
     }
 
@@ -526,6 +539,7 @@ impl<'a> Observer<'a> {
         if let (Some(meter), Reply::Why(diagnosis)) = (&mut self.meter, reply) {
             meter.diagnosis = Some(diagnosis.clone());
         }
+        self.judge.answer(agenda.time(), host, id, reply);
         let checked = self.checkers.reply(host, id, reply);
         self.check(agenda, host, checked);
         if let Some(node) = state.core().filter(|_| !state.has_backlog()) {
@@ -586,7 +600,7 @@ impl<'a> Observer<'a> {
         self.look_at_window(scene, expect);
         self.time_expectation(scene, expect);
         self.judge.watches[expect].is_judged = true;
-        match Verdict::on(scene, &self.judge, expect) {
+        match Verdict::on(scene, (&self.judge, &self.deliveries), expect) {
             None => self.judge.met += 1,
             Some(unmet) => self.judge.unmet.push(unmet),
         }

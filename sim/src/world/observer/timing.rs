@@ -53,7 +53,7 @@ impl Observer<'_> {
             reached, is_judged, ..
         } = self.judge.watches[index];
         if self.is_timed() && expect.what.waits() && !(is_judged && reached.is_some()) {
-            let holds = Verdict::has_happened(scene, &self.judge, index);
+            let holds = Verdict::has_happened(scene, (&self.judge, &self.deliveries), index);
             self.judge.watches[index].reached = reached.or(Some(now)).filter(|_| holds);
         }
     }

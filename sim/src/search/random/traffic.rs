@@ -1,0 +1,25 @@
+//! The events and queries of a random scenario, which are sent just before and after its faults.
+
+use super::RandomScenario;
+
+/// The address of the load balancer.
+pub(super) const BALANCER: &str = "10.9.9.9";
+
+impl RandomScenario {
+    /// Sends events and queries around the fault with this number. Some come from a host whose
+    /// process is down or cut off at that time.
+    pub(super) fn traffic_around(&mut self, at: u64, fault: usize) {
+        for number in 0..self.traffic.below(4) {
+            let span = self.traffic.one_of(&[100, 2_000, 10_000]);
+            let at = at - span.min(1_000) + self.traffic.below(2 * span);
+            let sender = [self.traffic.one_of(&self.names)];
+            if self.traffic.chance(70) {
+                let keys = format!("name = \"deploy\", payload = \"{fault}.{number}\"");
+                self.script.with(at, "event", sender, &keys);
+            } else {
+                let keys = format!("name = \"load\", ack = {}", self.traffic.chance(70));
+                self.script.with(at, "query", sender, &keys);
+            }
+        }
+    }
+}

@@ -1,0 +1,360 @@
+//! The expectation `delivered`: events and responses that must arrive, and events that must not.
+//!
+//! It follows the table of replays in docs/operators/events-and-queries.md. Only Villein's processes
+//! are checked, and none if an attacker has the key, because forged clocks can hide any event.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use villein_core::limits::SEEN_TIMES;
+use villein_core::{Command, Event, Log, Name, Node, Output, Reply, RequestId, Status};
+use villein_core::{CommandError, Stimulus, StreamEvent, snapshot};
+
+use crate::scenario::{Expectation, HostId, Scenario, Verb};
+use crate::units::{Seconds, join};
+use crate::world::scene::Scene;
+
+/// Lamport time, name and payload of a user event.
+type EventId = (u64, Box<[u8]>, Box<[u8]>);
+
+/// The deliveries of a run.
+#[derive(Default)]
+pub(crate) struct Deliveries {
+    is_on: bool,
+    processes: BTreeMap<HostId, Process>,
+    /// The names of events that may be coalesced.
+    coalesced: BTreeSet<Box<[u8]>>,
+    /// The first event that was handled although it had to be skipped, or the first incomplete query.
+    mistake: Option<String>,
+}
+
+/// The observations of one process.
+#[derive(Default)]
+struct Process {
+    started: u64,
+    /// Set if its snapshot tells which events it has missed.
+    has_snapshot: bool,
+    has_contact: bool,
+    /// Its event clock after the last input.
+    clock: u64,
+    /// It may skip the events below this Lamport time.
+    may_skip: u64,
+    /// It must skip the events of others below this one.
+    must_skip: u64,
+    /// Set if all other processes listed its name at its start.
+    was_known: bool,
+    /// The running joins of operators, and whether they replay.
+    joins: BTreeMap<RequestId, bool>,
+    /// Set during a join that began before the first contact.
+    is_in_first_join: bool,
+    input: Input,
+    handled: BTreeSet<EventId>,
+    /// Its running queries to all members.
+    queries: BTreeMap<RequestId, Asked>,
+}
+
+/// The kind of the current input.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Input {
+    #[default]
+    Other,
+    OwnEvent,
+    Inbound,
+    Outbound,
+}
+
+#[derive(Default)]
+struct Asked {
+    name: String,
+    started: u64,
+    /// The members that can be expected to respond and have not.
+    missing: BTreeMap<Name, HostId>,
+}
+
+impl Deliveries {
+    pub(crate) fn new(scenario: &Scenario) -> Self {
+        let mut expects = scenario.expects.iter();
+        let mut verbs = scenario.steps.iter().map(|step| &step.verb);
+        Self {
+            is_on: expects.any(|expect| matches!(expect.what, Expectation::Delivered))
+                && !verbs.any(|verb| matches!(verb, Verb::Forge { key: true, .. })),
+            ..Self::default()
+        }
+    }
+
+    /// Records that a process starts.
+    pub(crate) fn started(&mut self, scene: Scene<'_>, host: HostId) {
+        self.processes.remove(&host);
+        let state = &scene.hosts[host];
+        let Some(node) = state.core().filter(|_| self.is_on) else {
+            return;
+        };
+        let has_snapshot = node.config().serf.snapshot.is_some_and(|config| {
+            let book = snapshot::parse(state.disk().snapshot(), config.rejoin_after_leave).book;
+            let mut members = book.alive().chain(book.failed());
+            members.any(|(name, _)| name != state.name())
+        });
+        let clock = node.stats().event_time.0;
+        // This process knows nobody yet, and may become the first contact of others.
+        for other in self.processes.values_mut() {
+            other.was_known = false;
+        }
+        let running = self.processes.keys();
+        let mut others = running.filter_map(|&other| scene.hosts[other].core());
+        let process = Process {
+            was_known: others.all(|it| it.member(state.name()).is_some()),
+            started: scene.agenda.now(),
+            has_snapshot,
+            clock,
+            may_skip: clock,
+            must_skip: clock,
+            ..Process::default()
+        };
+        self.processes.insert(host, process);
+    }
+
+    /// Records an input before the node handles it.
+    pub(crate) fn input(&mut self, host: HostId, stimulus: &Stimulus<'_>) {
+        if let Stimulus::Command { command, .. } = stimulus
+            && let Command::UserEvent {
+                name,
+                coalesce: true,
+                ..
+            } = command
+        {
+            self.coalesced.insert(name.clone());
+        }
+        let Some(process) = self.processes.get_mut(&host) else {
+            return;
+        };
+        process.input = Input::Other;
+        match stimulus {
+            Stimulus::Stream {
+                id,
+                event: StreamEvent::Bytes(_),
+            } => {
+                process.input = if id.is_ours() {
+                    Input::Outbound
+                } else {
+                    Input::Inbound
+                };
+            }
+            Stimulus::Command { id, command } => match command {
+                Command::UserEvent { .. } => process.input = Input::OwnEvent,
+                Command::Join { replay, .. } => _ = process.joins.insert(*id, *replay),
+                Command::Query(question) if question.filters.is_empty() => {
+                    let name = String::from_utf8_lossy(&question.name).into();
+                    process.queries.insert(
+                        *id,
+                        Asked {
+                            name,
+                            ..Asked::default()
+                        },
+                    );
+                }
+                _ => {}
+            },
+            _ => {}
+        }
+    }
+
+    /// Records the outputs of that input.
+    pub(crate) fn outputs(&mut self, scene: Scene<'_>, host: HostId, outputs: &[Output]) {
+        let (Some(process), Some(node)) = (self.processes.get_mut(&host), scene.hosts[host].core())
+        else {
+            return;
+        };
+        if matches!(process.input, Input::Inbound | Input::Outbound) {
+            let is_gossip =
+                |it: &Output| matches!(it, Output::Log(log) if matches!(**log, Log::Message(..)));
+            let replay = scene.scenario.nodes[host.index()].options.replay;
+            process.after_stream(node, replay, outputs.iter().any(is_gossip));
+        }
+        for output in outputs {
+            let mistake = match output {
+                Output::Event(event) => self.on_event(scene, host, event),
+                Output::Reply { id, reply } => self.on_reply(scene, (host, *id), reply),
+                Output::Log(log) => self.on_log(host, log),
+                _ => None,
+            };
+            self.mistake = self.mistake.take().or(mistake);
+        }
+    }
+
+    fn on_log(&mut self, host: HostId, log: &Log) -> Option<String> {
+        let process = self.processes.get_mut(&host)?;
+        if let Log::Joining(..) = log {
+            process.is_in_first_join = !process.has_contact;
+        }
+        None
+    }
+
+    fn on_event(&mut self, scene: Scene<'_>, host: HostId, event: &Event) -> Option<String> {
+        let (process, Event::User(event)) = (self.processes.get_mut(&host)?, event) else {
+            return None;
+        };
+        let id = (event.ltime.0, event.name.clone(), event.payload.clone());
+        process.clock = process.clock.max(id.0 + 1);
+        let is_foreign = process.input != Input::OwnEvent && !self.coalesced.contains(&id.1);
+        let mistake = (is_foreign && id.0 < process.must_skip).then(|| {
+            let (name, at) = (scene.scenario.name(host), Seconds(scene.agenda.time()));
+            format!(
+                "at {at} {name} handled {}, which it had to skip",
+                describe(&id)
+            )
+        });
+        process.handled.insert(id);
+        mistake
+    }
+
+    fn on_reply(
+        &mut self,
+        scene: Scene<'_>,
+        (host, id): (HostId, RequestId),
+        reply: &Reply,
+    ) -> Option<String> {
+        // A process that is paused while it reads a query takes it for an older one.
+        if *reply == Reply::Failed(CommandError::PastDeadline) {
+            for asked in self
+                .processes
+                .values_mut()
+                .flat_map(|it| it.queries.values_mut())
+            {
+                asked.missing.retain(|_, other| *other != host);
+            }
+        }
+        let expected = (*reply == Reply::QueryStarted).then(|| self.responders(scene, host));
+        let process = self.processes.get_mut(&host)?;
+        process.joins.remove(&id);
+        let asked = process.queries.get_mut(&id)?;
+        match reply {
+            Reply::QueryStarted => (asked.started, asked.missing) = (scene.agenda.now(), expected?),
+            Reply::QueryResponse { from, .. } => _ = asked.missing.remove(from),
+            Reply::QueryDone => {
+                let asked = process.queries.remove(&id)?;
+                return self.incomplete(scene, host, &asked);
+            }
+            _ => {}
+        }
+        None
+    }
+
+    /// Returns the members that an asker lists, unless its query clock is behind theirs. They may
+    /// reject its query as old then.
+    fn responders(&self, scene: Scene<'_>, asker: HostId) -> BTreeMap<Name, HostId> {
+        let clock = |host: HostId| scene.hosts[host].core().map(|it| it.stats().query_time);
+        let hosts = self.processes.keys().copied();
+        hosts
+            .filter(|&host| {
+                host != asker && scene.lists(asker, host) && clock(host) <= clock(asker)
+            })
+            .map(|host| (scene.hosts[host].name().clone(), host))
+            .collect()
+    }
+
+    /// Names the members that did not respond to a query, although their process is well older than
+    /// it and the asker could reach them during its second half.
+    fn incomplete(&self, scene: Scene<'_>, asker: HostId, asked: &Asked) -> Option<String> {
+        let (node, took) = (
+            scene.hosts[asker].core()?,
+            scene.agenda.now() - asked.started,
+        );
+        let is_due = |name: &Name, host: HostId| {
+            let answer = scene.scenario.nodes[host.index()]
+                .answers
+                .get(&asked.name)?;
+            let reach = scene.reach(asker, &node.member(name)?.info)?;
+            let is_old = self.processes.get(&host)?.started + took / 2 <= asked.started;
+            let is_quick = answer.after.longest() < took / 8;
+            let is_reached = reach.directly >= Duration::from_nanos(took / 2);
+            Some(is_old && is_quick && is_reached && scene.lists(asker, host))
+        };
+        let missing = asked
+            .missing
+            .iter()
+            .filter(|(name, host)| is_due(name, **host) == Some(true));
+        let names = Some(join(missing.map(|(name, _)| name.to_string()), ", "))
+            .filter(|it| !it.is_empty())?;
+        let (asker, at) = (scene.scenario.name(asker), Seconds(scene.agenda.time()));
+        Some(format!(
+            "at {at} the query {} of {asker} ended without answers from {names}",
+            asked.name
+        ))
+    }
+
+    /// Returns the first mistake, or else the first event that members have missed, with all of them.
+    pub(crate) fn problem(&self, scene: Scene<'_>) -> Option<String> {
+        let is_member = |host: HostId| {
+            let state = &scene.hosts[host];
+            state.runs()
+                && state
+                    .core()
+                    .is_some_and(|it| it.status(state.name()) == Status::Alive)
+        };
+        let members = Vec::from_iter(self.processes.iter().filter(|(host, _)| is_member(**host)));
+        let newest = members
+            .iter()
+            .map(|(_, it)| it.clock)
+            .max()
+            .unwrap_or_default();
+        let events = BTreeSet::from_iter(members.iter().flat_map(|(_, it)| &it.handled));
+        let is_due = |id: &&EventId| id.0 + SEEN_TIMES > newest && !self.coalesced.contains(&id.1);
+        let missed = |id: &EventId| {
+            let (holders, others): (Vec<_>, Vec<_>) = members
+                .iter()
+                .copied()
+                .partition(|(_, it)| it.handled.contains(id));
+            let (skipping, mut missing): (Vec<_>, Vec<_>) =
+                others.into_iter().partition(|(_, it)| id.0 < it.may_skip);
+            // Members that skip an event do not pass it on, so a few holders may take long to meet.
+            missing.retain(|&(&host, _)| {
+                let is_connected = |&(&holder, _): &(&HostId, _)| {
+                    scene.lists(host, holder) && scene.lists(holder, host)
+                };
+                skipping.len() <= holders.len() && holders.iter().any(is_connected)
+            });
+            let names = join(
+                missing.iter().map(|(host, _)| scene.scenario.name(**host)),
+                ", ",
+            );
+            (!missing.is_empty()).then(|| format!("{names} missed {}", describe(id)))
+        };
+        let mistake = self.mistake.clone();
+        mistake.or_else(|| events.into_iter().filter(is_due).find_map(missed))
+    }
+}
+
+impl Process {
+    /// Updates which events may and must be skipped, after bytes that may have ended a push/pull.
+    /// With `has_gossip`, events that waited for it may have moved the clock beyond the peer's.
+    fn after_stream(&mut self, node: &Node, replay: bool, has_gossip: bool) {
+        let before = std::mem::replace(&mut self.clock, node.stats().event_time.0);
+        let is_first = node.has_contact() && !std::mem::replace(&mut self.has_contact, true);
+        let retry = node.config().serf.retry_join.as_ref();
+        let is_outbound = self.input == Input::Outbound;
+        let operator = |replay| self.joins.values().any(|&it| it == replay);
+        let skips = !replay
+            && !retry.is_some_and(|retry| retry.replay)
+            && (!self.has_snapshot || retry.is_some() || operator(false));
+        let is_blank = self.is_in_first_join && is_outbound && before <= 1;
+        if (skips && (is_first || is_blank)) || (is_outbound && operator(false)) {
+            self.may_skip = self.clock;
+        }
+        let is_ours = is_outbound || self.was_known;
+        // A snapshot that lists nobody may still have a clock.
+        let is_sure = self.may_skip == self.clock && (self.must_skip <= 1 || retry.is_some());
+        if operator(true) {
+            self.must_skip = 0;
+        } else if skips && is_first && is_ours && is_sure && !has_gossip && self.clock > before {
+            self.must_skip = self.clock;
+        }
+    }
+}
+
+fn describe((ltime, name, payload): &EventId) -> String {
+    let [name, payload] = [name, payload].map(|bytes| String::from_utf8_lossy(bytes));
+    format!(
+        "the {} (time {ltime})",
+        crate::record::words::event(&name, &payload)
+    )
+}
