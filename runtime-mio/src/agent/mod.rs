@@ -100,15 +100,11 @@ impl Agent {
     /// member that is alive, also for this one. When an event arrives, [`Agent::members`] already
     /// includes the change. The feed ends when the agent ends: after the last clone was dropped, or
     /// after [`Event::NameTaken`]. It does not end with [`Agent::leave`].
-    #[expect(clippy::disallowed_methods, reason = "runs in the program's threads")]
     pub fn events(&self) -> Feed<Event> {
         let (sender, feed) = event_feed();
         let readers = self.0.readers.clone();
-        self.0
-            .controls
-            .send_waiting(Control::Look(Box::new(move |node| {
-                readers.add(sender, &node.members())
-            })));
+        // This waits, because an event that is sent right after the call must not pass the feed.
+        self.look(move |node| readers.add(sender, &node.members()));
         feed
     }
 
