@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use villein_core::limits::SEEN_TIMES;
 use villein_core::{Command, Event, Log, Name, Node, Output, Reply, RequestId, Status};
-use villein_core::{CommandError, Stimulus, StreamEvent, snapshot};
+use villein_core::{CommandError, MemberEventKind, Stimulus, StreamEvent, snapshot};
 
 use crate::scenario::{Expectation, HostId, Scenario, Verb};
 use crate::units::{Seconds, join};
@@ -41,7 +41,7 @@ struct Process {
     may_skip: u64,
     /// It must skip the events of others below this one.
     must_skip: u64,
-    /// Set if all other processes listed its name at its start.
+    /// Set if all other processes listed its name at its start, and none has forgotten it.
     was_known: bool,
     /// The running joins of operators, and whether they replay.
     joins: BTreeMap<RequestId, bool>,
@@ -190,6 +190,17 @@ impl Deliveries {
     }
 
     fn on_event(&mut self, scene: Scene<'_>, host: HostId, event: &Event) -> Option<String> {
+        if let Event::Members {
+            kind: MemberEventKind::Reap,
+            members,
+        } = event
+        {
+            for (&other, process) in &mut self.processes {
+                process.was_known &= members
+                    .iter()
+                    .all(|it| it.name != *scene.hosts[other].name());
+            }
+        }
         let (process, Event::User(event)) = (self.processes.get_mut(&host)?, event) else {
             return None;
         };
@@ -265,7 +276,7 @@ impl Deliveries {
                 .get(&asked.name)?;
             let reach = scene.reach(asker, &node.member(name)?.info)?;
             let is_old = self.processes.get(&host)?.started + took / 2 <= asked.started;
-            let is_quick = answer.after.longest() < took / 8;
+            let is_quick = answer.exit == 0 && answer.after.longest() < took / 8;
             let is_reached = reach.directly >= Duration::from_nanos(took / 2);
             Some(is_old && is_quick && is_reached && scene.lists(asker, host))
         };

@@ -15,7 +15,6 @@ use crate::state::ctx::Ctx;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Cache {
     responses: SortedMap<QueryKey, Cached>,
-    bytes: usize,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -34,12 +33,12 @@ impl Cache {
         payload: Box<[u8]>,
         until: Time,
     ) {
-        self.bytes = self.bytes.saturating_add(payload.len());
-        while (self.bytes > limits::RESPONSES_CACHED_BYTES_MAX
+        let mut bytes = self.count_bytes().saturating_add(payload.len());
+        while (bytes > limits::RESPONSES_CACHED_BYTES_MAX
             || self.responses.len() >= limits::QUERIES_OPEN_MAX)
             && let Some((_, oldest)) = self.responses.pop_first()
         {
-            self.bytes = self.bytes.saturating_sub(oldest.payload.len());
+            bytes = bytes.saturating_sub(oldest.payload.len());
         }
         let cached = Cached {
             payload,
@@ -67,7 +66,6 @@ impl Cache {
     /// Drops the responses to queries that are over.
     pub(super) fn expire(&mut self, ctx: &mut Ctx<'_>) {
         self.responses.retain(|_, cached| cached.until > ctx.now);
-        self.bytes = self.count_bytes();
         if let Some(next) = self.responses.values().map(|cached| cached.until).min() {
             ctx.arm(TimerKind::RESPONSES_END, next);
         }
@@ -80,12 +78,9 @@ impl Cache {
 
     pub(super) fn check(&self) -> Result<(), String> {
         let bytes = self.count_bytes();
-        if bytes == self.bytes && bytes <= limits::RESPONSES_CACHED_BYTES_MAX {
+        if bytes <= limits::RESPONSES_CACHED_BYTES_MAX {
             return Ok(());
         }
-        Err(alloc::format!(
-            "cached responses have {bytes} bytes, {} are counted",
-            self.bytes
-        ))
+        Err(alloc::format!("cached responses have {bytes} bytes"))
     }
 }

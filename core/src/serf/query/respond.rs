@@ -60,13 +60,11 @@ impl Queries {
         payload: Box<[u8]>,
     ) -> Result<(), CommandError> {
         let response = own_response(ctx, origin.key, ack, payload);
-        let (length, bytes) = (
-            memberlist::response(&response).len(),
-            response.payload.len(),
-        );
         let limit = limit(ctx, origin.key);
         let is_payload_limit = limit > limits::QUERY_BYTES_MAX;
-        if bytes > limit || (length > limit && !is_payload_limit) {
+        if response.payload.len() > limit
+            || (!is_payload_limit && memberlist::response(&response).len() > limit)
+        {
             return Err(CommandError::ResponseTooLong { limit });
         }
         if origin.addr.is_same(ctx.config.advertise) {
