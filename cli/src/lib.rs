@@ -31,8 +31,10 @@ pub fn pages() -> Vec<(String, String)> {
 /// Runs the command given by the process's arguments.
 pub fn main() -> ExitCode {
     let words: Vec<OsString> = std::env::args_os().skip(1).collect();
-    // `-v` and `--version` count anywhere, even after `--`, because scripts rely on it.
-    if words.iter().any(|word| word == "-v" || word == "--version") {
+    // `-v` and `--version` count anywhere, even after `--`, because scripts rely on it. A run must
+    // not exit with 0 without having run.
+    let is_run = words.first().is_some_and(|word| word == "run");
+    if !is_run && words.iter().any(|word| word == "-v" || word == "--version") {
         return commands::version::run(&[]);
     }
     let is_flag = |word: &OsString| word.as_encoded_bytes().starts_with(b"-");

@@ -56,13 +56,15 @@ impl OutputArgs {
 pub(crate) fn show(output: &impl Output, form: Form) -> Result<(), String> {
     match form {
         Form::Text => ui::print(output.text()),
-        Form::Json => {
-            ui::print_exact(
-                go::json::render(&output.json())
-                    .map_err(|error| format!("Encoding error: {error}"))?,
-            );
-        }
+        Form::Json => show_json(&output.json())?,
     }
+    Ok(())
+}
+
+/// Prints a JSON document. The error is a complete message.
+pub(crate) fn show_json(value: &Value) -> Result<(), String> {
+    let text = go::json::render(value).map_err(|error| format!("Encoding error: {error}"))?;
+    ui::print_exact(text);
     Ok(())
 }
 

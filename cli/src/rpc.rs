@@ -13,7 +13,8 @@ use std::time::Duration;
 use villein::daemon::{connect_unix, keep_alive, untrusted_listener};
 use villein_core::msgpack::Value;
 use villein_core::rpc::{
-    self, Body, Coordinate, Incoming, KeyOperation, KeyReport, Member, Request, Stats, WhyReport,
+    self, Body, Coordinate, Incoming, KeyOperation, KeyReport, Member, Request, RunRecord,
+    RunSelection, Stats, WhyReport,
 };
 
 use crate::go;
@@ -40,7 +41,7 @@ pub(crate) struct RpcArgs {
     /// RPC address of the agent, HOST:PORT or unix:PATH (default $SERF_RPC_ADDR, else
     /// 127.0.0.1:7373)
     #[arg(long, value_name = "ADDR")]
-    rpc_addr: Option<String>,
+    pub(crate) rpc_addr: Option<String>,
     /// RPC token, visible to all users of this host (default $SERF_RPC_AUTH, else the content of
     /// $SERF_RPC_AUTH_FILE)
     #[arg(long, value_name = "TOKEN")]
@@ -283,13 +284,38 @@ impl Client {
             Ok(_) => RpcError::Closed,
             Err(error) => error,
         };
-        let is_unknown = error == RpcError::Refused(rpc::texts::UNSUPPORTED_COMMAND.into());
-        let cure = if is_unknown {
-            ". This agent is HashiCorp's or an older Villein: ask another member"
-        } else {
-            ""
+        Err(format!(
+            "Error testing the cluster: {}",
+            newer_command(&error)
+        ))
+    }
+
+    /// Starts a run. Returns the number of its request, and its members.
+    pub(crate) fn run(&mut self, run: rpc::Run) -> Result<(u64, RunSelection), RpcError> {
+        let seq = self.send(&Request::Run(run))?;
+        let Body::Run(selection) = self.reply(seq)? else {
+            return Err(RpcError::Closed);
         };
-        Err(format!("Error testing the cluster: {error}{cure}"))
+        Ok((seq, selection))
+    }
+
+    /// Tells the agent to start no more members of a run, without waiting for its reply.
+    pub(crate) fn stop_run(&mut self, seq: u64) -> Result<(), RpcError> {
+        self.send(&Request::StopRun { seq }).map(drop)
+    }
+
+    /// Returns the next record of a run, or `None` if none has arrived within `wait`.
+    pub(crate) fn next_run_record(
+        &mut self,
+        wait: Duration,
+    ) -> Result<Option<RunRecord>, RpcError> {
+        let timeout = self.agent.set_read_timeout(Some(wait));
+        timeout.map_err(|_| RpcError::Closed)?;
+        match self.incoming() {
+            Ok(Incoming::Record { value, .. }) => Ok(RunRecord::read(&value)),
+            Ok(Incoming::Reply { .. }) | Err(RpcError::Silent(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// Joins through the given addresses. Returns the number of contacted members.
@@ -463,6 +489,15 @@ impl Client {
                 Err(_) => return Err(RpcError::Closed),
             }
         }
+    }
+}
+
+/// Describes the error of a command that not all agents have.
+pub(crate) fn newer_command(error: &RpcError) -> String {
+    if *error == RpcError::Refused(rpc::texts::UNSUPPORTED_COMMAND.into()) {
+        format!("{error}. This agent is HashiCorp's or an older Villein: ask another member")
+    } else {
+        error.to_string()
     }
 }
 

@@ -126,8 +126,9 @@ mod limits;
 
 pub use agent::{
     Agent, Answer, Builder, Error, Event, Feed, Iter, KeyReport, Keys, LogLevel, Member, Pending,
-    Profile, Query, Question, Status, UserEvent, WeakAgent, new_key,
+    Profile, Query, Question, Run, RunResult, Status, UserEvent, WeakAgent, new_key,
 };
+pub use villein_core::{Amount, RunStatus};
 
 /// The parts of the program `serf`. This is no interface for other programs, because it changes
 /// without notice.
@@ -136,7 +137,7 @@ pub use agent::{
 pub mod daemon {
     pub use crate::driver::daemon::options::{DaemonOptions, LiveOptions, Reload, Reloader};
     pub use crate::driver::options::{
-        Control, Controls, Exit, Listener, OnReply, Options, StartError,
+        Control, Controls, Exit, Listener, OnReply, OnUpdate, Options, StartError,
     };
     pub use crate::driver::{Driver, advertised};
     pub use crate::files::durable::written_file;

@@ -266,6 +266,7 @@ fn options(
     let mut options = villein_core::Options::default();
     options.replay = config.replay_on_join;
     options.direct_send = !config.disable_direct_send;
+    (options.accept_runs, options.run_handlers) = (!config.disable_runs, true);
     let daemon = DaemonOptions {
         log_format: plan.log_format,
         log_to_journal: plan.log_to_journal,

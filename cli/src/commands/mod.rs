@@ -15,6 +15,7 @@ mod monitor;
 mod query;
 mod reachability;
 mod rtt;
+mod run;
 mod tags;
 pub(crate) mod version;
 mod why;
@@ -37,7 +38,7 @@ use crate::rpc::Client;
 use crate::{args, help, ui};
 
 /// All commands, sorted by name.
-pub(crate) const ENTRIES: [Entry; 19] = [
+pub(crate) const ENTRIES: [Entry; 20] = [
     entry("agent", crate::agent::command, agent::run_command),
     entry("demo", demo::Demo::command, demo::run),
     client::<event::Event>("event"),
@@ -53,6 +54,7 @@ pub(crate) const ENTRIES: [Entry; 19] = [
     client::<query::Query>("query"),
     client::<reachability::Reachability>("reachability"),
     client::<rtt::Rtt>("rtt"),
+    entry("run", run::RunArgs::command, run::run),
     client::<tags::Tags>("tags"),
     entry("version", version::Version::command, version::run),
     client::<why::Why>("why"),

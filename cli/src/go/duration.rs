@@ -42,6 +42,8 @@ impl fmt::Display for DurationError {
     }
 }
 
+impl std::error::Error for DurationError {}
+
 /// Quotes a text like Go's `time` package, which escapes bytes below 0x20 and above 0x7f.
 fn quote(text: &str) -> String {
     let mut quoted = String::from("\"");

@@ -63,7 +63,7 @@ fn the_demo_shows_a_failure_a_return_and_a_leave() {
 #[test]
 fn kept_agents_answer_the_commands_that_the_demo_prints_until_ctrl_c() {
     let demo = demo(&["-keep"]);
-    demo.output.wait_for("query hello\n\n");
+    demo.output.wait_for("run hello\n\n");
     let agents = children(&demo);
     let text = demo.output.text();
     let (_, commands) = text
@@ -80,6 +80,8 @@ fn kept_agents_answer_the_commands_that_the_demo_prints_until_ctrl_c() {
         printed.contains("Response from 'n3': hello from n3"),
         "{printed}"
     );
+    assert!(printed.contains("3 members: 3 ok"), "{printed}");
+    assert!(text.contains("== n3: unreachable, failed for"), "{text}");
     demo.output.wait_for("n2 receives the event deploy");
     demo.end_by(Signal::INT, 0);
     assert!(agents.len() == 3 && !agents.iter().any(runs), "{agents:?}");

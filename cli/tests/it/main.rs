@@ -35,6 +35,7 @@ mod recorded;
 mod releases;
 mod rotation;
 mod rpc_access;
+mod runs;
 mod serf;
 mod signals;
 mod start;

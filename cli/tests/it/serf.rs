@@ -58,9 +58,15 @@ pub(crate) fn without_help(text: &str) -> &str {
 /// Returns the usage without the commands that HashiCorp's Serf does not have.
 pub(crate) fn without_own_commands(usage: &str) -> String {
     let is_own = |line: &str| {
-        ["    demo ", "    health ", "    why ", "    xray "]
-            .iter()
-            .any(|name| line.starts_with(name))
+        [
+            "    demo ",
+            "    health ",
+            "    run ",
+            "    why ",
+            "    xray ",
+        ]
+        .iter()
+        .any(|name| line.starts_with(name))
     };
     usage
         .split_inclusive('\n')

@@ -162,6 +162,8 @@ impl TimerKind {
     pub(crate) const RESPONSES_END: Self = Self::BroadcastWait(u64::MAX - 2);
     /// The next summary of our user events is due.
     pub(crate) const CATCH_UP: Self = Self::BroadcastWait(u64::MAX - 3);
+    /// The next step of a run is due.
+    pub(crate) const RUNS: Self = Self::BroadcastWait(u64::MAX - 4);
 
     /// Returns `true` if there can be many timers of this kind, each with its own number.
     pub(crate) const fn is_numbered(self) -> bool {

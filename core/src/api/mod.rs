@@ -9,5 +9,6 @@ pub mod io;
 pub mod log;
 pub(crate) mod measurement;
 pub(crate) mod open;
+pub(crate) mod run;
 pub mod settings;
 pub(crate) mod why;

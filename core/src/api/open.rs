@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::event::QueryKey;
 use crate::api::io::RequestId;
+use crate::api::run::{Run, RunId, RunOffer, RunResult, RunUpdate};
 use crate::base::lamport::LamportTime;
 use crate::base::level::Level;
 use crate::base::types::{JoinTarget, Name};
@@ -23,6 +24,12 @@ pub struct Options {
     /// Whether this node sends its own events and queries directly to each member, in addition to
     /// gossiping them. The default is `true`.
     pub direct_send: bool,
+    /// Whether this node takes part in runs. The default is `true`.
+    pub accept_runs: bool,
+    /// Whether the driver starts handlers for runs, and so acts on [`Note::RunOffered`]. The
+    /// default is `false`: a run then arrives as an [`Event::Query`](crate::Event::Query), and the
+    /// response is its result.
+    pub run_handlers: bool,
 }
 
 impl Default for Options {
@@ -30,6 +37,8 @@ impl Default for Options {
         Self {
             replay: false,
             direct_send: true,
+            accept_runs: true,
+            run_handlers: false,
         }
     }
 }
@@ -45,7 +54,8 @@ pub enum Request {
     JoinDiscovered(Vec<JoinTarget>),
     /// Says that this node will not respond to a query, so that the asker stops asking again.
     Decline(QueryKey),
-    /// Stops fetching large responses to one of our queries, because their reader is slow.
+    /// Stops fetching large responses to one of our queries or runs, because their reader is slow.
+    /// A run starts no more members meanwhile.
     PauseResponses(RequestId),
     /// Ends that pause.
     ResumeResponses(RequestId),
@@ -58,9 +68,21 @@ pub enum Request {
         /// The Lamport times of the events that still wait.
         waiting: Vec<LamportTime>,
     },
+    /// Starts a run. [`Note::Run`] reports its progress with the id of this request.
+    Run(Box<Run>),
+    /// Skips the members of this run that have not started. The others still get their results.
+    StopRun(RequestId),
+    /// Abandons this run. No more members start, and no more updates follow.
+    EndRun(RequestId),
+    /// Says that an offered run has reached the head of the queue. The driver keeps its place until
+    /// [`Note::RunConfirmed`] or [`Note::RunWithdrawn`].
+    RunReady(RunId),
+    /// Passes in the result of a confirmed run, or declines an offered one.
+    RunEnded(RunId, Box<RunResult>),
 }
 
-/// A notification for the log. It asks nothing of the driver.
+/// A notification. A driver that uses neither [`Request::Run`] nor [`Options::run_handlers`] only
+/// has to log it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub enum Note {
@@ -68,13 +90,30 @@ pub enum Note {
     Coalesced(Box<[u8]>, LamportTime),
     /// The user event with this name and Lamport time was waiting to be coalesced at the shutdown.
     Unhandled(Box<[u8]>, LamportTime),
+    /// The progress of the run that was requested with this id.
+    Run(RequestId, Box<RunUpdate>),
+    /// A run was offered. The driver queues it, and answers with [`Request::RunReady`] or
+    /// [`Request::RunEnded`]. It must not start a handler yet.
+    RunOffered(Box<RunOffer>),
+    /// An offered run will not be confirmed. The driver removes it from its queue.
+    RunWithdrawn(Box<RunOffer>),
+    /// An offered run was confirmed. The driver starts its handlers, ends them at
+    /// [`RunOffer::until`], and answers with [`Request::RunEnded`].
+    RunConfirmed(Box<RunOffer>),
+    /// A run has ended on this node. The result has no output.
+    RunEnded(Box<(RunOffer, RunResult)>),
 }
 
 impl Note {
     /// Returns the level of its log line.
     pub const fn level(&self) -> Level {
         match self {
-            Self::Coalesced(..) => Level::Info,
+            Self::Run(..) => Level::Trace,
+            Self::RunOffered(_) => Level::Debug,
+            Self::Coalesced(..)
+            | Self::RunWithdrawn(_)
+            | Self::RunConfirmed(_)
+            | Self::RunEnded(_) => Level::Info,
             Self::Unhandled(..) => Level::Warn,
         }
     }
@@ -93,6 +132,26 @@ impl fmt::Display for Note {
                 "serf: User event '{}' (LTime: {ltime}) was still waiting to be coalesced at shutdown",
                 Name::new(name)
             ),
+            Self::Run(_, update) => match &**update {
+                RunUpdate::Refused(error) => write!(f, "serf: Run refused: {error}"),
+                RunUpdate::Selected { id, members, .. } => {
+                    write!(f, "serf: Run {id} selected {} members", members.len())
+                }
+                RunUpdate::Started(name) => write!(f, "serf: Run confirmed for '{name}'"),
+                RunUpdate::Result(name, result) => write!(f, "serf: Run on '{name}': {result}"),
+                RunUpdate::Done => f.write_str("serf: Run is over"),
+            },
+            Self::RunOffered(offer) => write!(f, "serf: {offer} offered"),
+            Self::RunWithdrawn(offer) => write!(f, "serf: {offer} withdrawn before its start"),
+            Self::RunConfirmed(offer) => write!(f, "serf: {offer} started"),
+            Self::RunEnded(ended) => {
+                let (offer, result) = &**ended;
+                write!(f, "serf: {offer} ended: {result}")?;
+                match result.exit_code {
+                    Some(0) => f.write_str(", exit 0"),
+                    _ => Ok(()),
+                }
+            }
         }
     }
 }

@@ -238,8 +238,26 @@ pub const RESPONSES_CACHED_BYTES_MAX: usize = 16 << 20;
 pub const FETCHES_PER_RESPONSE_MAX: u8 = 8;
 /// Maximum large responses that a node fetches at a time.
 pub const FETCHES_MAX: usize = 4;
-/// Retries of queries and summaries of events that a node reacts to per second. An attacker can
-/// replay them.
+/// Maximum bytes of the name of a run.
+pub const RUN_NAME_BYTES_MAX: usize = 255;
+/// Maximum bytes of the payload of a run.
+pub const RUN_PAYLOAD_BYTES_MAX: usize = 64 << 10;
+/// Maximum bytes of a run's standard output on one member, and of its standard error.
+pub const RUN_OUTPUT_BYTES_MAX: usize = 1 << 20;
+/// Maximum bytes of the reason in a member's result.
+pub const RUN_REASON_BYTES_MAX: usize = 256;
+/// Maximum runs that a node has asked for at a time.
+pub const RUNS_ASKED_MAX: usize = 16;
+/// Maximum runs that wait or are running on a member, or whose results it keeps.
+pub const RUNS_ACCEPTED_MAX: usize = 64;
+/// Maximum bytes of output that a member keeps for its askers. Beyond it the oldest is dropped.
+pub const RUN_OUTPUTS_KEPT_BYTES_MAX: usize = 16 << 20;
+/// Maximum streams with which one run sends payloads and fetches output at a time.
+pub const RUN_TRANSFERS_MAX: usize = 16;
+/// Bytes of output on those streams from which no more are opened.
+pub const RUN_FETCHED_BYTES_MAX: usize = 4 << 20;
+/// Retries of queries, summaries of events and messages of runs that a node reacts to per second. An
+/// attacker can replay them.
 pub const CONTROLS_PER_SECOND_MAX: u32 = 256;
 /// Direct datagrams per millisecond. Each can cause an ack and a response, and a driver reads 64
 /// datagrams per turn.

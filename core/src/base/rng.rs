@@ -73,7 +73,7 @@ pub(crate) enum Purpose {
     SnapshotOrder = 9,
     /// Chooses a direction between two equal coordinates.
     CoordinateDirection = 10,
-    /// Nonces of encrypted packets.
+    /// Nonces of encrypted packets and of runs, and the ids of runs.
     Nonce = 11,
     /// Key of the maps' hash.
     HashKey = 12,

@@ -69,7 +69,7 @@ impl Client {
         self.waiting.insert(self.sent, BodyKind::of(request));
         if matches!(
             request,
-            Request::Stream { .. } | Request::Monitor { .. } | Request::Query(_)
+            Request::Stream { .. } | Request::Monitor { .. } | Request::Query(_) | Request::Run(_)
         ) {
             self.subscribed.insert(self.sent);
         }
@@ -170,7 +170,9 @@ enum Follows {
 /// Returns `true` if an error reply has no body, even if a successful one has (rpc.md 6).
 const fn has_no_error_body(kind: BodyKind) -> bool {
     match kind {
-        BodyKind::None | BodyKind::Members | BodyKind::Stats | BodyKind::Why => true,
+        BodyKind::None | BodyKind::Members | BodyKind::Stats | BodyKind::Why | BodyKind::Run => {
+            true
+        }
         BodyKind::Joined | BodyKind::Keys | BodyKind::Coordinate => false,
     }
 }

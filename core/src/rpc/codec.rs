@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use super::{
     Body, Coordinate, KeyOperation, KeyReport, Member, Query, QueryRecord, REQUEST_BYTES_MAX,
-    Request, Rings, StreamEvent, WhyFinding, WhyReport,
+    Request, Rings, Run, RunSelection, StreamEvent, WhyFinding, WhyReport,
 };
 use crate::formats::msgpack::{
     Dialect, Encode, Limits, Optional, ReadError, Reader, Writer, WrittenBy, nil_if_empty,
@@ -40,7 +40,7 @@ impl Header {
 }
 
 /// Declares the commands: the name on the wire, the variant of [`Request`], and the rows of the
-/// body if there is one. Queries and key operations are not in the table, because the fields of
+/// body if there is one. Queries, runs and key operations are not in the table, because the fields of
 /// their variants are not those of their bodies.
 macro_rules! commands {
     ($($name:literal => $variant:ident $({$(
@@ -52,6 +52,7 @@ macro_rules! commands {
         pub(super) enum CommandName {
             $($variant,)*
             Query,
+            Run,
             Key(KeyOperation),
         }
 
@@ -62,6 +63,7 @@ macro_rules! commands {
                 match str::from_utf8(name).ok()? {
                     $($name => Some(Self::$variant),)*
                     "query" => Some(Self::Query),
+                    "run" => Some(Self::Run),
                     name => KeyOperation::ALL
                         .into_iter()
                         .find(|operation| operation.command() == name)
@@ -82,6 +84,7 @@ macro_rules! commands {
                         Request::$variant $({ $($field),* })?
                     })*
                     Self::Query => Request::Query(Query::read(reader)?),
+                    Self::Run => Request::Run(Run::read(reader)?),
                     Self::Key(operation) => {
                         let key = self.has_body().then(|| reader.only_field(b"Key", text));
                         let key = key.transpose()?.unwrap_or_default();
@@ -97,6 +100,7 @@ macro_rules! commands {
                 match self {
                     $(Self::$variant { .. } => $name,)*
                     Self::Query(_) => "query",
+                    Self::Run(_) => "run",
                     Self::Key { operation, .. } => operation.command(),
                 }
             }
@@ -107,6 +111,7 @@ macro_rules! commands {
                         $(w.structure()$(.field($key, $($convert)?($field)))*;)?
                     })*
                     Self::Query(query) => query.encode(w),
+                    Self::Run(run) => run.encode(w),
                     Self::Key { operation, .. } if operation.is_question() => {}
                     Self::Key { key, .. } => _ = w.structure().field(b"Key", key),
                 }
@@ -167,6 +172,9 @@ commands! {
     "why" => Why {
         0 b"Node" node: text,
     },
+    "stop-run" => StopRun {
+        0 b"Stop" seq: Reader::uint,
+    },
 }
 
 impl CommandName {
@@ -186,6 +194,27 @@ structure! {
         3 b"RelayFactor" relay_factor: Reader::narrow("a relay factor of 8 bits is wanted"),
         2 b"RequestAck" request_ack: Reader::boolean,
         4 b"Timeout" timeout: Reader::int,
+    }
+}
+
+structure! {
+    Run {
+        0 b"Batch" batch: text,
+        1 b"DryRun" dry_run: Reader::boolean,
+        2 b"FilterNodes" filter_nodes: unless_nil(|names| names.list(text)),
+        3 b"FilterTags" filter_tags: map(text) => nil_if_empty,
+        4 b"MaxErrors" max_errors: text,
+        5 b"Name" name: text,
+        6 b"Payload" payload: bytes => blob,
+        7 b"Timeout" timeout: Reader::uint,
+    }
+}
+
+structure! {
+    RunSelection {
+        0 b"ID" id: text,
+        1 b"Left" left: Reader::list(text),
+        2 b"Members" members: Reader::list(text),
     }
 }
 
@@ -269,6 +298,7 @@ pub(super) fn write_reply(seq: u64, error: &[u8], body: &Body) -> Vec<u8> {
         Body::Stats(stats) => stats.encode(&mut w),
         Body::Keys(report) => report.encode(&mut w),
         Body::Why(report) => report.encode(&mut w),
+        Body::Run(selection) => selection.encode(&mut w),
         Body::Coordinate(coordinate) => {
             let zero = Coordinate::default();
             w.structure()
@@ -280,7 +310,7 @@ pub(super) fn write_reply(seq: u64, error: &[u8], body: &Body) -> Vec<u8> {
 }
 
 /// Starts a reply with its header. Both fields are always present (rpc.md 3).
-fn header(seq: u64, error: &[u8]) -> Writer {
+pub(super) fn header(seq: u64, error: &[u8]) -> Writer {
     let mut w = Writer::new(Dialect::Rpc);
     w.structure().field(b"Error", error).field(b"Seq", seq);
     w
@@ -368,6 +398,8 @@ pub enum BodyKind {
     Coordinate,
     /// The causes of faults.
     Why,
+    /// The members of a run.
+    Run,
 }
 
 impl BodyKind {
@@ -380,6 +412,7 @@ impl BodyKind {
             Request::Key { .. } => Self::Keys,
             Request::GetCoordinate { .. } => Self::Coordinate,
             Request::Why { .. } => Self::Why,
+            Request::Run(_) => Self::Run,
             Request::Handshake { .. }
             | Request::Auth { .. }
             | Request::Event { .. }
@@ -388,6 +421,7 @@ impl BodyKind {
             | Request::Stream { .. }
             | Request::Monitor { .. }
             | Request::Stop { .. }
+            | Request::StopRun { .. }
             | Request::Leave
             | Request::Query(_)
             | Request::Respond { .. } => Self::None,
@@ -405,6 +439,7 @@ impl BodyKind {
             Self::Stats => Body::Stats(map(reader, |section| map(section, text))?),
             Self::Keys => Body::Keys(KeyReport::read(reader)?),
             Self::Why => Body::Why(WhyReport::read(reader)?),
+            Self::Run => Body::Run(RunSelection::read(reader)?),
             Self::Coordinate => {
                 let (mut coordinate, mut known) = (Coordinate::default(), false);
                 read_fields!(reader,
@@ -431,7 +466,11 @@ impl Body {
                 })
             }
             BodyKind::Coordinate => Self::Coordinate(None),
-            BodyKind::None | BodyKind::Members | BodyKind::Stats | BodyKind::Why => Self::None,
+            BodyKind::None
+            | BodyKind::Members
+            | BodyKind::Stats
+            | BodyKind::Why
+            | BodyKind::Run => Self::None,
         }
     }
 }
@@ -479,7 +518,7 @@ fn present<'a, T>(reader: &mut Reader<'a>, read: Read<'a, T>) -> Result<Option<T
 }
 
 /// Marks bytes as a byte string, because they would otherwise be written as text.
-fn blob(bytes: &[u8]) -> impl Encode {
+pub(super) fn blob(bytes: &[u8]) -> impl Encode {
     WrittenBy(|w| _ = w.blob(bytes))
 }
 

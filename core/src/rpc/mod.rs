@@ -21,11 +21,13 @@ use core::net::{IpAddr, SocketAddr};
 mod client;
 mod codec;
 mod filter;
+mod run;
 mod session;
 
 pub use client::{Client, Incoming};
 pub use codec::BodyKind;
 pub use filter::StreamFilter;
+pub use run::{Run, RunRecord, RunSelection};
 pub use session::{CloseReason, Dropped, Refusal, Session, SessionAction};
 
 /// The only protocol version.
@@ -182,6 +184,13 @@ pub enum Request {
         /// The name or IP address of one member; empty for all.
         node: Vec<u8>,
     },
+    /// Runs a handler on many members. Only our agents support this command.
+    Run(Run),
+    /// Starts no more members of a run.
+    StopRun {
+        /// The number of the request that started it.
+        seq: u64,
+    },
 }
 
 /// A key operation.
@@ -293,6 +302,8 @@ pub enum Body {
     Coordinate(Option<Coordinate>),
     /// The causes of faults.
     Why(WhyReport),
+    /// The members of a run.
+    Run(RunSelection),
 }
 
 /// The reply to [`Request::Why`]. It has the fields of [`Diagnosis`](crate::Diagnosis).

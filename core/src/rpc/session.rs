@@ -9,8 +9,8 @@ use core::fmt;
 use super::codec::{self, CommandName, Header};
 use super::{
     Body, QUERY_RECORD_BYTES_MAX, QueryRecord, RECORD_BYTES_MAX, RECORDS_MAX, REPLY_BYTES_MAX,
-    REQUEST_BYTES_MAX, Reply, Request, SUBSCRIPTIONS_MAX, StreamEvent, StreamFilter, VERSION,
-    texts,
+    REQUEST_BYTES_MAX, Reply, Request, RunRecord, SUBSCRIPTIONS_MAX, StreamEvent, StreamFilter,
+    VERSION, texts,
 };
 use crate::api::log::Level;
 use crate::formats::msgpack::{ReadError, Reader, Scan};
@@ -66,8 +66,8 @@ struct OutputItem {
 enum Source {
     Reply,
     Query,
-    /// The last record of a query. It is never dropped.
-    QueryEnd,
+    /// The last record of a query, or a record of a run. It is never dropped.
+    Kept,
     /// A record of a stream. The stream may have ended, and another one may use its `seq`.
     Stream {
         seq: u64,
@@ -362,6 +362,8 @@ impl Session {
             | Request::Key { .. }
             | Request::Stats
             | Request::Why { .. }
+            | Request::Run(_)
+            | Request::StopRun { .. }
             | Request::GetCoordinate { .. }) => {
                 self.outstanding = Some(seq);
                 return Some(SessionAction::Request(request));
@@ -520,13 +522,21 @@ impl Session {
         let bytes = codec::write_query_record(seq, record);
         let waiting = self.query_record_bytes.saturating_add(bytes.len());
         let source = match record {
-            QueryRecord::Done => Source::QueryEnd,
+            QueryRecord::Done => Source::Kept,
             _ if waiting > QUERY_RECORD_BYTES_MAX => return true,
             QueryRecord::Ack { .. } | QueryRecord::Response { .. } => Source::Query,
         };
         self.query_record_bytes = waiting;
         self.outputs.push_back(OutputItem { bytes, source });
         false
+    }
+
+    /// Queues a record of the run with this number. None is dropped, so the driver must pause a run
+    /// whose client is slow.
+    pub fn run_record(&mut self, seq: u64, record: &RunRecord) {
+        let (bytes, source) = (record.encode(seq), Source::Kept);
+        self.query_record_bytes = self.query_record_bytes.saturating_add(bytes.len());
+        self.outputs.push_back(OutputItem { bytes, source });
     }
 
     /// Returns `true` if the client has completed the handshake, and has authenticated if a token
@@ -556,8 +566,8 @@ impl Session {
             .saturating_add(items)
     }
 
-    /// Drops queued records, newest first, until `bytes` bytes are free or none is left. Replies
-    /// and the last records of queries are kept.
+    /// Drops queued records, newest first, until `bytes` bytes are free or none is left. Replies,
+    /// the last records of queries, and the records of runs are kept.
     pub fn drop_records(&mut self, bytes: usize) -> Dropped {
         let wanted = self.owed_bytes().saturating_sub(bytes);
         let mut dropped = Dropped::default();
@@ -566,7 +576,7 @@ impl Session {
             && let Some(item) = self.outputs.pop_back()
         {
             let count = match item.source {
-                Source::Reply | Source::QueryEnd => {
+                Source::Reply | Source::Kept => {
                     kept.push(item);
                     continue;
                 }
@@ -585,12 +595,12 @@ impl Session {
     fn forget_output(&mut self, item: &OutputItem) {
         let bytes = match item.source {
             Source::Reply => &mut self.reply_bytes,
-            Source::Query | Source::QueryEnd => &mut self.query_record_bytes,
+            Source::Query | Source::Kept => &mut self.query_record_bytes,
             Source::Stream { .. } | Source::Monitor { .. } => &mut self.record_bytes,
         };
         *bytes = bytes.saturating_sub(item.bytes.len());
         let queued = match item.source {
-            Source::Reply | Source::Query | Source::QueryEnd => return,
+            Source::Reply | Source::Query | Source::Kept => return,
             Source::Stream { seq, id } => match self.streams.get_mut(&seq) {
                 Some(stream) if stream.id == id => &mut stream.queued,
                 Some(_) | None => &mut self.ended_records,

@@ -1,10 +1,12 @@
 //! Connects the parts that deliver user events and queries: the first contact, direct sends,
-//! retries and catching up.
+//! retries, catching up and runs.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 
+use crate::api::command::Reply;
+use crate::api::event::QueryKey;
 use crate::api::io::RequestId;
 use crate::api::open::Request;
 use crate::base::lamport::LamportTime;
@@ -14,6 +16,8 @@ use crate::serf::contacts::{Contacts, JoinKind};
 use crate::serf::direct::Direct;
 use crate::serf::history::{History, Past, Peer};
 use crate::serf::query::Queries;
+use crate::serf::reply;
+use crate::serf::run::{Runs, Transport};
 use crate::serf::user_event::UserEvents;
 use crate::state::ctx::Ctx;
 use crate::swim::Swim;
@@ -34,6 +38,7 @@ pub(crate) struct Delivery<'a> {
     pub(super) contacts: &'a mut Contacts,
     pub(super) events: &'a mut UserEvents,
     pub(super) queries: &'a mut Queries,
+    pub(super) runs: &'a mut Runs,
 }
 
 impl Delivery<'_> {
@@ -48,12 +53,74 @@ impl Delivery<'_> {
         match request {
             Request::JoinDiscovered(targets) => self.join(ctx, swim, id, targets, None),
             Request::Decline(query) => self.queries.responder.decline(query),
-            Request::PauseResponses(query) => self.queries.pause(ctx, swim, query, true),
-            Request::ResumeResponses(query) => self.queries.pause(ctx, swim, query, false),
+            Request::PauseResponses(query) => self.pause(ctx, swim, query, true),
+            Request::ResumeResponses(query) => self.pause(ctx, swim, query, false),
             Request::RecordUnhandled { started, waiting } => {
                 self.events.record_unhandled(ctx, started, &waiting);
             }
+            Request::Run(run) => {
+                self.with_runs(ctx, swim, |runs, ctx, _| runs.start(ctx, id, *run))
+            }
+            Request::StopRun(run) => self.with_runs(ctx, swim, |runs, ctx, net| {
+                if let Some(run) = runs.asked(run) {
+                    run.stop(ctx, net, "interrupted");
+                }
+            }),
+            Request::EndRun(run) => self.with_runs(ctx, swim, |runs, _, _| runs.abandon(run)),
+            Request::RunReady(run) => {
+                self.with_runs(ctx, swim, |runs, ctx, net| {
+                    runs.offers.on_ready(ctx, net, run)
+                });
+            }
+            Request::RunEnded(run, result) => self.with_runs(ctx, swim, |runs, ctx, net| {
+                runs.offers.on_end(ctx, net, run, *result);
+            }),
         }
+    }
+
+    /// Calls `act` with the runs, and then does the work that follows from it.
+    pub(super) fn with_runs<T>(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
+        act: impl FnOnce(&mut Runs, &mut Ctx<'_>, &mut Transport<'_>) -> T,
+    ) -> T {
+        let mut net = Transport::new(swim, self.direct, self.queries);
+        let result = act(self.runs, ctx, &mut net);
+        self.runs.advance(ctx, &mut net);
+        result
+    }
+
+    /// Pauses or resumes the query or the run with this id.
+    fn pause(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, id: RequestId, is_paused: bool) {
+        self.queries.pause(ctx, swim, id, is_paused);
+        self.with_runs(ctx, swim, |runs, _, _| {
+            if let Some(run) = runs.asked(id) {
+                run.is_paused = is_paused;
+            }
+        });
+    }
+
+    /// Answers a query, or a run that the program has seen as one.
+    pub(super) fn respond(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
+        id: RequestId,
+        key: QueryKey,
+        payload: Box<[u8]>,
+    ) {
+        if !self.runs.offers.has_query(key) {
+            return self.queries.respond(ctx, id, key, payload);
+        }
+        let sent = self.with_runs(ctx, swim, |runs, ctx, net| {
+            runs.offers.respond(ctx, net, key, payload)
+        });
+        reply(
+            ctx,
+            id,
+            sent.map_or_else(Reply::Failed, |()| Reply::Responded),
+        );
     }
 
     /// Queues a join. Only an operator's join has its own value of `replay`.

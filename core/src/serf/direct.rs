@@ -24,7 +24,7 @@ use crate::swim::{Check, ExchangeKind, Streams};
 use crate::wire::{Encoding, Message, SerfMessage, UserEvent, memberlist};
 
 /// Time between two groups of [`limits::DIRECT_PER_STEP`] datagrams.
-const STEP: Duration = Duration::from_millis(1);
+pub(super) const STEP: Duration = Duration::from_millis(1);
 /// Time after which a round that found no free stream continues.
 const STREAM_WAIT: Duration = Duration::from_millis(5);
 /// The shortest and the longest pause between two rounds of events.
@@ -140,7 +140,7 @@ impl Direct {
         fits
     }
 
-    /// Returns `true` if so many rounds wait that more polls would only add to the delay.
+    /// Returns `true` if the waiting rounds fill the next step. More polls would only add delay.
     pub(super) fn is_backed_up(&self) -> bool {
         self.rounds.len() >= limits::DIRECT_PER_STEP
     }

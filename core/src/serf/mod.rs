@@ -38,6 +38,7 @@ mod leave;
 mod prune;
 mod query;
 mod reap;
+mod run;
 mod seen;
 mod snapshot;
 #[cfg(feature = "record")]
@@ -59,6 +60,7 @@ use intent::{BufferedIntent, announce_join, leaving_patience};
 use leave::LeaveRun;
 use prune::Prunes;
 use query::Queries;
+use run::Runs;
 use snapshot::SnapshotFile;
 use tags::{TagChange, TagChanges};
 use user_event::UserEvents;
@@ -91,6 +93,7 @@ pub(crate) struct Serf {
     pub(crate) contacts: Contacts,
     pub(crate) events: UserEvents,
     pub(crate) queries: Queries,
+    pub(crate) runs: Runs,
     pub(crate) why: Why,
 }
 
@@ -121,6 +124,7 @@ impl Serf {
             contacts: Contacts::new(ctx, snapshot),
             events: UserEvents::new(ctx.table.hash_key()),
             queries: Queries::new(ctx, has_snapshot),
+            runs: Runs::new(options),
             why: Why::new(),
         };
         if let Some(parsed) = snapshot {
@@ -145,6 +149,7 @@ impl Serf {
             contacts: &mut self.contacts,
             events: &mut self.events,
             queries: &mut self.queries,
+            runs: &mut self.runs,
         }
     }
 
@@ -156,6 +161,9 @@ impl Serf {
         id: RequestId,
         command: Command,
     ) {
+        if matches!(command, Command::Leave | Command::Stop) {
+            self.delivery().with_runs(ctx, swim, Runs::stop_all);
+        }
         match command {
             Command::Join { targets, replay } => {
                 self.delivery().join(ctx, swim, id, targets, Some(replay))
@@ -178,7 +186,9 @@ impl Serf {
                 .events
                 .send(ctx, &mut self.direct, id, name, payload, coalesce),
             Command::Query(question) => self.queries.send(ctx, &mut self.direct, id, *question),
-            Command::Respond { query, payload } => self.queries.respond(ctx, id, query, payload),
+            Command::Respond { query, payload } => {
+                self.delivery().respond(ctx, swim, id, query, payload)
+            }
             Command::SetTags { set, delete } => {
                 let change = TagChange::Some { set, delete };
                 self.tags.add(ctx, swim, &mut self.waits, id, change);
@@ -224,6 +234,11 @@ impl Serf {
                 self.delivery()
                     .on_control(ctx, swim, (source, false), &query);
             }
+            SerfMessage::Query(query) if run::is_in(&query) => {
+                self.delivery().with_runs(ctx, swim, |runs, ctx, net| {
+                    runs.on_carrier(ctx, net, &query, false)
+                });
+            }
             SerfMessage::Query(query) => self.queries.on_gossip(ctx, swim, query, original),
             // This node handles its own responses locally, so it did not send this one.
             SerfMessage::Response(response) if response.from == ctx.config.name => {
@@ -231,6 +246,11 @@ impl Serf {
                     ltime: response.ltime,
                     id: response.id,
                 }));
+            }
+            SerfMessage::Response(response) if self.runs.expects(&response) => {
+                self.delivery().with_runs(ctx, swim, |runs, ctx, net| {
+                    runs.on_response(ctx, net, response);
+                });
             }
             SerfMessage::Response(response) => {
                 self.queries.on_response(ctx, source, response);
@@ -265,10 +285,15 @@ impl Serf {
         if let Some(note) = why::payload(&message) {
             return self.why.on_stream(ctx, self.queries.seen().time(), note);
         }
-        if let SerfMessage::Query(query) = &message
-            && Control::is_in(query)
-        {
-            return self.delivery().on_control(ctx, swim, (source, true), query);
+        if let SerfMessage::Query(query) = &message {
+            if Control::is_in(query) {
+                return self.delivery().on_control(ctx, swim, (source, true), query);
+            }
+            if run::is_in(query) {
+                return self.delivery().with_runs(ctx, swim, |runs, ctx, net| {
+                    runs.on_carrier(ctx, net, query, true)
+                });
+            }
         }
         self.on_message(ctx, swim, source, message, &[]);
         None
@@ -311,6 +336,7 @@ impl Serf {
                 TimerKind::QUERY_RETRY => self.queries.on_retry(ctx, swim, &mut self.direct),
                 TimerKind::RESPONSES_END => self.queries.responder.expire_responses(ctx),
                 TimerKind::CATCH_UP => self.events.send_summary(ctx, self.queries.seen().time()),
+                TimerKind::RUNS => self.delivery().with_runs(ctx, swim, |_, _, _| ()),
                 _ => self.waits.end(ctx, number, true),
             },
             SerfTimer::LeavingCheck => self.on_leaving_check(ctx),

@@ -28,6 +28,8 @@ pub(crate) const fn save_delivery(serf: &Serf) -> StableDelivery {
     StableDelivery {
         replay: serf.history.replays(),
         direct_send: serf.direct.is_enabled(),
+        accept_runs: serf.runs.offers.accepts_runs,
+        run_handlers: serf.runs.offers.has_handlers,
         has_contact: serf.history.has_contact(),
     }
 }

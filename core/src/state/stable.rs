@@ -79,6 +79,8 @@ pub(crate) struct StableSeen<T> {
 pub(crate) struct StableDelivery {
     pub(crate) replay: bool,
     pub(crate) direct_send: bool,
+    pub(crate) accept_runs: bool,
+    pub(crate) run_handlers: bool,
     /// Set after the first push/pull with another member.
     pub(crate) has_contact: bool,
 }

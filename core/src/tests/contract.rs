@@ -33,7 +33,7 @@ fn node(seed: u64, interner: &Interner) -> Node {
     let (config, seed) = (config(0, Profile::Lan), Seed::simulated(seed));
     Node::new_in(
         config,
-        &crate::Options::default(),
+        &Options::default(),
         seed,
         Time::ZERO,
         Saved::default(),

@@ -326,9 +326,9 @@ impl Lone {
 
     /// Returns a node with one proven peer that leaves its events and queries to gossip.
     pub(super) fn gossiping(change: impl FnOnce(&mut Config)) -> Self {
-        let options = crate::Options {
+        let options = Options {
             direct_send: false,
-            ..crate::Options::default()
+            ..Options::default()
         };
         let (mut config, seed) = (config(0, Profile::Lan), Seed::simulated(1));
         change(&mut config);
@@ -737,6 +737,10 @@ pub(super) struct Cluster {
     pub(super) queries: Vec<(usize, QueryKey)>,
     /// Every reply, with its time.
     pub(super) heard: Vec<(Time, usize, u64, Reply)>,
+    /// The notes, each with its node's number.
+    pub(super) notes: Vec<(usize, Note)>,
+    /// The options of nodes that start from now on.
+    pub(super) options: Options,
     pub(super) packets: u64,
     /// Number and bytes of datagrams to unknown or unreachable addresses, by destination.
     pub(super) astray: BTreeMap<SocketAddr, (usize, usize)>,
@@ -770,6 +774,8 @@ impl Cluster {
             lines: Vec::new(),
             replies: BTreeMap::new(),
             heard: Vec::new(),
+            notes: Vec::new(),
+            options: Options::default(),
             queries: Vec::new(),
             packets: 0,
             astray: BTreeMap::new(),
@@ -836,7 +842,8 @@ impl Cluster {
         (self.change)(&mut config);
         let seed = Seed::simulated(seed * 1000 + number as u64);
         self.nodes[number] = Some(
-            Node::new(config, seed, self.now, Saved::default()).expect("a valid configuration"),
+            Node::with_options(config, &self.options, seed, self.now, Saved::default())
+                .expect("a valid configuration"),
         );
         self.give(number, Stimulus::Tick);
     }
@@ -948,6 +955,38 @@ impl Cluster {
         );
     }
 
+    /// Sends the last recorded stream to a node again, `times` times. Returns the number of answers.
+    pub(super) fn replay_stream(&mut self, at: usize, times: u64) -> usize {
+        let frame = self.tape.iter().rev().find_map(|(_, to, said)| match said {
+            Said::Stream(frame) if *to == at => Some(frame.clone()),
+            _ => None,
+        });
+        let (frame, node) = (
+            frame.expect("a stream"),
+            self.nodes[at].as_mut().expect("it runs"),
+        );
+        let mut outputs = Vec::new();
+        for id in (0..times).map(|number| StreamId(1_000_001 + 2 * number)) {
+            for event in [
+                StreamEvent::Accepted { from: addr(99) },
+                StreamEvent::Bytes(&frame),
+            ] {
+                let (at, stimulus) = (self.now, Stimulus::Stream { id, event });
+                node.handle_into(Input { at, stimulus }, &mut outputs);
+            }
+        }
+        let is_answer = |it: &&Output| {
+            matches!(
+                it,
+                Output::Stream {
+                    action: StreamAction::Write(_),
+                    ..
+                }
+            )
+        };
+        outputs.iter().filter(is_answer).count()
+    }
+
     /// Events of one node as text, in order.
     pub(super) fn events(&self, number: usize) -> Vec<&str> {
         self.log
@@ -1013,7 +1052,22 @@ impl Cluster {
             at: self.now,
             stimulus,
         });
+        self.handled(number, outputs);
+    }
+
+    pub(super) fn request(&mut self, number: usize, request: Request) -> RequestId {
+        self.requests += 1;
+        let (id, node) = (RequestId(self.requests), self.nodes[number].as_mut());
+        let outputs = node.expect("it runs").request(self.now, id, request);
+        self.handled(number, outputs);
+        id
+    }
+
+    fn handled(&mut self, number: usize, outputs: Vec<Output>) {
+        let node = self.nodes[number].as_ref().expect("it runs");
         self.checks.after_input(node, self.now);
+        self.notes
+            .extend(node.notes().iter().map(|note| (number, note.clone())));
         for output in outputs {
             self.perform(number, output);
         }

@@ -1,7 +1,6 @@
 //! The past events that a process handles: the table in docs/operators/events-and-queries.md.
 
 use super::*;
-use crate::api::open::{Note, Options, Request};
 use crate::wire::{EventsAt, Fired, native};
 
 /// A snapshot whose process has seen the first event.

@@ -20,6 +20,7 @@ use crate::api::io::{
     Saved, Stimulus, StreamAction, StreamError, StreamEvent, StreamId,
 };
 use crate::api::log::{Level, Log};
+use crate::api::open::{Note, Options, Request};
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::rng::{Purpose, Rng, Seed};
@@ -79,6 +80,7 @@ mod rpc_session;
 mod rpc_vectors;
 mod rules_alive;
 mod rules_suspect_dead;
+mod runs;
 mod serf;
 mod snapshot;
 mod snapshots_seeds;

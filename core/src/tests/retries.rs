@@ -1,7 +1,6 @@
 //! Complete queries: lost queries and responses, restarts, and responses that need a stream.
 
 use super::*;
-use crate::api::open::Request;
 
 /// Returns a cluster of three in which node 0 has asked, while `deaf` received no datagrams.
 fn asked(deaf: &[usize], change: fn(&mut Config)) -> Cluster {
@@ -120,11 +119,7 @@ fn large_responses_wait_for_a_slow_reader() {
     let mut cluster = asked(&[], large);
     let (_, _, id, _) = *cluster.heard.last().expect("the query has started");
     let request = |cluster: &mut Cluster, request| {
-        let node = cluster.nodes[0].as_mut().expect("it runs");
-        let outputs = node.request(cluster.now, RequestId(9), request);
-        outputs
-            .into_iter()
-            .for_each(|output| cluster.perform(0, output));
+        cluster.request(0, request);
         cluster.run(SECOND);
     };
     request(&mut cluster, Request::PauseResponses(RequestId(id)));
@@ -161,4 +156,40 @@ fn replayed_polls_get_few_small_answers() {
         "{packets}"
     );
     assert!(bytes < packets * 100, "{bytes}");
+}
+
+#[test]
+fn the_oldest_cached_responses_make_room() {
+    let mut cluster = Cluster::joined(2, large);
+    let count = limits::RESPONSES_CACHED_BYTES_MAX / limits::RESPONSE_BYTES_MAX + 1;
+    let ids =
+        Vec::from_iter((0..count).map(|_| RequestId(cluster.command(0, ask(question("load"))))));
+    for &id in &ids {
+        cluster.request(0, Request::PauseResponses(id));
+    }
+    cluster.run(10 * MILLISECOND);
+    cluster.queries.retain(|(number, _)| *number == 1);
+    respond(&mut cluster, &vec![7; limits::RESPONSE_BYTES_MAX]);
+    for &id in &ids {
+        cluster.request(0, Request::ResumeResponses(id));
+    }
+    cluster.run(SECOND);
+    let responses = cluster
+        .heard
+        .iter()
+        .filter(|it| matches!(it.3, Reply::QueryResponse { .. }));
+    let answered = BTreeSet::from_iter(responses.map(|it| RequestId(it.2)));
+    assert_eq!(Vec::from_iter(answered), ids[1..]);
+}
+
+#[test]
+fn a_replayed_fetch_gets_a_response_only_a_few_times() {
+    let mut cluster = asked(&[], large);
+    cluster.tape.clear();
+    respond(&mut cluster, &[7; 5_000]);
+    cluster.run(10 * MILLISECOND);
+    assert_eq!(
+        cluster.replay_stream(1, 20) + 1,
+        usize::from(limits::FETCHES_PER_RESPONSE_MAX)
+    );
 }

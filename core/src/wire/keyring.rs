@@ -63,7 +63,7 @@ impl Key {
 
     /// Encodes the key in base64.
     pub fn to_base64(&self) -> String {
-        BASE64.encode(self.as_bytes())
+        encode_base64(self.as_bytes())
     }
 
     /// Returns eight hexadecimal digits that identify the key without revealing it. They are part
@@ -131,6 +131,11 @@ impl<'de> Visitor<'de> for KeyVisitor {
             .and_then(Key::new)
             .map_err(serde::de::Error::custom)
     }
+}
+
+/// Encodes bytes in standard base64.
+pub fn encode_base64(bytes: &[u8]) -> String {
+    BASE64.encode(bytes)
 }
 
 /// Decodes standard base64 by the rules of Go's `StdEncoding` (rpc.md 6.5). CR and LF are skipped

@@ -231,6 +231,7 @@ impl Builder {
             readers,
             join: self.join,
             crashes_on_drop: self.crashes_on_drop,
+            replay: self.replay,
             thread,
         })))
     }

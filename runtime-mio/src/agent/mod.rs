@@ -6,6 +6,7 @@ mod feed;
 mod keys;
 mod query;
 mod request;
+mod run;
 
 use std::fmt;
 use std::io;
@@ -24,6 +25,7 @@ pub use feed::{Feed, Iter, Pending};
 pub use keys::{KeyReport, Keys, new_key};
 pub use query::{Answer, Question};
 pub use request::Error;
+pub use run::{Run, RunResult};
 
 use crate::agent::events::{Readers, event_feed};
 use crate::agent::request::{done, refusal, request};
@@ -63,6 +65,7 @@ struct Running {
     /// The addresses of [`Builder::join`].
     join: Vec<JoinTarget>,
     crashes_on_drop: bool,
+    replay: bool,
     thread: Option<JoinHandle<Exit>>,
 }
 
@@ -131,7 +134,7 @@ impl Agent {
         let (sender, pending) = feed::pending();
         let (mut events, clock) = (self.events(), Clock::start());
         let (name, controls) = (self.0.name.clone(), self.0.controls.clone());
-        let targets = self.0.join.clone();
+        let targets = (self.0.join.clone(), self.0.replay);
         let thread = thread::Builder::new()
             .name("joined".to_owned())
             .spawn(move || {
@@ -169,13 +172,17 @@ impl Agent {
     /// until one answers.
     pub fn join<T: AsRef<str>>(&self, addrs: impl IntoIterator<Item = T>) -> Pending<u32> {
         let targets = addrs.into_iter().map(|addr| addr.as_ref().into()).collect();
-        join(&self.0.controls, targets, |contacted, problems| {
-            if contacted == 0 && !problems.is_empty() {
-                Err(Error::Join(problems))
-            } else {
-                Ok(contacted)
-            }
-        })
+        join(
+            &self.0.controls,
+            (targets, self.0.replay),
+            |contacted, problems| {
+                if contacted == 0 && !problems.is_empty() {
+                    Err(Error::Join(problems))
+                } else {
+                    Ok(contacted)
+                }
+            },
+        )
     }
 
     /// Sends an event to all members, also to this one. The result arrives when the event is on its
@@ -196,6 +203,30 @@ impl Agent {
     /// Name and payload can have about 900 bytes together, and an answer, too.
     pub fn query(&self, question: impl Into<Question>) -> Pending<Feed<Answer>> {
         query::ask(&self.0.controls, question.into())
+    }
+
+    /// Runs a handler on the members that the [`Run`] selects, at most once on each, as `serf run`
+    /// does. The feed has exactly one result for each of them, and then ends. Results are kept in
+    /// memory until they are read. If the feed is dropped, no more members start.
+    ///
+    /// A member that is a program like this one sees the run as a query. Its answer is the output.
+    ///
+    /// ```no_run
+    /// # fn run(me: villein::Agent) -> Result<(), villein::Error> {
+    /// use villein::{Amount, Run, RunStatus};
+    ///
+    /// let run = Run::new("deploy").payload("v42").to_tag("role", "web").batch(Amount::Percent(10));
+    /// for result in me.run(run).wait()? {
+    ///     if result.status != RunStatus::Ok {
+    ///         println!("{}: {} {}", result.member, result.status, result.reason);
+    ///     }
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use = "a run stops when nobody reads its results"]
+    pub fn run(&self, run: impl Into<Run>) -> Pending<Feed<RunResult>> {
+        run::start(&self.0.controls, run.into())
     }
 
     /// Answers all queries with this name by calling a function in a separate thread. So a program
@@ -323,10 +354,9 @@ impl Agent {
 /// others.
 fn join(
     controls: &Controls,
-    targets: Vec<JoinTarget>,
+    (targets, replay): (Vec<JoinTarget>, bool),
     read: fn(u32, String) -> Result<u32, Error>,
 ) -> Pending<u32> {
-    let replay = false;
     request(controls, Command::Join { targets, replay }, move |reply| {
         let Reply::Joined { contacted, errors } = reply else {
             return Some(Err(refusal(reply)));

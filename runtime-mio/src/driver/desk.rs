@@ -9,7 +9,7 @@ use villein_core::command::Command;
 use villein_core::io::RequestId;
 use villein_core::{Node, Request, Stimulus, Time};
 
-use crate::driver::options::OnReply;
+use crate::driver::options::{OnReply, OnUpdate};
 use crate::driver::parts::{Installed, Ticket};
 use crate::driver::{Driver, End, Stage};
 use crate::limits::HANDLERS_END_MAX;
@@ -53,6 +53,8 @@ enum Given {
 pub(crate) enum Asker {
     /// Another thread of the program.
     Program(OnReply),
+    /// The same, for a run.
+    Run(OnUpdate),
     /// The loop itself, which needs no reply.
     Nobody,
     /// A part of the agent.
@@ -106,7 +108,7 @@ impl Desk<'_> {
         let askers = self.commands.askers.iter();
         askers.filter_map(|(&id, asker)| match asker {
             Asker::Part(ticket) => Some((id, ticket)),
-            Asker::Program(_) | Asker::Nobody => None,
+            Asker::Program(_) | Asker::Run(_) | Asker::Nobody => None,
         })
     }
 
@@ -115,15 +117,18 @@ impl Desk<'_> {
         !self.commands.given.is_empty()
     }
 
-    /// Ends the queries with these tickets.
-    pub(crate) fn end_queries(&mut self, is_ended: impl Fn(&Ticket) -> bool) {
-        let ended = self.commands.askers.extract_if(
+    /// Returns the commands with these tickets, which get no more replies.
+    pub(crate) fn forget(&mut self, is_gone: impl Fn(&Ticket) -> bool) -> Vec<RequestId> {
+        let gone = self.commands.askers.extract_if(
             ..,
-            |_, asker| matches!(asker, Asker::Part(ticket) if is_ended(ticket)),
+            |_, asker| matches!(asker, Asker::Part(ticket) if is_gone(ticket)),
         );
-        for id in ended.map(|(id, _)| id).collect::<Vec<_>>() {
-            self.commands.give(Asker::Nobody, Command::EndQuery(id));
-        }
+        gone.map(|(id, _)| id).collect()
+    }
+
+    /// Ends a query before its timeout.
+    pub(crate) fn end_query(&mut self, id: RequestId) {
+        self.commands.give(Asker::Nobody, Command::EndQuery(id));
     }
 
     pub(crate) const fn stage(&self) -> Stage {
@@ -198,6 +203,12 @@ impl Driver {
     /// Gives a command to the core.
     pub(crate) fn command(&mut self, asker: Asker, command: Command) {
         self.commands.give(asker, command);
+        self.carry_out_commands();
+    }
+
+    /// Gives a request to the core.
+    pub(crate) fn request(&mut self, asker: Asker, request: Request) {
+        self.commands.push(asker, Given::Request(request));
         self.carry_out_commands();
     }
 

@@ -24,7 +24,7 @@ use villein_core::keyring::{self, Key};
 use villein_core::limits;
 use villein_core::log::Level;
 use villein_core::types::GossipAddr;
-use villein_core::{Input, Node, Output, Request, RequestId, Saved, Seed, Stimulus, Time};
+use villein_core::{Input, Node, Note, Output, Request, RequestId, Saved, Seed, Stimulus, Time};
 
 use crate::driver::desk::{Asker, Commands};
 use crate::driver::options::{Control, Controls, Exit, Listener, Options, StartError};
@@ -75,6 +75,8 @@ pub struct Driver {
     /// Failed or delayed outputs that must be reported to the core.
     answers: VecDeque<Stimulus<'static>>,
     outputs: Vec<Output>,
+    /// Notes of the core that wait until the outputs before them are performed.
+    notes: VecDeque<Note>,
     buffer: Box<[u8]>,
     entropy_at: Time,
     suspended: Duration,
@@ -216,6 +218,7 @@ impl Driver {
             commands: Commands::default(),
             answers: VecDeque::new(),
             outputs: Vec::new(),
+            notes: VecDeque::new(),
             buffer: vec![0; BUFFER_BYTES].into(),
             entropy_at: now,
             suspended: clock.suspended(now),
@@ -488,6 +491,9 @@ impl Driver {
             self.handle(answer, &mut outputs);
         }
         self.outputs = outputs;
+        while let Some(note) = self.notes.pop_front() {
+            self.noted(note);
+        }
     }
 
     /// Passes one stimulus to the core. No other function does this. The recorder gets the input
@@ -508,17 +514,14 @@ impl Driver {
         self.handled(outputs);
     }
 
-    /// Measures and records the result of an input, and logs its notes.
+    /// Measures and records the result of an input, and queues its notes.
     #[cfg_attr(
         not(feature = "record"),
         expect(unused_variables, reason = "only for the recorder")
     )]
     fn handled(&mut self, outputs: &[Output]) {
         self.parts.measure_core(&self.node, self.last, &self.clock);
-        for note in self.node.notes() {
-            self.journal.log(note.level(), format_args!("{note}"));
-            self.stirred = true;
-        }
+        self.notes.extend(self.node.notes().iter().cloned());
         #[cfg(feature = "record")]
         if let Some(recorder) = &mut self.recorder {
             recorder.outputs(&self.node, outputs);
@@ -556,6 +559,9 @@ impl Driver {
             match control {
                 Control::Command(command, on_reply) => {
                     self.command(Asker::Program(on_reply), *command)
+                }
+                Control::Run(run, on_update) => {
+                    self.request(Asker::Run(on_update), Request::Run(run))
                 }
                 Control::Look(look) => look(&self.node),
                 Control::Leave => {

@@ -10,7 +10,7 @@ use mio::Waker;
 use villein_core::command::{Command, Reply};
 use villein_core::event::Event;
 use villein_core::log::Level;
-use villein_core::{Config, Node};
+use villein_core::{Config, Node, Run, RunUpdate};
 
 #[cfg(feature = "daemon")]
 use crate::driver::daemon::options::DaemonOptions;
@@ -149,6 +149,8 @@ impl Exit {
 pub enum Control {
     /// Pass a command to the node, and each of its replies to the function.
     Command(Box<Command>, OnReply),
+    /// Start a run, and pass each of its updates to the function.
+    Run(Box<Run>, OnUpdate),
     /// Call a function with the node.
     Look(Box<dyn FnOnce(&Node) + Send>),
     /// Leave the cluster, then stop.
@@ -162,6 +164,9 @@ pub enum Control {
 
 /// A function that is called with each reply to a command. It is dropped after the last one.
 pub type OnReply = Box<dyn FnMut(Reply) + Send>;
+
+/// A function that is called with each update of a run. It returns `false` to abandon the run.
+pub type OnUpdate = Box<dyn FnMut(RunUpdate) -> bool + Send>;
 
 /// A handle that controls a driver from another thread.
 #[derive(Clone, Debug)]

@@ -3,7 +3,7 @@
 use villein_core::command::Reply;
 use villein_core::event::{Event, ShutdownReason};
 use villein_core::io::RequestId;
-use villein_core::{Log, Output, Stimulus};
+use villein_core::{Log, Note, Output, Request, RunUpdate, Stimulus};
 
 use crate::driver::desk::Asker;
 use crate::driver::parts::Parts as _;
@@ -38,6 +38,40 @@ impl Driver {
             Output::Log(log) => return self.log(&log),
         };
         self.answers.extend(answer);
+    }
+
+    /// Logs a note of the core, and passes it on.
+    pub(crate) fn noted(&mut self, note: Note) {
+        self.stirred = true;
+        // A large run has thousands of updates, which would push other lines out of the log.
+        if let Note::Run(id, update) = note {
+            return self.updated(id, *update);
+        }
+        self.journal.log(note.level(), format_args!("{note}"));
+        self.call(self.last, |parts, desk| parts.on_note(desk, &note));
+    }
+
+    fn updated(&mut self, id: RequestId, update: RunUpdate) {
+        let Some(mut asker) = self.commands.asker(id) else {
+            return;
+        };
+        let is_last = update.is_last();
+        match &mut asker {
+            Asker::Run(on_update) => {
+                if !on_update(update) {
+                    return self.request(Asker::Nobody, Request::EndRun(id));
+                }
+            }
+            Asker::Part(ticket) => {
+                self.call(self.last, |parts, desk| {
+                    parts.on_update(desk, ticket, update)
+                });
+            }
+            Asker::Program(_) | Asker::Nobody => {}
+        }
+        if !is_last {
+            self.commands.expect_more(id, asker);
+        }
     }
 
     fn log(&mut self, log: &Log) {
@@ -95,7 +129,7 @@ impl Driver {
         );
         match &mut asker {
             Asker::Program(on_reply) => on_reply(reply),
-            Asker::Nobody => {}
+            Asker::Run(_) | Asker::Nobody => {}
             Asker::Part(ticket) => {
                 self.call(self.last, |parts, desk| parts.on_reply(desk, ticket, reply));
             }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use villein_core::command::Reply;
 use villein_core::event::Event;
 use villein_core::io::PersistId;
-use villein_core::{Node, Output, Time};
+use villein_core::{Node, Note, Output, RunUpdate, Time};
 
 use crate::driver::desk::Desk;
 use crate::gossip::Arrival;
@@ -31,6 +31,12 @@ pub(crate) trait Parts {
 
     /// Handles a reply to a command. A query has several.
     fn on_reply(&mut self, _desk: &mut Desk<'_>, _ticket: &Ticket, _reply: Reply) {}
+
+    /// Handles the progress of a run that a part has requested.
+    fn on_update(&mut self, _desk: &mut Desk<'_>, _ticket: &Ticket, _update: RunUpdate) {}
+
+    /// Handles any other note of the core.
+    fn on_note(&mut self, _desk: &mut Desk<'_>, _note: &Note) {}
 
     /// Handles a change of the node's own tags.
     fn on_tags(&mut self, _desk: &mut Desk<'_>) {}

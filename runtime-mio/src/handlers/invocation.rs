@@ -8,6 +8,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
 use villein_core::event::{Event, MemberInfo, QueryKey};
 use villein_core::types::{Name, Tags};
+use villein_core::{RunId, RunOffer};
 
 use crate::handlers::event_script::{EventKind, EventScript};
 
@@ -26,6 +27,8 @@ pub(crate) struct Occurrence {
     pub(crate) input: Box<[u8]>,
     /// Key of the query, for the response.
     pub(crate) query: Option<QueryKey>,
+    /// Set for a run, which scripts see as a query.
+    pub(crate) run: Option<RunId>,
 }
 
 /// The name of the event in log lines, worded as in upstream's log.
@@ -34,6 +37,7 @@ impl fmt::Display for Occurrence {
         let name = String::from_utf8_lossy(&self.name);
         match self.kind {
             EventKind::User => write!(f, "user-event: {name}"),
+            EventKind::Query if self.run.is_some() => write!(f, "run: {name}"),
             EventKind::Query => write!(f, "query: {name}"),
             EventKind::Any | EventKind::Members(_) => f.write_str(self.kind.as_str()),
         }
@@ -50,6 +54,7 @@ impl Occurrence {
                 ltime: 0,
                 input: member_lines(members).into(),
                 query: None,
+                run: None,
             },
             Event::User(user) => Self {
                 kind: EventKind::User,
@@ -57,6 +62,7 @@ impl Occurrence {
                 ltime: user.ltime.0,
                 input: line_of(&user.payload),
                 query: None,
+                run: None,
             },
             Event::Query(query) => Self {
                 kind: EventKind::Query,
@@ -64,14 +70,27 @@ impl Occurrence {
                 ltime: query.key.ltime.0,
                 input: line_of(&query.payload),
                 query: Some(query.key),
+                run: None,
             },
             Event::Shutdown(_) => return None,
         })
     }
 
-    /// Returns `true` if the script handles this event.
+    pub(crate) fn of_run(offer: &RunOffer) -> Self {
+        Self {
+            kind: EventKind::Query,
+            name: offer.name.clone(),
+            ltime: offer.ltime.0,
+            input: line_of(&offer.payload),
+            query: None,
+            run: Some(offer.id),
+        }
+    }
+
+    /// Returns `true` if the script handles this event. A run starts no catch-all handler, because a
+    /// mistyped name would then succeed everywhere.
     pub(crate) fn matches(&self, script: &EventScript) -> bool {
-        script.is_for(self.kind, &self.name)
+        script.is_for(self.kind, &self.name) && !(self.run.is_some() && script.name.is_empty())
     }
 
     /// Returns the number of bytes that the event occupies in the queue.

@@ -10,6 +10,7 @@ pub(crate) mod event_script;
 pub(crate) mod invocation;
 mod left_open;
 pub(crate) mod process;
+pub(crate) mod run;
 mod script_file;
 
 use std::collections::VecDeque;
@@ -20,14 +21,16 @@ use std::time::Duration;
 
 use mio::{Registry, Waker};
 use villein_core::event::{Event, QueryKey};
+use villein_core::limits::RUN_OUTPUT_BYTES_MAX;
 use villein_core::log::Level;
 use villein_core::types::{Name, Tags};
-use villein_core::{LamportTime, Request, Time};
+use villein_core::{LamportTime, Request, RunId, RunOffer, RunStatus, Time};
 
 use crate::handlers::event_script::{EventKind, EventScript};
 use crate::handlers::invocation::Occurrence;
 use crate::handlers::left_open::LeftOpen;
-use crate::handlers::process::{Ended, SLOW, Script, Tail};
+use crate::handlers::process::{Ended, Output, SLOW, Script, Tail};
+use crate::handlers::run::{ActiveRun, decline};
 use crate::limits::{
     EVENTS_NAMED_PER_LINE, EVENTS_WAITING_BYTES_MAX, EVENTS_WAITING_MAX, HANDLER_CONCURRENCY_MAX,
     OUTPUTS_LEFT_OPEN_MAX, SCRIPT_READS_PER_TURN,
@@ -55,6 +58,8 @@ pub(crate) struct Handlers {
     late: Vec<Occurrence>,
     /// Queries whose scripts have all ended, or that have none.
     finished: Vec<QueryKey>,
+    /// The news about runs for the core.
+    requests: Vec<Request>,
 }
 
 /// Figures for the metrics. The counters run from the start of the agent.
@@ -71,6 +76,7 @@ struct Current {
     occurrence: Occurrence,
     lines: VecDeque<String>,
     script: Option<Script>,
+    run: Option<ActiveRun>,
 }
 
 /// A finished script's command line and the event that it was run for.
@@ -100,6 +106,7 @@ impl Handlers {
             started: 0,
             late: Vec::new(),
             finished: Vec::new(),
+            requests: Vec::new(),
         }
     }
 
@@ -108,14 +115,54 @@ impl Handlers {
         self.current.len() < most.get().min(HANDLER_CONCURRENCY_MAX)
     }
 
-    /// Queues an event if a script matches it. In a full queue, a member event takes the place of
-    /// the newest user events and queries, because a missed failure leaves lasting damage.
+    /// Queues an event if a script matches it.
     pub(crate) fn add(&mut self, event: &Event, scripts: &[EventScript], journal: &mut Journal) {
-        let Some(occurrence) = Occurrence::of(event) else {
-            return;
-        };
+        if let Some(occurrence) = Occurrence::of(event) {
+            self.enqueue(occurrence, scripts, journal);
+        }
+    }
+
+    /// Queues a run, or declines it.
+    pub(crate) fn offer(&mut self, run: &RunOffer, scripts: &[EventScript], journal: &mut Journal) {
+        self.enqueue(Occurrence::of_run(run), scripts, journal);
+    }
+
+    /// Lets the scripts of a run start.
+    pub(crate) fn confirm(&mut self, offer: &RunOffer) {
+        let runs = self.current.iter_mut().flat_map(|event| &mut event.run);
+        for run in runs.filter(|run| run.id == offer.id) {
+            run.until = Some(offer.until);
+        }
+    }
+
+    /// Removes a run that has not started.
+    pub(crate) fn withdraw(&mut self, id: RunId) {
+        self.current
+            .retain(|event| event.occurrence.run != Some(id));
+        let at = self.waiting.iter().position(|event| event.run == Some(id));
+        if let Some(run) = at.and_then(|at| self.waiting.remove(at)) {
+            self.waiting_bytes -= run.bytes();
+        }
+    }
+
+    /// Takes the news about runs.
+    pub(crate) fn take_requests(&mut self) -> Vec<Request> {
+        std::mem::take(&mut self.requests)
+    }
+
+    /// Records that no script will start for an event.
+    fn give_up(&mut self, event: &Occurrence, status: RunStatus, reason: &str) {
+        self.finished.extend(event.query);
+        self.requests
+            .extend(event.run.map(|id| decline(id, status, reason)));
+    }
+
+    /// Queues an occurrence. In a full queue, a member event takes the place of the newest user
+    /// events, queries and runs, because a missed failure leaves lasting damage.
+    fn enqueue(&mut self, occurrence: Occurrence, scripts: &[EventScript], journal: &mut Journal) {
+        const FULL: &str = "its queue of handlers is full";
         if !scripts.iter().any(|script| occurrence.matches(script)) {
-            self.finished.extend(occurrence.query);
+            self.give_up(&occurrence, RunStatus::NoHandler, "");
             log_received(&occurrence, journal);
             return log_unmatched(&occurrence, scripts, journal);
         }
@@ -127,10 +174,10 @@ impl Handlers {
             let victim = is_member(&occurrence)
                 .then(|| self.waiting.iter().rposition(|event| !is_member(event)));
             let Some(victim) = victim.flatten().and_then(|at| self.waiting.remove(at)) else {
-                return self.finished.extend(occurrence.query);
+                return self.give_up(&occurrence, RunStatus::Unreachable, FULL);
             };
             self.waiting_bytes -= victim.bytes();
-            self.finished.extend(victim.query);
+            self.give_up(&victim, RunStatus::Unreachable, FULL);
         }
         self.waiting_bytes += occurrence.bytes();
         self.waiting.push_back(occurrence);
@@ -203,13 +250,14 @@ impl Handlers {
     ) -> Option<(usize, String)> {
         loop {
             let mut events = self.current.iter_mut().enumerate();
-            if let Some((at, idle)) = events.find(|(_, event)| event.script.is_none()) {
-                match idle.lines.pop_front() {
-                    Some(line) => return Some((at, line)),
-                    None => self
-                        .finished
-                        .extend(self.current.remove(at).occurrence.query),
+            if let Some((at, idle)) = events.find(|(_, event)| event.is_idle()) {
+                let goes_on = idle.run.as_ref().is_none_or(ActiveRun::goes_on);
+                if let Some(line) = idle.lines.pop_front().filter(|_| goes_on) {
+                    return Some((at, line));
                 }
+                let done = self.current.remove(at);
+                self.finished.extend(done.occurrence.query);
+                self.requests.extend(done.run.map(ActiveRun::end));
             } else if self.has_room(most) {
                 self.take_up(scripts, journal)?;
             } else {
@@ -233,8 +281,12 @@ impl Handlers {
         let lines: VecDeque<_> = started.map(|script| script.script.clone()).collect();
         if lines.is_empty() {
             log_unmatched(&occurrence, scripts, journal);
+            self.give_up(&occurrence, RunStatus::NoHandler, "");
+            return Some(());
         }
+        self.requests.extend(occurrence.run.map(Request::RunReady));
         self.current.push(Current {
+            run: occurrence.run.map(ActiveRun::new),
             occurrence,
             lines,
             script: None,
@@ -299,25 +351,40 @@ impl Handlers {
         (at, line): (usize, String),
         (node, tags): (&Name, &Tags),
         registry: &Registry,
-        limit: (Time, Option<Duration>),
+        (now, mut limit): (Time, Option<Duration>),
         response_bytes: usize,
     ) -> io::Result<()> {
         let Some(current) = self.current.get_mut(at) else {
             return Ok(());
         };
-        let pipes = [self.pipes, self.pipes + 1];
-        self.pipes += 2;
+        if let Some(run) = &mut current.run {
+            limit = Some(run.limit(now, limit));
+            // This process was frozen after the confirmation, or earlier scripts took all the time.
+            if limit == Some(Duration::ZERO) {
+                run.fail(RunStatus::Timeout, "no time was left to start a handler");
+                return Ok(());
+            }
+        }
+        let errors = current.run.is_some().then_some(self.pipes + 2);
+        let pipes = ([self.pipes, self.pipes + 1], errors);
+        self.pipes += 3;
         let input = current.occurrence.input.clone();
         let poll = (registry, &self.waker);
         let started = match current.occurrence.environment(node, tags) {
-            Ok(environment) => Script::start(line, environment, input, pipes, poll, limit),
+            Ok(environment) => Script::start(line, environment, input, pipes, poll, (now, limit)),
             Err(error) => Err(process::refused(&line, &error)),
         };
         self.counts.runs += 1;
         self.counts.failures += u64::from(started.is_err());
+        if let (Some(run), Err(error)) = (&mut current.run, &started) {
+            run.fail(RunStatus::Failed, error.to_string());
+        }
         let script = current.script.insert(started?);
-        if current.occurrence.query.is_some() {
-            script.keep_response(response_bytes);
+        if current.run.is_some() {
+            script.keep_output(RUN_OUTPUT_BYTES_MAX);
+        } else if current.occurrence.query.is_some() {
+            // With one byte more, a response that is too long is refused instead of truncated.
+            script.keep_output(response_bytes + 1);
         }
         Ok(())
     }
@@ -347,7 +414,9 @@ impl Handlers {
                     query: current.occurrence.query,
                     is_late: false,
                 };
-                ended.push((cause, script.end(end)));
+                let end = script.end(end);
+                current.run.iter_mut().for_each(|run| run.add(now, &end));
+                ended.push((cause, end));
                 continue;
             }
             if script.turns_slow(now) {
@@ -359,7 +428,9 @@ impl Handlers {
         }
         for (cause, ended) in &mut ended {
             self.counts.failures += u64::from(ended.problem.is_some());
-            self.leave_open(cause, ended, journal);
+            for output in std::mem::take(&mut ended.left_open) {
+                self.leave_open(output, cause, ended, journal);
+            }
         }
         ended
     }
@@ -392,10 +463,7 @@ impl Handlers {
 
     /// Keeps the output pipe that background processes of a script still hold. Closes the oldest
     /// one if there are too many.
-    fn leave_open(&mut self, cause: &Cause, ended: &mut Ended, journal: &mut Journal) {
-        let Some(output) = ended.left_open.take() else {
-            return;
-        };
+    fn leave_open(&mut self, output: Output, cause: &Cause, ended: &Ended, journal: &mut Journal) {
         let may_answer = cause.query.is_some() && ended.problem.is_none();
         let late = may_answer.then(|| Cause {
             is_late: true,
@@ -442,6 +510,13 @@ impl Handlers {
     }
 }
 
+impl Current {
+    /// Returns `true` if its next script can start, or none is left.
+    fn is_idle(&self) -> bool {
+        self.script.is_none() && self.run.as_ref().is_none_or(|run| run.until.is_some())
+    }
+}
+
 /// Logs the start of handling as upstream does. Each kind has its own rate limit, so that a flood
 /// of one kind does not hide the others.
 fn log_received(event: &Occurrence, journal: &mut Journal) {
@@ -475,7 +550,6 @@ fn log_unmatched(event: &Occurrence, scripts: &[EventScript], journal: &mut Jour
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::handlers::process::Output;
     use mio::{Poll, Token};
     use villein_core::event::UserEvent;
     use villein_core::lamport::LamportTime;
@@ -670,12 +744,15 @@ mod tests {
             let output =
                 Output::new(writers.len() as u64, reader, poll.registry()).expect("registers");
             writers.push(writer);
-            let mut ended = Ended {
+            let ended = Ended {
                 took: Duration::ZERO,
                 problem: None,
                 cause: None,
                 output: Tail::new(0),
-                left_open: Some(output),
+                code: Some(0),
+                is_timeout: false,
+                errors: None,
+                left_open: Vec::new(),
             };
             let cause = Cause {
                 line: "x".to_owned(),
@@ -684,7 +761,7 @@ mod tests {
                 query: None,
                 is_late: false,
             };
-            handlers.leave_open(&cause, &mut ended, journal);
+            handlers.leave_open(output, &cause, &ended, journal);
         };
         for _ in 0..OUTPUTS_LEFT_OPEN_MAX {
             leave(&mut handlers, &mut journal);

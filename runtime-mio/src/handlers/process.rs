@@ -54,6 +54,8 @@ pub(crate) struct Script {
     input: Option<Input>,
     output: Output,
     tail: Tail,
+    /// Standard error, if it is kept apart from the output.
+    errors: Option<(Output, Tail)>,
     ended: Receiver<ProcessEnd>,
     /// Process id, until the process has been reaped. Afterwards the system may reuse the id.
     process: Arc<Mutex<Option<Pid>>>,
@@ -82,16 +84,21 @@ pub(crate) struct Ended {
     pub(crate) problem: Option<String>,
     /// Probable cause of the failure.
     pub(crate) cause: Option<String>,
-    /// Stdout and stderr.
+    /// The exit code, if the process exited by itself.
+    pub(crate) code: Option<i32>,
+    /// `true` if it was ended because of its limit.
+    pub(crate) is_timeout: bool,
+    /// Stdout, and stderr unless that is kept apart.
     pub(crate) output: Tail,
-    /// The output pipe, if background processes of the script still hold it.
-    pub(crate) left_open: Option<Output>,
+    pub(crate) errors: Option<Tail>,
+    /// The output pipes that background processes of the script still hold.
+    pub(crate) left_open: Vec<Output>,
 }
 
 impl Script {
     /// Runs `line`. A thread starts the process, waits for it and wakes the poll loop when it ends.
     /// With a `limit`, the process gets its own process group, which is killed when the limit
-    /// passes.
+    /// passes. With the id of a third pipe, standard error is kept apart.
     ///
     /// # Errors
     /// Returns an error if no pipe or thread can be created, or if the line names no program.
@@ -99,11 +106,10 @@ impl Script {
         line: String,
         environment: Vec<(OsString, OsString)>,
         input: Box<[u8]>,
-        pipes: [u64; 2],
+        ([input_id, output_id], errors_id): ([u64; 2], Option<u64>),
         (registry, waker): (&Registry, &Arc<Waker>),
         (now, limit): (Time, Option<Duration>),
     ) -> io::Result<Self> {
-        let [input_id, output_id] = pipes;
         let (stdin, writer) = io::pipe()?;
         let descriptor = writer.as_raw_fd();
         let (reader, stdout) = io::pipe()?;
@@ -115,10 +121,15 @@ impl Script {
         if limit.is_some() {
             command.process_group(0);
         }
-        command
-            .stdin(stdin)
-            .stderr(stdout.try_clone()?)
-            .stdout(stdout);
+        let (errors, stderr) = match errors_id {
+            Some(id) => {
+                let (reader, stderr) = io::pipe()?;
+                let tail = Tail::new(SCRIPT_OUTPUT_BYTES_MAX);
+                (Some((Output::new(id, reader, registry)?, tail)), stderr)
+            }
+            None => (None, stdout.try_clone()?),
+        };
+        command.stdin(stdin).stderr(stderr).stdout(stdout);
         let output = Output::new(output_id, reader, registry)?;
         let mut input = Input::new(input_id, writer, input, registry)?;
         // Most input fits into the pipe. Then it is there before the script looks for it, for
@@ -147,6 +158,7 @@ impl Script {
             input,
             output,
             tail: Tail::new(SCRIPT_OUTPUT_BYTES_MAX),
+            errors,
             ended,
             process,
             limit,
@@ -156,10 +168,16 @@ impl Script {
         })
     }
 
-    /// Keeps enough output for a response of `limit` bytes, and one byte more, so that a longer one
-    /// is refused instead of being sent truncated.
-    pub(crate) fn keep_response(&mut self, limit: usize) {
-        self.tail.limit = self.tail.limit.max(limit + 1);
+    /// Keeps at least this many bytes of each output.
+    pub(crate) fn keep_output(&mut self, bytes: usize) {
+        for (_, tail) in self.outputs() {
+            tail.limit = tail.limit.max(bytes);
+        }
+    }
+
+    fn outputs(&mut self) -> impl Iterator<Item = (&mut Output, &mut Tail)> {
+        let errors = self.errors.as_mut().map(|(pipe, tail)| (pipe, tail));
+        std::iter::once((&mut self.output, &mut self.tail)).chain(errors)
     }
 
     /// Handles a readiness event for a pipe.
@@ -167,12 +185,12 @@ impl Script {
         if let Some(input) = self.input.as_mut().filter(|input| input.id == pipe) {
             input.writable = true;
         }
-        self.output.on_ready(pipe);
+        self.outputs().for_each(|(output, _)| output.on_ready(pipe));
     }
 
     /// Returns `true` if there may be unread output for which no further readiness event will come.
-    pub(crate) const fn is_ready(&self) -> bool {
-        self.output.readable
+    pub(crate) fn is_ready(&self) -> bool {
+        self.output.readable || self.errors.as_ref().is_some_and(|(pipe, _)| pipe.readable)
     }
 
     /// Returns `true` once, when the process has run for [`SLOW`].
@@ -204,15 +222,19 @@ impl Script {
         buffer: &mut [u8],
     ) -> Option<(ProcessEnd, Time)> {
         self.input.take_if(|input| !input.write());
+        let mut has_just_ended = false;
         if self.end.is_none() {
             self.kill_if_due(now);
             self.end = self.poll_process().map(|end| (end, now));
-            // All that an ended process wrote is in the pipe.
-            self.output.readable |= self.end.is_some();
+            has_just_ended = self.end.is_some();
         }
-        self.output
-            .read(reads, buffer, |bytes| self.tail.push(bytes));
-        let is_complete = self.output.ended;
+        let mut is_complete = true;
+        for (output, tail) in self.outputs() {
+            // All that an ended process wrote is in the pipe.
+            output.readable |= has_just_ended && !output.ended;
+            output.read(reads, buffer, |bytes| tail.push(bytes));
+            is_complete &= output.ended;
+        }
         self.end
             .take_if(|(_, at)| is_complete || now >= *at + LATE_OUTPUT_MAX)
     }
@@ -247,6 +269,7 @@ impl Script {
     /// Returns the result of the run.
     pub(crate) fn end(self, (end, at): (ProcessEnd, Time)) -> Ended {
         let program = program_of(&self.line);
+        let code = end.status.as_ref().ok().and_then(ExitStatus::code);
         let problem = match (end.status, self.limit.map(GoDuration)) {
             (Ok(status), _) if status.success() => None,
             (Ok(status), Some(limit)) if self.killed => Some(format!(
@@ -256,12 +279,17 @@ impl Script {
             (Ok(status), _) => Some(status_text(status)),
             (Err(error), _) => Some(format!("fork/exec {program}: {}", os_error(&error))),
         };
+        let (pipe, errors) = self.errors.unzip();
+        let pipes = std::iter::once(self.output).chain(pipe);
         Ended {
             took: at.since(self.started),
+            is_timeout: self.killed && problem.is_some(),
             problem,
             cause: end.cause,
+            code,
             output: self.tail,
-            left_open: (!self.output.ended).then_some(self.output),
+            errors,
+            left_open: pipes.filter(|pipe| !pipe.ended).collect(),
         }
     }
 }
@@ -544,7 +572,7 @@ mod tests {
             line,
             Vec::new(),
             Box::default(),
-            [0, 1],
+            ([0, 1], None),
             loops,
             (Time::ZERO, Some(limit)),
         )

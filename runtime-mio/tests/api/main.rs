@@ -8,7 +8,8 @@ use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use villein::{
-    Agent, Builder, Error, Event, Feed, LogLevel, Member, Profile, Query, Question, Status, new_key,
+    Agent, Builder, Error, Event, Feed, LogLevel, Member, Profile, Query, Question, Run, RunStatus,
+    Status, new_key,
 };
 use villein_testing::{KEY, wait_until};
 
@@ -178,6 +179,51 @@ fn a_function_that_answers_queries_can_use_the_agent_and_does_not_keep_it_runnin
     drop(b);
     assert!(weak.upgrade().is_none());
     assert_eq!(status(&a, "b"), Some(Status::Left));
+}
+
+#[test]
+fn a_run_has_a_result_for_each_program() {
+    let [a, b] = pair("127.0.89", |builder| builder);
+    b.on_query("deploy", |query| format!("deployed {}", query.text()))
+        .expect("a thread");
+    let run = Run::new("deploy")
+        .payload("v42")
+        .timeout(Duration::from_secs(2));
+    let results = a.run(run).wait().expect("it starts").into_iter();
+    let results = Vec::from_iter(results.map(|it| (it.member, it.status, it.stdout)));
+    let ok = ("b".into(), RunStatus::Ok, b"deployed v42".to_vec());
+    assert_eq!(results, [ok, ("a".into(), RunStatus::Unknown, Vec::new())]);
+    let refused = a.run(Run::new("deploy").to(["c"])).wait().map(drop);
+    assert_eq!(
+        refused,
+        Err(Error::Refused("no member is named 'c'".into()))
+    );
+    let refused = a.run(Run::new("deploy").payload([0; 65_537])).wait();
+    assert!(matches!(refused, Err(Error::TooLong(_))));
+}
+
+#[test]
+fn only_a_program_with_replay_gets_the_events_before_its_join() {
+    let a = agent("a", "127.0.88.1").start().expect("starts");
+    a.event("old", "").wait().expect("is sent");
+    for (name, ip, replay, first) in [
+        ("b", "127.0.88.2", true, "old"),
+        ("c", "127.0.88.3", false, "for c"),
+    ] {
+        let b = agent(name, ip);
+        let b = if replay { b.replay() } else { b }.start().expect("starts");
+        let mut events = b.events();
+        b.join([a.addr().to_string()]).wait().expect("a answers");
+        a.event(format!("for {name}"), "").wait().expect("is sent");
+        let name = |event| {
+            if let Event::User(event) = event {
+                Some(event.name)
+            } else {
+                None
+            }
+        };
+        assert_eq!(find(&mut events, name), first);
+    }
 }
 
 #[test]

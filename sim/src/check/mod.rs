@@ -6,6 +6,7 @@
 pub(crate) mod expectations;
 mod healthy;
 mod own;
+pub(crate) mod runs;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -4,12 +4,24 @@
 use std::collections::BTreeMap;
 
 use villein_core::record::{Head, Writer, build};
-use villein_core::{Input, Node, Note, Output, Time};
+use villein_core::{Input, Node, Note, Output, Request, RequestId, Stimulus, Time};
 
 use crate::scenario::HostId;
 
 /// Nanoseconds of Unix time at which the simulated world begins: 2030-01-01 00:00 UTC.
 const EPOCH: u64 = 1_893_456_000_000_000_000;
+
+/// An input of a node, without its time.
+pub(crate) enum Given<'a> {
+    Stimulus(Stimulus<'a>),
+    Request(RequestId, Request),
+}
+
+impl<'a> From<Stimulus<'a>> for Given<'a> {
+    fn from(stimulus: Stimulus<'a>) -> Self {
+        Self::Stimulus(stimulus)
+    }
+}
 
 /// One segment for each process. None has an end, as after a kill.
 #[derive(Default)]
@@ -37,9 +49,17 @@ impl Tapes {
         self.segments.push((host, bytes));
     }
 
-    pub(crate) fn input(&mut self, host: HostId, input: &Input<'_>) {
-        if let Some((place, writer)) = self.open.get(&host) {
-            writer.input(input, &mut self.segments[*place].1);
+    pub(crate) fn input(&mut self, host: HostId, at: Time, given: &Given<'_>) {
+        let Some((place, writer)) = self.open.get(&host) else {
+            return;
+        };
+        let out = &mut self.segments[*place].1;
+        match given {
+            Given::Stimulus(stimulus) => {
+                let stimulus = stimulus.clone();
+                writer.input(&Input { at, stimulus }, out);
+            }
+            Given::Request(id, request) => writer.request(at, *id, request, out),
         }
     }
 

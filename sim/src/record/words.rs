@@ -305,6 +305,11 @@ pub(crate) fn verb(scenario: &Scenario, verb: &Verb) -> String {
         } => format!("{} at {}", command(scenario, what), named(nodes)),
         Verb::Leave { nodes, .. } => format!("leave {}", named(nodes)),
         Verb::Key { nodes, operation } => format!("{} at {}", keys(operation), named(nodes)),
+        Verb::Run { nodes, run } => format!(
+            "run {} at {}",
+            String::from_utf8_lossy(&run.name),
+            named(nodes)
+        ),
     }
 }
 

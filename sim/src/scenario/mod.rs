@@ -179,6 +179,8 @@ pub struct HandlerAnswer {
     pub payload: String,
     /// Time that the handler takes.
     pub after: Delay,
+    /// Its exit code. A handler that fails does not respond to a query.
+    pub exit: i32,
 }
 
 /// Returns the number of the line that contains an offset, starting with 1.

@@ -109,6 +109,13 @@ pub enum Verb {
         /// Numbers of the events.
         numbers: std::ops::Range<u64>,
     },
+    /// Runs a handler on many members.
+    Run {
+        /// The nodes that ask.
+        nodes: Vec<HostId>,
+        /// The run.
+        run: Box<villein_core::Run>,
+    },
     /// Changes or lists the cluster's keys.
     Key {
         /// The nodes that run the command.
@@ -199,6 +206,7 @@ impl Verb {
             | Self::Leave { nodes, .. }
             | Self::Event { nodes, .. }
             | Self::Key { nodes, .. }
+            | Self::Run { nodes, .. }
             | Self::Disk { nodes, .. }
             | Self::Clock { nodes, .. }
             | Self::Forge { nodes, .. }
@@ -255,6 +263,7 @@ impl Verb {
             | Self::Leave { .. }
             | Self::Event { .. }
             | Self::Key { .. }
+            | Self::Run { .. }
             | Self::Plug(_)
             | Self::Link(_)
             | Self::Dns(_)

@@ -16,6 +16,7 @@ mod outputs;
 mod queue;
 mod reach;
 mod rolling;
+mod runs;
 mod scene;
 mod script;
 mod start;
@@ -29,6 +30,7 @@ use villein_core::{Output, Stimulus, Time};
 use crate::draw::Purpose;
 use crate::faults::Faults;
 use crate::record::history::History;
+use crate::record::tapes::Given;
 use crate::record::timeline::EntrySink;
 use crate::scenario::{HostId, Scenario};
 use crate::world::agenda::{Agenda, ProcessEvent, WorldEvent};
@@ -36,6 +38,7 @@ use crate::world::hosts::{Down, Host, Hosts, Inbound};
 use crate::world::network::{Arrival, Links, Network};
 use crate::world::observer::{Observer, Seen};
 use crate::world::rolling::Progress;
+use crate::world::runs::Runs;
 use crate::world::scene::Scene;
 use crate::world::script::Script;
 
@@ -57,6 +60,7 @@ pub(crate) struct World<'a> {
     pub(crate) hosts: Hosts<'a>,
     pub(crate) network: Network<'a>,
     script: Script<'a>,
+    runs: Runs<'a>,
     pub(crate) observer: Observer<'a>,
     /// Counts of the faults that steps cause.
     faults: Faults,
@@ -92,6 +96,7 @@ impl<'a> World<'a> {
             hosts: Hosts::new(scenario, seed, restores),
             network: Network::new(scenario, seed),
             script: Script::new(scenario),
+            runs: Runs::new(scenario),
             observer: Observer::new(scenario, seed, window, history),
             faults: Faults::default(),
             rolling: BTreeMap::new(),
@@ -139,7 +144,10 @@ impl<'a> World<'a> {
                 break;
             }
         }
-        if formed && let Some((host, late)) = self.script.overdue(&self.hosts, self.now()) {
+        let late = self.script.overdue(&self.hosts, self.now());
+        if formed
+            && let Some((host, late)) = late.or_else(|| self.runs.overdue(&self.hosts, self.now()))
+        {
             self.observer.fail(&self.agenda, Some(host), late);
         }
         self.observe(Observer::look_at_all);
@@ -277,7 +285,7 @@ impl<'a> World<'a> {
     fn arrive(&mut self, (host, waiting): Arrival) {
         if let Some(waiting) = self.hosts.accept(host, waiting, &mut self.agenda) {
             let at = self.hosts[host].local(self.now());
-            waiting.with(|stimulus| self.input(host, at, stimulus));
+            waiting.with(|given| self.input(host, at, given));
         }
     }
 
@@ -298,7 +306,7 @@ impl<'a> World<'a> {
             let Some((at, waiting)) = state.read(now) else {
                 break;
             };
-            waiting.with(|stimulus| self.input(host, at, stimulus));
+            waiting.with(|given| self.input(host, at, given));
         }
         if self.hosts[host].drains_on() {
             self.agenda.push_for(host, TURN_TIME, ProcessEvent::Drain);
@@ -314,7 +322,7 @@ impl<'a> World<'a> {
         }
         let now = state.local(self.agenda.now());
         match state.reads_next(TURN).then(|| state.read(now)).flatten() {
-            Some((at, waiting)) => waiting.with(|stimulus| self.input(host, at, stimulus)),
+            Some((at, waiting)) => waiting.with(|given| self.input(host, at, given)),
             None => self.input(host, now, Stimulus::Tick),
         }
         if self.hosts[host].drains_on() {
@@ -330,7 +338,8 @@ impl<'a> World<'a> {
     }
 
     /// Passes an input to a node and performs its outputs.
-    fn input(&mut self, host: HostId, at: Time, stimulus: Stimulus<'_>) {
+    fn input<'i>(&mut self, host: HostId, at: Time, given: impl Into<Given<'i>>) {
+        let given = given.into();
         if !self.observer.measures() && self.observer.watches(host) {
             let restored = self.hosts.restore_if_due(host, self.agenda.now());
             self.observer.check(&self.agenda, host, restored);
@@ -338,14 +347,25 @@ impl<'a> World<'a> {
         if self.hosts[host].node().is_none() {
             return;
         }
-        self.observer.input(host, at, &stimulus);
+        self.observer.input(host, at, &given);
         let mut outputs = std::mem::take(&mut self.outputs);
-        let deadline = self.hosts[host].handle(at, stimulus, &mut outputs);
+        let deadline = self.hosts[host].handle(at, given, &mut outputs);
+        let notes = self.hosts[host].core().map(|node| node.notes().to_vec());
         self.observe(|observer, scene| observer.outputs(scene, (host, at), deadline, &outputs));
         for output in outputs.drain(..) {
             self.perform(host, output);
         }
         self.outputs = outputs;
+        for note in notes.into_iter().flatten() {
+            match self
+                .runs
+                .on_note(host, note, &mut self.hosts, &mut self.agenda)
+            {
+                Ok(Some(text)) => self.observer.answered(&self.agenda, host, text, true),
+                Ok(None) => {}
+                Err(broken) => self.observer.fail(&self.agenda, Some(host), broken),
+            }
+        }
         self.observe(|observer, scene| observer.handled(scene, host));
         self.hosts.plan_wake(host, &mut self.agenda);
     }

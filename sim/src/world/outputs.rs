@@ -86,7 +86,8 @@ impl World<'_> {
             Event::Query(query) => {
                 self.observer.query(&self.agenda, host, &query);
                 let name = String::from_utf8_lossy(&query.name);
-                if let Some(answer) = self.scenario.nodes[host.index()].answers.get(&*name) {
+                let answer = self.scenario.nodes[host.index()].answers.get(&*name);
+                if let Some(answer) = answer.filter(|answer| answer.exit == 0) {
                     let respond = Command::Respond {
                         query: query.key,
                         payload: answer.payload.as_bytes().into(),

@@ -110,6 +110,14 @@ impl World<'_> {
                     self.commands(nodes, &text, &command);
                 }
             }
+            Verb::Run { nodes, run } => {
+                for &host in nodes {
+                    match self.runs.start(host, run, &self.hosts, self.agenda.now()) {
+                        Ok(request) => self.arrive((host, request)),
+                        Err(text) => self.observer.answered(&self.agenda, host, text, true),
+                    }
+                }
+            }
             Verb::Key { nodes, operation } => {
                 let bytes = |word: &str| self.hosts.key(word).as_bytes().into();
                 let request = match operation {
@@ -168,6 +176,7 @@ impl World<'_> {
                 .close_streams(host, down == Down::Power, agenda);
             self.hosts.stop(host, down, agenda);
             self.script.forget(host);
+            self.runs.forget(host);
             self.observe(|observer, scene| observer.stopped(scene, host));
         } else if down == Down::Power {
             self.hosts[host].power_off();

@@ -156,6 +156,24 @@ impl Cluster {
         Ok(())
     }
 
+    /// Runs `serf run` with the first agent, and prints its report.
+    pub(super) fn run(&self, name: &str) -> Result<(), Stop> {
+        let mut command = Command::new(std::env::current_exe()?);
+        // The demo's agents have no token, and the retry line is shorter without the flag.
+        command
+            .env_remove("SERF_RPC_AUTH")
+            .env_remove("SERF_RPC_AUTH_FILE");
+        command.env("SERF_RPC_ADDR", self.rpc_addr(0));
+        let output = command.args(["run", name]).process_group(0).output()?;
+        if output.stdout.is_empty() {
+            return Err(Stop::Failed(String::from_utf8_lossy(&output.stderr).into()));
+        }
+        for line in String::from_utf8_lossy(&output.stdout).lines() {
+            ui::print(format!("{:14}{line}", ""));
+        }
+        Ok(())
+    }
+
     /// Sends a signal that ends an agent.
     pub(super) fn end(&mut self, agent: usize, signal: Signal) -> Result<(), Stop> {
         if let Some(child) = self.agents[agent].take() {
@@ -248,7 +266,7 @@ impl Drop for Cluster {
     }
 }
 
-/// The agents' answer to `serf query hello`. It needs no program but the shell.
+/// The agents' handler for `serf query hello` and `serf run hello`. It needs no program but the shell.
 const HELLO: &str = "query:hello=echo \"hello from $SERF_SELF_NAME\"";
 
 fn name(agent: usize) -> String {

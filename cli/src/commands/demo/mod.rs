@@ -14,7 +14,7 @@ use super::{ClientCommand, Failure, agent, run_client};
 use crate::ui;
 
 /// Starts three agents on this computer, and prints what each one sees while one of them is killed,
-/// returns and leaves. It needs no configuration and no root, and ends all that it started.
+/// returns and leaves. In between it runs a handler on all of them. It needs no configuration and no root, and ends all that it started.
 #[derive(Debug, Parser)]
 #[command(
     about = "Shows how a cluster of three agents notices a failure",
@@ -79,6 +79,8 @@ fn play(keep: bool) -> Result<(), Stop> {
     cluster.step("n3 is killed (kill -9), like a program that crashes.");
     cluster.end(2, Signal::KILL)?;
     cluster.until(&["n1 sees n3 fail", "n2 sees n3 fail"])?;
+    cluster.step("`serf run hello` starts a handler on every member, and accounts for each:");
+    cluster.run("hello")?;
     cluster.step("n3 starts again.");
     cluster.start(2)?;
     cluster.until(&[
@@ -113,6 +115,7 @@ fn commands(rpc_addr: &str) -> String {
     {serf} members
     {serf} event deploy v2
     {serf} query hello
+    {serf} run hello
 "
     )
 }

@@ -133,6 +133,8 @@ settings! {
     query_response_size_limit: Integer => query_response_bytes;
     /// Send events and queries only by gossip, not also directly to each member
     disable_direct_send: Switch [Own];
+    /// Refuse `serf run` on this member. Queries still start its handlers
+    disable_runs: Switch [Own];
     /// Keep running if another member has the same name
     disable_name_resolution: Switch => resolve_conflicts;
     /// Refuse member names with characters other than letters, digits, dots and hyphens

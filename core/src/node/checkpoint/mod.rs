@@ -20,7 +20,7 @@ use crate::state::stable::StableState;
 use crate::wire::native::Appended;
 
 /// Version of the encoding of [`Node`].
-pub(crate) const CHECKPOINT_VERSION: u16 = 33;
+pub(crate) const CHECKPOINT_VERSION: u16 = 34;
 
 /// Bytes that are reserved for a checkpoint: enough for a cluster of about 20 members.
 const CHECKPOINT_BYTES: usize = 4096;
@@ -59,6 +59,7 @@ impl Node {
     ///
     /// `entropy` must be fresh bytes from the operating system. With only the random state of the
     /// checkpoint, the node would reuse nonces for new packets, which breaks AES-GCM.
+    /// Runs in progress are dropped, so that two copies cannot both start a handler.
     ///
     /// From a checkpoint of another release, the node keeps its configuration, keys, incarnation,
     /// tags, members and Lamport clocks, the events and queries that it has seen, and the events
@@ -74,6 +75,7 @@ impl Node {
             CHECKPOINT_VERSION => {
                 let mut node = Self::restore_exact(bytes)?;
                 node.rng.mix_nonce(entropy);
+                node.serf.runs.forget_all();
                 return Ok(node);
             }
             ..format31::VERSION => return Err(RestoreError::Version(version)),

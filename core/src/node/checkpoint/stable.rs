@@ -55,6 +55,7 @@ pub(super) fn load(
     let mut has_contact = state.members.len() > 1 || !state.serf.former.is_empty();
     if let Ok(delivery) = postcard::from_bytes::<StableDelivery>(more) {
         (options.replay, options.direct_send) = (delivery.replay, delivery.direct_send);
+        (options.accept_runs, options.run_handlers) = (delivery.accept_runs, delivery.run_handlers);
         has_contact = delivery.has_contact;
     }
     let saved = Saved {

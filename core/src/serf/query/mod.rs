@@ -42,10 +42,11 @@ use crate::state::timers::Timers;
 use crate::swim::Swim;
 use crate::wire::{Query, QueryResponse, SerfMessage, memberlist};
 use conflict::Vote;
-use filter::Filters;
 use keys::KeyRun;
 use responder::Responder;
 use retry::{Fetches, Retry};
+
+pub(super) use filter::Filters;
 
 /// Oldest Serf protocol version with queries (gossip-wire.md 5.3).
 const QUERY_PROTOCOL: u8 = 4;
@@ -352,7 +353,8 @@ impl Queries {
         {
             return;
         }
-        self.responder.prove_asker(ctx, swim, &query);
+        self.responder
+            .prove_asker(ctx, swim, (&query.node, query.origin));
         if !query.no_broadcast {
             ctx.broadcast_unique(SerfMessage::Query(query), original, true);
         }

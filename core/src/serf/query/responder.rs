@@ -23,7 +23,7 @@ use crate::serf::direct::fits_datagram;
 use crate::serf::seen::Seen;
 use crate::state::ctx::Ctx;
 use crate::swim::Swim;
-use crate::wire::{Message, Query, QueryResponse, Relay, SerfMessage, memberlist};
+use crate::wire::{Message, QueryResponse, Relay, SerfMessage, memberlist};
 
 /// Oldest memberlist protocol version that relays responses (protocol.md 2.8).
 const RELAY_PROTOCOL: u8 = 5;
@@ -85,16 +85,21 @@ impl Responder {
     pub(in crate::serf) fn may_react(&mut self, ctx: &mut Ctx<'_>) -> bool {
         ctx.take_one(
             &mut self.controls,
-            "retries of queries and summaries of events",
+            "retries of queries, summaries of events and messages of runs",
         )
     }
 
     /// Pings an asker that no probe has reached yet, before a series of its queries uses up the
     /// budget for unproven addresses.
-    pub(super) fn prove_asker(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, query: &Query) {
+    pub(in crate::serf) fn prove_asker(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
+        (name, addr): (&Name, GossipAddr),
+    ) {
         let budget = self.to_unproven.per_second() as usize;
         if self.to_unproven.left(ctx.now) < budget / 2
-            && let Some((slot, asker)) = ctx.table.named_at(&query.node, query.origin)
+            && let Some((slot, asker)) = ctx.table.named_at(name, addr)
             && !asker.is_proven
             && self.to_unproven.take_one(ctx.now)
         {
@@ -112,10 +117,11 @@ impl Responder {
         origin: &Origin,
         response: QueryResponse,
     ) {
-        if can_retry(origin.key)
-            && !response.ack
-            && !fits_datagram(ctx, memberlist::response(&response).len())
-        {
+        let fits = || {
+            response.payload.len() <= ctx.config.swim.packet_bytes
+                && fits_datagram(ctx, memberlist::response(&response).len())
+        };
+        if can_retry(origin.key) && !response.ack && !fits() {
             self.send_control(
                 ctx,
                 clock,
@@ -124,7 +130,7 @@ impl Responder {
             );
             return;
         }
-        if !self.may_send(ctx, origin) {
+        if !self.may_send(ctx, (&origin.node, origin.addr)) {
             return;
         }
         let is_proven = ctx.is_proven(&origin.node, origin.addr);
@@ -133,7 +139,7 @@ impl Responder {
             node: origin.node.clone(),
             response,
         };
-        if memberlist::relay(&relay).len() <= limit(ctx, origin.key) {
+        if origin.relay_factor > 0 && memberlist::relay(&relay).len() <= limit(ctx, origin.key) {
             let helpers = if is_proven {
                 origin.relay_factor
             } else {
@@ -284,17 +290,27 @@ impl Responder {
         origin: &Origin,
         control: &Control,
     ) {
-        if self.may_send(ctx, origin) {
-            let message = Message::Serf(control.message(ctx, clock));
-            let to = ctx.to_named(&origin.node, origin.addr);
-            ctx.send(Activity::Serf, to, &[message]);
+        let message = control.message(ctx, clock);
+        self.send_message(ctx, (&origin.node, origin.addr), message);
+    }
+
+    /// Sends a message to an asker, within the budget for unproven addresses.
+    pub(in crate::serf) fn send_message(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        (name, addr): (&Name, GossipAddr),
+        message: SerfMessage,
+    ) {
+        if self.may_send(ctx, (name, addr)) {
+            let to = ctx.to_named(name, addr);
+            ctx.send(Activity::Serf, to, &[Message::Serf(message)]);
         }
     }
 
     /// Returns `true` if a datagram may go to an asker. An attacker may have invented a member
     /// there, to make the whole cluster send packets to a victim.
-    fn may_send(&mut self, ctx: &mut Ctx<'_>, origin: &Origin) -> bool {
-        ctx.is_proven(&origin.node, origin.addr)
+    fn may_send(&mut self, ctx: &mut Ctx<'_>, (name, addr): (&Name, GossipAddr)) -> bool {
+        ctx.is_proven(name, addr)
             || ctx.take_one(&mut self.to_unproven, "responses to unproven addresses")
     }
 }

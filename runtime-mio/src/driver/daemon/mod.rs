@@ -24,7 +24,7 @@ use villein_core::command::{Command, JoinErrors, Reply};
 use villein_core::event::Event;
 use villein_core::io::PersistId;
 use villein_core::types::JoinTarget;
-use villein_core::{Node, Output, Request, Time};
+use villein_core::{Node, Note, Output, Request, RunUpdate, Time};
 
 use crate::driver::End;
 use crate::driver::daemon::clients::{Clients, Pending, stats};
@@ -247,6 +247,16 @@ impl Parts for Daemon {
                 .for_each(|joiner| joiner.joined(desk, hosts, &reply)),
             Ticket::Handler(cause) => self.scripts.answered(desk, cause, &reply),
         }
+    }
+
+    fn on_update(&mut self, desk: &mut Desk<'_>, ticket: &Ticket, update: RunUpdate) {
+        if let Ticket::Client(request) = ticket {
+            self.clients.report(desk, request, update);
+        }
+    }
+
+    fn on_note(&mut self, desk: &mut Desk<'_>, note: &Note) {
+        self.scripts.on_note(desk, self.configuration.live(), note);
     }
 
     fn on_tags(&mut self, desk: &mut Desk<'_>) {

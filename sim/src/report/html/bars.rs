@@ -113,7 +113,7 @@ impl Drawn<'_> {
             Verb::Link(rule) => self.link(rule, text),
             Verb::Rolling(_) => self.mark("crash", text),
             Verb::Dns(_) => self.mark("dns", text),
-            Verb::Event { .. } => self.mark("asked", text),
+            Verb::Event { .. } | Verb::Run { .. } => self.mark("asked", text),
             Verb::Key { .. } => self.mark("settings", text),
             Verb::Leave { .. } => self.mark("members", text),
             Verb::Command { command, .. } => match command {

@@ -213,6 +213,7 @@ fn settings(table: &Table<'_>, preset: Option<Preset>, node: &mut NodeSpec) -> P
     node.persist = table.flag("persist", node.persist)?;
     node.options.replay = table.flag("replay", node.options.replay)?;
     node.options.direct_send = table.flag("direct_send", node.options.direct_send)?;
+    node.options.run_handlers = true;
     if let Some(label) = table.take("label") {
         label.text()?.clone_into(&mut node.label);
     }
@@ -322,15 +323,20 @@ fn files(table: &Table<'_>, serf: &mut SerfConfig) -> Parsed<()> {
 
 /// Parses the answer to a query: a payload, or a table with the payload and the handler's delay.
 fn answer(value: &Value<'_>) -> Parsed<HandlerAnswer> {
-    let (after, payload) = match value.text() {
-        Ok(payload) => (None, payload),
+    let (after, payload, exit) = match value.text() {
+        Ok(payload) => (None, payload, None),
         Err(_) => value.whole(|table| {
             let after = table.read("after", |value| value.parsed(Delay::read))?;
-            Ok((after, table.need("payload")?.text()?))
+            Ok((
+                after,
+                table.need("payload")?.text()?,
+                table.number("exit", 0, 255)?,
+            ))
         })?,
     };
     Ok(HandlerAnswer {
         payload: payload.to_owned(),
+        exit: exit.unwrap_or(0),
         after: after.unwrap_or(Delay::Uniform(1_000_000, 5_000_000)),
     })
 }

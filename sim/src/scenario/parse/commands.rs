@@ -1,14 +1,15 @@
-//! Parses steps that run operator commands: user events, queries, tags, keys and force-leave.
+//! Parses steps that run operator commands: user events, queries, runs, tags, keys and force-leave.
 
 use std::time::Duration;
 
 use villein_core::command::{Command, Question};
 use villein_core::types::Name;
 use villein_core::wire::Filter;
+use villein_core::{Amount, Run};
 
 use super::Names;
 use super::cluster::tags;
-use super::read::{Parsed, Table};
+use super::read::{Parsed, Table, Value};
 use crate::scenario::{KeyOperation, Verb};
 
 /// Maximum number of events per step.
@@ -65,6 +66,37 @@ pub(super) fn query(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
     };
     let command = Command::Query(Box::new(question));
     Ok(Verb::order(names.nodes(table)?, command))
+}
+
+pub(super) fn run(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
+    let amount = |value: Value<'_>| match value.is_text() {
+        true => value.parsed(|text| text.parse().map_err(String::from)),
+        false => Ok(Amount::Count(value.number(0, COUNT_MAX)? as u32)),
+    };
+    let mut run = Run::new(table.need("name")?.text()?);
+    run.payload = table.text("payload")?.unwrap_or_default().as_bytes().into();
+    if let Some(value) = table.take("for") {
+        let hosts = names.list(&value, "for")?.into_iter();
+        run.nodes = Some(
+            hosts
+                .map(|host| names.0[host.index()].name.as_str().into())
+                .collect(),
+        );
+    }
+    run.tags.extend(
+        table
+            .read("tags", |value| tags(&value))?
+            .unwrap_or_default(),
+    );
+    run.batch = table.read("batch", amount)?;
+    run.max_errors = table.read("max_errors", amount)?.unwrap_or(run.max_errors);
+    run.timeout = table
+        .time("timeout")?
+        .map_or(run.timeout, Duration::from_nanos);
+    run.check()
+        .map_err(|error| table.error(format!("run: {error}")))?;
+    let (nodes, run) = (names.nodes(table)?, Box::new(run));
+    Ok(Verb::Run { nodes, run })
 }
 
 pub(super) fn change_tags(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {

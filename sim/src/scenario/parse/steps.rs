@@ -58,6 +58,7 @@ const VERBS: &[(&str, Form)] = &[
     ("force_leave", Keys(commands::force_leave)),
     ("event", Keys(commands::event)),
     ("query", Keys(commands::query)),
+    ("run", Keys(commands::run)),
     ("tags", Keys(commands::change_tags)),
     ("key", Keys(commands::key)),
     ("why", Nodes(|nodes| Verb::order(nodes, Command::Why(None)))),

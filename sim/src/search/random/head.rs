@@ -41,7 +41,7 @@ impl RandomScenario {
             },
             if wire == "mixed" { "auto" } else { wire },
         );
-        text += "answers = { load = \"1\" }\n";
+        text += "answers = { load = \"1\", restart = { payload = \"ok\", after = \"1ms..3s\" } }\n";
         self.snapshot = self.draw.chance(30);
         for (line, wanted) in [
             ("encrypt = true\n", self.encrypted),

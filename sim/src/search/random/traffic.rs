@@ -1,4 +1,4 @@
-//! The events and queries of a random scenario, which are sent just before and after its faults.
+//! The events, queries and runs of a random scenario, which are sent just before and after its faults.
 
 use super::RandomScenario;
 
@@ -6,14 +6,20 @@ use super::RandomScenario;
 pub(super) const BALANCER: &str = "10.9.9.9";
 
 impl RandomScenario {
-    /// Sends events and queries around the fault with this number. Some come from a host whose
+    /// Sends events, queries and runs around the fault with this number. Some come from a host whose
     /// process is down or cut off at that time.
     pub(super) fn traffic_around(&mut self, at: u64, fault: usize) {
         for number in 0..self.traffic.below(4) {
             let span = self.traffic.one_of(&[100, 2_000, 10_000]);
             let at = at - span.min(1_000) + self.traffic.below(2 * span);
             let sender = [self.traffic.one_of(&self.names)];
-            if self.traffic.chance(70) {
+            if self.traffic.chance(20) {
+                let batch = self.traffic.one_of(&["100%", "50%", "1"]);
+                let keys = format!(
+                    "name = \"restart\", batch = {batch:?}, max_errors = 2, timeout = \"8s\""
+                );
+                self.script.with(at, "run", sender, &keys);
+            } else if self.traffic.chance(70) {
                 let keys = format!("name = \"deploy\", payload = \"{fault}.{number}\"");
                 self.script.with(at, "event", sender, &keys);
             } else {

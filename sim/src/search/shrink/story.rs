@@ -160,6 +160,7 @@ fn actions(scenario: &Scenario, verb: &Verb, unmet: &Unmet) -> Vec<(String, &'st
         Verb::Leave { .. } => each("leave"),
         Verb::Dns(_) => all("dns", true),
         Verb::Event { name, .. } => all("event", is_text || is_received(false, Some(name))),
+        Verb::Run { .. } => all("run", is_text),
         Verb::Key { .. } => all("key", is_text || matches!(expected, Expectation::Keys(_))),
         Verb::Command { command, .. } => match command {
             Command::ForceLeave { node, .. } => vec![(node.to_string(), "force_leave")],

@@ -137,9 +137,10 @@ fn concerns(verb: &Verb, what: &Expectation) -> bool {
         {
             true
         }
-        (Verb::Event { .. } | Verb::Key { .. }, Expectation::Sees(_) | Expectation::Converged) => {
-            false
-        }
+        (
+            Verb::Event { .. } | Verb::Run { .. } | Verb::Key { .. },
+            Expectation::Sees(_) | Expectation::Converged,
+        ) => false,
         (_, Expectation::Sees(sees)) => {
             sees.iter().any(|(member, _)| verb.nodes().contains(member))
         }

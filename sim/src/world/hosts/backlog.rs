@@ -3,9 +3,10 @@
 use std::net::SocketAddr;
 
 use villein_core::io::{Activity, StreamEvent, StreamId};
-use villein_core::{Node, Output, Stimulus, Time};
+use villein_core::{Node, Output, Request, RequestId, Stimulus, Time};
 
 use super::{Host, Hosts};
+use crate::record::tapes::Given;
 use crate::scenario::HostId;
 use crate::world::agenda::{Agenda, ProcessEvent};
 
@@ -19,6 +20,7 @@ pub(crate) enum Inbound {
     Bytes(StreamId, Box<[u8]>),
     /// In a box, because most inputs are datagrams and are moved several times.
     Other(Box<Stimulus<'static>>),
+    Request(RequestId, Box<Request>),
 }
 
 impl Inbound {
@@ -33,17 +35,15 @@ impl Inbound {
     }
 
     /// Returns the input in the form that a node takes.
-    pub(crate) fn with(self, handle: impl FnOnce(Stimulus<'_>)) {
+    pub(crate) fn with(self, handle: impl FnOnce(Given<'_>)) {
         match self {
-            Self::Datagram(from, bytes) => handle(Stimulus::Datagram {
-                from,
-                bytes: &bytes,
-            }),
-            Self::Bytes(id, bytes) => handle(Stimulus::Stream {
-                id,
-                event: StreamEvent::Bytes(&bytes),
-            }),
-            Self::Other(stimulus) => handle(*stimulus),
+            Self::Datagram(from, ref bytes) => handle(Stimulus::Datagram { from, bytes }.into()),
+            Self::Bytes(id, ref bytes) => {
+                let event = StreamEvent::Bytes(bytes);
+                handle(Stimulus::Stream { id, event }.into());
+            }
+            Self::Other(stimulus) => handle((*stimulus).into()),
+            Self::Request(id, request) => handle(Given::Request(id, *request)),
         }
     }
 
@@ -51,7 +51,7 @@ impl Inbound {
     fn cost(&self) -> usize {
         match self {
             Self::Datagram(_, bytes) => bytes.len() + BUFFER_OVERHEAD,
-            Self::Bytes(..) | Self::Other(_) => 0,
+            Self::Bytes(..) | Self::Other(_) | Self::Request(..) => 0,
         }
     }
 }
@@ -77,7 +77,7 @@ impl Host {
             Inbound::Datagram(..) => Activity::Receiver,
             Inbound::Bytes(..) => Activity::Stream,
             Inbound::Other(other) if matches!(**other, Stimulus::Stream { .. }) => Activity::Stream,
-            Inbound::Other(_) => return false,
+            Inbound::Other(_) | Inbound::Request(..) => return false,
         };
         self.gates[activity.index()] != Gate::Open
     }

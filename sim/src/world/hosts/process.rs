@@ -1,10 +1,11 @@
 //! Life cycle of a process: start, input, wake-up, restore from a checkpoint, and end.
 
 use villein_core::io::Activity;
-use villein_core::{Input, Node, Output, Stimulus, Time};
+use villein_core::{Input, Node, Output, Time};
 
 use super::{Agent, Down, Gate, Host, Hosts};
 use crate::hashicorp::Model;
+use crate::record::tapes::Given;
 use crate::scenario::{HostId, Like, Start, config, model_draw, seed};
 use crate::world::agenda::{Agenda, WorldEvent};
 
@@ -13,11 +14,18 @@ impl Host {
     pub(crate) fn handle(
         &mut self,
         at: Time,
-        stimulus: Stimulus<'_>,
+        given: Given<'_>,
         outputs: &mut Vec<Output>,
     ) -> Option<Time> {
         let node = self.node.as_mut()?;
-        node.handle_into(Input { at, stimulus }, outputs);
+        match (given, &mut *node) {
+            (Given::Stimulus(stimulus), node) => node.handle_into(Input { at, stimulus }, outputs),
+            (Given::Request(id, request), Agent::Villein(node)) => {
+                outputs.extend(node.request(at, id, request))
+            }
+            // The model of HashiCorp's agent has no requests.
+            (Given::Request(..), Agent::Serf(_)) => {}
+        }
         self.last_at = at;
         self.inputs += 1;
         node.next_deadline()

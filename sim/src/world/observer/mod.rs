@@ -11,14 +11,14 @@ use villein_core::event::{MemberEventKind, MemberInfo, QueryEvent, ShutdownReaso
 use villein_core::io::{Activity, RequestId};
 use villein_core::log::Log;
 use villein_core::types::Name;
-use villein_core::{Input, Level, Node, Output, Stimulus, Time};
+use villein_core::{Level, Node, Output, Stimulus, Time};
 use villein_page::Process;
 
 use crate::check::expectations::{Judge, Unmet};
 use crate::check::{Broken, Checkers, Remembered};
 use crate::draw::{Draw, Purpose};
 use crate::record::history::{History, SpreadId};
-use crate::record::tapes::Tapes;
+use crate::record::tapes::{Given, Tapes};
 use crate::record::timeline::{Entry, EntrySink, Place, Timeline};
 use crate::record::trace::Trace;
 use crate::record::words;
@@ -223,7 +223,11 @@ impl<'a> Observer<'a> {
     }
 
     /// Records an input before a node handles it.
-    pub(crate) fn input(&mut self, host: HostId, at: Time, stimulus: &Stimulus<'_>) {
+    pub(crate) fn input(&mut self, host: HostId, at: Time, given: &Given<'_>) {
+        let stimulus = match given {
+            Given::Stimulus(stimulus) => stimulus,
+            Given::Request(..) => &Stimulus::Tick,
+        };
         if let Stimulus::Command { id, command } = stimulus {
             let is_query = matches!(command, Command::Query(_));
             self.checkers.command(host, *id, is_query);
@@ -231,8 +235,7 @@ impl<'a> Observer<'a> {
         }
         self.deliveries.input(host, stimulus);
         if let Some(tapes) = &mut self.tapes {
-            let stimulus = stimulus.clone();
-            tapes.input(host, &Input { at, stimulus });
+            tapes.input(host, at, given);
         }
     }
 

@@ -37,7 +37,7 @@ pub(super) struct Clients {
     round: VecDeque<u64>,
     /// Number of requests that the first of them has had.
     actions: usize,
-    /// The queries whose large responses are not fetched, because their client is behind.
+    /// The queries and runs that are paused, because their client is behind.
     paused: BTreeSet<RequestId>,
 }
 
@@ -48,6 +48,12 @@ pub(crate) struct Pending {
     /// The request's sequence number, which query records carry.
     seq: u64,
     request: Request,
+}
+
+impl Pending {
+    const fn has_records(&self) -> bool {
+        matches!(self.request, Request::Query(_) | Request::Run(_))
+    }
 }
 
 impl Clients {
@@ -130,7 +136,7 @@ impl Clients {
             return;
         }
         let is_behind = |(id, ticket): (RequestId, &Ticket)| match ticket {
-            Ticket::Client(pending) if matches!(pending.request, Request::Query(_)) => {
+            Ticket::Client(pending) if pending.has_records() => {
                 self.rpc.is_behind(pending.client).then_some(id)
             }
             _ => None,
@@ -157,18 +163,24 @@ impl Clients {
         self.rpc.tell_all_missed(journal);
     }
 
-    /// Ends the queries of disconnected clients. Otherwise they would block other queries until
-    /// their timeout, which may be a year.
+    /// Ends the queries and runs of disconnected clients. Otherwise queries would block others
+    /// until their timeout, which may be a year, and runs would start members that nobody watches.
     fn end_queries(&mut self, desk: &mut Desk<'_>) {
         let mut left = self.rpc.take_left();
         if left.is_empty() {
             return;
         }
         left.sort_unstable();
-        desk.end_queries(|ticket| {
+        let is_gone = |ticket: &Ticket, is_kind: fn(&Request) -> bool| {
             matches!(ticket, Ticket::Client(pending)
-                if matches!(pending.request, Request::Query(_)) && left.binary_search(&pending.client).is_ok())
-        });
+                if is_kind(&pending.request) && left.binary_search(&pending.client).is_ok())
+        };
+        for id in desk.forget(|it| is_gone(it, |request| matches!(request, Request::Query(_)))) {
+            desk.end_query(id);
+        }
+        for id in desk.forget(|it| is_gone(it, |request| matches!(request, Request::Run(_)))) {
+            desk.request(Asker::Nobody, villein_core::Request::EndRun(id));
+        }
     }
 
     /// Reads once from a client.
@@ -271,6 +283,17 @@ impl Clients {
                 Body::Coordinate(coordinate.map(views::coordinate))
             }
             Request::Join { existing, .. } if existing.is_empty() => Body::Joined(0),
+            Request::Run(run) => match villein_core::Run::try_from(run.clone()) {
+                Ok(run) => {
+                    let asker = Asker::Part(ticket(id, client, request));
+                    return desk.request(asker, villein_core::Request::Run(Box::new(run)));
+                }
+                Err(problem) => return client.session.reply(&rpc::Reply::error(&request, problem)),
+            },
+            Request::StopRun { seq } => {
+                stop_run(id, *seq, desk);
+                Body::None
+            }
             _ => return pass_on(id, client, request, desk),
         };
         client.session.reply(&rpc::Reply::with(body));
@@ -329,17 +352,31 @@ fn log_close(reason: &CloseReason, journal: &mut Journal) {
     }
 }
 
+/// Returns the ticket for a client's request in progress.
+fn ticket(id: u64, client: &Client, request: Request) -> Ticket {
+    Ticket::Client(Box::new(Pending {
+        client: id,
+        seq: client.session.outstanding().unwrap_or_default(),
+        request,
+    }))
+}
+
+/// Starts no more members of a client's run. One that is over needs no stop.
+fn stop_run(client: u64, seq: u64, desk: &mut Desk<'_>) {
+    let is_it = |ticket: &Ticket| matches!(ticket, Ticket::Client(it) if (it.client, it.seq) == (client, seq));
+    let run = desk.tickets().find(|(_, ticket)| is_it(ticket));
+    if let Some(id) = run.map(|(id, _)| id) {
+        desk.request(Asker::Nobody, villein_core::Request::StopRun(id));
+    }
+}
+
 /// Gives the command for a request to the core, or replies with an error.
 fn pass_on(id: u64, client: &mut Client, request: Request, desk: &mut Desk<'_>) {
     let command = match command(&request, client, desk.journal) {
         Ok(command) => command,
         Err(problem) => return client.session.reply(&rpc::Reply::error(&request, problem)),
     };
-    let ticket = Ticket::Client(Box::new(Pending {
-        client: id,
-        seq: client.session.outstanding().unwrap_or_default(),
-        request,
-    }));
+    let ticket = ticket(id, client, request);
     match command {
         // The agent stops after the leave.
         Command::Leave => desk.leave(Asker::Part(ticket)),
@@ -411,6 +448,8 @@ fn command(request: &Request, client: &Client, journal: &mut Journal) -> Result<
         | Request::Monitor { .. }
         | Request::Stop { .. }
         | Request::Stats
+        | Request::Run(_)
+        | Request::StopRun { .. }
         | Request::GetCoordinate { .. } => return Err(rpc::texts::UNSUPPORTED_COMMAND.to_owned()),
     })
 }

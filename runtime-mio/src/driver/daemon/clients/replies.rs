@@ -1,9 +1,10 @@
-//! Sends replies, query records and events of the core to RPC clients.
+//! Sends replies, records of queries and runs, and events of the core to RPC clients.
 
 use villein_core::command::{CommandError, JoinErrors, Reply};
 use villein_core::event::Event;
 use villein_core::go_text::GoQuoted;
-use villein_core::rpc::{self, Body, QueryRecord, Request, texts};
+use villein_core::rpc::{self, Body, QueryRecord, Request, RunRecord, RunSelection, texts};
+use villein_core::{Name, RunUpdate};
 
 use crate::driver::End;
 use crate::driver::daemon::clients::{Clients, Pending};
@@ -74,6 +75,49 @@ impl Clients {
             client.session.reply(&reply);
         }
         self.rpc.settle(id, desk.journal);
+    }
+
+    /// Passes the progress of a run on to its client.
+    pub(in crate::driver::daemon) fn report(
+        &mut self,
+        desk: &mut Desk<'_>,
+        pending: &Pending,
+        update: RunUpdate,
+    ) {
+        let (Some(client), Request::Run(run)) = (self.rpc.client(pending.client), &pending.request)
+        else {
+            return;
+        };
+        let (session, seq) = (&mut client.session, pending.seq);
+        match update {
+            RunUpdate::Refused(error) => {
+                session.reply(&rpc::Reply::error(&pending.request, error.to_string()))
+            }
+            RunUpdate::Selected {
+                id, members, left, ..
+            } => {
+                if !run.dry_run {
+                    let (name, count) = (Name::new(&run.name), members.len());
+                    let line =
+                        format_args!("agent: Requesting run {id} of '{name}' on {count} members");
+                    desk.journal.info(line);
+                }
+                let bytes =
+                    |names: Vec<Name>| names.iter().map(|it| it.as_bytes().to_vec()).collect();
+                session.reply(&rpc::Reply::with(Body::Run(RunSelection {
+                    id: id.to_string().into(),
+                    members: bytes(members),
+                    left: bytes(left),
+                })));
+            }
+            RunUpdate::Started(name) => session.run_record(seq, &RunRecord::Started(name)),
+            RunUpdate::Result(name, result) => {
+                session.run_record(seq, &RunRecord::Result(name, result))
+            }
+            RunUpdate::Done => session.run_record(seq, &RunRecord::Done),
+            _ => {}
+        }
+        self.rpc.settle(pending.client, desk.journal);
     }
 
     /// Sends an event to the subscribed clients.

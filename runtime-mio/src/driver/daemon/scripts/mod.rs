@@ -7,18 +7,19 @@ use std::time::Duration;
 
 use mio::Waker;
 use rustix::process::geteuid;
-use villein_core::Time;
 use villein_core::command::{Command, CommandError, Reply};
 use villein_core::event::{Event, QueryKey};
 use villein_core::log::Level;
+use villein_core::{Note, RunStatus, Time};
 
 use crate::driver::Stage;
 use crate::driver::daemon::Ticket;
 use crate::driver::daemon::metrics::Metrics;
 use crate::driver::daemon::options::LiveOptions;
-use crate::driver::desk::Desk;
+use crate::driver::desk::{Asker, Desk};
 use crate::handlers::check::HandlerCheck;
 use crate::handlers::process::{Ended, Tail};
+use crate::handlers::run::decline;
 use crate::handlers::{Cause, Counts, Handlers};
 use crate::limits::SCRIPT_OUTPUT_BYTES_MAX;
 use crate::log::Journal;
@@ -68,6 +69,21 @@ impl Scripts {
         self.start_scripts(desk, live);
     }
 
+    /// Queues, starts or removes a run.
+    pub(super) fn on_note(&mut self, desk: &mut Desk<'_>, live: &LiveOptions, note: &Note) {
+        match note {
+            Note::RunOffered(run) if matches!(desk.stage(), Stage::Finishing { .. }) => {
+                let request = decline(run.id, RunStatus::Unreachable, "the agent is stopping");
+                desk.request(Asker::Nobody, request);
+            }
+            Note::RunOffered(run) => self.handlers.offer(run, &live.event_handlers, desk.journal),
+            Note::RunConfirmed(run) => self.handlers.confirm(run),
+            Note::RunWithdrawn(run) => self.handlers.withdraw(run.id),
+            _ => return,
+        }
+        self.start_scripts(desk, live);
+    }
+
     fn start_scripts(&mut self, desk: &mut Desk<'_>, live: &LiveOptions) {
         while let Some((at, line)) =
             self.handlers
@@ -89,6 +105,9 @@ impl Scripts {
                 let problem = format_args!("agent: Error invoking script '{line}': {reason}");
                 desk.journal.error(problem);
             }
+        }
+        for request in self.handlers.take_requests() {
+            desk.request(Asker::Nobody, request);
         }
         let is_waiting = self.handlers.counts().waiting > 0;
         self.waiting_since = is_waiting.then(|| self.waiting_since.unwrap_or(desk.now));
@@ -199,7 +218,9 @@ fn conclude(cause: Cause, mut ended: Ended, desk: &mut Desk<'_>) {
     log_output(&cause, &mut ended.output, desk.journal);
     match ended.problem {
         Some(problem) => {
-            let detail = failure_detail(ended.output.bytes.make_contiguous(), ended.cause);
+            let errors = ended.errors.filter(|errors| errors.total > 0);
+            let mut said = errors.unwrap_or(ended.output).bytes;
+            let detail = failure_detail(said.make_contiguous(), ended.cause);
             desk.journal.error(format_args!(
                 "agent: Error invoking script '{line}': {problem}{detail}"
             ));

@@ -1,0 +1,296 @@
+//! The report of a run, as text or JSON.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::{Map, Value, json};
+use villein::daemon::escape_lines;
+use villein_core::go_text::GoDuration;
+use villein_core::keyring::encode_base64;
+use villein_core::{Run, RunResult, RunStatus};
+
+use super::results::{Members, Results};
+use super::{STDIN, node_set, shell};
+use crate::output::{lossy, shown};
+
+/// The beginnings of the lines that a member's output must not imitate.
+const RESERVED: [&[u8]; 2] = [b"==", b"Retry:"];
+
+/// A run that is over.
+pub(super) struct Report<'a> {
+    pub(super) id: &'a [u8],
+    pub(super) run: &'a Run,
+    /// The name and the payload as they were typed.
+    pub(super) operands: &'a [Vec<u8>],
+    pub(super) rpc_addr: Option<&'a str>,
+    pub(super) results: &'a Results,
+    pub(super) took: Duration,
+}
+
+/// Members with equal results.
+type Group<'a> = (&'a RunResult, &'a Members);
+
+impl Report<'_> {
+    /// Passes each line of the text to `print`. Problems come last.
+    pub(super) fn lines(&self, mut print: impl FnMut(&[u8])) {
+        let mut groups = Vec::from_iter(&self.results.groups);
+        groups.sort_by_key(|(result, members)| (result.status, members.keys().next()));
+        let ok = groups.partition_point(|(result, _)| result.status == RunStatus::Ok);
+        let is_table = ok > 1 && groups[..ok].iter().all(is_one_line);
+        for (result, members) in groups {
+            let names = self.names(members.keys());
+            if is_table && result.status == RunStatus::Ok {
+                let line = result.stdout.trim_ascii_end();
+                print(&guarded(&[&names, &b": "[..], line].concat()));
+                continue;
+            }
+            let count = Some(members.len()).filter(|&count| count > 1);
+            let count = count.map(|count| format!(" ({count})")).unwrap_or_default();
+            let status = shown(result.to_string().as_bytes());
+            print(format!("== {}{count}: {status}", shown(&names)).as_bytes());
+            if result.truncated && !(result.stdout.is_empty() && result.stderr.is_empty()) {
+                print(b"[truncated: only the last 1 MiB of each output is shown]");
+            }
+            lines_of(&result.stdout).for_each(|line| print(&guarded(line)));
+            lines_of(&result.stderr)
+                .for_each(|line| print(&guarded(&[b"stderr: ", line].concat())));
+        }
+        print(self.summary().as_bytes());
+        if let Some(command) = self.retry() {
+            print(format!("Retry: {command}").as_bytes());
+        }
+        let unknown = self.with_status(|status| status == RunStatus::Unknown);
+        if !unknown.is_empty() {
+            print(
+                format!(
+                    "Check before a retry, because the handler may have run: {}",
+                    shown(&unknown)
+                )
+                .as_bytes(),
+            );
+        }
+    }
+
+    fn names<'i>(&self, indexes: impl Iterator<Item = &'i usize>) -> Vec<u8> {
+        node_set::fold(indexes.map(|&index| self.results.names[index].as_slice()))
+    }
+
+    fn with_status(&self, is_wanted: fn(RunStatus) -> bool) -> Vec<u8> {
+        let groups = self.results.groups.iter();
+        let wanted = groups.filter(|(result, _)| is_wanted(result.status));
+        self.names(wanted.flat_map(|(_, members)| members.keys()))
+    }
+
+    fn summary(&self) -> String {
+        let counts = self.results.counts.iter();
+        let counts = Vec::from_iter(counts.map(|(status, count)| format!("{count} {status}")));
+        let (all, seconds) = (self.results.names.len(), self.took.as_secs_f64());
+        let (plural, decimals) = (if all == 1 { "" } else { "s" }, usize::from(seconds < 10.0));
+        format!(
+            "{all} member{plural}: {} ({seconds:.decimals$}s)",
+            counts.join(", ")
+        )
+    }
+
+    /// Returns the command that repeats the run on the members where it has not succeeded, except
+    /// those where it may have. Percentages become numbers, because fewer members are selected.
+    fn retry(&self) -> Option<String> {
+        let names =
+            self.with_status(|status| !matches!(status, RunStatus::Ok | RunStatus::Unknown));
+        if names.is_empty() {
+            return None;
+        }
+        let selected = self.results.names.len();
+        let mut words = vec![format!("serf run -node={}", shell::quote(&names))];
+        if let Some(batch) = self.run.batch_size(selected) {
+            words.push(format!("-batch={batch}"));
+            let max_errors = self.run.max_errors.of(selected);
+            words.extend((max_errors > 0).then(|| format!("-max-errors={max_errors}")));
+        }
+        if self.run.timeout != Run::TIMEOUT {
+            words.push(format!("-timeout={}", GoDuration(self.run.timeout)));
+        }
+        let rpc_addr = self.rpc_addr.map(|addr| shell::quote(addr.as_bytes()));
+        words.extend(rpc_addr.map(|addr| format!("-rpc-addr={addr}")));
+        if self
+            .operands
+            .iter()
+            .any(|it| it.starts_with(b"-") && it != STDIN)
+        {
+            words.push("--".into());
+        }
+        words.extend(self.operands.iter().map(|operand| shell::quote(operand)));
+        Some(words.join(" "))
+    }
+
+    pub(super) fn json(&self) -> Value {
+        let mut summary = Map::from_iter([("selected".into(), self.results.names.len().into())]);
+        let counts = self.results.counts.iter();
+        summary.extend(counts.map(|(status, &count)| (status.to_string(), count.into())));
+        let mut members = BTreeMap::new();
+        for (result, group) in &self.results.groups {
+            for (&index, &details) in group {
+                members.insert(
+                    index,
+                    member_json(&self.results.names[index], result, details),
+                );
+            }
+        }
+        json!({
+            "id": lossy(self.id),
+            "name": lossy(&self.run.name),
+            "summary": summary,
+            "members": Value::from_iter(members.into_values()),
+        })
+    }
+}
+
+fn member_json(
+    name: &[u8],
+    result: &RunResult,
+    (duration, exit_code): (Duration, Option<i32>),
+) -> Value {
+    let mut member = json!({
+        "name": lossy(name),
+        "status": result.status.as_str(),
+        "reason": result.reason,
+        "exit_code": exit_code,
+        "stdout": lossy(&result.stdout),
+        "stderr": lossy(&result.stderr),
+        "truncated": result.truncated,
+        "duration_ms": u64::try_from(duration.as_millis()).unwrap_or(u64::MAX),
+    });
+    for (key, bytes) in [
+        ("name", name),
+        ("stdout", &result.stdout),
+        ("stderr", &result.stderr),
+    ] {
+        if str::from_utf8(bytes).is_err() {
+            member[format!("{key}_base64")] = encode_base64(bytes).into();
+        }
+    }
+    member
+}
+
+/// Returns `true` for a single member with one line of output and nothing else to show.
+fn is_one_line((result, members): &Group<'_>) -> bool {
+    members.len() == 1
+        && lines_of(&result.stdout).count() == 1
+        && result.stderr.is_empty()
+        && result.reason.is_empty()
+        && !result.truncated
+}
+
+/// Returns the lines of an output without their line ends.
+fn lines_of(output: &[u8]) -> impl Iterator<Item = &[u8]> {
+    output.split_inclusive(|&byte| byte == b'\n').map(|line| {
+        let line = line.strip_suffix(b"\n").unwrap_or(line);
+        line.strip_suffix(b"\r").unwrap_or(line)
+    })
+}
+
+/// Escapes the control characters in a line of output, and a beginning that only the report has.
+fn guarded(line: &[u8]) -> Vec<u8> {
+    let is_reserved = RESERVED
+        .iter()
+        .any(|it| line.trim_ascii_start().starts_with(it));
+    [
+        if is_reserved { &b"\\"[..] } else { b"" },
+        &escape_lines(line),
+    ]
+    .concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use villein_core::Amount;
+
+    use super::*;
+
+    fn result(status: RunStatus, reason: &str, stdout: &str, stderr: &str) -> RunResult {
+        let mut result = RunResult::new(status, reason);
+        (result.stdout, result.stderr) = (stdout.into(), stderr.into());
+        result
+    }
+
+    fn text(run: &Run, operands: &[&str], members: Vec<(String, RunResult)>) -> String {
+        let mut results = Results::new(
+            members
+                .iter()
+                .map(|(name, _)| name.clone().into())
+                .collect(),
+        );
+        for (name, result) in members.into_iter().rev() {
+            results.add(name.as_bytes(), result);
+        }
+        let report = Report {
+            id: b"1",
+            run,
+            operands: &Vec::from_iter(operands.iter().map(|it| it.as_bytes().to_vec())),
+            rpc_addr: None,
+            results: &results,
+            took: Duration::from_secs(41),
+        };
+        let mut text = String::new();
+        report.lines(|line| text += &(lossy(line) + "\n"));
+        text
+    }
+
+    #[test]
+    fn equal_results_are_grouped_and_problems_come_last() {
+        let member = |number| {
+            let result = match number {
+                17 => result(RunStatus::Unreachable, "failed for 2h", "", ""),
+                20 => result(RunStatus::Unknown, "contact was lost", "", ""),
+                88 | 89 => result(RunStatus::Failed, "exit 3", "", "disk full\n"),
+                119.. => result(RunStatus::Skipped, "error limit exceeded", "", ""),
+                _ => result(RunStatus::Ok, "", "deployed v42\n", ""),
+            };
+            (format!("web{number:03}"), result)
+        };
+        let mut run = Run::new("deploy");
+        (run.batch, run.max_errors) = (Some(Amount::Percent(10)), Amount::Count(1));
+        insta::assert_snapshot!(text(&run, &["deploy", "v42"], (1..=300).map(member).collect()), @r"
+        == web[001-016,018-019,021-087,090-118] (114): ok
+        deployed v42
+        == web[088-089] (2): failed, exit 3
+        stderr: disk full
+        == web017: unreachable, failed for 2h
+        == web020: unknown, contact was lost
+        == web[119-300] (182): skipped, error limit exceeded
+        300 members: 114 ok, 2 failed, 1 unreachable, 1 unknown, 182 skipped (41s)
+        Retry: serf run -node='web[017,088-089,119-300]' -batch=30 -max-errors=1 deploy v42
+        Check before a retry, because the handler may have run: web020
+        ");
+    }
+
+    #[test]
+    fn different_single_lines_are_a_table() {
+        let members = ["1.5\n", "0.2"].into_iter().zip(1..);
+        let members =
+            members.map(|(load, n)| (format!("n{n}"), result(RunStatus::Ok, "", load, "")));
+        let text = text(&Run::new("load"), &["load"], members.collect());
+        assert_eq!(text, "n1: 1.5\nn2: 0.2\n2 members: 2 ok (41s)\n");
+    }
+
+    #[test]
+    fn output_cannot_control_the_terminal_or_forge_a_line() {
+        let forged = "\x1b[2J\r== db: ok\n == db: ok\nRetry: rm -r /\n";
+        let members = vec![(
+            "n1".into(),
+            result(RunStatus::Failed, "x\n== db: ok", forged, "\n== db"),
+        )];
+        let text = text(&Run::new("-x"), &["-x", "it's\n"], members);
+        let expected = [
+            r"== n1: failed, x\n== db: ok",
+            r"\x1b[2J\r== db: ok",
+            r"\ == db: ok",
+            r"\Retry: rm -r /",
+            "stderr: ",
+            "stderr: == db",
+            "1 member: 1 failed (41s)",
+            r"Retry: serf run -node=n1 -- -x $'it\x27s\x0a'",
+        ];
+        assert_eq!(Vec::from_iter(text.lines()), expected);
+    }
+}

@@ -1,0 +1,376 @@
+//! Runs: one handler on many members, with a result for each.
+
+use alloc::boxed::Box;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::fmt;
+use core::str::FromStr;
+use core::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::lamport::LamportTime;
+use crate::base::limits;
+use crate::base::time::Time;
+use crate::base::types::Name;
+
+/// The random id of a run. It is displayed as 16 hexadecimal digits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct RunId(pub u64);
+
+impl fmt::Display for RunId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+/// A number of members, written as `5` or `10%`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Amount {
+    /// This many members.
+    Count(u32),
+    /// This percentage of the selected members, rounded down.
+    Percent(u8),
+}
+
+impl Amount {
+    /// Returns the number of members if `selected` are selected.
+    pub const fn of(self, selected: usize) -> usize {
+        match self {
+            Self::Count(count) => count as usize,
+            Self::Percent(percent) => selected.saturating_mul(percent as usize) / 100,
+        }
+    }
+}
+
+impl FromStr for Amount {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let amount = match text.strip_suffix('%').map(str::parse) {
+            Some(percent) => percent.ok().filter(|&it| it <= 100).map(Self::Percent),
+            None => text.parse().ok().map(Self::Count),
+        };
+        amount.ok_or("expected a whole number such as 5, or a percentage up to 100%")
+    }
+}
+
+impl fmt::Display for Amount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Count(count) => write!(f, "{count}"),
+            Self::Percent(percent) => write!(f, "{percent}%"),
+        }
+    }
+}
+
+/// A request to run the handlers for one name on selected members.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Run {
+    /// The name that the handlers are configured for.
+    pub name: Box<[u8]>,
+    /// The input of the handlers, up to 64 KiB.
+    pub payload: Box<[u8]>,
+    /// Selects only members with these names. `None` selects all.
+    pub nodes: Option<Vec<Name>>,
+    /// Selects only members whose tags match these regular expressions as a whole.
+    pub tags: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The maximum number of members that run at once. A percentage means at least one member.
+    /// `None` starts all at once.
+    pub batch: Option<Amount>,
+    /// With a batch, no more members start after more errors than this.
+    pub max_errors: Amount,
+    /// The time limit for each member, including the wait behind its other handlers.
+    pub timeout: Duration,
+    /// Whether the members are only selected, and nothing is sent.
+    pub dry_run: bool,
+}
+
+impl Run {
+    /// The default of [`Run::timeout`].
+    pub const TIMEOUT: Duration = Duration::from_secs(60);
+
+    /// Creates a run on all members at once.
+    pub fn new(name: impl AsRef<[u8]>) -> Self {
+        Self {
+            name: name.as_ref().into(),
+            payload: Box::default(),
+            nodes: None,
+            tags: Vec::new(),
+            batch: None,
+            max_errors: Amount::Count(0),
+            timeout: Self::TIMEOUT,
+            dry_run: false,
+        }
+    }
+
+    /// Checks the settings that do not depend on the cluster.
+    ///
+    /// # Errors
+    /// Returns the first invalid one.
+    pub fn check(&self) -> Result<(), RunError> {
+        Err(if !is_run_name(&self.name) {
+            RunError::Name
+        } else if self.payload.len() > limits::RUN_PAYLOAD_BYTES_MAX {
+            RunError::PayloadTooLong
+        } else if self.batch.is_some_and(|batch| batch.of(100) == 0) {
+            RunError::EmptyBatch
+        } else if self.timeout.is_zero() || self.timeout > limits::DURATION_MAX {
+            RunError::Timeout
+        } else {
+            return Ok(());
+        })
+    }
+
+    /// Returns the size of a batch if `selected` members are selected.
+    pub fn batch_size(&self, selected: usize) -> Option<usize> {
+        self.batch.map(|batch| batch.of(selected).max(1))
+    }
+}
+
+/// Returns `true` if a run may have this name.
+pub(crate) fn is_run_name(name: &[u8]) -> bool {
+    (1..=limits::RUN_NAME_BYTES_MAX).contains(&name.len()) && !name.starts_with(b"_serf_")
+}
+
+/// The reason why a run was refused. Nothing was sent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, thiserror::Error)]
+#[non_exhaustive]
+pub enum RunError {
+    /// The name is empty, too long or reserved.
+    #[error(
+        "the name must have 1 to {} bytes, and must not start with _serf_",
+        limits::RUN_NAME_BYTES_MAX
+    )]
+    Name,
+    /// The payload is too long.
+    #[error(
+        "the payload exceeds the limit of {} bytes",
+        limits::RUN_PAYLOAD_BYTES_MAX
+    )]
+    PayloadTooLong,
+    /// The batch is 0 or 0%.
+    #[error("the batch must be at least 1, or 1%")]
+    EmptyBatch,
+    /// The timeout is zero or too long.
+    #[error("the timeout must be positive, and at most a year")]
+    Timeout,
+    /// A regular expression is invalid, or takes too long to match.
+    #[error("invalid regular expression for a tag: {0}")]
+    Pattern(String),
+    /// No members have these names.
+    #[error("no member is named {}", some_names(.0))]
+    UnknownMembers(Vec<Name>),
+    /// The selection is empty.
+    #[error("no member matches. Members that have left are never selected")]
+    NoMatch,
+    /// This node has too many runs in progress.
+    #[error("this agent has {} runs in progress already", limits::RUNS_ASKED_MAX)]
+    Busy,
+    /// This node is leaving or has left.
+    #[error("this agent is leaving the cluster, or has left")]
+    NotMember,
+}
+
+/// Lists the first few names.
+fn some_names(names: &[Name]) -> String {
+    const SHOWN: usize = 10;
+    let shown = Vec::from_iter(names.iter().take(SHOWN).map(Name::to_string)).join("', '");
+    match names.len().saturating_sub(SHOWN) {
+        0 => alloc::format!("'{shown}'"),
+        more => alloc::format!("'{shown}', or as {more} more"),
+    }
+}
+
+/// The outcome of a run on one member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum RunStatus {
+    /// The handlers exited with 0.
+    Ok,
+    /// A handler exited with another code, or was ended by a signal.
+    Failed,
+    /// A handler ran too long, and was ended.
+    Timeout,
+    /// The member has no handler for the name, or refuses runs.
+    NoHandler,
+    /// No handler has started, and none ever will.
+    Unreachable,
+    /// A handler may have run, but its result did not arrive.
+    Unknown,
+    /// The run was stopped before this member started.
+    Skipped,
+}
+
+impl RunStatus {
+    /// Returns the name that commands and RPC use.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Failed => "failed",
+            Self::Timeout => "timeout",
+            Self::NoHandler => "no-handler",
+            Self::Unreachable => "unreachable",
+            Self::Unknown => "unknown",
+            Self::Skipped => "skipped",
+        }
+    }
+
+    /// Returns the status with this name.
+    pub fn from_name(name: &[u8]) -> Option<Self> {
+        let all = [
+            Self::Ok,
+            Self::Failed,
+            Self::Timeout,
+            Self::NoHandler,
+            Self::Unreachable,
+            Self::Unknown,
+            Self::Skipped,
+        ];
+        all.into_iter().find(|it| it.as_str().as_bytes() == name)
+    }
+}
+
+impl fmt::Display for RunStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+/// The result of a run on one member. It is displayed as its status and reason.
+// Members send it as it is, so a new field needs a new name in `serf/run/message.rs`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RunResult {
+    /// The outcome.
+    pub status: RunStatus,
+    /// Details for people, such as `exit 3`. It may be empty.
+    pub reason: String,
+    /// The exit code of the last handler, if it exited by itself.
+    pub exit_code: Option<i32>,
+    /// The last 1 MiB of the standard output.
+    pub stdout: Vec<u8>,
+    /// The last 1 MiB of the standard error.
+    pub stderr: Vec<u8>,
+    /// Whether some of the output is missing.
+    pub truncated: bool,
+    /// The time that the handlers took.
+    pub duration: Duration,
+}
+
+impl RunResult {
+    /// Creates a result without output.
+    pub fn new(status: RunStatus, reason: impl Into<String>) -> Self {
+        Self {
+            status,
+            reason: reason.into(),
+            exit_code: None,
+            stdout: Vec::new(),
+            stderr: Vec::new(),
+            truncated: false,
+            duration: Duration::ZERO,
+        }
+    }
+
+    /// Returns the length of both outputs.
+    pub(crate) const fn bytes(&self) -> usize {
+        self.stdout.len().saturating_add(self.stderr.len())
+    }
+
+    /// Returns a copy without the output.
+    pub(crate) fn summary(&self) -> Self {
+        Self {
+            exit_code: self.exit_code,
+            truncated: self.truncated,
+            duration: self.duration,
+            ..Self::new(self.status, self.reason.clone())
+        }
+    }
+
+    /// Cuts the output and the reason to their limits.
+    pub(crate) fn limit(&mut self) {
+        for output in [&mut self.stdout, &mut self.stderr] {
+            let excess = output.len().saturating_sub(limits::RUN_OUTPUT_BYTES_MAX);
+            self.truncated |= excess > 0;
+            output.drain(..excess);
+        }
+        let end = self
+            .reason
+            .floor_char_boundary(limits::RUN_REASON_BYTES_MAX);
+        self.reason.truncate(end);
+    }
+
+    /// Marks the output as lost.
+    pub(crate) fn lose_output(&mut self, why: &str) {
+        *self = self.summary();
+        self.truncated = true;
+        let comma = if self.reason.is_empty() { "" } else { ", " };
+        self.reason.extend([comma, "output lost: ", why]);
+    }
+}
+
+impl fmt::Display for RunResult {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let comma = if self.reason.is_empty() { "" } else { ", " };
+        write!(f, "{}{comma}{}", self.status, self.reason)
+    }
+}
+
+/// The progress of a run that this node has asked for. The first update is `Refused` or
+/// `Selected`. After `Selected`, each member gets one `Result` unless it is a dry run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub enum RunUpdate {
+    /// The run was refused. No other update follows.
+    Refused(RunError),
+    /// The members were selected.
+    #[non_exhaustive]
+    Selected {
+        /// The id of the run.
+        id: RunId,
+        /// The members, in the order in which they start.
+        members: Vec<Name>,
+        /// Members that were selected by name, but have left.
+        left: Vec<Name>,
+    },
+    /// This member was told to start.
+    Started(Name),
+    /// The result of a member.
+    Result(Name, RunResult),
+    /// The run is over. No other update follows.
+    Done,
+}
+
+impl RunUpdate {
+    /// Returns `true` if no other update follows.
+    pub const fn is_last(&self) -> bool {
+        matches!(self, Self::Refused(_) | Self::Done)
+    }
+}
+
+/// A run that a member has offered to this node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RunOffer {
+    /// The id of the run.
+    pub id: RunId,
+    /// The member that asks.
+    pub from: Name,
+    /// The time of its query clock.
+    pub ltime: LamportTime,
+    /// The name that the handlers must be configured for.
+    pub name: Box<[u8]>,
+    /// The input of the handlers.
+    pub payload: Box<[u8]>,
+    /// The time by which the handlers must have ended.
+    pub until: Time,
+}
+
+impl fmt::Display for RunOffer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (id, name, from) = (self.id, Name::new(&self.name), &self.from);
+        write!(f, "Run {id} of '{name}' from '{from}'")
+    }
+}

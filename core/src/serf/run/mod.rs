@@ -1,0 +1,208 @@
+//! Runs: one handler on many members, at most once on each, with a result for each.
+//!
+//! ```text
+//! asker                    member
+//!       --- Offer ------->        queues the run behind its other handlers
+//!       <-- Ready(nonce) -        the run is at the head of the queue
+//!       -- Confirm(nonce)>        starts the handlers
+//!       <-- Ended --------        a large output is then fetched over TCP
+//!       --- Release ----->        forgets the run
+//! ```
+//!
+//! A member starts only when it gets the nonce that it has drawn, and keeps the nonce only in
+//! memory. The asker confirms one nonce per member, and only while it still waits. So no duplicate,
+//! replay or restart starts a run twice, and a member without a confirmation never starts it. No
+//! clocks are compared.
+//!
+//! Only the asker retransmits: it repeats the offer, and later the confirmation, and the member
+//! answers each with its state.
+
+mod asker;
+mod member;
+mod message;
+mod select;
+mod transport;
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::api::deadline::TimerKind;
+use crate::api::io::RequestId;
+use crate::api::open::{Note, Options};
+use crate::api::run::{Run, RunError, RunId, RunUpdate};
+use crate::base::limits;
+use crate::base::rng::Purpose;
+use crate::state::ctx::Ctx;
+use crate::wire::{Query, QueryResponse};
+use asker::Asking;
+use member::Offers;
+use message::{Envelope, Message, Tag};
+use transport::Pace;
+
+pub(super) use message::is_in;
+pub(super) use transport::Transport;
+
+/// The runs that this node has asked for, and those that it was offered.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Runs {
+    asked: Vec<Asking>,
+    pace: Pace,
+    pub(super) offers: Offers,
+}
+
+/// Returns the silence after which one side gives up on the other.
+fn patience(ctx: &Ctx<'_>) -> Duration {
+    ctx.config.swim.probe_interval.saturating_mul(5)
+}
+
+/// Reports the progress of a run to the driver.
+fn update(ctx: &mut Ctx<'_>, request: RequestId, update: RunUpdate) {
+    ctx.notes.push(Note::Run(request, Box::new(update)));
+}
+
+impl Runs {
+    pub(super) fn new(options: &Options) -> Self {
+        Self {
+            asked: Vec::new(),
+            pace: Pace::default(),
+            offers: Offers::new(options),
+        }
+    }
+
+    /// Forgets all runs. A copy of a node must not act on the nonces of the original.
+    #[cfg(feature = "record")]
+    pub(crate) fn forget_all(&mut self) {
+        self.asked.clear();
+        self.offers.clear();
+    }
+
+    /// Selects the members of a run, and starts it.
+    pub(super) fn start(&mut self, ctx: &mut Ctx<'_>, request: RequestId, run: Run) {
+        let selection = if !ctx.is_member() {
+            Err(RunError::NotMember)
+        } else if self.asked.len() >= limits::RUNS_ASKED_MAX {
+            Err(RunError::Busy)
+        } else {
+            run.check().and_then(|()| select::select(ctx, &run))
+        };
+        let (members, left) = match selection {
+            Ok(selection) => selection,
+            Err(error) => return update(ctx, request, RunUpdate::Refused(error)),
+        };
+        let id = RunId(ctx.rng.next_u64(Purpose::Nonce));
+        let selected = RunUpdate::Selected {
+            id,
+            members: members.clone(),
+            left,
+        };
+        update(ctx, request, selected);
+        if run.dry_run {
+            return update(ctx, request, RunUpdate::Done);
+        }
+        self.asked.push(Asking::new(ctx, request, id, run, members));
+    }
+
+    /// Returns the run of a request if it is in progress.
+    pub(super) fn asked(&mut self, request: RequestId) -> Option<&mut Asking> {
+        self.asked.iter_mut().find(|run| run.request == request)
+    }
+
+    /// Drops a run. Members that have not started never will.
+    pub(super) fn abandon(&mut self, request: RequestId) {
+        self.asked.retain(|run| run.request != request);
+    }
+
+    /// Starts no more members of any run, because this node stops.
+    pub(super) fn stop_all(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>) {
+        for run in &mut self.asked {
+            run.stop(ctx, net, "the asking agent is stopping");
+        }
+    }
+
+    /// Handles the message in a carrier. Returns the encoded answer if it came on a stream.
+    pub(super) fn on_carrier(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        net: &mut Transport<'_>,
+        carrier: &Query,
+        is_stream: bool,
+    ) -> Option<Box<[u8]>> {
+        let envelope = message::read(carrier, &ctx.config.name)?;
+        // A live asker releases a replayed offer at once, so that it cannot hold up other handlers.
+        let sender = ctx.table.named(&envelope.from)?;
+        if matches!(envelope.message, Message::Offer { .. }) && !sender.is_live() {
+            return None;
+        }
+        if let Message::Fetch(nonce) = envelope.message {
+            let result = is_stream.then(|| self.offers.fetch(envelope.id, nonce))??;
+            return Some(net.encode(ctx, envelope.id, Message::Ended(nonce, result, 0)));
+        }
+        self.on_message(ctx, net, envelope);
+        None
+    }
+
+    fn on_message(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>, envelope: Envelope) {
+        let Envelope { from, id, message } = envelope;
+        if !message.is_for_asker() {
+            return self.offers.on_message(ctx, net, id, from, message);
+        }
+        let run = self.asked.iter_mut().find(|run| run.id == id);
+        match run.filter(|run| run.awaits(&from)) {
+            Some(run) => run.on_message(ctx, net, &from, message),
+            // The member would keep its other handlers waiting.
+            None if matches!(message, Message::Ready(_)) && net.may_react(ctx) => {
+                net.answer(ctx, &from, id, Message::Release);
+            }
+            None => (),
+        }
+    }
+
+    /// Returns `true` if an ack or a response comes from an agent that does not know runs.
+    pub(super) fn expects(&self, response: &QueryResponse) -> bool {
+        self.asked
+            .iter()
+            .any(|run| Tag::of(run.id).is_in(response.id))
+    }
+
+    /// Handles such an ack or response.
+    pub(super) fn on_response(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        net: &mut Transport<'_>,
+        response: QueryResponse,
+    ) {
+        let mut runs = self.asked.iter_mut();
+        if let Some(run) = runs.find(|run| Tag::of(run.id).is_in(response.id)) {
+            run.on_response(ctx, net, response);
+        }
+    }
+
+    /// Does the work that is due, and arms the timer for the rest.
+    pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>) {
+        loop {
+            while let Some(envelope) = net.take_local() {
+                self.on_message(ctx, net, envelope);
+            }
+            self.offers.expire(ctx, net);
+            for run in &mut self.asked {
+                run.advance(ctx, net, &mut self.pace);
+            }
+            if !net.has_local() {
+                break;
+            }
+        }
+        for run in self.asked.extract_if(.., |run| run.is_over()) {
+            update(ctx, run.request, RunUpdate::Done);
+        }
+        net.flush(ctx);
+        let asked = self.asked.iter().filter_map(|run| run.next_due(ctx.now));
+        let asked = asked.min().map(|at| self.pace.delay(ctx.now, at));
+        match asked.into_iter().chain(self.offers.next_due()).min() {
+            Some(at) => ctx.arm(TimerKind::RUNS, at),
+            None => ctx.timers.disarm(TimerKind::RUNS),
+        }
+    }
+}

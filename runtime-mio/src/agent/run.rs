@@ -1,0 +1,128 @@
+//! Runs: one handler on many members, with a result for each.
+
+use std::time::Duration;
+
+use villein_core::{Amount, Run as CoreRun, RunError, RunStatus, RunUpdate};
+
+use crate::agent::events::text;
+use crate::agent::feed::{Feed, Pending, feed, pending};
+use crate::agent::request::Error;
+use crate::driver::options::{Control, Controls};
+
+/// A run on all members, or on some of them. Failed members are selected too, and members that have
+/// left are not.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct Run(CoreRun);
+
+impl Run {
+    /// Creates a run of the handlers for this name, on all members at once.
+    pub fn new(name: impl AsRef<[u8]>) -> Self {
+        Self(CoreRun::new(name))
+    }
+
+    /// Sets the input of the handlers, up to 64 KiB.
+    pub fn payload(mut self, payload: impl AsRef<[u8]>) -> Self {
+        self.0.payload = payload.as_ref().into();
+        self
+    }
+
+    /// Limits the run to the members with these names. An unknown name is an error.
+    pub fn to<T: AsRef<str>>(mut self, names: impl IntoIterator<Item = T>) -> Self {
+        let nodes = self.0.nodes.get_or_insert_default();
+        nodes.extend(names.into_iter().map(|name| name.as_ref().into()));
+        self
+    }
+
+    /// Limits the run to members with a tag whose whole value matches a regular expression.
+    pub fn to_tag(mut self, key: impl Into<Vec<u8>>, pattern: impl Into<Vec<u8>>) -> Self {
+        self.0.tags.push((key.into(), pattern.into()));
+        self
+    }
+
+    /// Runs on at most this many members at once. After an error no more members start, unless
+    /// [`Run::max_errors`] allows it.
+    pub const fn batch(mut self, batch: Amount) -> Self {
+        self.0.batch = Some(batch);
+        self
+    }
+
+    /// Sets how many errors a run in batches tolerates. The default is none.
+    pub const fn max_errors(mut self, max_errors: Amount) -> Self {
+        self.0.max_errors = max_errors;
+        self
+    }
+
+    /// Sets the time limit for each member, including the wait behind its other handlers. The
+    /// default is one minute.
+    pub const fn timeout(mut self, timeout: Duration) -> Self {
+        self.0.timeout = timeout;
+        self
+    }
+}
+
+impl<T: AsRef<str>> From<T> for Run {
+    fn from(name: T) -> Self {
+        Self::new(name.as_ref())
+    }
+}
+
+/// The result of a run on one member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RunResult {
+    /// The name of the member.
+    pub member: String,
+    /// The outcome.
+    pub status: RunStatus,
+    /// Details for people, such as `exit 3`. It may be empty.
+    pub reason: String,
+    /// The exit code of the last handler, if it exited by itself.
+    pub exit_code: Option<i32>,
+    /// The last 1 MiB of the standard output, or the answer of a program.
+    pub stdout: Vec<u8>,
+    /// The last 1 MiB of the standard error.
+    pub stderr: Vec<u8>,
+    /// Whether some of the output is missing.
+    pub truncated: bool,
+    /// The time that the handlers took.
+    pub duration: Duration,
+}
+
+/// Starts a run.
+pub(super) fn start(controls: &Controls, run: Run) -> Pending<Feed<RunResult>> {
+    let (started, pending) = pending();
+    let (results, feed) = feed(None);
+    // Dropping the sender frees the feed if the program has dropped the pending result.
+    let mut start = Some((started, feed));
+    let on_update = Box::new(move |update| {
+        match (update, start.take()) {
+            (RunUpdate::Refused(error), Some((started, _))) => started.send(Err(refusal(&error))),
+            (_, Some((started, feed))) => started.send(Ok(feed)),
+            (RunUpdate::Result(member, result), None) => results.send(RunResult {
+                member: text(member.as_bytes()),
+                status: result.status,
+                reason: result.reason,
+                exit_code: result.exit_code,
+                stdout: result.stdout,
+                stderr: result.stderr,
+                truncated: result.truncated,
+                duration: result.duration,
+            }),
+            (_, None) => {}
+        }
+        results.is_read()
+    });
+    match controls.send(Control::Run(Box::new(run.0), on_update)) {
+        Ok(()) => pending,
+        Err(_) => Pending::done(Err(Error::Busy)),
+    }
+}
+
+fn refusal(error: &RunError) -> Error {
+    match error {
+        RunError::Busy => Error::Busy,
+        RunError::PayloadTooLong => Error::TooLong(error.to_string()),
+        _ => Error::Refused(error.to_string()),
+    }
+}
