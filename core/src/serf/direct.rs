@@ -53,6 +53,8 @@ struct Round {
     /// The messages in memberlist's encoding.
     messages: Vec<Vec<u8>>,
     is_events: bool,
+    /// `true` if it is for all members, which gossip reaches too.
+    is_for_all: bool,
     /// The members that remain. `None` for all live members, until the round begins.
     targets: Option<Vec<Slot>>,
 }
@@ -129,6 +131,7 @@ impl Direct {
         let round = Round {
             messages: [message].into(),
             is_events,
+            is_for_all: targets.is_none(),
             targets,
         };
         let bytes = self.bytes.saturating_add(round.bytes());
@@ -226,7 +229,9 @@ impl Round {
             };
             let (is_proven, is_native) = (member.is_proven, member.supports_native());
             let to = ctx.to_slot(slot)?;
-            if !is_proven && !unproven.take(ctx, to, count) {
+            // Heavy loss also makes members look invented, so polls and runs still go to them.
+            let is_skipped = self.is_for_all && ctx.table.is_misled();
+            if !is_proven && (is_skipped || !unproven.take(ctx, to, count)) {
                 continue;
             }
             *left = left.saturating_sub(count);
@@ -276,7 +281,7 @@ fn pack(ctx: &Ctx<'_>, messages: &[Vec<u8>], encoding: Encoding) -> Option<Vec<V
 
 impl Unproven {
     /// Takes `count` datagrams to an unproven member from the budgets. Returns `false` if one is
-    /// used up, which is not logged, because gossip still reaches the member.
+    /// used up, which is not logged, because gossip or the next poll still reaches the member.
     fn take(&mut self, ctx: &Ctx<'_>, to: To, count: usize) -> bool {
         if ctx.now.since(self.since) >= Duration::from_secs(1) {
             *self = Self {
@@ -285,7 +290,7 @@ impl Unproven {
             };
         }
         let total = self.total.saturating_add(count);
-        if total > limits::DIRECT_UNPROVEN_PER_SECOND_MAX || ctx.table.is_misled() {
+        if total > limits::DIRECT_UNPROVEN_PER_SECOND_MAX {
             return false;
         }
         let host = network(to.addr.ip());

@@ -281,6 +281,26 @@ fn large_payloads_and_outputs_use_streams_and_wait_for_a_slow_reader() {
 }
 
 #[test]
+fn the_next_member_does_not_wait_for_the_output_of_the_last() {
+    let mut cluster = cluster(3);
+    start(&mut cluster, &[1, 2], |run| {
+        run.batch = Some(Amount::Count(1))
+    });
+    ready(&mut cluster);
+    let mut result = RunResult::new(RunStatus::Ok, "");
+    result.stdout = vec![7; 9_000];
+    let id = started(&cluster)[0].1.id;
+    cluster.request(1, Request::RunEnded(id, Box::new(result)));
+    while results(&cluster).is_empty() {
+        cluster.run(MILLISECOND / 10);
+    }
+    assert_eq!(
+        (results(&cluster), offered(&cluster).len()),
+        ("n1 ok 9000".into(), 2)
+    );
+}
+
+#[test]
 fn a_replayed_fetch_gets_the_output_only_a_few_times() {
     let mut cluster = cluster(2);
     start(&mut cluster, &[1], |_| ());

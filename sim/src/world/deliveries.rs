@@ -250,15 +250,13 @@ impl Deliveries {
         None
     }
 
-    /// Returns the members that an asker lists, unless its query clock is behind theirs. They may
-    /// reject its query as old then.
+    /// Returns the members that an asker lists, unless its query clock was behind theirs before this
+    /// query advanced it. They may reject the query as old then.
     fn responders(&self, scene: Scene<'_>, asker: HostId) -> BTreeMap<Name, HostId> {
         let clock = |host: HostId| scene.hosts[host].core().map(|it| it.stats().query_time);
         let hosts = self.processes.keys().copied();
         hosts
-            .filter(|&host| {
-                host != asker && scene.lists(asker, host) && clock(host) <= clock(asker)
-            })
+            .filter(|&host| host != asker && scene.lists(asker, host) && clock(host) < clock(asker))
             .map(|host| (scene.hosts[host].name().clone(), host))
             .collect()
     }

@@ -27,6 +27,8 @@ const POLLS: u32 = 4;
 const TRANSFER_ATTEMPTS: u8 = 3;
 
 const OVER_LIMIT: &str = "error limit exceeded";
+const NO_PAYLOAD: &str = "the payload could not be sent over TCP";
+const NO_OUTPUT: &str = "it could not be fetched over TCP";
 const NO_PLAIN_ANSWER: &str = "no answer to a plain query (Serf or Villein 0.2.0): it has no handler, or that failed, \
                                was slow, or printed nothing or too much";
 
@@ -46,6 +48,8 @@ pub(crate) struct Asking {
     due: SortedSet<(Time, Name)>,
     /// The deadlines of `unknown` members, which keep their place in the batch.
     held: Vec<Time>,
+    /// Number of active members whose handlers have ended, which have given up their place.
+    fetching: usize,
     /// The members that need a stream, and the streams with the bytes that they will bring.
     to_transfer: VecDeque<Name>,
     transfers: Vec<(StreamId, Name, usize)>,
@@ -121,6 +125,7 @@ impl Asking {
             active: SortedMap::new(),
             due: SortedSet::new(),
             held: Vec::new(),
+            fetching: 0,
             to_transfer: VecDeque::new(),
             transfers: Vec::new(),
             is_paused: false,
@@ -168,6 +173,7 @@ impl Asking {
         if let Some(target) = self.active.remove(name) {
             self.due.remove(&(target.due, name.clone()));
             is_counted = matches!(target.phase, Phase::Fetching(..));
+            self.fetching = self.fetching.saturating_sub(is_counted.into());
             net.ask(ctx, name, self.id, Message::Release);
             if status == RunStatus::Unknown {
                 self.held.push(target.deadline);
@@ -220,12 +226,11 @@ impl Asking {
             Message::Queued if is_offered => target.phase = Phase::Queued,
             Message::NeedsPayload if is_offered => {
                 if !target.request_transfer(from, &mut self.to_transfer) {
-                    let reason = "the payload could not be sent over TCP";
                     return self.finish(
                         ctx,
                         net,
                         from,
-                        RunResult::new(RunStatus::Unreachable, reason),
+                        RunResult::new(RunStatus::Unreachable, NO_PAYLOAD),
                     );
                 }
             }
@@ -283,11 +288,12 @@ impl Asking {
             return self.finish(ctx, net, from, result);
         };
         if !target.request_transfer(from, &mut self.to_transfer) {
-            result.lose_output("it could not be fetched over TCP");
+            result.lose_output(NO_OUTPUT);
             return self.finish(ctx, net, from, result);
         }
         if let Phase::Confirmed(_) = target.phase {
             target.phase = Phase::Fetching(nonce, result.summary(), missing);
+            self.fetching = self.fetching.saturating_add(1);
             self.count(ctx, net, result.status);
         }
     }
@@ -361,7 +367,8 @@ impl Asking {
 
     /// Returns `true` if the next member can get its offer.
     fn has_place(&self) -> bool {
-        let taken = self.active.len().saturating_add(self.held.len());
+        let running = self.active.len().saturating_sub(self.fetching);
+        let taken = running.saturating_add(self.held.len());
         !self.waiting.is_empty() && !self.is_paused && taken < self.batch
     }
 
@@ -491,6 +498,9 @@ impl Target {
             Phase::Queued if is_late && !is_silent => {
                 unreachable("still waiting for other handlers at the timeout".into())
             }
+            Phase::Offered if is_late && !is_silent && self.transfers > 0 => {
+                unreachable(NO_PAYLOAD.into())
+            }
             Phase::Offered | Phase::Queued if is_late || is_silent => {
                 unreachable(absence(ctx, name).unwrap_or_else(|| "no answer".into()))
             }
@@ -503,6 +513,8 @@ impl Target {
             Phase::Confirmed(_) if ctx.now >= self.deadline + patience(ctx) => Some(
                 RunResult::new(RunStatus::Unknown, "still running after the timeout"),
             ),
+            // The first attempt may have waited for its turn.
+            Phase::Fetching(..) if is_late && self.transfers > 1 => Some(self.lost(NO_OUTPUT)),
             Phase::Fetching(..) if is_silent => Some(self.lost("contact was lost")),
             Phase::Offered | Phase::Queued | Phase::Confirmed(_) | Phase::Fetching(..) => None,
         }
