@@ -9,7 +9,7 @@
 #SBATCH --job-name=sim-sweep
 #SBATCH --array=0-15
 #SBATCH --cpus-per-task=1
-#SBATCH --mem-per-cpu=512M
+#SBATCH --mem=512M
 #SBATCH --time=02:00:00
 #SBATCH --output=sweep-%A_%a.log
 #SBATCH --open-mode=append

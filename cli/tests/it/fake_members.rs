@@ -5,14 +5,16 @@ use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use villein_core::SwimState;
 use villein_core::keyring::Keyring;
 use villein_core::wire::memberlist::{Progress, seal_stream};
 use villein_core::wire::{
-    Alive, Envelope, NodeState, Pieces, PushPull, SerfState, StreamMessage, open_stream,
+    Ack, Alive, Budget, Envelope, Incoming, Message, NodeState, Pieces, PushPull, SerfState,
+    StreamMessage, open_stream,
 };
+use villein_core::{Encoding, SwimState};
 
 use crate::process::Net;
 
@@ -120,6 +122,50 @@ impl FakeMembers {
         let socket = UdpSocket::bind(self.addrs[number]).expect("binds");
         socket.set_nonblocking(true).expect("is a socket");
         socket
+    }
+
+    /// Lets a member answer indirect pings. `answer` gets the target's name, and returns the delay,
+    /// and `true` for an ack or `false` for a nack.
+    #[expect(clippy::disallowed_methods, reason = "the delay is what is tested")]
+    pub(crate) fn answer_indirect_pings(
+        &self,
+        number: usize,
+        answer: impl Fn(&str) -> Option<(Duration, bool)> + Send + 'static,
+    ) {
+        let socket = UdpSocket::bind(self.addrs[number]).expect("binds");
+        socket
+            .set_read_timeout(Some(Duration::from_millis(50)))
+            .expect("is a socket");
+        let has_ended = Arc::clone(&self.has_ended);
+        thread::spawn(move || {
+            let keyring = Keyring::default();
+            let envelope = Envelope {
+                keyring: &keyring,
+                label: &[],
+            };
+            let (began, mut buffer, mut due) = (Instant::now(), [0; 1_500], Vec::new());
+            while !has_ended.load(Ordering::SeqCst) {
+                if let Ok((length, from)) = socket.recv_from(&mut buffer) {
+                    let mut incoming = Incoming::default();
+                    _ = incoming.open(&buffer[..length], envelope, &mut Budget::datagram(length));
+                    if let Message::IndirectPing(ping) = &incoming.messages[0].message
+                        && let Some((delay, is_ack)) = answer(&ping.node.to_string())
+                    {
+                        let ack = Message::Ack(Ack {
+                            seq: ping.seq,
+                            coordinate: None,
+                        });
+                        let message = if is_ack { ack } else { Message::Nack(ping.seq) };
+                        due.push((began.elapsed() + delay, from, message));
+                    }
+                }
+                for (_, to, message) in due.extract_if(.., |(at, ..)| *at <= began.elapsed()) {
+                    let mut packet = Vec::new();
+                    Encoding::Memberlist.encode(&message, &mut packet);
+                    _ = socket.send_to(&packet, to);
+                }
+            }
+        });
     }
 
     /// Returns the requests that a member has got.

@@ -34,7 +34,7 @@ pub(crate) fn findings(reply: &Value) -> String {
 fn wait_for_agreement(words: &[&str], count: usize) {
     let agreed = format!("all agree, {count} alive\n");
     let text = || serf(&[&["xray"], words].concat()).stdout;
-    poll(text, |text| text.ends_with(&agreed)).unwrap_or_else(|text| panic!("{text}"));
+    poll(text, |text| text.contains(&agreed)).unwrap_or_else(|text| panic!("{text}"));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 use std::io::Read as _;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::json;
@@ -177,4 +178,53 @@ fn the_failed_name_of_a_restarted_process_is_no_finding_without_serf() {
     let reply = look(&[&members.seed()]);
     assert_eq!(reply["members"]["old"]["belief"], "failed");
     assert_eq!(findings(&reply), "");
+}
+
+#[test]
+fn a_server_that_is_listed_as_left_is_asked_and_missed() {
+    let as_servers = |list: &mut Vec<NodeState>| {
+        let tags = [("role", "consul"), ("dc", "dc1"), ("expect", "3")];
+        let tags = tags.map(|(key, value)| (key.into(), value.into())).into();
+        for server in &mut list[..3] {
+            server.alive.meta = villein_core::wire::tags::encode(&tags);
+        }
+    };
+    assert_eq!(look(&[&agreeing(4, as_servers).seed()])["agree"], true);
+    let cut_off = FakeMembers::start(4, &[], |mut list| {
+        as_servers(&mut list);
+        let alone = Does::list(vec![list[2].clone()]);
+        list[2].state = SwimState::Left;
+        let mut all = vec![Does::list(list); 4];
+        all[2] = alone;
+        all
+    });
+    assert_eq!(
+        findings(&look(&[&cut_off.seed()])),
+        "split null, servers null"
+    );
+    let forgotten = agreeing(4, |list| {
+        as_servers(list);
+        list.remove(2);
+    });
+    let run = serf(&["xray", &forgotten.seed()]);
+    let line = "SERVERS  datacenter dc1 expects 3 servers, and has only n0..1\n";
+    assert!(run.code == Some(2) && run.stdout.contains(line), "{run}");
+}
+
+#[test]
+fn a_late_nack_shows_a_lost_link_and_no_answer_leaves_it_undecided() {
+    let members = agreeing(3, |_| {});
+    // Each answers for the links to n0 and n1. Only n0 says anything about the link to n2, late.
+    for number in 0..3 {
+        members.answer_indirect_pings(number, move |target| match (number, target) {
+            (0, "n2") => Some((Duration::from_secs(3), false)),
+            (_, "n2") => None,
+            _ => Some((Duration::ZERO, true)),
+        });
+    }
+    let reply = look(&["-links", &members.seed()]);
+    assert_eq!(findings(&reply), "link n0, link n1");
+    let text = |place: usize| reply["findings"][place]["text"].to_string();
+    assert!(text(0).contains("pings to n2 get no answer"), "{reply}");
+    assert!(text(1).contains("did not say whether"), "{reply}");
 }

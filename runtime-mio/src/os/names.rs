@@ -62,7 +62,7 @@ pub fn look_up(host: &str, port: u16) -> Result<Box<[SocketAddr]>, String> {
 
 /// Looks up the names of join targets.
 #[derive(Debug, Default)]
-pub(crate) struct TargetNames {
+pub struct TargetNames {
     /// Set if the name server did not answer over TCP. Further names are then not delayed by it.
     lacks_tcp: bool,
 }
@@ -76,9 +76,8 @@ impl TargetNames {
     ///
     /// # Errors
     /// Like [`look_up`].
-    pub(crate) fn look_up(&mut self, host: &str, port: u16) -> Result<Box<[SocketAddr]>, String> {
+    pub fn look_up(&mut self, host: &str, port: u16) -> Result<Box<[SocketAddr]>, String> {
         let mut found = look_up(host, port)?.into_vec();
-        // A name without a dot is relative to the system's search domains.
         let is_asked =
             host.parse::<IpAddr>().is_err() && host.contains('.') && in_hosts_file(host).is_empty();
         if is_asked
@@ -88,13 +87,21 @@ impl TargetNames {
                 DomainName::new(host.trim_end_matches('.').split('.').map(str::as_bytes))
         {
             match ask_over_tcp(server, &name) {
-                Ok(more) => found.extend(more.into_iter().map(|ip| SocketAddr::new(ip, port))),
+                Ok(more) => complete(&mut found, &more, port),
                 Err(_) => self.lacks_tcp = true,
             }
         }
         let mut seen = std::collections::BTreeSet::new();
         found.retain(|addr| seen.insert(*addr));
         Ok(found.into())
+    }
+}
+
+/// Adds the addresses of the answer over TCP, unless it is about another host. The system may have
+/// appended a search domain to the name.
+fn complete(found: &mut Vec<SocketAddr>, over_tcp: &[IpAddr], port: u16) {
+    if found.iter().any(|addr| over_tcp.contains(&addr.ip())) {
+        found.extend(over_tcp.iter().map(|&ip| SocketAddr::new(ip, port)));
     }
 }
 
@@ -149,12 +156,14 @@ fn hosts_of(file: &str, wanted: &str) -> Vec<IpAddr> {
 
 /// Returns the first name server in /etc/resolv.conf.
 fn name_server() -> Option<SocketAddr> {
-    let config = fs::read_to_string("/etc/resolv.conf").ok()?;
+    name_server_of(&fs::read_to_string("/etc/resolv.conf").ok()?)
+}
+
+fn name_server_of(config: &str) -> Option<SocketAddr> {
     config.lines().find_map(|line| {
-        Some(SocketAddr::new(
-            line.strip_prefix("nameserver")?.trim().parse().ok()?,
-            53,
-        ))
+        let rest = line.strip_prefix("nameserver")?.split(['#', ';']).next()?;
+        let ip = rest.split_whitespace().next()?.parse().ok()?;
+        Some(SocketAddr::new(ip, 53))
     })
 }
 
@@ -260,6 +269,24 @@ mod tests {
                 ""
             ]
         );
+    }
+
+    #[test]
+    fn a_comment_after_a_name_server_is_ignored() {
+        for line in ["10.0.0.2 # site", "10.0.0.2;site", "\t10.0.0.2 old\r"] {
+            let config = format!("# nameserver 10.0.0.1\nnameserver {line}\nnameserver 10.0.0.3");
+            assert_eq!(name_server_of(&config), "10.0.0.2:53".parse().ok());
+        }
+    }
+
+    #[test]
+    fn an_answer_over_tcp_counts_only_if_it_shares_an_address_with_the_system() {
+        let ip = |host| IpAddr::from([10, 0, 0, host]);
+        let mut found = vec![SocketAddr::new(ip(1), 7)];
+        complete(&mut found, &[ip(9)], 7);
+        assert_eq!(found.len(), 1);
+        complete(&mut found, &[ip(2), ip(1)], 7);
+        assert!(found.contains(&SocketAddr::new(ip(2), 7)));
     }
 
     #[test]

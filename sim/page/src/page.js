@@ -61,6 +61,10 @@ function writeHeader() {
   element("scenario").append(data.heading, make("small", data.title));
   facts(element("facts"), data.facts);
   document.body.classList.toggle("wall", data.wall !== null);
+  document.body.classList.toggle("looks", data.source === "Looks");
+  // One look has no time to move through.
+  const isOneLook = data.source === "Looks" && data.facts.some(([name, value]) => name === "looks" && value === "1");
+  document.body.classList.toggle("still", isOneLook);
   element("counters").firstChild.textContent = WORDS.counters;
   element("doings").textContent = WORDS.bars;
   element("health").parentElement.hidden = data.health === null;
@@ -69,7 +73,10 @@ function writeHeader() {
   element("findings").hidden = data.findings.length === 0;
   for (const [at, text] of data.findings.slice(0, FINDINGS_MAX)) {
     const item = make("li");
-    item.append(jump(at, text));
+    // Each finding of a running cluster is also a bar.
+    const until = data.bars.find((bar) => data.source === "Looks" && bar.from === at && bar.text === text && bar.until < data.end)?.until;
+    item.append(jump(at, until === undefined ? text : `${text} (over at ${clock(until)})`));
+    item.classList.toggle("over", until !== undefined);
     element("findings").append(item);
   }
   const more = data.findings.length - FINDINGS_MAX;
@@ -164,6 +171,9 @@ function writeSpreads() {
     row.append(what, ...[clock(first), clock(last), `${last - first} ms`, `${heard[Math.ceil(heard.length / 2) - 1][0] - first} ms`, `${heard.length} of ${count}`].map((words) => make("td", words)), now, cell);
     row.addEventListener("click", () => setTime(first));
     element("spreads").append(row);
+    const reached = new Set(heard.map(([, node]) => node));
+    const missed = [...names.keys()].filter((node) => !reached.has(node));
+    if (missed.length > 0) what.append(make("div", `not at ${someNames(missed)}`, "missed"));
     spreadRows.push({ heard, curve, now });
   }
 }

@@ -32,6 +32,16 @@ macro_rules! properties {
             /// A local network without faults and with a delay of 0.2 ms.
             pub const PERFECT: Self = Self { $($name: $perfect,)* };
 
+            /// Returns a rule that sets the faults of this link on all links, if it has any.
+            pub(crate) fn faulty_rule(&self) -> Option<LinkRule> {
+                let is_fault = |name| self.faults().any(|(fault, _)| fault == name);
+                let rule = LinkRule {
+                    $($name: is_fault(stringify!($name)).then_some(self.$name),)*
+                    ..LinkRule::default()
+                };
+                (rule != LinkRule::default()).then_some(rule)
+            }
+
             /// Returns the faults of the link, each with its counter.
             pub fn faults(&self) -> impl Iterator<Item = (&'static str, Counter)> {
                 let all: [(bool, _, Counter); _] = [

@@ -23,8 +23,8 @@ use crate::output::shown;
 const DSKIT_STREAM: u8 = 2;
 /// The number of snappy among the algorithms of dskit.
 const SNAPPY: u8 = 1;
-/// The error of a member that lacks the key of the request.
-const UNKNOWN_KEY: &str = "No installed keys could decrypt";
+/// The error of a member that lacks the key of the request. Its case differs between releases.
+const UNKNOWN_KEY: &str = "no installed keys could decrypt";
 
 /// The means to talk with the members of one cluster.
 pub(super) struct Asker {
@@ -33,6 +33,7 @@ pub(super) struct Asker {
     keyrings: Vec<Keyring>,
     /// The place of the keyring that a member has accepted last.
     accepted: AtomicUsize,
+    no_keys: Keyring,
     label: Vec<u8>,
     timeout: Duration,
 }
@@ -42,6 +43,8 @@ pub(super) struct Reply {
     pub(super) listing: Listing,
     pub(super) bytes: usize,
     pub(super) took: Duration,
+    /// `true` if it was asked again without the key.
+    pub(super) is_plain: bool,
 }
 
 /// The reason why an address gives no member list.
@@ -133,13 +136,22 @@ impl Asker {
             product,
             keyrings: (0..keys.len().max(1)).map(starting_at).collect(),
             accepted: AtomicUsize::new(0),
+            no_keys: Keyring::default(),
             label: flags.label()?,
             timeout,
         })
     }
 
-    pub(super) fn envelope(&self) -> Envelope<'_> {
-        self.envelope_at(self.accepted.load(Ordering::Relaxed))
+    pub(super) fn envelope(&self, is_plain: bool) -> Envelope<'_> {
+        let envelope = self.envelope_at(self.accepted.load(Ordering::Relaxed));
+        Envelope {
+            keyring: if is_plain {
+                &self.no_keys
+            } else {
+                envelope.keyring
+            },
+            ..envelope
+        }
     }
 
     fn envelope_at(&self, place: usize) -> Envelope<'_> {
@@ -168,9 +180,10 @@ impl Asker {
                 "Try another member. If it wants TLS or is another program, it cannot be asked."
             }
             Silence::Closed if has_label => "Check -label, or leave it out.",
-            Silence::Closed if !self.product.is_tcp_only => {
-                "Give its -label, or -as=dskit for Loki, Mimir and Tempo."
+            Silence::Closed if self.product.is_tcp_only => {
+                "Give its cluster_label as -label, or check the port."
             }
+            Silence::Closed => "Give its -label, or -as=dskit for Loki, Mimir and Tempo.",
             _ => "Check the port, or select the product with -as.",
         };
         match addr.port() == *port {
@@ -185,6 +198,14 @@ impl Asker {
         for place in (first..self.keyrings.len()).chain(0..first) {
             match self.ask_with(addr, self.envelope_at(place)) {
                 Err(Silence::LaterKey) => {}
+                // Consul turns encryption on in stages, in which a member has a key and does not use it.
+                Err(Silence::NotEncrypted) if self.product.name.starts_with("consul") => {
+                    let reply = self.ask_with(addr, self.envelope(true))?;
+                    return Ok(Reply {
+                        is_plain: true,
+                        ..reply
+                    });
+                }
                 answer => return answer.inspect(|_| self.accepted.store(place, Ordering::Relaxed)),
             }
         }
@@ -218,6 +239,7 @@ impl Asker {
                 listing,
                 bytes,
                 took: began.elapsed(),
+                is_plain: false,
             }),
             (Answer::Other(_), _) => Err(unexpected()),
         }
@@ -271,7 +293,9 @@ impl Asker {
             bytes += count;
             received.push(&buffer[..count]);
             match memberlist::open_answer(&mut received, envelope, &mut progress)? {
-                Some(Answer::Other(StreamMessage::Error(text))) if text.contains(UNKNOWN_KEY) => {
+                Some(Answer::Other(StreamMessage::Error(text)))
+                    if text.to_lowercase().contains(UNKNOWN_KEY) =>
+                {
                     return Err(Silence::LaterKey);
                 }
                 Some(Answer::Other(StreamMessage::Error(text))) => {

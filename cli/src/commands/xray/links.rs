@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::time::{Duration, Instant};
 
 use villein_core::types::SeqNo;
@@ -23,6 +23,8 @@ use crate::go;
 
 /// Time between two requests to one member. More would take its gossip away from the cluster.
 const ROUND: Duration = Duration::from_secs(1);
+/// Time for which an answer is awaited. With the WAN profile, a member sends its nack after 3 s.
+const PATIENCE: Duration = Duration::from_secs(5);
 /// Maximum number of links that are tested from one member.
 pub(super) const TARGETS_MAX: usize = 64;
 /// Number of forwarded queries and of indirect pings before a link counts as lost.
@@ -46,10 +48,7 @@ struct Helper<'s> {
     own: Observer<'s>,
     /// The places of the helpers that it has yet to reach.
     targets: VecDeque<usize>,
-    /// The unanswered relays and pings for the first target, and `true` if it has sent a nack for it.
-    relays: u8,
-    pings: u8,
-    has_nacked: bool,
+    tries: BTreeMap<usize, Tries>,
     /// `true` if it acknowledges a query from here.
     acks: bool,
     /// Whether it forwards queries. Older Villein agents do not.
@@ -57,8 +56,24 @@ struct Helper<'s> {
     is_heard: bool,
 }
 
-/// The answer to a request: its time, or a nack.
-type Outcome = Result<Duration, ()>;
+/// The requests about one link, and their answers.
+#[derive(Clone, Copy, Default)]
+struct Tries {
+    relays: u8,
+    pings: u8,
+    has_nack: bool,
+    passed: Option<Link>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Request {
+    /// A query for the helper itself.
+    Query,
+    /// A query that it forwards to the helper at this place.
+    Relay(usize),
+    /// An indirect ping of that helper.
+    Ping(usize),
+}
 
 /// Tests the links between the members that have answered, and adds the findings to the picture.
 pub(super) fn test(survey: &Survey<'_>, picture: &mut Picture) -> Result<Links, String> {
@@ -67,149 +82,150 @@ pub(super) fn test(survey: &Survey<'_>, picture: &mut Picture) -> Result<Links, 
         return Ok(Links::new());
     };
     let failed = |error: io::Error| format!("Error testing the links: {}", go::os_error(&error));
-    let socket = Socket::new(survey, first).map_err(failed)?;
     let helper = |(place, own): (usize, &Observer<'_>)| {
         let others = (place + 1..observers.len()).chain(0..place);
         // A member is only asked to send to an address that it lists itself.
         let is_listed = |&other: &usize| {
             survey.addr(own.view.cell(observers[other].member)) == Some(observers[other].addr)
         };
-        let targets = others.filter(is_listed).take(TARGETS_MAX).collect();
         Helper {
             own: observers[place],
-            targets,
-            relays: 0,
-            pings: 0,
-            has_nacked: false,
+            targets: others.filter(is_listed).take(TARGETS_MAX).collect(),
+            tries: BTreeMap::new(),
             acks: false,
             forwards: None,
             is_heard: false,
         }
     };
     let mut helpers = Vec::from_iter(observers.iter().enumerate().map(helper));
-    for _ in 0..RELAYS {
-        let request = |helper: &Helper<'_>, id| {
-            Some(Message::Serf(SerfMessage::Query(
-                socket
-                    .query(&helper.own, id)
-                    .filter(|_| !helper.acks)?
-                    .into(),
-            )))
-        };
-        for (place, _) in socket.round(&helpers, request).map_err(failed)? {
-            (helpers[place].acks, helpers[place].is_heard) = (true, true);
-        }
+    let mut socket = Socket::new(survey, first).map_err(failed)?;
+    run(&mut socket, &mut helpers).map_err(failed)?;
+    let mut links = Links::new();
+    for helper in &helpers {
+        let findings = helper.judge(picture, &helpers, &mut links);
+        picture.findings.extend(findings);
     }
-    let (mut links, mut progress) = (Links::new(), Progress::new());
-    let left = |helpers: &[Helper<'_>]| {
-        helpers
-            .iter()
-            .map(|helper| helper.targets.len())
-            .sum::<usize>()
-    };
-    let all = left(&helpers);
-    while left(&helpers) > 0 {
-        progress.show(all - left(&helpers), all, "links tested");
-        let answers = socket
-            .round(&helpers, |helper, id| socket.request(helper, &helpers, id))
-            .map_err(failed)?;
-        for place in 0..helpers.len() {
-            if let Some(&target) = helpers[place].targets.front() {
-                let (to, is_relay) = (
-                    helpers[target].own.member,
-                    helpers[place].relays_to(&helpers[target]),
-                );
-                let helper = &mut helpers[place];
-                links.extend(
-                    helper
-                        .learn(is_relay, answers.get(&place))
-                        .map(|link| ((helper.own.member, to), link)),
-                );
-            }
-        }
-    }
-    let findings = findings(picture, &helpers, &mut links);
-    picture.findings.extend(findings);
     Ok(links)
 }
 
-impl Helper<'_> {
-    /// Returns `true` if the next request is a relay.
-    fn relays_to(&self, target: &Self) -> bool {
-        self.acks && target.acks && self.forwards != Some(false) && self.relays < RELAYS
+/// Sends all requests, and waits for their answers.
+fn run(socket: &mut Socket<'_>, helpers: &mut [Helper<'_>]) -> io::Result<()> {
+    for _ in 0..RELAYS {
+        socket.round(helpers, |helper, _| {
+            (!helper.acks && helper.own.view.query_time.is_some()).then_some(Request::Query)
+        })?;
+    }
+    let left = |helpers: &[Helper<'_>]| helpers.iter().map(|it| it.targets.len()).sum::<usize>();
+    let (all, began, mut progress) = (left(helpers), stopwatch(), Progress::new());
+    while left(helpers) > 0 {
+        progress.show(all - left(helpers), all, "links tested");
+        socket.round(helpers, Helper::next_request)?;
+        for helper in &mut *helpers {
+            let tries = &helper.tries;
+            let is_done = |to: &usize| tries.get(to).is_some_and(Tries::is_done);
+            helper.targets.retain(|to| !is_done(to));
+            if !helper.is_heard && began.elapsed() > PATIENCE {
+                helper.targets.clear();
+            }
+        }
+    }
+    let last = stopwatch();
+    let is_open = |helper: &Helper<'_>| helper.tries.values().any(Tries::is_undecided);
+    while last.elapsed() < PATIENCE && helpers.iter().any(is_open) {
+        socket.collect(stopwatch() + ROUND, helpers)?;
+    }
+    Ok(())
+}
+
+impl Tries {
+    /// Returns `true` if no further request is needed. One nack is enough after two lost relays.
+    const fn is_done(&self) -> bool {
+        self.passed.is_some()
+            || self.pings >= PINGS
+            || (self.has_nack && self.relays + self.pings >= PINGS)
     }
 
-    /// Records the answer to a request. Returns the result for its first target, once there is one.
-    fn learn(&mut self, is_relay: bool, outcome: Option<&Outcome>) -> Option<Link> {
-        self.is_heard |= outcome.is_some();
-        self.has_nacked |= outcome == Some(&Err(()));
-        let took = outcome.and_then(|outcome| outcome.ok());
-        if took.is_some() && (is_relay || self.relays == RELAYS) {
-            self.forwards = self.forwards.or(Some(is_relay));
-        }
-        *(if is_relay {
-            &mut self.relays
-        } else {
-            &mut self.pings
-        }) += 1;
-        // One nack is enough after two lost relays.
-        let is_lost = self.has_nacked && self.relays + self.pings >= PINGS;
-        if took.is_none() && !is_lost && self.pings < PINGS {
-            return None;
-        }
-        let is_one_way = if took.is_some() {
-            is_relay
-        } else {
-            self.relays == RELAYS
-        };
-        let link = (took.is_some() || self.has_nacked).then_some(Link { is_one_way, took });
-        (self.relays, self.pings, self.has_nacked) = (0, 0, false);
-        self.targets.pop_front();
-        if !self.is_heard {
-            self.targets.clear();
-        }
-        link
+    const fn is_undecided(&self) -> bool {
+        self.passed.is_none() && !self.has_nack
     }
 }
 
-fn findings(picture: &Picture, helpers: &[Helper<'_>], links: &mut Links) -> Vec<Finding> {
-    let mut findings = Vec::new();
-    for helper in helpers {
-        let from = helper.own.member;
-        let finding = |text, with| Finding::new(Kind::Link, Some(from), text).with(with);
-        if !helper.is_heard && helpers.len() > 1 {
-            findings.push(finding(
-                "does not answer this host by UDP, so its own links are not tested".to_owned(),
-                Vec::new(),
-            ));
-        }
-        // Lost relays show a direction only if the member forwards others.
-        for (_, link) in links.range_mut((from, 0)..=(from, Member::MAX)) {
-            link.is_one_way &= helper.forwards == Some(true);
-        }
-        for is_one_way in [true, false] {
-            let own = links.range((from, 0)..=(from, Member::MAX));
-            let lost = Vec::from_iter(
-                own.filter(|(_, link)| {
-                    **link
-                        == Link {
-                            is_one_way,
-                            took: None,
-                        }
-                })
-                .map(|(&(_, to), _)| to),
-            );
-            let names = picture.names.list(lost.iter().copied(), false);
-            let text = match is_one_way {
-                true => format!("its UDP does not reach {names}"),
-                false => format!(
-                    "its pings to {names} get no answer: UDP is lost on the way there or back"
-                ),
-            };
-            findings.extend((!lost.is_empty()).then(|| finding(text, lost)));
+impl Helper<'_> {
+    fn next_request(&self, helpers: &[Helper<'_>]) -> Option<Request> {
+        let &to = self.targets.front()?;
+        let relays = self.tries.get(&to).map_or(0, |tries| tries.relays);
+        let can_relay = self.acks && helpers[to].acks && self.forwards != Some(false);
+        Some(if can_relay && relays < RELAYS {
+            Request::Relay(to)
+        } else {
+            Request::Ping(to)
+        })
+    }
+
+    fn on_request(&mut self, request: Request) {
+        match request {
+            Request::Query => (),
+            Request::Relay(to) => self.tries.entry(to).or_default().relays += 1,
+            Request::Ping(to) => self.tries.entry(to).or_default().pings += 1,
         }
     }
-    findings
+
+    /// Records the answer to a request. A nack has no time.
+    fn on_answer(&mut self, request: Request, took: Option<Duration>) {
+        self.is_heard = true;
+        let (Request::Relay(to) | Request::Ping(to)) = request else {
+            self.acks = true;
+            return;
+        };
+        let (tries, is_one_way) = (
+            self.tries.entry(to).or_default(),
+            request == Request::Relay(to),
+        );
+        if took.is_none() {
+            tries.has_nack = true;
+            return;
+        }
+        tries.passed.get_or_insert(Link { is_one_way, took });
+        if is_one_way || tries.relays == RELAYS {
+            self.forwards.get_or_insert(is_one_way);
+        }
+    }
+
+    /// Adds its links to `links`, and returns the findings about them.
+    fn judge(&self, picture: &Picture, helpers: &[Self], links: &mut Links) -> Vec<Finding> {
+        let from = self.own.member;
+        if !self.is_heard {
+            let text = "does not answer this host by UDP, so its own links are not tested";
+            let finding = Finding::new(Kind::Link, Some(from), text.to_owned());
+            return Vec::from_iter((helpers.len() > 1).then_some(finding));
+        }
+        let mut problems: BTreeMap<(&str, &str), Vec<Member>> = BTreeMap::new();
+        for (&place, tries) in &self.tries {
+            let to = helpers[place].own.member;
+            // Lost relays show a direction only if the member forwards others.
+            let is_one_way = tries.relays == RELAYS && self.forwards == Some(true);
+            let lost = tries.has_nack.then_some(Link {
+                is_one_way,
+                took: None,
+            });
+            links.extend(tries.passed.or(lost).map(|link| ((from, to), link)));
+            let words = match (tries.passed, lost) {
+                (Some(_), _) => continue,
+                (None, None) => ("did not say whether it reaches", ". Try again"),
+                _ if is_one_way => ("its UDP does not reach", ""),
+                _ => (
+                    "its pings to",
+                    " get no answer: UDP is lost on the way there or back",
+                ),
+            };
+            problems.entry(words).or_default().push(to);
+        }
+        let finding = |((before, after), with): ((&str, &str), Vec<Member>)| {
+            let names = picture.names.list(with.iter().copied(), false);
+            Finding::new(Kind::Link, Some(from), format!("{before} {names}{after}")).with(with)
+        };
+        problems.into_iter().map(finding).collect()
+    }
 }
 
 /// The socket at which all answers arrive.
@@ -217,6 +233,9 @@ struct Socket<'s> {
     survey: &'s Survey<'s>,
     socket: UdpSocket,
     asker: ReplyTo,
+    /// The number of the first request, and each request with its helper's place and its time.
+    base: u32,
+    sent: Vec<(usize, Request, Instant)>,
 }
 
 impl<'s> Socket<'s> {
@@ -244,99 +263,97 @@ impl<'s> Socket<'s> {
             survey,
             socket,
             asker,
+            base: u32::from_le_bytes(random()),
+            sent: Vec::new(),
         })
     }
 
     /// Returns a query for a member of Serf. Its time is one before the member's own, so that it moves
     /// no clock.
-    fn query(&self, member: &Observer<'_>, id: u32) -> Option<Query> {
-        let time = LamportTime(member.view.query_time?.0.saturating_sub(1));
-        Some(Query::bare_ping(time, QueryId(id), self.asker.clone()))
+    fn query(&self, member: &Observer<'_>, id: u32) -> Query {
+        let time = member.view.query_time.map_or(0, |time| time.0);
+        let time = LamportTime(time.saturating_sub(1));
+        Query::bare_ping(time, QueryId(id), self.asker.clone())
     }
 
-    /// Returns the next request for a helper.
-    fn request(&self, helper: &Helper<'_>, helpers: &[Helper<'_>], id: u32) -> Option<Message> {
-        let target = &helpers[*helper.targets.front()?];
+    fn message(&self, helpers: &[Helper<'_>], place: usize, request: Request) -> Message {
+        let id = self.base.wrapping_add(self.sent.len() as u32);
+        let (Request::Relay(target) | Request::Ping(target)) = request else {
+            let query = self.query(&helpers[place].own, id);
+            return Message::Serf(SerfMessage::Query(query.into()));
+        };
+        let own = &helpers[target].own;
         let (to, node) = (
-            target.own.addr.into(),
-            self.survey.members[target.own.member].name.clone(),
+            own.addr.into(),
+            self.survey.members[own.member].name.clone(),
         );
-        Some(
-            match self
-                .query(&target.own, id)
-                .filter(|_| helper.relays_to(target))
-            {
-                Some(query) => Message::Serf(SerfMessage::RelayedPing(
-                    RelayedPing { to, node, query }.into(),
-                )),
-                None => Message::IndirectPing(IndirectPing {
-                    seq: SeqNo(id),
-                    node,
-                    target: to,
-                    nack: true,
-                    source: Some(self.asker.clone()),
-                }),
-            },
-        )
+        if request == Request::Relay(target) {
+            let query = self.query(own, id);
+            let relay = RelayedPing { to, node, query };
+            return Message::Serf(SerfMessage::RelayedPing(relay.into()));
+        }
+        Message::IndirectPing(IndirectPing {
+            seq: SeqNo(id),
+            node,
+            target: to,
+            nack: true,
+            source: Some(self.asker.clone()),
+        })
     }
 
-    /// Sends each helper its request, and collects the answers of one round by the helpers' places.
-    fn round(
-        &self,
-        helpers: &[Helper<'_>],
-        request: impl Fn(&Helper<'_>, u32) -> Option<Message>,
-    ) -> io::Result<BTreeMap<usize, Outcome>> {
-        let (began, base) = (stopwatch(), u32::from_le_bytes(random()));
-        let (mut sent, mut answers) = (BTreeMap::new(), BTreeMap::new());
-        for (place, helper) in helpers.iter().enumerate() {
+    /// Sends each helper its request, and collects answers until the round ends.
+    fn round<'h>(
+        &mut self,
+        helpers: &mut [Helper<'h>],
+        request: impl Fn(&Helper<'h>, &[Helper<'h>]) -> Option<Request>,
+    ) -> io::Result<()> {
+        let (began, earlier) = (stopwatch(), self.sent.len());
+        for place in 0..helpers.len() {
             // The requests are spread over a fifth of the round, so that no buffer overflows.
             let due = ROUND / 5 * place as u32 / helpers.len() as u32;
-            self.collect(began + due, &sent, &mut answers)?;
-            let id = base.wrapping_add(place as u32);
-            if let Some(message) = request(helper, id) {
-                let mut part = Vec::new();
-                Encoding::Memberlist.encode(&message, &mut part);
-                let form = PacketForm {
-                    crc: false,
-                    compress: false,
-                };
-                let packet = Encoding::Memberlist.seal_parts(
-                    [&part[..]].into_iter(),
-                    self.survey.asker.envelope(),
-                    random(),
-                    form,
-                );
-                sent.insert(id, (place, stopwatch()));
-                // A member without a route does not answer, which is its result.
-                _ = self.socket.send_to(&packet, helper.own.addr);
-            }
+            self.collect(began + due, helpers)?;
+            let Some(request) = request(&helpers[place], helpers) else {
+                continue;
+            };
+            let (own, mut part) = (helpers[place].own, Vec::new());
+            Encoding::Memberlist.encode(&self.message(helpers, place, request), &mut part);
+            let form = PacketForm {
+                crc: false,
+                compress: false,
+            };
+            let packet = Encoding::Memberlist.seal_parts(
+                [&part[..]].into_iter(),
+                self.survey.asker.envelope(own.view.is_plain),
+                random(),
+                form,
+            );
+            helpers[place].on_request(request);
+            self.sent.push((place, request, stopwatch()));
+            // A member without a route does not answer, which is its result.
+            _ = self.socket.send_to(&packet, own.addr);
         }
-        if !sent.is_empty() {
-            self.collect(began + ROUND, &sent, &mut answers)?;
+        if self.sent.len() > earlier {
+            self.collect(began + ROUND, helpers)?;
         }
-        Ok(answers)
+        Ok(())
     }
 
-    fn collect(
-        &self,
-        until: Instant,
-        sent: &BTreeMap<u32, (usize, Instant)>,
-        answers: &mut BTreeMap<usize, Outcome>,
-    ) -> io::Result<()> {
+    /// Passes the answers to all requests so far to their helpers.
+    fn collect(&self, until: Instant, helpers: &mut [Helper<'_>]) -> io::Result<()> {
         let (mut buffer, mut incoming) = ([0; 1 << 16], Incoming::default());
         while let Some(left) = until
             .checked_duration_since(stopwatch())
             .filter(|left| !left.is_zero())
         {
             self.socket.set_read_timeout(Some(left))?;
-            let Ok((length, _)): io::Result<(usize, SocketAddr)> =
-                self.socket.recv_from(&mut buffer)
-            else {
+            let Ok((length, from)) = self.socket.recv_from(&mut buffer) else {
                 continue;
             };
+            let view = self.survey.answers.get(&from);
+            let is_plain = view.is_some_and(|view| view.as_ref().is_ok_and(|view| view.is_plain));
             _ = incoming.open(
                 &buffer[..length],
-                self.survey.asker.envelope(),
+                self.survey.asker.envelope(is_plain),
                 &mut Budget::datagram(length),
             );
             for received in &incoming.messages {
@@ -346,9 +363,9 @@ impl<'s> Socket<'s> {
                     Message::Serf(SerfMessage::Response(response)) => (response.id.0, true),
                     _ => continue,
                 };
-                if let Some(&(place, at)) = sent.get(&id) {
-                    let answer = answers.entry(place).or_insert(Err(()));
-                    *answer = answer.or_else(|()| is_ack.then(|| at.elapsed()).ok_or(()));
+                let number = id.wrapping_sub(self.base) as usize;
+                if let Some(&(place, request, at)) = self.sent.get(number) {
+                    helpers[place].on_answer(request, is_ack.then(|| at.elapsed()));
                 }
             }
         }

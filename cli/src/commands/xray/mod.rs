@@ -19,6 +19,8 @@ mod names;
 
 mod walk;
 
+mod servers;
+
 mod shared;
 
 mod ask;
@@ -27,12 +29,13 @@ mod product;
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
+use villein::daemon::address::TargetNames;
 use villein_core::JoinTarget;
 
 use super::{ClientCommand, Failure, run_client, stopwatch};
@@ -221,7 +224,7 @@ fn wait(time: Duration, is_over: impl Fn() -> bool) {
 
 /// Returns all addresses of the operands, each once. An unknown host is only a warning if there are others.
 fn resolve(operands: &[OsString], port: u16) -> Result<Vec<SocketAddr>, String> {
-    let (mut seeds, mut unknown) = (Vec::new(), Vec::new());
+    let (mut seeds, mut unknown, mut names) = (Vec::new(), Vec::new(), TargetNames::default());
     for operand in operands {
         let wrong = |problem| {
             format!(
@@ -234,11 +237,11 @@ fn resolve(operands: &[OsString], port: u16) -> Result<Vec<SocketAddr>, String> 
                 "expected HOST or HOST:PORT, not a URL or a range".to_owned(),
             ));
         }
-        let target = JoinTarget::new(operand.as_encoded_bytes())
+        let (host, port) = JoinTarget::new(operand.as_encoded_bytes())
             .host_and_port(port)
             .map_err(wrong)?;
-        let found = target.to_socket_addrs();
-        let found = found.map_err(|error| unknown.push(wrong(error.to_string())));
+        let found = names.look_up(&host, port);
+        let found = found.map_err(|error| unknown.push(wrong(error)));
         for addr in found.into_iter().flatten() {
             if !seeds.contains(&addr) {
                 seeds.push(addr);

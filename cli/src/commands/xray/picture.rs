@@ -18,6 +18,7 @@ const SIDE_ASKED_AGAIN: usize = 8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Split,
+    Servers,
     Gone,
     Frozen,
     Silent,
@@ -141,8 +142,13 @@ impl Picture {
                 .iter()
                 .filter_map(|listed| Some(listed.entry.as_ref()?.versions)),
         );
+        findings.extend(missing_servers(survey, &names));
+        let missing = Vec::from_iter(
+            (findings.iter().filter(|it| it.kind == Kind::Servers)).flat_map(|it| it.with.clone()),
+        );
         for &member in &listed {
             let case = Case {
+                is_missing: missing.contains(&member),
                 survey,
                 names: &names,
                 sides: &sides,
@@ -271,7 +277,7 @@ fn split(sides: &[Vec<Observer<'_>>]) -> Option<Finding> {
         .split_first()
         .filter(|(_, others)| !others.is_empty())?;
     let text = format!(
-        "{} sides that do not hold each other for alive",
+        "{} sides that do not all list each other as alive",
         sides.len()
     );
     let mut finding = Finding::new(Kind::Split, None, text).among(&others.concat());
@@ -282,6 +288,42 @@ fn split(sides: &[Vec<Observer<'_>>]) -> Option<Finding> {
             .map(|observer| observer.addr),
     );
     Some(finding)
+}
+
+/// Finds the datacenters and regions in which fewer servers are alive than these expect.
+fn missing_servers(survey: &Survey<'_>, names: &Names) -> Vec<Finding> {
+    let mut groups: BTreeMap<&str, (usize, Vec<Member>)> = BTreeMap::new();
+    for (member, listed) in survey.members.iter().enumerate() {
+        if let Some(server) = &listed.server {
+            let (expected, servers) = groups.entry(&server.group).or_default();
+            *expected = server.expected.max(*expected);
+            servers.push(member);
+        }
+    }
+    let finding = |(group, (expected, servers)): (&str, (usize, Vec<Member>))| {
+        let is_live = |&server: &Member| {
+            matches!(
+                usual_belief(survey, server).0,
+                Belief::Alive | Belief::Suspect
+            )
+        };
+        let (live, others): (Vec<_>, Vec<_>) = servers.into_iter().partition(is_live);
+        let count = live.len();
+        let text = match count {
+            0 => format!("{group} expects {expected} servers, and none is alive"),
+            _ => format!(
+                "{group} expects {expected} servers, and has only {}",
+                names.list(live, false)
+            ),
+        };
+        // The last servers of a datacenter may have been removed on purpose.
+        let is_removed = |&server: &Member| usual_belief(survey, server).0 != Belief::Failed;
+        (count < expected && (count > 0 || !others.iter().all(is_removed))).then(|| Finding {
+            detail: format!("{group} {count}"),
+            ..Finding::new(Kind::Servers, None, text).with(others)
+        })
+    };
+    groups.into_iter().filter_map(finding).collect()
 }
 
 /// Finds the members whose shared state differs from that of most members of their side.
@@ -328,6 +370,8 @@ struct Case<'c> {
     names: &'c Names,
     sides: &'c [Vec<Observer<'c>>],
     member: Member,
+    /// `true` if it is a server that its datacenter or region lacks.
+    is_missing: bool,
 }
 
 impl Case<'_> {
@@ -375,10 +419,8 @@ impl Case<'_> {
     fn silent(&self) -> Option<Finding> {
         let survey = self.survey;
         let is_expected = |view: &View| {
-            !matches!(
-                view.cell(self.member).belief,
-                Belief::Unknown | Belief::Left
-            )
+            let belief = view.cell(self.member).belief;
+            belief != Belief::Unknown && (belief != Belief::Left || self.is_missing)
         };
         let views = survey.views().map(|(_, view)| view);
         if views.clone().any(|view| view.me == Some(self.member)) || !views.clone().any(is_expected)

@@ -48,7 +48,10 @@ fn alertmanager(mut state: &[u8], now: u64) -> Option<Vec<Shared>> {
                 continue;
             }
             let mut hasher = DefaultHasher::new();
-            hasher.write(record);
+            version(record)
+                .unwrap_or([record, &[]])
+                .iter()
+                .for_each(|part| hasher.write(part));
             (count, sum) = (count + 1, sum.wrapping_add(hasher.finish()));
         }
         shared.push(Shared {
@@ -59,6 +62,20 @@ fn alertmanager(mut state: &[u8], now: u64) -> Option<Vec<Shared>> {
     }
     shared.sort();
     Some(shared)
+}
+
+/// Reads the fields `id` and `updated_at` of a silence, by which Alertmanager merges. Other fields
+/// differ between releases, and maps are encoded in any order.
+fn version(mut record: &[u8]) -> Option<[&[u8]; 2]> {
+    let mut silence = field(&mut record, 1)?;
+    let id = field(&mut silence, 1)?;
+    loop {
+        if let Some(updated) = field(&mut silence, 5) {
+            return Some([id, updated]);
+        }
+        varint(&mut silence)?;
+        sized(&mut silence)?;
+    }
 }
 
 /// Reads the seconds of a record `{ content, expires_at: Timestamp }`.
@@ -110,5 +127,13 @@ mod tests {
         let expiring = |at| state(&[6, 0x0a, 0, 0x12, 2, 8, at]);
         assert_eq!(expiring(100), state(b""));
         assert_ne!(expiring(101), state(b""));
+        // The fields are `id`, a matcher, `updated_at` and an annotation.
+        let silence = |id, updated, annotation| {
+            let fields = [0x0a, 1, id, 0x12, 0, 0x2a, 1, updated, 0x52, 1, annotation];
+            state(&[&[13, 0x0a, 11][..], &fields].concat())
+        };
+        assert_eq!(silence(1, 1, 1), silence(1, 1, 2));
+        assert_ne!(silence(1, 1, 1), silence(1, 2, 1));
+        assert_ne!(silence(1, 1, 1), silence(2, 1, 1));
     }
 }

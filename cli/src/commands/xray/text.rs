@@ -57,14 +57,11 @@ pub(super) fn render(
         parts.push(shared(picture, &observers, all));
     }
     parts.extend(links.map(|links| tested(picture, &observers, links, all)));
-    parts.push(
-        Vec::from_iter(
-            notes(survey, picture)
-                .iter()
-                .map(|note| format!("Note: {note}")),
-        )
-        .join("\n"),
-    );
+    let mut notes = notes(survey, picture);
+    if picture.findings.is_empty() && links.is_none() && !survey.asker.product.is_tcp_only {
+        notes.push("Only the member lists were compared. -links also tests UDP.".to_owned());
+    }
+    parts.push(Vec::from_iter(notes.iter().map(|note| format!("Note: {note}"))).join("\n"));
     parts.retain(|part| !part.is_empty());
     parts.join("\n\n")
 }
@@ -176,6 +173,22 @@ pub(super) fn notes(survey: &Survey<'_>, picture: &Picture) -> Vec<String> {
         .any(|finding| finding.error == Some("no-address"))
     {
         notes.push("Serf names the address of a failed member for 30 s. If it may run on the other side of a split, add its address to the command.".to_owned());
+    }
+    let has_left = |member: &Member| usual_belief(survey, *member).0 == Belief::Left;
+    let left = Vec::from_iter(picture.listed.iter().copied().filter(has_left));
+    if !left.is_empty() && survey.members.iter().any(|it| it.server.is_some()) {
+        notes.push(format!(
+            "Listed as left: {}. Consul and Nomad also list a failed server that way.",
+            picture.names.list(left, false)
+        ));
+    }
+    let plain = survey.views().filter(|(_, view)| view.is_plain);
+    let plain = Vec::from_iter(plain.filter_map(|(_, view)| view.me));
+    if !plain.is_empty() {
+        notes.push(format!(
+            "Asked without the key, because their gossip is not encrypted: {}.",
+            picture.names.list(plain, false)
+        ));
     }
     let is_named = |addr| {
         survey.members.iter().any(|listed| {

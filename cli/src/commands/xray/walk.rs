@@ -11,6 +11,7 @@ use villein_core::{LamportTime, Name, SwimState};
 use villein_page::Belief;
 
 use super::ask::{Asker, Reply, Silence, random};
+use super::servers::{Server, server};
 use super::shared::{self, Shared};
 use crate::commands::stopwatch;
 
@@ -38,6 +39,7 @@ pub(super) struct Listed {
     pub(super) name: Name,
     /// Its best entry. `None` if only Serf's lists have the name, which they keep without an address.
     pub(super) entry: Option<Alive>,
+    pub(super) server: Option<Server>,
     /// The entry's look, whether it is live, and its incarnation.
     rank: (u32, bool, u32),
 }
@@ -66,6 +68,8 @@ pub(super) struct View {
     /// Its query clock, if it is built on Serf.
     pub(super) query_time: Option<LamportTime>,
     pub(super) took: Duration,
+    /// `true` if it was asked without the key.
+    pub(super) is_plain: bool,
 }
 
 impl View {
@@ -221,14 +225,15 @@ impl<'a> Survey<'a> {
     }
 
     /// Returns the addresses of the members that an answer lists and that have not left. Those that it
-    /// holds for failed lead to the other side of a split.
+    /// holds for failed lead to the other side of a split, and so do servers that it lists as left.
     fn named(&self, at: SocketAddr, is_wanted: impl Fn(Cell) -> bool) -> Vec<SocketAddr> {
         let Some(Ok(view)) = self.answers.get(&at) else {
             return Vec::new();
         };
         let cells = view.cells.iter().copied().enumerate();
-        let cells = cells.filter(|&(_, cell)| {
-            !matches!(cell.belief, Belief::Unknown | Belief::Left) && is_wanted(cell)
+        let cells = cells.filter(|&(member, cell)| {
+            let is_gone = cell.belief == Belief::Left && self.members[member].server.is_none();
+            cell.belief != Belief::Unknown && !is_gone && is_wanted(cell)
         });
         let addrs =
             cells.filter_map(|(member, cell)| self.addr(cell).or_else(|| self.addr_of(member)));
@@ -287,6 +292,7 @@ impl<'a> Survey<'a> {
             listing,
             bytes,
             took,
+            is_plain,
         }: Reply,
     ) -> View {
         self.bytes += bytes;
@@ -321,6 +327,7 @@ impl<'a> Survey<'a> {
                 (self.looks, cell.is_live(), cell.incarnation),
             );
             if rank > listed.rank {
+                listed.server = server(&alive);
                 (listed.entry, listed.rank) = (Some(alive), rank);
             }
         }
@@ -346,6 +353,7 @@ impl<'a> Survey<'a> {
             shared,
             query_time: listing.serf.map(|serf| serf.query_ltime),
             took,
+            is_plain,
         }
     }
 
@@ -357,6 +365,7 @@ impl<'a> Survey<'a> {
         self.members.push(Listed {
             name: name.clone(),
             entry: None,
+            server: None,
             rank: (0, false, 0),
         });
         self.places.insert(name.clone(), member);

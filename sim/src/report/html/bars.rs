@@ -47,6 +47,11 @@ pub(super) fn bars(scenario: &Scenario, end: u64) -> (Vec<Bar>, usize) {
         bars: Vec::new(),
         open: Vec::new(),
     };
+    for rule in scenario.link.faulty_rule().iter().chain(&scenario.rules) {
+        let text = words::verb(scenario, &Verb::Link(rule.clone()));
+        let parts = drawn.parts(rule);
+        drawn.open("link", text, parts);
+    }
     for step in &scenario.steps {
         drawn.now = step.at / 1_000_000;
         if drawn.now <= end {
@@ -128,15 +133,8 @@ impl Drawn<'_> {
     /// Draws a link rule. Its bar lasts until later rules have set each of its properties on each of
     /// its links. A rule that only restores the links of the start is a mark.
     fn link(&mut self, rule: &LinkRule, text: String) {
-        let links = Vec::from_iter(
-            one_way(&self.samples, &self.samples).filter(|&(from, to)| rule.covers(from, to)),
-        );
-        let parts = |&(from, to)| {
-            rule.properties()
-                .map(move |name| Part::Property(name, from, to))
-        };
-        self.end(links.iter().flat_map(parts));
-        let differs = |&(from, to): &(HostId, HostId)| {
+        self.end(self.parts(rule));
+        let differs = |(from, to): (HostId, HostId)| {
             let mut first = self.scenario.link;
             let rules = self.scenario.rules.iter();
             rules
@@ -146,11 +144,24 @@ impl Drawn<'_> {
             rule.apply(&mut now);
             now != first
         };
-        if links.iter().any(differs) {
-            self.open("link", text, links.iter().flat_map(parts));
+        if self.links(rule).any(differs) {
+            self.open("link", text, self.parts(rule));
         } else {
             self.mark("link", text);
         }
+    }
+
+    fn links(&self, rule: &LinkRule) -> impl Iterator<Item = (HostId, HostId)> {
+        one_way(&self.samples, &self.samples).filter(|&(from, to)| rule.covers(from, to))
+    }
+
+    /// Returns each property that a rule sets, on each of its links.
+    fn parts(&self, rule: &LinkRule) -> Vec<Part> {
+        let parts = |(from, to)| {
+            rule.properties()
+                .map(move |name| Part::Property(name, from, to))
+        };
+        self.links(rule).flat_map(parts).collect()
     }
 
     /// Returns a bar that begins now and has no end.
@@ -259,6 +270,18 @@ mod tests {
         check(
             &format!("{cut}{heal}{rest}"),
             &[("cut", 5_000, Some(20_000), "cut a | b,c")],
+        );
+    }
+
+    #[test]
+    fn loss_from_the_start_has_a_bar() {
+        let steps = step(9, r#"link = { loss = "0%" }"#);
+        check(
+            &format!("[link]\nloss = \"15%\"\n{steps}"),
+            &[
+                ("link", 0, Some(9_000), "link all -> all: loss 15%"),
+                ("link", 9_000, Some(60_000), "link all -> all: loss 0%"),
+            ],
         );
     }
 
