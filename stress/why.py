@@ -9,7 +9,10 @@ Each host has its own network namespace, and each fault its own cluster. Needs `
 import concurrent.futures
 import json
 import signal
+import socket
+import subprocess
 import tempfile
+import threading
 import time
 
 from villein.agent import KEYS
@@ -17,7 +20,74 @@ from villein.lab import Lab, ip
 from villein.namespace import enter_network_namespace
 from villein.script import finish, parser
 
-# Each fault with its cause, its host, and the function that injects it.
+
+def crash_loop(lab):
+    def repeat():
+        while lab.holders[3].poll() is None:
+            lab.start(3)
+            time.sleep(4)
+            lab.agents[3].kill()
+            time.sleep(2)
+    threading.Thread(target=repeat, daemon=True).start()
+    time.sleep(12)
+
+
+def limit(lab, host, limits):
+    subprocess.run(["prlimit", f"--pid={lab.agents[host].process.pid}", limits], check=True)
+
+
+def send_events(lab, host, count):
+    lab.agents[host].connect()
+    for number in range(count):
+        lab.agents[host].rpc.call("event", Name="deploy", Payload=b"%0400d" % number, Coalesce=False)
+
+
+def full_disk(lab):
+    disk = f"{lab.folder}/disk"
+    script = f"mkdir {disk} && mount -t tmpfs -o size=64k none {disk} && (sleep 2; cat /dev/zero >{disk}/full &) & sleep 0.5; exec \"$@\""
+    lab.agents[3].kill()
+    lab.agents[3].start(f"-snapshot={disk}/snapshot", joins=[lab.agents[1]], prefix=[*lab.prefix(3), "unshare", "-m", "sh", "-c", script, "sh"])
+    time.sleep(4)
+    for _ in range(300):
+        send_events(lab, 1, 1)
+        time.sleep(0.01)
+
+
+def stuck_handler(lab):
+    lab.start(3, "-event-handler=user=sleep 70")
+    time.sleep(2)
+    send_events(lab, 1, 20)
+    time.sleep(25)
+
+
+def leak_rpc(lab):
+    lab.agents[3].kill()
+    lab.agents[3].start(joins=[lab.agents[1]], prefix=[*lab.prefix(3), "prlimit", "--nofile=128"]).connect()
+    lab.leaked = [socket.create_connection(lab.agents[3].rpc_address) for _ in range(100)]
+
+
+def miss_rotation(lab):
+    """Restarts h6 with the old key alone, after the others have begun to use a new one."""
+    for words in (["-install", KEYS[1]], ["-use", KEYS[1]]):
+        lab.serf("keys", *words)
+    lab.start(6)
+    time.sleep(20)
+
+
+def unplug_rack(lab):
+    for host in (5, 6, 7):
+        lab.run(host, "ip link set eth0 down")
+
+
+def cut_asker_for_a_while(lab):
+    lab.cut(1, range(2, 8))
+    time.sleep(30)
+    for host in lab.hosts:
+        lab.run(host, "nft flush ruleset")
+    time.sleep(30)
+
+
+# Each fault with its cause, its host (`None` for any), and the function that injects it.
 FAULTS = {
     "stopped-at-times": ("frozen", "h3", lambda lab: lab.freeze(3, 9, 14)),
     "one-neighbour": ("partial-link", "h5", lambda lab: lab.cut(5, (2, 3, 4, 6, 7))),
@@ -39,9 +109,21 @@ FAULTS = {
     "left": ("left", "h4", lambda lab: lab.agents[4].process.send_signal(signal.SIGINT)),
     "asker-without-udp": ("udp-blocked", "h1", lambda lab: lab.drop(1, "meta l4proto udp")),
     "asker-with-mtu": ("mtu", "h1", lambda lab: lab.drop(1, "meta length gt 400")),
+    "crash-loop": ("restart-loop", "h3", crash_loop),
+    "container": ("wrong-address", "h6", lambda lab: None),
+    "no-descriptors": ("cannot-accept", "h3", lambda lab: limit(lab, 3, "--nofile=3")),
+    "missed-rotation": ("wrong-key", "h6", miss_rotation),
+    "disk-full": ("disk-error", "h3", full_disk),
+    "handler-hangs": ("handler-stuck", "h3", stuck_handler),
+    "event-flood": ("event-flood", None, lambda lab: send_events(lab, 3, 4000)),
+    "duplicate-name": ("duplicate-name", "h3", lambda lab: (lab.serf("leave", lab.agents[7].rpc_option()), lab.start(7, "-node=h3"))),
+    "rpc-leak": ("rpc-refused", "h3", leak_rpc),
+    "rack": ("host-down", None, unplug_rack),
+    "no-tcp-anywhere": ("tcp-blocked", "h1", lambda lab: [lab.drop(host, "tcp dport 7946") for host in lab.hosts]),
+    "asker-was-cut-off": ("unknown", "h1", cut_asker_for_a_while),
     "none": (None, None, lambda lab: None),
 }
-FROM_THE_START = {"copied-address": {6: [f"-advertise={ip(3)}"]}}
+FROM_THE_START = {"copied-address": {6: [f"-advertise={ip(3)}"]}, "container": {6: ["-advertise=10.77.0.99"]}}
 # Only the sender's report shows that the other direction works, and HashiCorp's agents send none.
 WITH_ORIGINALS = {"one-way": ("partial-link", "h2")}
 
@@ -73,13 +155,14 @@ def main():
     faults = arguments.faults.split(",")
     if unknown := set(faults) - set(FAULTS):
         options.error(f"unknown faults: {', '.join(sorted(unknown))}")
-    with concurrent.futures.ProcessPoolExecutor(10) as pool:
+    with concurrent.futures.ProcessPoolExecutor(10, max_tasks_per_child=1) as pool:
         for fault, (reply, seconds) in zip(faults, pool.map(play, [arguments] * len(faults), faults)):
             print(f"{fault}: after {seconds:.0f} s, {reply['answered']} of {reply['asked']} answered")
-            for line in [finding["text"] for finding in reply["findings"]] + reply["notes"]:
+            for line in [finding["text"] for key in ("findings", "changes", "undecided") for finding in reply[key]] + reply["notes"]:
                 print(f"    {line}", flush=True)
-            found = [(finding["cause"], finding["member"]) for finding in reply["findings"]]
             wanted = (arguments.original and WITH_ORIGINALS.get(fault)) or FAULTS[fault][:2]
+            shown = reply["findings"] + (reply["changes"] if wanted[0] in ("left", "restarted") else [])
+            found = [(finding["cause"], wanted[1] and finding["member"]) for finding in shown]
             if (found or [(None, None)]) != [wanted]:
                 problems.append(f"{fault}: {found}")
     finish(problems)

@@ -140,7 +140,7 @@ pub use wire::keyring;
 pub use api::measurement::Measurement;
 pub use api::open::{Note, Options, Request};
 pub use api::run::{Amount, Run, RunError, RunId, RunOffer, RunResult, RunStatus, RunUpdate};
-pub use api::why::{Cause, Diagnosis, Failure, Finding, Reason};
+pub use api::why::{Cause, Diagnosis, Failure, Finding, Reason, Trouble};
 pub use base::rng::Seed;
 pub use command::{
     Command, CommandError, ExchangeError, JoinError, KeyOutcome, KeyRequest, Question, Reply,

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use clap::{CommandFactory, Parser};
 use villein::daemon::escape_line;
+use villein_core::Cause;
 use villein_core::rpc::{Member, Request, Stats};
 
 use crate::output::lossy;
@@ -228,6 +229,13 @@ fn judge(
     }
     problems.extend(unreached(&answer.stats, max_silent));
     problems.extend(congestion(&answer.stats, max_blocked));
+    // These two have limits of their own here.
+    let others = Cause::ALL
+        .iter()
+        .filter(|it| !matches!(it, Cause::HandlerStuck | Cause::EventFlood));
+    let trouble = |cause: &Cause| statistic(&answer.stats, "troubles", cause.name());
+    let sentence = |text| lossy(text).trim_end_matches('.').to_owned();
+    problems.extend(others.filter_map(trouble).map(sentence));
     if let Some(pause) = statistic(&answer.stats, "pauses", "longest_in_last_minute").map(lossy) {
         problems.push(format!("this agent's process stood still for {pause} in the last minute: look for CPU limits or swapping"));
     }
@@ -237,7 +245,7 @@ fn judge(
             "health score {score}: this agent is slow, or its network loses packets"
         ));
     }
-    if queue > max_queue {
+    if queue > max_queue && alive > 1 {
         problems.push(format!("{queue} messages are queued"));
     }
     if problems.is_empty() {

@@ -7,6 +7,7 @@ use std::os::unix::ffi::OsStringExt;
 
 use clap::Parser;
 use serde_json::{Value, json};
+use villein_core::Cause;
 use villein_core::rpc::{WhyFinding, WhyReport};
 
 use super::{ClientCommand, Failure};
@@ -17,7 +18,8 @@ use crate::{table, ui};
 
 /// Lets all members test their links for 5 to 12 seconds, and prints one line for each fault with
 /// its cause. With a member's name or IP address, prints only its faults, and the evidence. The
-/// exit code is 0 without a fault, 2 with one, and 1 if the agent could not be asked.
+/// exit code is 0 without a fault, 2 with one, and 1 if the agent could not be asked. A leave or a
+/// single restart is a note, not a fault.
 #[derive(Debug, Parser)]
 #[command(about = "Finds the causes of failures in the cluster", long_about)]
 #[command(override_usage = "serf why [options] [member]")]
@@ -44,10 +46,10 @@ impl ClientCommand for Why {
         let mut client = Client::connect(&self.rpc)?;
         let member = member.map(|member| find(&mut client, member)).transpose()?;
         let report = test(&mut client, member.clone().unwrap_or_default())?;
-        let is_healthy = report.findings.is_empty();
+        let is_healthy = !report.findings.iter().any(is_fault);
         if let Some(ip) = member
             .as_ref()
-            .filter(|_| is_healthy && report.evidence.is_empty())
+            .filter(|_| report.findings.is_empty() && report.evidence.is_empty())
         {
             return Err(format!("No tested member has the address {}, and no packet from there was turned away lately", shown(ip)).into());
         }
@@ -58,6 +60,16 @@ impl ClientCommand for Why {
             Err(Failure::Faults)
         }
     }
+}
+
+/// Returns `false` for a planned change or an undecided test. A newer agent's causes are faults.
+fn is_fault(finding: &WhyFinding) -> bool {
+    let mut others = Cause::ALL.iter().filter(|cause| !cause.is_fault());
+    !others.any(|cause| cause.name().as_bytes() == finding.cause)
+}
+
+fn is_undecided(finding: &WhyFinding) -> bool {
+    finding.cause == Cause::Undecided.name().as_bytes()
 }
 
 /// Returns the name, or the IP address without a port. Refuses a name that no member has, before the
@@ -111,28 +123,44 @@ impl Output for Findings {
             ..
         } = &self.report;
         let mut lines = Vec::new();
+        if !findings.iter().any(|it| is_fault(it) || is_undecided(it)) {
+            let with = self
+                .member
+                .as_ref()
+                .map(|name| format!(" with {}", shown(name)));
+            let with = with.unwrap_or_default();
+            let all = if answered == asked {
+                "all".to_owned()
+            } else {
+                answered.to_string()
+            };
+            lines.push(match asked {
+                1 => format!("No fault found{with}, but this agent is the only member."),
+                _ => format!(
+                    "No fault found{with}: {asked} members answer pings by UDP and TCP, and {all} of them tested their own links and state."
+                ),
+            });
+        }
         for same in findings.chunk_by(|one, other| one.cause == other.cause) {
+            let prefix = match &same[0] {
+                it if is_fault(it) => "",
+                it if is_undecided(it) => "Not decided: ",
+                _ => "Note: ",
+            };
             let (first, more) = same.split_at(same.len().min(SAME_CAUSE_SHOWN));
-            lines.extend(first.iter().map(|finding| shown(&finding.text)));
+            lines.extend(
+                first
+                    .iter()
+                    .map(|it| format!("{prefix}{}", shown(&it.text))),
+            );
             if let Some(WhyFinding { cause, .. }) = more.first() {
                 let members = Vec::from_iter(more.iter().map(|finding| shown(&finding.member)));
                 lines.push(format!(
-                    "The same cause ({}): {}.",
+                    "{prefix}The same cause ({}): {}.",
                     shown(cause),
                     members.join(", ")
                 ));
             }
-        }
-        if lines.is_empty() {
-            let with = self
-                .member
-                .as_ref()
-                .map(|name| format!(" with {}", shown(name)))
-                .unwrap_or_default();
-            lines.push(match asked {
-                1 => format!("No fault found{with}, but this agent is the only member."),
-                _ => format!("No fault found{with}: {answered} of {asked} members answered."),
-            });
         }
         lines.extend(evidence.iter().map(|line| format!("  {}", shown(line))));
         lines.extend(notes.iter().map(|note| format!("Note: {}", shown(note))));
@@ -150,10 +178,16 @@ impl Output for Findings {
                 "evidence": texts(&finding.evidence),
             })
         };
+        let select = |is_wanted: fn(&WhyFinding) -> bool| {
+            let wanted = self.report.findings.iter().filter(|it| is_wanted(it));
+            wanted.map(finding).collect::<Value>()
+        };
         json!({
             "asked": self.report.asked,
             "answered": self.report.answered,
-            "findings": self.report.findings.iter().map(finding).collect::<Value>(),
+            "findings": select(is_fault),
+            "changes": select(|it| !is_fault(it) && !is_undecided(it)),
+            "undecided": select(is_undecided),
             "evidence": texts(&self.report.evidence),
             "notes": texts(&self.report.notes),
         })

@@ -74,7 +74,9 @@ fn hashicorps_agents_answer_the_tests_without_a_warning_and_are_named_as_a_limit
             let clock = agents[0].stat("query_time");
             let text = agents[1].run(&["why", "n1"]).stdout;
             assert!(
-                text.starts_with("No fault found with n1: 1 of 3 members answered.\n"),
+                text.starts_with(
+                    "No fault found with n1: 3 members answer pings by UDP and TCP, and 1 of them"
+                ),
                 "{text}"
             );
             assert!(
@@ -85,4 +87,30 @@ fn hashicorps_agents_answer_the_tests_without_a_warning_and_are_named_as_a_limit
             no_complaints(&agents);
         },
     );
+}
+
+#[test]
+fn a_leave_is_a_note_and_exits_with_zero() {
+    let [one, _two, leaver] = three(Net::new(), &["-profile=lan"]);
+    leaver.ask(&["leave"]);
+    let run = one.run(&["why", "-format=json"]);
+    let reply: Value = serde_json::from_str(&run.stdout).expect("JSON");
+    assert_eq!(
+        (run.code, &reply["findings"], &reply["changes"][0]["cause"]),
+        (Some(0), &json!([]), &json!("left"))
+    );
+}
+
+#[test]
+fn a_second_agent_with_a_name_is_named_by_why_and_by_health() {
+    let net = Net::new();
+    let [one, _two, _three] = three(net, &["-profile=lan"]);
+    let twin = Agent::start(net, 9, "n3", &["-profile=lan"]);
+    twin.run(&["join", &one.ip]);
+    one.wait_until(
+        "a warning",
+        |agent| agent.run(&["health"]).stdout,
+        |line| line.starts_with("WARNING") && line.contains("both claim this name"),
+    );
+    assert_eq!(finding(&one, "n3")["cause"], "duplicate-name");
 }

@@ -2,6 +2,7 @@
 //! settings, commands and notifications go here.
 
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -10,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::event::QueryKey;
 use crate::api::io::RequestId;
 use crate::api::run::{Run, RunId, RunOffer, RunResult, RunUpdate};
+use crate::api::why::Cause;
 use crate::base::lamport::LamportTime;
 use crate::base::level::Level;
 use crate::base::types::{JoinTarget, Name};
@@ -79,6 +81,9 @@ pub enum Request {
     RunReady(RunId),
     /// Passes in the result of a confirmed run, or declines an offered one.
     RunEnded(RunId, Box<RunResult>),
+    /// Passes in a fault that only the driver can see, for [`Node::troubles`](crate::Node::troubles)
+    /// and `serf why`. It counts for 30 seconds, or until the same cause comes without a text.
+    Trouble(Cause, Option<String>),
 }
 
 /// A notification. A driver that uses neither [`Request::Run`] nor [`Options::run_handlers`] only

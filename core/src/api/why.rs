@@ -19,7 +19,7 @@ pub struct Diagnosis {
     pub asked: u32,
     /// Number of members that sent the results of their own tests.
     pub answered: u32,
-    /// One finding per fault, worst first.
+    /// One finding per fault, worst first. Those whose cause [is no fault](Cause::is_fault) follow.
     pub findings: Vec<Finding>,
     /// Sentences about what could not be tested.
     pub notes: Vec<String>,
@@ -51,7 +51,7 @@ pub struct Finding {
 /// Declares the causes with their names.
 macro_rules! causes {
     ($($(#[$doc:meta])* $cause:ident => $name:literal,)*) => {
-        /// A kind of fault. The worst ones come first.
+        /// A kind of finding. New ones go at the end, because reports and recordings have their numbers.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         #[non_exhaustive]
         pub enum Cause {
@@ -111,6 +111,46 @@ causes! {
     ForceLeft => "force-left",
     /// The member has announced its leave.
     Left => "left",
+    /// The member's process ends and starts again and again, without announcing that.
+    RestartLoop => "restart-loop",
+    /// The agent cannot accept connections, usually for lack of file descriptors.
+    CannotAccept => "cannot-accept",
+    /// The agent cannot write its snapshot.
+    DiskError => "disk-error",
+    /// An event handler keeps other events waiting, or their queue is full.
+    HandlerStuck => "handler-stuck",
+    /// The agent has reached its limit of RPC clients.
+    RpcRefused => "rpc-refused",
+    /// The agent has other members, but cannot join its join targets.
+    JoinFailing => "join-failing",
+    /// A second agent claims the member's name.
+    DuplicateName => "duplicate-name",
+    /// Events or queries are sent faster than gossip spreads them.
+    EventFlood => "event-flood",
+    /// The member stopped or was silent for a moment during the tests, so its links are not judged.
+    Undecided => "undecided",
+}
+
+impl Cause {
+    /// Returns `false` for a planned change and for [`Self::Undecided`].
+    pub const fn is_fault(self) -> bool {
+        !matches!(
+            self,
+            Self::Restarted | Self::ForceLeft | Self::Left | Self::Undecided
+        )
+    }
+}
+
+/// A fault that an agent has noticed by itself.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Trouble {
+    /// The kind of fault.
+    pub cause: Cause,
+    /// The member to look at. It is the agent itself, except for [`Cause::DuplicateName`].
+    pub member: Name,
+    /// The fault and its cure, without the member's name.
+    pub text: String,
 }
 
 /// The evidence for the report of a failed member.

@@ -183,6 +183,10 @@ pub const ROLL_CALL_MAX: usize = 32;
 
 /// Maximum failures and leaves of members whose reasons a node keeps. Each takes 80 bytes.
 pub const EXITS_KEPT_MAX: usize = 256;
+/// Maximum restarts of members that a node keeps, and as many announced stops.
+pub const RESTARTS_KEPT_MAX: usize = 64;
+/// Maximum bytes of the text of a trouble, so that its report fits into a small datagram.
+pub const TROUBLE_BYTES_MAX: usize = 240;
 /// Maximum pauses of its own process that a node keeps.
 pub const PAUSES_KEPT_MAX: usize = 32;
 /// Maximum hosts with another key or label that a node keeps.

@@ -87,7 +87,7 @@ impl<'a> Case<'a> {
     /// Returns the findings, worst first.
     pub(super) fn into_findings(mut self) -> Vec<Finding> {
         self.findings
-            .sort_unstable_by(|one, other| (one.cause, &one.text).cmp(&(other.cause, &other.text)));
+            .sort_by_cached_key(|it| (!it.cause.is_fault(), it.cause, it.text.clone()));
         self.findings
     }
 }

@@ -7,7 +7,7 @@ use core::time::Duration;
 
 use super::case::Case;
 use super::strangers;
-use super::survey::{ASKER, Link, RECENT, Survey};
+use super::survey::{ASKER, Link, Survey, TESTS};
 use super::words::{headline, millis, names, times};
 use crate::api::event::Status;
 use crate::api::why::{Cause, Reason};
@@ -15,38 +15,10 @@ use crate::base::time::About;
 use crate::base::types::GossipAddr;
 use crate::state::evidence::Tcp;
 
-/// Time before a report in which an event may have disturbed the tests.
-const TESTS: Duration = Duration::from_secs(12);
+/// Number of members with the same fault that are one finding, and the time between their failures.
+pub(super) const GROUP_MIN: usize = 3;
+pub(super) const TOGETHER: Duration = Duration::from_secs(30);
 const FROZEN_CURE: &str = "Look for CPU limits, swapping, a stopped process or a paused machine.";
-
-/// Explains the members that left recently, and the `named` one at any time.
-pub(super) fn left(case: &mut Case<'_>, named: Option<usize>) {
-    for member in case.open() {
-        let subject = &case.survey.subjects[member];
-        let is_gone = subject.status == Status::Leaving && !case.survey.is_reached(member);
-        if subject.status != Status::Left && !is_gone {
-            continue;
-        }
-        case.close(member);
-        if subject.status_age > RECENT && named != Some(member) {
-            continue;
-        }
-        let (name, age) = (&subject.name, About(subject.status_age));
-        if subject.is_forced {
-            let text = format!(
-                "{name} was removed {age} ago with 'serf force-leave'. It returns if its agent answers again."
-            );
-            case.blame(Cause::ForceLeft, member, &[], text);
-        } else {
-            case.blame(
-                Cause::Left,
-                member,
-                &[],
-                format!("{name} left {age} ago, and announced that itself."),
-            );
-        }
-    }
-}
 
 /// Blames the asker if it reaches nobody. One broken host is likelier than several, and errors of
 /// its own host decide between two.
@@ -96,6 +68,7 @@ pub(super) fn asker_is_cut_off(case: &mut Case<'_>) {
 /// Explains the members that nobody reaches at their address.
 pub(super) fn unreached(case: &mut Case<'_>) {
     let survey = case.survey;
+    let mut down = Vec::new();
     for member in case.open() {
         if survey.is_reached(member) || !survey.about(member).any(Link::is_mute) {
             continue;
@@ -104,14 +77,58 @@ pub(super) fn unreached(case: &mut Case<'_>) {
         if let Some((cause, why)) =
             by_address(survey, member, twin).or_else(|| by_tcp(survey, member))
         {
-            case.blame(
-                cause,
-                member,
-                twin.as_slice(),
-                format!("{}: {why}", headline(survey, member)),
-            );
+            let text = format!("{}: {why}", headline(survey, member));
+            if cause == Cause::HostDown && survey.subjects[member].is_tested() {
+                down.push((member, text));
+            } else {
+                case.blame(cause, member, twin.as_slice(), text);
+            }
             case.close(member);
         }
+    }
+    silent_hosts(case, down);
+}
+
+/// Blames hosts that do not answer, each with its text. Those that went silent together are one fault.
+fn silent_hosts(case: &mut Case<'_>, mut down: Vec<(usize, String)>) {
+    let survey = case.survey;
+    let age = |member: usize| {
+        let subject = &survey.subjects[member];
+        let has_failed = subject.status == Status::Failed;
+        if has_failed {
+            subject.status_age
+        } else {
+            Duration::ZERO
+        }
+    };
+    down.sort_by_key(|&(member, _)| core::cmp::Reverse(age(member)));
+    for same in down.chunk_by(|one, next| age(one.0).abs_diff(age(next.0)) <= TOGETHER) {
+        let members: Vec<usize> = same.iter().map(|&(member, _)| member).collect();
+        if members.len() < GROUP_MIN {
+            for (member, text) in same {
+                case.blame(Cause::HostDown, *member, &[], text.clone());
+            }
+            continue;
+        }
+        let mut here = case.open();
+        here.retain(|&member| member == ASKER || survey.is_reached(member));
+        let cure = if here.len() < members.len() {
+            let here = names(survey, &here);
+            format!(
+                "They are the larger part, so this side ({here}) is probably cut off: look at its uplink."
+            )
+        } else {
+            "Look at what they share, such as a switch, a rack or a zone.".into()
+        };
+        let when = match age(members[0]) {
+            Duration::ZERO => "just now".into(),
+            age => format!("{} ago", About(age)),
+        };
+        let text = format!(
+            "{} went silent together {when}. {cure}",
+            names(survey, &members)
+        );
+        case.blame(Cause::HostDown, members[0], &members[1..], text);
     }
 }
 
@@ -184,7 +201,7 @@ fn by_tcp(survey: &Survey, member: usize) -> Option<(Cause, String)> {
             None => (
                 Cause::Unknown,
                 format!(
-                    "{addr} accepts connections and closes them. That is an agent with another label, a proxy without its agent, or another program."
+                    "{addr} accepts connections and closes them. That is an agent with another key or label, a proxy without its agent, or another program."
                 ),
             ),
         },
@@ -198,10 +215,16 @@ fn by_tcp(survey: &Survey, member: usize) -> Option<(Cause, String)> {
             Cause::Frozen,
             format!("its host accepts connections, but its process stands still. {FROZEN_CURE}"),
         ),
-        Tcp::Refused | Tcp::NoConnection if survey.about(member).any(|link| link.is_heard) => (
+        Tcp::Refused if survey.about(member).any(|link| link.is_heard) => (
             Cause::OneWayLink,
             format!(
-                "nothing reaches it, by UDP or TCP, but its own packets arrive. Open port {port} towards {name}."
+                "its own packets arrive, but {addr} refuses connections. Another machine has that address, or a firewall rejects them: compare 'ip neigh' here with 'ip link' on {name}."
+            ),
+        ),
+        Tcp::NoConnection if survey.about(member).any(|link| link.is_heard) => (
+            Cause::OneWayLink,
+            format!(
+                "nothing reaches it, by UDP or TCP, but its own packets arrive. Open port {port} towards {name}. If it is open, another machine may have that address."
             ),
         ),
         Tcp::Refused => {
@@ -348,96 +371,6 @@ pub(super) fn frozen(case: &mut Case<'_>) {
             );
             case.blame(Cause::Frozen, member, &[], text);
             case.close(member);
-        }
-    }
-}
-
-/// Finds the processes that are younger than their names.
-pub(super) fn restarted(case: &mut Case<'_>) {
-    let survey = case.survey;
-    for member in case.open() {
-        let subject = &survey.subjects[member];
-        let Some(uptime) = subject
-            .own
-            .map(|own| own.uptime)
-            .filter(|&uptime| uptime <= RECENT)
-        else {
-            continue;
-        };
-        // A process that stands still begins its tests late, and may report an old uptime.
-        let mut links = case
-            .open()
-            .into_iter()
-            .filter_map(|from| survey.link(from, member));
-        let is_current = subject.links.iter().any(Option::is_some);
-        if is_current && links.any(|link| link.known_seconds > uptime.as_secs()) {
-            let failure = subject
-                .recent_failure()
-                .map(|failure| format!(" It failed {failure}."));
-            let text = format!(
-                "{} was restarted {} ago.{}",
-                subject.name,
-                About(uptime),
-                failure.unwrap_or_default()
-            );
-            case.recall(Cause::Restarted, member, uptime, text);
-            // It may have missed the first pings.
-            if uptime <= TESTS && survey.about(member).all(Link::answers) {
-                case.close(member);
-            }
-        }
-    }
-}
-
-/// Names the reports that no finding explains, and the join targets that answer.
-pub(super) fn unexplained(case: &mut Case<'_>) {
-    let survey = case.survey;
-    // An asker with a fault of its own reports healthy members.
-    if case.causes(ASKER).any(|cause| cause < Cause::Mtu) {
-        return;
-    }
-    for member in case.open() {
-        let subject = &survey.subjects[member];
-        let name = &subject.name;
-        if case.causes(member).next().is_some() {
-            continue;
-        }
-        if matches!(subject.status, Status::Failed | Status::None) && survey.is_reached(member) {
-            let text = format!(
-                "{name} answers, but is no live member here. If that lasts, 'serf join {}' shows why.",
-                subject.addr
-            );
-            case.blame(Cause::Unknown, member, &[], text);
-        } else if subject.status == Status::Failed {
-            let text = format!(
-                "{}, and the tests do not show why. Run 'serf why' again.",
-                headline(survey, member)
-            );
-            case.blame(Cause::Unknown, member, &[], text);
-        } else if let Some(failure) = subject.recent_failure() {
-            let (cause, why) = match failure.reason {
-                Reason::Silent if subject.own.is_some() => (
-                    Cause::Unknown,
-                    "Its process ran and its links work now, so the network was probably interrupted.",
-                ),
-                Reason::Silent => (
-                    Cause::Unknown,
-                    "Its links work now: look at its log for a pause or a restart.",
-                ),
-                _ if subject.own.is_some_and(|own| own.uptime > failure.age) => (
-                    Cause::Unknown,
-                    "Its process ran, so a firewall probably rejected its packets.",
-                ),
-                Reason::Refused | Reason::Stopped | Reason::Moved => {
-                    (Cause::Restarted, "Its agent was restarted.")
-                }
-            };
-            case.recall(
-                cause,
-                member,
-                failure.age,
-                format!("{name} failed {failure} and is back. {why}"),
-            );
         }
     }
 }

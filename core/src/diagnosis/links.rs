@@ -41,6 +41,19 @@ pub(super) fn explain(case: &mut Case<'_>) {
             peers[one].push(other);
             peers[other].push(one);
         }
+        if is_everywhere(case, symptom, &peers) {
+            let (mut far, rest) = (case.open(), Vec::new());
+            let near = [far.remove(0)].into();
+            let cut = Cut {
+                survey,
+                near,
+                far,
+                rest,
+                is_everywhere: true,
+            };
+            cut.blame(case, symptom);
+            continue;
+        }
         while let Some(hub) = survey
             .all()
             .max_by_key(|&member| (peers[member].len(), Reverse(survey.name(member))))
@@ -62,10 +75,25 @@ pub(super) fn explain(case: &mut Case<'_>) {
                 near,
                 far,
                 rest,
+                is_everywhere: false,
             }
             .blame(case, symptom);
         }
     }
+}
+
+/// Returns `true` if all tested links have a symptom, and no single member is in all of them.
+fn is_everywhere(case: &Case<'_>, symptom: Symptom, peers: &[Vec<usize>]) -> bool {
+    let is_tested = |from, to| {
+        let link = case.survey.link(from, to);
+        link.is_some_and(|link| symptom != Symptom::NoTcp || link.tcp.is_some())
+    };
+    let mut tested = case
+        .pairs()
+        .filter(|&(one, other)| is_tested(one, other) || is_tested(other, one));
+    let links = peers.iter().map(Vec::len).sum::<usize>() / 2;
+    peers.iter().all(|own| own.len() < links)
+        && tested.all(|(one, other)| peers[one].contains(&other))
 }
 
 fn symptom_of(survey: &Survey, (one, other): (usize, usize)) -> Option<Symptom> {
@@ -99,6 +127,8 @@ struct Cut<'a> {
     far: Vec<usize>,
     /// The other open members.
     rest: Vec<usize>,
+    /// `true` if the links within the groups have the symptom, too.
+    is_everywhere: bool,
 }
 
 /// The direction of a fault, seen from the smaller group.
@@ -161,14 +191,20 @@ impl Cut<'_> {
                     ),
                 )
             }
+            Symptom::NoTcp if self.links().any(|link| link.tcp == Some(Tcp::Silent)) => (
+                Cause::TcpBlocked,
+                format!(
+                    "TCP connections {route} are accepted, and get no answer. The agent may have no file descriptors left: read its log. If not, look for a proxy or filter on TCP port {port}."
+                ),
+            ),
             Symptom::NoTcp => (
                 Cause::TcpBlocked,
                 format!(
-                    "TCP connections {route} fail. UDP works, but joins need both: open TCP port {port}."
+                    "TCP connections {route} fail, so joins do: open TCP port {port}. UDP is answered, but check that port too, because a stateful firewall passes flows that exist."
                 ),
             ),
         };
-        let is_alone = self.near.len() == 1 && self.is_with_all(symptom);
+        let is_alone = !self.is_everywhere && self.near.len() == 1 && self.is_with_all(symptom);
         let with = if is_alone {
             Vec::new()
         } else {
@@ -295,6 +331,9 @@ impl Cut<'_> {
 
     /// Describes the bad links: "from a to b", or "between a and b".
     fn route(&self, way: Way, symptom: Symptom) -> String {
+        if self.is_everywhere {
+            return "between any two members".into();
+        }
         let near = names(self.survey, &self.near);
         let far = if self.is_with_all(symptom) {
             "the other members".into()

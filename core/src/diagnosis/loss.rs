@@ -110,15 +110,16 @@ fn blame(case: &mut Case<'_>, host: usize, percent: usize) {
         .filter_map(|&other| survey.link(other, host))
         .map(gaps)
         .sum();
-    let amount = if inbound.all > 0 && outbound.all > 0 {
-        let about = |share: Share| (share.percent() + 2) / 5 * 5;
-        format!(
-            "about {} % of the packets to it and {} % of those from it",
-            about(inbound),
-            about(outbound)
-        )
-    } else {
-        format!("{percent} % of the pings or their answers")
+    let about = |share: Share| (share.all > 0).then(|| (share.percent() + 2) / 5 * 5);
+    let amount = match (about(inbound), about(outbound)) {
+        (Some(0), Some(0)) | (None, _) | (_, None) => {
+            format!("{percent} % of the pings or their answers")
+        }
+        (Some(to), Some(0)) => format!("about {to} % of the packets to it"),
+        (Some(0), Some(from)) => format!("about {from} % of the packets from it"),
+        (Some(to), Some(from)) => {
+            format!("about {to} % of the packets to it and {from} % of those from it")
+        }
     };
     let name = survey.name(host);
     let text = format!(

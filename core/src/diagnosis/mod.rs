@@ -7,6 +7,12 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+mod past;
+
+mod troubles;
+
+mod changes;
+
 mod hosts;
 
 mod strangers;
@@ -36,17 +42,20 @@ pub(crate) fn diagnose(survey: &Survey, focus: Option<&Name>) -> Diagnosis {
     };
     let named = by_name.or_else(|| survey.all().find(has_ip));
     let mut case = Case::new(survey);
-    hosts::left(&mut case, named);
+    changes::left(&mut case, named);
+    changes::restart_loops(&mut case);
+    changes::stopped(&mut case);
     strangers::asker_differs(&mut case);
     hosts::asker_is_cut_off(&mut case);
     hosts::unreached(&mut case);
     hosts::misannounced(&mut case);
+    troubles::report(&mut case);
     hosts::frozen(&mut case);
-    hosts::restarted(&mut case);
+    changes::restarted(&mut case);
     loss::of_hosts(&mut case);
     links::explain(&mut case);
     strangers::outside(&mut case);
-    hosts::unexplained(&mut case);
+    past::unexplained(&mut case);
 
     let mut findings = case.into_findings();
     if let Some(focus) = focus {
@@ -95,7 +104,7 @@ fn notes(survey: &Survey, tested: &[usize]) -> Vec<String> {
     ] {
         if !members.is_empty() {
             notes.push(format!(
-                "No report from {} ({why}). Not known: links between such members, their past pauses and restarts, and agents that they turn away.",
+                "No report from {} ({why}). Not known: their own troubles, past pauses and restarts, and the links between such members, which 'serf xray -links' tests.",
                 words::names(survey, &members)
             ));
         }

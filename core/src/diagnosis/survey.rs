@@ -8,18 +8,21 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::event::Status;
-use crate::api::why::Failure;
+use crate::api::why::{Failure, Trouble};
 use crate::base::types::{GossipAddr, Name};
-use crate::state::evidence::{Pauses, Stranger, Tcp};
+use crate::state::evidence::{Pauses, Restarts, Stranger, Tcp};
 
 /// Time for which an event that is over is a finding: a pause, a restart, a leave, a report.
 pub(crate) const RECENT: Duration = Duration::from_secs(300);
+
+/// Time before a report in which an event may have disturbed the tests.
+pub(super) const TESTS: Duration = Duration::from_secs(12);
 
 /// The index of the asker.
 pub(super) const ASKER: usize = 0;
 
 /// Number of lost pings in a row that show a broken link.
-const MUTE_MIN: u8 = 4;
+pub(crate) const MUTE_MIN: u8 = 4;
 
 /// Everything that the asker has collected.
 #[derive(Clone, Debug)]
@@ -48,10 +51,20 @@ pub(crate) struct Subject {
     pub(crate) status_age: Duration,
     /// `true` if it has left without announcing that.
     pub(crate) is_forced: bool,
+    /// `true` if it has announced that its process stops, and has not failed yet.
+    pub(crate) is_stopping: bool,
+    /// The time since it last announced its stop or its leave.
+    pub(crate) since_end: Option<Duration>,
     pub(crate) failure: Option<Failure>,
+    pub(crate) restarts: Option<Restarts>,
+    /// Number of members that it did not answer for a moment.
+    pub(crate) outages: usize,
     /// The rest is its own report.
     pub(crate) own: Option<Own>,
     pub(crate) strangers: Vec<Stranger>,
+    pub(crate) troubles: Vec<Trouble>,
+    /// The time since it has listed the asker as failed.
+    pub(crate) asker_failed: Option<Duration>,
     /// Its link to each subject.
     pub(crate) links: Vec<Option<Link>>,
 }
@@ -101,7 +114,13 @@ impl Subject {
             status: Status::None,
             status_age: Duration::ZERO,
             is_forced: false,
+            is_stopping: false,
+            since_end: None,
             failure: None,
+            restarts: None,
+            outages: 0,
+            troubles: Vec::new(),
+            asker_failed: None,
             own: None,
             strangers: Vec::new(),
             links: Vec::new(),

@@ -129,6 +129,42 @@ struct Rejected {
     logged_at: Option<Time>,
 }
 
+impl Rejected {
+    /// Counts unusable packets and logs them, at most once per second.
+    fn add(
+        &mut self,
+        (now, table, queues): (Time, &Table, &mut Queues),
+        from: SocketAddr,
+        error: WireError,
+        count: u64,
+        out: &mut Vec<Output>,
+    ) {
+        self.total = self.total.saturating_add(count);
+        if self
+            .logged_at
+            .is_some_and(|last| now.since(last) < REJECTED_LOG_INTERVAL)
+        {
+            self.unlogged = self.unlogged.saturating_add(count);
+            return;
+        }
+        self.logged_at = Some(now);
+        // Check this after the rate limit: the search for a live member is slow, and 100,000 such
+        // packets may arrive per second.
+        if error.is_of_other_cluster()
+            && !table.has_live_in(network(from.ip()))
+            && !queues.other_clusters.is_news(now, from.ip(), &error)
+        {
+            return;
+        }
+        if self.unlogged > 0 {
+            out.push(Output::Log(Box::new(Log::RejectedMore(core::mem::take(
+                &mut self.unlogged,
+            )))));
+        }
+        out.push(Output::Log(Box::new(Log::Rejected(from, error))));
+    }
+}
+
 /// Buffers that are reused from input to input.
 #[derive(Clone, Debug, Default)]
 struct Scratch {
@@ -398,7 +434,13 @@ impl Node {
         }
         match read {
             Ok(0) => (),
-            Ok(bad) => self.reject(from, WireError::Malformed, u64::from(bad), out),
+            Ok(bad) => self.rejected.add(
+                (self.now, &self.table, &mut self.queues),
+                from,
+                WireError::Malformed,
+                u64::from(bad),
+                out,
+            ),
             Err(error) => self.on_unusable(from, error, out),
         }
         let (source, from) = (from, To::new(from, encoding));
@@ -454,7 +496,13 @@ impl Node {
                 .count(self.now, from.ip(), |network| table.has_live_in(network));
         }
         self.scratch.unusable = Some((from, error.clone()));
-        self.reject(from, error, 1, out);
+        self.rejected.add(
+            (self.now, &self.table, &mut self.queues),
+            from,
+            error,
+            1,
+            out,
+        );
     }
 
     /// Returns an input with the same effect as the last one, if that was a datagram that could not
@@ -463,35 +511,6 @@ impl Node {
     pub fn unusable(&self) -> Option<Stimulus<'static>> {
         let (from, error) = self.scratch.unusable.clone()?;
         Some(Stimulus::Unusable { from, error })
-    }
-
-    /// Counts unusable packets and logs them, at most once per second.
-    fn reject(&mut self, from: SocketAddr, error: WireError, count: u64, out: &mut Vec<Output>) {
-        let now = self.now;
-        let rejected = &mut self.rejected;
-        rejected.total = rejected.total.saturating_add(count);
-        if rejected
-            .logged_at
-            .is_some_and(|last| now.since(last) < REJECTED_LOG_INTERVAL)
-        {
-            rejected.unlogged = rejected.unlogged.saturating_add(count);
-            return;
-        }
-        rejected.logged_at = Some(now);
-        // Check this after the rate limit: the search for a live member is slow, and 100,000 such
-        // packets may arrive per second.
-        if error.is_of_other_cluster()
-            && !self.table.has_live_in(network(from.ip()))
-            && !self.queues.other_clusters.is_news(now, from.ip(), &error)
-        {
-            return;
-        }
-        if rejected.unlogged > 0 {
-            out.push(Output::Log(Box::new(Log::RejectedMore(core::mem::take(
-                &mut rejected.unlogged,
-            )))));
-        }
-        out.push(Output::Log(Box::new(Log::Rejected(from, error))));
     }
 
     fn on_stream(&mut self, id: StreamId, event: StreamEvent<'_>, out: &mut Vec<Output>) {

@@ -4,8 +4,10 @@ use alloc::vec::Vec;
 use core::net::SocketAddr;
 
 use crate::api::command::ExchangeError;
+use crate::api::event::Status;
 use crate::api::io::{Activity, StreamId};
 use crate::api::log::Log;
+use crate::api::why::Reason;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::sorted::SortedSet;
@@ -74,6 +76,7 @@ pub(super) fn answer_state(
         stale.extend(alive.map(|node| node.alive.node.clone()));
     }
     let join = state.join;
+    note_restart(ctx, swim, &state);
     if let Err(error) = merge(ctx, swim, serf, speaker, state, None) {
         ctx.log(Log::PushPullFailed(from, alloc::format!("{error}")));
         let text = alloc::format!("{error}");
@@ -86,6 +89,25 @@ pub(super) fn answer_state(
     }
     let answer = local_state(ctx, serf, join, |member| stale.contains(member.name()));
     swim.streams().answer(ctx, id, &answer);
+}
+
+/// Records a member that knows only itself, unless it had announced its end.
+fn note_restart(ctx: &mut Ctx<'_>, swim: &Swim, state: &PushPull) {
+    let ([NodeState { alive, .. }], [] | [_]) = (&state.nodes[..], &state.serf.statuses[..]) else {
+        return;
+    };
+    let Some(slot) = ctx.table.slot(&alive.node) else {
+        return;
+    };
+    let exit = ctx.evidence.last_exit(&alive.node);
+    let is_unplanned = match ctx.table.entry(slot).map(|member| member.status) {
+        Some(Status::Alive) => !swim.is_stopping(slot),
+        Some(Status::Failed) => exit.is_none_or(|exit| exit.reason != Some(Reason::Stopped)),
+        Some(Status::None | Status::Leaving | Status::Left) | None => false,
+    };
+    if is_unplanned && alive.node != ctx.config.name {
+        ctx.evidence.note_restart(ctx.now, alive.node.clone());
+    }
 }
 
 /// Marks the peer of a push/pull as proven to be on the host that it names, because the source of a

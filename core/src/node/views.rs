@@ -8,7 +8,7 @@ use crate::api::config::Config;
 use crate::api::deadline::TimerKind;
 use crate::api::event::{MemberInfo, Status};
 use crate::api::measurement::Measurement;
-use crate::api::why::Failure;
+use crate::api::why::{Failure, Trouble};
 use crate::base::coordinate::Coordinate;
 use crate::base::lamport::LamportTime;
 use crate::base::time::Time;
@@ -111,6 +111,12 @@ impl Node {
     /// that ended `within` this time. Returns `None` unless that was long enough to fail probes.
     pub fn longest_pause(&self, within: Duration) -> Option<Duration> {
         Some(self.evidence.pauses(self.now, within)?.longest)
+    }
+
+    /// Returns the faults that this node has noticed by itself or was told by its driver.
+    pub fn troubles(&self) -> Vec<Trouble> {
+        let queues = self.table.has_live_others().then_some(&self.queues);
+        self.evidence.troubles(self.now, &self.config.name, queues)
     }
 
     /// Returns the network coordinate of the member with this name. Returns `None` if it is unknown

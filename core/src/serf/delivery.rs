@@ -20,6 +20,7 @@ use crate::serf::reply;
 use crate::serf::run::{Runs, Transport};
 use crate::serf::user_event::UserEvents;
 use crate::state::ctx::Ctx;
+use crate::state::evidence::TROUBLE_KEPT;
 use crate::swim::Swim;
 use crate::wire::{Clocks, EventsAt, Query, SerfState, UserEvent};
 
@@ -75,6 +76,8 @@ impl Delivery<'_> {
             Request::RunEnded(run, result) => self.with_runs(ctx, swim, |runs, ctx, net| {
                 runs.offers.on_end(ctx, net, run, *result);
             }),
+            Request::Trouble(cause, Some(text)) => ctx.trouble(cause, &text, TROUBLE_KEPT),
+            Request::Trouble(cause, None) => ctx.evidence.end_trouble(cause),
         }
     }
 

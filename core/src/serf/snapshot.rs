@@ -11,6 +11,7 @@ use crate::api::deadline::TimerKind;
 use crate::api::event::Status;
 use crate::api::io::{Persist, PersistError, PersistId};
 use crate::api::log::Log;
+use crate::api::why::Cause;
 use crate::base::lamport::LamportTime;
 use crate::base::sorted::SortedMap;
 use crate::base::time::Time;
@@ -154,11 +155,14 @@ impl SnapshotFile {
                     self.compacted_bytes = bytes;
                     if core::mem::take(&mut self.failed) {
                         ctx.timers.disarm(TimerKind::SnapshotRetry);
+                        ctx.evidence.end_trouble(Cause::DiskError);
                         ctx.log(Log::SnapshotWritten);
                     }
                 }
             }
             Err(PersistError(why)) => {
+                let text = alloc::format!("the snapshot cannot be written: {why}. Check the disk.");
+                ctx.trouble(Cause::DiskError, &text, 2 * RETRY_INTERVAL);
                 if !core::mem::replace(&mut self.failed, true) {
                     ctx.log(Log::SnapshotNotWritten(why));
                 }

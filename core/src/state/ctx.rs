@@ -14,6 +14,7 @@ use crate::api::io::{Activity, Output, Persist, PersistId};
 use crate::api::log::Log;
 use crate::api::measurement::Measurement;
 use crate::api::open::Note;
+use crate::api::why::Cause;
 use crate::base::coordinate::{Coordinate, Vivaldi};
 use crate::base::identity::Interner;
 use crate::base::lamport::LamportClock;
@@ -142,6 +143,13 @@ impl Ctx<'_> {
     /// Emits a log record.
     pub(crate) fn log(&mut self, log: Log) {
         self.out.push(Output::Log(Box::new(log)));
+    }
+
+    /// Records a fault of this agent, which counts for the time `lasts`.
+    pub(crate) fn trouble(&mut self, cause: Cause, text: &str, lasts: Duration) {
+        let member = self.config.name.clone();
+        self.evidence
+            .note_trouble(self.now + lasts, cause, member, text);
     }
 
     /// Emits a log record of level TRACE. The record is only built if that level is enabled.

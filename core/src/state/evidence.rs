@@ -1,5 +1,7 @@
-//! The past events that explain a fault: reports of members, pauses of this process, and packets of
-//! other clusters. No rule of the protocol reads them, and a healthy node stores none.
+//! The past events that explain a fault: reports and restarts of members, pauses and troubles of this
+//! process, and packets of other clusters.
+//!
+//! No rule of the protocol reads them, and a healthy node stores none.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -8,10 +10,11 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::why::{Failure, Reason};
+use crate::api::why::{Cause, Failure, Reason, Trouble};
 use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::{GossipAddr, Name};
+use crate::state::queues::Queues;
 use crate::wire::WireError;
 
 /// Shortest delay of a timer that counts as a pause. A ping times out in this time.
@@ -20,6 +23,10 @@ const PAUSE_MIN: Duration = Duration::from_millis(500);
 const STRANGER_KEPT: Duration = Duration::from_secs(90);
 /// Bytes that are kept of a stranger's label.
 const LABEL_KEPT: usize = 64;
+/// Time for which a trouble counts, unless it is known to end sooner or later.
+pub(crate) const TROUBLE_KEPT: Duration = Duration::from_secs(30);
+/// Number of queued events or queries that are a flood. `serf health` has the same default.
+const FLOOD: usize = 1_024;
 const HOUR: Duration = Duration::from_secs(3_600);
 
 /// The latest events of each kind, oldest first.
@@ -31,6 +38,20 @@ pub(crate) struct Evidence {
     pauses: VecDeque<(Time, Duration)>,
     strangers: VecDeque<(Time, GossipAddr, Mismatch)>,
     send_failed: Option<Time>,
+    /// The members that came back with an empty table, without having announced their end.
+    restarts: VecDeque<(Time, Name)>,
+    /// The members that have announced that their process stops.
+    stops: VecDeque<(Time, Name)>,
+    /// The last trouble of each cause, and until when it counts.
+    troubles: Vec<(Time, Trouble)>,
+}
+
+/// The restarts of one member that it did not announce.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Restarts {
+    pub(crate) count: usize,
+    pub(crate) since_first: Duration,
+    pub(crate) since_last: Duration,
 }
 
 /// A member that failed or left.
@@ -127,6 +148,80 @@ impl Evidence {
             age: now.since(last.at),
             in_last_hour: recent.map(|_| 1).sum(),
         })
+    }
+
+    /// Returns the last failure or leave of a member.
+    pub(crate) fn last_exit(&self, name: &Name) -> Option<&Exit> {
+        self.exits.iter().rfind(|exit| exit.name == *name)
+    }
+
+    pub(crate) fn note_stop(&mut self, now: Time, name: Name) {
+        self.stops.retain(|(_, known)| *known != name);
+        push(&mut self.stops, (now, name), limits::RESTARTS_KEPT_MAX);
+    }
+
+    /// Returns when a member last announced its stop or its leave.
+    pub(crate) fn announced_end(&self, name: &Name) -> Option<Time> {
+        let stop = self.stops.iter().find(|(_, known)| known == name);
+        let leave = self.last_exit(name).filter(|exit| exit.reason.is_none());
+        stop.map(|&(at, _)| at).max(leave.map(|exit| exit.at))
+    }
+
+    pub(crate) fn note_restart(&mut self, now: Time, name: Name) {
+        // One process can join by several addresses of this node.
+        let is_same = |(at, known): &(Time, Name)| *known == name && now.since(*at) < PAUSE_MIN;
+        if !self.restarts.iter().any(is_same) {
+            push(&mut self.restarts, (now, name), limits::RESTARTS_KEPT_MAX);
+        }
+    }
+
+    /// Returns the restarts of a member `within` this time. Each node sees some by the refusals in
+    /// between, and the join target sees all.
+    pub(crate) fn restarts(&self, now: Time, name: &Name, within: Duration) -> Option<Restarts> {
+        let joins = self.restarts.iter().filter(|(_, known)| known == name);
+        let is_crash = |exit: &&Exit| exit.name == *name && exit.reason == Some(Reason::Refused);
+        let crashes = self.exits.iter().filter(is_crash);
+        let count = |times: Vec<Time>| {
+            let ages = times.iter().map(|&at| now.since(at));
+            let ages = ages.filter(|&age| age <= within);
+            Some(Restarts {
+                count: ages.clone().count(),
+                since_first: ages.clone().max()?,
+                since_last: ages.min()?,
+            })
+        };
+        let seen = [
+            count(crashes.map(|exit| exit.at).collect()),
+            count(joins.map(|&(at, _)| at).collect()),
+        ];
+        seen.into_iter().flatten().max_by_key(|it| it.count)
+    }
+
+    pub(crate) fn note_trouble(&mut self, until: Time, cause: Cause, member: Name, text: &str) {
+        self.end_trouble(cause);
+        let text = text[..text.floor_char_boundary(limits::TROUBLE_BYTES_MAX)].into();
+        let trouble = Trouble {
+            cause,
+            member,
+            text,
+        };
+        self.troubles.push((until, trouble));
+    }
+
+    pub(crate) fn end_trouble(&mut self, cause: Cause) {
+        self.troubles.retain(|(_, trouble)| trouble.cause != cause);
+    }
+
+    /// Returns the troubles that last. `queues` is `None` if there is nobody to gossip to.
+    pub(crate) fn troubles(&self, now: Time, own: &Name, queues: Option<&Queues>) -> Vec<Trouble> {
+        let queued = queues.map_or(0, |it| it.events.len().max(it.queries.len()));
+        let flood = (queued > FLOOD).then(|| Trouble {
+            cause: Cause::EventFlood,
+            member: own.clone(),
+            text: "events or queries arrive faster than gossip spreads them. Find their sender in 'serf monitor', and send fewer.".into(),
+        });
+        let lasting = self.troubles.iter().filter(|(until, _)| now < *until);
+        lasting.map(|(_, it)| it.clone()).chain(flood).collect()
     }
 
     /// Records a pause if a timer that was `due` fires much too late.

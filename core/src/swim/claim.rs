@@ -16,10 +16,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::deadline::TimerKind;
 use crate::api::log::Log;
+use crate::api::why::Cause;
 use crate::base::limits;
 use crate::base::sorted::SortedMap;
 use crate::base::types::{GossipAddr, Incarnation, SeqNo, Slot};
 use crate::state::ctx::{Ctx, To};
+use crate::state::evidence::TROUBLE_KEPT;
 use crate::state::queues::{BroadcastKey, BroadcastKind};
 use crate::state::timers::Timers;
 use crate::swim::pings::{Asked, ping};
@@ -384,6 +386,12 @@ fn report_conflict(ctx: &mut Ctx<'_>, shared: &mut Shared, slot: Slot, theirs: G
     };
     let (name, mine) = (member.name().clone(), member.identity.addr);
     let state = member.state().map_or(0, |state| state as u8);
+    let text = alloc::format!(
+        "the agents at {mine} and {theirs} both claim this name. Set 'node_name' on one of them."
+    );
+    let until = ctx.now + 2 * TROUBLE_KEPT;
+    ctx.evidence
+        .note_trouble(until, Cause::DuplicateName, name.clone(), &text);
     ctx.log(Log::Conflict(name, mine, theirs, state));
     shared.events.push(SwimEvent::Conflict(slot, theirs));
 }

@@ -13,7 +13,7 @@ use crate::api::measurement::Measurement;
 use crate::base::rng::Purpose;
 use crate::base::scale::gossip_targets;
 use crate::base::time::Time;
-use crate::base::types::{Incarnation, Meta, SeqNo};
+use crate::base::types::{Incarnation, Meta, SeqNo, Slot};
 use crate::state::broadcasts::Waiter;
 use crate::state::ctx::{Ctx, To};
 use crate::state::members::{Draw, Guess, Member, Table};
@@ -171,6 +171,11 @@ impl Swim {
     /// Announces that this node leaves.
     pub(crate) fn leave(&mut self, ctx: &mut Ctx<'_>) {
         self.rules.leave(ctx, &mut self.shared);
+    }
+
+    /// Returns `true` if a member has announced that its process stops.
+    pub(crate) fn is_stopping(&self, slot: Slot) -> bool {
+        self.rules.stopping().contains(slot)
     }
 
     /// Returns `true` if this node has announced its leave.

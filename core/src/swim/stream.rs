@@ -704,7 +704,7 @@ fn check_result(error: &ExchangeError) -> Tcp {
         Tcp::Silent
     } else if matches!(error, ExchangeError::Dial { .. }) {
         Tcp::NoConnection
-    } else if matches!(error, ExchangeError::Wire(error) if error.is_of_other_cluster()) {
+    } else if error.shows_other_key() {
         Tcp::OtherKey
     } else {
         Tcp::Closed

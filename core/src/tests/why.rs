@@ -1,7 +1,7 @@
 //! The causes of faults (docs/why.md). `sim experiment why` covers the kinds of faults.
 
 use super::*;
-use crate::{Cause, Diagnosis, Reason};
+use crate::{Cause, Diagnosis, Reason, Request};
 
 /// Takes the diagnoses that the nodes have replied with.
 fn diagnoses(cluster: &mut Cluster) -> Vec<Diagnosis> {
@@ -108,7 +108,7 @@ fn two_sites_without_a_link_are_one_finding_until_it_is_mended() {
 }
 
 #[test]
-fn a_leave_is_a_finding_for_five_minutes_and_later_only_by_name() {
+fn a_leave_is_shown_for_five_minutes_and_later_only_by_name() {
     let mut cluster = Cluster::joined(3, |_| ());
     cluster.command(2, Command::Leave);
     cluster.run(10 * SECOND);
@@ -123,6 +123,99 @@ fn a_leave_is_a_finding_for_five_minutes_and_later_only_by_name() {
         causes(&why(&mut cluster, 0, Some(2))),
         [(Cause::Left, name(2))]
     );
+}
+
+fn faults(diagnosis: &Diagnosis) -> Vec<(Cause, Name)> {
+    let mut all = causes(diagnosis);
+    all.retain(|(cause, _)| cause.is_fault());
+    all
+}
+
+#[test]
+fn a_restart_at_any_moment_of_the_tests_is_no_fault() {
+    for (begin, down) in (0..7).flat_map(|begin| [300, 700, 1_500, 3_000].map(|it| (begin, it))) {
+        let mut cluster = Cluster::joined(7, |_| ());
+        cluster.run(20 * SECOND);
+        cluster.command(0, Command::Why(None));
+        cluster.run(begin * 800 * MILLISECOND);
+        cluster.crash(3);
+        cluster.run(down * MILLISECOND);
+        cluster.start(3, 1);
+        cluster.join(3, 1);
+        cluster.run(13 * SECOND);
+        let diagnosis = diagnoses(&mut cluster).pop().expect("a reply");
+        assert_eq!(faults(&diagnosis), [], "{begin}, {down}: {diagnosis:?}");
+    }
+}
+
+#[test]
+fn restarts_are_a_loop_unless_they_are_announced() {
+    for (is_announced, wanted) in [(false, vec![(Cause::RestartLoop, name(3))]), (true, vec![])] {
+        let mut cluster = Cluster::joined(7, |_| ());
+        for run in 1..=6 {
+            if run == 5 {
+                cluster.command(0, Command::Why(None));
+            }
+            if is_announced {
+                cluster.command(3, Command::Stop);
+            }
+            cluster.crash(3);
+            cluster.run(2 * SECOND);
+            cluster.start(3, run);
+            cluster.join(3, 1);
+            cluster.run(4 * SECOND);
+        }
+        cluster.run(2 * SECOND);
+        let diagnosis = diagnoses(&mut cluster).pop().expect("a reply");
+        assert_eq!(faults(&diagnosis), wanted, "{diagnosis:?}");
+    }
+}
+
+#[test]
+fn hosts_that_went_silent_together_are_one_finding_on_each_side() {
+    let mut cluster = Cluster::joined(9, |_| ());
+    cluster.cut(&[6, 7, 8], &[0, 1, 2, 3, 4, 5]);
+    cluster.run(20 * SECOND);
+    for (asker, start, end) in [
+        (0, "n6, n7, n8 went silent together", "or a zone."),
+        (7, "n0, n1, n2, n3, n4, n5 went", "look at its uplink."),
+    ] {
+        let findings = why(&mut cluster, asker, None).findings;
+        assert!(
+            matches!(&findings[..], [one] if one.text.starts_with(start) && one.text.ends_with(end)),
+            "{findings:?}"
+        );
+    }
+}
+
+#[test]
+fn a_host_that_was_cut_off_does_not_blame_the_others() {
+    let mut cluster = Cluster::joined(7, |_| ());
+    cluster.cut(&[4], &[0, 1, 2, 3, 5, 6]);
+    cluster.run(60 * SECOND);
+    cluster.heal();
+    cluster.run(90 * SECOND);
+    for asker in [4, 0] {
+        let diagnosis = why(&mut cluster, asker, None);
+        assert_eq!(causes(&diagnosis), [(Cause::Unknown, name(4))]);
+    }
+}
+
+#[test]
+fn a_trouble_of_the_driver_is_reported_until_it_ends_or_is_old() {
+    let mut cluster = Cluster::joined(3, |_| ());
+    let tell = |cluster: &mut Cluster, text: Option<String>| {
+        cluster.request(2, Request::Trouble(Cause::HandlerStuck, text));
+    };
+    tell(&mut cluster, Some("ü".repeat(1_000)));
+    let wanted = [(Cause::HandlerStuck, name(2))];
+    assert_eq!(causes(&why(&mut cluster, 0, None)), wanted);
+    assert_eq!(cluster.node(2).troubles().len(), 1);
+    cluster.run(20 * SECOND);
+    assert_eq!(causes(&why(&mut cluster, 0, None)), []);
+    tell(&mut cluster, Some("again".into()));
+    tell(&mut cluster, None);
+    assert_eq!(cluster.node(2).troubles(), []);
 }
 
 #[test]

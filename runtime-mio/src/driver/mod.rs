@@ -348,7 +348,9 @@ impl Driver {
     /// Runs housekeeping: everything that datagram traffic does not need.
     fn housekeeping(&mut self, now: Time) -> Result<(), Exit> {
         self.lap(PROTOCOL);
-        self.network.log_problems(now, &mut self.journal);
+        if let Some(trouble) = self.network.log_problems(now, &mut self.journal) {
+            self.request(Asker::Nobody, trouble);
+        }
         while let Some((id, result)) = self.resolver.take() {
             self.feed(now, Stimulus::Resolved { id, result });
         }

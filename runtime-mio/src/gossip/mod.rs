@@ -13,11 +13,12 @@ use mio::net::{TcpListener, TcpStream};
 use mio::{Registry, Token};
 use villein_core::io::{StreamAction, StreamEvent, StreamId};
 use villein_core::log::Level;
-use villein_core::{Activity, Stimulus, Time};
+use villein_core::{Activity, Cause, Request, Stimulus, Time};
 
 use crate::gossip::tcp::Streams;
 use crate::gossip::udp::Udp;
 use crate::log::Journal;
+use crate::os::errors::os_error;
 use crate::os::listener::{Listener, accept_tcp};
 use crate::os::sockets::Gossip;
 use crate::os::tokens::Source;
@@ -176,14 +177,19 @@ impl Network {
     }
 
     /// Logs why datagrams could not be sent or connections accepted, and how many streams were
-    /// closed because peers did not read.
-    pub(crate) fn log_problems(&mut self, now: Time, journal: &mut Journal) {
+    /// closed because peers did not read. Returns the trouble with connections, for the core.
+    pub(crate) fn log_problems(&mut self, now: Time, journal: &mut Journal) -> Option<Request> {
         self.udp.log_refusals(now, journal);
-        if let Some(error) = self.accept_error.take() {
+        let trouble = self.accept_error.take().map(|error| {
             journal.error(format_args!(
                 "memberlist: Error accepting TCP connection: {error}"
             ));
-        }
+            let text = format!(
+                "connections cannot be accepted: {}. Check LimitNOFILE or 'ulimit -n'.",
+                os_error(&error)
+            );
+            Request::Trouble(Cause::CannotAccept, Some(text))
+        });
         let shed = &mut self.streams.shed;
         let problem = format_args!(
             "memberlist: gave up {shed} streams: too much waits for peers that do not read"
@@ -191,6 +197,7 @@ impl Network {
         if *shed > 0 && journal.log_sum(Level::Warn, problem) {
             *shed = 0;
         }
+        trouble
     }
 
     /// Sends a datagram. Returns feedback for the core, if any.

@@ -38,6 +38,8 @@ pub(crate) struct RpcServer {
     clients: BTreeMap<u64, Client>,
     clients_max: usize,
     accepted: u64,
+    /// The limit at which a client was refused, until the driver takes it.
+    pub(crate) refused: Option<usize>,
     /// Id of the client whose missed events were logged last.
     told: u64,
     /// Cost of compiling and matching patterns in this turn, in bytes.
@@ -118,6 +120,7 @@ impl RpcServer {
             clients: BTreeMap::new(),
             clients_max: bounds::clients_max(getrlimit(Resource::Nofile).current),
             accepted: 0,
+            refused: None,
             told: 0,
             programs: 0,
             next_served: 0,
@@ -174,6 +177,7 @@ impl RpcServer {
                 let problem =
                     format_args!("agent.ipc: Refused client: {peer}: {clients_max} are connected");
                 journal.warn(problem);
+                self.refused = Some(clients_max);
             }
             Ok((mut socket, peer)) => {
                 if let Err(error) = Source::Client(self.accepted).watch(&mut socket, registry) {

@@ -235,9 +235,9 @@ fn the_recovery_command_refuses_what_it_cannot_measure() {
 #[test]
 fn an_incident_of_each_kind_names_its_cause_and_breaks_no_rule_when_it_is_played() {
     let small = |text: &String| text.contains("count = 4\n") || text.contains("count = 5\n");
-    for kind in 0..18 {
+    for kind in 0..20 {
         let mut texts = (kind..)
-            .step_by(19)
+            .step_by(21)
             .map(villein_sim::measure::experiment::why::scenario);
         let text = texts.find(small).expect("a small cluster");
         let value = |key| {

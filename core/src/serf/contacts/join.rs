@@ -16,6 +16,7 @@ use crate::api::deadline::TimerKind;
 use crate::api::event::{Event, ShutdownReason};
 use crate::api::io::{Host, Output, RequestId, ResolveError, ResolveId};
 use crate::api::log::Log;
+use crate::api::why::Cause;
 use crate::base::limits;
 use crate::base::rng::Purpose;
 use crate::base::sorted::{SortedMap, SortedSet};
@@ -395,6 +396,7 @@ impl Contacts {
             Origin::Command(id) => return reply(ctx, id, Reply::Joined { contacted, errors }),
             Origin::Retry if contacted > 0 => {
                 self.joins.standing = true;
+                ctx.evidence.end_trouble(Cause::JoinFailing);
                 ctx.log(Log::JoinCompleted(contacted));
                 self.arm_seeds(ctx);
             }
@@ -514,6 +516,19 @@ impl Contacts {
         let Some(&RetryJoin { interval, max, .. }) = ctx.config.serf.retry_join.as_ref() else {
             return;
         };
+        // A target that is down may be restarting. An agent that is alone has other signs.
+        let is_lasting = |error: &&JoinError| {
+            matches!(error, JoinError::Contact { reason, .. } if reason.shows_other_key())
+                || (!self.joins.standing && self.joins.retries > 0)
+        };
+        if let Some(error) = errors.iter().find(is_lasting)
+            && ctx.table.has_live_others()
+        {
+            let text = alloc::format!(
+                "joins fail, so the cluster may be split. {error}. Check 'retry_join' and the keys."
+            );
+            ctx.trouble(Cause::JoinFailing, &text, interval.saturating_mul(3));
+        }
         if self.joins.standing {
             let jitter = jitter(ctx, interval);
             ctx.log(Log::RetryJoinFailed(errors, interval + jitter));

@@ -38,6 +38,10 @@ const GOOD_PER_ROUND: usize = 24;
 /// Number of links on which TCP is tried although UDP works, in all and per round.
 const TCP_SAMPLE: usize = 24;
 const TCP_PER_ROUND: usize = 8;
+/// Number of unknown sources, and of silent members, that are matched with each other.
+const STRAYS_MAX: usize = 3;
+/// The slot of a ping for a silent member at such a source.
+const STRAY_SLOT: u8 = u8::MAX;
 /// Bytes of the largest ping, unless `packet_bytes` is lower.
 const FULL_BYTES: usize = 1_400;
 
@@ -52,6 +56,10 @@ pub(super) struct Exam {
     base: u32,
     rounds: Vec<Time>,
     targets: Vec<Target>,
+    /// `true` if the targets are all members, and no sample.
+    is_whole: bool,
+    /// The sources of packets that are no member's address.
+    strays: Vec<SocketAddr>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -102,10 +110,12 @@ impl Exam {
         targets.rotate_left(before);
         Self {
             started: ctx.now,
+            is_whole: !call.panel.is_sample(),
             call: is_from_asker.then_some(call),
             base: ctx.rng.next_u32(Purpose::QueryId),
             rounds: Vec::new(),
             targets,
+            strays: Vec::new(),
         }
     }
 
@@ -201,6 +211,30 @@ impl Exam {
                         .open_check(ctx, to.addr, Check::Ping(Ping { node, ..ping(0) }));
             }
         }
+        if round % 4 == 3 && age < MEASURING {
+            self.ping_strays(ctx, swim);
+        }
+    }
+
+    /// Looks for the silent members at unknown sources. One that announces a wrong address does not
+    /// get the call, but still probes the others.
+    fn ping_strays(&self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
+        let targets = self.targets.iter().enumerate();
+        let silent =
+            targets.filter(|(_, it)| !it.gauge.has_answered() && !it.name.as_bytes().is_empty());
+        for (index, target) in silent.take(STRAYS_MAX) {
+            let offset = u32::from(small(index)) << 8 | u32::from(STRAY_SLOT);
+            let ping = [Message::Ping(Ping {
+                seq: SeqNo(self.base.wrapping_add(offset)),
+                node: target.name.clone(),
+                source: None,
+            })];
+            for &stray in &self.strays {
+                if swim.shared.budgets.may_ping(ctx, stray) {
+                    ctx.send(Activity::Serf, To::new(stray, ctx.opening()), &ping);
+                }
+            }
+        }
     }
 
     /// Records a packet. `sender` is set if it names its sender, and `number` if it is a test.
@@ -216,16 +250,20 @@ impl Exam {
         if let Some(target) = self.targets.iter_mut().find(is_sender) {
             let elsewhere = (target.to.addr != from).then(|| GossipAddr::from(from));
             target.gauge.on_packet(now, number, elsewhere);
+        } else if self.strays.len() < STRAYS_MAX && self.is_whole && !self.strays.contains(&from) {
+            self.strays.push(from);
         }
     }
 
-    pub(super) fn on_ack(&mut self, now: Time, seq: SeqNo) {
+    pub(super) fn on_ack(&mut self, now: Time, from: SocketAddr, seq: SeqNo) {
         let offset = seq.0.wrapping_sub(self.base);
         let [slot, ..] = offset.to_le_bytes();
         let Some(target) = self.targets.get_mut((offset >> 8) as usize) else {
             return;
         };
-        if let Some(size) = slot.checked_sub(ROUNDS) {
+        if slot == STRAY_SLOT {
+            target.gauge.on_packet(now, None, Some(from.into()));
+        } else if let Some(size) = slot.checked_sub(ROUNDS) {
             target.gauge.on_large_ack(size);
         } else if let Some(&sent_at) = self.rounds.get(usize::from(slot)) {
             target.gauge.on_ack(slot, sent_at, now);
@@ -241,6 +279,16 @@ impl Exam {
             target.stream = None;
             target.gauge.on_tcp(result);
         }
+    }
+
+    pub(super) fn names(&self) -> impl Iterator<Item = &Name> {
+        self.targets.iter().map(|target| &target.name)
+    }
+
+    /// Returns the members that were away for a moment.
+    pub(super) fn outages(&self, now: Time) -> impl Iterator<Item = Id> {
+        let was_away = move |target: &&Target| target.gauge.outage(now, &self.rounds) != 0;
+        self.targets.iter().filter(was_away).map(|target| target.id)
     }
 
     /// Returns the results, with what this node has stored about each member. `delay` is the time from

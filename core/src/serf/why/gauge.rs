@@ -1,12 +1,13 @@
 //! The tests of one link: which are due, and what they have shown.
 
+use alloc::vec::Vec;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::base::time::Time;
 use crate::base::types::GossipAddr;
-use crate::diagnosis::survey::Link;
+use crate::diagnosis::survey::{Link, MUTE_MIN};
 use crate::state::evidence::Tcp;
 
 /// Time after which a ping counts as lost, unless the link is known to be slow.
@@ -18,6 +19,10 @@ const FULL_TRIES: u8 = 5;
 /// Number of pings in a row without an answer after which TCP is tried.
 const SILENT_MIN: u32 = 3;
 const TCP_TRIES: u8 = 3;
+/// An outage has at least this many lost pings in a row. A test has few of them, between answers.
+const OUTAGE_MIN: usize = 2;
+const OUTAGES_MAX: usize = 2;
+const ANSWERS_PER_OUTAGE: usize = 4;
 
 /// The tests of the link to one member. Sizes are in steps of [`SIZE_STEP`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -137,12 +142,40 @@ impl Gauge {
         self.tcp = Some(if is_other { Tcp::OtherName } else { result });
     }
 
+    /// Returns the pings that were answered, or whose answer is overdue.
+    fn decided(&self, now: Time, rounds: &[Time]) -> u64 {
+        let (_, slowest) = self.round_trips.unwrap_or_default();
+        let patience = PATIENCE.max(slowest.saturating_mul(2));
+        let overdue = rounds.partition_point(|&at| now.since(at) >= patience);
+        self.answered | (self.sent & bit(small(overdue)).wrapping_sub(1))
+    }
+
+    /// Returns the lost pings if they show that the member was away for a moment. Loss would spread
+    /// them, and a member that stays away has more at the end.
+    pub(super) fn outage(&self, now: Time, rounds: &[Time]) -> u64 {
+        let sent = self.decided(now, rounds);
+        let pings = (0..small(rounds.len())).filter(|&round| sent & bit(round) != 0);
+        let pings: Vec<u8> = pings.collect();
+        let is_lost = |round: &u8| self.answered & bit(*round) == 0;
+        let mut runs: Vec<&[u8]> = pings.chunk_by(|a, b| is_lost(a) == is_lost(b)).collect();
+        runs.retain(|run| run.iter().all(is_lost));
+        let at_end = runs.pop_if(|run| run.last() == pings.last());
+        let answers = self.answered.count_ones() as usize;
+        if runs.len() > OUTAGES_MAX
+            || answers < ANSWERS_PER_OUTAGE * runs.len().max(1)
+            || runs.iter().any(|run| run.len() < OUTAGE_MIN)
+        {
+            return 0;
+        }
+        runs.extend(at_end.filter(|run| (OUTAGE_MIN..MUTE_MIN.into()).contains(&run.len())));
+        runs.concat().into_iter().fold(0, |all, it| all | bit(it))
+    }
+
     /// Returns the results. `rounds` has the time of each round.
     pub(super) fn link(&self, now: Time, rounds: &[Time], full: u8) -> Link {
         let (fastest, slowest) = self.round_trips.unwrap_or_default();
-        let patience = PATIENCE.max(slowest.saturating_mul(2));
-        let overdue = rounds.partition_point(|&at| now.since(at) >= patience);
-        let sent = self.answered | (self.sent & bit(small(overdue)).wrapping_sub(1));
+        let outage = self.outage(now, rounds);
+        let sent = self.decided(now, rounds) & !outage;
         let millis = |time: Duration| u16::try_from(time.as_millis()).unwrap_or(u16::MAX);
         // The last packets of a member that has just stopped do not count.
         let heard_since = self.answered_at.map_or(Time::ZERO, |at| at + 2 * PATIENCE);
@@ -152,14 +185,14 @@ impl Gauge {
             lost_at_end: small(trailing(sent, self.answered)),
             fastest_ms: millis(fastest),
             slowest_ms: millis(slowest),
-            size_limit: (self.full_lost >= FULL_TRIES && self.passed < full)
+            size_limit: (self.full_lost >= FULL_TRIES && self.passed < full && outage == 0)
                 .then_some(u16::from(self.passed) * u16::from(SIZE_STEP)),
             is_heard: self.heard_at.is_some_and(|at| at >= heard_since),
             received: small(self.numbers.count_ones()),
             missed: small(gaps(self.numbers)),
             elsewhere: self.elsewhere,
             tcp: self.tcp,
-            tcp_failures: self.tcp_failures,
+            tcp_failures: if outage == 0 { self.tcp_failures } else { 0 },
             ..Link::default()
         }
     }

@@ -53,6 +53,7 @@ struct Witness {
     /// Number of links in its report, and those that have arrived.
     announced: Option<usize>,
     links: Vec<(Id, Link)>,
+    outages: Vec<Id>,
 }
 
 impl Witness {
@@ -110,6 +111,7 @@ impl Inquiry {
             asked_in: 0,
             announced: None,
             links: Vec::new(),
+            outages: Vec::new(),
         });
         self.witnesses
             .last_mut()
@@ -162,6 +164,25 @@ impl Inquiry {
                         .links
                         .truncate(limits::PANEL_MAX + limits::PANEL_NAMED_MAX);
                 }
+                Part::Trouble(trouble) => {
+                    let troubles = &mut witness.subject.troubles;
+                    troubles.retain(|known| known.cause != trouble.cause);
+                    let is_valid = trouble.text.len() <= limits::TROUBLE_BYTES_MAX;
+                    troubles.extend(is_valid.then_some(trouble));
+                }
+                Part::Restarts(id, restarts) => {
+                    if let Some(Witness { subject, .. }) =
+                        self.witnesses.iter_mut().find(|it| it.id == id)
+                        && subject.restarts.is_none_or(|it| it.count <= restarts.count)
+                    {
+                        subject.restarts = Some(restarts);
+                    }
+                }
+                Part::Outages(mut ids) => {
+                    ids.truncate(limits::PANEL_MAX);
+                    witness.outages = ids;
+                }
+                Part::AskerFailed(age) => witness.subject.asker_failed = Some(age),
             }
         }
     }
@@ -246,7 +267,13 @@ impl Inquiry {
 
     /// Joins the reports with what this node has stored. Members that left are included if that was
     /// recent, or if they are `named`.
-    pub(super) fn finish(mut self, ctx: &Ctx<'_>, contacts: &Contacts, named: &[Name]) -> Survey {
+    pub(super) fn finish(
+        mut self,
+        ctx: &Ctx<'_>,
+        swim: &Swim,
+        contacts: &Contacts,
+        named: &[Name],
+    ) -> Survey {
         let left = ctx
             .table
             .left()
@@ -266,7 +293,12 @@ impl Inquiry {
                 subject.status = member.status;
                 subject.status_age = ctx.now.since(member.status_since);
                 subject.is_forced = contacts.is_forced(slot);
+                subject.is_stopping = swim.is_stopping(slot);
             }
+            let end = ctx.evidence.announced_end(&subject.name);
+            subject.since_end = end.map(|at| ctx.now.since(at));
+            let saw_outage = |other: &&Witness| other.outages.contains(&witness.id);
+            subject.outages = self.witnesses.iter().filter(saw_outage).count();
             subject.failure = ctx.evidence.failure(ctx.now, &subject.name);
             subject.links = self
                 .witnesses

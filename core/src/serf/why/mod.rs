@@ -16,6 +16,7 @@ use crate::api::command::{CommandError, Reply};
 use crate::api::deadline::TimerKind;
 use crate::api::event::Status;
 use crate::api::io::{Activity, RequestId};
+use crate::api::why::Reason;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::token_bucket::TokenBucket;
@@ -38,8 +39,9 @@ const KEPT: Duration = Duration::from_secs(30);
 /// Longest time that a call takes to reach a member.
 const CALL_DELAY: Duration = Duration::from_secs(3);
 const LINKS_PER_PART: usize = 8;
-/// Number of failed members that a report names.
+/// Number of failed or restarting members that a report names, and of those with an outage.
 const FAILED_NAMED: usize = 4;
+const OUTAGES_NAMED: usize = 32;
 
 /// This node's share in diagnoses. All that run at one time use the same tests.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -141,10 +143,13 @@ impl Why {
             exam.on_tcp(stream, result);
         }
         if let Some(mut inquiry) = self.inquiry.take() {
-            let own = self.report(ctx, &exam, inquiry.call(ctx.now).elapsed);
-            inquiry.on_report(Id::of(&ctx.config.name), own);
+            let me = Id::of(&ctx.config.name);
+            inquiry.on_report(
+                me,
+                self.report(ctx, &exam, me, inquiry.call(ctx.now).elapsed),
+            );
             if inquiry.on_round(ctx, swim, &exam, clock) {
-                self.answer_commands(ctx, *inquiry, contacts);
+                self.answer_commands(ctx, *inquiry, swim, contacts);
             } else {
                 self.inquiry = Some(inquiry);
             }
@@ -157,13 +162,19 @@ impl Why {
         self.exam = Some(exam);
     }
 
-    fn answer_commands(&mut self, ctx: &mut Ctx<'_>, inquiry: Inquiry, contacts: &Contacts) {
+    fn answer_commands(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        inquiry: Inquiry,
+        swim: &Swim,
+        contacts: &Contacts,
+    ) {
         let commands = core::mem::take(&mut self.commands);
         let named: Vec<Name> = commands
             .iter()
             .filter_map(|(_, focus)| focus.clone())
             .collect();
-        let survey = inquiry.finish(ctx, contacts, &named);
+        let survey = inquiry.finish(ctx, swim, contacts, &named);
         for (id, focus) in commands {
             reply(
                 ctx,
@@ -174,7 +185,7 @@ impl Why {
     }
 
     /// Returns this node's report for a command that was given `elapsed` ago.
-    fn report(&self, ctx: &Ctx<'_>, exam: &Exam, elapsed: Duration) -> Vec<Part> {
+    fn report(&self, ctx: &Ctx<'_>, exam: &Exam, asker: Id, elapsed: Duration) -> Vec<Part> {
         let age = ctx.now.since(exam.started());
         let links = if age >= MEASURING {
             Some(exam.links(ctx, elapsed.saturating_sub(age)))
@@ -209,6 +220,7 @@ impl Why {
             });
         strangers
             .chain(failed)
+            .chain(links.iter().flat_map(|_| observations(ctx, exam, asker)))
             .chain(pieces.map(|links| Part::Links(links.to_vec())))
             .chain([Part::Own(own, links.as_ref().map(Vec::len))])
             .collect()
@@ -303,7 +315,7 @@ impl Why {
                 return self
                     .exam
                     .iter()
-                    .flat_map(|exam| self.report(ctx, exam, elapsed))
+                    .flat_map(|exam| self.report(ctx, exam, from, elapsed))
                     .collect();
             }
             (Body::Report(parts), Some(inquiry)) => inquiry.on_report(from, parts),
@@ -321,7 +333,7 @@ impl Why {
         let mut sender = None;
         for Received { message, .. } in messages {
             if let Message::Ack(ack) = message {
-                exam.on_ack(ctx.now, ack.seq);
+                exam.on_ack(ctx.now, from.addr, ack.seq);
             } else if let Message::Ping(Ping { source, .. })
             | Message::IndirectPing(IndirectPing { source, .. }) = message
             {
@@ -360,4 +372,27 @@ impl Why {
         };
         budget.take_one(ctx.now)
     }
+}
+
+/// Returns this node's troubles, and what it has seen of other processes.
+fn observations(ctx: &Ctx<'_>, exam: &Exam, asker: Id) -> Vec<Part> {
+    let (now, evidence) = (ctx.now, &*ctx.evidence);
+    let queues = ctx.table.has_live_others().then_some(&*ctx.queues);
+    let troubles = evidence.troubles(now, &ctx.config.name, queues);
+    let restarts = exam.names().filter_map(|name| {
+        let restarts = evidence.restarts(now, name, RECENT);
+        Some(Part::Restarts(
+            Id::of(name),
+            restarts.filter(|it| it.count > 1)?,
+        ))
+    });
+    let asker = exam.names().find(|name| Id::of(name) == asker);
+    let failure = asker.and_then(|name| evidence.failure(now, name));
+    let failure = failure.filter(|it| it.reason == Reason::Silent && it.age <= RECENT);
+    let outages = exam.outages(now).take(OUTAGES_NAMED).collect::<Vec<_>>();
+    (troubles.into_iter().map(Part::Trouble))
+        .chain(restarts.take(FAILED_NAMED))
+        .chain(failure.map(|failure| Part::AskerFailed(failure.age)))
+        .chain((!outages.is_empty()).then_some(Part::Outages(outages)))
+        .collect()
 }

@@ -7,6 +7,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::event::Status;
+use crate::api::why::Trouble;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::rng::Purpose;
@@ -14,11 +15,12 @@ use crate::base::types::{GossipAddr, Name};
 use crate::diagnosis::survey::{Link, Own};
 use crate::serf::carrier::carrier;
 use crate::state::ctx::Ctx;
-use crate::state::evidence::Stranger;
+use crate::state::evidence::{Restarts, Stranger};
 use crate::state::members::{Member, Table};
-use crate::wire::{Message, Received, SerfMessage, memberlist};
+use crate::wire::{Message, Query, Received, SerfMessage, memberlist};
 
-/// The name of the query. Every change of an encoded field needs a new one.
+/// The name of the query. Every change of an encoded field needs a new one. [`Part`]s that 0.2.0 does
+/// not know follow the note, where it does not read.
 const NAME: &[u8] = b"_serf_why1";
 
 /// A hash of a member's name. Names would make notes too large for a link with a small MTU.
@@ -67,6 +69,21 @@ pub(super) enum Part {
     /// A failed member and the time since its report. An asker that joined later does not list it.
     Failed(Name, GossipAddr, Duration),
     Links(Vec<(Id, Link)>),
+    Trouble(Trouble),
+    Restarts(Id, Restarts),
+    /// The members that did not answer for a moment. Those pings are not counted in their links.
+    Outages(Vec<Id>),
+    /// The time since the sender has listed the asker as failed, because that did not answer.
+    AskerFailed(Duration),
+}
+
+impl Part {
+    const fn is_of_first_release(&self) -> bool {
+        matches!(
+            self,
+            Self::Own(..) | Self::Stranger(_) | Self::Failed(..) | Self::Links(_)
+        )
+    }
 }
 
 /// The request to take part in a diagnosis.
@@ -111,6 +128,10 @@ impl Panel {
             rank_min: lowest.copied().unwrap_or_default(),
             named: named.take(limits::PANEL_NAMED_MAX).map(Id::of).collect(),
         }
+    }
+
+    pub(super) const fn is_sample(&self) -> bool {
+        !self.named.is_empty()
     }
 
     /// Returns the panel's members as a node lists them.
@@ -158,7 +179,10 @@ impl Note {
     /// Decodes a note. Returns `None` if it is invalid or too long.
     pub(super) fn read(bytes: &[u8]) -> Option<Self> {
         let bytes = Some(bytes).filter(|bytes| bytes.len() <= limits::NOTE_BYTES_MAX)?;
-        let note: Self = postcard::from_bytes(bytes).ok()?;
+        let (mut note, rest): (Self, _) = postcard::take_from_bytes(bytes).ok()?;
+        if let Body::Report(parts) = &mut note.body {
+            parts.extend(postcard::from_bytes::<Vec<Part>>(rest).unwrap_or_default());
+        }
         let is_too_long = matches!(&note.body, Body::Ask(call) | Body::Test(_, Some(call))
             if call.panel.named.len() > limits::PANEL_NAMED_MAX);
         (!is_too_long).then_some(note)
@@ -166,13 +190,24 @@ impl Note {
 
     /// Returns the note as a message. `clock` is the time of this node's query clock.
     pub(super) fn message(&self, ctx: &Ctx<'_>, clock: LamportTime) -> Message {
-        Message::Serf(SerfMessage::Query(Box::new(carrier(
-            ctx, clock, NAME, self,
-        ))))
+        Message::Serf(SerfMessage::Query(Box::new(self.carrier(ctx, clock))))
     }
 
     /// Returns the note as a stream carries it.
     pub(super) fn encoded(&self, ctx: &Ctx<'_>, clock: LamportTime) -> Box<[u8]> {
-        memberlist::query(&carrier(ctx, clock, NAME, self)).into()
+        memberlist::query(&self.carrier(ctx, clock)).into()
+    }
+
+    fn carrier(&self, ctx: &Ctx<'_>, clock: LamportTime) -> Query {
+        let Body::Report(parts) = &self.body else {
+            return carrier(ctx, clock, NAME, self);
+        };
+        let (first, later): (_, Vec<_>) =
+            parts.iter().cloned().partition(Part::is_of_first_release);
+        let note = Self {
+            body: Body::Report(first),
+            ..*self
+        };
+        carrier(ctx, clock, NAME, &(note, later))
     }
 }

@@ -15,7 +15,7 @@ use villein_core::go_text::GoQuoted;
 use villein_core::keyring::decode_base64;
 use villein_core::rpc::{self, Body, CloseReason, KeyOperation, Request, SessionAction, Stats};
 use villein_core::types::{JoinTarget, Name};
-use villein_core::{RequestId, Time, limits, wire};
+use villein_core::{Cause, RequestId, Time, limits, wire};
 
 use crate::driver::daemon::Ticket;
 use crate::driver::daemon::metrics::Metrics;
@@ -96,6 +96,13 @@ impl Clients {
             let accepted = self.rpc.accept(desk.now, desk.registry, desk.journal);
             if accepted > 0 {
                 metrics.count(desk.now, "agent.ipc.accept", accepted);
+            }
+            if let Some(limit) = self.rpc.refused.take() {
+                let text = format!(
+                    "RPC clients are refused, because {limit} are connected. Look for a program that leaks connections, or raise LimitNOFILE."
+                );
+                let trouble = villein_core::Request::Trouble(Cause::RpcRefused, Some(text));
+                desk.request(Asker::Nobody, trouble);
             }
             self.rpc.begin_turn();
             self.round = self.rpc.ids().into();

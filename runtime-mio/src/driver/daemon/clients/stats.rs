@@ -8,7 +8,7 @@ use std::time::Duration;
 use villein_core::keyring::SEALED_MAX;
 use villein_core::rpc::{Pairs, Stats};
 use villein_core::time::About;
-use villein_core::{Node, Reach};
+use villein_core::{Node, Reach, Trouble};
 
 use crate::driver::daemon::scripts::Load;
 use crate::handlers::event_script::EventScript;
@@ -72,6 +72,11 @@ pub(in crate::driver::daemon) fn sections(
             "pauses".into(),
             pairs([("longest_in_last_minute", About(pause).to_string())]),
         ));
+    }
+    let troubles = node.troubles();
+    if !troubles.is_empty() {
+        let entry = |it: &Trouble| (it.cause.name(), format!("{}: {}", it.member, it.text));
+        sections.push(("troubles".into(), pairs(troubles.iter().map(entry))));
     }
     if !load.running.is_empty() {
         let mut busy = vec![

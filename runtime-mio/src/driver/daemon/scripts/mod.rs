@@ -10,7 +10,8 @@ use rustix::process::geteuid;
 use villein_core::command::{Command, CommandError, Reply};
 use villein_core::event::{Event, QueryKey};
 use villein_core::log::Level;
-use villein_core::{Note, RunStatus, Time};
+use villein_core::time::About;
+use villein_core::{Note, Request, RunStatus, Time};
 
 use crate::driver::Stage;
 use crate::driver::daemon::Ticket;
@@ -26,6 +27,11 @@ use crate::log::Journal;
 use crate::log::text::Breaks;
 use crate::os::errors::os_error;
 
+/// Time for which a handler may keep other events waiting. `serf health` has the same default.
+const BLOCKED_MAX: Duration = Duration::from_secs(30);
+/// Time after which the core is told again that a handler is stuck.
+const CONGESTION_REPEATED: Duration = Duration::from_secs(2);
+
 /// Runs the event handlers, and warns about risky ones.
 pub(super) struct Scripts {
     handlers: Handlers,
@@ -34,6 +40,8 @@ pub(super) struct Scripts {
     shared_variables: Vec<String>,
     /// Since when events have been waiting without a break.
     waiting_since: Option<Time>,
+    /// When the core was last told that a handler is stuck.
+    congested: Option<Time>,
     /// The figures that the metrics have, once there are handlers.
     reported: Option<Counts>,
 }
@@ -55,6 +63,7 @@ impl Scripts {
             check: HandlerCheck::new(Arc::clone(waker)),
             shared_variables: Vec::new(),
             waiting_since: None,
+            congested: None,
             reported: None,
         }
     }
@@ -143,6 +152,32 @@ impl Scripts {
         }
     }
 
+    /// Tells the core while a handler keeps events waiting, and when that is over.
+    fn report_congestion(&mut self, desk: &mut Desk<'_>) {
+        if self.waiting_since.is_none() && self.congested.is_none() {
+            return;
+        }
+        let load = self.load(desk.now);
+        let is_stuck = load.is_full || load.blocked > BLOCKED_MAX;
+        let text = is_stuck.then(|| {
+            let dropped = if load.is_full { ", and more are dropped" } else { "" };
+            format!(
+                "{} events have waited for {} behind the handler '{:.80}'{dropped}. See event_handler_timeout.",
+                load.waiting,
+                About(load.blocked),
+                load.running.join("; ")
+            )
+        });
+        let is_due = self.congested.map_or(is_stuck, |at| {
+            !is_stuck || desk.now.since(at) >= CONGESTION_REPEATED
+        });
+        if is_due {
+            self.congested = is_stuck.then_some(desk.now);
+            let trouble = Request::Trouble(villein_core::Cause::HandlerStuck, text);
+            desk.request(Asker::Nobody, trouble);
+        }
+    }
+
     /// Takes the queries that no script will respond to any more.
     pub(super) fn take_finished(&mut self) -> Vec<QueryKey> {
         self.handlers.take_finished()
@@ -151,6 +186,7 @@ impl Scripts {
     /// Transfers data to and from running scripts, and handles those that have ended.
     pub(super) fn poll(&mut self, desk: &mut Desk<'_>, live: &LiveOptions, metrics: &mut Metrics) {
         self.poll_check(desk.journal);
+        self.report_congestion(desk);
         let late = self.handlers.late_output(desk.now, desk.buffer);
         let ended = self.handlers.progress(desk.now, desk.buffer, desk.journal);
         for (cause, mut output) in late {

@@ -22,9 +22,11 @@ const UNTIL: u64 = 150_000;
 type DrawFault = fn(&mut Draft, u64) -> Vec<String>;
 
 /// The kinds of faults.
-pub(super) const KINDS: [(Cause, DrawFault); 18] = [
+pub(super) const KINDS: [(Cause, DrawFault); 20] = [
     (Cause::ProcessDead, |incident, at| {
         let verb = incident.draw.one_of(&["crash", "stop"]);
+        // An announced stop is only a fault if the agent does not return soon.
+        incident.begun = incident.begun.max(at + 20_000 * u64::from(verb == "stop"));
         incident.end(at, verb)
     }),
     (Cause::HostDown, Draft::host_down),
@@ -66,6 +68,16 @@ pub(super) const KINDS: [(Cause, DrawFault); 18] = [
     (Cause::SlowLink, |incident, at| {
         let millis = 550 + incident.draw.below(200);
         incident.spoil(at, &format!("delay = \"{millis}ms\""))
+    }),
+    (Cause::RestartLoop, Draft::restart_loop),
+    (Cause::DiskError, |incident, at| {
+        let victim = vec![incident.victim()];
+        incident.script.on(at, "disk_full", &victim);
+        // The event advances a clock, which the snapshot records.
+        incident
+            .script
+            .with(at, "event", &victim, "name = \"deploy\"");
+        victim
     }),
 ];
 
@@ -119,6 +131,9 @@ pub(super) fn draw(seed: u64) -> (String, Vec<Truth>) {
         script: Script::default(),
         begun: BEGIN,
     };
+    if kinds.is_empty() {
+        incident.planned_changes();
+    }
     let mut truths = Vec::new();
     for (cause, fault) in kinds {
         let at = BEGIN + incident.draw.below(5_000);
@@ -139,6 +154,7 @@ pub(super) fn draw(seed: u64) -> (String, Vec<Truth>) {
         "why",
         [draw.one_of(&running)],
     );
+    let snapshot = truths.iter().any(|(cause, _)| *cause == Cause::DiskError);
     let title = Vec::from_iter(
         truths
             .iter()
@@ -147,7 +163,7 @@ pub(super) fn draw(seed: u64) -> (String, Vec<Truth>) {
     .join(", ");
     let text = format!(
         "[run]\ntitle = {title:?}\nseed = {seed}\nuntil = \"{UNTIL}ms\"\n\n\
-         [cluster]\ncount = {hosts}\nstart = \"joined\"\nwire = \"auto\"\nencrypt = {encrypt}\n\n\
+         [cluster]\ncount = {hosts}\nstart = \"joined\"\nwire = \"auto\"\nencrypt = {encrypt}\nsnapshot = {snapshot}\n\n\
          [link]\ndelay = {delay:?}\nloss = {loss:?}\n{spares}{script}"
     );
     (text, truths)
@@ -307,6 +323,45 @@ impl Draft {
             &format!("as = {name:?}, disk = \"lost\", join = {targets:?}"),
         );
         victim
+    }
+
+    /// Kills a process again and again, and starts it after a pause.
+    fn restart_loop(&mut self, at: u64) -> Vec<String> {
+        let victim = vec![self.casualty()];
+        let (down, up) = (100 + self.draw.below(3_000), 1_000 + self.draw.below(6_000));
+        let join = format!("join = {:?}", &self.healthy[..1]);
+        for begin in (at..UNTIL - down).step_by((down + up) as usize) {
+            self.script.on(begin, "crash", &victim);
+            self.script.with(begin + down, "restart", &victim, &join);
+        }
+        self.begun = self.begun.max(at + 3 * (down + up));
+        victim
+    }
+
+    /// Gives a healthy cluster no change, or a rolling restart, or hosts that come and go.
+    fn planned_changes(&mut self) {
+        let (asker, kind) = (self.members[0].clone(), self.draw.below(4));
+        let (others, join) = (self.members[1..].to_vec(), format!("join = [{asker:?}]"));
+        if kind > 0 {
+            self.running = vec![asker];
+        }
+        let mut at = BEGIN;
+        for member in others.iter().cycle().take(12 * usize::from(kind > 0)) {
+            let down = 200 + self.draw.below(3_000);
+            if kind == 1 {
+                self.script.on(at, "stop", [member]);
+                self.script.with(at + down, "restart", [member], &join);
+            } else if kind == 2 {
+                self.script.on(at, "leave", [member]);
+                at += 4_000;
+                self.script.with(at + down, "restart", [member], &join);
+            } else {
+                let new = self.spare("");
+                self.script.with(at, "restart", [&new], &join);
+                self.script.on(at + 2_000 + 4 * down, "leave", [&new]);
+            }
+            at += down + 1_000 + self.draw.below(3_000);
+        }
     }
 
     fn restarted(&mut self, at: u64) -> Vec<String> {

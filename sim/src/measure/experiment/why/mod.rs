@@ -69,10 +69,18 @@ fn play_one(seed: u64) -> Verdict {
 
 fn judge(findings: &[Finding], truths: &[Truth]) -> Verdict {
     let names = |finding: &Finding, (cause, names): &Truth| {
-        finding.cause == *cause && names.contains(&finding.member.to_string())
+        // Members with the same trouble share a finding.
+        let blamed = [&finding.member].into_iter().chain(&finding.with);
+        let count = if *cause == Cause::DiskError {
+            usize::MAX
+        } else {
+            1
+        };
+        finding.cause == *cause && blamed.take(count).any(|it| names.contains(&it.to_string()))
     };
     let others = findings
         .iter()
+        .filter(|finding| finding.cause.is_fault())
         .filter(|finding| !truths.iter().any(|truth| names(finding, truth)));
     let others: Vec<Cause> = others.map(|finding| finding.cause).collect();
     let is_complete = truths
@@ -80,6 +88,7 @@ fn judge(findings: &[Finding], truths: &[Truth]) -> Verdict {
         .all(|truth| findings.iter().any(|finding| names(finding, truth)));
     match others.iter().find(|&&cause| cause != Cause::Unknown) {
         Some(&cause) => Verdict::Wrong(cause),
+        None if truths.is_empty() && !others.is_empty() => Verdict::Wrong(Cause::Unknown),
         None if is_complete && others.is_empty() => Verdict::Right,
         None => Verdict::NotKnown,
     }
@@ -177,12 +186,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_cause_has_its_incidents() {
+    fn each_cause_has_its_incidents_or_needs_real_agents() {
+        use Cause::{
+            CannotAccept, DuplicateName, EventFlood, HandlerStuck, JoinFailing, RpcRefused,
+        };
+        let real = [
+            CannotAccept,
+            HandlerStuck,
+            RpcRefused,
+            JoinFailing,
+            DuplicateName,
+            EventFlood,
+        ];
         let mut causes = Vec::from_iter(
             KINDS
                 .iter()
                 .map(|&(cause, _)| cause)
-                .chain([Cause::Unknown]),
+                .chain([Cause::Unknown, Cause::Undecided])
+                .chain(real),
         );
         causes.sort_unstable();
         assert_eq!(causes, Cause::ALL);

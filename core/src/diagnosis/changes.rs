@@ -1,0 +1,168 @@
+//! Processes that come and go. Their links show that, so they are not judged.
+
+use alloc::format;
+use core::time::Duration;
+
+use super::case::Case;
+use super::survey::{Link, RECENT, Subject, TESTS};
+use super::words::times;
+use crate::api::event::Status;
+use crate::api::why::{Cause, Reason};
+use crate::base::time::About;
+use crate::state::evidence::Tcp;
+
+/// Number of restarts that are a loop, and the time after the last one for which it counts.
+const LOOP_MIN: usize = 3;
+const LOOP_KEPT: Duration = Duration::from_secs(60);
+/// Time that a planned restart usually takes at most.
+const RETURN_MAX: Duration = Duration::from_secs(8);
+
+/// Explains the members that left recently, and the `named` one at any time.
+pub(super) fn left(case: &mut Case<'_>, named: Option<usize>) {
+    for member in case.open() {
+        let subject = &case.survey.subjects[member];
+        let is_gone = subject.status == Status::Leaving && !case.survey.is_reached(member);
+        if subject.status != Status::Left && !is_gone {
+            continue;
+        }
+        case.close(member);
+        if subject.status_age > RECENT && named != Some(member) {
+            continue;
+        }
+        let (name, age) = (&subject.name, About(subject.status_age));
+        if subject.is_forced {
+            let text = format!(
+                "{name} was removed {age} ago with 'serf force-leave'. It returns if its agent answers again."
+            );
+            case.blame(Cause::ForceLeft, member, &[], text);
+        } else {
+            case.blame(
+                Cause::Left,
+                member,
+                &[],
+                format!("{name} left {age} ago, and announced that itself."),
+            );
+        }
+    }
+}
+
+/// Finds the processes that end again and again without announcing it.
+pub(super) fn restart_loops(case: &mut Case<'_>) {
+    for member in case.open() {
+        let subject = &case.survey.subjects[member];
+        let Some(restarts) = subject.restarts.filter(|it| it.count >= LOOP_MIN) else {
+            continue;
+        };
+        // An agent whose joins get no answer also repeats them, and a firewall also refuses.
+        let has_answered = case.survey.about(member).any(|link| link.lost < link.sent);
+        let is_new_process = subject.own.map_or_else(
+            || has_answered && (subject.outages > 0 || has_ended(subject, LOOP_KEPT)),
+            |own| own.uptime <= restarts.since_last.saturating_add(TESTS),
+        );
+        if restarts.since_last <= LOOP_KEPT && is_new_process {
+            let text = format!(
+                "{} keeps restarting: {} in {}, without a leave. Read its log.",
+                subject.name,
+                times(restarts.count),
+                About(restarts.since_first)
+            );
+            case.recall(Cause::RestartLoop, member, restarts.since_first, text);
+            case.close(member);
+        }
+    }
+}
+
+/// Returns `true` if the member's last failure was `within` this time, and showed that no process ran.
+fn has_ended(subject: &Subject, within: Duration) -> bool {
+    let failure = subject.failure.as_ref();
+    failure.is_some_and(|failure| failure.reason != Reason::Silent && failure.age <= within)
+}
+
+/// Finds the processes that have only just ended. They may be restarting.
+pub(super) fn stopped(case: &mut Case<'_>) {
+    let survey = case.survey;
+    for member in case.open() {
+        let (subject, links) = (&survey.subjects[member], survey.about(member));
+        let reason = subject.failure.as_ref().map(|failure| failure.reason);
+        let is_announced = subject.is_stopping
+            || (subject.status == Status::Failed
+                && reason == Some(Reason::Stopped)
+                && subject.status_age <= TESTS);
+        let has_answered = links.clone().any(|link| link.lost < link.sent);
+        let is_refused = |link: &Link| link.is_mute() && link.tcp == Some(Tcp::Refused);
+        let is_gone = !survey.is_reached(member) && links.clone().any(is_refused);
+        let is_going = 2 * links.clone().filter(|link| link.is_mute()).count()
+            >= links.clone().count()
+            && links.clone().any(is_refused)
+            && links.clone().all(|link| link.lost < link.sent);
+        let what = if is_announced {
+            "has announced that its agent stops, and has not returned yet"
+        } else if subject
+            .since_end
+            .is_some_and(|age| age <= TESTS + RETURN_MAX)
+            && links.clone().any(|link| link.lost > 0 || link.lacks_tcp())
+            && subject.status == Status::Alive
+        {
+            "has only just restarted, so its links are not judged"
+        } else if (is_gone && has_answered) || is_going {
+            "stopped during the test, and has not returned yet"
+        } else {
+            continue;
+        };
+        undecided(case, member, what);
+    }
+}
+
+fn undecided(case: &mut Case<'_>, member: usize, what: &str) {
+    let name = case.survey.name(member);
+    let text = format!("{name} {what}. Run 'serf why' again.");
+    case.blame(Cause::Undecided, member, &[], text);
+    case.close(member);
+}
+
+/// Finds the processes that are younger than their names, or than the tests.
+pub(super) fn restarted(case: &mut Case<'_>) {
+    let survey = case.survey;
+    for member in case.open() {
+        let subject = &survey.subjects[member];
+        let uptime = subject.own.map(|own| own.uptime);
+        // A process that stands still begins its tests late, and may report an old uptime.
+        let is_current = subject.links.iter().any(Option::is_some);
+        let mut known = survey.about(member).map(|link| link.known_seconds);
+        if let Some(uptime) = uptime.filter(|&uptime| uptime <= RECENT)
+            && is_current
+            && known.any(|seconds| seconds > uptime.as_secs())
+        {
+            let failure = subject.recent_failure();
+            let failure = failure.map(|failure| format!(" It failed {failure}."));
+            let text = format!(
+                "{} was restarted {} ago.{}",
+                subject.name,
+                About(uptime),
+                failure.unwrap_or_default()
+            );
+            case.recall(Cause::Restarted, member, uptime, text);
+        }
+        // The others may have begun their tests before this process did.
+        let links = survey.about(member);
+        let is_new = match uptime.filter(|_| is_current) {
+            Some(uptime) => uptime <= TESTS,
+            None => {
+                subject.status_age <= TESTS
+                    && (subject.failure.is_none() || has_ended(subject, RECENT))
+            }
+        };
+        let has_outage = subject.outages > 0 && 2 * subject.outages >= links.clone().count();
+        let has_begun_late = links.clone().all(|link| link.lost < link.sent);
+        if is_new && has_begun_late && links.clone().any(|link| link.lost > 0 || link.lacks_tcp()) {
+            undecided(
+                case,
+                member,
+                "has only just started, so its links are not judged",
+            );
+        } else if has_outage && !is_new && survey.is_reached(member) {
+            let what = "did not answer for a moment during the test: it restarted, or its network was interrupted";
+            undecided(case, member, what);
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! Faults that agents have noticed by themselves.
+
+use alloc::format;
+use alloc::vec::Vec;
+
+use super::case::Case;
+use super::words::names;
+use crate::api::why::{Cause, Trouble};
+
+/// Adds one finding for each trouble, with all members that have it.
+pub(super) fn report(case: &mut Case<'_>) {
+    let survey = case.survey;
+    let mut groups: Vec<(&Trouble, Vec<usize>)> = Vec::new();
+    for reporter in survey.all() {
+        for trouble in &survey.subjects[reporter].troubles {
+            let named = survey.all().find(|&it| *survey.name(it) == trouble.member);
+            let member = named.unwrap_or(reporter);
+            // One agent with a wrong address also looks like two with one name.
+            let is_misplaced = |cause| matches!(cause, Cause::SameAddress | Cause::WrongAddress);
+            let is_listed = |(known, members): &(&Trouble, Vec<usize>)| {
+                known.cause == trouble.cause && members.contains(&member)
+            };
+            if groups.iter().any(is_listed)
+                || (trouble.cause == Cause::DuplicateName && case.causes(member).any(is_misplaced))
+            {
+                continue;
+            }
+            let is_same =
+                |known: &Trouble| (known.cause, &known.text) == (trouble.cause, &trouble.text);
+            match groups.iter_mut().find(|(known, _)| is_same(known)) {
+                Some((_, members)) => members.push(member),
+                None => groups.push((trouble, [member].into())),
+            }
+        }
+    }
+    for (Trouble { cause, text, .. }, members) in groups {
+        let text = format!("{}: {text}", names(survey, &members));
+        case.blame(*cause, members[0], &members[1..], text);
+        // These faults look like a firewall, and like loss.
+        if matches!(cause, Cause::CannotAccept | Cause::DuplicateName) {
+            members.into_iter().for_each(|member| case.close(member));
+        }
+    }
+}
