@@ -7,9 +7,9 @@
 Each host has its own network namespace, and each fault its own cluster. Needs `ip`, `nft` and `nsenter`.
 """
 import concurrent.futures
+import contextlib
 import json
 import signal
-import socket
 import subprocess
 import tempfile
 import threading
@@ -18,6 +18,7 @@ import time
 from villein.agent import KEYS
 from villein.lab import Lab, ip
 from villein.namespace import enter_network_namespace
+from villein.rpc import Rpc
 from villein.script import finish, parser
 
 
@@ -63,7 +64,10 @@ def stuck_handler(lab):
 def leak_rpc(lab):
     lab.agents[3].kill()
     lab.agents[3].start(joins=[lab.agents[1]], prefix=[*lab.prefix(3), "prlimit", "--nofile=128"]).connect()
-    lab.leaked = [socket.create_connection(lab.agents[3].rpc_address) for _ in range(100)]
+    lab.leaked = []
+    with contextlib.suppress(OSError, EOFError):
+        while len(lab.leaked) < 100:
+            lab.leaked.append(Rpc(lab.agents[3].rpc_address))
 
 
 def miss_rotation(lab):
