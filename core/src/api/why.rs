@@ -149,7 +149,7 @@ pub struct Trouble {
     pub cause: Cause,
     /// The member to look at. It is the agent itself, except for [`Cause::DuplicateName`].
     pub member: Name,
-    /// The fault and its cure, without the member's name.
+    /// The fault and its fix, without the member's name.
     pub text: String,
 }
 

@@ -112,7 +112,7 @@ fn silent_hosts(case: &mut Case<'_>, mut down: Vec<(usize, String)>) {
         }
         let mut here = case.open();
         here.retain(|&member| member == ASKER || survey.is_reached(member));
-        let cure = if here.len() < members.len() {
+        let fix = if here.len() < members.len() {
             let here = names(survey, &here);
             format!(
                 "They are the larger part, so this side ({here}) is probably cut off: look at its uplink."
@@ -125,7 +125,7 @@ fn silent_hosts(case: &mut Case<'_>, mut down: Vec<(usize, String)>) {
             age => format!("{} ago", About(age)),
         };
         let text = format!(
-            "{} went silent together {when}. {cure}",
+            "{} went silent together {when}. {fix}",
             names(survey, &members)
         );
         case.blame(Cause::HostDown, members[0], &members[1..], text);

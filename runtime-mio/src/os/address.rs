@@ -6,7 +6,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use socket2::{Domain, Socket, Type};
 
 use crate::os::interfaces::{self, is_shared};
-pub use crate::os::names::{TargetNames, look_up};
+#[cfg(feature = "daemon")]
+pub use crate::os::names::TargetNames;
+pub use crate::os::names::look_up;
 
 /// Default gossip port.
 const GOSSIP_PORT: u16 = 7946;

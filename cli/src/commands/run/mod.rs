@@ -217,6 +217,10 @@ fn read_payload() -> Result<Box<[u8]>, String> {
     let mut input = io::stdin().take(RUN_PAYLOAD_BYTES_MAX as u64 + 1);
     let read = input.read_to_end(&mut payload);
     read.map_err(|error| format!("cannot read the payload: {error}"))?;
+    // A pasted retry line would otherwise deploy nothing, and succeed.
+    if payload.is_empty() {
+        return Err("standard input is empty: pipe the payload in, or leave out '-'".into());
+    }
     Ok(payload.into())
 }
 

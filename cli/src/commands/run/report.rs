@@ -120,9 +120,6 @@ impl Report<'_> {
             words.push("--".into());
         }
         words.extend(self.operands.iter().map(|operand| shell::quote(operand)));
-        if self.operands.get(1).is_some_and(|payload| payload == STDIN) {
-            words.push("# with the same standard input".into());
-        }
         Some(words.join(" "))
     }
 
