@@ -16,7 +16,7 @@ import threading
 import time
 
 from villein.agent import KEYS
-from villein.lab import Lab, ip
+from villein.lab import Lab, ip, mac
 from villein.namespace import enter_network_namespace
 from villein.rpc import Rpc
 from villein.script import finish, parser
@@ -83,6 +83,30 @@ def unplug_rack(lab):
         lab.run(host, "ip link set eth0 down")
 
 
+def stateful_firewall(lab, host, closed):
+    rules = f"ct state established accept; iif eth0 meta l4proto {closed} th dport 7946 drop;"
+    lab.run(host, f"nft 'table ip lab {{ chain in {{ type filter hook input priority 0; {rules} }}; }}'")
+
+
+def jumbo_frames(lab):
+    """All hosts have an MTU of 9000, and the switch port of h2 has 1500."""
+    for host in lab.hosts:
+        subprocess.run(f"ip link set v{host} mtu 9000", shell=True, check=True)
+        lab.run(host, "ip link set eth0 mtu 9000")
+    lab.drop(2, "meta length gt 1500")
+    for host in lab.hosts:
+        lab.drop(host, f"ip saddr {ip(2)} meta length gt 1500")
+
+
+def duplicate_ip(lab):
+    """The others send the packets for h5 to another machine, which has no agent."""
+    lab.agents[7].process.send_signal(signal.SIGINT)
+    time.sleep(5)
+    lab.run(7, f"ip addr add {ip(5)}/24 dev eth0")
+    for host in (1, 2, 3, 4, 6):
+        lab.run(host, f"ip neigh replace {ip(5)} lladdr {mac(7)} dev eth0")
+
+
 def cut_asker_for_a_while(lab):
     lab.cut(1, range(2, 8))
     time.sleep(30)
@@ -125,6 +149,10 @@ FAULTS = {
     "rack": ("host-down", None, unplug_rack),
     "no-tcp-anywhere": ("tcp-blocked", "h1", lambda lab: [lab.drop(host, "tcp dport 7946") for host in lab.hosts]),
     "asker-was-cut-off": ("unknown", "h1", cut_asker_for_a_while),
+    "stateful-firewall": ("udp-blocked", "h5", lambda lab: stateful_firewall(lab, 5, "udp")),
+    "stateful-firewall-both-ports": ("udp-blocked", "h5", lambda lab: stateful_firewall(lab, 5, "{ tcp, udp }")),
+    "jumbo-frames": ("mtu", "h2", jumbo_frames),
+    "duplicate-ip": ("one-way-link", "h5", duplicate_ip),
     "none": (None, None, lambda lab: None),
 }
 FROM_THE_START = {"copied-address": {6: [f"-advertise={ip(3)}"]}, "container": {6: ["-advertise=10.77.0.99"]}}

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use clap::{CommandFactory, Parser};
 use villein::daemon::escape_line;
-use villein_core::Cause;
 use villein_core::rpc::{Member, Request, Stats};
+use villein_core::{Cause, faults};
 
 use crate::output::lossy;
 use crate::rpc::{Client, RpcArgs, statistic};
@@ -38,13 +38,13 @@ pub(crate) struct Health {
     #[arg(long, value_name = "N", default_value_t = 2)]
     max_score: u64,
     /// Number of queued messages without a warning
-    #[arg(long, value_name = "N", default_value_t = 1024)]
+    #[arg(long, value_name = "N", default_value_t = faults::QUEUED_MAX as u64)]
     max_queue: u64,
     /// Number of live members without a warning that do not answer direct pings
     #[arg(long, value_name = "N", default_value_t = 0)]
     max_silent: u64,
     /// Seconds without a warning for which a running event handler keeps other events waiting
-    #[arg(long, value_name = "N", default_value_t = 30)]
+    #[arg(long, value_name = "N", default_value_t = faults::BLOCKED_MAX.as_secs())]
     max_blocked: u64,
     #[command(flatten)]
     rpc: RpcArgs,
@@ -242,7 +242,7 @@ fn judge(
     // HashiCorp's agents keep the last score when no other member is left to probe.
     if score > max_score && alive > 1 {
         problems.push(format!(
-            "health score {score}: this agent is slow, or its network loses packets"
+            "health score {score}: this agent is slow, or its network is down or loses packets"
         ));
     }
     if queue > max_queue && alive > 1 {
@@ -362,7 +362,7 @@ mod tests {
         let one = "1 of 4 members failed (b)";
         assert_eq!(judged(5, &["b"], 0, 0), (State::Warning, one.to_owned()));
         let all = format!(
-            "{one}; health score 3: this agent is slow, or its network loses packets; 1025 messages are queued"
+            "{one}; health score 3: this agent is slow, or its network is down or loses packets; 1025 messages are queued"
         );
         assert_eq!(judged(5, &["b"], 3, 1025), (State::Warning, all));
         assert_eq!(

@@ -42,7 +42,19 @@ impl ClientCommand for Why {
             ));
         }
         let form = self.output.form()?;
-        let member = operands.into_iter().next().map(OsString::into_vec);
+        match self.diagnose(operands.into_iter().next(), form) {
+            Err(Failure::Said(error)) if form == Form::Json => {
+                output::show(&Refusal(error), form)?;
+                Err(Failure::Shown)
+            }
+            result => result,
+        }
+    }
+}
+
+impl Why {
+    fn diagnose(&self, member: Option<OsString>, form: Form) -> Result<(), Failure> {
+        let member = member.map(OsString::into_vec);
         let mut client = Client::connect(&self.rpc)?;
         let member = member.map(|member| find(&mut client, member)).transpose()?;
         let report = test(&mut client, member.clone().unwrap_or_default())?;
@@ -105,6 +117,19 @@ fn test(client: &mut Client, member: Vec<u8>) -> Result<WhyReport, String> {
         ui::complain("The members test their links, which takes 5 to 12 s...");
     }
     client.why(member)
+}
+
+/// The reason why there is no answer.
+struct Refusal(String);
+
+impl Output for Refusal {
+    fn text(&self) -> Vec<u8> {
+        self.0.clone().into_bytes()
+    }
+
+    fn json(&self) -> Value {
+        json!({ "error": self.0 })
+    }
 }
 
 struct Findings {

@@ -5,6 +5,7 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
+use core::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +15,7 @@ use crate::api::run::{Run, RunId, RunOffer, RunResult, RunUpdate};
 use crate::api::why::Cause;
 use crate::base::lamport::LamportTime;
 use crate::base::level::Level;
-use crate::base::types::{JoinTarget, Name};
+use crate::base::types::{JoinTarget, Name, socket_addr};
 
 /// Settings of a node in addition to its [`Config`](crate::Config).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,6 +85,8 @@ pub enum Request {
     /// Passes in a fault that only the driver can see, for [`Node::troubles`](crate::Node::troubles)
     /// and `serf why`. It counts for 30 seconds, or until the same cause comes without a text.
     Trouble(Cause, Option<String>),
+    /// Says that the datagram of a [`Note::SendFromNewPort`] was sent to this address.
+    SentFromNewPort(#[serde(with = "socket_addr")] SocketAddr),
 }
 
 /// A notification. A driver that uses neither [`Request::Run`] nor [`Options::run_handlers`] only
@@ -107,13 +110,16 @@ pub enum Note {
     RunConfirmed(Box<RunOffer>),
     /// A run has ended on this node. The result has no output.
     RunEnded(Box<(RunOffer, RunResult)>),
+    /// `serf why` tests for a stateful firewall. The driver may send this datagram from a new UDP
+    /// socket, which it need not read, and then answers with [`Request::SentFromNewPort`].
+    SendFromNewPort(#[serde(with = "socket_addr")] SocketAddr, Box<[u8]>),
 }
 
 impl Note {
     /// Returns the level of its log line.
     pub const fn level(&self) -> Level {
         match self {
-            Self::Run(..) => Level::Trace,
+            Self::Run(..) | Self::SendFromNewPort(..) => Level::Trace,
             Self::RunOffered(_) => Level::Debug,
             Self::Coalesced(..)
             | Self::RunWithdrawn(_)
@@ -146,6 +152,7 @@ impl fmt::Display for Note {
                 RunUpdate::Result(name, result) => write!(f, "serf: Run on '{name}': {result}"),
                 RunUpdate::Done => f.write_str("serf: Run is over"),
             },
+            Self::SendFromNewPort(to, _) => write!(f, "serf: Testing {to} from a new port"),
             Self::RunOffered(offer) => write!(f, "serf: {offer} offered"),
             Self::RunWithdrawn(offer) => write!(f, "serf: {offer} withdrawn before its start"),
             Self::RunConfirmed(offer) => write!(f, "serf: {offer} started"),

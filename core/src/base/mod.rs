@@ -1,6 +1,7 @@
 //! Basic types and arithmetic that all other modules use.
 
 pub mod coordinate;
+pub mod faults;
 pub mod go_text;
 pub(crate) mod hash_key;
 pub mod identity;

@@ -4,7 +4,7 @@ use alloc::format;
 use core::time::Duration;
 
 use super::case::Case;
-use super::survey::{Link, RECENT, Subject, TESTS};
+use super::survey::{Link, Mark, RECENT, Subject, TESTS};
 use super::words::times;
 use crate::api::event::Status;
 use crate::api::why::{Cause, Reason};
@@ -54,9 +54,13 @@ pub(super) fn restart_loops(case: &mut Case<'_>) {
             continue;
         };
         // An agent whose joins get no answer also repeats them, and a firewall also refuses.
-        let has_answered = case.survey.about(member).any(|link| link.lost < link.sent);
+        let has_answered = case.survey.about(member).any(Link::has_answered);
         let is_new_process = subject.own.map_or_else(
-            || has_answered && (subject.outages > 0 || has_ended(subject, LOOP_KEPT)),
+            || {
+                has_answered
+                    && (case.survey.marked(member, Mark::Outage) > 0
+                        || has_ended(subject, LOOP_KEPT))
+            },
             |own| own.uptime <= restarts.since_last.saturating_add(TESTS),
         );
         if restarts.since_last <= LOOP_KEPT && is_new_process {
@@ -88,19 +92,19 @@ pub(super) fn stopped(case: &mut Case<'_>) {
             || (subject.status == Status::Failed
                 && reason == Some(Reason::Stopped)
                 && subject.status_age <= TESTS);
-        let has_answered = links.clone().any(|link| link.lost < link.sent);
+        let has_answered = links.clone().any(Link::has_answered);
         let is_refused = |link: &Link| link.is_mute() && link.tcp == Some(Tcp::Refused);
         let is_gone = !survey.is_reached(member) && links.clone().any(is_refused);
         let is_going = 2 * links.clone().filter(|link| link.is_mute()).count()
             >= links.clone().count()
             && links.clone().any(is_refused)
-            && links.clone().all(|link| link.lost < link.sent);
+            && links.clone().all(Link::has_answered);
         let what = if is_announced {
             "has announced that its agent stops, and has not returned yet"
         } else if subject
             .since_end
             .is_some_and(|age| age <= TESTS + RETURN_MAX)
-            && links.clone().any(|link| link.lost > 0 || link.lacks_tcp())
+            && links.clone().any(Link::has_gaps)
             && subject.status == Status::Alive
         {
             "has only just restarted, so its links are not judged"
@@ -152,9 +156,10 @@ pub(super) fn restarted(case: &mut Case<'_>) {
                     && (subject.failure.is_none() || has_ended(subject, RECENT))
             }
         };
-        let has_outage = subject.outages > 0 && 2 * subject.outages >= links.clone().count();
-        let has_begun_late = links.clone().all(|link| link.lost < link.sent);
-        if is_new && has_begun_late && links.clone().any(|link| link.lost > 0 || link.lacks_tcp()) {
+        let outages = survey.marked(member, Mark::Outage);
+        let has_outage = outages > 0 && 2 * outages >= links.clone().count();
+        let has_begun_late = links.clone().all(Link::has_answered);
+        if is_new && has_begun_late && links.clone().any(Link::has_gaps) {
             undecided(
                 case,
                 member,

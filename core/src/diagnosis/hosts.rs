@@ -11,13 +11,13 @@ use super::survey::{ASKER, Link, Survey, TESTS};
 use super::words::{headline, millis, names, times};
 use crate::api::event::Status;
 use crate::api::why::{Cause, Reason};
+use crate::base::faults::TOGETHER;
 use crate::base::time::About;
 use crate::base::types::GossipAddr;
 use crate::state::evidence::Tcp;
 
-/// Number of members with the same fault that are one finding, and the time between their failures.
+/// Number of members with the same fault that are one finding.
 pub(super) const GROUP_MIN: usize = 3;
-pub(super) const TOGETHER: Duration = Duration::from_secs(30);
 const FROZEN_CURE: &str = "Look for CPU limits, swapping, a stopped process or a paused machine.";
 
 /// Blames the asker if it reaches nobody. One broken host is likelier than several, and errors of

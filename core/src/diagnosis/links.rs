@@ -4,13 +4,13 @@
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::cmp::Reverse;
 
 use super::case::Case;
 use super::loss::unanswered;
-use super::survey::{Link, Survey};
+use super::survey::{Link, Mark, Survey};
 use super::words::{Share, millis, names};
 use crate::api::why::Cause;
+use crate::base::faults::group_links;
 use crate::state::evidence::Tcp;
 
 /// Lowest number and percentage of unanswered pings that are a fault of a single link. A large
@@ -33,15 +33,9 @@ pub(super) fn explain(case: &mut Case<'_>) {
     use Symptom::{Lossy, Mute, NoTcp, Slow, Small};
     let survey = case.survey;
     for symptom in [Mute, Slow, Lossy, Small, NoTcp] {
-        let mut peers = alloc::vec![Vec::new(); survey.subjects.len()];
-        for (one, other) in case
-            .pairs()
-            .filter(|&pair| symptom_of(survey, pair) == Some(symptom))
-        {
-            peers[one].push(other);
-            peers[other].push(one);
-        }
-        if is_everywhere(case, symptom, &peers) {
+        let links = case.pairs();
+        let links = Vec::from_iter(links.filter(|&pair| symptom_of(survey, pair) == Some(symptom)));
+        if is_everywhere(case, symptom, &links) {
             let (mut far, rest) = (case.open(), Vec::new());
             let near = [far.remove(0)].into();
             let cut = Cut {
@@ -54,20 +48,7 @@ pub(super) fn explain(case: &mut Case<'_>) {
             cut.blame(case, symptom);
             continue;
         }
-        while let Some(hub) = survey
-            .all()
-            .max_by_key(|&member| (peers[member].len(), Reverse(survey.name(member))))
-            && !peers[hub].is_empty()
-        {
-            // Members with the same bad links are one site.
-            let near: Vec<usize> = survey
-                .all()
-                .filter(|&member| peers[member] == peers[hub])
-                .collect();
-            let far = peers[hub].clone();
-            near.iter().for_each(|&member| peers[member].clear());
-            far.iter()
-                .for_each(|&member| peers[member].retain(|peer| !near.contains(peer)));
+        for (near, far) in group_links(links, |member| survey.name(member)) {
             let mut rest = case.open();
             rest.retain(|member| !near.contains(member) && !far.contains(member));
             Cut {
@@ -82,8 +63,33 @@ pub(super) fn explain(case: &mut Case<'_>) {
     }
 }
 
+/// Finds the hosts that get UDP only on flows that they have opened. Their first pings may be lost,
+/// so their other UDP results are not judged.
+pub(super) fn stateful_firewalls(case: &mut Case<'_>) {
+    let (survey, open) = (case.survey, case.open());
+    let mut hosts = open.clone();
+    hosts.retain(|&host| {
+        let links = open.iter().filter_map(|&from| survey.link(from, host));
+        let marked = links.clone().filter(|it| it.has(Mark::NewPortLost)).count();
+        // One sender alone may have a filter of its own.
+        marked > 1 || (marked == 1 && links.count() == 1)
+    });
+    let Some((&first, others)) = hosts.split_first() else {
+        return;
+    };
+    let lacks_tcp = survey.about(first).filter(|link| link.lacks_tcp()).count() > 1;
+    let text = format!(
+        "{}: pings from a new source port get no answer, so a stateful firewall admits only the UDP flows that the host has opened. Open {} port {} towards it. A filter that requires that source port looks the same, and is harmless.",
+        names(survey, &hosts),
+        if lacks_tcp { "UDP and TCP" } else { "UDP" },
+        survey.subjects[first].addr.port()
+    );
+    case.blame(Cause::UdpBlocked, first, others, text);
+    hosts.into_iter().for_each(|host| case.close(host));
+}
+
 /// Returns `true` if all tested links have a symptom, and no single member is in all of them.
-fn is_everywhere(case: &Case<'_>, symptom: Symptom, peers: &[Vec<usize>]) -> bool {
+fn is_everywhere(case: &Case<'_>, symptom: Symptom, links: &[(usize, usize)]) -> bool {
     let is_tested = |from, to| {
         let link = case.survey.link(from, to);
         link.is_some_and(|link| symptom != Symptom::NoTcp || link.tcp.is_some())
@@ -91,9 +97,8 @@ fn is_everywhere(case: &Case<'_>, symptom: Symptom, peers: &[Vec<usize>]) -> boo
     let mut tested = case
         .pairs()
         .filter(|&(one, other)| is_tested(one, other) || is_tested(other, one));
-    let links = peers.iter().map(Vec::len).sum::<usize>() / 2;
-    peers.iter().all(|own| own.len() < links)
-        && tested.all(|(one, other)| peers[one].contains(&other))
+    let is_in_all = |end| links.iter().all(|&(one, other)| end == one || end == other);
+    !case.survey.all().any(is_in_all) && tested.all(|pair| links.binary_search(&pair).is_ok())
 }
 
 fn symptom_of(survey: &Survey, (one, other): (usize, usize)) -> Option<Symptom> {
@@ -109,10 +114,7 @@ fn symptom_of(survey: &Survey, (one, other): (usize, usize)) -> Option<Symptom> 
             lost.part >= LOST_MIN && lost.percent() >= LOST_PERCENT_MIN,
             Symptom::Lossy,
         ),
-        (
-            is_clean && any(&|link| link.size_limit.is_some()),
-            Symptom::Small,
-        ),
+        (is_clean && any(&Link::loses_large), Symptom::Small),
         (is_clean && any(&Link::lacks_tcp), Symptom::NoTcp),
     ]
     .into_iter()
@@ -177,6 +179,12 @@ impl Cut<'_> {
                     ),
                 )
             }
+            Symptom::Small if self.links().all(|link| link.size_limit.is_none()) => (
+                Cause::Mtu,
+                format!(
+                    "Large TCP segments {route} are lost, so joins time out. Packets of 1,400 bytes pass: the hosts' MTU is larger than that of the path. Compare 'ip link' with the switches and tunnels."
+                ),
+            ),
             Symptom::Small => {
                 let bytes = self
                     .links()
@@ -199,9 +207,7 @@ impl Cut<'_> {
             ),
             Symptom::NoTcp => (
                 Cause::TcpBlocked,
-                format!(
-                    "TCP connections {route} fail, so joins do: open TCP port {port}. UDP is answered, but check that port too, because a stateful firewall passes flows that exist."
-                ),
+                format!("TCP connections {route} fail, so joins do: open TCP port {port}."),
             ),
         };
         let is_alone = !self.is_everywhere && self.near.len() == 1 && self.is_with_all(symptom);
@@ -297,7 +303,7 @@ impl Cut<'_> {
                 // The sender hears the receiver, so its own packets are the lost ones.
                 Symptom::Mute => sender.is_some_and(|link| link.is_mute() && link.is_heard),
                 Symptom::Lossy => receiver.is_some_and(|link| link.missed > 1),
-                Symptom::Small => sender.is_some_and(|link| link.size_limit.is_some()),
+                Symptom::Small => sender.is_some_and(Link::loses_large),
                 Symptom::NoTcp => sender.is_some_and(Link::lacks_tcp),
                 Symptom::Slow => false,
             }

@@ -7,6 +7,7 @@ use super::case::Case;
 use super::survey::{ASKER, Link, Survey};
 use super::words::Share;
 use crate::api::why::Cause;
+use crate::base::faults::rounded;
 
 /// Lowest share of unanswered pings that is a fault, in percent.
 const PERCENT_MIN: usize = 8;
@@ -110,7 +111,7 @@ fn blame(case: &mut Case<'_>, host: usize, percent: usize) {
         .filter_map(|&other| survey.link(other, host))
         .map(gaps)
         .sum();
-    let about = |share: Share| (share.all > 0).then(|| (share.percent() + 2) / 5 * 5);
+    let about = |share: Share| (share.all > 0).then(|| rounded(share.percent() as u64));
     let amount = match (about(inbound), about(outbound)) {
         (Some(0), Some(0)) | (None, _) | (_, None) => {
             format!("{percent} % of the pings or their answers")

@@ -51,6 +51,7 @@ pub(crate) fn diagnose(survey: &Survey, focus: Option<&Name>) -> Diagnosis {
     hosts::misannounced(&mut case);
     troubles::report(&mut case);
     hosts::frozen(&mut case);
+    links::stateful_firewalls(&mut case);
     changes::restarted(&mut case);
     loss::of_hosts(&mut case);
     links::explain(&mut case);

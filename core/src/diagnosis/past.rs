@@ -5,11 +5,12 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::case::Case;
-use super::hosts::{GROUP_MIN, TOGETHER};
+use super::hosts::GROUP_MIN;
 use super::survey::{ASKER, Subject};
 use super::words::{headline, names};
 use crate::api::event::Status;
 use crate::api::why::{Cause, Reason};
+use crate::base::faults::TOGETHER;
 use crate::base::time::About;
 
 /// Names the reports that no finding explains, and the join targets that answer.

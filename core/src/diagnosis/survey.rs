@@ -57,8 +57,6 @@ pub(crate) struct Subject {
     pub(crate) since_end: Option<Duration>,
     pub(crate) failure: Option<Failure>,
     pub(crate) restarts: Option<Restarts>,
-    /// Number of members that it did not answer for a moment.
-    pub(crate) outages: usize,
     /// The rest is its own report.
     pub(crate) own: Option<Own>,
     pub(crate) strangers: Vec<Stranger>,
@@ -102,6 +100,24 @@ pub(crate) struct Link {
     /// Time for which the target's name had been listed at the command, at least.
     pub(crate) known_seconds: u64,
     pub(crate) is_listed_failed: bool,
+    /// These travel separately, because 0.2.0 does not know them.
+    #[serde(skip)]
+    pub(crate) marks: Vec<Mark>,
+}
+
+/// A result of the tests of one link.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Mark {
+    /// The target did not answer for a moment. Those pings are not counted in the link.
+    Outage,
+    /// It answers pings from the gossip port, but none from a new port.
+    NewPortLost,
+    /// It answers a ping over TCP, but gets no message that fills a segment.
+    LargeTcpLost,
+}
+
+impl Mark {
+    pub(crate) const ALL: [Self; 3] = [Self::Outage, Self::NewPortLost, Self::LargeTcpLost];
 }
 
 impl Subject {
@@ -118,7 +134,6 @@ impl Subject {
             since_end: None,
             failure: None,
             restarts: None,
-            outages: 0,
             troubles: Vec::new(),
             asker_failed: None,
             own: None,
@@ -148,7 +163,26 @@ impl Link {
 
     /// Returns `true` if the target answers by UDP.
     pub(crate) const fn answers(&self) -> bool {
-        self.lost < self.sent && !self.is_mute()
+        self.has_answered() && !self.is_mute()
+    }
+
+    /// Returns `true` if at least one ping was answered.
+    pub(super) const fn has_answered(&self) -> bool {
+        self.lost < self.sent
+    }
+
+    /// Returns `true` if a ping was lost, by UDP or TCP.
+    pub(super) const fn has_gaps(&self) -> bool {
+        self.lost > 0 || self.lacks_tcp()
+    }
+
+    /// Returns `true` if large packets are lost, by UDP or TCP.
+    pub(super) fn loses_large(&self) -> bool {
+        self.size_limit.is_some() || self.has(Mark::LargeTcpLost)
+    }
+
+    pub(super) fn has(&self, mark: Mark) -> bool {
+        self.marks.contains(&mark)
     }
 
     /// Returns `true` if the target answers by UDP or TCP.
@@ -179,6 +213,11 @@ impl Survey {
     /// Returns what the others report about a subject.
     pub(super) fn about(&self, subject: usize) -> impl Iterator<Item = &Link> + Clone {
         self.all().filter_map(move |from| self.link(from, subject))
+    }
+
+    /// Returns the number of links to a subject that have a mark.
+    pub(super) fn marked(&self, subject: usize, mark: Mark) -> usize {
+        self.about(subject).filter(|link| link.has(mark)).count()
     }
 
     /// Returns `true` if some member gets an answer at the subject's address.

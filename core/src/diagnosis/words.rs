@@ -6,8 +6,9 @@ use alloc::vec::Vec;
 use core::iter::Sum;
 use core::time::Duration;
 
-use super::survey::{ASKER, Link, Survey};
+use super::survey::{ASKER, Link, Mark, Survey};
 use crate::api::event::Status;
+use crate::base::faults;
 use crate::base::time::About;
 use crate::state::evidence::Tcp;
 
@@ -49,10 +50,7 @@ pub(super) fn names(survey: &Survey, members: &[usize]) -> String {
         .map(|&member| survey.name(member).to_string())
         .collect();
     names.sort_unstable();
-    match names.split_at(names.len().min(NAMES_SHOWN)) {
-        (all, []) => all.join(", "),
-        (shown, more) => format!("{} and {} more", shown.join(", "), more.len()),
-    }
+    faults::list(&names, NAMES_SHOWN)
 }
 
 pub(super) fn times(count: usize) -> String {
@@ -94,7 +92,7 @@ pub(super) fn cell(survey: &Survey, from: usize, to: usize) -> String {
         Some(link) if link.lost > 0 => {
             return format!("{}%", Share::new(link.lost, link.sent).percent());
         }
-        Some(link) if link.size_limit.is_some() => "mtu",
+        Some(link) if link.loses_large() => "mtu",
         Some(link) if link.lacks_tcp() => "no-tcp",
         Some(_) => "ok",
     };
@@ -211,5 +209,10 @@ fn remarks(link: &Link) -> String {
     } else {
         ""
     };
-    [heard, large, tcp].concat()
+    let marks = link.marks.iter().map(|mark| match mark {
+        Mark::Outage => "",
+        Mark::NewPortLost => " Pings from a new port are lost.",
+        Mark::LargeTcpLost => " Large messages over TCP are lost.",
+    });
+    [heard, large, tcp].into_iter().chain(marks).collect()
 }

@@ -115,8 +115,7 @@ impl Node {
 
     /// Returns the faults that this node has noticed by itself or was told by its driver.
     pub fn troubles(&self) -> Vec<Trouble> {
-        let queues = self.table.has_live_others().then_some(&self.queues);
-        self.evidence.troubles(self.now, &self.config.name, queues)
+        self.evidence.troubles(self.now, &self.table, &self.queues)
     }
 
     /// Returns the network coordinate of the member with this name. Returns `None` if it is unknown

@@ -19,6 +19,7 @@ use crate::serf::query::Queries;
 use crate::serf::reply;
 use crate::serf::run::{Runs, Transport};
 use crate::serf::user_event::UserEvents;
+use crate::serf::why::Why;
 use crate::state::ctx::Ctx;
 use crate::state::evidence::TROUBLE_KEPT;
 use crate::swim::Swim;
@@ -40,6 +41,7 @@ pub(crate) struct Delivery<'a> {
     pub(super) events: &'a mut UserEvents,
     pub(super) queries: &'a mut Queries,
     pub(super) runs: &'a mut Runs,
+    pub(super) why: &'a mut Why,
 }
 
 impl Delivery<'_> {
@@ -78,6 +80,7 @@ impl Delivery<'_> {
             }),
             Request::Trouble(cause, Some(text)) => ctx.trouble(cause, &text, TROUBLE_KEPT),
             Request::Trouble(cause, None) => ctx.evidence.end_trouble(cause),
+            Request::SentFromNewPort(to) => self.why.on_sent_from_new_port(to),
         }
     }
 

@@ -150,6 +150,7 @@ impl Serf {
             events: &mut self.events,
             queries: &mut self.queries,
             runs: &mut self.runs,
+            why: &mut self.why,
         }
     }
 

@@ -11,22 +11,20 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::why::{Cause, Failure, Reason, Trouble};
+use crate::base::faults::{PAUSE_MIN, QUEUED_MAX};
 use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::{GossipAddr, Name};
+use crate::state::members::Table;
 use crate::state::queues::Queues;
 use crate::wire::WireError;
 
-/// Shortest delay of a timer that counts as a pause. A ping times out in this time.
-const PAUSE_MIN: Duration = Duration::from_millis(500);
 /// Time for which a packet of another cluster counts: three default intervals of a retry-join.
 const STRANGER_KEPT: Duration = Duration::from_secs(90);
 /// Bytes that are kept of a stranger's label.
 const LABEL_KEPT: usize = 64;
 /// Time for which a trouble counts, unless it is known to end sooner or later.
 pub(crate) const TROUBLE_KEPT: Duration = Duration::from_secs(30);
-/// Number of queued events or queries that are a flood. `serf health` has the same default.
-const FLOOD: usize = 1_024;
 const HOUR: Duration = Duration::from_secs(3_600);
 
 /// The latest events of each kind, oldest first.
@@ -212,12 +210,12 @@ impl Evidence {
         self.troubles.retain(|(_, trouble)| trouble.cause != cause);
     }
 
-    /// Returns the troubles that last. `queues` is `None` if there is nobody to gossip to.
-    pub(crate) fn troubles(&self, now: Time, own: &Name, queues: Option<&Queues>) -> Vec<Trouble> {
-        let queued = queues.map_or(0, |it| it.events.len().max(it.queries.len()));
-        let flood = (queued > FLOOD).then(|| Trouble {
+    /// Returns the troubles that last.
+    pub(crate) fn troubles(&self, now: Time, table: &Table, queues: &Queues) -> Vec<Trouble> {
+        let queued = queues.events.len().max(queues.queries.len());
+        let flood = (queued > QUEUED_MAX && table.has_live_others()).then(|| Trouble {
             cause: Cause::EventFlood,
-            member: own.clone(),
+            member: table.own().name().clone(),
             text: "events or queries arrive faster than gossip spreads them. Find their sender in 'serf monitor', and send fewer.".into(),
         });
         let lasting = self.troubles.iter().filter(|(until, _)| now < *until);

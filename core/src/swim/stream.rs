@@ -95,6 +95,8 @@ pub(crate) enum Check {
     Ping(Ping),
     /// An encoded Serf message, which the peer may answer with another one.
     Request(Box<[u8]>),
+    /// An encoded Serf message without an answer. Its result is kept like that of a ping.
+    Padding(Box<[u8]>),
 }
 
 /// A push/pull that this node started.
@@ -314,7 +316,7 @@ impl Streams {
             (Role::Ping(ping), true, StreamError::Closed | StreamError::Reset) => {
                 StreamStep::Rejected(ping.seq)
             }
-            (Role::Check(Check::Ping(_)), connected, _) => {
+            (Role::Check(Check::Ping(_) | Check::Padding(_)), connected, _) => {
                 let result = match (connected, error) {
                     (false, StreamError::Refused) => Tcp::Refused,
                     (true, StreamError::Closed | StreamError::Reset) => Tcp::Closed,
@@ -370,7 +372,7 @@ impl Streams {
                 self.send(ctx, id, &message);
                 StreamStep::Done
             }
-            Role::Check(Check::Request(bytes)) => {
+            Role::Check(Check::Request(bytes) | Check::Padding(bytes)) => {
                 let message = StreamMessage::User(bytes.clone());
                 self.send(ctx, id, &message);
                 StreamStep::Done
@@ -607,7 +609,9 @@ impl Streams {
     fn fail(&mut self, ctx: &mut Ctx<'_>, id: StreamId, error: ExchangeError) {
         match self.close(ctx, id, StreamAction::Abort) {
             Some(Role::Exchange(exchange)) => self.record_outcome(exchange, Err(error)),
-            Some(Role::Check(Check::Ping(_))) => self.checked.push((id, check_result(&error))),
+            Some(Role::Check(Check::Ping(_) | Check::Padding(_))) => {
+                self.checked.push((id, check_result(&error)))
+            }
             Some(Role::Inbound | Role::Ping(_) | Role::Check(Check::Request(_))) | None => (),
         }
     }

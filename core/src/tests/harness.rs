@@ -758,6 +758,10 @@ pub(super) struct Cluster {
     cuts: BTreeSet<(usize, usize)>,
     /// Nodes that receive no datagrams.
     pub(super) deaf: BTreeSet<usize>,
+    /// Nodes that receive datagrams only from gossip ports, as behind a stateful firewall.
+    pub(super) filtered: BTreeSet<usize>,
+    /// Nodes whose streams lose writes above 1,500 bytes.
+    pub(super) narrow: BTreeSet<usize>,
     requests: u64,
     change: fn(&mut Config),
     checks: Checks,
@@ -788,6 +792,8 @@ impl Cluster {
             accepted: 0,
             cuts: BTreeSet::new(),
             deaf: BTreeSet::new(),
+            filtered: BTreeSet::new(),
+            narrow: BTreeSet::new(),
             requests: 0,
             change,
             checks: Checks::default(),
@@ -1066,10 +1072,21 @@ impl Cluster {
     fn handled(&mut self, number: usize, outputs: Vec<Output>) {
         let node = self.nodes[number].as_ref().expect("it runs");
         self.checks.after_input(node, self.now);
-        self.notes
-            .extend(node.notes().iter().map(|note| (number, note.clone())));
+        let notes = node.notes().to_vec();
         for output in outputs {
             self.perform(number, output);
+        }
+        for note in notes {
+            let Note::SendFromNewPort(to, bytes) = note else {
+                self.notes.push((number, note));
+                continue;
+            };
+            let is_open = |peer: &usize| !self.deaf.contains(peer) && !self.filtered.contains(peer);
+            if let Some(peer) = self.reach(number, to).filter(is_open) {
+                let from = SocketAddr::new(addr(number).ip(), 50_000);
+                self.send(peer, Arrival::Datagram { from, bytes });
+            }
+            self.request(number, Request::SentFromNewPort(to));
         }
     }
 
@@ -1164,6 +1181,9 @@ impl Cluster {
                     .peers
                     .get(&(number, id))
                     .filter(|(peer, _)| !self.is_cut(number, *peer))
+                    .filter(|(peer, _)| {
+                        bytes.len() <= 1_500 || self.narrow.is_disjoint(&[number, *peer].into())
+                    })
                 {
                     if id.is_ours() {
                         self.tape.push((number, peer, Said::Stream(bytes.clone())));

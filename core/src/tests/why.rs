@@ -202,6 +202,38 @@ fn a_host_that_was_cut_off_does_not_blame_the_others() {
 }
 
 #[test]
+fn a_stateful_firewall_is_found_in_every_run_and_from_every_host() {
+    for size in [2, 7, 30] {
+        let mut cluster = Cluster::joined(size, |_| ());
+        cluster.filtered.insert(1);
+        for asker in [0, 1, 0] {
+            let diagnosis = why(&mut cluster, asker, None);
+            assert_eq!(causes(&diagnosis), [(Cause::UdpBlocked, name(1))]);
+        }
+    }
+}
+
+#[test]
+fn a_path_that_drops_jumbo_frames_is_found() {
+    let mut cluster = Cluster::joined(7, |_| ());
+    cluster.narrow.insert(2);
+    let diagnosis = why(&mut cluster, 0, None);
+    assert_eq!(causes(&diagnosis), [(Cause::Mtu, name(2))]);
+    let text = &diagnosis.findings[0].text;
+    assert!(text.contains("between n2 and the other members"), "{text}");
+}
+
+#[test]
+fn failing_joins_are_a_finding_although_the_agent_has_members() {
+    let mut cluster = Cluster::joined(3, |config| {
+        let is_last = config.name == name(2);
+        config.serf.retry_join = retry_join(&["10.8.0.1"], SECOND, 0).filter(|_| is_last);
+    });
+    let diagnosis = why(&mut cluster, 0, None);
+    assert_eq!(causes(&diagnosis), [(Cause::JoinFailing, name(2))]);
+}
+
+#[test]
 fn a_trouble_of_the_driver_is_reported_until_it_ends_or_is_old() {
     let mut cluster = Cluster::joined(3, |_| ());
     let tell = |cluster: &mut Cluster, text: Option<String>| {

@@ -47,6 +47,12 @@ impl Driver {
         if let Note::Run(id, update) = note {
             return self.updated(id, *update);
         }
+        if let Note::SendFromNewPort(to, bytes) = &note {
+            if self.network.send_from_new_port(*to, bytes).is_ok() {
+                self.request(Asker::Nobody, Request::SentFromNewPort(*to));
+            }
+            return;
+        }
         self.journal.log(note.level(), format_args!("{note}"));
         self.call(self.last, |parts, desk| parts.on_note(desk, &note));
     }

@@ -211,6 +211,11 @@ impl Network {
         self.udp.send(registry, activity, to, bytes)
     }
 
+    /// Sends a datagram from a new socket with the gossip socket's IP address.
+    pub(crate) fn send_from_new_port(&self, to: SocketAddr, bytes: &[u8]) -> io::Result<()> {
+        self.udp.send_from_new_port(to, bytes)
+    }
+
     /// Sends queued datagrams. Returns feedback for the core.
     pub(crate) fn flush(
         &mut self,

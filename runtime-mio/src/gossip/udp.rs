@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::net::{SocketAddr, SocketAddrV6};
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV6};
 
 use mio::net::UdpSocket;
 use mio::{Interest, Registry, Token};
@@ -124,6 +124,15 @@ impl Udp {
         // If this fails, the loop only wakes up more often than needed.
         let _ = self.watch(registry, Interest::READABLE);
         feedback
+    }
+
+    pub(super) fn send_from_new_port(&self, to: SocketAddr, bytes: &[u8]) -> io::Result<()> {
+        let mut from = self.socket.local_addr()?;
+        from.set_port(0);
+        if from.ip().is_unspecified() && to.is_ipv4() {
+            from.set_ip(Ipv4Addr::UNSPECIFIED.into());
+        }
+        UdpSocket::bind(from)?.send_to(bytes, to).map(drop)
     }
 
     fn refused(

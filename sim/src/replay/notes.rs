@@ -17,7 +17,7 @@ use crate::record::words;
 use crate::units::MILLISECOND;
 
 /// Shortest delay of a timer that counts as a pause of the process.
-pub(super) const PAUSE_MIN: u64 = 500 * MILLISECOND;
+pub(super) const PAUSE_MIN: u64 = villein_core::faults::PAUSE_MIN.as_nanos() as u64;
 /// Largest cluster whose member list is compared after every input.
 const SMALL: usize = 16;
 /// Time per member between two comparisons in a larger one. Log lines are followed at once.

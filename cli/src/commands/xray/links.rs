@@ -8,6 +8,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::time::{Duration, Instant};
 
+use villein_core::faults::group_links;
 use villein_core::types::SeqNo;
 use villein_core::wire::memberlist::PacketForm;
 use villein_core::wire::{
@@ -100,9 +101,15 @@ pub(super) fn test(survey: &Survey<'_>, picture: &mut Picture) -> Result<Links, 
     let mut helpers = Vec::from_iter(observers.iter().enumerate().map(helper));
     let mut socket = Socket::new(survey, first).map_err(failed)?;
     run(&mut socket, &mut helpers).map_err(failed)?;
-    let mut links = Links::new();
+    let (mut links, mut problems) = (Links::new(), Problems::new());
     for helper in &helpers {
-        let findings = helper.judge(picture, &helpers, &mut links);
+        let silence = helper.judge(&helpers, &mut links, &mut problems);
+        picture.findings.extend(silence);
+    }
+    for (problem, links) in problems {
+        let rank = |(is_receiver, member)| (is_receiver, picture.names.order(member));
+        let groups = group_links(links, rank).into_iter();
+        let findings = Vec::from_iter(groups.map(|group| problem.finding(picture, &group)));
         picture.findings.extend(findings);
     }
     Ok(links)
@@ -191,15 +198,19 @@ impl Helper<'_> {
         }
     }
 
-    /// Adds its links to `links`, and returns the findings about them.
-    fn judge(&self, picture: &Picture, helpers: &[Self], links: &mut Links) -> Vec<Finding> {
+    /// Adds its links to `links`, and the bad ones to `problems`. Returns a finding if it is silent.
+    fn judge(
+        &self,
+        helpers: &[Self],
+        links: &mut Links,
+        problems: &mut Problems,
+    ) -> Option<Finding> {
         let from = self.own.member;
         if !self.is_heard {
             let text = "does not answer this host by UDP, so its own links are not tested";
             let finding = Finding::new(Kind::Link, Some(from), text.to_owned());
-            return Vec::from_iter((helpers.len() > 1).then_some(finding));
+            return (helpers.len() > 1).then_some(finding);
         }
-        let mut problems: BTreeMap<(&str, &str), Vec<Member>> = BTreeMap::new();
         for (&place, tries) in &self.tries {
             let to = helpers[place].own.member;
             // Lost relays show a direction only if the member forwards others.
@@ -209,22 +220,58 @@ impl Helper<'_> {
                 took: None,
             });
             links.extend(tries.passed.or(lost).map(|link| ((from, to), link)));
-            let words = match (tries.passed, lost) {
+            let problem = match (tries.passed, lost) {
                 (Some(_), _) => continue,
-                (None, None) => ("did not say whether it reaches", ". Try again"),
-                _ if is_one_way => ("its UDP does not reach", ""),
-                _ => (
-                    "its pings to",
-                    " get no answer: UDP is lost on the way there or back",
-                ),
+                (None, None) => Problem::Undecided,
+                _ if is_one_way => Problem::OneWay,
+                _ => Problem::RoundTrip,
             };
-            problems.entry(words).or_default().push(to);
+            problems
+                .entry(problem)
+                .or_default()
+                .push(((false, from), (true, to)));
         }
-        let finding = |((before, after), with): ((&str, &str), Vec<Member>)| {
-            let names = picture.names.list(with.iter().copied(), false);
-            Finding::new(Kind::Link, Some(from), format!("{before} {names}{after}")).with(with)
+        None
+    }
+}
+
+/// One end of a bad link: whether it is the receiver, and the member.
+type End = (bool, Member);
+type Problems = BTreeMap<Problem, Vec<(End, End)>>;
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Problem {
+    RoundTrip,
+    OneWay,
+    Undecided,
+}
+
+impl Problem {
+    /// Returns one finding for all links between two groups.
+    fn finding(self, picture: &Picture, (near, far): &(Vec<End>, Vec<End>)) -> Finding {
+        let members = |ends: &[End]| Vec::from_iter(ends.iter().map(|&(_, member)| member));
+        let ((is_receiver, member), same, far) = (near[0], members(&near[1..]), members(far));
+        let names = picture.names.list(far.iter().copied(), false);
+        let lost = "get no answer: UDP is lost on the way there or back";
+        let mut text = match (self, is_receiver) {
+            (Self::RoundTrip, false) => format!("its pings to {names} {lost}"),
+            (Self::RoundTrip, true) => format!("pings to it from {names} {lost}"),
+            (Self::OneWay, false) => format!("its UDP does not reach {names}"),
+            (Self::OneWay, true) => format!("UDP from {names} does not reach it"),
+            (Self::Undecided, false) => {
+                format!("did not say whether it reaches {names}. Try again")
+            }
+            (Self::Undecided, true) => {
+                format!("{names} did not say whether they reach it. Try again")
+            }
         };
-        problems.into_iter().map(finding).collect()
+        if !same.is_empty() {
+            text += &format!(
+                "; the same for {}",
+                picture.names.list(same.iter().copied(), false)
+            );
+        }
+        Finding::new(Kind::Link, Some(member), text).with([same, far].concat())
     }
 }
 

@@ -1,9 +1,9 @@
-//! One member's tests of its links to the panel: small pings, large pings, and pings over TCP.
+//! One member's tests of its links to the panel: small pings, large pings, pings from a new port,
+//! and pings over TCP.
 //!
 //! They are ordinary pings, so HashiCorp's agents answer them too. Their results change no member's
 //! state.
 
-use alloc::boxed::Box;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -15,16 +15,16 @@ use super::gauge::{Gauge, SIZE_STEP, small};
 use super::note::{Body, Call, Id, Note};
 use crate::api::config::Wire;
 use crate::api::event::Status;
-use crate::api::io::{Activity, StreamId};
+use crate::api::io::{Activity, Output, StreamId};
 use crate::base::lamport::LamportTime;
 use crate::base::rng::Purpose;
 use crate::base::time::Time;
 use crate::base::types::{GossipAddr, Name, SeqNo};
-use crate::diagnosis::survey::Link;
+use crate::diagnosis::survey::{Link, Mark};
 use crate::state::ctx::{Ctx, To};
 use crate::state::evidence::Tcp;
 use crate::swim::{Check, Swim};
-use crate::wire::{Encoding, Message, Ping};
+use crate::wire::{Encoding, Message, Ping, ReplyTo};
 
 /// Time between two rounds of pings.
 pub(super) const ROUND: Duration = Duration::from_millis(250);
@@ -42,8 +42,12 @@ const TCP_PER_ROUND: usize = 8;
 const STRAYS_MAX: usize = 3;
 /// The slot of a ping for a silent member at such a source.
 const STRAY_SLOT: u8 = u8::MAX;
+/// The slot of the pings from a new port.
+const NEW_PORT_SLOT: u8 = STRAY_SLOT - 1;
 /// Bytes of the largest ping, unless `packet_bytes` is lower.
 const FULL_BYTES: usize = 1_400;
+/// Bytes of the large message over TCP. Its first segment is as large as the hosts' MTU allows.
+const LARGE_TCP_BYTES: usize = 4_000;
 
 /// The running or finished tests of one member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -68,7 +72,8 @@ struct Target {
     /// Empty for a join target.
     name: Name,
     to: To,
-    stream: Option<StreamId>,
+    /// The running test over TCP, and whether it is the large message.
+    stream: Option<(StreamId, bool)>,
     gauge: Gauge,
 }
 
@@ -198,17 +203,25 @@ impl Exam {
                 let bytes = usize::from(size) * usize::from(SIZE_STEP);
                 send_large(ctx, clock, (*id, *to), ping(ROUNDS + size), bytes);
             }
-            if stream.is_none()
-                && gauge.needs_tcp(index < TCP_SAMPLE.min(TCP_PER_ROUND * self.rounds.len()))
-            {
+            let is_due = index < TCP_SAMPLE && age < MEASURING && round % 2 == 1;
+            if is_due && gauge.has_answered() && !gauge.new_port.has_passed {
+                send_from_new_port(ctx, clock, (*id, *to), ping(NEW_PORT_SLOT));
+            }
+            let is_small =
+                gauge.needs_tcp(index < TCP_SAMPLE.min(TCP_PER_ROUND * self.rounds.len()));
+            if stream.is_none() && (is_small || gauge.needs_large_tcp()) {
                 let node = if gauge.asks_anybody() {
                     Name::from("")
                 } else {
                     name.clone()
                 };
-                *stream =
-                    swim.streams()
-                        .open_check(ctx, to.addr, Check::Ping(Ping { node, ..ping(0) }));
+                let check = if is_small {
+                    Check::Ping(Ping { node, ..ping(0) })
+                } else {
+                    Check::Padding(padding(ctx, *id, LARGE_TCP_BYTES).encoded(ctx, clock))
+                };
+                let id = swim.streams().open_check(ctx, to.addr, check);
+                *stream = id.map(|id| (id, !is_small));
             }
         }
         if round % 4 == 3 && age < MEASURING {
@@ -263,6 +276,8 @@ impl Exam {
         };
         if slot == STRAY_SLOT {
             target.gauge.on_packet(now, None, Some(from.into()));
+        } else if slot == NEW_PORT_SLOT {
+            target.gauge.new_port.has_passed = true;
         } else if let Some(size) = slot.checked_sub(ROUNDS) {
             target.gauge.on_large_ack(size);
         } else if let Some(&sent_at) = self.rounds.get(usize::from(slot)) {
@@ -271,13 +286,21 @@ impl Exam {
     }
 
     pub(super) fn on_tcp(&mut self, stream: StreamId, result: Tcp) {
-        if let Some(target) = self
-            .targets
-            .iter_mut()
-            .find(|target| target.stream == Some(stream))
-        {
-            target.stream = None;
-            target.gauge.on_tcp(result);
+        for target in &mut self.targets {
+            match target.stream.take_if(|(id, _)| *id == stream) {
+                Some((_, false)) => target.gauge.on_tcp(result),
+                Some((_, true)) if result == Tcp::Silent => target.gauge.large_tcp.add(),
+                // The receiver closes the connection when it has read the message.
+                Some((_, true)) => target.gauge.large_tcp.has_passed = true,
+                None => (),
+            }
+        }
+    }
+
+    pub(super) fn on_sent_from_new_port(&mut self, to: SocketAddr) {
+        let is_meant = |it: &&mut Target| it.to.addr == to && it.gauge.has_answered();
+        if let Some(target) = self.targets.iter_mut().find(is_meant) {
+            target.gauge.new_port.add();
         }
     }
 
@@ -285,10 +308,10 @@ impl Exam {
         self.targets.iter().map(|target| &target.name)
     }
 
-    /// Returns the members that were away for a moment.
-    pub(super) fn outages(&self, now: Time) -> impl Iterator<Item = Id> {
-        let was_away = move |target: &&Target| target.gauge.outage(now, &self.rounds) != 0;
-        self.targets.iter().filter(was_away).map(|target| target.id)
+    /// Returns the members to which the links have this mark.
+    pub(super) fn marked(&self, now: Time, mark: Mark) -> impl Iterator<Item = Id> {
+        let has_it = move |target: &&Target| target.gauge.has(mark, now, &self.rounds);
+        self.targets.iter().filter(has_it).map(|target| target.id)
     }
 
     /// Returns the results, with what this node has stored about each member. `delay` is the time from
@@ -314,20 +337,45 @@ fn full_size(ctx: &Ctx<'_>) -> u8 {
     small(ctx.config.swim.packet_bytes.min(FULL_BYTES) / usize::from(SIZE_STEP))
 }
 
-/// Sends a ping in a packet of about `bytes`. The padding is random, so that it is not compressed.
+/// Asks the driver to send a ping from a new port, for which no firewall has a flow yet. The answer
+/// goes to the gossip port. The note keeps the receiver from taking the new port for this node's.
+fn send_from_new_port(ctx: &mut Ctx<'_>, clock: LamportTime, (id, to): (Id, To), ping: Ping) {
+    let source = Some(ReplyTo {
+        addr: ctx.config.advertise,
+        node: ctx.config.name.clone(),
+    });
+    let note = padding(ctx, id, 0).message(ctx, clock);
+    ctx.send(
+        Activity::Serf,
+        to,
+        &[note, Message::Ping(Ping { source, ..ping })],
+    );
+    if let Some(Output::Datagram { to, bytes, .. }) = ctx.out.pop() {
+        ctx.notes
+            .push(crate::api::open::Note::SendFromNewPort(to, bytes));
+    }
+}
+
+/// Sends a ping in a packet of about `bytes`.
 fn send_large(ctx: &mut Ctx<'_>, clock: LamportTime, (id, to): (Id, To), ping: Ping, bytes: usize) {
     /// Bytes by which the encoded lengths of a note can grow.
     const LENGTHS: usize = 4;
-    let packet = |ctx: &Ctx<'_>, padding| {
-        let note = Note::new(ctx, id, Body::Padding(padding));
+    let packet = |ctx: &mut Ctx<'_>, bytes| {
+        let note = padding(ctx, id, bytes);
         [note.message(ctx, clock), Message::Ping(ping.clone())]
     };
     let mut bare = Vec::new();
-    for message in packet(ctx, Box::default()) {
+    for message in packet(ctx, 0) {
         to.encoding.encode(&message, &mut bare);
     }
     let overhead = to.encoding.packet_overhead(ctx.envelope()) + 2 * to.encoding.part_overhead();
-    let mut padding = alloc::vec![0; bytes.saturating_sub(bare.len() + overhead + LENGTHS)];
+    let packet = packet(ctx, bytes.saturating_sub(bare.len() + overhead + LENGTHS));
+    ctx.send(Activity::Serf, to, &packet);
+}
+
+/// Returns a note that only takes up space. Its bytes are random, so that they are not compressed.
+fn padding(ctx: &mut Ctx<'_>, to: Id, bytes: usize) -> Note {
+    let mut padding = alloc::vec![0; bytes];
     ctx.rng.fill(Purpose::QueryId, &mut padding);
-    ctx.send(Activity::Serf, to, &packet(ctx, padding.into()));
+    Note::new(ctx, to, Body::Padding(padding.into()))
 }

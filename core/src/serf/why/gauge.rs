@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::time::Time;
 use crate::base::types::GossipAddr;
-use crate::diagnosis::survey::{Link, MUTE_MIN};
+use crate::diagnosis::survey::{Link, MUTE_MIN, Mark};
 use crate::state::evidence::Tcp;
 
 /// Time after which a ping counts as lost, unless the link is known to be slow.
@@ -19,6 +19,9 @@ const FULL_TRIES: u8 = 5;
 /// Number of pings in a row without an answer after which TCP is tried.
 const SILENT_MIN: u32 = 3;
 const TCP_TRIES: u8 = 3;
+/// Number of losses that give a mark: of pings from a new port, and of large messages over TCP.
+const NEW_PORT_TRIES: u8 = 5;
+const LARGE_TCP_TRIES: u8 = 2;
 /// An outage has at least this many lost pings in a row. A test has few of them, between answers.
 const OUTAGE_MIN: usize = 2;
 const OUTAGES_MAX: usize = 2;
@@ -45,6 +48,26 @@ pub(super) struct Gauge {
     elsewhere: Option<GossipAddr>,
     tcp: Option<Tcp>,
     tcp_failures: u8,
+    /// Tests that run until they pass once.
+    pub(super) new_port: Tries,
+    pub(super) large_tcp: Tries,
+}
+
+/// The attempts of such a test that have not passed.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Tries {
+    count: u8,
+    pub(super) has_passed: bool,
+}
+
+impl Tries {
+    pub(super) const fn add(&mut self) {
+        self.count = self.count.saturating_add(1);
+    }
+
+    const fn has_failed(self, tries: u8) -> bool {
+        !self.has_passed && self.count >= tries
+    }
 }
 
 impl Gauge {
@@ -125,6 +148,12 @@ impl Gauge {
         }
     }
 
+    /// Returns `true` if a large message over TCP is due.
+    pub(super) fn needs_large_tcp(&self) -> bool {
+        let is_open = !self.large_tcp.has_passed && self.large_tcp.count < LARGE_TCP_TRIES;
+        is_open && self.has_answered() && self.tcp == Some(Tcp::Answered)
+    }
+
     /// Returns `true` if the next ping over TCP has no name, because an agent with another one
     /// closes the connection.
     pub(super) fn asks_anybody(&self) -> bool {
@@ -152,7 +181,7 @@ impl Gauge {
 
     /// Returns the lost pings if they show that the member was away for a moment. Loss would spread
     /// them, and a member that stays away has more at the end.
-    pub(super) fn outage(&self, now: Time, rounds: &[Time]) -> u64 {
+    fn outage(&self, now: Time, rounds: &[Time]) -> u64 {
         let sent = self.decided(now, rounds);
         let pings = (0..small(rounds.len())).filter(|&round| sent & bit(round) != 0);
         let pings: Vec<u8> = pings.collect();
@@ -169,6 +198,18 @@ impl Gauge {
         }
         runs.extend(at_end.filter(|run| (OUTAGE_MIN..MUTE_MIN.into()).contains(&run.len())));
         runs.concat().into_iter().fold(0, |all, it| all | bit(it))
+    }
+
+    /// Returns `true` if the link has this mark.
+    pub(super) fn has(&self, mark: Mark, now: Time, rounds: &[Time]) -> bool {
+        // A stateful firewall drops the pings until the member sends its own.
+        let lost = self.decided(now, rounds) & !self.answered;
+        let is_steady = lost.checked_shr(self.answered.trailing_zeros()) == Some(0);
+        match mark {
+            Mark::Outage => self.outage(now, rounds) != 0,
+            Mark::NewPortLost => is_steady && self.new_port.has_failed(NEW_PORT_TRIES),
+            Mark::LargeTcpLost => is_steady && self.large_tcp.has_failed(LARGE_TCP_TRIES),
+        }
     }
 
     /// Returns the results. `rounds` has the time of each round.

@@ -17,7 +17,7 @@ use crate::base::limits;
 use crate::base::rng::Purpose;
 use crate::base::time::Time;
 use crate::base::types::{GossipAddr, Name};
-use crate::diagnosis::survey::{Link, RECENT, Subject, Survey};
+use crate::diagnosis::survey::{Link, Mark, RECENT, Subject, Survey};
 use crate::serf::contacts::Contacts;
 use crate::state::ctx::{Ctx, To};
 use crate::state::evidence::Tcp;
@@ -53,7 +53,7 @@ struct Witness {
     /// Number of links in its report, and those that have arrived.
     announced: Option<usize>,
     links: Vec<(Id, Link)>,
-    outages: Vec<Id>,
+    marks: Vec<(Mark, Id)>,
 }
 
 impl Witness {
@@ -62,6 +62,14 @@ impl Witness {
             .iter()
             .find(|(id, _)| *id == to)
             .map(|(_, link)| link)
+    }
+
+    fn link_with_marks(&self, to: Id) -> Option<Link> {
+        let marks = self.marks.iter().filter(|&&(_, id)| id == to);
+        Some(Link {
+            marks: marks.map(|&(mark, _)| mark).collect(),
+            ..self.link(to)?.clone()
+        })
     }
 
     fn is_complete(&self) -> bool {
@@ -111,7 +119,7 @@ impl Inquiry {
             asked_in: 0,
             announced: None,
             links: Vec::new(),
-            outages: Vec::new(),
+            marks: Vec::new(),
         });
         self.witnesses
             .last_mut()
@@ -178,9 +186,10 @@ impl Inquiry {
                         subject.restarts = Some(restarts);
                     }
                 }
-                Part::Outages(mut ids) => {
-                    ids.truncate(limits::PANEL_MAX);
-                    witness.outages = ids;
+                Part::Marked(mark, ids) => {
+                    witness.marks.retain(|&(known, _)| known != mark);
+                    let ids = ids.into_iter().take(limits::PANEL_MAX);
+                    witness.marks.extend(ids.map(|id| (mark, id)));
                 }
                 Part::AskerFailed(age) => witness.subject.asker_failed = Some(age),
             }
@@ -297,13 +306,11 @@ impl Inquiry {
             }
             let end = ctx.evidence.announced_end(&subject.name);
             subject.since_end = end.map(|at| ctx.now.since(at));
-            let saw_outage = |other: &&Witness| other.outages.contains(&witness.id);
-            subject.outages = self.witnesses.iter().filter(saw_outage).count();
             subject.failure = ctx.evidence.failure(ctx.now, &subject.name);
             subject.links = self
                 .witnesses
                 .iter()
-                .map(|other| witness.link(other.id).cloned())
+                .map(|other| witness.link_with_marks(other.id))
                 .collect();
             subject
         };

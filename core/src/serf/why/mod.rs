@@ -3,6 +3,7 @@
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::net::SocketAddr;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -22,7 +23,7 @@ use crate::base::limits;
 use crate::base::token_bucket::TokenBucket;
 use crate::base::types::Name;
 use crate::diagnosis::diagnose;
-use crate::diagnosis::survey::{Link, Own, RECENT};
+use crate::diagnosis::survey::{Link, Mark, Own, RECENT};
 use crate::serf::contacts::Contacts;
 use crate::serf::reply;
 use crate::state::ctx::{Ctx, To};
@@ -39,9 +40,9 @@ const KEPT: Duration = Duration::from_secs(30);
 /// Longest time that a call takes to reach a member.
 const CALL_DELAY: Duration = Duration::from_secs(3);
 const LINKS_PER_PART: usize = 8;
-/// Number of failed or restarting members that a report names, and of those with an outage.
+/// Number of failed or restarting members that a report names, and of those with each mark.
 const FAILED_NAMED: usize = 4;
-const OUTAGES_NAMED: usize = 32;
+const MARKED_NAMED: usize = 32;
 
 /// This node's share in diagnoses. All that run at one time use the same tests.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -226,6 +227,13 @@ impl Why {
             .collect()
     }
 
+    /// Records that the driver has sent a ping to this address from a new port.
+    pub(super) fn on_sent_from_new_port(&mut self, to: SocketAddr) {
+        if let Some(exam) = &mut self.exam {
+            exam.on_sent_from_new_port(to);
+        }
+    }
+
     /// Returns `true` if [`Self::on_packet`] must see a packet.
     pub(crate) fn wants(&self, messages: &[Received]) -> bool {
         self.exam.is_some() || note::first(messages).is_some()
@@ -377,8 +385,7 @@ impl Why {
 /// Returns this node's troubles, and what it has seen of other processes.
 fn observations(ctx: &Ctx<'_>, exam: &Exam, asker: Id) -> Vec<Part> {
     let (now, evidence) = (ctx.now, &*ctx.evidence);
-    let queues = ctx.table.has_live_others().then_some(&*ctx.queues);
-    let troubles = evidence.troubles(now, &ctx.config.name, queues);
+    let troubles = evidence.troubles(now, ctx.table, ctx.queues);
     let restarts = exam.names().filter_map(|name| {
         let restarts = evidence.restarts(now, name, RECENT);
         Some(Part::Restarts(
@@ -389,10 +396,13 @@ fn observations(ctx: &Ctx<'_>, exam: &Exam, asker: Id) -> Vec<Part> {
     let asker = exam.names().find(|name| Id::of(name) == asker);
     let failure = asker.and_then(|name| evidence.failure(now, name));
     let failure = failure.filter(|it| it.reason == Reason::Silent && it.age <= RECENT);
-    let outages = exam.outages(now).take(OUTAGES_NAMED).collect::<Vec<_>>();
+    let marked = Mark::ALL.into_iter().filter_map(|mark| {
+        let ids = Vec::from_iter(exam.marked(now, mark).take(MARKED_NAMED));
+        (!ids.is_empty()).then_some(Part::Marked(mark, ids))
+    });
     (troubles.into_iter().map(Part::Trouble))
         .chain(restarts.take(FAILED_NAMED))
         .chain(failure.map(|failure| Part::AskerFailed(failure.age)))
-        .chain((!outages.is_empty()).then_some(Part::Outages(outages)))
+        .chain(marked)
         .collect()
 }

@@ -12,7 +12,7 @@ use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::rng::Purpose;
 use crate::base::types::{GossipAddr, Name};
-use crate::diagnosis::survey::{Link, Own};
+use crate::diagnosis::survey::{Link, Mark, Own};
 use crate::serf::carrier::carrier;
 use crate::state::ctx::Ctx;
 use crate::state::evidence::{Restarts, Stranger};
@@ -56,7 +56,7 @@ pub(super) enum Body {
     /// Precedes a small ping. Gaps in the numbers show losses in this direction. The call reaches
     /// members that the asker does not reach.
     Test(u8, Option<Call>),
-    /// Precedes a ping and makes its packet large.
+    /// Makes a packet or a stream large.
     Padding(#[serde(with = "crate::wire::native::fields::bytes")] Box<[u8]>),
 }
 
@@ -71,8 +71,8 @@ pub(super) enum Part {
     Links(Vec<(Id, Link)>),
     Trouble(Trouble),
     Restarts(Id, Restarts),
-    /// The members that did not answer for a moment. Those pings are not counted in their links.
-    Outages(Vec<Id>),
+    /// The members to which the sender's links have this mark.
+    Marked(Mark, Vec<Id>),
     /// The time since the sender has listed the asker as failed, because that did not answer.
     AskerFailed(Duration),
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use villein_core::faults::rounded;
 use villein_core::time::About;
 
 use super::merge::Merged;
@@ -231,13 +232,4 @@ impl Fault {
 
 pub(super) const fn about(nanos: u64) -> About {
     About(Duration::from_nanos(nanos))
-}
-
-/// Rounds a percentage to five, because it is estimated from few packets.
-pub(super) const fn rounded(percent: u64) -> u64 {
-    if percent < 10 {
-        percent
-    } else {
-        (percent + 2) / 5 * 5
-    }
 }

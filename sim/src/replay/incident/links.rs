@@ -14,7 +14,7 @@ use crate::units::SECOND;
 /// Lowest number of lost packets or late answers that is a fault.
 const BAD_MIN: usize = 3;
 /// Lost packets with more time between them belong to different faults.
-const APART: u64 = 30 * SECOND;
+const APART: u64 = villein_core::faults::TOGETHER.as_nanos() as u64;
 /// Time without a lost packet before the end of the recordings, after which loss is over.
 const QUIET: u64 = 20 * SECOND;
 /// Faults whose beginnings and ends differ by less can be the same one.

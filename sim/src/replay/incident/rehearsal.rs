@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use villein_core::faults::rounded;
 use villein_core::settings::{Tunable, Value};
 use villein_core::{Command, Config, Profile, Wire};
 
-use super::fault::{Fault, FaultKind, rounded};
+use super::fault::{Fault, FaultKind};
 use super::merge::{median, within};
 use super::{Incident, Report, day};
 use crate::play::{Verdict, play_caught};

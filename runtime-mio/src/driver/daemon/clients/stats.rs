@@ -123,16 +123,7 @@ fn reachability(reach: &Reach, address: String) -> Pairs {
 
 /// Lists the first items and counts the rest.
 fn shown<T: ToString>(items: &[T]) -> String {
-    let shown = items
-        .iter()
-        .take(SHOWN_MAX)
-        .map(ToString::to_string)
-        .collect::<Vec<_>>()
-        .join(", ");
-    match items.len().saturating_sub(SHOWN_MAX) {
-        0 => shown,
-        more => format!("{shown} and {more} more"),
-    }
+    villein_core::faults::list(items, SHOWN_MAX)
 }
 
 /// Returns how much of a key's message limit has been used, in percent. The estimate assumes that

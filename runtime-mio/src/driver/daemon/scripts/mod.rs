@@ -27,8 +27,6 @@ use crate::log::Journal;
 use crate::log::text::Breaks;
 use crate::os::errors::os_error;
 
-/// Time for which a handler may keep other events waiting. `serf health` has the same default.
-const BLOCKED_MAX: Duration = Duration::from_secs(30);
 /// Time after which the core is told again that a handler is stuck.
 const CONGESTION_REPEATED: Duration = Duration::from_secs(2);
 
@@ -158,7 +156,7 @@ impl Scripts {
             return;
         }
         let load = self.load(desk.now);
-        let is_stuck = load.is_full || load.blocked > BLOCKED_MAX;
+        let is_stuck = load.is_full || load.blocked > villein_core::faults::BLOCKED_MAX;
         let text = is_stuck.then(|| {
             let dropped = if load.is_full { ", and more are dropped" } else { "" };
             format!(
