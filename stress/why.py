@@ -49,7 +49,8 @@ def full_disk(lab):
     lab.agents[3].kill()
     lab.agents[3].start(f"-snapshot={disk}/snapshot", joins=[lab.agents[1]], prefix=[*lab.prefix(3), "unshare", "-m", "sh", "-c", script, "sh"])
     time.sleep(4)
-    for _ in range(300):
+    # Appending succeeds until the file needs another block.
+    while "no space left" not in lab.agents[3].log():
         send_events(lab, 1, 1)
         time.sleep(0.01)
 

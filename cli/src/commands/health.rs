@@ -232,7 +232,7 @@ fn judge(
     // These two have limits of their own here.
     let others = Cause::ALL
         .iter()
-        .filter(|it| !matches!(it, Cause::HandlerStuck | Cause::EventFlood));
+        .filter(|it| it.is_fault() && !matches!(it, Cause::HandlerStuck | Cause::EventFlood));
     let trouble = |cause: &Cause| statistic(&answer.stats, "troubles", cause.name());
     let sentence = |text| lossy(text).trim_end_matches('.').to_owned();
     problems.extend(others.filter_map(trouble).map(sentence));

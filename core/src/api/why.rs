@@ -127,7 +127,7 @@ causes! {
     DuplicateName => "duplicate-name",
     /// Events or queries are sent faster than gossip spreads them.
     EventFlood => "event-flood",
-    /// The member stopped or was silent for a moment during the tests, so its links are not judged.
+    /// The member stopped, moved or was silent for a moment, so its links are not judged.
     Undecided => "undecided",
 }
 
@@ -147,7 +147,7 @@ impl Cause {
 pub struct Trouble {
     /// The kind of fault.
     pub cause: Cause,
-    /// The member to look at. It is the agent itself, except for [`Cause::DuplicateName`].
+    /// The member to look at. It is the agent itself, unless the trouble is a conflict about a name.
     pub member: Name,
     /// The fault and its fix, without the member's name.
     pub text: String,

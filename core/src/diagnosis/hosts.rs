@@ -68,7 +68,7 @@ pub(super) fn asker_is_cut_off(case: &mut Case<'_>) {
 /// Explains the members that nobody reaches at their address.
 pub(super) fn unreached(case: &mut Case<'_>) {
     let survey = case.survey;
-    let mut down = Vec::new();
+    let (mut down, mut other_key) = (Vec::new(), Vec::new());
     for member in case.open() {
         if survey.is_reached(member) || !survey.about(member).any(Link::is_mute) {
             continue;
@@ -80,6 +80,8 @@ pub(super) fn unreached(case: &mut Case<'_>) {
             let text = format!("{}: {why}", headline(survey, member));
             if cause == Cause::HostDown && survey.subjects[member].is_tested() {
                 down.push((member, text));
+            } else if cause == Cause::WrongKey {
+                other_key.push((member, text));
             } else {
                 case.blame(cause, member, twin.as_slice(), text);
             }
@@ -87,6 +89,32 @@ pub(super) fn unreached(case: &mut Case<'_>) {
         }
     }
     silent_hosts(case, down);
+    other_keys(case, other_key);
+}
+
+/// Blames agents with another key, each with its text. Several are one fault of the keyrings.
+fn other_keys(case: &mut Case<'_>, mut found: Vec<(usize, String)>) {
+    let members = Vec::from_iter(found.iter().map(|&(member, _)| member));
+    let (Some((&first, others)), Some((_, mut text))) = (members.split_first(), found.pop()) else {
+        return;
+    };
+    if !others.is_empty() {
+        let (there, here) = (
+            names(case.survey, &members),
+            names(case.survey, &this_side(case)),
+        );
+        text = format!(
+            "{there} use another key than this side ({here}), for example after an unfinished rotation. Compare 'serf keys -status' on both sides, and install each side's primary key on the other."
+        );
+    }
+    case.blame(Cause::WrongKey, first, others, text);
+}
+
+/// Returns the asker and the open members that somebody reaches.
+fn this_side(case: &Case<'_>) -> Vec<usize> {
+    let mut here = case.open();
+    here.retain(|&member| member == ASKER || case.survey.is_reached(member));
+    here
 }
 
 /// Blames hosts that do not answer, each with its text. Those that went silent together are one fault.
@@ -110,8 +138,7 @@ fn silent_hosts(case: &mut Case<'_>, mut down: Vec<(usize, String)>) {
             }
             continue;
         }
-        let mut here = case.open();
-        here.retain(|&member| member == ASKER || survey.is_reached(member));
+        let here = this_side(case);
         let fix = if here.len() < members.len() {
             let here = names(survey, &here);
             format!(
@@ -215,6 +242,18 @@ fn by_tcp(survey: &Survey, member: usize) -> Option<(Cause, String)> {
             Cause::Frozen,
             format!("its host accepts connections, but its process stands still. {FROZEN_CURE}"),
         ),
+        // It has sent a report, so its process runs.
+        Tcp::Refused
+            if let Some(own) = subject.own.filter(|own| own.announced.ip().is_loopback()) =>
+        {
+            (
+                Cause::WrongAddress,
+                format!(
+                    "its agent runs, but announces {}, and the others are refused. Correct 'bind' on {name}.",
+                    own.announced
+                ),
+            )
+        }
         Tcp::Refused if survey.about(member).any(|link| link.is_heard) => (
             Cause::OneWayLink,
             format!(
@@ -239,7 +278,7 @@ fn by_tcp(survey: &Survey, member: usize) -> Option<(Cause, String)> {
                     "Others get no answer at all, so a firewall may reject them. If not, its agent was killed or crashed."
                 }
                 Status::Alive | Status::Leaving | Status::Left | Status::Failed => {
-                    "It did not leave: its agent was killed or crashed."
+                    "It did not leave: its agent was killed or crashed. If it runs, check its 'bind'."
                 }
             };
             (

@@ -17,6 +17,8 @@ use crate::state::evidence::Tcp;
 /// cluster has thousands of links, some of which are unlucky.
 const LOST_MIN: usize = 6;
 const LOST_PERCENT_MIN: usize = 20;
+/// Longest round trip with which a ping over TCP ends within its shortest timeout.
+const TCP_ROUND_TRIP_MS_MAX: u16 = 700;
 
 /// The kinds of bad links.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -107,6 +109,12 @@ fn symptom_of(survey: &Survey, (one, other): (usize, usize)) -> Option<Symptom> 
     let Some(lost) = unanswered(survey, one, other) else {
         return any(&Link::is_mute).then_some(Symptom::Mute);
     };
+    // A ping over TCP needs two round trips, which a slow link may not finish in time.
+    let is_fast = |link: &Link| {
+        link.slowest_ms < TCP_ROUND_TRIP_MS_MAX
+            || !survey.is_late(link.slowest_ms.saturating_mul(2))
+    };
+    let lacks_tcp = |link: &Link| link.lacks_tcp() && is_fast(link);
     let is_clean = 2 * lost.percent() < LOST_PERCENT_MIN;
     [
         (any(&|link| survey.is_late(link.fastest_ms)), Symptom::Slow),
@@ -115,7 +123,7 @@ fn symptom_of(survey: &Survey, (one, other): (usize, usize)) -> Option<Symptom> 
             Symptom::Lossy,
         ),
         (is_clean && any(&Link::loses_large), Symptom::Small),
-        (is_clean && any(&Link::lacks_tcp), Symptom::NoTcp),
+        (is_clean && any(&lacks_tcp), Symptom::NoTcp),
     ]
     .into_iter()
     .find_map(|(shows, symptom)| shows.then_some(symptom))
@@ -202,7 +210,7 @@ impl Cut<'_> {
             Symptom::NoTcp if self.links().any(|link| link.tcp == Some(Tcp::Silent)) => (
                 Cause::TcpBlocked,
                 format!(
-                    "TCP connections {route} are accepted, and get no answer. The agent may have no file descriptors left: read its log. If not, look for a proxy or filter on TCP port {port}."
+                    "TCP connections {route} are accepted, and get no answer. Look for a proxy or filter on TCP port {port}. An agent without free file descriptors looks the same, and logs that."
                 ),
             ),
             Symptom::NoTcp => (

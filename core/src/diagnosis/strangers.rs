@@ -105,9 +105,9 @@ pub(super) fn outside(case: &mut Case<'_>) {
             member: Name::new(ip.to_string()),
             with: Vec::new(),
             age: None,
-            text: format!("{ip} tries to join {witnesses} with {difference}"),
+            text: format!("{ip} tries to join {witnesses} with {difference} A 'serf xray' from there looks the same."),
             evidence: [format!(
-                "Its last unreadable packet arrived {} ago.",
+                "Its last unreadable connection arrived {} ago.",
                 About(stranger.age)
             )]
             .into(),

@@ -20,7 +20,9 @@ pub(super) fn report(case: &mut Case<'_>) {
             let is_listed = |(known, members): &(&Trouble, Vec<usize>)| {
                 known.cause == trouble.cause && members.contains(&member)
             };
+            let has_wrong_key = |it| case.causes(it).any(|cause| cause == Cause::WrongKey);
             if groups.iter().any(is_listed)
+                || (trouble.cause == Cause::JoinFailing && survey.all().any(has_wrong_key))
                 || (trouble.cause == Cause::DuplicateName && case.causes(member).any(is_misplaced))
             {
                 continue;

@@ -490,7 +490,6 @@ impl Node {
     /// depend on its bytes, because recordings do not contain them.
     fn on_unusable(&mut self, from: SocketAddr, error: WireError, out: &mut Vec<Output>) {
         if error != WireError::Flood {
-            self.evidence.note_unreadable(self.now, from.ip(), &error);
             let table = &self.table;
             self.sources
                 .count(self.now, from.ip(), |network| table.has_live_in(network));

@@ -15,7 +15,7 @@ use crate::base::faults::{PAUSE_MIN, QUEUED_MAX};
 use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::{GossipAddr, Name};
-use crate::state::members::Table;
+use crate::state::members::{Member, Table};
 use crate::state::queues::Queues;
 use crate::wire::WireError;
 
@@ -218,7 +218,13 @@ impl Evidence {
             member: table.own().name().clone(),
             text: "events or queries arrive faster than gossip spreads them. Find their sender in 'serf monitor', and send fewer.".into(),
         });
-        let lasting = self.troubles.iter().filter(|(until, _)| now < *until);
+        // A doubt about a member that has left ends when it is back.
+        let is_back = |name: &Name| table.named(name).is_some_and(Member::is_live);
+        let is_over = |it: &Trouble| it.cause == Cause::Undecided && is_back(&it.member);
+        let lasting = self
+            .troubles
+            .iter()
+            .filter(|(until, it)| now < *until && !is_over(it));
         lasting.map(|(_, it)| it.clone()).chain(flood).collect()
     }
 
@@ -249,7 +255,8 @@ impl Evidence {
         (pauses.count > 1 || pauses.longest >= 2 * PAUSE_MIN).then_some(pauses)
     }
 
-    /// Records unreadable data if it shows another key or label.
+    /// Records an unreadable stream if it shows another key or label. Datagrams do not count: a
+    /// damaged one looks the same.
     pub(crate) fn note_unreadable(&mut self, now: Time, from: IpAddr, error: &WireError) {
         let mismatch = if let WireError::Label { got, .. } = error {
             Mismatch::Label(Name::new(got.get(..LABEL_KEPT).unwrap_or(got)))

@@ -386,12 +386,23 @@ fn report_conflict(ctx: &mut Ctx<'_>, shared: &mut Shared, slot: Slot, theirs: G
     };
     let (name, mine) = (member.name().clone(), member.identity.addr);
     let state = member.state().map_or(0, |state| state as u8);
-    let text = alloc::format!(
-        "the agents at {mine} and {theirs} both claim this name. Set 'node_name' on one of them."
-    );
+    let (cause, text) = if member.is_live() {
+        let fix = "Set 'node_name' on one of them.";
+        (
+            Cause::DuplicateName,
+            alloc::format!("the agents at {mine} and {theirs} both claim this name. {fix}"),
+        )
+    } else {
+        let next = "If that is one agent with two addresses, it is accepted after about a minute: run 'serf why' again.";
+        (
+            Cause::Undecided,
+            alloc::format!(
+                "it has returned at {theirs}, but the name still answers at {mine}. {next}"
+            ),
+        )
+    };
     let until = ctx.now + 2 * TROUBLE_KEPT;
-    ctx.evidence
-        .note_trouble(until, Cause::DuplicateName, name.clone(), &text);
+    ctx.evidence.note_trouble(until, cause, name.clone(), &text);
     ctx.log(Log::Conflict(name, mine, theirs, state));
     shared.events.push(SwimEvent::Conflict(slot, theirs));
 }

@@ -582,7 +582,9 @@ impl Streams {
         let Some(stream) = self.open.get(&id) else {
             return;
         };
-        if matches!(stream.role, Role::Inbound) {
+        // Monitoring systems and scanners begin with text or with a TLS handshake.
+        let is_other_protocol = matches!(stream.received.start().first(), Some(0x16 | b' '..=b'~'));
+        if matches!(stream.role, Role::Inbound) && !is_other_protocol {
             ctx.evidence
                 .note_unreadable(ctx.now, stream.peer.ip(), &error);
         }

@@ -1,4 +1,4 @@
-//! Members that a node reaches only through others (docs/recovery.md).
+//! Members that a node reaches only through others (docs/internals/failure-detection.md).
 
 use super::*;
 

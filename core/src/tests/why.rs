@@ -1,4 +1,4 @@
-//! The causes of faults (docs/why.md). `sim experiment why` covers the kinds of faults.
+//! The causes of faults (docs/internals/why.md). `sim experiment why` covers the kinds of faults.
 
 use super::*;
 use crate::{Cause, Diagnosis, Reason, Request};
@@ -211,6 +211,24 @@ fn a_stateful_firewall_is_found_in_every_run_and_from_every_host() {
             assert_eq!(causes(&diagnosis), [(Cause::UdpBlocked, name(1))]);
         }
     }
+}
+
+#[test]
+fn a_damaged_packet_or_an_http_request_is_no_wrong_key() {
+    let mut cluster = Cluster::joined(3, |config| config.label = b"prod".as_slice().into());
+    let (from, id) = (addr(1), StreamId(1_001));
+    let bytes = b"GET / HTTP/1.1\r\n\r\n";
+    cluster.give(
+        0,
+        Stimulus::Datagram {
+            from,
+            bytes: &[1; 60],
+        },
+    );
+    for event in [StreamEvent::Accepted { from }, StreamEvent::Bytes(bytes)] {
+        cluster.give(0, Stimulus::Stream { id, event });
+    }
+    assert_eq!(causes(&why(&mut cluster, 0, None)), []);
 }
 
 #[test]

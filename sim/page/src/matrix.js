@@ -129,7 +129,8 @@ function tellMatrix() {
   for (let node = 0; node < count; node++) {
     if (!hasView(beliefs, node)) continue;
     // A frozen member has its last beliefs, but has not answered.
-    if (data.source !== "Looks" || beliefs.process[node] !== FROZEN) running++;
+    if (data.source === "Looks" && beliefs.process[node] === FROZEN) continue;
+    running++;
     for (let state = 0; state < STATES.length; state++) totals[state] += beliefs.counts[node * STATES.length + state];
   }
   element("summary").textContent = `${running} of ${count} processes ${WORDS.run}; their beliefs of others: ${countsText(totals)}`;

@@ -93,7 +93,7 @@ impl Silence {
 impl fmt::Display for Silence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Refused => f.write_str("refused: no such process"),
+            Self::Refused => f.write_str("refused: no such process, or a firewall rejects"),
             Self::NoConnection(why) => write!(f, "no connection: {why}"),
             Self::Mute(time) => write!(
                 f,

@@ -102,9 +102,23 @@ pub(super) fn test(survey: &Survey<'_>, picture: &mut Picture) -> Result<Links, 
     let mut socket = Socket::new(survey, first).map_err(failed)?;
     run(&mut socket, &mut helpers).map_err(failed)?;
     let (mut links, mut problems) = (Links::new(), Problems::new());
-    for helper in &helpers {
-        let silence = helper.judge(&helpers, &mut links, &mut problems);
-        picture.findings.extend(silence);
+    let (heard, silent): (Vec<_>, Vec<_>) = helpers.iter().partition(|helper| helper.is_heard);
+    for helper in &heard {
+        helper.judge(&helpers, &mut links, &mut problems);
+    }
+    let silent = Vec::from_iter(silent.iter().map(|helper| helper.own.member));
+    if silent.len() > heard.len().max(1) {
+        let names = picture.names.list(silent.iter().copied(), false);
+        let text = format!(
+            "this host gets no UDP answer from {names}, so their links are not tested. Check its own firewall, or ask from another host"
+        );
+        picture
+            .findings
+            .push(Finding::new(Kind::Link, None, text).with(silent));
+    } else if helpers.len() > 1 {
+        let text = "does not answer this host by UDP, so its own links are not tested";
+        let finding = |member| Finding::new(Kind::Link, Some(member), text.to_owned());
+        picture.findings.extend(silent.into_iter().map(finding));
     }
     for (problem, links) in problems {
         let rank = |(is_receiver, member)| (is_receiver, picture.names.order(member));
@@ -198,19 +212,9 @@ impl Helper<'_> {
         }
     }
 
-    /// Adds its links to `links`, and the bad ones to `problems`. Returns a finding if it is silent.
-    fn judge(
-        &self,
-        helpers: &[Self],
-        links: &mut Links,
-        problems: &mut Problems,
-    ) -> Option<Finding> {
+    /// Adds its links to `links`, and the bad ones to `problems`.
+    fn judge(&self, helpers: &[Self], links: &mut Links, problems: &mut Problems) {
         let from = self.own.member;
-        if !self.is_heard {
-            let text = "does not answer this host by UDP, so its own links are not tested";
-            let finding = Finding::new(Kind::Link, Some(from), text.to_owned());
-            return (helpers.len() > 1).then_some(finding);
-        }
         for (&place, tries) in &self.tries {
             let to = helpers[place].own.member;
             // Lost relays show a direction only if the member forwards others.
@@ -231,7 +235,6 @@ impl Helper<'_> {
                 .or_default()
                 .push(((false, from), (true, to)));
         }
-        None
     }
 }
 

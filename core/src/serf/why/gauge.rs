@@ -5,6 +5,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::faults::PAUSE_MIN;
 use crate::base::time::Time;
 use crate::base::types::GossipAddr;
 use crate::diagnosis::survey::{Link, MUTE_MIN, Mark};
@@ -205,6 +206,11 @@ impl Gauge {
         // A stateful firewall drops the pings until the member sends its own.
         let lost = self.decided(now, rounds) & !self.answered;
         let is_steady = lost.checked_shr(self.answered.trailing_zeros()) == Some(0);
+        // On a slow link, the results of these tests come too late.
+        let is_steady = is_steady
+            && self
+                .round_trips
+                .is_some_and(|(_, slowest)| slowest < PAUSE_MIN);
         match mark {
             Mark::Outage => self.outage(now, rounds) != 0,
             Mark::NewPortLost => is_steady && self.new_port.has_failed(NEW_PORT_TRIES),
