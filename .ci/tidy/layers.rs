@@ -104,6 +104,7 @@ fn modules(text: &str) -> Vec<String> {
 fn used_modules(text: &str, depth: usize) -> BTreeSet<String> {
     let text = text
         .split("\n#[cfg(test)]\nmod tests")
+        .flat_map(|text| text.split("\n#[cfg(test)]\n#[cfg(unix)]\nmod tests"))
         .next()
         .unwrap_or_default();
     let code: String = text

@@ -8,4 +8,5 @@ mod mutants;
 mod phrases;
 mod rooms;
 mod settings;
+mod systems;
 mod waits;

@@ -7,13 +7,13 @@
 use std::any::TypeId;
 use std::ffi::{OsStr, OsString};
 use std::fmt;
-use std::os::unix::ffi::OsStringExt;
 
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, ArgAction, ArgMatches, Command, Parser};
 
 use crate::go;
 use crate::go::number::parse_bool;
+use villein::daemon::sys::os_string;
 
 /// Error for an invalid command line. `Display` is Go's message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -133,7 +133,7 @@ fn flag<'a>(
     };
     let missing = || FlagError::Invalid(format!("flag needs an argument: -{name}"));
     let value = match parts.next() {
-        Some(value) => OsString::from_vec(value.to_vec()),
+        Some(value) => os_string(value.to_vec()),
         None if is_boolean(arg) => "true".into(),
         None => rest.next().ok_or_else(missing)?.clone(),
     };
@@ -259,12 +259,13 @@ mod tests {
         assert_eq!(flags.format, "");
     }
 
+    #[cfg_attr(windows, ignore = "arguments are Unicode")]
     #[test]
     fn values_may_be_any_bytes_where_names_are_meant() {
-        let odd = OsString::from_vec(b"-tag=a=\xff".to_vec());
+        let odd = os_string(b"-tag=a=\xff".to_vec());
         let (flags, _) = parse::<Probe>(&[odd]).unwrap();
-        assert_eq!(flags.tag, [OsString::from_vec(b"a=\xff".to_vec())]);
-        let odd = OsString::from_vec(b"-format=\xff".to_vec());
+        assert_eq!(flags.tag, [os_string(b"a=\xff".to_vec())]);
+        let odd = os_string(b"-format=\xff".to_vec());
         let complaint = parse::<Probe>(&[odd]).unwrap_err().to_string();
         assert_eq!(
             complaint,

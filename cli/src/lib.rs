@@ -3,7 +3,6 @@
 mod agent;
 mod args;
 mod commands;
-mod first_process;
 mod go;
 mod help;
 mod nearest;

@@ -5,12 +5,12 @@ use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::fmt;
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::TcpStream;
-use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-use villein::daemon::{connect_unix, keep_alive, untrusted_listener};
+use socket2::Socket;
+use villein::daemon::keep_alive;
+use villein::daemon::sys::socket_file;
 use villein_core::msgpack::Value;
 use villein_core::rpc::{
     self, Body, Coordinate, Incoming, KeyOperation, KeyReport, Member, Request, RunRecord,
@@ -128,19 +128,13 @@ pub(crate) struct Word {
     pub(crate) payload: Option<Vec<u8>>,
 }
 
-/// A TCP or Unix socket connection.
+/// A connection to an agent.
 trait Stream: Read + Write {
     /// Sets the timeout for a read. `None` for no timeout.
     fn set_read_timeout(&self, timeout: Option<Duration>) -> io::Result<()>;
 }
 
-impl Stream for TcpStream {
-    fn set_read_timeout(&self, timeout: Option<Duration>) -> io::Result<()> {
-        Self::set_read_timeout(self, timeout)
-    }
-}
-
-impl Stream for UnixStream {
+impl Stream for Socket {
     fn set_read_timeout(&self, timeout: Option<Duration>) -> io::Result<()> {
         Self::set_read_timeout(self, timeout)
     }
@@ -160,10 +154,14 @@ const fn is_answered_at_once(request: &Request) -> bool {
     )
 }
 
-/// Returns Go's text for an error of a socket. With a timeout, the system reports `WouldBlock` when
-/// it has passed.
+/// Returns `true` if a socket's timeout has passed. Unix reports that as `WouldBlock`.
+fn is_timeout(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut)
+}
+
+/// Returns Go's text for an error of a socket.
 fn socket_error(error: &io::Error) -> String {
-    if error.kind() == ErrorKind::WouldBlock {
+    if is_timeout(error) {
         "i/o timeout".into()
     } else {
         go::os_error(error)
@@ -178,8 +176,11 @@ fn dial(address: &str) -> Result<Box<dyn Stream>, String> {
             ErrorKind::WouldBlock => format!("dial unix {path}: {}", socket_error(&error)),
             _ => format!("dial unix {path}: connect: {}", socket_error(&error)),
         };
-        let agent = connect_unix(Path::new(path), TIMEOUT).map_err(failed)?;
-        if let Some(user) = untrusted_listener(&agent).map_err(failed)? {
+        let agent = socket_file::connect(Path::new(path), TIMEOUT).map_err(failed)?;
+        // Another user may have created the file, for example in a directory that all can write to.
+        let listener = socket_file::peer(&agent).map_err(failed)?;
+        if !listener.is_trusted {
+            let user = listener.uid;
             return Err(format!(
                 "dial unix {path}: the process that listens there belongs to user {user}; only your own user and root \
                  are trusted, and nothing was sent. If it is your agent, run the command as its user: \
@@ -195,7 +196,7 @@ fn dial(address: &str) -> Result<Box<dyn Stream>, String> {
         .set_write_timeout(Some(TIMEOUT))
         .and_then(|()| agent.set_nodelay(true))
         .map_err(|error| go::os_error(&error))?;
-    Ok(Box::new(agent))
+    Ok(Box::new(Socket::from(agent)))
 }
 
 /// An authenticated connection to an agent.
@@ -483,7 +484,7 @@ impl Client {
                     self.protocol.receive(&buffer[..came]);
                 }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                Err(error) if is_timeout(&error) => {
                     return Err(RpcError::Silent(self.address.clone()));
                 }
                 Err(_) => return Err(RpcError::Closed),

@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::io::Read as _;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use crate::go;
@@ -30,8 +29,7 @@ impl TokenFile {
         file.take(TOKEN_BYTES_MAX as u64 + 1)
             .read_to_end(&mut token)
             .map_err(read)?;
-        let is_public =
-            std::fs::metadata(path).is_ok_and(|found| found.permissions().mode() & 0o004 != 0);
+        let is_public = villein::daemon::sys::files::is_public(path);
         if token.len() > TOKEN_BYTES_MAX {
             return Err(failed(format!("it has more than {TOKEN_BYTES_MAX} bytes")));
         }
@@ -122,8 +120,10 @@ mod tests {
         assert_eq!(read(&[b'x'; TOKEN_BYTES_MAX + 1]).unwrap_err(), refusal);
     }
 
+    #[cfg(unix)]
     #[test]
     fn a_file_is_public_if_every_user_may_read_it() {
+        use std::os::unix::fs::PermissionsExt as _;
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), "x").unwrap();
         for (mode, is_public) in [(0o600, false), (0o640, false), (0o644, true)] {

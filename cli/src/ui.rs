@@ -3,7 +3,8 @@
 
 use std::io::{self, Write};
 
-use villein::daemon::{die_of_broken_pipe, escape_lines};
+use villein::daemon::escape_lines;
+use villein::daemon::sys::die_of_broken_pipe;
 
 /// Prints text and a newline on stdout. Control characters other than line breaks and tabs are
 /// escaped, because much of the text comes from peers. Names must go through `escape_line` first.

@@ -49,7 +49,7 @@
 //! # use villein::{Agent, Question};
 //! # fn run(me: Agent) -> Result<(), villein::Error> {
 //! // Answers in a thread of its own, so that it also answers while this thread waits below.
-//! me.on_query("load", |_| std::fs::read("/proc/loadavg").unwrap_or_default())?;
+//! me.on_query("load", |_| "0.3")?;
 //! let question = Question::new("load").to_tag("role", "^web$");
 //! for answer in me.query(question).wait()? {
 //!     println!("{}: {}", answer.from, answer.text());
@@ -152,12 +152,11 @@ pub mod daemon {
     pub use crate::mdns::MdnsOptions;
     pub use crate::metrics::TelemetryOptions;
     pub use crate::os::address;
-    pub use crate::os::descriptors::raise_descriptor_limit;
     pub use crate::os::dns::reread_mdns;
     pub use crate::os::errors::os_error;
     pub use crate::os::interfaces::DefaultAddress;
-    pub use crate::os::signals::{Signal, die_of_broken_pipe};
+    pub use crate::os::signals::Signal;
     pub use crate::os::sockets::keep_alive;
-    pub use crate::rpc::socket::{connect_unix, untrusted_listener};
+    pub use crate::os::sys;
     pub use crate::rpc::views::member_json;
 }

@@ -11,7 +11,7 @@ mod wait;
 
 pub use client::Client;
 pub use files::Folder;
-pub use installed::installed;
+pub use installed::{has_loopback_aliases, installed, is_full_run};
 pub use msgpack::{Value, map, text};
 pub use releases::releases;
 pub use wait::{Output, PATIENCE, poll, untimed, wait_until};

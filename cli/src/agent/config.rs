@@ -178,7 +178,7 @@ pub(super) fn correct(settings: &mut Settings) -> Vec<String> {
     const SECOND: i64 = 1_000_000_000;
     let mut warnings = Vec::new();
     if settings.node_name.is_empty() {
-        settings.node_name = rustix::system::uname().nodename().to_bytes().to_vec();
+        settings.node_name = gethostname::gethostname().into_encoded_bytes();
     }
     if !settings.role.is_empty() {
         warnings.push("Deprecation warning: 'Role' has been replaced with 'Tags'".into());
@@ -249,9 +249,7 @@ pub(crate) fn duration(nanos: i64) -> Duration {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::ffi::OsStr;
     use std::fs;
-    use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 
     use super::*;
 
@@ -773,12 +771,14 @@ mod tests {
         assert_eq!(config.notes, [""; 0]);
     }
 
+    #[cfg_attr(not(target_os = "linux"), ignore = "file names must be Unicode")]
     #[test]
     fn paths_on_the_command_line_may_be_any_bytes() {
+        use villein::daemon::sys::os_string;
         let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join(OsStr::from_bytes(b"k\xf6ln.json"));
+        let path = directory.path().join(os_string(b"k\xf6ln.json".to_vec()));
         fs::write(&path, r#"{"profile": "wan"}"#).unwrap();
-        let odd = OsString::from_vec(vec![b's', 0xf6]);
+        let odd = os_string(vec![b's', 0xf6]);
         let mut words = vec!["-config-file".into(), path.into_os_string()];
         for flag in ["-snapshot", "-tags-file", "-keyring-file", "-record"] {
             words.extend([flag.into(), odd.clone()]);

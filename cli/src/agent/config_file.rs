@@ -1,18 +1,17 @@
 //! Reads configuration files and converts their JSON to settings, with the original's error
 //! messages.
 
-use std::fs::{self, DirEntry, File};
+use std::fs::{self};
 use std::io::{self, ErrorKind, Read as _};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Mode, OFlags};
 use serde_json::{Map, Number, Value};
 
 use super::hints;
 use super::json_file::JsonFile;
 use super::settings::{Mark, OBJECTS, Setting, Settings, Slot, duration, replace};
 use crate::go;
+use villein::daemon::sys::files;
 
 /// The kinds of files that may be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,19 +44,12 @@ pub(crate) fn files(path: &Path) -> Result<(Vec<PathBuf>, Option<String>), Strin
         let is_directory = entry.file_type().is_ok_and(|kind| kind.is_dir());
         if !is_directory && entry.file_name().as_encoded_bytes().ends_with(b".json") {
             files.push(path.join(entry.file_name()));
-        } else if !is_directory && !is_executable(&entry) {
+        } else if !is_directory && !files::is_executable(&entry.path()) {
             others.push(entry.file_name().to_string_lossy().into_owned());
         }
     }
     files.sort_by(|a: &PathBuf, b| a.as_os_str().cmp(b.as_os_str()));
     Ok((files.clone(), unread(path, files.is_empty(), others)))
-}
-
-/// Returns `true` for scripts, which many people keep beside the configuration.
-fn is_executable(entry: &DirEntry) -> bool {
-    entry
-        .metadata()
-        .is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0)
 }
 
 /// Returns a warning if files of a directory are not read that were probably meant to be.
@@ -101,8 +93,7 @@ pub(crate) fn read(path: &Path, sources: Sources) -> Result<Vec<u8>, String> {
 
 /// Reads a regular file. Fails for other files, because they could block.
 fn read_at_once(path: &Path) -> io::Result<Vec<u8>> {
-    let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let mut file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
+    let mut file = files::open_to_read(path)?;
     let found = file.metadata()?;
     if !found.is_file() && !found.is_dir() {
         let why = "it is no regular file, and only the start of an agent waits for one";

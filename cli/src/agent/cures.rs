@@ -1,9 +1,7 @@
 //! Cures for settings that the agent refuses: the file or flag that sets them, and what would be
 //! right.
 
-use std::fs;
 use std::net::IpAddr;
-use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
 use villein::daemon::EventKind;
@@ -231,14 +229,7 @@ fn line(origin: Option<&Origin>, cure: &str) -> String {
 }
 
 fn interfaces(wrong: &str) -> String {
-    let found = fs::read_dir("/sys/class/net")
-        .into_iter()
-        .flatten()
-        .flatten();
-    let mut names: Vec<String> = found
-        .map(|entry| entry.file_name().to_string_lossy().into_owned())
-        .collect();
-    names.sort_unstable();
+    let names = villein::daemon::address::interface_names();
     format!(
         "there is no '{wrong}' on this host, which has: {}",
         names.join(", ")
@@ -246,7 +237,7 @@ fn interfaces(wrong: &str) -> String {
 }
 
 fn address(text: &str) -> String {
-    if !text.is_empty() && !text.contains('/') && Path::new("/sys/class/net").join(text).exists() {
+    if villein::daemon::address::interface_exists(text) {
         return format!("'{text}' is a network interface: set 'interface' (-iface) to it instead");
     }
     if text.matches(':').count() > 1 && !text.starts_with('[') {
@@ -288,7 +279,7 @@ fn first_keyring(path: &Path) -> String {
 }
 
 fn snapshot(path: &Path) -> String {
-    if path.as_os_str().as_bytes().ends_with(b"/") || path.is_dir() {
+    if path.to_string_lossy().ends_with(std::path::is_separator) || path.is_dir() {
         return format!(
             "write the name of a file, like {}",
             path.join("snapshot").display()

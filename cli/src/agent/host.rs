@@ -3,11 +3,9 @@
 use std::ffi::{OsStr, OsString};
 use std::fmt::Display;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
-use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::FileTypeExt as _;
 use std::path::Path;
 
-use rustix::fs::Access;
+use villein::daemon::sys::{Access, files, socket_file};
 use villein::daemon::{EventScript, address, os_error, written_file};
 use villein_core::types::JoinTarget;
 
@@ -101,11 +99,11 @@ fn file_problem(path: &OsStr, is_replaced: bool) -> Option<String> {
         Ok(file) => file,
         Err(problem) => return Some(problem),
     };
-    if path.as_os_str().as_bytes().ends_with(b"/") || file.is_dir() {
+    if path.to_string_lossy().ends_with(std::path::is_separator) || file.is_dir() {
         return Some(format!("open {}: is a directory", path.display()));
     }
     let in_directory = || directory_problem(&file);
-    let in_file = || denied(&file, Access::READ_OK | Access::WRITE_OK);
+    let in_file = || denied(&file, Access::ReadWrite);
     let may_create = is_replaced || !file.exists();
     if (may_create && in_directory().is_none()) || (file.exists() && in_file().is_none()) {
         return None;
@@ -120,7 +118,7 @@ fn directory_problem(file: &Path) -> Option<String> {
         .parent()
         .filter(|parent| !parent.as_os_str().is_empty())
         .unwrap_or_else(|| Path::new("."));
-    let error = denied(directory, Access::WRITE_OK | Access::EXEC_OK)?;
+    let error = denied(directory, Access::Create)?;
     Some(format!(
         "this user cannot write to the directory {}: {error}",
         directory.display()
@@ -133,7 +131,7 @@ fn nearest_problem(path: &Path) -> Option<String> {
         .ancestors()
         .find(|path| path.exists())
         .unwrap_or_else(|| Path::new("."));
-    let error = denied(found, Access::WRITE_OK | Access::EXEC_OK)?;
+    let error = denied(found, Access::Create)?;
     Some(format!(
         "this user cannot write to {}: {error}",
         found.display()
@@ -141,9 +139,9 @@ fn nearest_problem(path: &Path) -> Option<String> {
 }
 
 fn denied(path: &Path, access: Access) -> Option<impl Display> {
-    rustix::fs::access(path, access)
+    files::check_access(path, access)
         .err()
-        .map(|error| os_error(&error.into()))
+        .map(|error| os_error(&error))
 }
 
 /// Returns the TCP address that a setting stands for; `None` if it needs none. Fails if the agent
@@ -176,21 +174,8 @@ fn socket_file_problem(path: &Path) -> Option<String> {
     if path.as_os_str().is_empty() {
         return Some("write a path behind unix:".to_owned());
     }
-    if let Err(error) = std::os::unix::net::SocketAddr::from_pathname(path) {
-        return Some(format!(
-            "listen unix {}: {}",
-            path.display(),
-            os_error(&error)
-        ));
-    }
-    if path
-        .metadata()
-        .is_ok_and(|found| !found.file_type().is_socket())
-    {
-        return Some(format!(
-            "listen unix {}: this is no socket: use another path, or remove it",
-            path.display()
-        ));
+    if let Err(problem) = socket_file::check_path(path) {
+        return Some(format!("listen unix {}: {problem}", path.display()));
     }
     directory_problem(path)
 }

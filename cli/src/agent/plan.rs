@@ -1,7 +1,6 @@
 //! Checks the configuration before the start and parses its text settings.
 
 use std::net::SocketAddr;
-use std::os::fd::AsFd;
 use std::path::Path;
 
 use villein_core::config::{Profile, Wire};
@@ -10,7 +9,7 @@ use villein_core::limits::{LABEL_BYTES_MAX, META_BYTES_MAX};
 use villein_core::log::Level;
 use villein_core::wire::tags;
 
-use villein::daemon::{LogFormat, SYSLOG_PATHS, Syslog, address};
+use villein::daemon::{LogFormat, SYSLOG_PATHS, Syslog, address, sys};
 
 use super::settings::Settings;
 use crate::token::TokenFile;
@@ -62,16 +61,33 @@ pub(crate) fn log_level(text: &str) -> Result<Level, String> {
 }
 
 impl Settings {
+    /// Refuses the settings that this system cannot honour. Each key comes with its reason.
+    fn check_supported(&self, unsupported: &[(&str, &str)]) -> Result<(), String> {
+        let used = [
+            ("enable_syslog", self.enable_syslog),
+            ("leave_on_terminate", self.leave_on_terminate),
+            ("rpc_addr", self.rpc_addr.starts_with("unix:")),
+        ];
+        match unsupported
+            .iter()
+            .find(|(key, _)| used.contains(&(key, true)))
+        {
+            Some((key, reason)) => Err(format!("Unsupported setting '{key}': {reason}")),
+            None => Ok(()),
+        }
+    }
+
     /// Performs the checks that come before `Starting Serf agent...`, in the original's order, and
     /// connects to syslog. The error is a complete message.
     pub(crate) fn plan(&self) -> Result<StartPlan, String> {
+        self.check_supported(sys::UNSUPPORTED)?;
         let log_level = log_level(&self.log_level)?;
         let log_format = match self.log_format.as_str() {
             "text" => LogFormat::Text,
             "json" => LogFormat::Json,
             other => return Err(format!("Invalid log format: {other}. Must be text or json")),
         };
-        let log_to_journal = is_journal(&std::io::stdout());
+        let log_to_journal = sys::is_output_to_journal();
         let syslog = match self.enable_syslog {
             true => Some(Syslog::open(&self.syslog_facility, SYSLOG_PATHS)?),
             false => None,
@@ -210,15 +226,6 @@ impl Settings {
         }
         Ok(())
     }
-}
-
-/// Returns `true` if the output goes to systemd's journal. It has the device and the inode that
-/// `JOURNAL_STREAM` names.
-fn is_journal(output: &impl AsFd) -> bool {
-    let Ok(stream) = std::env::var("JOURNAL_STREAM") else {
-        return false;
-    };
-    rustix::fs::fstat(output).is_ok_and(|stat| stream == format!("{}:{}", stat.st_dev, stat.st_ino))
 }
 
 #[cfg(test)]

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::net::{Ipv4Addr, SocketAddr};
-use std::os::unix::ffi::OsStrExt;
 
 use serde_json::Value;
 use villein_core::settings::{self, Tunable};
@@ -158,7 +157,7 @@ impl Slot<'_> {
         let text = value.to_string_lossy();
         match self {
             Self::Text(place) => replace(place, text.into_owned()),
-            Self::Bytes(place) => replace(place, value.as_bytes().to_vec()),
+            Self::Bytes(place) => replace(place, value.as_encoded_bytes().to_vec()),
             Self::File(place) => replace(place, value.to_owned()),
             Self::Switch(place) => {
                 *place |= parse_bool(&text).map_err(|error| error.to_string())?
@@ -173,7 +172,7 @@ impl Slot<'_> {
             ),
             Self::Duration(place) => replace(place, duration(&text)?),
             Self::List(place) => place.push(text.into_owned()),
-            Self::Tags(place) => place.extend([tag_pair(value.as_bytes())?]),
+            Self::Tags(place) => place.extend([tag_pair(value.as_encoded_bytes())?]),
         }
         Ok(())
     }

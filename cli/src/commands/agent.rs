@@ -5,11 +5,10 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use rustix::process::geteuid;
+use villein::daemon::sys::{self, die_of_broken_pipe, first_process, raise_descriptor_limit};
 use villein::daemon::{
     DaemonOptions, Driver, Exit, FileOptions, KeptFile, LiveOptions, MdnsOptions, Options,
-    RecordOptions, Reload, Reloader, StartError, TelemetryOptions, advertised, die_of_broken_pipe,
-    raise_descriptor_limit,
+    RecordOptions, Reload, Reloader, StartError, TelemetryOptions, advertised,
 };
 use villein_core::config::{Coalesce, RetryJoin, SnapshotConfig};
 use villein_core::limits;
@@ -22,7 +21,7 @@ use crate::agent::{
     StartPlan, TAGS_TWICE, banner, duration, encode_keys, encode_tags, log_level, with_cure,
 };
 use crate::args::FlagError;
-use crate::{first_process, help, ui};
+use crate::{help, ui};
 
 /// Loads the configuration and runs the agent.
 pub(crate) fn run_command(words: &[OsString]) -> ExitCode {
@@ -211,25 +210,17 @@ fn show(
     }
 }
 
-/// Returns the name of this process's user, or its number if it has no name.
-fn user_name() -> String {
-    let number = geteuid().as_raw().to_string();
-    let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
-    let mut users = users
-        .lines()
-        .map(|line| line.split(':').collect::<Vec<_>>());
-    let own = users.find(|fields| fields.get(2) == Some(&&*number));
-    own.and_then(|fields| fields.first().map(ToString::to_string))
-        .unwrap_or(number)
-}
-
 /// Prints why the agent does not start, and the cure if there is a usual one.
 fn fail(refusal: &str) -> ExitCode {
     ui::print(format!("==> {refusal}"));
-    let user = user_name();
-    let own = format!(
-        "The agent runs as the user {user}. Use 'chown {user}' for the file, or set User= in the unit of systemd"
-    );
+    let own = sys::unprivileged_user().map_or_else(String::new, |user| {
+        let unit = if sys::HAS_SYSTEMD {
+            ", or set User= in the unit of systemd"
+        } else {
+            ""
+        };
+        format!("The agent runs as the user {user}. Use 'chown {user}' for the file{unit}")
+    });
     for (problem, cure) in [
         (
             "No private IP address found",
@@ -239,10 +230,7 @@ fn fail(refusal: &str) -> ExitCode {
             TAGS_TWICE,
             "Remove 'tags_file', or remove 'tags' and use 'serf tags -set'",
         ),
-        (
-            "permission denied",
-            if geteuid().is_root() { "" } else { &own },
-        ),
+        ("permission denied", &own),
     ] {
         if refusal.contains(problem) && !cure.is_empty() {
             ui::print(format!("    {cure}"));

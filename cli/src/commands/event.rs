@@ -1,7 +1,6 @@
 //! The `serf event` command.
 
 use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
 
 use clap::Parser;
 use villein_core::rpc::Request;
@@ -29,8 +28,8 @@ impl ClientCommand for Event {
         let (name, payload) = name_and_payload(operands, "An event name must be specified.")?;
         let shown = name.to_string_lossy().into_owned();
         let event = Request::Event {
-            name: name.into_vec(),
-            payload: payload.map(OsString::into_vec),
+            name: name.into_encoded_bytes(),
+            payload: payload.map(OsString::into_encoded_bytes),
             coalesce: self.coalesce,
         };
         Client::connect(&self.rpc)?.perform("sending event", &event)?;

@@ -1,7 +1,6 @@
 //! The `serf force-leave` command.
 
 use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
 
 use clap::Parser;
 use villein_core::rpc::Request;
@@ -34,7 +33,7 @@ impl ClientCommand for ForceLeave {
             ));
         };
         let mut client = Client::connect(&self.rpc)?;
-        let (node, prune) = (name.into_vec(), self.prune);
+        let (node, prune) = (name.into_encoded_bytes(), self.prune);
         explain_strangers(&mut client, std::slice::from_ref(&node));
         Ok(client.perform("force leaving", &Request::ForceLeave { node, prune })?)
     }

@@ -1,7 +1,6 @@
 //! The `serf join` command.
 
 use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
 
 use clap::Parser;
 
@@ -33,7 +32,10 @@ impl ClientCommand for Join {
                 "At least one address to join must be specified.",
             ));
         }
-        let addresses = operands.into_iter().map(OsString::into_vec).collect();
+        let addresses = operands
+            .into_iter()
+            .map(OsString::into_encoded_bytes)
+            .collect();
         let mut client = Client::connect(&self.rpc)?;
         let contacted = client.join(addresses, self.replay).map_err(|error| {
             let error = format!("Error joining the cluster: {error}");

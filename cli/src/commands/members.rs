@@ -1,7 +1,6 @@
 //! The `serf members` command.
 
 use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
 
 use clap::Parser;
 use serde_json::{Value, json};
@@ -64,7 +63,7 @@ impl ClientCommand for Members {
         }
         let mut tags = tag_map(self.tag)?;
         if !self.role.is_empty() {
-            tags.insert(b"role".to_vec(), self.role.into_vec());
+            tags.insert(b"role".to_vec(), self.role.into_encoded_bytes());
         }
         let mut client = Client::connect(&self.rpc)?;
         explain_tag_patterns(&tags);
@@ -73,8 +72,8 @@ impl ClientCommand for Members {
         let detailed = self.detailed;
         let mut members = client.members_filtered(&Request::MembersFiltered {
             tags: tags.into_iter().collect(),
-            status: self.status.into_vec(),
-            name: self.name.into_vec(),
+            status: self.status.into_encoded_bytes(),
+            name: self.name.into_encoded_bytes(),
             encodings: detailed,
         })?;
         members.sort_by(|a, b| a.name.cmp(&b.name));

@@ -24,12 +24,10 @@ mod xray;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::process::ExitCode;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use clap::{Command, CommandFactory, Parser};
-use signal_hook::consts::SIGINT;
+use villein::daemon::{Signal, sys};
 use villein_core::go_regex::GoRegex;
 
 use crate::agent::tag_pair;
@@ -131,10 +129,12 @@ fn stopwatch() -> Instant {
 
 /// Makes an interrupt end the process with this exit code.
 fn exit_on_interrupt(code: i32) -> Result<(), String> {
-    let always = Arc::new(AtomicBool::new(true));
-    let registered = signal_hook::flag::register_conditional_shutdown(SIGINT, code, always);
-    registered
-        .map(drop)
+    on_signal(&[Signal::Interrupt], move || std::process::exit(code))
+}
+
+/// Calls `act` in another thread whenever one of these signals arrives.
+fn on_signal(signals: &[Signal], mut act: impl FnMut() + Send + 'static) -> Result<(), String> {
+    sys::on_signal(signals, move |_| act())
         .map_err(|error| format!("Error handling interrupts: {error}"))
 }
 

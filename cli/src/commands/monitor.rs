@@ -1,7 +1,6 @@
 //! The `serf monitor` command.
 
 use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
 
 use clap::Parser;
 use villein_core::msgpack::Value;
@@ -36,7 +35,7 @@ impl ClientCommand for Monitor {
         exit_on_interrupt(0)?;
         client.perform("starting stream", &Request::Stream { kind: "*".into() })?;
         client
-            .monitor(self.log_level.into_vec())
+            .monitor(self.log_level.into_encoded_bytes())
             .map_err(|error| format!("Error starting monitor: {error}"))?;
         while let Some(record) = client.next_record() {
             match record {

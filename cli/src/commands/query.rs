@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _};
-use std::os::unix::ffi::OsStringExt;
 
 use clap::Parser;
 use serde_json::{Value, json};
@@ -62,15 +61,19 @@ impl ClientCommand for Query {
             .map_err(|_| format!("Invalid format: {}", self.output.format))?;
         let title = name.to_string_lossy().into_owned();
         explain_tag_patterns(&tags);
-        let mut nodes: Vec<Vec<u8>> = self.node.into_iter().map(OsString::into_vec).collect();
+        let mut nodes: Vec<Vec<u8>> = self
+            .node
+            .into_iter()
+            .map(OsString::into_encoded_bytes)
+            .collect();
         let query = rpc::Query {
             filter_nodes: nodes.clone(),
             filter_tags: tags.into_iter().collect(),
             request_ack: !self.no_ack,
             relay_factor,
             timeout: self.timeout,
-            name: name.into_vec(),
-            payload: payload.map(OsString::into_vec),
+            name: name.into_encoded_bytes(),
+            payload: payload.map(OsString::into_encoded_bytes),
         };
         // Scripts and cron jobs get nothing new on standard error.
         let members = io::stderr().is_terminal().then(|| client.members());

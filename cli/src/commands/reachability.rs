@@ -2,13 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
-use std::thread;
 use std::time::Duration;
 
 use clap::Parser;
 use serde_json::{Value, json};
-use signal_hook::consts::SIGINT;
-use signal_hook::iterator::Signals;
+use villein::daemon::Signal;
 use villein::daemon::escape_line;
 use villein_core::rpc;
 
@@ -92,15 +90,10 @@ impl ClientCommand for Reachability {
 
 /// Installs a handler that prints a message and exits when the command is interrupted.
 fn exit_when_interrupted() -> Result<(), String> {
-    let mut signals =
-        Signals::new([SIGINT]).map_err(|error| format!("Error handling interrupts: {error}"))?;
-    thread::spawn(move || {
-        if signals.forever().next().is_some() {
-            ui::print("Test interrupted");
-            std::process::exit(1);
-        }
-    });
-    Ok(())
+    super::on_signal(&[Signal::Interrupt], || {
+        ui::print("Test interrupted");
+        std::process::exit(1);
+    })
 }
 
 /// Results of a test: the live members and those that have responded.

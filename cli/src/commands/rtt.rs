@@ -1,7 +1,6 @@
 //! The `serf rtt` command.
 
 use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
 
 use clap::Parser;
@@ -31,7 +30,10 @@ impl ClientCommand for Rtt {
     fn run(self, operands: Vec<OsString>) -> Result<(), Failure> {
         let form = self.output.form()?;
         let mut client = Client::connect(&self.rpc)?;
-        let mut names: Vec<Vec<u8>> = operands.into_iter().map(OsString::into_vec).collect();
+        let mut names: Vec<Vec<u8>> = operands
+            .into_iter()
+            .map(OsString::into_encoded_bytes)
+            .collect();
         if names.is_empty() || names.len() > 2 {
             return Err(Failure::Misused("One or two node names must be specified"));
         }

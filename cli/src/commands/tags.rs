@@ -1,7 +1,6 @@
 //! The `serf tags` command.
 
 use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
 
 use clap::Parser;
 use villein_core::rpc::Request;
@@ -33,7 +32,11 @@ impl ClientCommand for Tags {
         }
         let mut client = Client::connect(&self.rpc)?;
         let tags = tag_map(self.set)?.into_iter().collect();
-        let delete = self.delete.into_iter().map(OsString::into_vec).collect();
+        let delete = self
+            .delete
+            .into_iter()
+            .map(OsString::into_encoded_bytes)
+            .collect();
         client.perform("setting tags", &Request::Tags { tags, delete })?;
         ui::print("Successfully updated agent tags");
         Ok(())

@@ -3,7 +3,6 @@
 use std::ffi::OsString;
 use std::io::{IsTerminal, stderr};
 use std::net::{IpAddr, SocketAddr};
-use std::os::unix::ffi::OsStringExt;
 
 use clap::Parser;
 use serde_json::{Value, json};
@@ -54,7 +53,7 @@ impl ClientCommand for Why {
 
 impl Why {
     fn diagnose(&self, member: Option<OsString>, form: Form) -> Result<(), Failure> {
-        let member = member.map(OsString::into_vec);
+        let member = member.map(OsString::into_encoded_bytes);
         let mut client = Client::connect(&self.rpc)?;
         let member = member.map(|member| find(&mut client, member)).transpose()?;
         let report = test(&mut client, member.clone().unwrap_or_default())?;

@@ -2,7 +2,7 @@
 
 use villein_testing::Folder;
 
-use crate::process::{Agent, Net};
+use crate::process::Agent;
 use crate::serf::{Run, serf};
 
 const ADDRESSES: [&str; 6] = [
@@ -65,7 +65,7 @@ fn warnings_come_before_refusals() {
 
 #[test]
 fn a_check_shows_the_settings_and_what_this_host_lacks() {
-    let net = Net::new();
+    let net = net!();
     let folder = Folder::new();
     let config = folder.write(
         "c.json",
@@ -133,7 +133,7 @@ fn a_check_for_a_reload_refuses_only_what_a_running_agent_would_refuse() {
 
 #[test]
 fn a_check_finds_what_the_start_refuses_and_changes_nothing() {
-    let net = Net::new();
+    let net = net!();
     let folder = Folder::new();
     let bind = format!("-bind={}", net.ip(11));
     let directory = folder.path("");
@@ -187,7 +187,7 @@ fn a_check_finds_what_the_start_refuses_and_changes_nothing() {
 
 #[test]
 fn a_check_warns_about_what_does_not_prevent_a_start() {
-    let net = Net::new();
+    let net = net!();
     let folder = Folder::new();
     let script = folder.write("x.sh", "#!/bin/sh\n");
     for (flag, value, warning) in [
@@ -228,7 +228,7 @@ fn a_check_warns_about_what_does_not_prevent_a_start() {
 
 #[test]
 fn a_check_shows_warnings_and_the_file_of_a_value_that_equals_the_default() {
-    let net = Net::new();
+    let net = net!();
     let folder = Folder::new();
     let text = r#"{"reconnect_interval": "30s", "event_handlers": ["member-join:./x.sh"], "MsgpackUseNewTimeFormat": true}"#;
     let file = folder.write("c.json", text);

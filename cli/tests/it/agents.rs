@@ -3,12 +3,12 @@
 use rustix::process::Signal;
 use villein_testing::Folder;
 
-use crate::process::{Agent, Net, Program, three, wait_for_members};
+use crate::process::{Agent, Program, three, wait_for_members};
 use crate::serf::transcript;
 
 #[test]
 fn a_killed_agent_is_failed_and_comes_back_and_leaves() {
-    let net = Net::new();
+    let net = net!();
     let [one, two, three] = three(net, &[]);
     // The tags column is empty. Only the last row has no trailing spaces, as in HashiCorp's Serf.
     let table =
@@ -49,7 +49,7 @@ fn a_killed_agent_is_failed_and_comes_back_and_leaves() {
 
 #[test]
 fn a_termination_does_not_leave_and_an_interrupt_does() {
-    let net = Net::new();
+    let net = net!();
     let [one, two, three] = three(net, &[]);
     // n3 fails first, because two members detect a failure faster than one.
     three.process.end_by(Signal::TERM, 1);
@@ -61,7 +61,7 @@ fn a_termination_does_not_leave_and_an_interrupt_does() {
 
 #[test]
 fn what_signals_do_can_be_configured() {
-    let net = Net::new();
+    let net = net!();
     let folder = Folder::new();
     let config = folder.write(
         "signals.json",
@@ -86,7 +86,7 @@ fn what_signals_do_can_be_configured() {
 
 #[test]
 fn a_second_interrupt_stops_at_once() {
-    let net = Net::new();
+    let net = net!();
     let [_one, two, _three] = three(net, &["-profile=lan"]);
     two.process.signal(Signal::INT);
     two.process
@@ -97,7 +97,7 @@ fn a_second_interrupt_stops_at_once() {
 
 #[test]
 fn the_loser_of_a_name_conflict_ends_with_an_error() {
-    let net = Net::new();
+    let net = net!();
     let [one, two, _three] = three(net, &[]);
     let impostor = Agent::launch(Program::Ours, net, 14, "n2", &["-join", &one.ip]);
     let text = net.normalised(&impostor.process.end_with(1));

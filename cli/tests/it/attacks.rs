@@ -27,7 +27,7 @@ fn against_both(words: &[&str], attack: impl Fn(Net, [Agent; 3]) + Sync) {
     side_by_side(
         [Some(Program::Ours), original()].into_iter().flatten(),
         |first| {
-            let net = Net::new();
+            let net = net!();
             attack(net, three_with(first, net, words));
         },
     );
@@ -386,7 +386,7 @@ fn crowd_around(net: Net, target: GossipAddr, end: &Receiver<()>) {
 
 #[test]
 fn silent_connections_keep_nobody_from_joining() {
-    let net = Net::new();
+    let net = net!();
     // The profile `local` would close silent connections after one second.
     let target = Agent::start(net, 11, "n1", &["-profile=lan"]);
     std::thread::scope(|scope| {

@@ -440,7 +440,7 @@ fn a_flag_wins_over_the_environment_even_when_it_is_empty() {
     let mut command = command(&["leave", "-rpc-auth=", "-rpc-addr", &agent.address]);
     command
         .env("SERF_RPC_AUTH", "sekret")
-        .env("SERF_RPC_ADDR", "127.0.77.1:1");
+        .env("SERF_RPC_ADDR", "127.0.0.1:1");
     let run = Run::of(&["leave"], command.output().expect("the binary starts"));
     assert_eq!(success(run), "Graceful leave complete\n");
     agent.bodies();
@@ -463,15 +463,15 @@ fn a_refused_token_is_a_failure_to_connect() {
 #[test]
 fn addresses_that_lead_nowhere_are_named_as_go_names_them() {
     let refused = |words: &[&str]| failure(serf(words));
-    let original = transcript("noagent-members").replace("127.0.0.11:7373", "127.0.77.3:1");
-    assert_eq!(refused(&["members", "-rpc-addr", "127.0.77.3:1"]), original);
+    let original = transcript("noagent-members").replace("127.0.0.11:7373", "127.0.0.1:1");
+    assert_eq!(refused(&["members", "-rpc-addr", "127.0.0.1:1"]), original);
     for (address, text) in [
         ("", "missing address"),
-        ("127.0.77.3", "address 127.0.77.3: missing port in address"),
+        ("127.0.0.1", "address 127.0.0.1: missing port in address"),
         ("::1:5", "address ::1:5: too many colons in address"),
-        ("127.0.77.3:99999", "address 99999: invalid port"),
+        ("127.0.0.1:99999", "address 99999: invalid port"),
         (
-            "127.0.77.3:no-such-service",
+            "127.0.0.1:no-such-service",
             "address tcp/no-such-service: unknown port",
         ),
         ("300.1.1.1:5", "lookup 300.1.1.1: no such host"),
@@ -484,8 +484,8 @@ fn addresses_that_lead_nowhere_are_named_as_go_names_them() {
         );
     }
     assert_eq!(
-        refused(&["leave", "-rpc-addr", "127.0.77.3:"]),
-        "Error connecting to Serf agent: dial tcp 127.0.77.3:0: connect: connection refused\n"
+        refused(&["leave", "-rpc-addr", "127.0.0.1:"]),
+        "Error connecting to Serf agent: dial tcp 127.0.0.1:0: connect: connection refused\n"
     );
 }
 

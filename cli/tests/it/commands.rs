@@ -3,12 +3,12 @@
 use rustix::process::Signal;
 use villein_testing::Folder;
 
-use crate::process::{Agent, Net, Process, Program, three, wait_for_members};
+use crate::process::{Agent, Process, Program, three, wait_for_members};
 use crate::serf::transcript;
 
 #[test]
 fn a_forced_leave_of_a_live_member_is_refuted() {
-    let net = Net::new();
+    let net = net!();
     let agents = three(net, &[]);
     let before = agents.each_ref().map(|agent| agent.stat("member_time"));
     assert_eq!(agents[0].ask(&["force-leave", "n3"]), "");
@@ -29,7 +29,7 @@ fn a_forced_leave_of_a_live_member_is_refuted() {
 
 #[test]
 fn a_join_tells_how_many_were_reached() {
-    let net = Net::new();
+    let net = net!();
     let one = Agent::start(net, 11, "n1", &[]);
     let two = Agent::start(net, 12, "n2", &[]);
     let three = Agent::start(net, 13, "n3", &[]);
@@ -42,7 +42,7 @@ fn a_join_tells_how_many_were_reached() {
 
 #[test]
 fn a_monitor_shows_lines_and_events_until_an_interrupt() {
-    let net = Net::new();
+    let net = net!();
     let one = Agent::start(net, 11, "n1", &[]);
     let watch = |words: &[&str]| {
         let line = [&["monitor"], words].concat();
@@ -85,7 +85,7 @@ fn a_monitor_shows_lines_and_events_until_an_interrupt() {
 
 #[test]
 fn a_monitor_ends_with_its_agent() {
-    let net = Net::new();
+    let net = net!();
     let one = Agent::start(net, 11, "n1", &[]);
     let run = one.run(&["monitor", "-log-level=foo"]);
     assert_eq!(
@@ -109,7 +109,7 @@ fn a_monitor_ends_with_its_agent() {
 
 #[test]
 fn a_hangup_applies_the_changed_configuration() {
-    let net = Net::new();
+    let net = net!();
     let folder = Folder::new();
     let write = |text: &str| folder.write("agent.json", text);
     let config = write(r#"{"log_level": "warn", "tags": {"role": "web"}}"#);

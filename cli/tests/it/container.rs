@@ -6,7 +6,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use villein_testing::poll;
 
 use crate::namespaces::first_process;
-use crate::process::{Agent, Net, Process};
+use crate::process::{Agent, Process};
 
 /// Returns the children of a process, each with its state, for example `Z` for a zombie.
 fn children(parent: u32) -> Vec<(u32, char)> {
@@ -29,7 +29,7 @@ fn an_agent_that_is_process_1_collects_orphans_and_leaves_on_sigint() {
         return;
     };
     let start = |line: &[&str]| Process::spawn(command.arg(env!("CARGO_BIN_EXE_serf")).args(line));
-    let agent = Agent::spawn(Net::new(), 11, "n1", &[handler], start).up();
+    let agent = Agent::spawn(net!(), 11, "n1", &[handler], start).up();
     let [(first, _)] = children(agent.process.id())[..] else {
         panic!("unshare has one child")
     };
@@ -52,7 +52,7 @@ fn sigquit_and_sigabrt_end_an_agent_that_is_process_1() {
         };
         let start =
             |line: &[&str]| Process::spawn(command.arg(env!("CARGO_BIN_EXE_serf")).args(line));
-        let agent = Agent::spawn(Net::new(), 11, "n1", &[], start).up();
+        let agent = Agent::spawn(net!(), 11, "n1", &[], start).up();
         let [(first, _)] = children(agent.process.id())[..] else {
             panic!("unshare has one child")
         };

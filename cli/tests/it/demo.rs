@@ -1,6 +1,5 @@
 //! `serf demo`: what it shows, and that it leaves nothing behind.
 
-use std::fs;
 use std::process::Command;
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -14,25 +13,17 @@ fn demo(words: &[&str]) -> Process {
 
 /// Returns the processes that `process` has started, in the order of their start.
 fn children(process: &Process) -> Vec<u32> {
-    let ids = fs::read_dir("/proc")
-        .expect("a folder")
-        .filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
-    let parent = |id: &u32| {
-        let stat = fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
-        stat.rsplit_once(") ")?
-            .1
-            .split(' ')
-            .nth(1)?
-            .parse::<u32>()
-            .ok()
-    };
-    let mut ids: Vec<u32> = ids.filter(|id| parent(id) == Some(process.id())).collect();
+    let parent = process.id().to_string();
+    let found = Command::new("pgrep").args(["-P", &parent]).output();
+    let found = String::from_utf8(found.expect("pgrep starts").stdout).expect("text");
+    let mut ids = Vec::from_iter(found.lines().map(|id| id.parse().expect("a number")));
+    assert!(ids.len() >= 2, "{ids:?}");
     ids.sort_unstable();
     ids
 }
 
 fn runs(id: &u32) -> bool {
-    fs::exists(format!("/proc/{id}")).expect("a folder")
+    rustix::process::test_kill_process(Pid::from_raw(id.cast_signed()).expect("a process")).is_ok()
 }
 
 #[test]
@@ -57,7 +48,7 @@ fn the_demo_shows_a_failure_a_return_and_a_leave() {
             .unwrap_or_else(|| panic!("{wanted:?} is missing in its place:\n{text}"))
             .1;
     }
-    assert!(agents.len() >= 2 && !agents.iter().any(runs), "{agents:?}");
+    assert!(!agents.iter().any(runs), "{agents:?}");
 }
 
 #[test]

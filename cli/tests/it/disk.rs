@@ -47,7 +47,7 @@ fn assert_refused(agent: &Agent, why: &str) {
 
 #[test]
 fn a_full_disk_and_one_that_cannot_be_written_are_lived_through() {
-    let net = Net::new();
+    let net = net!();
     let Some(disk) = SmallDisk::new(16) else {
         return;
     };
@@ -141,7 +141,7 @@ fn a_full_disk_and_one_that_cannot_be_written_are_lived_through() {
 /// writes all files in place, so it can update them.
 #[test]
 fn a_file_that_cannot_be_replaced_is_written_where_it_is() {
-    let net = Net::new();
+    let net = net!();
     let Some(disk) = SmallDisk::new(64) else {
         return;
     };

@@ -6,7 +6,7 @@ use std::process::Command;
 use rustix::process::Signal;
 use villein_testing::{Folder, installed};
 
-use crate::process::{Agent, Net, wait_for_members};
+use crate::process::{Agent, wait_for_members};
 
 /// Returns a handler that appends the payloads of `deploy` events to the file `seen`.
 fn deploy_handler(folder: &Folder) -> String {
@@ -47,7 +47,7 @@ fn wait_for_info(agent: &Agent, wanted: &str) {
 
 #[test]
 fn a_restarted_agent_that_the_cluster_finds_runs_no_old_events() {
-    let (net, folder) = (Net::new(), Folder::new());
+    let (net, folder) = (net!(), Folder::new());
     let one = Agent::start(net, 11, "n1", &[]);
     let two = Agent::start(net, 12, "n2", &["-join", &one.ip]);
     send(&one, "deploy", "old");
@@ -62,7 +62,7 @@ fn a_restarted_agent_that_the_cluster_finds_runs_no_old_events() {
 
 #[test]
 fn a_snapshot_and_a_join_run_missed_events_only_with_replay() {
-    let (net, folder) = (Net::new(), Folder::new());
+    let (net, folder) = (net!(), Folder::new());
     let one = Agent::start(net, 11, "n1", &[]);
     let handler = deploy_handler(&folder);
     let words = [
@@ -86,7 +86,7 @@ fn a_snapshot_and_a_join_run_missed_events_only_with_replay() {
 
 #[test]
 fn an_event_that_waits_at_shutdown_runs_after_the_restart() {
-    let (net, folder) = (Net::new(), Folder::new());
+    let (net, folder) = (net!(), Folder::new());
     let (deploy, block) = (deploy_handler(&folder), blocking_handler(&folder));
     let words = [&*deploy, &block, "-snapshot", &folder.path("snapshot")];
     let one = Agent::start(net, 11, "n1", &[]);
@@ -108,7 +108,7 @@ fn an_event_that_waits_at_shutdown_runs_after_the_restart() {
 
 #[test]
 fn a_full_queue_keeps_member_events_and_fails_the_health_check() {
-    let (net, folder) = (Net::new(), Folder::new());
+    let (net, folder) = (net!(), Folder::new());
     folder.write("seen", "");
     let leave = format!(
         "-event-handler=member-leave=cut -f1 >>{}",
@@ -139,7 +139,7 @@ fn a_full_queue_keeps_member_events_and_fails_the_health_check() {
 
 #[test]
 fn health_warns_about_a_handler_that_blocks_others() {
-    let (net, folder) = (Net::new(), Folder::new());
+    let (net, folder) = (net!(), Folder::new());
     let one = Agent::start(net, 11, "n1", &[&blocking_handler(&folder)]);
     send(&one, "block", "1");
     send(&one, "block", "2");
@@ -153,14 +153,14 @@ fn health_warns_about_a_handler_that_blocks_others() {
 #[test]
 fn a_pipe_gets_the_exact_bytes_of_an_answer() {
     let handler = r"-event-handler=query=printf 'Release: 7\r\n'";
-    let one = Agent::start(Net::new(), 11, "n1", &[handler]);
+    let one = Agent::start(net!(), 11, "n1", &[handler]);
     let output = one.ask(&["query", "release"]);
     assert!(output.contains("'n1': Release: 7\r\n"), "{output:?}");
 }
 
 #[test]
 fn a_terminal_is_told_which_members_did_not_answer() {
-    let net = Net::new();
+    let net = net!();
     let one = Agent::start(net, 11, "n1", &["-event-handler=query=echo ok"]);
     let _two = Agent::start(
         net,
@@ -182,7 +182,7 @@ fn a_terminal_is_told_which_members_did_not_answer() {
 
 #[test]
 fn one_setting_allows_answers_of_one_mebibyte() {
-    let (net, folder) = (Net::new(), Folder::new());
+    let (net, folder) = (net!(), Folder::new());
     let config = folder.write("c.json", r#"{"query_response_size_limit": 1048576}"#);
     let handler = r"-event-handler=query=head -c 1048576 /dev/zero | tr '\0' '#'";
     let agents = crate::process::three(net, &["-config-file", &config, handler]);
@@ -196,7 +196,7 @@ fn a_terminal_gets_no_escape_sequences_of_an_answer() {
         return;
     };
     let one = Agent::start(
-        Net::new(),
+        net!(),
         11,
         "n1",
         &[r"-event-handler=query=printf '\033[2J'"],

@@ -83,7 +83,7 @@ pub(crate) struct FakeAgent {
 impl FakeAgent {
     /// Listens on a loopback address. After its last step the agent closes the connection.
     pub(crate) fn start(steps: Vec<Step>) -> Self {
-        let listener = TcpListener::bind("127.0.77.1:0").expect("a free port");
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = listener.local_addr().expect("an address").to_string();
         let (heard, commands) = sync_channel(steps.len());
         Self {

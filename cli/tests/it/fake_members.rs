@@ -16,8 +16,6 @@ use villein_core::wire::{
 };
 use villein_core::{Encoding, SwimState};
 
-use crate::process::Net;
-
 /// The behaviour of one member.
 #[derive(Clone)]
 pub(crate) enum Does {
@@ -73,8 +71,7 @@ impl FakeMembers {
             maximum: most,
         };
         setrlimit(Resource::Nofile, limit).expect("the soft limit can be raised");
-        let ip = Net::new().ip(1);
-        let bind = |number| TcpListener::bind((&*ip, 20_000 + number as u16)).expect("binds");
+        let bind = |_| TcpListener::bind("127.0.0.1:0").expect("binds");
         let listeners = Vec::from_iter((0..count).map(bind));
         let addr = |listener: &TcpListener| listener.local_addr().expect("is bound");
         let members = Self {

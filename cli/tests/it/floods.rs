@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use villein_testing::{Client, Folder, KEY, OTHER_KEY, PATIENCE, Value, map, text};
 
-use crate::process::{Agent, Net, Process, wait_for_gossip};
+use crate::process::{Agent, Process, wait_for_gossip};
 use crate::serf::serf;
 
 /// Datagrams to each agent, of all kinds together.
@@ -223,7 +223,7 @@ fn junk_of_each_kind_leaves_two_members_as_they_are() {
         (&[ring.as_str()][..], &["-encrypt", OTHER_KEY][..]),
         (&[], &[]),
     ] {
-        let net = Net::new();
+        let net = net!();
         let held = net.ip(22);
         let relay = Relay::start(&held, &net.ip(12));
         let n1 = Agent::start(net, 11, "n1", one);
@@ -249,7 +249,7 @@ pub(crate) fn is_closed(mut stream: &TcpStream) -> bool {
 #[test]
 fn a_crowd_at_each_port_is_bounded_and_who_was_there_is_answered() {
     const DESCRIPTORS: usize = 400;
-    let net = Net::new();
+    let net = net!();
     let limited = |line: &[&str]| {
         let script = format!("ulimit -n {DESCRIPTORS} && exec \"$0\" \"$@\"");
         Process::spawn(
@@ -314,7 +314,7 @@ fn a_crowd_at_each_port_is_bounded_and_who_was_there_is_answered() {
 
 #[test]
 fn a_slow_client_is_told_what_it_missed_and_a_fast_one_misses_nothing() {
-    let net = Net::new();
+    let net = net!();
     let folder = Folder::new();
     let config = folder.write("large.json", r#"{"user_event_size_limit": 9216}"#);
     let agent = Agent::start(net, 11, "n1", &["-config-file", &config]);

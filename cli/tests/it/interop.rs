@@ -159,19 +159,19 @@ fn commands_work(agents: &Program, client: &Program, original: &Program, net: Ne
 #[test]
 fn the_originals_commands_work_against_our_agent() {
     let Some(original) = original() else { return };
-    commands_work(&Program::Ours, &original, &original, Net::new());
+    commands_work(&Program::Ours, &original, &original, net!());
 }
 
 #[test]
 fn our_commands_work_against_the_originals_agent() {
     let Some(original) = original() else { return };
-    commands_work(&original, &Program::Ours, &original, Net::new());
+    commands_work(&original, &Program::Ours, &original, net!());
 }
 
 #[test]
 fn ours_prunes_a_member_of_the_originals_agent() {
     let Some(original) = original() else { return };
-    let [one, two] = pair(&original, &original, Net::new());
+    let [one, two] = pair(&original, &original, net!());
     drop(two);
     one.wait_for_members("n1 alive, n2 failed");
     assert_eq!(one.ask(&["force-leave", "-prune", "n2"]), "");
@@ -181,7 +181,7 @@ fn ours_prunes_a_member_of_the_originals_agent() {
 #[test]
 fn refusals_of_the_two_agents_are_the_same() {
     let Some(original) = original() else { return };
-    let net = Net::new();
+    let net = net!();
     let folder = Folder::new();
     let words = [
         "-config-file",

@@ -7,8 +7,7 @@ use crate::process::{Agent, Net, Program, original, side_by_side};
 use crate::serf::{Run, without_encoding, without_help};
 
 /// Starts one agent of each program with the same options. They form no cluster.
-fn agents(original: &Program, words: &[&str]) -> [Agent; 2] {
-    let net = Net::new();
+fn agents(original: &Program, net: Net, words: &[&str]) -> [Agent; 2] {
     let start =
         |program: &Program, host| Agent::start_program(program.clone(), net, host, "n1", words);
     [start(&Program::Ours, 11), start(original, 12)]
@@ -46,7 +45,7 @@ fn both_show_the_same(original: &Program, [ours, theirs]: &[Agent; 2], commands:
 #[test]
 fn events_and_tags_are_answered_alike() {
     let Some(original) = original() else { return };
-    let agents = agents(&original, &["-tag", "a=1", "-tag", "b=2"]);
+    let agents = agents(&original, net!(), &["-tag", "a=1", "-tag", "b=2"]);
     let (long, longer) = ("x".repeat(490), "x".repeat(600));
     both_show_the_same(
         &original,
@@ -101,7 +100,7 @@ fn queries_are_answered_alike() {
         "-event-handler=query:load=echo second",
         "-event-handler=query:bad=echo out; exit 1",
     ];
-    let agents = agents(&original, &words);
+    let agents = agents(&original, net!(), &words);
     let long = "x".repeat(1024);
     let commands: [&[&str]; 11] = [
         &["query", "-timeout=1s", "load", "now"],
@@ -145,7 +144,7 @@ fn keys_are_answered_alike() {
         &["keys", "-list"],
     ];
     side_by_side([&["-encrypt", KEY][..], &[]], |words| {
-        both_show_the_same(&original, &agents(&original, words), &commands);
+        both_show_the_same(&original, &agents(&original, net!(), words), &commands);
     });
 }
 
@@ -154,7 +153,7 @@ fn older_protocols_have_the_same_commands() {
     let Some(original) = original() else { return };
     side_by_side(["-protocol=2", "-protocol=3", "-protocol=4"], |protocol| {
         let words = [protocol, "-role=web"];
-        let agents = agents(&original, &words);
+        let agents = agents(&original, net!(), &words);
         let commands: [&[&str]; 5] = [
             &["members", "-detailed"],
             &["event", "-coalesce=false", "deploy"],

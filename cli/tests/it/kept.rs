@@ -5,18 +5,17 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-use rustix::fs::{CWD, FileType, Mode, mknodat};
 use rustix::process::Signal;
 use villein_testing::{Folder, KEY};
 
-use crate::process::{Agent, Net, Program};
+use crate::process::{Agent, Program};
 use crate::serf::transcript;
 
 const SETUP: &str = "==> Starting Serf agent...\n==> Failed to setup the Serf agent: ";
 
 #[test]
 fn settings_that_exclude_each_other_are_refused() {
-    let net = Net::new();
+    let net = net!();
     let folder = Folder::new();
     let (tags, keys) = (folder.write("t.json", "{}"), folder.write("k.json", "[]"));
     let tagged = ["-tags-file", &tags, "-role", "web"];
@@ -41,7 +40,7 @@ fn settings_that_exclude_each_other_are_refused() {
 
 #[test]
 fn damaged_files_are_refused_with_their_place() {
-    let net = Net::new();
+    let net = net!();
     let folder = Folder::new();
     let gone = &*folder.path("gone.json");
     let bad = |name, text| folder.write(name, text);
@@ -85,7 +84,7 @@ fn damaged_files_are_refused_with_their_place() {
 
 #[test]
 fn tags_and_keys_are_restored_and_a_hangup_keeps_them() {
-    let net = Net::new();
+    let net = net!();
     let folder = Folder::new();
     let tags = folder.write("tf.json", r#"{"role": "web", "hello": "world"}"#);
     let keys = folder.write("k.json", &format!(r#"["{KEY}"]"#));
@@ -121,7 +120,7 @@ fn tags_and_keys_are_restored_and_a_hangup_keeps_them() {
 
 #[test]
 fn a_snapshot_is_made_and_a_rejoin_without_one_is_warned_about() {
-    let net = Net::new();
+    let net = net!();
     let folder = Folder::new();
     let path = folder.path("snapshot");
     let one = Agent::start(net, 21, "t1", &["-snapshot", &path]);
@@ -152,7 +151,7 @@ fn rejoins(text: &str) -> Vec<String> {
 
 #[test]
 fn a_killed_agent_finds_the_others_again_by_its_snapshot() {
-    let net = Net::new();
+    let net = net!();
     let folder = Folder::new();
     let words = ["-snapshot", &folder.path("snapshot")];
     let two = Agent::start(net, 22, "t2", &[]);
@@ -202,7 +201,7 @@ fn a_killed_agent_finds_the_others_again_by_its_snapshot() {
 /// the agent does not start again.
 #[test]
 fn tags_that_are_no_text_are_refused_where_a_file_keeps_them() {
-    let net = Net::new();
+    let net = net!();
     let folder = Folder::new();
     let tags = folder.write("tags", r#"{"role": "web"}"#);
     let one = Agent::start(net, 21, "t1", &["-tags-file", &tags]);
@@ -226,7 +225,8 @@ fn tags_that_are_no_text_are_refused_where_a_file_keeps_them() {
 }
 
 fn make_pipe(path: &str) {
-    mknodat(CWD, path, FileType::Fifo, Mode::RWXU, 0).expect("a pipe");
+    let made = std::process::Command::new("mkfifo").arg(path).status();
+    assert!(made.expect("mkfifo starts").success());
 }
 
 #[test]
@@ -234,7 +234,7 @@ fn a_tags_file_that_has_become_a_pipe_refuses_and_keeps_nobody_waiting() {
     let folder = Folder::new();
     let tags = folder.write("tags", "{}");
     let words = ["-tags-file", &tags, "-snapshot", &folder.path("snapshot")];
-    let one = Agent::start(Net::new(), 21, "t1", &words);
+    let one = Agent::start(net!(), 21, "t1", &words);
     fs::remove_file(&tags).expect("ours");
     make_pipe(&tags);
     let run = one.run(&["tags", "-set", "a=1"]);
@@ -252,7 +252,7 @@ fn a_tags_file_that_has_become_a_pipe_refuses_and_keeps_nobody_waiting() {
 
 #[test]
 fn a_config_file_may_be_a_pipe_at_the_start_and_not_at_a_hangup() {
-    let net = Net::new();
+    let net = net!();
     let folder = Folder::new();
     let config = &*folder.path("config.json");
     make_pipe(config);

@@ -44,7 +44,7 @@ fn keyring(folder: &Folder, name: &str) -> Vec<String> {
 
 #[test]
 fn a_rotation_leaves_the_new_key_alone_and_says_how_it_goes_on() {
-    let ([one, two, _three], folder) = keyed(Net::new());
+    let ([one, two, _three], folder) = keyed(net!());
     one.ask(&["keys", "-install", NEW]);
     insta::assert_snapshot!("keys_status", shown(&two.ask(&["keys", "-status"])));
     insta::assert_snapshot!(
@@ -74,7 +74,7 @@ fn a_rotation_removes_more_keys_than_fit_into_an_answer() {
         .map(|byte| Key::new(&[byte; 32]).expect("32 bytes").to_base64())
         .collect();
     let path = folder.write("keyring", &serde_json::to_string(&many).expect("JSON"));
-    let one = Agent::start(Net::new(), 11, "n1", &["-keyring-file", &path]);
+    let one = Agent::start(net!(), 11, "n1", &["-keyring-file", &path]);
     let status = one.ask(&["keys", "-status"]);
     let shown = status.matches("  installed\n").count() + 1;
     assert!(shown < 30, "{status}");
@@ -92,7 +92,7 @@ fn a_rotation_removes_more_keys_than_fit_into_an_answer() {
 
 #[test]
 fn a_key_is_not_used_as_long_as_somebody_who_failed_could_not_come_back() {
-    let net = Net::new();
+    let net = net!();
     let ([one, two, three], folder) = keyed(net);
     drop(three);
     let (code, text) = run(
@@ -122,7 +122,7 @@ fn a_key_is_not_used_as_long_as_somebody_who_failed_could_not_come_back() {
 
 #[test]
 fn a_rotation_needs_one_key_that_is_one_and_a_keyring() {
-    let [one, ..] = &three(Net::new(), &[]);
+    let [one, ..] = &three(net!(), &[]);
     let (code, text) = run(one, &["keys", "-rotate", "c2hvcnQ="]);
     assert_eq!(
         (code, text.as_str()),
@@ -157,7 +157,7 @@ fn a_rotation_needs_one_key_that_is_one_and_a_keyring() {
 #[test]
 fn members_of_the_original_rotate_too() {
     let Some(original) = original() else { return };
-    let net = Net::new();
+    let net = net!();
     let key = serf(&["keygen"]).stdout;
     let words = ["-encrypt", OLD];
     let ours = Agent::start(net, 11, "n1", &words);
@@ -186,7 +186,7 @@ fn members_of_the_original_rotate_too() {
 /// Follows the procedure for a leaked key in SECURITY.md.
 #[test]
 fn a_leaked_key_is_replaced_by_files_and_whoever_has_it_does_not_learn_the_new_one() {
-    let net = Net::new();
+    let net = net!();
     let folder = Folder::new();
     let [first, second] = [net.ip(11), net.ip(12)];
     let start = |host: u8, name: &str, ring: &[&str]| {
@@ -240,7 +240,7 @@ fn a_leaked_key_is_replaced_by_files_and_whoever_has_it_does_not_learn_the_new_o
 
 #[test]
 fn an_agent_can_keep_its_keys_to_itself() {
-    let net = Net::new();
+    let net = net!();
     let words = ["-encrypt", OLD];
     let one = Agent::start(net, 11, "n1", &words);
     let two = Agent::start(

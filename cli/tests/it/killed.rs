@@ -17,7 +17,7 @@ use rustix::process::Signal;
 use serde::de::DeserializeOwned;
 use villein_testing::{Client, Folder, KEY, Value, map, text};
 
-use crate::process::{Agent, Net};
+use crate::process::Agent;
 
 /// Number of kills in each of the two tests.
 const ROUNDS: u64 = 150;
@@ -292,7 +292,7 @@ fn kill<K: Kept>(
 
 /// Runs all rounds with an agent named `killed`. `flag` is the option for the file's path.
 fn rounds<K: Kept>(flag: &str, first: &str, with_snapshot: bool) {
-    let (net, mut draw) = (Net::new(), Draw::new());
+    let (net, mut draw) = (net!(), Draw::new());
     println!("seed {:#x}", draw.seed);
     let folder = Folder::new();
     let (path, snapshot_path) = (folder.write("kept", first), folder.path("snapshot"));

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use villein_core::keyring::Key;
 use villein_testing::{Folder, KEY, OTHER_KEY, THIRD_KEY};
 
-use crate::process::{Agent, Net, side_by_side, wait_for_members};
+use crate::process::{Agent, side_by_side, wait_for_members};
 
 /// Returns all writable memory of a process: heap, stacks and buffers.
 fn memory(agent: &Agent) -> Vec<Vec<u8>> {
@@ -55,7 +55,7 @@ fn found(agent: &Agent, keys: &[&str]) -> Vec<String> {
 /// Starts two agents, adds two keys to their first one, and removes all but one. Only the remaining
 /// key may be in memory.
 fn only_what_is_kept_is_found(words: &[&str]) {
-    let net = Net::new();
+    let net = net!();
     let folder = Folder::new();
     let first = net.ip(11);
     let start = |host: u8, name: &str| {

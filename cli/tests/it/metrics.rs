@@ -67,7 +67,7 @@ impl Names {
 #[test]
 fn our_agent_sends_every_metric_that_the_originals_sends() {
     let Some(original) = original() else { return };
-    let (net, folder) = (Net::new(), Folder::new());
+    let (net, folder) = (net!(), Folder::new());
     let start = |program: Program, host: u8, name: &str, more: &[&str]| {
         let (names, config) = Names::collect(net, host, &folder);
         let snapshot = format!("-snapshot={}", folder.path(name));

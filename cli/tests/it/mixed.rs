@@ -56,7 +56,7 @@ fn they_form_one_cluster_plain_or_encrypted_compressed_or_not() {
         &["-encrypt", KEY, "-disable-compression"],
     ];
     side_by_side(settings, |words| {
-        let agents = mixed(&original, Net::new(), words);
+        let agents = mixed(&original, net!(), words);
         assert_eq!(gossip(&agents[1])["because_of"], "n1, n3");
         for agent in &agents {
             agent.ask(&["event", &format!("from-{}", agent.name), "payload"]);
@@ -77,7 +77,7 @@ fn they_form_one_cluster_plain_or_encrypted_compressed_or_not() {
 #[test]
 fn agents_of_one_program_each_with_other_settings_of_compression_understand_each_other() {
     let Some(original) = original() else { return };
-    let net = Net::new();
+    let net = net!();
     let one = Agent::start_program(original, net, 11, "n1", &["-disable-compression"]);
     let two = Agent::start(net, 12, "n2", &["-join", &one.ip]);
     let three = Agent::start(net, 13, "n3", &["-disable-compression", "-join", &one.ip]);
@@ -91,7 +91,7 @@ fn every_protocol_version_of_one_is_understood_by_the_other() {
     let Some(original) = original() else { return };
     side_by_side(["2", "3", "4"], |version| {
         for (older, newer) in [(&original, &Program::Ours), (&Program::Ours, &original)] {
-            let net = Net::new();
+            let net = net!();
             let words = ["-protocol", version, "-tag", "role=db"];
             let older = Agent::start_program(older.clone(), net, 11, "n1", &words);
             let words = ["-tag", "role=web", "-join", &older.ip];
@@ -129,7 +129,7 @@ fn every_protocol_version_of_one_is_understood_by_the_other() {
 #[test]
 fn tags_set_on_either_side_are_known_on_both() {
     let Some(original) = original() else { return };
-    let agents = mixed(&original, Net::new(), &[]);
+    let agents = mixed(&original, net!(), &[]);
     agents[0].ask(&["tags", "-set", "role=db", "-set", "zone=1"]);
     agents[1].ask(&["tags", "-set", "role=web"]);
     agents[2].ask(&["tags", "-set", "role=cache"]);
@@ -185,7 +185,7 @@ fn answers(program: &Program, agent: &Agent, words: &[&str]) -> Vec<String> {
 fn queries_reach_those_whom_their_filters_mean_and_are_answered() {
     let Some(original) = original() else { return };
     let handler = "-event-handler=query:load=echo -n $SERF_SELF_NAME";
-    let agents = mixed(&original, Net::new(), &[handler]);
+    let agents = mixed(&original, net!(), &[handler]);
     agents[0].ask(&["tags", "-set", "role=web1"]);
     agents[1].ask(&["tags", "-set", "role=web2"]);
     let knows = |agent: &Agent| agent.ask(&["members", "-tag", "role=web."]).lines().count();
@@ -235,7 +235,7 @@ fn queries_reach_those_whom_their_filters_mean_and_are_answered() {
 #[test]
 fn round_trips_are_estimated_on_both_sides() {
     let Some(original) = original() else { return };
-    let agents = mixed(&original, Net::new(), &[]);
+    let agents = mixed(&original, net!(), &[]);
     for (agent, pair) in [
         (&agents[0], ["n1", "n2"]),
         (&agents[1], ["n2", "n1"]),
@@ -251,7 +251,7 @@ fn round_trips_are_estimated_on_both_sides() {
 #[test]
 fn native_is_spoken_when_the_last_stranger_leaves_and_no_longer_when_one_comes() {
     let Some(original) = original() else { return };
-    let net = Net::new();
+    let net = net!();
     let words = ["-log-level=debug"];
     let stranger = Agent::start_program(original.clone(), net, 11, "n1", &words);
     let two = Agent::start(
@@ -311,7 +311,7 @@ fn native_is_spoken_when_the_last_stranger_leaves_and_no_longer_when_one_comes()
 #[test]
 fn a_pinned_encoding_is_the_only_one_and_a_refusal_says_what_the_other_side_speaks() {
     let Some(original) = original() else { return };
-    let net = Net::new();
+    let net = net!();
     let native = Agent::start(net, 11, "n1", &["-wire=native"]);
     let auto = Agent::start(net, 12, "n2", &["-join", &native.ip]);
     auto.wait_for_members("n1 alive, n2 alive");
@@ -340,7 +340,7 @@ fn a_pinned_encoding_is_the_only_one_and_a_refusal_says_what_the_other_side_spea
 #[test]
 fn labels_keep_clusters_apart_and_both_are_named() {
     let Some(original) = original() else { return };
-    let net = Net::new();
+    let net = net!();
     let blue = Agent::start(net, 11, "n1", &["-label=blue"]);
     let other = Agent::start(net, 12, "n2", &["-label=blue", "-join", &blue.ip]);
     other.wait_for_members("n1 alive, n2 alive");
@@ -372,7 +372,7 @@ fn a_wrong_key_or_none_is_refused_in_the_originals_words() {
     side_by_side(
         [(Program::Ours, original.clone()), (original, Program::Ours)],
         |(ours, theirs)| {
-            let net = Net::new();
+            let net = net!();
             let keyed = Agent::start_program(ours, net, 11, "n1", &["-encrypt", KEY]);
             for (words, why) in [
                 (

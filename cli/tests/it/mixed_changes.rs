@@ -5,7 +5,7 @@ use rustix::process::Signal;
 use villein_testing::{Folder, KEY, OTHER_KEY};
 
 use crate::mixed::{ALL, mixed};
-use crate::process::{Agent, Net, Program, original, wait_for_members};
+use crate::process::{Agent, Program, original, wait_for_members};
 
 /// Index of our agent among the three of a mixed cluster.
 const OURS: usize = 1;
@@ -13,7 +13,7 @@ const OURS: usize = 1;
 #[test]
 fn who_leaves_has_left_for_both_sides() {
     let Some(original) = original() else { return };
-    let net = Net::new();
+    let net = net!();
     let agents = mixed(&original, net, &[]);
     agents[OURS].ask(&["leave"]);
     wait_for_members([&agents[0], &agents[2]], "n1 alive, n2 left, n3 alive");
@@ -26,7 +26,7 @@ fn who_leaves_has_left_for_both_sides() {
 #[test]
 fn who_is_killed_fails_for_both_sides_and_may_be_forced_out_and_forgotten() {
     let Some(original) = original() else { return };
-    let net = Net::new();
+    let net = net!();
     let agents = mixed(&original, net, &[]);
     // The new agents join through all three members. With the profile `local` gossip sends a
     // message to at most two members.
@@ -68,7 +68,7 @@ fn who_is_killed_fails_for_both_sides_and_may_be_forced_out_and_forgotten() {
 #[test]
 fn who_left_comes_back_under_another_address_on_either_side() {
     let Some(original) = original() else { return };
-    let net = Net::new();
+    let net = net!();
     let agents = mixed(&original, net, &[]);
     let [one, two, three] = agents;
     two.ask(&["leave"]);
@@ -90,7 +90,7 @@ fn who_left_comes_back_under_another_address_on_either_side() {
 #[test]
 fn an_agent_is_replaced_in_place_by_the_other_program_and_back() {
     let Some(original) = original() else { return };
-    let net = Net::new();
+    let net = net!();
     let mut agents: Vec<Agent> = mixed(&original, net, &[]).into();
     let mut is_ours = [false, true, false];
     for round in 0..4 {
@@ -135,7 +135,7 @@ fn all_answer(agent: &Agent, words: &[&str]) -> String {
 #[test]
 fn keys_are_rotated_from_either_side() {
     let Some(original) = original() else { return };
-    let net = Net::new();
+    let net = net!();
     let folder = Folder::new();
     let files = ["1", "2", "3"].map(|name| folder.write(name, &format!("[\"{KEY}\"]")));
     let one = Agent::start_program(
@@ -180,7 +180,7 @@ fn keys_are_rotated_from_either_side() {
 #[test]
 fn of_two_agents_with_one_name_the_one_that_came_later_goes() {
     let Some(original) = original() else { return };
-    let net = Net::new();
+    let net = net!();
     let agents = mixed(&original, net, &[]);
     for program in [&Program::Ours, &original] {
         for name in ["n1", "n2"] {

@@ -9,7 +9,7 @@ use villein_testing::{Value, map, text};
 
 use crate::client::member;
 use crate::fake_agent::{Answer, FakeAgent, Step, header};
-use crate::process::{Agent, Net, Process, Program};
+use crate::process::{Agent, Process, Program};
 use crate::serf::{Run, command, serf, transcript};
 
 /// Sequence numbers of the command's requests. The handshake has 1.
@@ -71,7 +71,7 @@ fn script(records: impl IntoIterator<Item = [Value; 2]>) -> Vec<Step> {
 /// would wait for ever.
 #[test]
 fn both_ends_of_an_idle_connection_check_that_the_other_is_there() {
-    let agent = Agent::start(Net::new(), 11, "n1", &[]);
+    let agent = Agent::start(net!(), 11, "n1", &[]);
     let _monitor =
         Process::spawn(&mut Program::Ours.command(&["monitor", "-rpc-addr", &agent.rpc_addr]));
     let ip: Ipv4Addr = agent.ip.parse().expect("an address");

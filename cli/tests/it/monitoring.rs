@@ -6,7 +6,7 @@ use std::os::unix::net::UnixDatagram;
 
 use villein_testing::{Folder, PATIENCE, poll};
 
-use crate::process::{Agent, Net, Process, Program, wait_for_members};
+use crate::process::{Agent, Process, Program, wait_for_members};
 
 /// Returns the status and the body of a page.
 fn get(agent: &Agent, path: &str) -> (String, String) {
@@ -23,7 +23,7 @@ fn get(agent: &Agent, path: &str) -> (String, String) {
 
 #[test]
 fn monitoring_and_systemd_follow_the_state_of_the_agent() {
-    let (net, folder) = (Net::new(), Folder::new());
+    let (net, folder) = (net!(), Folder::new());
     let path = folder.path("notify");
     let systemd = UnixDatagram::bind(&path).expect("binds");
     systemd.set_read_timeout(Some(PATIENCE)).expect("a timeout");

@@ -125,9 +125,9 @@ impl Play {
         assert_eq!(self.played.into_inner(), part);
     }
 
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(net: Net) -> Self {
         Self {
-            net: Net::new(),
+            net,
             folder: Folder::new(),
             index: index(),
             played: RefCell::default(),

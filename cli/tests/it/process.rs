@@ -44,12 +44,15 @@ impl Program {
 pub(crate) struct Net(u8);
 
 impl Net {
-    /// Returns addresses that no other test has.
-    pub(crate) fn new() -> Self {
+    /// Returns addresses that no other test has. Tests call [`net!`].
+    pub(crate) fn new() -> Option<Self> {
+        if !villein_testing::has_loopback_aliases() {
+            return None;
+        }
         static TAKEN: AtomicU8 = AtomicU8::new(0);
         let taken = TAKEN.fetch_add(1, Ordering::Relaxed);
         assert!(taken < 250, "a process has addresses for 250 clusters");
-        Self(taken)
+        Some(Self(taken))
     }
 
     pub(crate) fn ip(self, host: u8) -> String {

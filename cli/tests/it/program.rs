@@ -137,7 +137,7 @@ fn a_bad_flag_is_one_line_on_stderr_and_the_help_on_stdout() {
 fn a_command_line_that_cannot_be_used_is_refused_in_the_originals_words() {
     let Some(original) = original() else { return };
     let shown = |program: &Program, words: &[&str]| {
-        let run = program.client("127.0.77.3:1", words);
+        let run = program.client("127.0.0.1:1", words);
         (run.code, without_help(&run.stdout).to_owned(), run.stderr)
     };
     let long = "1".repeat(30);

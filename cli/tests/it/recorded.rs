@@ -88,7 +88,7 @@ fn eventful(net: Net, folder: &Folder) -> [PathBuf; 3] {
 #[test]
 fn an_eventful_life_of_three_agents_replays_exactly() {
     let folder = Folder::new();
-    let recorded = eventful(Net::new(), &folder);
+    let recorded = eventful(net!(), &folder);
     // The first and the last were killed, the second one left.
     for (path, end) in recorded.iter().zip([End::Cut, End::Equal, End::Cut]) {
         let run = life(path, &Plan::default());
@@ -223,7 +223,7 @@ fn crc(bytes: &[u8]) -> u32 {
 fn a_recording_that_cannot_be_written_is_refused_at_the_start() {
     let folder = Folder::new();
     let words = format!("-record={}/under", folder.write("file", ""));
-    let (code, text) = Agent::refused(Net::new(), 11, "n1", &[&words]);
+    let (code, text) = Agent::refused(net!(), 11, "n1", &[&words]);
     assert_eq!(code, Some(1), "{text}");
     assert!(
         text.contains("Error starting the recording: ") && text.contains("under"),

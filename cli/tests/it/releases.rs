@@ -4,12 +4,12 @@ use std::fs;
 
 use villein_testing::{Folder, releases};
 
-use crate::process::{Agent, Net, wait_for_members};
+use crate::process::{Agent, wait_for_members};
 
 #[test]
 fn configuration_tags_keyring_and_snapshot_open_whole() {
     for (_, files) in releases() {
-        let (net, folder) = (Net::new(), Folder::new());
+        let (net, folder) = (net!(), Folder::new());
         let read = |name: &str| fs::read_to_string(files.join(name)).expect("a stored file");
         let keys: Vec<String> = serde_json::from_str(&read("keyring")).expect("a keyring");
         // Only the paths and the network differ from the stored files.

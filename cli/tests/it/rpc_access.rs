@@ -2,14 +2,11 @@
 //! secret files that every user can read.
 
 use std::fs;
-use std::io::Read as _;
 use std::os::unix::fs::PermissionsExt as _;
-use std::os::unix::net::UnixListener;
 use std::path::Path;
 use std::thread;
 
-use rustix::process::{Signal, Uid, geteuid};
-use rustix::thread::set_thread_res_uid;
+use rustix::process::{Signal, geteuid};
 use villein_testing::{Folder, KEY};
 
 use crate::process::{Agent, Net, Process, Program};
@@ -28,7 +25,7 @@ fn start(net: Net, words: &[&str]) -> Process {
 
 #[test]
 fn an_agent_serves_its_user_at_a_socket_file_which_goes_with_it() {
-    let net = Net::new();
+    let net = net!();
     let folder = Folder::new();
     let path = folder.path("serf.sock");
     let addr = format!("unix:{path}");
@@ -57,8 +54,11 @@ fn an_agent_serves_its_user_at_a_socket_file_which_goes_with_it() {
 /// User ID of `nobody`.
 const STRANGER: u32 = 65534;
 
+#[cfg(target_os = "linux")] // Only there can a single thread change its user.
 #[test]
 fn a_command_sends_nothing_to_another_users_socket_file() {
+    use std::io::Read as _;
+    use std::os::unix::net::UnixListener;
     if !geteuid().is_root() {
         println!("skipped: only root can listen as another user");
         return;
@@ -68,8 +68,8 @@ fn a_command_sends_nothing_to_another_users_socket_file() {
     let path = folder.path("serf.sock");
     let at = path.clone();
     let listen = move || {
-        let user = Uid::from_raw(STRANGER);
-        set_thread_res_uid(None, user, None).expect("root may");
+        let user = rustix::process::Uid::from_raw(STRANGER);
+        rustix::thread::set_thread_res_uid(None, user, None).expect("root may");
         UnixListener::bind(at).expect("a socket")
     };
     let listener = thread::spawn(listen).join().expect("listens");
@@ -95,7 +95,7 @@ fn a_command_sends_nothing_to_another_users_socket_file() {
 
 #[test]
 fn an_agent_without_rpc_runs_and_leaves_on_a_signal() {
-    let net = Net::new();
+    let net = net!();
     let process = start(net, &["-rpc-addr=off"]);
     let run = Program::Ours.client(&format!("{}:7373", net.ip(11)), &["members"]);
     assert!(run.stdout.contains("connection refused"), "{}", run.stdout);
@@ -125,7 +125,7 @@ fn members(agent: &Agent, flags: &[&str], environment: &[(&str, &str)]) -> Run {
 
 #[test]
 fn a_token_may_stand_in_a_file_and_is_seen_nowhere_else() {
-    let net = Net::new();
+    let net = net!();
     let folder = Folder::new();
     let path = token_file(&folder, 0o600);
     let config = folder.write("agent.json", &format!(r#"{{"rpc_auth_file": "{path}"}}"#));
@@ -233,7 +233,7 @@ fn an_agent_warns_of_a_keyring_file_that_everybody_can_read() {
     );
     for (mode, warns) in [(0o644, true), (0o640, false)] {
         set_mode(path, mode);
-        let agent = Agent::start(Net::new(), 11, "n1", &["-keyring-file", path]);
+        let agent = Agent::start(net!(), 11, "n1", &["-keyring-file", path]);
         agent
             .process
             .output
@@ -248,7 +248,7 @@ fn an_agent_warns_of_a_keyring_file_that_everybody_can_read() {
 
 #[test]
 fn an_agent_says_what_is_wrong_with_its_token_file() {
-    let net = Net::new();
+    let net = net!();
     let folder = Folder::new();
     let path = token_file(&folder, 0o644);
     let start = |settings: &str| {

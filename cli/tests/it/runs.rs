@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use villein_testing::{Folder, wait_until};
 
-use crate::process::{Agent, Net, Process, original, three, three_with};
+use crate::process::{Agent, Process, original, three, three_with};
 use crate::serf::{command, serf};
 
 /// Starts a command in the background.
@@ -62,7 +62,7 @@ fn results_are_grouped_and_the_retry_line_repeats_the_failures() {
         "-event-handler=query:deploy=[ -e {} ] && {{ echo disk full >&2; exit 3; }}; echo deployed $(cat)",
         folder.path("$SERF_SELF_NAME")
     );
-    let agents = three(Net::new(), &[&handler]);
+    let agents = three(net!(), &[&handler]);
     let wanted = "== n[1,3] (2): ok\ndeployed v 42\n== n2: failed, exit 3\nstderr: disk full\n\
                   3 members: 2 ok, 1 failed\nRetry: serf run -node=n2 deploy 'v 42'";
     assert_eq!(run(&agents[0], &["deploy", "v 42"]), (2, wanted.into()));
@@ -90,7 +90,7 @@ fn results_are_grouped_and_the_retry_line_repeats_the_failures() {
 
 #[test]
 fn only_handlers_with_the_name_run_until_the_first_failure() {
-    let (net, folder) = (Net::new(), Folder::new());
+    let (net, folder) = (net!(), Folder::new());
     let handlers = [
         "echo all",
         "query=echo any",
@@ -123,7 +123,7 @@ fn only_handlers_with_the_name_run_until_the_first_failure() {
 fn output_is_whole_up_to_one_mebibyte_and_a_cut_is_marked() {
     let dump =
         r"-event-handler=query:dump=read n; head -c $n /dev/zero | tr '\0' '#'; printf '\377' >&2";
-    let agents = three(Net::new(), &[dump]);
+    let agents = three(net!(), &[dump]);
     for (bytes, truncated) in [("1048576", false), ("2097152", true)] {
         let report = json(&agents[0], &["dump", bytes]);
         assert_eq!(report["summary"].to_string(), r#"{"selected":3,"ok":3}"#);
@@ -146,7 +146,7 @@ fn output_is_whole_up_to_one_mebibyte_and_a_cut_is_marked() {
 #[test]
 fn a_payload_of_64_kib_comes_from_standard_input() {
     let folder = Folder::new();
-    let agents = three(Net::new(), &["-event-handler=query:count=wc -c"]);
+    let agents = three(net!(), &["-event-handler=query:count=wc -c"]);
     let send = |bytes| {
         let file = fs::File::open(folder.write("payload", &"\n".repeat(bytes)));
         let mut command = command(&["run", "-rpc-addr", &agents[0].rpc_addr, "count", "-"]);
@@ -171,7 +171,7 @@ fn a_timeout_ends_the_process_group() {
         "-event-handler=query:hang=echo waiting; sleep 600 & echo $! >{}; wait",
         folder.path("pid")
     );
-    let agents = three(Net::new(), &[&handler]);
+    let agents = three(net!(), &[&handler]);
     let (code, text) = run(&agents[0], &["-node=n2", "-timeout=3s", "hang"]);
     assert!(
         code == 2 && text.starts_with("== n2: timeout\nwaiting\n"),
@@ -184,7 +184,7 @@ fn a_timeout_ends_the_process_group() {
 #[test]
 fn killed_and_frozen_agents_are_unreachable_and_never_run() {
     let folder = Folder::new();
-    let [one, two, three] = three(Net::new(), &[&deploy(&folder)]);
+    let [one, two, three] = three(net!(), &[&deploy(&folder)]);
     drop(two);
     three.process.signal(Signal::STOP);
     let report = spawn(&one, &["run", "-format=json", "deploy"]).end_with(3);
@@ -208,7 +208,7 @@ fn a_run_behind_a_slow_handler_does_not_start_after_its_timeout() {
     let folder = Folder::new();
     let blocked = folder.write("slow", "");
     let slow = format!("-event-handler=user:slow=while [ -e {blocked} ]; do sleep 0.05; done");
-    let one = Agent::start(Net::new(), 11, "n1", &[&slow, &deploy(&folder)]);
+    let one = Agent::start(net!(), 11, "n1", &[&slow, &deploy(&folder)]);
     one.ask(&["event", "-coalesce=false", "slow"]);
     let (code, text) = run(&one, &["-timeout=1s", "deploy"]);
     assert!(
@@ -224,7 +224,7 @@ fn a_run_behind_a_slow_handler_does_not_start_after_its_timeout() {
 fn an_agent_that_is_killed_during_its_handler_is_unknown() {
     let folder = Folder::new();
     folder.write("blocked", "");
-    let [one, two, _three] = three(Net::new(), &[&deploy(&folder)]);
+    let [one, two, _three] = three(net!(), &[&deploy(&folder)]);
     let command = spawn(&one, &["run", "-node=n2", "deploy"]);
     wait_for_start(&folder, "n2\n");
     drop(two);
@@ -236,7 +236,7 @@ fn an_agent_that_is_killed_during_its_handler_is_unknown() {
 #[test]
 fn the_first_interrupt_waits_and_the_second_one_exits() {
     let folder = Folder::new();
-    let agents = three(Net::new(), &[&deploy(&folder)]);
+    let agents = three(net!(), &[&deploy(&folder)]);
     for (twice, first) in [
         (false, "== n1: ok"),
         (true, "== n1: unknown, still running"),
@@ -270,7 +270,7 @@ fn the_first_interrupt_waits_and_the_second_one_exits() {
 fn a_lost_client_stops_new_starts() {
     let folder = Folder::new();
     folder.write("blocked", "");
-    let agents = three(Net::new(), &[&deploy(&folder)]);
+    let agents = three(net!(), &[&deploy(&folder)]);
     let command = spawn(&agents[0], &["run", "-batch=1", "deploy"]);
     wait_for_start(&folder, "n1\n");
     drop(command);
@@ -287,7 +287,7 @@ fn a_lost_client_stops_new_starts() {
 fn a_lost_agent_leaves_its_members_unknown() {
     let folder = Folder::new();
     folder.write("blocked", "");
-    let [one, _two, _three] = three(Net::new(), &[&deploy(&folder)]);
+    let [one, _two, _three] = three(net!(), &[&deploy(&folder)]);
     let command = spawn(&one, &["run", "-node=n2", "deploy"]);
     wait_for_start(&folder, "n2\n");
     drop(one);
@@ -298,7 +298,7 @@ fn a_lost_agent_leaves_its_members_unknown() {
 #[test]
 fn a_dry_run_and_an_empty_selection_send_nothing() {
     let folder = Folder::new();
-    let [one, _two, three] = three(Net::new(), &[&deploy(&folder), "-tag", "role=web"]);
+    let [one, _two, three] = three(net!(), &[&deploy(&folder), "-tag", "role=web"]);
     three.ask(&["leave"]);
     one.wait_for_members("n1 alive, n2 alive, n3 left");
     assert_eq!(
@@ -356,7 +356,7 @@ fn hashicorps_agent_gets_one_plain_query() {
     };
     let agents = three_with(
         original,
-        Net::new(),
+        net!(),
         &[&deploy(&folder), "-event-handler=query:hello=cat"],
     );
     assert_eq!(

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::process::{Agent, Net, Process, Program, side_by_side, three};
+use crate::process::{Agent, Process, Program, side_by_side, three};
 
 #[test]
 fn numbers_go_to_stderr_and_user_signals_never_end_an_agent() {
-    let net = Net::new();
+    let net = net!();
     let ip = net.ip(11);
     let line = [
         "agent",
@@ -60,7 +60,7 @@ fn sigquit_ends_an_agent_that_a_script_has_started_in_the_background() {
                 .args(line),
         )
     };
-    let agent = Agent::spawn(Net::new(), 11, "n1", &[], start).up();
+    let agent = Agent::spawn(net!(), 11, "n1", &[], start).up();
     let text = agent.process.output.text();
     let pid = text
         .split("PID ")
@@ -73,7 +73,7 @@ fn sigquit_ends_an_agent_that_a_script_has_started_in_the_background() {
 
 #[test]
 fn an_agent_whose_process_was_stopped_logs_for_how_long() {
-    let net = Net::new();
+    let net = net!();
     let one = Agent::start(net, 11, "n1", &[]);
     let two = Agent::start(net, 12, "n2", &["-join", &one.ip]);
     one.wait_for_members("n1 alive, n2 alive");
@@ -103,7 +103,7 @@ fn members_wait_longer_for_an_agent_that_was_stopped_than_for_one_that_was_kille
     side_by_side(
         [(Signal::TERM, false), (Signal::KILL, true)],
         |(signal, is_taken_for_dead)| {
-            let [one, two, three] = three(Net::new(), &[]);
+            let [one, two, three] = three(net!(), &[]);
             three.process.signal(signal);
             let others = [&one, &two].map(|agent| &agent.process.output);
             others
@@ -122,7 +122,7 @@ fn members_wait_longer_for_an_agent_that_was_stopped_than_for_one_that_was_kille
 
 #[test]
 fn commands_to_an_agent_whose_process_is_stopped_end_and_name_the_cure() {
-    let agent = Agent::start(Net::new(), 11, "n1", &[]);
+    let agent = Agent::start(net!(), 11, "n1", &[]);
     agent.process.signal(Signal::STOP);
     let start = |words: &[&str]| {
         Process::spawn(
@@ -171,7 +171,7 @@ fn handlers_of_an_agent_whose_parent_ignores_the_ends_of_children_answer() {
     }
     let words = ["-event-handler=query:load=echo much"];
     let start = |line: &[&str]| Process::spawn(Command::new("env").args(ignoring).args(line));
-    let agent = Agent::spawn(Net::new(), 11, "n1", &words, start).up();
+    let agent = Agent::spawn(net!(), 11, "n1", &words, start).up();
     let answered = agent.ask(&["query", "load"]);
     assert!(
         answered.contains("Response from 'n1': much\n"),
@@ -192,7 +192,7 @@ fn an_agent_may_have_as_many_descriptors_as_the_host_allows_and_its_handlers_as_
                 .args(line),
         )
     };
-    let agent = Agent::spawn(Net::new(), 11, "n1", &words, limited).up();
+    let agent = Agent::spawn(net!(), 11, "n1", &words, limited).up();
     let answered = agent.ask(&["query", "limit"]);
     assert!(answered.contains("Response from 'n1': 512\n"), "{answered}");
     let limits =
@@ -221,7 +221,7 @@ fn handlers_do_not_inherit_the_agents_connection_to_systemd() {
                 .envs(variables),
         )
     };
-    let agent = Agent::spawn(Net::new(), 11, "n1", &words, start).up();
+    let agent = Agent::spawn(net!(), 11, "n1", &words, start).up();
     let answered = agent.ask(&["query", "env"]);
     assert!(
         answered.contains("Response from 'n1': INVOCATION_ID=x\n"),

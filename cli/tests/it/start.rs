@@ -20,7 +20,7 @@ fn refusal(net: Net, words: &[&str]) -> String {
 
 #[test]
 fn joins_are_retried_until_somebody_is_up() {
-    let net = Net::new();
+    let net = net!();
     let early = Agent::start(
         net,
         12,
@@ -38,7 +38,7 @@ fn joins_are_retried_until_somebody_is_up() {
 
 #[test]
 fn one_target_of_several_is_enough() {
-    let net = Net::new();
+    let net = net!();
     let first = Agent::start(net, 11, "n1", &[]);
     let second = Agent::start(net, 12, "n2", &["-join", &net.ip(99), "-join", &first.ip]);
     let text = second.process.output.text();
@@ -49,7 +49,7 @@ fn one_target_of_several_is_enough() {
 
 #[test]
 fn ports_in_use_are_named() {
-    let net = Net::new();
+    let net = net!();
     let start = "==> Failed to start the Serf agent: Error creating Serf: Failed to create memberlist: Could not set up \
                  network transport: failed to obtain an address: Failed to start";
     let gossip = TcpListener::bind((net.ip(21), 7946)).expect("binds");
@@ -74,7 +74,7 @@ fn ports_in_use_are_named() {
 
 #[test]
 fn bad_addresses_and_settings_are_named() {
-    let net = Net::new();
+    let net = net!();
     let setup =
         "==> Failed to start the Serf agent: Error creating Serf: Failed to create memberlist:";
     for (words, expected) in [
@@ -94,7 +94,7 @@ fn bad_addresses_and_settings_are_named() {
 
 #[test]
 fn unreadable_configuration_is_refused_with_its_reason() {
-    let net = Net::new();
+    let net = net!();
     let folder = Folder::new();
     for (content, reason) in [
         (
@@ -129,7 +129,7 @@ fn unreadable_configuration_is_refused_with_its_reason() {
 
 #[test]
 fn a_refused_setting_is_named_with_its_line_and_the_cure() {
-    let net = Net::new();
+    let net = net!();
     let folder = Folder::new();
     let set =
         |setting: &str| folder.write("c.json", &format!("{{\n\"tags\": {{}},\n{setting}\n}}"));
@@ -172,7 +172,7 @@ fn a_refused_setting_is_named_with_its_line_and_the_cure() {
 
 #[test]
 fn what_has_no_effect_is_in_the_log() {
-    let net = Net::new();
+    let net = net!();
     let folder = Folder::new();
     let file = folder.write("c.json", "\u{feff}{\"tags\": {\"a\": \"1\"}}\n{}");
     let tags = folder.path("missing/tags.json");
@@ -199,7 +199,7 @@ fn what_has_no_effect_is_in_the_log() {
 
 #[test]
 fn commands_without_an_agent_say_so() {
-    let net = Net::new();
+    let net = net!();
     let rpc_addr = format!("{}:7373", net.ip(11));
     let run = Program::Ours.client(&rpc_addr, &["members"]);
     assert_eq!(
@@ -211,7 +211,7 @@ fn commands_without_an_agent_say_so() {
 
 #[test]
 fn an_agent_with_a_key_is_not_taken_in_by_a_cluster_without() {
-    let net = Net::new();
+    let net = net!();
     let key = serf(&["keygen"]).stdout;
     let open = Agent::start(net, 11, "n1", &[]);
     let (code, text) = Agent::refused(net, 12, "n2", &["-encrypt", key.trim(), "-join", &open.ip]);

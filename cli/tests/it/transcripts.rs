@@ -30,7 +30,7 @@ const ALONE: [&str; 14] = [
 
 #[test]
 fn without_an_agent() {
-    let play = Play::new();
+    let play = Play::new(net!());
     play.run(&ALONE);
     play.finish(&ALONE);
 }
@@ -92,7 +92,7 @@ const CHANGED: [&str; 14] = [
 
 #[test]
 fn with_three_agents() {
-    let play = Play::new();
+    let play = Play::new(net!());
     let handlers = play.folder.write(
         "n1.json",
         &r#"{"tags": {"role": "web", "dc": "east"}, "event_handlers": ["query:sh=sh", "query:up=tr a-z A-Z",
@@ -222,7 +222,7 @@ fn captured_file(name: &str) -> String {
 
 #[test]
 fn with_keyring_files() {
-    let play = Play::new();
+    let play = Play::new(net!());
     let [first, second, third] = ["kr1.json", "kr2.json", "kr3.json"]
         .map(|name| play.folder.write(name, &format!("[\"{KEY}\"]")));
     let one = Agent::start(
@@ -300,7 +300,7 @@ const SINGLE: [&str; 20] = [
 
 #[test]
 fn with_single_agents() {
-    let play = Play::new();
+    let play = Play::new(net!());
     play.folder.write("kr1.json", &format!("[\"{KEY}\"]"));
     play.folder.write("bad.json", r#"{"bogus": 1, "tags": 5}"#);
     play.interrupt("agent-sigint");

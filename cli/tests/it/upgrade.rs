@@ -62,7 +62,7 @@ fn a_cluster_is_upgraded_and_downgraded_one_host_at_a_time() {
     let before = Program::Original(PathBuf::from(
         std::env::var_os("VILLEIN_BEFORE").expect("VILLEIN_BEFORE is set"),
     ));
-    let (net, folder) = (Net::new(), Folder::new());
+    let (net, folder) = (net!(), Folder::new());
     let mut agents = [(11, "n1"), (12, "n2"), (13, "n3")]
         .map(|(host, name)| start(&before, net, host, name, &folder));
     wait_for_members(&agents, "n1 alive, n2 alive, n3 alive");

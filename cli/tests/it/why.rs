@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use villein_testing::KEY;
 
 use crate::mixed::{mixed, no_complaints};
-use crate::process::{Agent, Net, original, side_by_side, three};
+use crate::process::{Agent, original, side_by_side, three};
 
 /// Returns the first finding about a member. Checks the exit code.
 fn finding(agent: &Agent, member: &str) -> Value {
@@ -16,7 +16,7 @@ fn finding(agent: &Agent, member: &str) -> Value {
 
 #[test]
 fn a_killed_agent_has_its_reason_in_the_log_the_list_and_the_diagnosis() {
-    let [one, two, killed] = three(Net::new(), &["-profile=lan"]);
+    let [one, two, killed] = three(net!(), &["-profile=lan"]);
     killed.process.signal(Signal::KILL);
     for agent in [&one, &two] {
         agent.process.output.wait_for(&format!(
@@ -53,7 +53,7 @@ fn a_killed_agent_has_its_reason_in_the_log_the_list_and_the_diagnosis() {
 
 #[test]
 fn an_agent_whose_process_stood_still_is_named_and_is_not_healthy() {
-    let [one, _two, stopped] = three(Net::new(), &["-profile=lan"]);
+    let [one, _two, stopped] = three(net!(), &["-profile=lan"]);
     stopped.process.signal(Signal::STOP);
     assert_eq!(finding(&one, "n3")["cause"], "frozen");
     stopped.process.signal(Signal::CONT);
@@ -70,7 +70,7 @@ fn hashicorps_agents_answer_the_tests_without_a_warning_and_are_named_as_a_limit
     side_by_side(
         [&["-profile=lan"][..], &["-profile=lan", "-encrypt", KEY]],
         |words| {
-            let agents = mixed(&original, Net::new(), words);
+            let agents = mixed(&original, net!(), words);
             let clock = agents[0].stat("query_time");
             let text = agents[1].run(&["why", "n1"]).stdout;
             assert!(
@@ -91,7 +91,7 @@ fn hashicorps_agents_answer_the_tests_without_a_warning_and_are_named_as_a_limit
 
 #[test]
 fn a_leave_is_a_note_and_exits_with_zero() {
-    let [one, _two, leaver] = three(Net::new(), &["-profile=lan"]);
+    let [one, _two, leaver] = three(net!(), &["-profile=lan"]);
     leaver.ask(&["leave"]);
     let run = one.run(&["why", "-format=json"]);
     let reply: Value = serde_json::from_str(&run.stdout).expect("JSON");
@@ -103,7 +103,7 @@ fn a_leave_is_a_note_and_exits_with_zero() {
 
 #[test]
 fn a_second_agent_with_a_name_is_named_by_why_and_by_health() {
-    let net = Net::new();
+    let net = net!();
     let [one, _two, _three] = three(net, &["-profile=lan"]);
     let twin = Agent::start(net, 9, "n3", &["-profile=lan"]);
     twin.run(&["join", &one.ip]);

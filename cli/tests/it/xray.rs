@@ -10,7 +10,7 @@ use serde_json::Value;
 use villein_testing::{Folder, KEY, OTHER_KEY, installed, poll};
 
 use crate::mixed::{mixed, no_complaints};
-use crate::process::{Agent, Net, Process, Program, original, side_by_side, three};
+use crate::process::{Agent, Process, Program, original, side_by_side, three};
 use crate::serf::{command, serf};
 
 /// Returns the JSON of one look. Checks that the exit code goes with it.
@@ -48,7 +48,7 @@ fn a_hundred_looks_and_a_test_of_links_change_nothing_at_either_make() {
     ];
     side_by_side(settings, |(key, words)| {
         let words = [key, words, &["-profile=lan", "-log-level=debug"]].concat();
-        let agents = mixed(&original, Net::new(), &words);
+        let agents = mixed(&original, net!(), &words);
         agents[0].ask(&["event", "deploy", "secret-payload"]);
         let flags = [key, &[&agents[0].ip]].concat();
         for agent in &agents {
@@ -103,7 +103,7 @@ fn a_wrong_setting_is_named_with_its_cure_after_one_member_was_asked() {
     ];
     for program in [Program::Ours].into_iter().chain(original()) {
         side_by_side(cases, |(words, flags, cure)| {
-            let net = Net::new();
+            let net = net!();
             let [asked, spared] =
                 [1, 2].map(|host| Agent::start_program(program.clone(), net, host, "n", words));
             let run = serf(&[&["xray"], flags, &[&asked.ip, &spared.ip]].concat());
@@ -120,7 +120,7 @@ fn a_wrong_setting_is_named_with_its_cure_after_one_member_was_asked() {
 
 #[test]
 fn a_cluster_with_a_label_and_a_keyring_file_is_read() {
-    let (folder, net) = (Folder::new(), Net::new());
+    let (folder, net) = (Folder::new(), net!());
     let file = folder.write("keys", &format!("[\"{KEY}\", \"{OTHER_KEY}\"]"));
     let flags = ["-label=staging", "-keyring-file", &file];
     let agent = Agent::start(net, 1, "n1", &[&flags[..], &["-tag=role=web"]].concat());
@@ -129,14 +129,16 @@ fn a_cluster_with_a_label_and_a_keyring_file_is_read() {
     let nobody = serf(&["xray", &net.ip(2)]);
     assert_eq!(nobody.code, Some(1));
     assert!(
-        nobody.stdout.contains("refused: no such process. Check"),
+        nobody
+            .stdout
+            .contains("refused: no such process, or a firewall rejects. Check"),
         "{nobody}"
     );
 }
 
 #[test]
 fn watching_names_a_killed_and_a_frozen_member_and_the_end_of_the_freeze() {
-    let [frozen, _other, killed] = three(Net::new(), &["-profile=wan"]);
+    let [frozen, _other, killed] = three(net!(), &["-profile=wan"]);
     let xray = Process::spawn(&mut command(&[
         "xray",
         "-watch=200ms",
@@ -160,7 +162,7 @@ fn alertmanagers_are_shown_by_address_with_their_links_and_the_number_of_silence
     let Some(program) = installed("prometheus-alertmanager", None) else {
         return;
     };
-    let (folder, net) = (Folder::new(), Net::new());
+    let (folder, net) = (Folder::new(), net!());
     let config = folder.write(
         "config.yml",
         "route: {receiver: none}\nreceivers: [{name: none}]",
@@ -207,7 +209,7 @@ fn alertmanagers_are_shown_by_address_with_their_links_and_the_number_of_silence
 
 #[test]
 fn any_key_of_a_file_opens_the_cluster_and_a_bad_file_advises_no_new_key() {
-    let (folder, net) = (Folder::new(), Net::new());
+    let (folder, net) = (Folder::new(), net!());
     for (host, program) in (1..).zip([Program::Ours].into_iter().chain(original())) {
         let agent = Agent::start_program(program, net, host, "n1", &["-encrypt", KEY]);
         for text in [
@@ -232,7 +234,7 @@ fn any_key_of_a_file_opens_the_cluster_and_a_bad_file_advises_no_new_key() {
 
 #[test]
 fn watching_does_not_agree_during_an_outage_and_finds_any_member_that_returns() {
-    let net = Net::new();
+    let net = net!();
     let agents = three(net, &[]);
     let xray = Process::spawn(&mut command(&[
         "xray",

@@ -53,6 +53,7 @@ fn a_member_that_is_too_old_or_answers_no_ping_gets_no_list() {
     assert!(members.requests(2).into_iter().all(is_ping));
 }
 
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 #[test]
 fn eight_members_are_asked_at_one_time() {
     let members = FakeMembers::start(20, &[], |list| {
@@ -77,6 +78,7 @@ fn only_the_addresses_of_members_that_have_not_left_are_asked() {
     assert!(range.stdout.contains("not a URL or a range"), "{range}");
 }
 
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 #[test]
 fn a_thousand_members_fit_into_64_mb() {
     let members = agreeing(1_000, |_| {});

@@ -130,7 +130,7 @@ pub enum Exit {
     Graceful,
     /// The agent stopped without a leave, or failed.
     Abrupt,
-    /// The reader of the agent's output has gone; see [`crate::daemon::die_of_broken_pipe`].
+    /// The reader of the agent's output has gone; see [`crate::daemon::sys::die_of_broken_pipe`].
     BrokenPipe,
 }
 

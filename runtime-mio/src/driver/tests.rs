@@ -1,8 +1,7 @@
 //! Tests of the agent's loop and shutdown.
 
-use std::io;
+use std::io::{self, Read as _, Seek as _};
 use std::net::UdpSocket;
-use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::Mutex;
 use std::sync::mpsc::SyncSender;
@@ -21,14 +20,14 @@ use crate::log::outlet::Sink;
 use crate::os::sockets::settle;
 
 /// An agent whose loop does not run.
-pub(super) fn agent(ip: &str) -> Driver {
-    agent_with(ip, None, Box::new(io::sink()))
+pub(super) fn agent() -> Driver {
+    agent_with(None, Box::new(io::sink()))
 }
 
-fn agent_with(ip: &str, encrypt_key: Option<Vec<u8>>, dump: Sink) -> Driver {
-    let bind: SocketAddr = format!("{ip}:0").parse().expect("an address");
+fn agent_with(encrypt_key: Option<Vec<u8>>, dump: Sink) -> Driver {
+    let bind: SocketAddr = "127.0.0.1:0".parse().expect("an address");
     let daemon = DaemonOptions {
-        rpc_addr: format!("{ip}:0"),
+        rpc_addr: "127.0.0.1:0".to_owned(),
         dump,
         ..DaemonOptions::default()
     };
@@ -75,8 +74,8 @@ impl Driver {
 
 #[test]
 fn of_the_network_so_much_is_taken_in_one_turn() {
-    let mut agent = agent("127.0.87.1");
-    let peer = UdpSocket::bind("127.0.87.2:0").expect("binds");
+    let mut agent = agent();
+    let peer = UdpSocket::bind("127.0.0.1:0").expect("binds");
     for (sent, left) in [(INPUTS_PER_TURN, 0), (INPUTS_PER_TURN + 1, 1)] {
         for _ in 0..sent {
             peer.send_to(b"junk", agent.gossip_addr()).expect("sends");
@@ -100,11 +99,11 @@ fn of_the_network_so_much_is_taken_in_one_turn() {
 #[test]
 fn what_is_ready_beyond_one_turn_is_told_in_the_next() {
     let mut poll = Poll::new().expect("a poll");
-    let peer = UdpSocket::bind("127.0.87.3:0").expect("binds");
+    let peer = UdpSocket::bind("127.0.0.1:0").expect("binds");
     let mut sockets = Vec::new();
     for token in 0..=EVENTS_PER_TURN {
         let mut socket =
-            mio::net::UdpSocket::bind("127.0.87.4:0".parse().expect("an address")).expect("binds");
+            mio::net::UdpSocket::bind("127.0.0.1:0".parse().expect("an address")).expect("binds");
         poll.registry()
             .register(&mut socket, Token(token), Interest::READABLE)
             .expect("registers");
@@ -131,7 +130,7 @@ fn an_agent_ends_in_time_although_disk_clients_and_readers_are_all_stuck() {
         crate::log::outlet::tests::stalled(),
         crate::log::outlet::tests::stalled(),
     ];
-    let mut agent = agent_with("127.0.87.8", None, Box::new(dump));
+    let mut agent = agent_with(None, Box::new(dump));
     let disk = agent.with_stuck_record(&folder.path().join("snapshot"));
     agent.journal = Journal::new(Box::new(log), Level::Err);
     agent.journal.open_gate();
@@ -173,7 +172,7 @@ impl io::Write for LetsGo {
 fn an_agent_that_ends_waits_for_records_on_their_way_to_the_disk() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("snapshot");
-    let mut agent = agent("127.0.87.10");
+    let mut agent = agent();
     let disk = agent.with_stuck_record(&path);
     let text = Arc::default();
     // The first text is written by the shutdown.
@@ -203,9 +202,10 @@ fn leave(word: [u8; 16]) {
 fn left(word: [u8; 16]) -> usize {
     let here = std::hint::black_box(&word).as_ptr() as u64;
     let mut stack = vec![0; 48 << 10];
-    let memory = std::fs::File::open("/proc/self/mem").expect("our own memory may be read");
+    let mut memory = std::fs::File::open("/proc/self/mem").expect("our own memory may be read");
     memory
-        .read_exact_at(&mut stack, here - (56 << 10))
+        .seek(io::SeekFrom::Start(here - (56 << 10)))
+        .and_then(|_| memory.read_exact(&mut stack))
         .expect("the stack is there");
     stack
         .windows(word.len())
@@ -213,6 +213,7 @@ fn left(word: [u8; 16]) -> usize {
         .count()
 }
 
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 #[test]
 fn while_there_are_keys_what_they_left_on_the_stack_is_wiped_every_second() {
     let word = *b"a key's schedule";
@@ -225,9 +226,9 @@ fn while_there_are_keys_what_they_left_on_the_stack_is_wiped_every_second() {
         agent.turn(&mut events).expect("goes on");
         left(word)
     };
-    let mut plain = agent("127.0.87.31");
+    let mut plain = agent();
     assert!(turn_at(&mut plain, Time::ZERO) > 0, "there are no keys");
-    let mut sealed = agent_with("127.0.87.32", Some(vec![7; 32]), Box::new(io::sink()));
+    let mut sealed = agent_with(Some(vec![7; 32]), Box::new(io::sink()));
     assert_eq!(turn_at(&mut sealed, Time::ZERO), 0);
     let next = sealed.wipe_at.since(sealed.now());
     assert!(

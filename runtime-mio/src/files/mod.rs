@@ -9,7 +9,6 @@ mod writer;
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read as _};
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -56,7 +55,7 @@ impl<T: ?Sized> KeptFile<T> {
     /// Returns `true` if every user of the host can read the file.
     #[expect(clippy::disallowed_methods, reason = "runs only at the start")]
     pub(crate) fn is_public(&self) -> bool {
-        std::fs::metadata(&self.path).is_ok_and(|found| found.permissions().mode() & 0o004 != 0)
+        crate::os::sys::files::is_public(&self.path)
     }
 }
 
@@ -249,9 +248,9 @@ fn read(path: &Path) -> io::Result<Option<Content>> {
     Ok(Some(bytes.into()))
 }
 
-#[cfg(test)]
+#[cfg(all(test, unix))]
 mod crashes;
-#[cfg(test)]
+#[cfg(all(test, unix))]
 mod troubles;
 
 #[cfg(test)]

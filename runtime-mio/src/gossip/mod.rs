@@ -26,7 +26,6 @@ use crate::os::tokens::Source;
 /// The gossip sockets: UDP for datagrams, TCP for streams.
 pub(crate) struct Network {
     udp: Udp,
-    udp_readable: bool,
     udp_writable: bool,
     listener: Listener<(TcpStream, SocketAddr)>,
     streams: Streams,
@@ -72,7 +71,6 @@ impl Network {
     pub(crate) fn new(gossip: Gossip, registry: &Registry) -> io::Result<Self> {
         Ok(Self {
             udp: Udp::new(gossip.udp, registry, Source::Udp.token())?,
-            udp_readable: false,
             udp_writable: false,
             listener: Listener::new(
                 TcpListener::from_std(gossip.tcp),
@@ -91,7 +89,7 @@ impl Network {
     pub(crate) fn on_ready(&mut self, token: Token, readable: bool, writable: bool) {
         match Source::of(token) {
             Some(Source::Udp) => {
-                self.udp_readable |= readable;
+                self.udp.is_readable |= readable;
                 self.udp_writable |= writable;
             }
             Some(Source::Listener) => self.listener.set_ready(),
@@ -113,7 +111,7 @@ impl Network {
 
     /// Returns `true` if input is left that the system will not report again.
     pub(crate) fn is_ready(&self) -> bool {
-        self.udp_readable || self.streams.is_ready() || !self.told.is_empty()
+        self.udp.is_readable || self.streams.is_ready() || !self.told.is_empty()
     }
 
     /// Returns the time at which the network needs attention even without socket events.
@@ -149,12 +147,9 @@ impl Network {
             self.datagram_last = false;
             return Some(arrival);
         }
-        if self.udp_readable {
-            if let Some((len, from)) = self.udp.receive(buffer) {
-                self.datagram_last = true;
-                return Some(Arrival::Datagram(from, len));
-            }
-            self.udp_readable = false;
+        if let Some((len, from)) = self.udp.receive(buffer) {
+            self.datagram_last = true;
+            return Some(Arrival::Datagram(from, len));
         }
         if streams {
             self.streams.read(buffer)
@@ -279,7 +274,7 @@ mod tests {
     #[test]
     fn the_requests_of_accepted_streams_are_read_before_more_are_accepted() {
         let mut poll = Poll::new().expect("a poll");
-        let gossip = Gossip::open("127.0.83.10:0".parse().expect("an address")).expect("opens");
+        let gossip = Gossip::open("127.0.0.1:0".parse().expect("an address")).expect("opens");
         let to = gossip.tcp.local_addr().expect("is bound");
         let mut network = Network::new(gossip, poll.registry()).expect("registers");
         let _peers: Vec<_> = (0..=ACCEPTED_PER_TURN)

@@ -110,7 +110,7 @@ impl Streams {
     /// Closes a stream whose queue exceeds a limit, and returns the error.
     fn refuse(&mut self, id: StreamId) -> StreamError {
         self.open.remove(&id);
-        StreamError::Other(rustix::io::Errno::NOBUFS.raw_os_error())
+        StreamError::Other(NO_BUFFER_SPACE)
     }
 
     /// Returns the number of bytes queued for all peers.
@@ -319,16 +319,21 @@ impl Stream {
     }
 }
 
+/// Linux's `ENOBUFS`. The core has Linux's error numbers on all systems.
+const NO_BUFFER_SPACE: i32 = 105;
+
 /// Converts a system error to the core's type.
 fn stream_error(error: &io::Error) -> StreamError {
     match error.kind() {
         ErrorKind::ConnectionRefused => StreamError::Refused,
         ErrorKind::TimedOut => StreamError::TimedOut,
-        ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => StreamError::Reset,
+        ErrorKind::ConnectionReset | ErrorKind::ConnectionAborted | ErrorKind::BrokenPipe => {
+            StreamError::Reset
+        }
         ErrorKind::HostUnreachable => StreamError::HostUnreachable,
         ErrorKind::NetworkUnreachable => StreamError::NetworkUnreachable,
         ErrorKind::UnexpectedEof => StreamError::Closed,
-        _ => StreamError::Other(error.raw_os_error().unwrap_or_default()),
+        _ => StreamError::Other(crate::os::sys::linux_errno(error)),
     }
 }
 
@@ -354,7 +359,7 @@ mod tests {
 
     /// A connected stream and its remote end.
     fn pair() -> Pair {
-        let listener = std::net::TcpListener::bind("127.0.83.1:0").expect("binds");
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("binds");
         let mut poll = Poll::new().expect("a poll");
         let mut streams = Streams::default();
         streams
@@ -444,7 +449,7 @@ mod tests {
 
     #[test]
     fn a_refused_connection_says_so() {
-        let listener = std::net::TcpListener::bind("127.0.83.2:0").expect("binds");
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("binds");
         let addr = listener.local_addr().expect("is bound");
         drop(listener);
         let mut poll = Poll::new().expect("a poll");
@@ -545,12 +550,11 @@ mod tests {
         }
     }
 
-    const NO_ROOM: Result<(), StreamError> =
-        Err(StreamError::Other(rustix::io::Errno::NOBUFS.raw_os_error()));
+    const NO_ROOM: Result<(), StreamError> = Err(StreamError::Other(NO_BUFFER_SPACE));
 
     #[test]
     fn what_waits_for_a_slow_peer_is_bounded() {
-        let mut waiting = Waiting::new(["127.0.83.4"]);
+        let mut waiting = Waiting::new(["127.0.0.1"]);
         let id = waiting.connect(0);
         assert_eq!(waiting.write(id, limits::STREAM_BYTES_MAX), Ok(()));
         assert_eq!(waiting.write(id, 1), NO_ROOM);
@@ -559,7 +563,7 @@ mod tests {
 
     #[test]
     fn what_waits_for_all_peers_is_bounded_and_the_greediest_loses_first() {
-        let mut waiting = Waiting::new(["127.0.83.5", "127.0.83.6"]);
+        let mut waiting = Waiting::new(["127.0.0.1", "127.0.0.1"]);
         let part = STREAMS_QUEUED_BYTES_MAX / 4;
         let [older, newer] = [(); 2].map(|()| waiting.finishing(0, part));
         let modest = waiting.finishing(1, part);
@@ -604,7 +608,7 @@ mod tests {
 
     #[test]
     fn streams_that_finish_are_bounded() {
-        let mut waiting = Waiting::new(["127.0.83.7", "127.0.83.8"]);
+        let mut waiting = Waiting::new(["127.0.0.1", "127.0.0.1"]);
         let modest = waiting.finishing(1, 1);
         let greedy: Vec<_> = (1..STREAMS_FINISHING_MAX)
             .map(|_| waiting.finishing(0, 1))
@@ -634,7 +638,7 @@ mod tests {
     #[test]
     fn accepted_streams_have_odd_ids() {
         let mut poll = Poll::new().expect("a poll");
-        let socket = std::net::TcpListener::bind("127.0.83.3:0").expect("binds");
+        let socket = std::net::TcpListener::bind("127.0.0.1:0").expect("binds");
         socket.set_nonblocking(true).expect("does not block");
         let addr = socket.local_addr().expect("is bound");
         let mut listener = Listener::new(

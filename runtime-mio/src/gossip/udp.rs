@@ -13,7 +13,7 @@ use crate::limits::DATAGRAMS_QUEUED_MAX;
 use crate::log::Journal;
 use crate::os::address::canonical;
 
-/// Consecutive errors after which reading stops until the socket is ready again.
+/// Consecutive errors after which the loop serves its other sources.
 const ERRORS_MAX: usize = 4;
 
 /// The UDP socket and its queue of unsent datagrams.
@@ -23,6 +23,8 @@ pub(crate) struct Udp {
     token: Token,
     /// Set for an IPv6 socket, which also handles IPv4.
     mapped: bool,
+    /// Set if datagrams may be waiting.
+    pub(super) is_readable: bool,
     queue: VecDeque<(Activity, SocketAddr, Box<[u8]>)>,
     waiting: [usize; Activity::COUNT],
     /// Dropped datagrams that have not been logged.
@@ -44,6 +46,7 @@ impl Udp {
             socket,
             token,
             mapped,
+            is_readable: false,
             queue: VecDeque::new(),
             waiting: [0; Activity::COUNT],
             dropped: 0,
@@ -60,16 +63,8 @@ impl Udp {
 
     /// Receives the next datagram into `buffer`. Returns its length and source, or `None` if there
     /// is none.
-    pub(crate) fn receive(&self, buffer: &mut [u8]) -> Option<(usize, SocketAddr)> {
-        for _ in 0..ERRORS_MAX {
-            match self.socket.recv_from(buffer) {
-                Ok((len, from)) => return Some((len, canonical(from))),
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return None,
-                // The kernel reports an error of an earlier send here. This call has cleared it.
-                Err(_) => {}
-            }
-        }
-        None
+    pub(crate) fn receive(&mut self, buffer: &mut [u8]) -> Option<(usize, SocketAddr)> {
+        receive(&mut self.is_readable, || self.socket.recv_from(buffer))
     }
 
     /// Sends a datagram, or queues it if the socket is full. Returns feedback for the core if the
@@ -160,6 +155,25 @@ impl Udp {
     }
 }
 
+/// Reads until a datagram arrives. The socket stays readable until a read would block, because
+/// Windows reports no further datagram before that.
+fn receive(
+    is_readable: &mut bool,
+    mut read: impl FnMut() -> io::Result<(usize, SocketAddr)>,
+) -> Option<(usize, SocketAddr)> {
+    for _ in 0..ERRORS_MAX {
+        if !*is_readable {
+            break;
+        }
+        match read() {
+            Ok((len, from)) => return Some((len, canonical(from))),
+            // Another error is that of an earlier send, and this call has cleared it.
+            Err(error) => *is_readable = error.kind() != io::ErrorKind::WouldBlock,
+        }
+    }
+    None
+}
+
 /// Returns `true` if the activity has timers that could be stalled.
 fn has_timers(activity: Activity) -> bool {
     activity != Activity::Upkeep
@@ -186,12 +200,13 @@ mod tests {
     #[test]
     fn a_datagram_comes_with_its_source() {
         let mut poll = Poll::new().expect("a poll");
-        let mut one = Udp::new(socket("127.0.82.1:0"), poll.registry(), TOKEN).expect("registers");
-        let other = socket("127.0.82.2:0");
+        let mut one = Udp::new(socket("127.0.0.1:0"), poll.registry(), TOKEN).expect("registers");
+        let other = socket("127.0.0.1:0");
         let [from, to] =
             [other.local_addr(), one.socket.local_addr()].map(|addr| addr.expect("is bound"));
         other.send_to(b"ping", to).expect("sends");
         crate::os::wait(&mut poll, &mut Events::with_capacity(1));
+        one.is_readable = true;
         let mut buffer = [0; 16];
         assert_eq!(one.receive(&mut buffer), Some((4, from)));
         assert_eq!(one.receive(&mut buffer), None);
@@ -208,6 +223,21 @@ mod tests {
         assert_eq!(other.recv(&mut buffer).expect("arrives"), 3);
     }
 
+    /// Windows reports an error for each datagram that was sent to a closed port.
+    #[test]
+    fn many_errors_do_not_hide_the_datagram_behind_them() {
+        let from = "127.0.0.1:9".parse().expect("an address");
+        let errors = (0..5).map(|_| Err(io::ErrorKind::ConnectionReset.into()));
+        let mut results = errors.chain([Ok((4, from)), Err(io::ErrorKind::WouldBlock.into())]);
+        let (mut is_readable, mut received) = (true, Vec::new());
+        while is_readable {
+            received.extend(receive(&mut is_readable, || {
+                results.next().expect("a result")
+            }));
+        }
+        assert_eq!(received, [(4, from)]);
+    }
+
     #[test]
     fn an_ipv6_socket_speaks_ipv4_too() {
         let Ok(gossip) = crate::os::sockets::Gossip::open("0.0.0.0:0".parse().expect("an address"))
@@ -216,7 +246,7 @@ mod tests {
         };
         let poll = Poll::new().expect("a poll");
         let mut one = Udp::new(gossip.udp, poll.registry(), TOKEN).expect("registers");
-        let other = socket("127.0.82.3:0");
+        let other = socket("127.0.0.1:0");
         other.set_nonblocking(false).expect("blocks");
         let to = other.local_addr().expect("is bound");
         assert!(
@@ -229,6 +259,7 @@ mod tests {
         let mut events = Events::with_capacity(1);
         let mut poll = poll;
         crate::os::wait(&mut poll, &mut events);
+        one.is_readable = true;
         assert_eq!(
             one.receive(&mut buffer),
             Some((3, to)),
@@ -239,8 +270,8 @@ mod tests {
     #[test]
     fn a_full_socket_stalls_each_activity_once_and_a_free_one_resumes_them() {
         let poll = Poll::new().expect("a poll");
-        let mut udp = Udp::new(socket("127.0.82.4:0"), poll.registry(), TOKEN).expect("registers");
-        let sink = socket("127.0.82.5:0");
+        let mut udp = Udp::new(socket("127.0.0.1:0"), poll.registry(), TOKEN).expect("registers");
+        let sink = socket("127.0.0.1:0");
         let to = sink.local_addr().expect("is bound");
         // Loopback never fills a socket: the queue is filled by hand, as after a send that would
         // have blocked.
@@ -281,8 +312,8 @@ mod tests {
     #[test]
     fn what_waits_is_bounded_and_the_rest_is_counted() {
         let poll = Poll::new().expect("a poll");
-        let mut udp = Udp::new(socket("127.0.82.6:0"), poll.registry(), TOKEN).expect("registers");
-        let to: SocketAddr = "127.0.82.7:9".parse().expect("an address");
+        let mut udp = Udp::new(socket("127.0.0.1:0"), poll.registry(), TOKEN).expect("registers");
+        let to: SocketAddr = "127.0.0.1:9".parse().expect("an address");
         udp.queue.push_back((Activity::Gossip, to, Box::default()));
         for _ in 0..DATAGRAMS_QUEUED_MAX {
             udp.send(poll.registry(), Activity::Probe, to, Box::default());
@@ -293,7 +324,7 @@ mod tests {
     #[test]
     fn what_the_system_refuses_has_failed() {
         let poll = Poll::new().expect("a poll");
-        let mut udp = Udp::new(socket("127.0.82.8:0"), poll.registry(), TOKEN).expect("registers");
+        let mut udp = Udp::new(socket("127.0.0.1:0"), poll.registry(), TOKEN).expect("registers");
         let to = "[::1]:9".parse().expect("an address");
         let refused = udp.send(poll.registry(), Activity::Probe, to, Box::default());
         assert!(

@@ -108,8 +108,9 @@ impl EventScript {
         let word = line
             .split_whitespace()
             .next()
-            .filter(|word| word.contains('/'))?;
-        let is_open = has_shell && (word.contains(INTERPRETED) || line.contains("||"));
+            .filter(|word| word.contains(std::path::is_separator))?;
+        let is_special = |char| INTERPRETED.contains(&char) && !std::path::is_separator(char);
+        let is_open = has_shell && (word.contains(is_special) || line.contains("||"));
         (!is_open).then_some(word)
     }
 

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt;
 use std::io;
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
 use villein_core::event::{Event, MemberInfo, QueryKey};
 use villein_core::types::{Name, Tags};
@@ -106,7 +105,7 @@ impl Occurrence {
     pub(crate) fn environment(&self, node: &Name, tags: &Tags) -> io::Result<Environment> {
         let variables = self.variables(node, tags);
         for (name, value) in &variables {
-            if value.as_bytes().contains(&0) {
+            if value.as_encoded_bytes().contains(&0) {
                 let name = name.display();
                 let why =
                     format!("the value of {name} has a zero byte, which no variable can have");
@@ -119,7 +118,7 @@ impl Occurrence {
     fn variables(&self, node: &Name, tags: &Tags) -> Environment {
         let mut variables = Environment::new();
         let mut set = |name: &str, value: &[u8]| {
-            variables.push((name.into(), OsString::from_vec(value.to_vec())));
+            variables.push((name.into(), crate::os::sys::os_string(value.to_vec())));
         };
         set("SERF_EVENT", self.kind.as_str().as_bytes());
         set("SERF_SELF_NAME", node.as_bytes());

@@ -740,7 +740,7 @@ mod tests {
         let poll = Poll::new().expect("a poll");
         let mut writers = Vec::new();
         let mut leave = |handlers: &mut Handlers, journal: &mut Journal| {
-            let (reader, writer) = io::pipe().expect("a pipe");
+            let (reader, writer) = crate::os::sys::process::pipe_from_child().expect("a pipe");
             let output =
                 Output::new(writers.len() as u64, reader, poll.registry()).expect("registers");
             writers.push(writer);

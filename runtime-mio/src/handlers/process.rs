@@ -2,31 +2,20 @@
 
 use std::collections::VecDeque;
 use std::ffi::OsString;
-use std::io::{self, PipeReader, PipeWriter, Read, Write};
-use std::os::fd::{AsFd, AsRawFd};
-use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::process::{Child, Command, ExitStatus};
+use std::io::{self, Read, Write};
+use std::process::{Command, ExitStatus};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use mio::unix::SourceFd;
 use mio::{Interest, Registry, Waker};
-use rustix::io::{Errno, ioctl_fionbio};
-use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid,
-};
-use signal_hook::consts::{
-    SIGABRT, SIGALRM, SIGBUS, SIGFPE, SIGHUP, SIGILL, SIGINT, SIGKILL, SIGPIPE, SIGQUIT, SIGSEGV,
-    SIGTERM, SIGTRAP, SIGUSR1, SIGUSR2,
-};
 use villein_core::Time;
 use villein_core::go_text::GoDuration;
 
 use crate::handlers::script_file;
 use crate::limits::{LATE_OUTPUT_MAX, SCRIPT_OUTPUT_BYTES_MAX};
-use crate::os::descriptors;
 use crate::os::errors::{attempt, os_error};
+use crate::os::sys::process::{self, Killer, Reader, SHELL, Writer, status_text};
 use crate::os::threads;
 use crate::os::tokens::Source;
 
@@ -57,8 +46,7 @@ pub(crate) struct Script {
     /// Standard error, if it is kept apart from the output.
     errors: Option<(Output, Tail)>,
     ended: Receiver<ProcessEnd>,
-    /// Process id, until the process has been reaped. Afterwards the system may reuse the id.
-    process: Arc<Mutex<Option<Pid>>>,
+    killer: Arc<Killer>,
     /// Maximum running time; `None` for no limit.
     limit: Option<Duration>,
     /// When the process must be killed; `None` if there is no limit or it has passed.
@@ -110,26 +98,22 @@ impl Script {
         (registry, waker): (&Registry, &Arc<Waker>),
         (now, limit): (Time, Option<Duration>),
     ) -> io::Result<Self> {
-        let (stdin, writer) = io::pipe()?;
-        let descriptor = writer.as_raw_fd();
-        let (reader, stdout) = io::pipe()?;
+        let (writer, stdin) = process::pipe_to_child()?;
+        let (reader, stdout) = process::pipe_from_child()?;
         let mut command = command_of(&line)?;
         command.envs(environment);
         SUPERVISOR_VARIABLES
             .iter()
             .for_each(|name| _ = command.env_remove(name));
-        if limit.is_some() {
-            command.process_group(0);
-        }
         let (errors, stderr) = match errors_id {
             Some(id) => {
-                let (reader, stderr) = io::pipe()?;
+                let (reader, stderr) = process::pipe_from_child()?;
                 let tail = Tail::new(SCRIPT_OUTPUT_BYTES_MAX);
                 (Some((Output::new(id, reader, registry)?, tail)), stderr)
             }
             None => (None, stdout.try_clone()?),
         };
-        command.stdin(stdin).stderr(stderr).stdout(stdout);
+        command.stderr(stderr).stdout(stdout);
         let output = Output::new(output_id, reader, registry)?;
         let mut input = Input::new(input_id, writer, input, registry)?;
         // Most input fits into the pipe. Then it is there before the script looks for it, for
@@ -137,17 +121,13 @@ impl Script {
         let input = input.write().then_some(input);
         let (sender, ended) = sync_channel(1);
         let waker = Arc::clone(waker);
-        let process = Arc::new(Mutex::new(None));
-        let started = Arc::clone(&process);
+        let killer = Arc::<Killer>::default();
+        let if_limited = limit.map(|_| Arc::clone(&killer));
         let words = line.strip_prefix(ARGV).unwrap_or(&line).to_owned();
         #[expect(clippy::disallowed_methods, reason = "runs in this new thread")]
         threads::spawn("script", STACK_BYTES, move || {
-            let child = descriptors::spawn(&mut command, descriptor);
-            // Closes our copies of the script's pipe ends. Otherwise its output would never
-            // reach end of file.
-            drop(command);
-            // The receiver is gone if the agent has shut down. The process must be reaped anyway.
-            let status = child.and_then(|child| wait(child, &started));
+            let status = process::run(command, stdin, if_limited.as_deref());
+            // The receiver is gone if the agent has shut down.
             let _ = sender.send(ProcessEnd::new(status, &words));
             let _ = waker.wake();
         })?;
@@ -160,7 +140,7 @@ impl Script {
             tail: Tail::new(SCRIPT_OUTPUT_BYTES_MAX),
             errors,
             ended,
-            process,
+            killer,
             limit,
             kill_at: limit.map(|limit| now + limit),
             killed: false,
@@ -239,19 +219,13 @@ impl Script {
             .take_if(|(_, at)| is_complete || now >= *at + LATE_OUTPUT_MAX)
     }
 
-    #[expect(clippy::disallowed_methods, reason = "held only for a moment")]
     fn kill_if_due(&mut self, now: Time) {
         if self.kill_at.is_none_or(|at| now < at) {
             return;
         }
-        let process = *self.process.lock().unwrap_or_else(PoisonError::into_inner);
-        self.kill_at = process.is_none().then(|| now + KILL_AGAIN);
-        if let Some(process) = process {
-            // The process may have left its group, so both are killed. Neither works if it runs
-            // with other privileges.
-            let group = kill_process_group(process, Signal::KILL).is_ok();
-            self.killed = kill_process(process, Signal::KILL).is_ok() || group;
-        }
+        let killed = self.killer.kill();
+        self.kill_at = killed.is_none().then(|| now + KILL_AGAIN);
+        self.killed = killed == Some(true);
     }
 
     /// Returns the result of the process once it has ended.
@@ -308,7 +282,6 @@ impl ProcessEnd {
 
 /// Prefix of a command line that is run without a shell.
 const ARGV: &str = "argv:";
-const SHELL: &str = "/bin/sh";
 
 /// Returns the program that runs a command line.
 fn program_of(line: &str) -> &str {
@@ -328,48 +301,30 @@ pub(crate) fn refused(line: &str, problem: &io::Error) -> io::Error {
 /// Builds the command. A line is run by the shell; after `argv:` it is a program and its arguments,
 /// separated by blanks.
 fn command_of(line: &str) -> io::Result<Command> {
-    let mut command = Command::new(program_of(line));
-    match line.strip_prefix(ARGV) {
-        Some(words) if words.trim().is_empty() => {
-            return Err(io::Error::other("argv: names no program"));
-        }
-        Some(words) => command.args(words.split_whitespace().skip(1)),
-        None => command.arg("-c").arg(line),
+    let Some(words) = line.strip_prefix(ARGV) else {
+        return Ok(process::shell(line));
     };
+    let mut words = words.split_whitespace();
+    let program = words
+        .next()
+        .ok_or_else(|| io::Error::other("argv: names no program"))?;
+    let mut command = Command::new(program);
+    command.args(words);
     Ok(command)
-}
-
-/// Waits for a process to end. Its id is in `process` only while the id is valid.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "runs in the thread of the script"
-)]
-fn wait(mut child: Child, process: &Mutex<Option<Pid>>) -> io::Result<ExitStatus> {
-    let lock = || process.lock().unwrap_or_else(PoisonError::into_inner);
-    let pid = Pid::from_child(&child);
-    *lock() = Some(pid);
-    // `NOWAIT` leaves the process unreaped, so its id stays valid until `child.wait()`.
-    while let Err(Errno::INTR) = waitid(
-        WaitId::Pid(pid),
-        WaitIdOptions::EXITED | WaitIdOptions::NOWAIT,
-    ) {}
-    let mut process = lock();
-    *process = None;
-    child.wait()
 }
 
 /// The pipe to a script's stdin.
 struct Input {
     id: u64,
-    pipe: PipeWriter,
+    pipe: Writer,
     bytes: Box<[u8]>,
     written: usize,
     writable: bool,
 }
 
 impl Input {
-    fn new(id: u64, pipe: PipeWriter, bytes: Box<[u8]>, registry: &Registry) -> io::Result<Self> {
-        register(&pipe, id, Interest::WRITABLE, registry)?;
+    fn new(id: u64, mut pipe: Writer, bytes: Box<[u8]>, registry: &Registry) -> io::Result<Self> {
+        registry.register(&mut pipe, Source::Script(id).token(), Interest::WRITABLE)?;
         Ok(Self {
             id,
             pipe,
@@ -400,15 +355,15 @@ impl Input {
 /// The pipe from a script's stdout and stderr.
 pub(crate) struct Output {
     id: u64,
-    pipe: PipeReader,
+    pipe: Reader,
     readable: bool,
     /// `true` if all writers have closed the pipe.
     ended: bool,
 }
 
 impl Output {
-    pub(crate) fn new(id: u64, pipe: PipeReader, registry: &Registry) -> io::Result<Self> {
-        register(&pipe, id, Interest::READABLE, registry)?;
+    pub(crate) fn new(id: u64, mut pipe: Reader, registry: &Registry) -> io::Result<Self> {
+        registry.register(&mut pipe, Source::Script(id).token(), Interest::READABLE)?;
         Ok(Self {
             id,
             pipe,
@@ -447,14 +402,6 @@ impl Output {
     }
 }
 
-/// Makes a pipe non-blocking and registers it with the poll. Closing the pipe removes it from the
-/// poll, because there is no other copy of this end.
-fn register(pipe: &impl AsFd, id: u64, interest: Interest, registry: &Registry) -> io::Result<()> {
-    ioctl_fionbio(pipe, true)?;
-    let pipe = pipe.as_fd().as_raw_fd();
-    registry.register(&mut SourceFd(&pipe), Source::Script(id).token(), interest)
-}
-
 /// The last bytes of the output and the total length.
 pub(crate) struct Tail {
     pub(crate) bytes: VecDeque<u8>,
@@ -480,41 +427,6 @@ impl Tail {
         self.bytes.drain(..excess(self.bytes.len()));
     }
 }
-
-/// Returns the exit status worded as in Go.
-fn status_text(status: ExitStatus) -> String {
-    let Some(signal) = status.signal() else {
-        return format!("exit status {}", status.code().unwrap_or_default());
-    };
-    let dumped = if status.core_dumped() {
-        " (core dumped)"
-    } else {
-        ""
-    };
-    match SIGNALS.iter().find(|(number, _)| *number == signal) {
-        Some((_, name)) => format!("signal: {name}{dumped}"),
-        None => format!("signal: signal {signal}{dumped}"),
-    }
-}
-
-/// Go's names of the signals that end a process.
-const SIGNALS: [(i32, &str); 15] = [
-    (SIGHUP, "hangup"),
-    (SIGINT, "interrupt"),
-    (SIGQUIT, "quit"),
-    (SIGILL, "illegal instruction"),
-    (SIGTRAP, "trace/breakpoint trap"),
-    (SIGABRT, "aborted"),
-    (SIGBUS, "bus error"),
-    (SIGFPE, "floating point exception"),
-    (SIGKILL, "killed"),
-    (SIGUSR1, "user defined signal 1"),
-    (SIGSEGV, "segmentation fault"),
-    (SIGUSR2, "user defined signal 2"),
-    (SIGPIPE, "broken pipe"),
-    (SIGALRM, "alarm clock"),
-    (SIGTERM, "terminated"),
-];
 
 #[cfg(test)]
 mod tests {
@@ -542,10 +454,11 @@ mod tests {
         );
     }
 
+    #[cfg_attr(windows, ignore = "a named pipe reads only after a poll")]
     #[test]
     fn of_a_script_that_talks_so_much_is_read_in_one_turn() {
         let poll = mio::Poll::new().expect("a poll");
-        let (reader, mut writer) = io::pipe().expect("a pipe");
+        let (reader, mut writer) = process::pipe_from_child().expect("a pipe");
         let mut output = Output::new(0, reader, poll.registry()).expect("registers");
         writer
             .write_all(&[b'x'; SCRIPT_READS_PER_TURN + 1])
@@ -562,6 +475,7 @@ mod tests {
         }
     }
 
+    #[cfg_attr(windows, ignore = "needs /bin/cat")]
     #[test]
     fn a_process_that_has_not_started_at_its_limit_does_not_keep_the_loop_busy() {
         let poll = mio::Poll::new().expect("a poll");
@@ -577,27 +491,16 @@ mod tests {
             (Time::ZERO, Some(limit)),
         )
         .expect("starts");
-        let process = std::mem::take(&mut script.process);
+        let killer = std::mem::take(&mut script.killer);
         let now = Time::ZERO + limit;
         assert!(script.turns_slow(now) && script.progress(now, 1, &mut [0]).is_none());
         assert_eq!(script.deadline(), Some(now + KILL_AGAIN));
-        script.process = process;
-        // Waits until the thread has stored the id of the process.
-        while script.process.lock().expect("no panic").is_none() {
+        script.killer = killer;
+        // Repeats the attempt until the thread has started the process.
+        while let Some(at) = script.kill_at {
+            script.kill_if_due(at);
             std::thread::yield_now();
         }
-        script.progress(now + KILL_AGAIN, 1, &mut [0]);
         assert!(script.killed && script.deadline().is_none());
-    }
-
-    #[test]
-    fn an_end_is_told_in_gos_words() {
-        for (raw, text) in [
-            (3 << 8, "exit status 3"),
-            (9, "signal: killed"),
-            (11 | 0x80, "signal: segmentation fault (core dumped)"),
-        ] {
-            assert_eq!(status_text(ExitStatus::from_raw(raw)), text);
-        }
     }
 }

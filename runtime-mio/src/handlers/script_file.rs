@@ -9,10 +9,11 @@
 use std::env;
 use std::fs::{self, File};
 use std::io::Read;
-
-use rustix::fs::{Access, access};
+use std::path::Path;
 
 use crate::os::errors::os_error;
+use crate::os::sys::Access;
+use crate::os::sys::files::{self, check_access};
 
 /// Number of bytes in which the Linux kernel looks for the interpreter.
 const INTERPRETER_BYTES: u64 = 256;
@@ -22,12 +23,14 @@ const WORDS_MAX: usize = 16;
 
 /// Returns why the system cannot execute a program.
 pub(crate) fn obstacle(program: &str) -> Option<String> {
-    if let Err(error) = access(program, Access::EXEC_OK) {
+    if let Err(error) = check_access(Path::new(program), Access::Execute) {
         let place = match env::current_dir() {
-            Ok(directory) if !program.starts_with('/') => format!(" in '{}'", directory.display()),
+            Ok(directory) if Path::new(program).is_relative() => {
+                format!(" in '{}'", directory.display())
+            }
             _ => String::new(),
         };
-        let error = os_error(&error.into());
+        let error = os_error(&error);
         return Some(format!("'{program}' cannot be executed{place}: {error}"));
     }
     let line = first_line(program)?;
@@ -51,8 +54,8 @@ fn interpreter_problem(line: &str) -> Option<String> {
     if interpreter.is_empty() {
         return None;
     }
-    if let Err(error) = access(interpreter, Access::EXEC_OK) {
-        return Some(format!("'{interpreter}': {}", os_error(&error.into())));
+    if let Err(error) = check_access(Path::new(interpreter), Access::Execute) {
+        return Some(format!("'{interpreter}': {}", os_error(&error)));
     }
     let name = argument.trim_start();
     if !interpreter.ends_with("/env")
@@ -63,7 +66,7 @@ fn interpreter_problem(line: &str) -> Option<String> {
         return None;
     }
     let is_found = env::split_paths(&env::var_os("PATH")?)
-        .any(|path| access(path.join(name), Access::EXEC_OK).is_ok());
+        .any(|path| check_access(&path.join(name), Access::Execute).is_ok());
     (!is_found).then(|| format!("'{name}' is in no directory of PATH"))
 }
 
@@ -87,6 +90,9 @@ pub(crate) fn windows_file(line: &str) -> Option<&str> {
 /// Returns the first line of a regular file without its line feed. Returns `None` if it is too long
 /// to name an interpreter.
 fn first_line(path: &str) -> Option<Vec<u8>> {
+    if !files::NEEDS_UNIX_LINE_ENDS {
+        return None;
+    }
     // Opening a named pipe would wait for its writer.
     fs::metadata(path).ok().filter(fs::Metadata::is_file)?;
     let mut bytes = Vec::new();
@@ -100,6 +106,7 @@ fn first_line(path: &str) -> Option<Vec<u8>> {
 }
 
 #[cfg(test)]
+#[cfg(unix)]
 mod tests {
     use std::os::unix::fs::PermissionsExt;
 

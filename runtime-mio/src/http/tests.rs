@@ -89,7 +89,7 @@ impl Server {
 
 #[test]
 fn a_page_is_sent_with_its_status() {
-    let mut server = Server::open("127.0.97.1:0");
+    let mut server = Server::open("127.0.0.1:0");
     let page = server.ask("GET /metrics?x=1 HTTP/1.1\r\nHost: a\r\n\r\n");
     assert_eq!(page, format!("{HEADER}up 1\n"));
     assert!(
@@ -107,7 +107,7 @@ fn a_page_is_sent_with_its_status() {
 
 #[test]
 fn health_checks_get_the_status_of_the_page_with_each_method() {
-    let mut server = Server::open("127.0.97.5:0");
+    let mut server = Server::open("127.0.0.1:0");
     assert_eq!(server.ask("HEAD /metrics HTTP/1.1\r\n\r\n"), HEADER);
     assert_eq!(
         server.ask("OPTIONS /metrics HTTP/1.0\r\n\r\n"),
@@ -133,7 +133,7 @@ fn health_checks_get_the_status_of_the_page_with_each_method() {
 
 #[test]
 fn a_client_may_close_its_side_before_the_response() {
-    let mut server = Server::open("127.0.97.7:0");
+    let mut server = Server::open("127.0.0.1:0");
     for (request, wanted) in [
         ("GET /metrics HTTP/1.0\r\n", "HTTP/1.1 200 "),
         ("GET /metrics", "HTTP/1.1 200 "),
@@ -152,7 +152,7 @@ fn a_client_may_close_its_side_before_the_response() {
 
 #[test]
 fn a_request_with_a_body_is_answered_and_the_body_is_dropped() {
-    let mut server = Server::open("127.0.97.6:0");
+    let mut server = Server::open("127.0.0.1:0");
     let body = "x".repeat(100_000);
     let mut ask = |request: String| {
         let client = server.connect();
@@ -181,7 +181,7 @@ fn a_request_with_a_body_is_answered_and_the_body_is_dropped() {
 
 #[test]
 fn a_page_is_made_once_per_second_for_all_clients() {
-    let mut server = Server::open("127.0.97.2:0");
+    let mut server = Server::open("127.0.0.1:0");
     for _ in 0..10 {
         server.ask("GET /metrics HTTP/1.1\r\n\r\n");
     }
@@ -193,7 +193,7 @@ fn a_page_is_made_once_per_second_for_all_clients() {
 
 #[test]
 fn idle_clients_make_room_and_end_after_their_time() {
-    let mut server = Server::open("127.0.97.3:0");
+    let mut server = Server::open("127.0.0.1:0");
     let idle: Vec<Client> = (0..=HTTP_CLIENTS_MAX).map(|_| server.connect()).collect();
     while server.http.accepted < idle.len() as u64 {
         server.turn();
@@ -215,7 +215,7 @@ fn idle_clients_make_room_and_end_after_their_time() {
 
 #[test]
 fn an_endless_request_is_read_up_to_its_limit() {
-    let mut server = Server::open("127.0.97.4:0");
+    let mut server = Server::open("127.0.0.1:0");
     let mut client = server.connect();
     client.set_nonblocking(true).expect("does not block");
     let line = [b'x'; HTTP_REQUEST_BYTES_MAX];

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
-use rustix::io::Errno;
 use socket2::{Domain, SockAddr, Socket, Type};
 use villein_core::log::Level;
 
@@ -74,7 +73,7 @@ impl Write for Syslog {
             match self.socket.send(record) {
                 Ok(sent) if sent == record.len() => return Ok(sent),
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) if error.raw_os_error() == Some(Errno::MSGSIZE.raw_os_error()) => {
+                Err(error) if crate::os::sys::is_too_large(&error) => {
                     return Err(error);
                 }
                 // A partial write counts as a broken connection, because it would corrupt the next
@@ -191,6 +190,7 @@ fn connect_one(kind: Type, path: &Path) -> io::Result<Socket> {
 }
 
 #[cfg(test)]
+#[cfg(unix)]
 mod tests {
     use std::io::{BufRead, BufReader};
     use std::os::unix::net::{UnixDatagram, UnixListener};

@@ -146,17 +146,10 @@ fn asker(link: Link) -> io::Result<UdpSocket> {
     Ok(UdpSocket::from_std(socket.into()))
 }
 
-/// Opens the socket for answers. Bound to the group, it receives only packets from its link, and no
-/// unicast packets for other programs on the port.
+/// Opens the socket for answers.
 fn answerer(link: Link) -> io::Result<UdpSocket> {
     let socket = open(link)?;
-    socket.set_reuse_address(true)?;
-    socket.set_reuse_port(true)?;
-    if let Link::V4(_) = link {
-        // Not needed for IPv6, where the group address contains the link.
-        socket.set_multicast_all_v4(false)?;
-    }
-    socket.bind(&SockAddr::from(group(link)))?;
+    crate::os::sys::bind_multicast(&socket, group(link))?;
     match link {
         Link::V4(ip) => socket.join_multicast_v4(&GROUP_V4, &ip)?,
         Link::V6(index) => socket.join_multicast_v6(&GROUP_V6, index)?,

@@ -121,8 +121,7 @@ fn labels(name: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// Returns the host name without a domain, as upstream does. It only links the records of one
 /// answer.
 fn host_name() -> DomainName {
-    let uname = rustix::system::uname();
-    let name = DomainName::new(labels(uname.nodename().to_bytes()));
+    let name = DomainName::new(labels(gethostname::gethostname().as_encoded_bytes()));
     name.or_else(|| DomainName::new([&b"localhost"[..]]))
         .expect("this label fits")
 }

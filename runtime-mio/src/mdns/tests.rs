@@ -177,10 +177,9 @@ fn worker() -> (Worker, Receiver<Found>, Poll) {
 }
 
 /// Returns a socket to read from and one that sends to it.
-fn sockets(host: u8) -> (UdpSocket, std::net::UdpSocket) {
-    let socket = UdpSocket::bind(SocketAddr::from(([127, 0, 88, host], 0))).expect("binds");
-    let peer =
-        std::net::UdpSocket::bind(SocketAddr::from(([127, 0, 88, host + 1], 0))).expect("binds");
+fn sockets() -> (UdpSocket, std::net::UdpSocket) {
+    let socket = UdpSocket::bind(SocketAddr::from(([127, 0, 0, 1], 0))).expect("binds");
+    let peer = std::net::UdpSocket::bind(SocketAddr::from(([127, 0, 0, 1], 0))).expect("binds");
     peer.connect(socket.local_addr().expect("is bound"))
         .expect("connects");
     (socket, peer)
@@ -189,7 +188,7 @@ fn sockets(host: u8) -> (UdpSocket, std::net::UdpSocket) {
 #[test]
 fn of_one_socket_so_many_messages_are_read_in_one_turn() {
     let (worker, ..) = worker();
-    let (socket, peer) = sockets(1);
+    let (socket, peer) = sockets();
     let answer = Message::answer(0, worker.records.to_vec()).encode();
     for _ in 0..=MDNS_MESSAGES_PER_TURN {
         peer.send(&answer).expect("sends");
@@ -206,7 +205,7 @@ fn of_one_socket_so_many_messages_are_read_in_one_turn() {
 #[test]
 fn so_many_queries_are_answered() {
     let (worker, ..) = worker();
-    let (socket, peer) = sockets(5);
+    let (socket, peer) = sockets();
     for _ in 0..4 {
         peer.send(&Message::query(&worker.names.service).encode())
             .expect("sends");
@@ -223,7 +222,7 @@ fn so_many_queries_are_answered() {
 #[test]
 fn a_message_has_at_most_9000_bytes() {
     let (worker, ..) = worker();
-    let (socket, peer) = sockets(3);
+    let (socket, peer) = sockets();
     let padding = DomainName::new([&b"p"[..]]).expect("a name");
     let message = |bytes: usize| {
         let text = |len| Record {

@@ -93,8 +93,7 @@ impl Telemetry {
             total: (!options.http.is_empty()).then(Interval::total),
             lists_members: options.members,
             sinks: Sinks::start(options),
-            host: String::from_utf8_lossy(rustix::system::uname().nodename().to_bytes())
-                .into_owned(),
+            host: gethostname::gethostname().to_string_lossy().into_owned(),
             origin: 0,
             interval_ends: now,
             flush_at: now + FLUSH_INTERVAL,
@@ -537,7 +536,7 @@ mod tests {
     #[test]
     fn event_names_that_statsd_does_not_tell_apart_are_different_labels_for_prometheus() {
         let options = TelemetryOptions {
-            http: "127.43.2.5:0".to_owned(),
+            http: "127.0.0.1:0".to_owned(),
             ..TelemetryOptions::default()
         };
         let mut telemetry = Telemetry::new(&options, Time::ZERO);
@@ -597,7 +596,7 @@ mod tests {
     fn what_waits_for_the_sinks_is_bounded() {
         // No server listens at this address, and nothing is sent before a flush.
         let options = TelemetryOptions {
-            statsd: "127.43.2.4:9".to_owned(),
+            statsd: "127.0.0.1:9".to_owned(),
             ..TelemetryOptions::default()
         };
         let mut telemetry = Telemetry::new(&options, Time::ZERO);

@@ -1,13 +1,7 @@
 //! Metrics of this process from the operating system.
 
-#![expect(
-    clippy::disallowed_methods,
-    reason = "reads only /proc, which needs no disk"
-)]
-
-use std::fs;
-
 use super::to_float;
+use crate::os::sys::read_proc;
 
 /// Unit of times in /proc. Linux keeps it at 100 for all architectures that this package is built
 /// for.
@@ -17,7 +11,7 @@ const TICKS_PER_SECOND: u64 = 100;
 /// resident memory, `sys_bytes` the address space, and `num_goroutines` the number of threads.
 /// Empty if there is no /proc.
 pub(crate) fn gauges() -> impl Iterator<Item = (&'static str, f64)> {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let status = read_proc("self/status").unwrap_or_default();
     [
         ("VmRSS:", "runtime.alloc_bytes", 1_024),
         ("VmSize:", "runtime.sys_bytes", 1_024),
@@ -33,13 +27,13 @@ pub(crate) fn gauges() -> impl Iterator<Item = (&'static str, f64)> {
 /// It comes from the kernel's boot time, which follows the clock when that is set. A time noted at
 /// the start would stay wrong.
 pub(crate) fn start_time() -> Option<u64> {
-    let kernel = fs::read_to_string("/proc/stat").ok()?;
+    let kernel = read_proc("stat")?;
     let booted: u64 = kernel
         .lines()
         .find_map(|line| line.strip_prefix("btime "))?
         .parse()
         .ok()?;
-    let stat = fs::read_to_string("/proc/self/stat").ok()?;
+    let stat = read_proc("self/stat")?;
     // The second field is the program's name in parentheses, which may contain blanks. The start is
     // the 22nd.
     let ticks: u64 = stat.rsplit_once(") ")?.1.split(' ').nth(19)?.parse().ok()?;

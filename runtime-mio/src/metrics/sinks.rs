@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn statsd_gets_packets() {
-        let server = UdpSocket::bind("127.43.2.1:0").expect("binds");
+        let server = UdpSocket::bind("127.0.0.1:0").expect("binds");
         let statsd = server.local_addr().expect("is bound").to_string();
         let mut sinks = Sinks::start(&TelemetryOptions {
             statsd,
@@ -209,7 +209,7 @@ mod tests {
 
     #[test]
     fn statsite_is_connected_to_again() {
-        let server = TcpListener::bind("127.43.2.2:0").expect("binds");
+        let server = TcpListener::bind("127.0.0.1:0").expect("binds");
         let statsite = server.local_addr().expect("is bound").to_string();
         let mut sinks = Sinks::start(&TelemetryOptions {
             statsite,
@@ -237,7 +237,7 @@ mod tests {
     fn a_server_that_is_not_there_stops_nobody() {
         let options = TelemetryOptions {
             statsd: "nosuch".to_owned(),
-            statsite: "127.43.2.3:1".to_owned(),
+            statsite: "127.0.0.1:1".to_owned(),
             ..TelemetryOptions::default()
         };
         let mut sinks = Sinks::start(&options).expect("starts");

@@ -3,8 +3,6 @@
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use socket2::{Domain, Socket, Type};
-
 use crate::os::interfaces::{self, is_shared};
 #[cfg(feature = "daemon")]
 pub use crate::os::names::TargetNames;
@@ -94,7 +92,7 @@ fn parse_port(port: &str) -> Result<u16, String> {
             .map_err(|_| format!("address {port}: invalid port"));
     }
     service_port(
-        &fs::read_to_string("/etc/services").unwrap_or_default(),
+        &fs::read_to_string(format!("{}/services", crate::os::sys::ETC)).unwrap_or_default(),
         port,
     )
     .ok_or_else(|| format!("address tcp/{port}: unknown port"))
@@ -112,8 +110,15 @@ fn service_port(services: &str, wanted: &str) -> Option<u16> {
 
 /// Returns `true` if the host has a network interface with this name.
 pub fn interface_exists(name: &str) -> bool {
-    let socket = Socket::new(Domain::IPV4, Type::DGRAM, None);
-    socket.is_ok_and(|socket| rustix::net::netdevice::name_to_index(&socket, name).is_ok())
+    getifaddrs::if_nametoindex(name).is_ok() || interface_names().iter().any(|it| it == name)
+}
+
+/// Returns the names of the host's network interfaces, sorted.
+pub fn interface_names() -> Vec<String> {
+    let found = getifaddrs::getifaddrs().into_iter().flatten();
+    Vec::from_iter(std::collections::BTreeSet::from_iter(
+        found.map(|it| it.name),
+    ))
 }
 
 /// Returns the address to bind to on an interface.

@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use rustix::time::{ClockId, clock_gettime};
 use villein_core::Time;
+
+use crate::os::sys;
 
 /// A monotonic clock that starts with the agent. It stops while the machine is suspended.
 #[derive(Debug)]
@@ -13,7 +14,10 @@ pub(crate) struct Clock {
 
 impl Clock {
     /// Starts a clock at zero.
-    #[expect(clippy::disallowed_methods, reason = "this is the place")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "only this module reads the clock"
+    )]
     pub(crate) fn start() -> Self {
         Self {
             origin: Instant::now(),
@@ -27,14 +31,17 @@ impl Clock {
 
     /// Returns how far the boot-time clock is ahead of `now`, which must have been read just
     /// before. The value grows when the machine is suspended, because only the boot-time clock
-    /// counts that time.
+    /// counts that time. It stays zero on a system without such a clock.
     pub(crate) fn suspended(&self, now: Time) -> Duration {
-        let boot = Duration::try_from(clock_gettime(ClockId::Boottime)).unwrap_or_default();
+        let boot = sys::time_with_sleep().unwrap_or_default();
         boot.saturating_sub(now.since(Time::ZERO))
     }
 
     /// Returns the Unix time in nanoseconds, for metrics and the head of a recording.
-    #[expect(clippy::disallowed_methods, reason = "this is the place")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "only this module reads the clock"
+    )]
     pub(crate) fn wall_nanos() -> i128 {
         let since = SystemTime::now()
             .duration_since(UNIX_EPOCH)
@@ -42,9 +49,8 @@ impl Clock {
         i128::try_from(since.as_nanos()).unwrap_or(i128::MAX)
     }
 
-    /// Returns the Unix time in seconds, for log lines only. It reads the coarse clock, which is
-    /// cheaper.
+    /// Returns the Unix time in seconds, for log lines only.
     pub(crate) fn wall() -> i64 {
-        clock_gettime(ClockId::RealtimeCoarse).tv_sec
+        sys::wall_seconds()
     }
 }

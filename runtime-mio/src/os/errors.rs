@@ -7,8 +7,10 @@ pub fn os_error(error: &io::Error) -> String {
     let text = match error.kind() {
         // Timeouts that Rust's standard library measures have no error number.
         ErrorKind::TimedOut if error.raw_os_error().is_none() => "i/o timeout",
-        // The C library musl has other words for these.
+        // Some systems have other words for these.
         ErrorKind::TimedOut => "connection timed out",
+        ErrorKind::ConnectionRefused => "connection refused",
+        ErrorKind::NotFound if error.raw_os_error().is_some() => "no such file or directory",
         ErrorKind::AddrInUse => "address already in use",
         ErrorKind::AddrNotAvailable => "cannot assign requested address",
         ErrorKind::HostUnreachable => "no route to host",

@@ -2,7 +2,6 @@
 //! default.
 
 use std::cmp::Reverse;
-use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 
 use getifaddrs::{InterfaceFlags, getifaddrs};
@@ -60,15 +59,27 @@ pub struct DefaultAddress {
 /// host has no private one.
 ///
 /// HashiCorp's agent makes the same choice, so that a replaced agent keeps its address.
-#[expect(
-    clippy::disallowed_methods,
-    reason = "reads only /proc, which needs no disk"
-)]
 pub(crate) fn default_address() -> Option<DefaultAddress> {
-    choose(
-        all(),
-        &fs::read_to_string("/proc/net/route").unwrap_or_default(),
-    )
+    let interfaces = all();
+    match crate::os::sys::read_proc("net/route") {
+        Some(routes) => choose(interfaces, &routes),
+        None => {
+            let source = default_source();
+            let routed = interfaces.iter().find(|found| Some(found.ip) == source);
+            let routed = routed.map(|found| found.name.clone());
+            choose_by(interfaces, [routed.as_deref(), None])
+        }
+    }
+}
+
+/// Returns the source address of packets that take the default route. Connecting a UDP socket sends
+/// nothing, and no real network has this address (RFC 5737).
+fn default_source() -> Option<IpAddr> {
+    let socket = mio::net::UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0).into()).ok()?;
+    socket
+        .connect((Ipv4Addr::new(203, 0, 113, 1), 9).into())
+        .ok()?;
+    Some(socket.local_addr().ok()?.ip())
 }
 
 /// Chooses among the private addresses of interfaces that are up. The interface with the default
@@ -78,7 +89,17 @@ pub(crate) fn default_address() -> Option<DefaultAddress> {
 /// where upstream takes whatever the system lists first. `routes` is the content of
 /// /proc/net/route.
 fn choose(interfaces: Vec<Interface>, routes: &str) -> Option<DefaultAddress> {
-    let [via_gateway, direct] = [true, false].map(|has_gateway| default_route(routes, has_gateway));
+    choose_by(
+        interfaces,
+        [true, false].map(|has_gateway| default_route(routes, has_gateway)),
+    )
+}
+
+/// Chooses by the interfaces of the default routes with and without a gateway.
+fn choose_by(
+    interfaces: Vec<Interface>,
+    [via_gateway, direct]: [Option<&str>; 2],
+) -> Option<DefaultAddress> {
     let former = first_private(&interfaces);
     let candidates: Vec<Interface> = interfaces
         .into_iter()
@@ -335,7 +356,7 @@ mod tests {
         assert!(
             loopback.is_up
                 && loopback.is_loopback
-                && loopback.prefix == 8
+                && [8, 32].contains(&loopback.prefix)
                 && loopback.index.is_some()
         );
     }

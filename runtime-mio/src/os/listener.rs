@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn so_many_connections_are_taken_in_one_turn() {
-        let socket = std::net::TcpListener::bind("127.0.83.9:0").expect("binds");
+        let socket = std::net::TcpListener::bind("127.0.0.1:0").expect("binds");
         socket.set_nonblocking(true).expect("does not block");
         let addr = socket.local_addr().expect("is bound");
         let poll = Poll::new().expect("a poll");

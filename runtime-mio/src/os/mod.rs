@@ -3,8 +3,6 @@
 pub mod address;
 pub(crate) mod background;
 pub(crate) mod clock;
-#[cfg(feature = "daemon")]
-pub(crate) mod descriptors;
 pub(crate) mod dns;
 pub(crate) mod errors;
 pub(crate) mod interfaces;
@@ -15,6 +13,7 @@ pub(crate) mod pause;
 #[cfg(feature = "daemon")]
 pub(crate) mod signals;
 pub(crate) mod sockets;
+pub mod sys;
 pub(crate) mod threads;
 pub(crate) mod tokens;
 

@@ -43,14 +43,20 @@ pub fn look_up(host: &str, port: u16) -> Result<Box<[SocketAddr]>, String> {
     let reason = match (host, port).to_socket_addrs().map(Box::<[_]>::from_iter) {
         Ok(found) if !found.is_empty() => return Ok(found),
         Ok(_) => NO_SUCH_HOST.to_owned(),
+        // The same two errors on Windows, whose texts are translated.
+        Err(error) if matches!(error.raw_os_error(), Some(11_001 | 11_004)) => {
+            NO_SUCH_HOST.to_owned()
+        }
         Err(error) => match os_error(&error).strip_prefix("failed to lookup address information: ")
         {
-            // The texts of glibc and musl for an unknown name, and for one without addresses.
+            // The texts of glibc, musl, macOS and FreeBSD for an unknown name, and for one without addresses.
             Some(
                 "Name or service not known"
                 | "No address associated with hostname"
                 | "Name does not resolve"
-                | "Name has no usable address",
+                | "Name has no usable address"
+                | "nodename nor servname provided, or not known"
+                | "Address family for hostname not supported",
             ) => NO_SUCH_HOST.to_owned(),
             Some(reason) => lower_first(reason),
             None => os_error(&error),
@@ -139,7 +145,10 @@ fn padded_ip(host: &str) -> Option<Option<Ipv4Addr>> {
 
 /// Returns the addresses that /etc/hosts has for a name.
 fn in_hosts_file(name: &str) -> Vec<IpAddr> {
-    hosts_of(&fs::read_to_string("/etc/hosts").unwrap_or_default(), name)
+    hosts_of(
+        &fs::read_to_string(format!("{}/hosts", crate::os::sys::ETC)).unwrap_or_default(),
+        name,
+    )
 }
 
 fn hosts_of(file: &str, wanted: &str) -> Vec<IpAddr> {
@@ -301,7 +310,7 @@ mod tests {
             let body = [&head[..], alias, &address(1), &address(2), &address(9)].concat();
             [&(body.len() as u16).to_be_bytes()[..], &body].concat()
         };
-        let listener = TcpListener::bind("127.0.82.53:0").expect("binds");
+        let listener = TcpListener::bind("127.0.0.1:0").expect("binds");
         let server = listener.local_addr().expect("is bound");
         let thread = thread::spawn(move || {
             let (mut client, _) = listener.accept().expect("connects");

@@ -2,12 +2,12 @@
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
-use std::os::fd::AsFd;
 use std::time::Duration;
 
 use socket2::{Domain, Protocol, SockAddr, SockRef, Socket, TcpKeepalive, Type};
 
 use crate::os::errors::os_error;
+use crate::os::sys::{AsSocket, lacks_ipv6, reuse_address};
 
 /// Backlog of a listener, as in Go. The system reduces it to its own maximum.
 const BACKLOG: i32 = 4_096;
@@ -23,7 +23,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
 /// Enables TCP keep-alive. The system closes the connection about 150 s after the other host has
 /// vanished, and firewalls do not forget it while it is idle.
-pub fn keep_alive(socket: &impl AsFd) {
+pub fn keep_alive(socket: &impl AsSocket) {
     let times = TcpKeepalive::new()
         .with_time(KEEP_ALIVE)
         .with_interval(KEEP_ALIVE);
@@ -122,14 +122,6 @@ fn open(addr: SocketAddr, kind: Type, protocol: Protocol) -> Result<Socket, List
     open_one(addr, kind, protocol)
 }
 
-fn lacks_ipv6(error: &io::Error) -> bool {
-    use rustix::io::Errno;
-    matches!(
-        Errno::from_io_error(error),
-        Some(Errno::AFNOSUPPORT | Errno::ADDRNOTAVAIL | Errno::PROTONOSUPPORT)
-    )
-}
-
 fn open_one(addr: SocketAddr, kind: Type, protocol: Protocol) -> Result<Socket, ListenError> {
     let call = |name: &'static str| move |error| ListenError(name, error);
     let domain = Domain::for_address(addr);
@@ -140,7 +132,7 @@ fn open_one(addr: SocketAddr, kind: Type, protocol: Protocol) -> Result<Socket, 
         socket.set_only_v6(!both).map_err(call("setsockopt"))?;
     }
     if kind == Type::STREAM {
-        socket.set_reuse_address(true).map_err(call("setsockopt"))?;
+        reuse_address(&socket).map_err(call("setsockopt"))?;
     }
     socket.bind(&SockAddr::from(addr)).map_err(call("bind"))?;
     Ok(socket)
@@ -150,7 +142,7 @@ fn open_one(addr: SocketAddr, kind: Type, protocol: Protocol) -> Result<Socket, 
 /// the kernel delivers them in order.
 #[cfg(test)]
 pub(crate) fn settle() {
-    let socket = UdpSocket::bind("127.0.89.1:0").expect("binds");
+    let socket = UdpSocket::bind("127.0.0.1:0").expect("binds");
     socket
         .send_to(b"x", socket.local_addr().expect("is bound"))
         .expect("sends");
@@ -163,13 +155,13 @@ mod tests {
 
     #[test]
     fn both_sockets_have_one_port_and_its_second_user_is_told() {
-        let first = Gossip::open("127.0.81.1:0".parse().expect("an address")).expect("opens");
+        let first = Gossip::open("127.0.0.1:0".parse().expect("an address")).expect("opens");
         assert_eq!(first.udp.local_addr().expect("is bound").port(), first.port);
-        let taken = SocketAddr::new([127, 0, 81, 1].into(), first.port);
+        let taken = SocketAddr::new([127, 0, 0, 1].into(), first.port);
         let port = first.port;
         let problem = |kind, network| {
             let text = format!(
-                "Failed to start {kind} listener on \"127.0.81.1\" port {port}: listen {network} 127.0.81.1:{port}: bind: \
+                "Failed to start {kind} listener on \"127.0.0.1\" port {port}: listen {network} 127.0.0.1:{port}: bind: \
                  address already in use"
             );
             Some((ErrorKind::AddrInUse, text))
@@ -182,10 +174,10 @@ mod tests {
     #[test]
     fn the_rpc_address_needs_a_port() {
         assert_eq!(
-            tcp_listener("127.0.81.1").err().as_deref(),
-            Some("listen tcp: address 127.0.81.1: missing port in address")
+            tcp_listener("127.0.0.1").err().as_deref(),
+            Some("listen tcp: address 127.0.0.1: missing port in address")
         );
-        let first = tcp_listener("127.0.81.2:0").expect("opens");
+        let first = tcp_listener("127.0.0.1:0").expect("opens");
         let taken = first.local_addr().expect("is bound").to_string();
         assert_eq!(
             tcp_listener(&taken).err(),

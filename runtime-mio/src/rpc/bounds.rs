@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn of_clients_that_begin_to_ask_for_much_those_with_most_must_go() {
-        let mut server = Server::new("127.0.84.8");
+        let mut server = Server::new();
         let _peers = [(); 3].map(|()| server.connect());
         let receive = |server: &mut Server, id, bytes: usize| {
             server
@@ -211,7 +211,7 @@ mod tests {
 
     #[test]
     fn slow_clients_are_told_in_turn_and_each_is_told_all_that_it_missed() {
-        let mut server = Server::new("127.0.84.9");
+        let mut server = Server::new();
         let _peers = [(); 3].map(|()| server.connect());
         for id in 0..3 {
             perform(

@@ -8,7 +8,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use mio::Registry;
-use rustix::process::{Resource, getrlimit};
 use villein_core::Time;
 use villein_core::event::QueryKey;
 use villein_core::limits;
@@ -118,7 +117,7 @@ impl RpcServer {
             listener,
             auth,
             clients: BTreeMap::new(),
-            clients_max: bounds::clients_max(getrlimit(Resource::Nofile).current),
+            clients_max: bounds::clients_max(crate::os::sys::descriptor_limit()),
             accepted: 0,
             refused: None,
             told: 0,

@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn of_clients_that_do_not_read_those_that_are_owed_most_lose_records() {
-        let mut server = Server::new("127.0.84.12");
+        let mut server = Server::new();
         let _peers = subscribers(&mut server, 12);
         for _ in 0..4 {
             server
@@ -192,7 +192,7 @@ mod tests {
 
     #[test]
     fn a_client_that_is_owed_most_in_what_cannot_be_dropped_must_go_unless_it_alone_is() {
-        let mut server = Server::new("127.0.84.13");
+        let mut server = Server::new();
         let _peers = subscribers(&mut server, 3);
         let unsent = |server: &mut Server, id, bytes| {
             server.rpc.client(id).expect("is connected").unsent = Some((vec![0; bytes], 0));
@@ -216,7 +216,7 @@ mod tests {
 
     #[test]
     fn a_client_is_not_read_from_until_it_has_taken_its_replies() {
-        let mut server = Server::new("127.0.84.15");
+        let mut server = Server::new();
         let mut peer = server.connect();
         peer.write_all(b"a request").expect("is sent");
         settle();
@@ -229,7 +229,7 @@ mod tests {
 
     #[test]
     fn ends_of_queries_are_not_dropped_and_words_are_said_to_be() {
-        let mut server = Server::new("127.0.84.14");
+        let mut server = Server::new();
         let _peers = subscribers(&mut server, 2);
         let word = QueryRecord::Response {
             from: b"n1".to_vec(),

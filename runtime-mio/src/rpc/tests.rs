@@ -13,9 +13,9 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) fn new(ip: &str) -> Self {
+    pub(super) fn new() -> Self {
         let poll = Poll::new().expect("a poll");
-        let listener = RpcListener::open(&format!("{ip}:0"), poll.registry()).expect("listens");
+        let listener = RpcListener::open("127.0.0.1:0", poll.registry()).expect("listens");
         let rpc = RpcServer::new(listener, Vec::new());
         let journal = Journal::new(Box::new(io::sink()), Level::Err);
         Self { poll, rpc, journal }
@@ -58,7 +58,7 @@ pub(super) const HANDSHAKE: Request = Request::Handshake {
 
 #[test]
 fn a_client_too_many_is_refused_and_said_so() {
-    let mut server = Server::new("127.0.84.1");
+    let mut server = Server::new();
     server.rpc.clients_max = 2;
     let _peers = [(); 2].map(|()| server.connect());
     for id in [0, 1] {
@@ -78,7 +78,7 @@ fn a_client_too_many_is_refused_and_said_so() {
 
 #[test]
 fn where_all_places_are_taken_the_oldest_that_is_not_admitted_gives_way() {
-    let mut server = Server::new("127.0.84.11");
+    let mut server = Server::new();
     server.rpc.auth = b"token".to_vec();
     server.rpc.clients_max = 3;
     let mut peers = vec![server.connect(), server.connect(), server.connect()];
@@ -119,7 +119,7 @@ fn where_all_places_are_taken_the_oldest_that_is_not_admitted_gives_way() {
 
 #[test]
 fn after_patterns_of_a_turn_those_behind_their_client_come_first_in_the_next() {
-    let mut server = Server::new("127.0.84.10");
+    let mut server = Server::new();
     let _peers = [(); 4].map(|()| server.connect());
     server.rpc.note_programs(0, PROGRAM_BYTES_PER_TURN - 1);
     assert_eq!(
@@ -139,7 +139,7 @@ fn after_patterns_of_a_turn_those_behind_their_client_come_first_in_the_next() {
 
 #[test]
 fn who_does_not_say_who_it_is_must_go_and_who_did_may_be_silent() {
-    let mut server = Server::new("127.0.84.6");
+    let mut server = Server::new();
     let _peers = [(); 2].map(|()| server.connect());
     perform(server.rpc.client(0).expect("is connected"), &[HANDSHAKE]);
     let end = Time::ZERO + CLIENT_GREETING_MAX;
@@ -160,7 +160,7 @@ fn who_does_not_say_who_it_is_must_go_and_who_did_may_be_silent() {
 
 #[test]
 fn who_says_much_and_not_who_it_is_must_go() {
-    let mut server = Server::new("127.0.84.8");
+    let mut server = Server::new();
     let mut buffer = vec![0; 2 * CLIENT_GREETING_BYTES_MAX];
     let mut peers = [(); 2].map(|()| server.connect());
     perform(server.rpc.client(1).expect("is connected"), &[HANDSHAKE]);
@@ -198,7 +198,7 @@ fn who_says_much_and_not_who_it_is_must_go() {
 
 #[test]
 fn who_takes_nothing_for_long_must_go_and_who_takes_a_little_may_stay() {
-    let mut server = Server::new("127.0.84.7");
+    let mut server = Server::new();
     let mut peer = server.connect();
     let client = server.rpc.client(0).expect("is connected");
     perform(client, &[HANDSHAKE]);
@@ -239,7 +239,7 @@ fn who_takes_nothing_for_long_must_go_and_who_takes_a_little_may_stay() {
 
 #[test]
 fn a_slow_monitor_loses_lines_and_that_is_said_once() {
-    let mut server = Server::new("127.0.84.2");
+    let mut server = Server::new();
     let _peer = server.connect();
     let client = server.rpc.client(0).expect("is connected");
     perform(
@@ -276,7 +276,7 @@ fn a_slow_monitor_loses_lines_and_that_is_said_once() {
 
 #[test]
 fn a_slow_stream_loses_the_newest_events_and_each_is_said() {
-    let mut server = Server::new("127.0.84.3");
+    let mut server = Server::new();
     let _peer = server.connect();
     let client = server.rpc.client(0).expect("is connected");
     perform(
@@ -300,7 +300,7 @@ fn a_slow_stream_loses_the_newest_events_and_each_is_said() {
 
 #[test]
 fn a_slow_asker_loses_answers_but_not_the_end_and_each_is_said() {
-    let mut server = Server::new("127.0.84.5");
+    let mut server = Server::new();
     let _peer = server.connect();
     let answer = QueryRecord::Response {
         from: b"n1".to_vec(),
@@ -323,7 +323,7 @@ fn a_slow_asker_loses_answers_but_not_the_end_and_each_is_said() {
 
 #[test]
 fn ids_of_queries_are_remembered_up_to_a_bound() {
-    let mut server = Server::new("127.0.84.6");
+    let mut server = Server::new();
     let _peer = server.connect();
     let client = server.rpc.client(0).expect("is connected");
     perform(
@@ -361,7 +361,7 @@ fn ids_of_queries_are_remembered_up_to_a_bound() {
 
 #[test]
 fn a_client_that_is_closed_gets_what_it_is_owed_and_not_for_ever() {
-    let mut server = Server::new("127.0.84.4");
+    let mut server = Server::new();
     let mut peer = server.connect();
     let client = server.rpc.client(0).expect("is connected");
     client

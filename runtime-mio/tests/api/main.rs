@@ -13,18 +13,16 @@ use villein::{
 };
 use villein_testing::{KEY, wait_until};
 
-fn agent(name: &str, ip: &str) -> Builder {
+fn agent(name: &str) -> Builder {
     Agent::builder(name)
-        .bind(format!("{ip}:0"))
+        .bind("127.0.0.1:0")
         .profile(Profile::Local)
 }
 
 /// Returns two agents of one cluster, `a` and `b`.
-fn pair(net: &str, change: impl Fn(Builder) -> Builder) -> [Agent; 2] {
-    let a = change(agent("a", &format!("{net}.1")))
-        .start()
-        .expect("starts");
-    let b = change(agent("b", &format!("{net}.2")))
+fn pair(change: impl Fn(Builder) -> Builder) -> [Agent; 2] {
+    let a = change(agent("a")).start().expect("starts");
+    let b = change(agent("b"))
         .join([a.addr().to_string()])
         .start()
         .expect("starts");
@@ -53,7 +51,7 @@ fn status(agent: &Agent, name: &str) -> Option<Status> {
 
 #[test]
 fn a_program_sees_members_come_change_and_go() {
-    let [a, b] = pair("127.0.90", |builder| builder.tag("role", "web"));
+    let [a, b] = pair(|builder| builder.tag("role", "web"));
     let mut events = a.events();
     let joined = |event| {
         if let Event::Joined(member) = event {
@@ -96,7 +94,7 @@ fn a_program_sees_members_come_change_and_go() {
         matches!(event, Event::Left(member) if member.name == "b").then_some(())
     });
 
-    let c = agent("c", "127.0.90.3")
+    let c = agent("c")
         .join([a.addr().to_string()])
         .crash_on_drop()
         .start()
@@ -112,7 +110,7 @@ fn a_program_sees_members_come_change_and_go() {
 
 #[test]
 fn members_send_events_and_answer_each_others_queries() {
-    let [a, b] = pair("127.0.91", |builder| builder.key(KEY));
+    let [a, b] = pair(|builder| builder.key(KEY));
     let mut events = b.events();
     a.event("deploy", "v2").wait().expect("is sent");
     let event = find(&mut events, |event| {
@@ -160,7 +158,7 @@ fn members_send_events_and_answer_each_others_queries() {
 
 #[test]
 fn a_function_that_answers_queries_can_use_the_agent_and_does_not_keep_it_running() {
-    let [a, b] = pair("127.0.89", |builder| builder);
+    let [a, b] = pair(|builder| builder);
     let weak = b.downgrade();
     let count = move |_: &Query| {
         weak.upgrade()
@@ -183,7 +181,7 @@ fn a_function_that_answers_queries_can_use_the_agent_and_does_not_keep_it_runnin
 
 #[test]
 fn a_run_has_a_result_for_each_program() {
-    let [a, b] = pair("127.0.89", |builder| builder);
+    let [a, b] = pair(|builder| builder);
     b.on_query("deploy", |query| format!("deployed {}", query.text()))
         .expect("a thread");
     let run = Run::new("deploy")
@@ -204,13 +202,10 @@ fn a_run_has_a_result_for_each_program() {
 
 #[test]
 fn only_a_program_with_replay_gets_the_events_before_its_join() {
-    let a = agent("a", "127.0.88.1").start().expect("starts");
+    let a = agent("a").start().expect("starts");
     a.event("old", "").wait().expect("is sent");
-    for (name, ip, replay, first) in [
-        ("b", "127.0.88.2", true, "old"),
-        ("c", "127.0.88.3", false, "for c"),
-    ] {
-        let b = agent(name, ip);
+    for (name, replay, first) in [("b", true, "old"), ("c", false, "for c")] {
+        let b = agent(name);
         let b = if replay { b.replay() } else { b }.start().expect("starts");
         let mut events = b.events();
         b.join([a.addr().to_string()]).wait().expect("a answers");
@@ -228,7 +223,7 @@ fn only_a_program_with_replay_gets_the_events_before_its_join() {
 
 #[test]
 fn keys_of_all_members_are_replaced() {
-    let [a, b] = pair("127.0.92", |builder| builder.key(KEY));
+    let [a, b] = pair(|builder| builder.key(KEY));
     let new = new_key().expect("random bytes");
     a.keys().install(&new).wait().expect("all have it");
     a.keys().use_key(&new).wait().expect("all use it");
@@ -251,7 +246,7 @@ fn keys_of_all_members_are_replaced() {
 
 #[test]
 fn a_program_that_reads_no_events_stays_a_member_and_learns_how_many_it_has_missed() {
-    let [a, b] = pair("127.0.93", |builder| builder);
+    let [a, b] = pair(|builder| builder);
     let events = a.events();
     let sent = 5_000;
     (0..sent).for_each(|number: u32| a.event("e", number.to_string()).wait().expect("is sent"));
@@ -272,7 +267,7 @@ fn a_program_that_reads_no_events_stays_a_member_and_learns_how_many_it_has_miss
 
 #[test]
 fn mistakes_are_named() {
-    let a = agent("a", "127.0.94.1").start().expect("starts");
+    let a = agent("a").start().expect("starts");
     let fails = |builder: Builder| builder.start().expect_err("does not start").to_string();
     let taken = Agent::builder("x").bind(a.addr().to_string()).start();
     assert!(
@@ -280,14 +275,14 @@ fn mistakes_are_named() {
         "{:?}",
         taken.err()
     );
-    assert!(fails(agent("x", "127.0.94.2").key("nonsense!")).starts_with("invalid key: "));
-    assert!(fails(agent("x", "127.0.94.2").tag("role", "x".repeat(600))).contains("tags"));
-    let bad = fails(agent("x", "127.0.94.2").join(["127.0.94.1:nonsense"]));
+    assert!(fails(agent("x").key("nonsense!")).starts_with("invalid key: "));
+    assert!(fails(agent("x").tag("role", "x".repeat(600))).contains("tags"));
+    let bad = fails(agent("x").join(["127.0.0.1:nonsense"]));
     assert!(bad.starts_with("address to join: "), "{bad}");
     let alone = a.joined(Duration::ZERO).wait().expect_err("is alone");
     assert_eq!(alone.to_string(), "no other member has been found");
     let nobody = a
-        .join(["127.0.94.9:7946"])
+        .join(["127.0.0.1:7946"])
         .wait()
         .expect_err("nobody is there");
     assert!(
@@ -313,10 +308,10 @@ fn mistakes_are_named() {
 
 #[test]
 fn a_wrong_key_is_named_even_if_the_own_address_is_among_those_to_join() {
-    let a = agent("a", "127.0.88.1").key(KEY).start().expect("starts");
-    let addrs = ["127.0.88.2".to_owned(), a.addr().to_string()];
+    let a = agent("a").key(KEY).start().expect("starts");
+    let addrs = ["127.0.0.1".to_owned(), a.addr().to_string()];
     let b = Agent::builder("b")
-        .bind("127.0.88.2")
+        .bind("127.0.0.1")
         .join(addrs)
         .key(new_key().expect("random bytes"));
     let error = b
@@ -335,8 +330,8 @@ fn a_wrong_key_is_named_even_if_the_own_address_is_among_those_to_join() {
 
 #[test]
 fn an_agent_whose_name_is_taken_ends_and_names_the_reason() {
-    let [a, b] = pair("127.0.98", |builder| builder);
-    let twin = agent("b", "127.0.98.3")
+    let [a, b] = pair(|builder| builder);
+    let twin = agent("b")
         .join([a.addr().to_string()])
         .start()
         .expect("starts");
@@ -357,7 +352,7 @@ fn an_agent_whose_name_is_taken_ends_and_names_the_reason() {
 fn a_program_gets_the_log_line_by_line() {
     let (sender, lines) = sync_channel(1_000);
     let log = move |level, line: &str| sender.send((level, line.to_owned())).expect("is read");
-    drop(agent("a", "127.0.95.1").log(log).start().expect("starts"));
+    drop(agent("a").log(log).start().expect("starts"));
     let lines: Vec<_> = lines.iter().collect();
     assert_eq!(
         lines[0],

@@ -83,7 +83,8 @@ async fn program(ip: &str, member: &str, key: Option<&str>) -> Result<Vec<String
 
 #[test]
 fn a_program_is_a_member_of_a_cluster_of_hashicorps_agents() {
-    let Some(serf) = installed("serf", None) else {
+    let Some(serf) = installed("serf", None).filter(|_| villein_testing::has_loopback_aliases())
+    else {
         return;
     };
     let play = |net: &str, key: Option<&str>| {

@@ -11,17 +11,17 @@ use villein_testing::{Folder, PATIENCE, Value, map, text};
 
 use crate::support::{Running, wait_for_members};
 
-fn three(net: u8) -> [Running; 3] {
-    let one = Running::start("n1", &format!("127.0.{net}.1"), |_| ());
-    let two = Running::start("n2", &format!("127.0.{net}.2"), one.join());
-    let three = Running::start("n3", &format!("127.0.{net}.3"), one.join());
+fn three() -> [Running; 3] {
+    let one = Running::start("n1", |_| ());
+    let two = Running::start("n2", one.join());
+    let three = Running::start("n3", one.join());
     wait_for_members([&one, &two, &three], "n1 alive, n2 alive, n3 alive");
     [one, two, three]
 }
 
 #[test]
 fn a_killed_agent_fails_and_a_forced_leave_makes_it_left() {
-    let [one, two, three] = three(90);
+    let [one, two, three] = three();
     three.kill();
     wait_for_members([&one, &two], "n1 alive, n2 alive, n3 failed");
     // The failure must be reported before the leave, because coalescing reports only the last event
@@ -32,12 +32,12 @@ fn a_killed_agent_fails_and_a_forced_leave_makes_it_left() {
     assert_eq!(one.client().call("force-leave", Some(leave)), "");
     wait_for_members([&one, &two], "n1 alive, n2 alive, n3 left");
     one.output
-        .wait_for("[INFO] serf: EventMemberLeave (forced): n3 127.0.90.3");
+        .wait_for("[INFO] serf: EventMemberLeave (forced): n3 127.0.0.1");
 }
 
 #[test]
 fn an_agent_that_leaves_is_left_and_not_failed() {
-    let [one, two, three] = three(91);
+    let [one, two, three] = three();
     three.signal(Signal::Interrupt);
     let (exit, output) = three.wait();
     assert_eq!(exit, Exit::Graceful, "{}", output.text());
@@ -47,8 +47,8 @@ fn an_agent_that_leaves_is_left_and_not_failed() {
 #[test]
 fn an_encrypted_cluster_forms_and_a_wrong_key_is_refused_by_name() {
     let key = |byte: u8| move |options: &mut Options| options.encrypt_key = Some(vec![byte; 32]);
-    let one = Running::start("n1", "127.0.92.1", key(1));
-    let two = Running::start("n2", "127.0.92.2", |options| {
+    let one = Running::start("n1", key(1));
+    let two = Running::start("n2", |options| {
         key(1)(options);
         one.join()(options);
     });
@@ -65,13 +65,13 @@ fn an_encrypted_cluster_forms_and_a_wrong_key_is_refused_by_name() {
             "Remote state is encrypted and encryption is not configured",
         ),
     ] {
-        let stranger = Running::start(name, "127.0.92.3", |options| {
+        let stranger = Running::start(name, |options| {
             options.encrypt_key = key;
             one.join()(options);
         });
         let (exit, output) = stranger.wait();
         assert_eq!(exit, Exit::Abrupt);
-        let want = format!("==> 1 error occurred:\n\t* Failed to join 127.0.92.1: {problem}\n\n\n");
+        let want = format!("==> 1 error occurred:\n\t* Failed to join 127.0.0.1: {problem}\n\n\n");
         assert!(output.text().ends_with(&want), "{}", output.text());
     }
     one.wait_for_members("n1 alive, n2 alive");
@@ -79,10 +79,8 @@ fn an_encrypted_cluster_forms_and_a_wrong_key_is_refused_by_name() {
 
 #[test]
 fn junk_on_every_socket_disturbs_nobody() {
-    let one = Running::start("n1", "127.0.93.1", |options| {
-        options.log_level = Level::Debug
-    });
-    let junk = UdpSocket::bind("127.0.93.9:0").expect("binds");
+    let one = Running::start("n1", |options| options.log_level = Level::Debug);
+    let junk = UdpSocket::bind("127.0.0.1:0").expect("binds");
     for len in [0_usize, 1, 7, 1_400, 60_000] {
         let bytes: Vec<u8> = (0..len).map(|index| (index * 31 % 251) as u8).collect();
         junk.send_to(&bytes, one.gossip).expect("is sent");
@@ -90,17 +88,17 @@ fn junk_on_every_socket_disturbs_nobody() {
         // The agent may close it first.
         let _ = stream.write_all(&bytes);
     }
-    let two = Running::start("n2", "127.0.93.2", one.join());
+    let two = Running::start("n2", one.join());
     wait_for_members([&one, &two], "n1 alive, n2 alive");
     one.output.wait_for("[ERR] memberlist:");
 }
 
 #[test]
 fn a_join_by_rpc_says_how_many_were_reached_and_who_was_not() {
-    let one = Running::start("n1", "127.0.94.1", |_| ());
-    let two = Running::start("n2", "127.0.94.2", |_| ());
+    let one = Running::start("n1", |_| ());
+    let two = Running::start("n2", |_| ());
     let mut client = two.client();
-    let nobody = "127.0.94.9:7946";
+    let nobody = "127.0.0.1:7946";
     let join = |targets: &[&str]| {
         let existing = targets.iter().map(text).collect();
         Some(map([
@@ -111,7 +109,7 @@ fn a_join_by_rpc_says_how_many_were_reached_and_who_was_not() {
     let seq = client.send("join", join(&[nobody]));
     assert_eq!(
         client.header(seq),
-        "1 error occurred:\n\t* Failed to join 127.0.94.9: dial tcp 127.0.94.9:7946: connect: connection refused\n\n"
+        "1 error occurred:\n\t* Failed to join 127.0.0.1: dial tcp 127.0.0.1:7946: connect: connection refused\n\n"
     );
     assert_eq!(client.receive().expect("a body").field("Num").uint(), 0);
     let reached = client.ask("join", join(&[nobody, &one.gossip.to_string()]));
@@ -154,7 +152,7 @@ impl Stall {
 #[test]
 fn an_agent_that_stalls_suspects_nobody_when_it_goes_on() {
     let folder = Folder::new();
-    let one = Running::start("n1", "127.0.94.11", |options| {
+    let one = Running::start("n1", |options| {
         let encode = |_: &Tags| {
             STALL.wait();
             Ok(Vec::new())
@@ -164,7 +162,7 @@ fn an_agent_that_stalls_suspects_nobody_when_it_goes_on() {
             encode,
         });
     });
-    let two = Running::start("n2", "127.0.94.12", one.join());
+    let two = Running::start("n2", one.join());
     two.wait_for_members("n1 alive, n2 alive");
     one.output.wait_for("EventMemberJoin: n2");
     let mut client = one.client();

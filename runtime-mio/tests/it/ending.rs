@@ -23,7 +23,7 @@ fn tail(output: &Output, first: &str) -> Vec<String> {
 
 #[test]
 fn an_interrupt_leaves_and_ends_with_0() {
-    let one = Running::start("t1", "127.0.97.1", |_| ());
+    let one = Running::start("t1", |_| ());
     one.output.wait_for("Received event: member-join");
     one.signal(Signal::Interrupt);
     let (exit, output) = one.wait();
@@ -38,7 +38,7 @@ fn an_interrupt_leaves_and_ends_with_0() {
             "==> Caught signal: interrupt",
             "==> Gracefully shutting down agent...",
             "    [INFO] agent: requesting graceful leave from Serf",
-            "    [INFO] serf: EventMemberLeave: t1 127.0.97.1",
+            "    [INFO] serf: EventMemberLeave: t1 127.0.0.1",
             "    [INFO] agent: requesting serf shutdown",
             "    [INFO] agent: shutdown complete",
         ]
@@ -47,7 +47,7 @@ fn an_interrupt_leaves_and_ends_with_0() {
 
 #[test]
 fn a_termination_ends_at_once_with_1_unless_it_is_told_to_leave() {
-    let one = Running::start("t1", "127.0.97.2", |_| ());
+    let one = Running::start("t1", |_| ());
     one.output.wait_for("EventMemberJoin");
     one.signal(Signal::Terminate);
     let (exit, output) = one.wait();
@@ -61,7 +61,7 @@ fn a_termination_ends_at_once_with_1_unless_it_is_told_to_leave() {
             "    [INFO] agent: shutdown complete",
         ]
     );
-    let one = Running::start("t1", "127.0.97.3", |options| {
+    let one = Running::start("t1", |options| {
         options.daemon.live.leave_on_terminate = true
     });
     one.output.wait_for("EventMemberJoin");
@@ -71,7 +71,7 @@ fn a_termination_ends_at_once_with_1_unless_it_is_told_to_leave() {
 
 #[test]
 fn an_interrupt_that_must_not_leave_ends_with_1() {
-    let one = Running::start("t1", "127.0.97.4", |options| {
+    let one = Running::start("t1", |options| {
         options.daemon.live.skip_leave_on_interrupt = true
     });
     one.output.wait_for("EventMemberJoin");
@@ -85,7 +85,7 @@ fn an_interrupt_that_must_not_leave_ends_with_1() {
 
 #[test]
 fn a_second_signal_ends_a_leave_at_once() {
-    let one = Running::start("t1", "127.0.97.5", |options| {
+    let one = Running::start("t1", |options| {
         options.config.serf.leave_propagate_delay = Duration::from_secs(60);
     });
     one.output.wait_for("EventMemberJoin");
@@ -105,7 +105,7 @@ fn a_second_signal_ends_a_leave_at_once() {
 
 #[test]
 fn a_leave_that_takes_longer_than_three_seconds_is_given_up() {
-    let one = Running::start("t1", "127.0.97.6", |options| {
+    let one = Running::start("t1", |options| {
         options.config.serf.leave_propagate_delay = Duration::from_secs(600);
     });
     one.output.wait_for("EventMemberJoin");
@@ -123,7 +123,7 @@ fn a_leave_that_takes_longer_than_three_seconds_is_given_up() {
 
 #[test]
 fn a_leave_by_rpc_is_answered_and_ends_with_0() {
-    let one = Running::start("t1", "127.0.97.7", |_| ());
+    let one = Running::start("t1", |_| ());
     let mut client = one.client();
     assert_eq!(client.call("leave", None), "");
     assert_eq!(client.receive(), None, "the connection is closed");
@@ -136,7 +136,7 @@ fn a_leave_by_rpc_is_answered_and_ends_with_0() {
         [
             "    [INFO] agent.ipc: Graceful leave triggered",
             "    [INFO] agent: requesting graceful leave from Serf",
-            "    [INFO] serf: EventMemberLeave: t1 127.0.97.7",
+            "    [INFO] serf: EventMemberLeave: t1 127.0.0.1",
             "    [INFO] agent: requesting serf shutdown",
             "    [INFO] agent: shutdown complete",
         ]
@@ -148,13 +148,13 @@ fn the_handlers_for_the_agents_own_leave_end_before_the_agent() {
     let folder = Folder::new();
     let path = folder.path("");
     let line = format!("member-leave=sleep 0.3; cut -f1 >> {path}$SERF_EVENT");
-    let start = |ip| Running::start("t1", ip, |options| with_handlers(options, &[&line]));
-    let one = start("127.0.97.13");
+    let start = || Running::start("t1", |options| with_handlers(options, &[&line]));
+    let one = start();
     one.output.wait_for("Received event: member-join");
     one.signal(Signal::Interrupt);
     assert_eq!(one.wait().0, Exit::Graceful);
     assert_eq!(folder.read("member-leave"), "t1\n");
-    let one = start("127.0.97.14");
+    let one = start();
     one.output.wait_for("Received event: member-join");
     assert_eq!(one.client().call("leave", None), "");
     assert_eq!(one.wait().0, Exit::Graceful);
@@ -173,9 +173,7 @@ fn endless(folder: &Folder) -> String {
 fn an_agent_waits_only_five_seconds_for_its_last_handlers() {
     let folder = Folder::new();
     let line = endless(&folder);
-    let one = Running::start("t1", "127.0.97.15", |options| {
-        with_handlers(options, &[&line])
-    });
+    let one = Running::start("t1", |options| with_handlers(options, &[&line]));
     one.output.wait_for("EventMemberJoin");
     one.signal(Signal::Interrupt);
     let (exit, output) = one.wait();
@@ -187,9 +185,7 @@ fn an_agent_waits_only_five_seconds_for_its_last_handlers() {
 fn a_second_signal_ends_the_wait_for_the_last_handlers() {
     let folder = Folder::new();
     let line = endless(&folder);
-    let one = Running::start("t1", "127.0.97.16", |options| {
-        with_handlers(options, &[&line])
-    });
+    let one = Running::start("t1", |options| with_handlers(options, &[&line]));
     one.output.wait_for("EventMemberJoin");
     one.signal(Signal::Interrupt);
     one.output.wait_for("Received event: member-leave");
@@ -202,10 +198,10 @@ fn a_second_signal_ends_the_wait_for_the_last_handlers() {
 
 #[test]
 fn a_retry_join_that_reaches_nobody_ends_the_agent() {
-    let one = Running::start("t1", "127.0.97.8", |options| {
+    let one = Running::start("t1", |options| {
         let targets = vec![
-            JoinTarget::from("127.0.97.98:7946"),
-            JoinTarget::from("127.0.97.99:7946"),
+            JoinTarget::from("127.0.0.1:7946"),
+            JoinTarget::from("127.0.0.1:7946"),
         ];
         let interval = Duration::from_millis(1_200);
         options.config.serf.retry_join = Some(RetryJoin {
@@ -217,7 +213,7 @@ fn a_retry_join_that_reaches_nobody_ends_the_agent() {
     });
     let (exit, output) = one.wait();
     assert_eq!((exit, exit.code()), (Exit::Abrupt, 1));
-    let attempt = "    [INFO] agent: joining: [127.0.97.98:7946 127.0.97.99:7946] replay: false";
+    let attempt = "    [INFO] agent: joining: [127.0.0.1:7946 127.0.0.1:7946] replay: false";
     assert_eq!(
         output
             .lines()
@@ -276,7 +272,7 @@ fn a_hangup_takes_over_what_can_change_and_says_what_cannot() {
         }),
     ]
     .into_iter();
-    let one = Running::start("t1", "127.0.97.9", |options| {
+    let one = Running::start("t1", |options| {
         options.daemon.reload = Some(Box::new(move || reloads.next().expect("three reloads")));
     });
     one.output.wait_for("Received event: member-join");
@@ -350,7 +346,7 @@ impl Write for Stopped {
 fn an_agent_whose_output_is_stopped_serves_and_writes_it_later() {
     let terminal = Stopped::default();
     let sink = terminal.clone();
-    let one = Running::start("t1", "127.0.97.11", |options| options.sink = Box::new(sink));
+    let one = Running::start("t1", |options| options.sink = Box::new(sink));
     let mut client = one.client();
     client.event("x", "");
     assert_eq!(terminal.1.text(), "");
@@ -366,7 +362,7 @@ fn an_agent_whose_output_is_stopped_serves_and_writes_it_later() {
 fn an_agent_ends_although_nobody_reads_its_last_lines() {
     let terminal = Stopped::default();
     let sink = terminal.clone();
-    let one = Running::start("t1", "127.0.97.12", |options| options.sink = Box::new(sink));
+    let one = Running::start("t1", |options| options.sink = Box::new(sink));
     let mut client = one.client();
     assert_eq!(client.call("leave", None), "");
     assert_eq!(one.wait().0, Exit::Graceful);
@@ -375,7 +371,7 @@ fn an_agent_ends_although_nobody_reads_its_last_lines() {
 
 #[test]
 fn an_agent_whose_output_nobody_reads_ends() {
-    let mut options = options("t1", "127.0.97.10", &Output::default());
+    let mut options = options("t1", &Output::default());
     options.sink = Box::new(Broken);
     let exit = Driver::start(options).expect("starts").run();
     assert_eq!((exit, exit.code()), (Exit::BrokenPipe, 141));

@@ -44,7 +44,7 @@ fn keyring_file(options: &mut Options, path: &str) {
 fn tags_are_in_their_file_before_the_change_is_answered() {
     let folder = Folder::new();
     let path = folder.path("tags");
-    let one = Running::start("t1", "127.45.3.1", |options| {
+    let one = Running::start("t1", |options| {
         options.daemon.first_log_lines =
             vec![(Level::Info, "Restored 1 tag(s) from tags".to_owned())];
         options.config.tags.insert(b"a".to_vec(), b"1".to_vec());
@@ -70,7 +70,7 @@ fn tags_are_in_their_file_before_the_change_is_answered() {
 fn tags_that_are_refused_never_reach_their_file() {
     let folder = Folder::new();
     let path = folder.path("tags");
-    let one = Running::start("t1", "127.45.3.2", |options| tags_file(options, &path));
+    let one = Running::start("t1", |options| tags_file(options, &path));
     let refusal = one.client().set_tag("long", &"x".repeat(600));
     assert!(
         refusal.starts_with("Encoded length of tags exceeds limit of 512 bytes"),
@@ -83,7 +83,7 @@ fn tags_that_are_refused_never_reach_their_file() {
 fn tags_that_cannot_be_kept_are_not_set() {
     let folder = Folder::new();
     let path = folder.path("no/tags");
-    let one = Running::start("t1", "127.45.3.3", |options| tags_file(options, &path));
+    let one = Running::start("t1", |options| tags_file(options, &path));
     let refusal = one.client().set_tag("a", "1");
     let wanted = format!("Failed to write tags file: open {path}.new: no such file or directory");
     assert_eq!(refusal, wanted);
@@ -94,7 +94,7 @@ fn tags_that_cannot_be_kept_are_not_set() {
 fn keys_are_in_their_file_before_the_change_is_answered() {
     let folder = Folder::new();
     let path = folder.path("keys");
-    let one = Running::start("t1", "127.45.3.4", |options| keyring_file(options, &path));
+    let one = Running::start("t1", |options| keyring_file(options, &path));
     let mut client = one.client();
     for (command, key, lines) in [
         ("install-key", OTHER_KEY, [KEY, OTHER_KEY].as_slice()),
@@ -118,7 +118,7 @@ fn keys_are_in_their_file_before_the_change_is_answered() {
 fn keys_that_cannot_be_kept_are_a_failure_of_their_node() {
     let folder = Folder::new();
     let path = folder.path("no/keys");
-    let one = Running::start("t1", "127.45.3.5", |options| keyring_file(options, &path));
+    let one = Running::start("t1", |options| keyring_file(options, &path));
     let mut client = one.client();
     assert_eq!(
         client.call("install-key", Some(map([("Key", text(OTHER_KEY))]))),
@@ -140,7 +140,7 @@ fn keys_that_cannot_be_kept_are_a_failure_of_their_node() {
 fn a_snapshot_that_cannot_be_opened_ends_the_start() {
     let folder = Folder::new();
     let path = folder.path("no/snapshot");
-    let started = Running::try_start("t1", "127.45.3.6", |options| {
+    let started = Running::try_start("t1", |options| {
         options.config.serf.snapshot = Some(SnapshotConfig {
             rejoin_after_leave: false,
         });

@@ -34,7 +34,7 @@ fn shared(tags: &str, variable: &str, last: &str) -> String {
 
 #[test]
 fn tags_that_are_one_variable_are_told_once_for_each_such_set() {
-    let one = Running::start("t1", "127.45.2.41", |options| {
+    let one = Running::start("t1", |options| {
         with(
             options,
             &["user=echo told $SERF_TAG_A_B"],
@@ -56,7 +56,7 @@ fn tags_that_are_one_variable_are_told_once_for_each_such_set() {
 
 #[test]
 fn where_no_handler_is_told_of_tags_their_names_are_nobodys_business() {
-    let one = Running::start("t1", "127.45.2.42", |options| {
+    let one = Running::start("t1", |options| {
         with(options, &[], &[("a-b", "1"), ("a_b", "2")])
     });
     one.output.wait_for(START);
@@ -77,7 +77,7 @@ fn a_handler_that_is_a_shell_is_told_of_while_gossip_is_not_encrypted() {
         handlers(&["query:sh=sh", "user:x=bash -s"]),
     ]
     .into_iter();
-    let one = Running::start("t1", "127.45.2.43", |options| {
+    let one = Running::start("t1", |options| {
         with(options, &["query:sh=sh", "query:load=uptime"], &[]);
         options.daemon.reload = Some(Box::new(move || {
             let event_handlers = reloads.next().expect("two reloads");
@@ -101,7 +101,7 @@ fn a_handler_that_is_a_shell_is_told_of_while_gossip_is_not_encrypted() {
 
 #[test]
 fn a_handler_that_is_a_shell_is_the_business_of_those_who_have_the_key() {
-    let one = Running::start("t1", "127.45.2.44", |options| {
+    let one = Running::start("t1", |options| {
         with(options, &["query:sh=sh"], &[]);
         options.encrypt_key = Some(vec![7; 16]);
     });

@@ -10,8 +10,8 @@ use villein_testing::{Client, Folder, PATIENCE, Value, map, text, wait_until};
 
 use crate::support::{Running, handlers, reloaded, with_handlers};
 
-fn start(ip: &str, scripts: &[&str]) -> Running {
-    Running::start("t1", ip, |options| with_handlers(options, scripts))
+fn start(scripts: &[&str]) -> Running {
+    Running::start("t1", |options| with_handlers(options, scripts))
 }
 
 /// Sends a query without acks. Returns its sequence number.
@@ -48,7 +48,7 @@ const LONG: u64 = 20_000;
 
 #[test]
 fn a_script_is_told_of_members_on_its_input() {
-    let one = Running::start("t1", "127.45.2.1", |options| {
+    let one = Running::start("t1", |options| {
         with_handlers(
             options,
             &[
@@ -60,7 +60,7 @@ fn a_script_is_told_of_members_on_its_input() {
             (b"my-tag".to_vec(), b"x y".to_vec()),
         ]);
     });
-    let said = "member-join of t1, web, x y\\nt1\\t127.45.2.1\\tweb\\tmy-tag=x y,role=web\n";
+    let said = "member-join of t1, web, x y\\nt1\\t127.0.0.1\\tweb\\tmy-tag=x y,role=web\n";
     one.output.wait_for(&format!(
         "[DEBUG] agent: Event 'member-join' script output: {said}"
     ));
@@ -68,24 +68,19 @@ fn a_script_is_told_of_members_on_its_input() {
 
 #[test]
 fn what_a_script_says_answers_a_query() {
-    let one = start(
-        "127.45.2.2",
-        &["query:load=echo out; echo err >&2; cat; echo $SERF_QUERY_NAME $SERF_QUERY_LTIME"],
-    );
+    let one =
+        start(&["query:load=echo out; echo err >&2; cat; echo $SERF_QUERY_NAME $SERF_QUERY_LTIME"]);
     let answers = query(&mut one.client(), "load", "now", LONG);
     assert_eq!(answers, ["out\nerr\nnow\nload 1\n"]);
 }
 
 #[test]
 fn a_failure_and_silence_answer_nothing() {
-    let one = start(
-        "127.45.2.3",
-        &[
-            "query:bad=echo out; exit 3",
-            "query:killed=kill -9 $$",
-            "query:mute=true",
-        ],
-    );
+    let one = start(&[
+        "query:bad=echo out; exit 3",
+        "query:killed=kill -9 $$",
+        "query:mute=true",
+    ]);
     let mut client = one.client();
     for (name, line) in [
         (
@@ -111,15 +106,12 @@ fn a_failure_and_silence_answer_nothing() {
 
 #[test]
 fn all_scripts_of_an_event_run_in_order_and_the_first_answer_counts() {
-    let one = start(
-        "127.45.2.4",
-        &[
-            "query:two=echo 1",
-            "user=echo never",
-            "*=echo 2",
-            "query=echo 3",
-        ],
-    );
+    let one = start(&[
+        "query:two=echo 1",
+        "user=echo never",
+        "*=echo 2",
+        "query=echo 3",
+    ]);
     assert_eq!(query(&mut one.client(), "two", "", LONG), ["1\n"]);
     let refused =
         "[WARN] agent: Failed to respond to query 'query: two': failed to respond to key query: ";
@@ -139,13 +131,10 @@ fn all_scripts_of_an_event_run_in_order_and_the_first_answer_counts() {
 
 #[test]
 fn answers_that_are_too_long_or_too_late_are_refused() {
-    let one = start(
-        "127.45.2.5",
-        &[
-            "query:long=head -c 1000 /dev/zero",
-            "query:late=sleep 0.2; echo late",
-        ],
-    );
+    let one = start(&[
+        "query:long=head -c 1000 /dev/zero",
+        "query:late=sleep 0.2; echo late",
+    ]);
     let mut client = one.client();
     let refused = "failed to respond to key query: ";
     ask(&mut one.client(), "long", "", LONG);
@@ -160,10 +149,7 @@ fn answers_that_are_too_long_or_too_late_are_refused() {
 
 #[test]
 fn only_the_last_8_kib_of_output_are_kept() {
-    let one = start(
-        "127.45.2.6",
-        &["user=head -c 300000 /dev/zero | tr '\\0' x; echo end"],
-    );
+    let one = start(&["user=head -c 300000 /dev/zero | tr '\\0' x; echo end"]);
     one.client().event("e", "");
     one.output
         .wait_for("generated 300004 bytes of output, truncated to 8192\n");
@@ -175,10 +161,7 @@ fn only_the_last_8_kib_of_output_are_kept() {
 
 #[test]
 fn a_script_need_not_read_and_may_leave_a_process_behind() {
-    let one = start(
-        "127.45.2.7",
-        &["query:bg=sleep 600 & echo $!", "query:next=echo next"],
-    );
+    let one = start(&["query:bg=sleep 600 & echo $!", "query:next=echo next"]);
     let mut client = one.client();
     let answers = query(&mut client, "bg", &"x".repeat(600), LONG);
     assert_eq!(
@@ -199,13 +182,10 @@ fn a_script_need_not_read_and_may_leave_a_process_behind() {
 fn output_that_comes_shortly_after_the_end_of_a_script_belongs_to_the_answer() {
     // The background process writes when the script, whose id is `$$`, has ended.
     let late = "(while kill -0 $$ 2>/dev/null; do :; done; echo late) &";
-    let one = start(
-        "127.45.2.13",
-        &[
-            &format!("query:both=echo now; {late}"),
-            &format!("query:late={late}"),
-        ],
-    );
+    let one = start(&[
+        &format!("query:both=echo now; {late}"),
+        &format!("query:late={late}"),
+    ]);
     let mut client = one.client();
     assert_eq!(query(&mut client, "both", "", LONG), ["now\nlate\n"]);
     assert_eq!(query(&mut client, "late", "", LONG), ["late\n"]);
@@ -222,7 +202,7 @@ fn the_answer_of_a_silent_script_may_come_from_a_process_that_it_has_started() {
         format!("query:{name}=({wait}; echo {name}; {then}) &")
     };
     let [closes, stays] = [late("closes", "echo end"), late("stays", "exec sleep 30")];
-    let one = start("127.45.2.15", &[&closes, &stays, "query:next=echo next"]);
+    let one = start(&[&closes, &stays, "query:next=echo next"]);
     let (mut client, mut other) = (one.client(), one.client());
     for (name, answer) in [("closes", "closes\nend\n"), ("stays", "stays\n")] {
         let seq = ask(&mut client, name, "", LONG);
@@ -248,14 +228,11 @@ fn output_after_the_answer_or_the_deadline_is_named_once() {
         wait("go"),
         wait("on")
     );
-    let one = start(
-        "127.45.2.16",
-        &[
-            &format!("query:said=echo now; {late}"),
-            &format!("query:silent={late}"),
-            "query:next=echo next",
-        ],
-    );
+    let one = start(&[
+        &format!("query:said=echo now; {late}"),
+        &format!("query:silent={late}"),
+        "query:next=echo next",
+    ]);
     let mut client = one.client();
     assert_eq!(query(&mut client, "said", "", LONG), ["now\n"]);
     assert_eq!(query(&mut client, "silent", "", 1), [""; 0]);
@@ -298,15 +275,16 @@ fn a_process_left_behind_may_go_on_talking() {
         "query=(while [ ! -e {0}gate ]; do sleep 0.01; done; head -c 200000 /dev/zero; echo done > {0}said) & echo started",
         folder.path("")
     );
-    let one = start("127.45.2.8", &[&script]);
+    let one = start(&[&script]);
     assert_eq!(query(&mut one.client(), "q", "", LONG), ["started\n"]);
     folder.write("gate", "");
     wait_until(|| std::fs::read_to_string(folder.path("said")).is_ok_and(|text| text == "done\n"));
 }
 
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 #[test]
 fn a_script_that_has_ended_leaves_no_zombie() {
-    let one = start("127.45.2.9", &["query=echo $$"]);
+    let one = start(&["query=echo $$"]);
     let pid = query(&mut one.client(), "q", "", LONG).concat();
     assert!(!Path::new(&format!("/proc/{}", pid.trim())).exists());
 }
@@ -317,7 +295,7 @@ fn scripts_run_one_at_a_time_and_others_from_the_next_event_on_after_a_reload() 
     let gate = folder.path("gate");
     let old = format!("user=while [ ! -e {gate} ]; do sleep 0.01; done; echo old $SERF_USER_EVENT");
     let mut reloads = vec![handlers(&["user=echo new $SERF_USER_EVENT"])].into_iter();
-    let one = Running::start("t1", "127.45.2.10", |options| {
+    let one = Running::start("t1", |options| {
         with_handlers(options, &[&old]);
         options.daemon.reload = Some(Box::new(move || {
             let event_handlers = reloads.next().expect("one reload");
@@ -360,7 +338,7 @@ fn an_event_is_logged_when_its_turn_comes_and_those_left_at_shutdown_are_counted
     let script = format!(
         "user=while [ -d {path} ] && [ ! -e {path}$SERF_USER_EVENT ]; do sleep 0.01; done; echo $SERF_USER_EVENT"
     );
-    let one = start("127.45.2.12", &[&script]);
+    let one = start(&[&script]);
     let mut client = one.client();
     let stream = client.stream("user");
     let mut other = one.client();
@@ -394,10 +372,7 @@ fn an_event_is_logged_when_its_turn_comes_and_those_left_at_shutdown_are_counted
 
 #[test]
 fn an_event_that_no_environment_can_hold_is_an_error_of_its_script() {
-    let one = start(
-        "127.45.2.11",
-        &["user=echo $SERF_USER_EVENT", "user=argv:/bin/echo hello"],
-    );
+    let one = start(&["user=echo $SERF_USER_EVENT", "user=argv:/bin/echo hello"]);
     let mut client = one.client();
     client.event("a\0b", "");
     client.event("fine", "");
@@ -421,7 +396,7 @@ fn a_script_that_runs_too_long_is_killed_with_all_that_it_has_started() {
     let folder = Folder::new();
     let child = folder.path("child");
     let line = leaves_a_child(&child);
-    let one = Running::start("t1", "127.45.2.31", |options| {
+    let one = Running::start("t1", |options| {
         with_handlers(
             options,
             &[&format!("user:slow={line}"), "user:next=echo next"],
@@ -460,9 +435,14 @@ fn pid_in(file: &str) -> String {
 /// Returns `true` if the process runs. One that was killed may stay as a zombie if nobody waits for
 /// it.
 fn is_running(pid: &str) -> bool {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
-    stat.rsplit_once(") ")
-        .is_some_and(|(_, state)| !state.starts_with('Z'))
+    let ps = std::process::Command::new("ps")
+        .args(["-o", "stat=", "-p", pid])
+        .output();
+    let state = ps.expect("ps starts").stdout;
+    state
+        .trim_ascii()
+        .first()
+        .is_some_and(|&state| state != b'Z')
 }
 
 /// Perl can change its process group, which no shell can without a terminal.
@@ -476,7 +456,7 @@ fn a_script_that_has_left_its_process_group_is_killed_too() {
             "setpgrp(0, getpgrp(getppid())) or die; sleep 300;\n"
         )
     );
-    let one = Running::start("t1", "127.45.2.39", |options| {
+    let one = Running::start("t1", |options| {
         with_handlers(
             options,
             &[&format!("user:slow={line}"), "user:next=echo next"],
@@ -495,14 +475,11 @@ fn a_script_that_has_left_its_process_group_is_killed_too() {
 
 #[test]
 fn a_program_with_arguments_needs_no_shell() {
-    let one = start(
-        "127.45.2.32",
-        &[
-            "user:argv=argv:/bin/echo $HOME; two",
-            "user:none=argv: ",
-            "user:gone=argv:/no/such",
-        ],
-    );
+    let one = start(&[
+        "user:argv=argv:/bin/echo $HOME; two",
+        "user:none=argv: ",
+        "user:gone=argv:/no/such",
+    ]);
     let mut client = one.client();
     client.event("argv", "");
     one.output
@@ -516,8 +493,8 @@ fn a_program_with_arguments_needs_no_shell() {
 }
 
 /// Starts an agent that handles two events at the same time.
-fn start_two(ip: &str, scripts: &[&str]) -> Running {
-    Running::start("t1", ip, |options| {
+fn start_two(scripts: &[&str]) -> Running {
+    Running::start("t1", |options| {
         with_handlers(options, scripts);
         options.daemon.live.handler_concurrency = NonZeroUsize::MIN.saturating_add(1);
     })
@@ -532,7 +509,7 @@ fn two_events_are_handled_at_the_same_time_where_that_is_allowed() {
         "user=touch {path}$SERF_USER_EVENT; until [ -e {path}a ] && [ -e {path}b ]; do sleep 0.01; done; \
          echo saw both: $SERF_USER_EVENT"
     );
-    let one = start_two("127.45.2.33", &[&script]);
+    let one = start_two(&[&script]);
     let mut client = one.client();
     client.event("a", "");
     client.event("b", "");
@@ -552,10 +529,7 @@ fn no_more_events_than_allowed_are_handled_at_the_same_time_and_they_begin_in_or
          case $e in a|b) until [ -e {path}go-$e ]; do sleep 0.01; done;; esac; \
          echo $e: $(ls {path}running); rm {path}running/$e"
     );
-    let one = start_two(
-        "127.45.2.34",
-        &[&script, "user=echo $SERF_USER_EVENT: the second script"],
-    );
+    let one = start_two(&[&script, "user=echo $SERF_USER_EVENT: the second script"]);
     let mut client = one.client();
     for (name, begins) in [
         ("a", true),
@@ -605,7 +579,7 @@ fn queries_that_are_handled_at_the_same_time_get_their_own_answers() {
         "query=touch {path}$SERF_QUERY_NAME; until [ -e {path}second ]; do sleep 0.01; done; \
          [ $SERF_QUERY_NAME = second ] || until [ -e {path}go ]; do sleep 0.01; done; echo to $SERF_QUERY_NAME: $(cat)"
     );
-    let one = start_two("127.45.2.35", &[&script]);
+    let one = start_two(&[&script]);
     let (mut client, mut other) = (one.client(), one.client());
     let first = ask(&mut client, "first", "1", LONG);
     wait_until(|| Path::new(&folder.path("first")).exists());
@@ -619,7 +593,7 @@ fn the_time_limit_ends_only_the_script_that_it_is_over_for() {
     let folder = Folder::new();
     let child = folder.path("child");
     let slow = leaves_a_child(&child);
-    let one = Running::start("t1", "127.45.2.36", |options| {
+    let one = Running::start("t1", |options| {
         with_handlers(
             options,
             &[&format!("user:slow={slow}"), "user:next=echo next"],
@@ -652,13 +626,10 @@ fn a_failed_script_with_windows_line_ends_is_named() {
     let script = folder.write("script", "#!/bin/sh\r\necho joined\r\n");
     std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755))
         .expect("is executable");
-    let one = start(
-        "127.45.2.14",
-        &[
-            &format!("user:shell={script}"),
-            &format!("user:argv=argv:{script}"),
-        ],
-    );
+    let one = start(&[
+        &format!("user:shell={script}"),
+        &format!("user:argv=argv:{script}"),
+    ]);
     let cause = format!(
         "the first line of '{script}' ends in a carriage return. Save the file with Unix line ends\n"
     );

@@ -1,6 +1,7 @@
 //! Integration tests of agents on loopback addresses: clusters, RPC, handlers, files, starts and
-//! exits.
+//! exits. They need a POSIX shell and Unix sockets.
 
+#![cfg(unix)]
 #![allow(clippy::disallowed_methods, reason = "tests may wait")]
 
 mod cluster;

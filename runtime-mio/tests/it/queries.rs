@@ -41,7 +41,7 @@ fn respond(client: &mut Client, id: u64, payload: &str) -> String {
 
 #[test]
 fn a_user_event_reaches_the_streams_that_want_it() {
-    let one = Running::start("t1", "127.45.1.1", |_| ());
+    let one = Running::start("t1", |_| ());
     let mut client = one.client();
     let seq = client.stream("user:deploy");
     let mut sender = one.client();
@@ -64,7 +64,7 @@ fn a_user_event_reaches_the_streams_that_want_it() {
 
 #[test]
 fn a_user_event_that_is_too_long_is_refused_in_upstreams_words() {
-    let one = Running::start("t1", "127.45.1.2", |_| ());
+    let one = Running::start("t1", |_| ());
     let mut client = one.client();
     let long = |bytes: usize| event("e", text("x".repeat(bytes)));
     let refusal = "user event exceeds configured limit of 512 bytes before encoding";
@@ -78,7 +78,7 @@ fn a_user_event_that_is_too_long_is_refused_in_upstreams_words() {
 
 #[test]
 fn a_query_brings_acks_and_responses_and_one_end() {
-    let one = Running::start("t1", "127.45.1.3", |_| ());
+    let one = Running::start("t1", |_| ());
     let mut asked = one.client();
     let shown = asked.stream("query");
     let mut client = one.client();
@@ -126,7 +126,7 @@ fn a_query_brings_acks_and_responses_and_one_end() {
 
 #[test]
 fn each_stream_has_an_id_of_its_own_and_the_first_answer_counts() {
-    let one = Running::start("t1", "127.45.1.4", |_| ());
+    let one = Running::start("t1", |_| ());
     let mut asked = one.client();
     let (first, second) = (asked.stream("query:load"), asked.stream("query"));
     let mut client = one.client();
@@ -159,7 +159,7 @@ fn each_stream_has_an_id_of_its_own_and_the_first_answer_counts() {
 
 #[test]
 fn an_id_is_of_no_use_after_its_query() {
-    let one = Running::start("t1", "127.45.1.5", |_| ());
+    let one = Running::start("t1", |_| ());
     let mut asked = one.client();
     let shown = asked.stream("query");
     let mut client = one.client();
@@ -174,7 +174,7 @@ fn an_id_is_of_no_use_after_its_query() {
 
 #[test]
 fn filters_choose_who_is_asked() {
-    let one = Running::start("t1", "127.45.1.6", |options| {
+    let one = Running::start("t1", |options| {
         options
             .config
             .tags
@@ -209,7 +209,7 @@ fn filters_choose_who_is_asked() {
 
 #[test]
 fn queries_that_may_not_be_asked_are_refused_in_upstreams_words() {
-    let one = Running::start("t1", "127.45.1.7", |_| ());
+    let one = Running::start("t1", |_| ());
     let mut client = one.client();
     assert_eq!(
         client.call("query", query("_serf_x", [])),
@@ -228,7 +228,7 @@ fn queries_that_may_not_be_asked_are_refused_in_upstreams_words() {
 
 #[test]
 fn tags_are_deleted_then_set_and_shown_at_once() {
-    let one = Running::start("t1", "127.45.1.8", |options| {
+    let one = Running::start("t1", |options| {
         options.config.tags.extend([
             (b"a".to_vec(), b"1".to_vec()),
             (b"b".to_vec(), b"2".to_vec()),
@@ -280,7 +280,7 @@ fn key(client: &mut Client, command: &str, key: &str) -> (String, Value) {
 
 #[test]
 fn keys_are_installed_used_removed_and_listed() {
-    let one = Running::start("t1", "127.45.1.9", |options| {
+    let one = Running::start("t1", |options| {
         options.encrypt_key = Some(Key::from_base64(KEY).expect("a key").as_bytes().to_vec());
     });
     let mut client = one.client();
@@ -334,7 +334,7 @@ fn keys_are_installed_used_removed_and_listed() {
 
 #[test]
 fn without_encryption_every_node_says_why_it_cannot() {
-    let one = Running::start("t1", "127.45.1.10", |_| ());
+    let one = Running::start("t1", |_| ());
     let mut client = one.client();
     for (command, message) in [
         (
@@ -351,7 +351,7 @@ fn without_encryption_every_node_says_why_it_cannot() {
 
 #[test]
 fn a_coordinate_is_given_for_who_is_known() {
-    let one = Running::start("t1", "127.45.1.13", |_| ());
+    let one = Running::start("t1", |_| ());
     let mut client = one.client();
     let mut of = |name: &str| client.ask("get-coordinate", Some(map([("Node", text(name))])));
     let zero = || Value::Float(0.0);
@@ -373,8 +373,8 @@ fn a_coordinate_is_given_for_who_is_known() {
 
 #[test]
 fn two_agents_answer_one_query() {
-    let one = Running::start("t1", "127.45.1.11", |_| ());
-    let two = Running::start("t2", "127.45.1.12", one.join());
+    let one = Running::start("t1", |_| ());
+    let two = Running::start("t2", one.join());
     one.wait_for_members("t1 alive, t2 alive");
     let mut asked = two.client();
     let shown = asked.stream("query:load");

@@ -18,7 +18,7 @@ fn an_agent_goes_on_when_its_recording_can_no_longer_be_written() {
         directory: path.clone(),
         limit: 64,
     };
-    let one = Running::start("r1", "127.45.4.1", |options| options.record = Some(record));
+    let one = Running::start("r1", |options| options.record = Some(record));
     one.output.wait_for("[WARN] agent: Recording to ");
     fs::remove_dir_all(&path).expect("it was there");
     let mut client = one.client();

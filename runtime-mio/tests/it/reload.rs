@@ -15,7 +15,7 @@ fn an_agent_goes_on_while_its_configuration_cannot_be_read() {
     let (started, reads) = sync_channel(8);
     let (disk, answers) = sync_channel::<()>(8);
     let mut number = 0;
-    let one = Running::start("t1", "127.45.5.1", |options| {
+    let one = Running::start("t1", |options| {
         options.daemon.reload = Some(Box::new(move || {
             number += 1;
             started.send(number).expect("the test listens");
@@ -78,7 +78,7 @@ fn a_reload_takes_over_all_settings_of_handlers_and_signals() {
         handler_limit: Some(Duration::from_secs(6)),
         handler_concurrency: NonZeroUsize::MIN.saturating_add(1),
     };
-    let one = Running::start("t1", "127.45.5.2", |options| {
+    let one = Running::start("t1", |options| {
         options.daemon.reload = Some(Box::new(move || reloaded(live.clone())));
     });
     one.output.wait_for("Received event: member-join");

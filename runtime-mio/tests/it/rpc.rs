@@ -25,8 +25,8 @@ fn filter(tags: &[(&str, &str)], status: &str, name: &str) -> Option<Value> {
     ]))
 }
 
-fn tagged(ip: &str) -> Running {
-    Running::start("t1", ip, |options| {
+fn tagged() -> Running {
+    Running::start("t1", |options| {
         options
             .config
             .tags
@@ -38,10 +38,10 @@ fn tagged(ip: &str) -> Running {
 
 #[test]
 fn a_member_is_shown_with_its_address_in_bytes() {
-    let one = tagged("127.0.98.1");
+    let one = tagged();
     let body = one.client().ask("members", None);
     let member = &body.field("Members").list()[0];
-    assert_eq!(member.field("Addr"), &Value::Blob(vec![127, 0, 98, 1]));
+    assert_eq!(member.field("Addr"), &Value::Blob(vec![127, 0, 0, 1]));
     assert_eq!(member.field("Port").uint(), u64::from(one.gossip.port()));
     assert_eq!(member.field("Tags"), &map([("role", text("web"))]));
     let versions = [
@@ -61,7 +61,7 @@ fn a_member_is_shown_with_its_address_in_bytes() {
 
 #[test]
 fn members_are_filtered_by_anchored_patterns() {
-    let one = tagged("127.0.98.2");
+    let one = tagged();
     let mut client = one.client();
     let mut count = |tags: &[(&str, &str)], status, name| {
         client
@@ -97,7 +97,7 @@ fn members_are_filtered_by_anchored_patterns() {
 
 #[test]
 fn patterns_that_cost_much_are_postponed_and_every_request_is_answered() {
-    let one = tagged("127.0.98.30");
+    let one = tagged();
     let mut clients = [(); 3].map(|()| one.client());
     let pattern = format!("web|{}", ".{1000}".repeat(70));
     let sent = clients.each_mut().map(|client| {
@@ -123,7 +123,7 @@ fn patterns_that_cost_much_are_postponed_and_every_request_is_answered() {
 
 #[test]
 fn the_patterns_of_one_request_may_not_cost_much_together() {
-    let one = tagged("127.0.98.31");
+    let one = tagged();
     let tags: Vec<String> = (0..100).map(|tag| format!("tag{tag}")).collect();
     let tags: Vec<(&str, &str)> = tags
         .iter()
@@ -146,7 +146,7 @@ fn the_patterns_of_one_request_may_not_cost_much_together() {
 
 #[test]
 fn stats_have_every_key_that_clients_read() {
-    let one = tagged("127.0.98.3");
+    let one = tagged();
     let stats = one.client().ask("stats", None);
     let serf = [
         "members",
@@ -190,7 +190,7 @@ fn stats_have_every_key_that_clients_read() {
 
 #[test]
 fn the_first_command_must_be_a_handshake() {
-    let one = Running::start("t1", "127.0.98.4", |_| ());
+    let one = Running::start("t1", |_| ());
     let mut client = Client::raw(one.rpc);
     assert_eq!(client.call("members", None), "Handshake required");
     assert_eq!(client.receive(), None);
@@ -207,7 +207,7 @@ fn the_first_command_must_be_a_handshake() {
 
 #[test]
 fn who_says_much_and_not_who_it_is_is_let_go() {
-    let one = Running::start("t1", "127.0.98.20", |_| ());
+    let one = Running::start("t1", |_| ());
     let mut client = Client::raw(one.rpc);
     // The header of a request whose command has 1,000,000 bytes. Only the first 16 KiB are sent.
     let header = b"\x82\xa7Command\xdb\x00\x0f\x42\x40";
@@ -219,9 +219,7 @@ fn who_says_much_and_not_who_it_is_is_let_go() {
 
 #[test]
 fn a_token_is_asked_for_and_checked() {
-    let one = Running::start("t1", "127.0.98.5", |options| {
-        options.daemon.rpc_auth = b"secret".to_vec()
-    });
+    let one = Running::start("t1", |options| options.daemon.rpc_auth = b"secret".to_vec());
     let mut client = one.client();
     assert_eq!(client.call("members", None), "Authentication required");
     let auth = |key: &str| Some(map([("AuthKey", text(key))]));
@@ -235,7 +233,7 @@ fn a_token_is_asked_for_and_checked() {
 
 #[test]
 fn a_stream_brings_events_and_ends_with_the_agent() {
-    let one = Running::start("t1", "127.0.98.6", |_| ());
+    let one = Running::start("t1", |_| ());
     one.output.wait_for("Received event: member-join");
     let mut client = one.client();
     let seq = client.stream("member-leave");
@@ -252,7 +250,7 @@ fn a_stream_brings_events_and_ends_with_the_agent() {
 
 #[test]
 fn a_stopped_stream_brings_nothing_more() {
-    let one = Running::start("t1", "127.0.98.7", |_| ());
+    let one = Running::start("t1", |_| ());
     one.output.wait_for("Received event: member-join");
     let mut client = one.client();
     let seq = client.stream("*");
@@ -266,7 +264,7 @@ fn a_stopped_stream_brings_nothing_more() {
 
 #[test]
 fn a_monitor_shows_what_was_logged_before_and_follows() {
-    let one = Running::start("t1", "127.0.98.8", |options| options.log_level = Level::Err);
+    let one = Running::start("t1", |options| options.log_level = Level::Err);
     let mut client = one.client();
     let seq = client.subscribe("monitor", monitor("info"));
     let mut line = || client.record(seq).field("Log").text();
@@ -275,7 +273,7 @@ fn a_monitor_shows_what_was_logged_before_and_follows() {
         first.ends_with(" [INFO] agent: Serf agent starting") && first.starts_with('2'),
         "{first}"
     );
-    assert!(line().ends_with(" [INFO] serf: EventMemberJoin: t1 127.0.98.8"));
+    assert!(line().ends_with(" [INFO] serf: EventMemberJoin: t1 127.0.0.1"));
     while !line().contains("[INFO] agent.ipc: Accepted client: 127.0.0.1:") {}
     drop(one.client());
     while !line().contains("[INFO] agent.ipc: Accepted client: 127.0.0.1:") {}
@@ -296,7 +294,7 @@ fn a_monitor_shows_what_was_logged_before_and_follows() {
 
 #[test]
 fn a_force_leave_of_an_unknown_node_succeeds() {
-    let one = Running::start("t1", "127.0.98.9", |_| ());
+    let one = Running::start("t1", |_| ());
     let mut client = one.client();
     for prune in [false, true] {
         let body = map([("Node", text("nobody")), ("Prune", Value::Bool(prune))]);
@@ -306,7 +304,7 @@ fn a_force_leave_of_an_unknown_node_succeeds() {
 
 #[test]
 fn requests_before_a_half_close_are_answered() {
-    let one = Running::start("t1", "127.0.98.11", |_| ());
+    let one = Running::start("t1", |_| ());
     let mut client = one.client();
     let [first, second] = [client.send("members", None), client.send("members", None)];
     client
@@ -330,7 +328,7 @@ fn requests_before_a_half_close_are_answered() {
 
 #[test]
 fn a_leave_is_done_although_its_client_has_half_closed() {
-    let one = Running::start("t1", "127.0.98.12", |_| ());
+    let one = Running::start("t1", |_| ());
     let mut client = one.client();
     let seq = client.send("leave", None);
     client
@@ -343,7 +341,7 @@ fn a_leave_is_done_although_its_client_has_half_closed() {
 
 #[test]
 fn a_client_that_reads_nothing_does_not_hold_up_the_others() {
-    let one = Running::start("t1", "127.0.98.13", |_| ());
+    let one = Running::start("t1", |_| ());
     let slow = one.client();
     // These requests cause far more responses than the socket buffers can hold.
     let mut stuck = slow.socket().try_clone().expect("a second handle");

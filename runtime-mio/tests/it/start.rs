@@ -8,8 +8,8 @@ use villein_testing::Output;
 
 use crate::support::Running;
 
-fn refused(ip: &str, change: impl FnOnce(&mut villein::daemon::Options)) -> (String, Output) {
-    match Running::try_start("t1", ip, change) {
+fn refused(change: impl FnOnce(&mut villein::daemon::Options)) -> (String, Output) {
+    match Running::try_start("t1", change) {
         Ok(_) => panic!("it starts"),
         Err((error, output)) => (error.to_string(), output),
     }
@@ -20,15 +20,15 @@ const NO_MEMBERLIST: &str =
 
 #[test]
 fn a_taken_gossip_port_is_named() {
-    let taken = TcpListener::bind("127.0.95.1:0").expect("binds");
+    let taken = TcpListener::bind("127.0.0.1:0").expect("binds");
     let addr = taken.local_addr().expect("is bound");
-    let (error, output) = refused("127.0.95.1", |options| options.bind = addr);
+    let (error, output) = refused(|options| options.bind = addr);
     let port = addr.port();
     assert_eq!(
         error,
         format!(
             "{NO_MEMBERLIST}Could not set up network transport: failed to obtain an address: Failed to start TCP \
-             listener on \"127.0.95.1\" port {port}: listen tcp 127.0.95.1:{port}: bind: address already in use"
+             listener on \"127.0.0.1\" port {port}: listen tcp 127.0.0.1:{port}: bind: address already in use"
         )
     );
     assert_eq!(output.text(), "==> Starting Serf agent...\n");
@@ -36,9 +36,9 @@ fn a_taken_gossip_port_is_named() {
 
 #[test]
 fn a_port_that_is_free_for_streams_only_is_refused() {
-    let taken = UdpSocket::bind("127.0.95.2:0").expect("binds");
+    let taken = UdpSocket::bind("127.0.0.1:0").expect("binds");
     let addr = taken.local_addr().expect("is bound");
-    let (error, _) = refused("127.0.95.2", |options| options.bind = addr);
+    let (error, _) = refused(|options| options.bind = addr);
     assert!(
         error.ends_with(&format!("listen udp {addr}: bind: address already in use")),
         "{error}"
@@ -47,9 +47,8 @@ fn a_port_that_is_free_for_streams_only_is_refused() {
 
 #[test]
 fn an_address_of_another_host_is_refused() {
-    let (error, _) = refused("127.0.95.3", |options| {
-        options.bind = "192.0.2.77:7946".parse().expect("an address")
-    });
+    let (error, _) =
+        refused(|options| options.bind = "192.0.2.77:7946".parse().expect("an address"));
     assert!(
         error.ends_with("listen tcp 192.0.2.77:7946: bind: cannot assign requested address"),
         "{error}"
@@ -58,11 +57,9 @@ fn an_address_of_another_host_is_refused() {
 
 #[test]
 fn a_taken_rpc_port_is_named() {
-    let taken = TcpListener::bind("127.0.95.4:0").expect("binds");
+    let taken = TcpListener::bind("127.0.0.1:0").expect("binds");
     let addr = taken.local_addr().expect("is bound").to_string();
-    let (error, output) = refused("127.0.95.4", |options| {
-        options.daemon.rpc_addr = addr.clone()
-    });
+    let (error, output) = refused(|options| options.daemon.rpc_addr = addr.clone());
     assert_eq!(
         error,
         format!("Error starting RPC listener: listen tcp {addr}: bind: address already in use")
@@ -72,9 +69,7 @@ fn a_taken_rpc_port_is_named() {
 
 #[test]
 fn a_key_of_a_wrong_length_is_refused() {
-    let (error, _) = refused("127.0.95.5", |options| {
-        options.encrypt_key = Some(b"abc".to_vec())
-    });
+    let (error, _) = refused(|options| options.encrypt_key = Some(b"abc".to_vec()));
     assert_eq!(
         error,
         format!("{NO_MEMBERLIST}key size must be 16, 24 or 32 bytes")
@@ -83,7 +78,7 @@ fn a_key_of_a_wrong_length_is_refused() {
 
 #[test]
 fn tags_that_are_too_long_are_refused() {
-    let (error, _) = refused("127.0.95.6", |options| {
+    let (error, _) = refused(|options| {
         options.config.tags.insert(b"k".to_vec(), vec![b'v'; 600]);
     });
     assert_eq!(
@@ -95,7 +90,7 @@ fn tags_that_are_too_long_are_refused() {
 
 #[test]
 fn the_start_is_said_in_order_and_the_log_waits_for_it() {
-    let one = Running::start("t1", "127.0.96.1", |_| ());
+    let one = Running::start("t1", |_| ());
     one.output
         .wait_for("[INFO] agent: Received event: member-join");
     assert_eq!(
@@ -109,7 +104,7 @@ fn the_start_is_said_in_order_and_the_log_waits_for_it() {
             "==> Log data will now stream in as it occurs:",
             "",
             "    [INFO] agent: Serf agent starting",
-            "    [INFO] serf: EventMemberJoin: t1 127.0.96.1",
+            "    [INFO] serf: EventMemberJoin: t1 127.0.0.1",
             "    [INFO] agent: Received event: member-join",
         ]
     );
@@ -117,8 +112,8 @@ fn the_start_is_said_in_order_and_the_log_waits_for_it() {
 
 #[test]
 fn a_join_at_the_start_is_said_before_the_log() {
-    let one = Running::start("t1", "127.0.96.2", |_| ());
-    let two = Running::start("t2", "127.0.96.3", |options| {
+    let one = Running::start("t1", |_| ());
+    let two = Running::start("t2", |options| {
         one.join()(options);
         options.daemon.replay = true;
     });
@@ -134,10 +129,10 @@ fn a_join_at_the_start_is_said_before_the_log() {
             "==> Log data will now stream in as it occurs:",
             "",
             "    [INFO] agent: Serf agent starting",
-            "    [INFO] serf: EventMemberJoin: t2 127.0.96.3",
+            "    [INFO] serf: EventMemberJoin: t2 127.0.0.1",
             &format!("    [INFO] agent: joining: [{target}] replay: true"),
             "    [INFO] agent: switching the gossip encoding to native",
-            "    [INFO] serf: EventMemberJoin: t1 127.0.96.2",
+            "    [INFO] serf: EventMemberJoin: t1 127.0.0.1",
             "    [INFO] agent: joined: 1 nodes",
         ]
     );
@@ -145,10 +140,10 @@ fn a_join_at_the_start_is_said_before_the_log() {
 
 #[test]
 fn a_join_that_reaches_nobody_ends_the_agent_without_a_log() {
-    let one = Running::start("t1", "127.0.96.4", |options| {
+    let one = Running::start("t1", |options| {
         options.daemon.start_join = vec![
-            JoinTarget::from("127.0.96.99:7946"),
-            JoinTarget::from("127.0.96.98:7946"),
+            JoinTarget::from("127.0.0.1:7946"),
+            JoinTarget::from("127.0.0.1:7946"),
         ];
     });
     let (exit, output) = one.wait();
@@ -157,15 +152,15 @@ fn a_join_that_reaches_nobody_ends_the_agent_without_a_log() {
         output.text(),
         "==> Starting Serf agent...\n==> Starting Serf agent RPC...\n==> Serf agent running!\n                      \
          Node name: 't1'\n==> Joining cluster...(replay: false)\n==> 2 errors occurred:\n\t* Failed to join \
-         127.0.96.99: dial tcp 127.0.96.99:7946: connect: connection refused\n\t* Failed to join 127.0.96.98: dial tcp \
-         127.0.96.98:7946: connect: connection refused\n\n\n"
+         127.0.0.1: dial tcp 127.0.0.1:7946: connect: connection refused\n\t* Failed to join 127.0.0.1: dial tcp \
+         127.0.0.1:7946: connect: connection refused\n\n\n"
     );
 }
 
 #[test]
 fn an_agent_on_all_addresses_advertises_a_private_one_or_says_that_there_is_none() {
-    match Running::try_start("t1", "0.0.0.0", |options| {
-        options.daemon.rpc_addr = "127.0.96.5:0".to_owned()
+    match Running::try_start("t1", |options| {
+        options.bind = "0.0.0.0:0".parse().expect("an address")
     }) {
         Ok(agent) => {
             assert!(

@@ -15,12 +15,12 @@ use villein_core::types::JoinTarget;
 use villein_testing::{Client, Output, poll};
 
 /// Returns options for an agent whose gossip and RPC ports the system chooses.
-pub(crate) fn options(name: &str, ip: &str, output: &Output) -> Options {
-    let bind: SocketAddr = format!("{ip}:0").parse().expect("an address");
+pub(crate) fn options(name: &str, output: &Output) -> Options {
+    let bind: SocketAddr = "127.0.0.1:0".parse().expect("an address");
     let mut config = Config::new(name.into(), bind.into(), Profile::Local);
     config.serf.coalesce = Some(villein_core::config::Coalesce::AGENT);
     let daemon = DaemonOptions {
-        rpc_addr: format!("{ip}:0"),
+        rpc_addr: "127.0.0.1:0".to_owned(),
         time_zone: Some(String::new()),
         banner: format!("                      Node name: '{name}'"),
         dump: Box::new(io::sink()),
@@ -67,17 +67,16 @@ pub(crate) struct Running {
 }
 
 impl Running {
-    pub(crate) fn start(name: &str, ip: &str, change: impl FnOnce(&mut Options)) -> Self {
-        Self::try_start(name, ip, change).unwrap_or_else(|(error, _)| panic!("{error}"))
+    pub(crate) fn start(name: &str, change: impl FnOnce(&mut Options)) -> Self {
+        Self::try_start(name, change).unwrap_or_else(|(error, _)| panic!("{error}"))
     }
 
     pub(crate) fn try_start(
         name: &str,
-        ip: &str,
         change: impl FnOnce(&mut Options),
     ) -> Result<Self, (StartError, Output)> {
         let output = Output::default();
-        let mut options = options(name, ip, &output);
+        let mut options = options(name, &output);
         change(&mut options);
         let agent = match Driver::start(options) {
             Ok(agent) => agent,

@@ -53,18 +53,16 @@ impl Server {
 #[test]
 fn lines_that_pass_the_level_go_to_syslog_and_do_not_wait_for_the_gate() {
     let server = Server::start();
-    let agent = Running::start("t1", "127.43.1.1", |options| {
-        options.daemon.syslog = server.connect()
-    });
-    let lines = server.until("serf: EventMemberJoin: t1 127.43.1.1");
+    let agent = Running::start("t1", |options| options.daemon.syslog = server.connect());
+    let lines = server.until("serf: EventMemberJoin: t1 127.0.0.1");
     let want = [
         "agent: Serf agent starting\n",
-        "serf: EventMemberJoin: t1 127.43.1.1\n",
+        "serf: EventMemberJoin: t1 127.0.0.1\n",
     ];
     assert_eq!(lines, want.map(|text| ("<133".to_owned(), text.to_owned())));
     agent
         .output
-        .wait_for("[INFO] serf: EventMemberJoin: t1 127.43.1.1");
+        .wait_for("[INFO] serf: EventMemberJoin: t1 127.0.0.1");
     agent.signal(Signal::Terminate);
     agent.wait();
     let lines = server.until("agent: shutdown complete");
@@ -80,7 +78,7 @@ fn lines_that_pass_the_level_go_to_syslog_and_do_not_wait_for_the_gate() {
 #[test]
 fn the_level_holds_for_syslog_too() {
     let server = Server::start();
-    let agent = Running::start("t1", "127.43.1.2", |options| {
+    let agent = Running::start("t1", |options| {
         options.daemon.syslog = server.connect();
         options.log_level = Level::Warn;
     });
@@ -105,10 +103,8 @@ fn the_level_holds_for_syslog_too() {
 #[test]
 fn a_syslog_that_is_restarted_is_found_again() {
     let mut server = Server::start();
-    let agent = Running::start("t1", "127.43.1.3", |options| {
-        options.daemon.syslog = server.connect()
-    });
-    server.until("serf: EventMemberJoin: t1 127.43.1.3");
+    let agent = Running::start("t1", |options| options.daemon.syslog = server.connect());
+    server.until("serf: EventMemberJoin: t1 127.0.0.1");
     let path = server.folder.path("log");
     std::fs::remove_file(&path).expect("is there");
     server.socket = UnixDatagram::bind(&path).expect("binds");

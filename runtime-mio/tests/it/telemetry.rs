@@ -11,9 +11,7 @@ use crate::support::Running;
 #[test]
 fn what_was_measured_is_written_once_its_interval_is_over() {
     let dump = Output::default();
-    let agent = Running::start("t1", "127.43.3.1", |options| {
-        options.daemon.dump = Box::new(dump.clone())
-    });
+    let agent = Running::start("t1", |options| options.daemon.dump = Box::new(dump.clone()));
     agent
         .output
         .wait_for("==> Log data will now stream in as it occurs:");
@@ -50,11 +48,11 @@ fn what_was_measured_is_written_once_its_interval_is_over() {
 
 #[test]
 fn servers_get_what_is_measured() {
-    let statsd = UdpSocket::bind("127.43.3.2:0").expect("binds");
+    let statsd = UdpSocket::bind("127.0.0.1:0").expect("binds");
     statsd.set_read_timeout(Some(PATIENCE)).expect("a timeout");
-    let statsite = TcpListener::bind("127.43.3.2:0").expect("binds");
-    let other = Running::start("t2", "127.43.3.4", |_| ());
-    let agent = Running::start("t1", "127.43.3.3", |options| {
+    let statsite = TcpListener::bind("127.0.0.1:0").expect("binds");
+    let other = Running::start("t2", |_| ());
+    let agent = Running::start("t1", |options| {
         options.daemon.telemetry.statsd = statsd.local_addr().expect("is bound").to_string();
         options.daemon.telemetry.statsite = statsite.local_addr().expect("is bound").to_string();
         other.join()(options);
@@ -109,9 +107,9 @@ fn servers_get_what_is_measured() {
 
 #[test]
 fn servers_that_are_not_there_are_no_reason_not_to_start() {
-    let agent = Running::start("t1", "127.43.3.5", |options| {
+    let agent = Running::start("t1", |options| {
         options.daemon.telemetry.statsd = "no address at all".to_owned();
-        options.daemon.telemetry.statsite = "127.43.3.5:1".to_owned();
+        options.daemon.telemetry.statsite = "127.0.0.1:1".to_owned();
     });
     agent
         .output

@@ -5,7 +5,10 @@ use std::ops::Range;
 use std::process::ExitCode;
 use std::str::FromStr;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use villein::daemon::Signal;
+use villein::daemon::sys::on_signal;
 
 pub(crate) mod experiment;
 pub(crate) mod merge;
@@ -22,7 +25,10 @@ pub(crate) mod tune;
 /// program as usual.
 fn interrupted() -> Arc<AtomicBool> {
     let stop = Arc::new(AtomicBool::new(false));
-    let _ = signal_hook::flag::register(signal_hook::consts::SIGINT, Arc::clone(&stop));
+    let flag = Arc::clone(&stop);
+    let _ = on_signal(&[Signal::Interrupt], move |_| {
+        flag.store(true, Ordering::SeqCst)
+    });
     stop
 }
 

@@ -51,7 +51,7 @@ impl Speed {
 
 /// Returns the CPU time of this thread. Returns `None` if the system is not Linux.
 fn cpu() -> Option<Duration> {
-    let text = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
+    let text = villein::daemon::sys::read_proc("thread-self/schedstat")?;
     text.split_whitespace()
         .next()?
         .parse()

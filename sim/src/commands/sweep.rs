@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use signal_hook::consts::SIGTERM;
-use signal_hook::iterator::Signals;
+use villein::daemon::Signal;
+use villein::daemon::sys::on_signal;
 use villein_sim::search::line::{self, Origin};
 use villein_sim::search::sweep::{Plan, Played, Tally, sweep};
 
@@ -146,20 +146,17 @@ impl Sweep {
 fn stop_on_sigterm(stop: &Arc<AtomicBool>) -> Arc<AtomicBool> {
     let terminated = Arc::new(AtomicBool::new(false));
     let flags = [Arc::clone(&terminated), Arc::clone(stop)];
-    if let Ok(mut signals) = Signals::new([SIGTERM]) {
-        std::thread::spawn(move || {
-            signals.forever().next();
-            for flag in flags {
-                flag.store(true, Ordering::SeqCst);
-            }
-            #[expect(
-                clippy::disallowed_methods,
-                reason = "the process ends earlier if it can"
-            )]
-            std::thread::sleep(GRACE);
-            std::process::exit(TERMINATED.into());
-        });
-    }
+    let _ = on_signal(&[Signal::Terminate], move |_| {
+        for flag in &flags {
+            flag.store(true, Ordering::SeqCst);
+        }
+        #[expect(
+            clippy::disallowed_methods,
+            reason = "the process ends earlier if it can"
+        )]
+        std::thread::sleep(GRACE);
+        std::process::exit(TERMINATED.into());
+    });
     terminated
 }
 

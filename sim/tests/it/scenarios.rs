@@ -45,6 +45,11 @@ fn every_regression_ends_as_expected() {
     play_all("regressions/", "digests_regressions", |_, _, _| {});
 }
 
+#[test]
+fn every_lesson_ends_as_expected() {
+    play_all("lessons/", "digests_lessons", |_, _, _| {});
+}
+
 /// Plays incidents that have split or confused real clusters.
 #[test]
 fn every_incident_ends_as_expected() {

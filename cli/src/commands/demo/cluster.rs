@@ -2,15 +2,13 @@
 
 use std::io::{self, BufRead, BufReader};
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
-use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
-use signal_hook::iterator::Signals;
+use villein::daemon::Signal;
+use villein::daemon::sys::{detach, on_signal, shell_variable};
 
 use super::AGENT;
 use crate::commands::stopwatch;
@@ -58,7 +56,7 @@ pub(super) struct Cluster {
     /// Reserves the block of ports, so that several demos can run.
     _reserved: UdpSocket,
     agents: [Option<Child>; 3],
-    /// The agent that got a signal to end, until it has ended.
+    /// The processes that are about to end.
     ending: Vec<Child>,
     /// The last lines of each agent, newest first.
     lines: [Vec<String>; 3],
@@ -70,14 +68,9 @@ impl Cluster {
     /// Chooses free ports and handles the signals that end the demo.
     pub(super) fn new() -> Result<Self, Stop> {
         let (sender, messages) = sync_channel(MESSAGES_MAX);
-        let mut signals = Signals::new([SIGINT, SIGTERM, SIGHUP])?;
         let to_demo = sender.clone();
-        // The thread ends with the process.
-        thread::spawn(move || {
-            signals
-                .forever()
-                .try_for_each(|_| to_demo.send(Message::Signal))
-        });
+        let signals = [Signal::Interrupt, Signal::Terminate, Signal::Hangup];
+        on_signal(&signals, move |_| _ = to_demo.send(Message::Signal))?;
         let (first_port, reserved) = free_ports().map_err(|error| {
             Stop::Failed(format!("no free ports on {}: {error}", Ipv4Addr::LOCALHOST))
         })?;
@@ -126,14 +119,17 @@ impl Cluster {
             "-bind",
             &self.address(1 + agent),
         ]);
-        command.args(["-rpc-addr", &self.rpc_addr(agent), "-event-handler", HELLO]);
+        let hello = format!(
+            "query:hello=echo hello from {}",
+            shell_variable("SERF_SELF_NAME")
+        );
+        command.args(["-rpc-addr", &self.rpc_addr(agent), "-event-handler", &hello]);
         if agent > 0 {
             command.args(["-join", &self.address(1)]);
         }
-        // A process group of its own, because Ctrl-C is meant for the demo.
-        command
-            .process_group(0)
-            .stdin(Stdio::null())
+        // Ctrl-C is meant for the demo.
+        detach(&mut command)
+            .stdin(Stdio::piped())
             .stdout(Stdio::piped());
         let failed = |error| Stop::Failed(format!("{} does not start: {error}", name(agent)));
         let mut child = command.spawn().map_err(failed)?;
@@ -156,15 +152,20 @@ impl Cluster {
         Ok(())
     }
 
-    /// Runs `serf run` with the first agent, and prints its report.
-    pub(super) fn run(&self, name: &str) -> Result<(), Stop> {
+    /// Returns a command that talks to an agent.
+    fn client(&self, agent: usize) -> io::Result<Command> {
         let mut command = Command::new(std::env::current_exe()?);
         // The demo's agents have no token, and the retry line is shorter without the flag.
-        command
+        detach(&mut command)
             .env_remove("SERF_RPC_AUTH")
-            .env_remove("SERF_RPC_AUTH_FILE");
-        command.env("SERF_RPC_ADDR", self.rpc_addr(0));
-        let output = command.args(["run", name]).process_group(0).output()?;
+            .env_remove("SERF_RPC_AUTH_FILE")
+            .env("SERF_RPC_ADDR", self.rpc_addr(agent));
+        Ok(command)
+    }
+
+    /// Runs `serf run` with the first agent, and prints its report.
+    pub(super) fn run(&self, name: &str) -> Result<(), Stop> {
+        let output = self.client(0)?.args(["run", name]).output()?;
         if output.stdout.is_empty() {
             return Err(Stop::Failed(String::from_utf8_lossy(&output.stderr).into()));
         }
@@ -174,12 +175,24 @@ impl Cluster {
         Ok(())
     }
 
-    /// Sends a signal that ends an agent.
-    pub(super) fn end(&mut self, agent: usize, signal: Signal) -> Result<(), Stop> {
-        if let Some(child) = self.agents[agent].take() {
-            kill_process(Pid::from_child(&child), signal).map_err(io::Error::from)?;
+    /// Kills an agent.
+    pub(super) fn kill(&mut self, agent: usize) -> Result<(), Stop> {
+        if let Some(mut child) = self.agents[agent].take() {
+            child.kill()?;
             self.ending.push(child);
         }
+        Ok(())
+    }
+
+    /// Starts `serf leave` for an agent.
+    pub(super) fn leave(&mut self, agent: usize) -> Result<(), Stop> {
+        let client = self
+            .client(agent)?
+            .arg("leave")
+            .stdout(Stdio::null())
+            .spawn()?;
+        self.ending
+            .extend(self.agents[agent].take().into_iter().chain([client]));
         Ok(())
     }
 
@@ -265,9 +278,6 @@ impl Drop for Cluster {
         }
     }
 }
-
-/// The agents' handler for `serf query hello` and `serf run hello`. It needs no program but the shell.
-const HELLO: &str = "query:hello=echo \"hello from $SERF_SELF_NAME\"";
 
 fn name(agent: usize) -> String {
     format!("n{}", agent + 1)

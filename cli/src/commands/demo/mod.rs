@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Parser;
-use rustix::process::{Signal, set_parent_process_death_signal};
+use villein::daemon::sys::shell_assignment;
 
 use self::cluster::{Cluster, Stop};
 use super::{ClientCommand, Failure, agent, run_client};
@@ -36,9 +36,11 @@ const AGENT: &str = "agent";
 pub(crate) fn run(words: &[OsString]) -> ExitCode {
     match words.split_first() {
         Some((first, words)) if first == AGENT => {
-            // The system ends the agent with the demo, even if that is killed. If this fails, the
-            // agent ends at its next log line, because nobody reads it any more.
-            let _ = set_parent_process_death_signal(Some(Signal::KILL));
+            // The demo holds the other end of standard input, so the agent ends with it.
+            std::thread::spawn(|| {
+                let _ = std::io::copy(&mut std::io::stdin(), &mut std::io::sink());
+                std::process::exit(1);
+            });
             agent::run_command(words)
         }
         _ => run_client::<Demo>(words),
@@ -77,7 +79,7 @@ fn play(keep: bool) -> Result<(), Stop> {
         "n3 sees n2 join",
     ])?;
     cluster.step("n3 is killed (kill -9), like a program that crashes.");
-    cluster.end(2, Signal::KILL)?;
+    cluster.kill(2)?;
     cluster.until(&["n1 sees n3 fail", "n2 sees n3 fail"])?;
     cluster.step("`serf run hello` starts a handler on every member, and accounts for each:");
     cluster.run("hello")?;
@@ -95,8 +97,8 @@ fn play(keep: bool) -> Result<(), Stop> {
         ui::print(commands(&cluster.rpc_addr(0)));
         return cluster.watch();
     }
-    cluster.step("n3 leaves (Ctrl-C). The others do not report that as a failure.");
-    cluster.end(2, Signal::INT)?;
+    cluster.step("n3 leaves (serf leave). The others do not report that as a failure.");
+    cluster.leave(2)?;
     cluster.until(&["n1 sees n3 leave", "n2 sees n3 leave"])?;
     cluster.step("The demo ends n1 and n2. With -keep, all three run on for your own commands.");
     Ok(())
@@ -109,9 +111,10 @@ fn commands(rpc_addr: &str) -> String {
         .ok()
         .filter(|_| Path::new(&typed).components().count() > 1);
     let serf = path.map_or(typed, |path| path.display().to_string());
+    let select = shell_assignment("SERF_RPC_ADDR", rpc_addr);
     format!(
         "
-    export SERF_RPC_ADDR={rpc_addr}
+    {select}
     {serf} members
     {serf} event deploy v2
     {serf} query hello

@@ -4,7 +4,6 @@ mod rotation;
 mod status;
 
 use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
 
 use std::time::Duration;
 
@@ -107,7 +106,7 @@ impl ClientCommand for Keys {
             (REMOVE, KeyOperation::Remove, &self.remove),
         ] {
             if !key.is_empty() {
-                wanted.push((sentences, operation, key.clone().into_vec()));
+                wanted.push((sentences, operation, key.clone().into_encoded_bytes()));
             }
         }
         if self.list {

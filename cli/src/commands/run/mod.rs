@@ -7,14 +7,13 @@ mod shell;
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
-use std::os::unix::ffi::OsStringExt as _;
 use std::process::ExitCode;
+use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 
 use clap::{CommandFactory as _, Parser};
 use serde_json::json;
-use signal_hook::consts::SIGINT;
-use signal_hook::iterator::Signals;
+use villein::daemon::Signal;
 use villein::daemon::escape_line;
 use villein_core::limits::RUN_PAYLOAD_BYTES_MAX;
 use villein_core::rpc::{RunRecord, RunSelection};
@@ -91,15 +90,15 @@ fn execute(words: &[OsString]) -> Result<u8, String> {
     if !words.iter().any(|word| word == "--") {
         reject_late_flags(&operands).map_err(usage)?;
     }
-    let operands = Vec::from_iter(operands.into_iter().map(OsString::into_vec));
+    let operands = Vec::from_iter(operands.into_iter().map(OsString::into_encoded_bytes));
     let form = args
         .output
         .form()
         .map_err(|_| usage("-format must be text or json".into()))?;
     let run = args.request(&operands).map_err(usage)?;
     let mut client = Client::connect(&args.rpc)?;
-    let mut signals =
-        Signals::new([SIGINT]).map_err(|error| format!("Error handling interrupts: {error}"))?;
+    let (sender, interrupts) = sync_channel(2);
+    super::on_signal(&[Signal::Interrupt], move || _ = sender.try_send(()))?;
     let began = stopwatch();
     let (seq, selection) = match client.run((&run).into()) {
         Ok(started) => started,
@@ -129,7 +128,7 @@ fn execute(words: &[OsString]) -> Result<u8, String> {
         return output::show(&DryRun(&run, selection), form).map(|()| 0);
     }
     let mut results = Results::new(selection.members);
-    let is_interrupted = follow((&mut client, seq), &mut signals, &mut results);
+    let is_interrupted = follow((&mut client, seq), &interrupts, &mut results);
     // A closed connection also stops the run, and printing may block.
     drop(client);
     let report = Report {
@@ -225,12 +224,16 @@ fn read_payload() -> Result<Box<[u8]>, String> {
 }
 
 /// Collects the results until each member has one. Returns `true` after Ctrl-C.
-fn follow((client, seq): (&mut Client, u64), signals: &mut Signals, results: &mut Results) -> bool {
+fn follow(
+    (client, seq): (&mut Client, u64),
+    interrupts: &Receiver<()>,
+    results: &mut Results,
+) -> bool {
     const LOST: &str = "the connection to the asking agent was lost";
     let mut progress = Progress::new();
     let mut is_interrupted = false;
     let (started, others) = loop {
-        if signals.pending().next().is_some() {
+        if interrupts.try_recv().is_ok() {
             if std::mem::replace(&mut is_interrupted, true) {
                 break ("still running", "the asking agent did not report it");
             }

@@ -58,7 +58,7 @@ use walk::{Limits, Survey};
 )]
 #[command(override_usage = "serf xray [options] address ...")]
 #[command(
-    after_help = "serf xray -keyring-file=/etc/serf/keyring.json 10.0.0.1\n\
+    after_help = "serf xray -keyring-file=/var/lib/serf/keyring.json 10.0.0.1\n\
                         serf xray -as=alertmanager -links am-1\n\
                         serf xray -watch=1s -report=cluster.html 10.0.0.1"
 )]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use signal_hook::consts::{SIGINT, SIGTERM};
+use villein::daemon::Signal;
 use villein_page::Belief;
 
 use super::page::Chronicle;
@@ -41,10 +41,9 @@ pub(super) fn watch(
     mut page: Option<Chronicle>,
 ) -> Result<bool, Failure> {
     let stop = Arc::new(AtomicBool::new(false));
-    for signal in [SIGINT, SIGTERM] {
-        let registered = signal_hook::flag::register(signal, Arc::clone(&stop));
-        registered.map_err(|error| format!("Error handling interrupts: {error}"))?;
-    }
+    let flag = Arc::clone(&stop);
+    let signals = [Signal::Interrupt, Signal::Terminate];
+    crate::commands::on_signal(&signals, move || flag.store(true, Ordering::Relaxed))?;
     let mut picture = super::confirmed(&mut survey);
     let (mut printed, mut earlier) = (Printed::default(), picture.keys());
     let (mut written, mut is_lost) = (None, false);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use villein_testing::{Folder, wait_until};
 
 use super::{Host, programs};
-use crate::process::{Agent, Net, Process, Program, UP};
+use crate::process::{Agent, Process, Program, UP};
 
 /// Members that join at once. The queue of a syslog socket has room for ten lines, unless systemd
 /// has raised that.
@@ -78,7 +78,7 @@ fn a_service_manager_that_does_not_read_stops_nothing() {
     let other = UnixDatagram::unbound().expect("a socket");
     other.set_nonblocking(true).expect("a socket");
     while other.send_to(b"STATUS=x", folder.path("notify")).is_ok() {}
-    let agent = Agent::spawn(Net::new(), 11, "n1", &[], |line| {
+    let agent = Agent::spawn(net!(), 11, "n1", &[], |line| {
         Process::spawn(
             Program::Ours
                 .command(line)

@@ -127,7 +127,7 @@ impl Daemon {
             replay: options.replay,
             readiness: Readiness::new(joiner.is_some()),
             joiner,
-            signals: SignalSource::new(options.signals),
+            signals: SignalSource::new(options.signals, Arc::clone(waker)),
             configuration: Configuration::new(options.reload, options.live, Arc::clone(waker)),
             scripts: Scripts::new(waker),
             clients,

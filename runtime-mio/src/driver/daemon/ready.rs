@@ -1,16 +1,13 @@
 //! Tells systemd and load balancers whether the agent is ready (sd_notify(3)).
 
-use std::ffi::OsStr;
 use std::io::ErrorKind;
-use std::os::linux::net::SocketAddrExt as _;
-use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
 use villein_core::Time;
 
 use crate::driver::Stage;
 use crate::driver::desk::Desk;
+use crate::os::sys::socket_file::Notifier;
 
 /// Time after which an agent is ready although it has not found the cluster. It may be the first
 /// member.
@@ -26,9 +23,7 @@ const START_EXTENSION: Duration = Duration::from_secs(60);
 
 /// The connection to systemd, for a unit with `Type=notify`.
 pub(super) struct Supervisor {
-    /// Does not block, because the receiver may not read.
-    socket: UnixDatagram,
-    manager: SocketAddr,
+    manager: Notifier,
     /// The last status line that was sent.
     status: String,
     /// Interval of the signs of life that systemd's watchdog waits for: half of its limit.
@@ -42,29 +37,25 @@ pub(super) struct Supervisor {
 impl Supervisor {
     /// Returns `None` if systemd expects no messages from this process.
     pub(super) fn find() -> Option<Self> {
-        let manager = address(&std::env::var_os("NOTIFY_SOCKET")?)?;
+        let manager = Notifier::new(&std::env::var_os("NOTIFY_SOCKET")?)?;
         let variable = |name| std::env::var(name).ok();
         let alive_every = watchdog_interval(
             variable("WATCHDOG_USEC"),
             variable("WATCHDOG_PID"),
             std::process::id(),
         );
-        Self::new(manager, alive_every)
+        Some(Self::new(manager, alive_every))
     }
 
-    #[expect(clippy::disallowed_methods, reason = "it is set to non-blocking")]
-    fn new(manager: SocketAddr, alive_every: Option<Duration>) -> Option<Self> {
-        let socket = UnixDatagram::unbound().ok()?;
-        socket.set_nonblocking(true).ok()?;
-        Some(Self {
-            socket,
+    const fn new(manager: Notifier, alive_every: Option<Duration>) -> Self {
+        Self {
             manager,
             status: String::new(),
             alive_every,
             sent_at: None,
             looked_at: None,
             next: None,
-        })
+        }
     }
 
     /// Returns the time of the next look at the state if nothing happens before.
@@ -110,18 +101,9 @@ impl Supervisor {
     /// Sends a message. Returns `false` if it must be sent again, because the queue of the receiver
     /// is full.
     fn send(&self, message: &str) -> bool {
-        let sent = self.socket.send_to_addr(message.as_bytes(), &self.manager);
+        let sent = self.manager.send(message);
         // Without systemd, nobody needs these messages, so other errors do not matter.
         !sent.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
-    }
-}
-
-/// Returns the address of the service manager's socket. One that begins with `@` is in the abstract
-/// namespace, not in a folder.
-fn address(path: &OsStr) -> Option<SocketAddr> {
-    match path.as_bytes().strip_prefix(b"@") {
-        Some(name) => SocketAddr::from_abstract_name(name).ok(),
-        None => SocketAddr::from_pathname(path).ok(),
     }
 }
 
@@ -172,20 +154,23 @@ impl Readiness {
 }
 
 #[cfg(test)]
+#[cfg(unix)]
 mod tests {
+    use std::os::unix::net::UnixDatagram;
+
     use super::*;
     use crate::driver::Driver;
     use crate::driver::tests::agent;
 
     /// Returns an agent in its start-up with its connection, and the socket to which it reports.
-    fn reporting(ip: &str) -> (Driver, Supervisor, UnixDatagram, tempfile::TempDir) {
+    fn reporting() -> (Driver, Supervisor, UnixDatagram, tempfile::TempDir) {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("notify");
         let systemd = UnixDatagram::bind(&path).expect("binds");
         systemd.set_nonblocking(true).expect("a socket");
-        let manager = address(path.as_os_str()).expect("an address");
-        let supervisor = Supervisor::new(manager, None).expect("a socket");
-        (agent(ip), supervisor, systemd, folder)
+        let manager = Notifier::new(path.as_os_str()).expect("an address");
+        let supervisor = Supervisor::new(manager, None);
+        (agent(), supervisor, systemd, folder)
     }
 
     fn report(agent: &mut Driver, supervisor: &mut Supervisor, now: Time) {
@@ -202,7 +187,7 @@ mod tests {
 
     #[test]
     fn a_long_start_asks_systemd_for_more_time_until_it_ends() {
-        let (mut agent, mut supervisor, systemd, _folder) = reporting("127.0.87.11");
+        let (mut agent, mut supervisor, systemd, _folder) = reporting();
         let mut now = Time::ZERO;
         let mut allowed_until = now;
         while now < Time::ZERO + Duration::from_secs(300) {
@@ -228,7 +213,7 @@ mod tests {
 
     #[test]
     fn a_supervisor_that_does_not_read_stops_nothing_and_gets_the_message_later() {
-        let (mut agent, mut supervisor, systemd, folder) = reporting("127.0.87.12");
+        let (mut agent, mut supervisor, systemd, folder) = reporting();
         let other = UnixDatagram::unbound().expect("a socket");
         other.set_nonblocking(true).expect("a socket");
         while other.send_to(b"x", folder.path().join("notify")).is_ok() {}
@@ -244,17 +229,16 @@ mod tests {
         );
     }
 
+    #[cfg(all(target_os = "linux", not(feature = "posix")))]
     #[test]
     fn a_socket_without_a_file_gets_the_messages_too() {
-        let name = format!("@villein-test-{}", std::process::id());
-        let manager = address(OsStr::new(&name)).expect("an address");
-        let systemd = UnixDatagram::bind_addr(&manager).expect("binds");
+        use std::os::linux::net::SocketAddrExt as _;
+        let name = format!("villein-test-{}", std::process::id());
+        let addr = std::os::unix::net::SocketAddr::from_abstract_name(&name).expect("an address");
+        let systemd = UnixDatagram::bind_addr(&addr).expect("binds");
         systemd.set_nonblocking(true).expect("a socket");
-        assert!(
-            Supervisor::new(manager, None)
-                .expect("a socket")
-                .send("READY=1\n")
-        );
+        let manager = Notifier::new(format!("@{name}").as_ref()).expect("a socket");
+        assert!(Supervisor::new(manager, None).send("READY=1\n"));
         assert_eq!(received(&systemd).as_deref(), Some("READY=1\n"));
     }
 

@@ -1,24 +1,30 @@
 //! Signals (cli.md 3.5 and 3.6).
 
+use std::sync::Arc;
+
+use mio::Waker;
 use villein_core::command::Reply;
 
 use crate::driver::daemon::{Daemon, Ticket};
 use crate::driver::desk::{Asker, Desk};
 use crate::driver::{End, Stage};
 use crate::log::Journal;
-use crate::os::signals::{Signal, Signals};
+use crate::os::signals::Signal;
+use crate::os::sys::signals::Signals;
 use crate::os::tokens::Source;
 
 /// The signals of this process.
 pub(super) struct SignalSource {
     is_wanted: bool,
+    waker: Arc<Waker>,
     signals: Option<Signals>,
 }
 
 impl SignalSource {
-    pub(super) const fn new(is_wanted: bool) -> Self {
+    pub(super) const fn new(is_wanted: bool, waker: Arc<Waker>) -> Self {
         Self {
             is_wanted,
+            waker,
             signals: None,
         }
     }
@@ -26,7 +32,7 @@ impl SignalSource {
     /// Handles SIGUSR1 and SIGUSR2 from the start, so that they never kill the process.
     pub(super) fn listen(&mut self, desk: &mut Desk<'_>) {
         if self.is_wanted {
-            match Signals::listen(desk.registry, Source::Signals.token()) {
+            match Signals::listen(desk.registry, Source::Signals.token(), &self.waker) {
                 Ok(signals) => self.signals = Some(signals),
                 Err(error) => desk
                     .journal

@@ -15,9 +15,8 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use rustix::io::Errno;
-
 use crate::os::errors::os_error;
+use crate::os::sys::files::{is_pinned, link_loop};
 
 pub(crate) use self::real::RealDisk;
 
@@ -211,12 +210,11 @@ pub(crate) fn replace<D: Disk>(
 /// Returns `true` if every other replacement would fail too, so that the file can only be
 /// overwritten in place.
 fn takes_no_other<D: Disk>(disk: &mut D, path: &Path, error: &DurableError) -> bool {
-    let errno = Errno::from_io_error(&error.source);
+    use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
     match error.operation {
-        // The file is a mount point, or belongs to another user in a directory with the sticky bit.
-        Operation::Rename if matches!(errno, Some(Errno::BUSY | Errno::PERM)) => true,
+        Operation::Rename if is_pinned(&error.source) => true,
         Operation::Open | Operation::Remove | Operation::Rename => {
-            matches!(errno, Some(Errno::ACCESS | Errno::PERM | Errno::ROFS))
+            matches!(error.source.kind(), PermissionDenied | ReadOnlyFilesystem)
                 && disk.is_closed(parent(path))
         }
         Operation::ReadLink
@@ -322,8 +320,7 @@ fn follow<D: Disk>(disk: &mut D, path: &Path) -> Result<PathBuf, DurableError> {
             None => return Ok(place),
         }
     }
-    let endless = io::Error::from(Errno::LOOP);
-    Operation::ReadLink.on(path, Err(endless))
+    Operation::ReadLink.on(path, Err(link_loop()))
 }
 
 fn write_beside<D: Disk>(
@@ -388,9 +385,11 @@ pub(crate) const PRIVATE: u32 = 0o600;
 pub(crate) const SHARED: u32 = 0o644;
 const LINKS_MAX: usize = 40;
 
-#[cfg(test)]
+#[cfg(all(test, unix))]
 mod links;
-#[cfg(test)]
+#[cfg(all(test, target_os = "linux"))]
+mod owners;
+#[cfg(all(test, unix))]
 pub(crate) mod simulated;
-#[cfg(test)]
+#[cfg(all(test, unix))]
 mod tests;

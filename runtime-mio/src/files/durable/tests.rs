@@ -3,12 +3,10 @@
 
 use std::fs;
 use std::io;
-use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt, chown};
+use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::path::Path;
 
-use rustix::fs::{Gid, Mode, OFlags, Uid, XattrFlags};
 use rustix::io::Errno;
-use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
 use villein_core::snapshot::{Line, parse};
 
 use super::simulated::{DIRECTORY, Loss, SimulatedDisk, Trouble};
@@ -244,7 +242,7 @@ fn a_sync_that_failed_cannot_be_made_up_for_by_the_next() {
     );
 }
 
-fn mode(path: &Path) -> u32 {
+pub(super) fn mode(path: &Path) -> u32 {
     fs::metadata(path).expect("there").permissions().mode() & 0o7777
 }
 
@@ -257,8 +255,11 @@ fn a_new_file_gets_the_mode_asked_for_and_an_old_one_keeps_its_own() {
         (mode(&path), fs::read(&path).expect("there")),
         (0o600, b"one".to_vec())
     );
-    for kept in [0o640, 0o604, 0o400] {
-        fs::set_permissions(&path, fs::Permissions::from_mode(kept)).expect("set");
+    // The group bits may be the mask of an access list, which the portable code cannot copy.
+    let loses_group = cfg!(any(target_os = "freebsd", feature = "posix"));
+    let with_group = if loses_group { 0o600 } else { 0o640 };
+    for (old, kept) in [(0o640, with_group), (0o604, 0o604), (0o400, 0o400)] {
+        fs::set_permissions(&path, fs::Permissions::from_mode(old)).expect("set");
         replace(&mut RealDisk, &path, b"two", PRIVATE).expect("written");
         assert_eq!(
             (mode(&path), fs::read(&path).expect("there")),
@@ -268,100 +269,7 @@ fn a_new_file_gets_the_mode_asked_for_and_an_old_one_keeps_its_own() {
     assert_eq!(fs::read_dir(directory.path()).expect("read").count(), 1);
 }
 
-/// Returns an access list: the owner may read and write, user 1234 may read, all others have no
-/// access.
-fn access_list() -> Vec<u8> {
-    const ANY: u32 = u32::MAX;
-    let entries: [(u16, u16, u32); 5] = [
-        (1, 6, ANY),
-        (2, 4, 1234),
-        (4, 0, ANY),
-        (16, 4, ANY),
-        (32, 0, ANY),
-    ];
-    let bytes = |(tag, may, whom): (u16, u16, u32)| {
-        [
-            &tag.to_le_bytes()[..],
-            &may.to_le_bytes(),
-            &whom.to_le_bytes(),
-        ]
-        .concat()
-    };
-    [2_u32.to_le_bytes().to_vec()]
-        .into_iter()
-        .chain(entries.map(bytes))
-        .flatten()
-        .collect()
-}
-
-fn list_of(path: &Path, name: &str) -> Result<Vec<u8>, Errno> {
-    let mut list = vec![0; 1 << 10];
-    let len = rustix::fs::getxattr(path, name, &mut list[..])?;
-    list.truncate(len);
-    Ok(list)
-}
-
-#[test]
-fn an_old_file_keeps_its_access_list_and_gets_none_that_it_had_not() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let path = directory.path().join("keyring.json");
-    let set = |path: &Path, name: &str| {
-        rustix::fs::setxattr(path, name, &access_list(), XattrFlags::empty())
-    };
-    let access = "system.posix_acl_access";
-    fs::write(&path, "one").expect("written");
-    match set(&path, access) {
-        // This file system does not support access lists.
-        Err(Errno::OPNOTSUPP) => return,
-        result => result.expect("is set"),
-    }
-    replace(&mut RealDisk, &path, b"two", PRIVATE).expect("written");
-    assert_eq!(
-        (mode(&path), list_of(&path, access)),
-        (0o640, Ok(access_list())),
-        "the group may nothing"
-    );
-    // Now every new file in this directory inherits the list, restricted by its mode.
-    rustix::fs::removexattr(&path, access).expect("is removed");
-    set(directory.path(), "system.posix_acl_default").expect("is set");
-    replace(&mut RealDisk, &path, b"three", PRIVATE).expect("written");
-    assert_eq!(
-        (mode(&path), list_of(&path, access)),
-        (0o640, Err(Errno::NODATA))
-    );
-}
-
-#[test]
-fn where_a_file_cannot_keep_its_group_no_other_group_gets_what_it_had() {
-    // Only root can give a file to a group that it does not belong to.
-    if !rustix::process::geteuid().is_root() {
-        return;
-    }
-    let directory = tempfile::tempdir().expect("a directory");
-    let path = directory.path().join("keyring.json");
-    let (user, strange) = (65_534, 65_533);
-    chown(directory.path(), Some(user), Some(user)).expect("is root's to do");
-    let replaced = |kept: u32| {
-        fs::write(&path, "one").expect("written");
-        chown(&path, Some(user), Some(strange)).expect("is root's to do");
-        fs::set_permissions(&path, fs::Permissions::from_mode(kept)).expect("set");
-        // On Linux, user and groups can be set for a single thread.
-        let write = || {
-            set_thread_groups(&[]).expect("root may");
-            set_thread_gid(Gid::from_raw(user)).expect("root may");
-            set_thread_uid(Uid::from_raw(user)).expect("root may");
-            replace(&mut RealDisk, &path, b"two", PRIVATE).expect("written");
-        };
-        std::thread::scope(|scope| scope.spawn(write).join()).expect("no panic");
-        assert_eq!(fs::metadata(&path).expect("there").gid(), user);
-        mode(&path)
-    };
-    assert_eq!(
-        [0o640, 0o660, 0o644, 0o664, 0o600].map(replaced),
-        [0o600, 0o600, 0o644, 0o644, 0o600]
-    );
-}
-
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
 #[test]
 fn a_device_is_written_to_and_not_replaced() {
     replace(&mut RealDisk, Path::new("/dev/null"), b"gone", PRIVATE).expect("written");
@@ -430,20 +338,4 @@ fn a_file_is_appended_to_where_it_ends() {
             .book
             .has_left()
     );
-}
-
-#[test]
-fn the_host_is_asked_to_sync() {
-    let directory = tempfile::tempdir().expect("a directory");
-    let path = directory.path().join("file");
-    fs::write(&path, "text").expect("a file");
-    // An `O_PATH` descriptor only identifies the file. The system refuses to sync it.
-    let file = rustix::fs::open(&path, OFlags::PATH, Mode::empty()).expect("opens");
-    let mut file = fs::File::from(file);
-    for synced in [RealDisk.sync(&mut file), RealDisk.sync_data(&mut file)] {
-        assert_eq!(
-            synced.expect_err("is refused").raw_os_error(),
-            Some(Errno::BADF.raw_os_error())
-        );
-    }
 }

@@ -5,9 +5,7 @@
 //! segments are deleted when the size limit is reached. A thread writes the files (`writer.rs`). If
 //! the disk fails or is too slow, recording pauses and continues later in a new segment.
 
-use std::fs::DirBuilder;
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -126,10 +124,7 @@ impl Recorder {
     #[expect(clippy::disallowed_methods, reason = "runs only at the start")]
     fn begin(options: RecordOptions, run: u64, node: &Node) -> io::Result<Self> {
         if !options.directory.is_dir() {
-            DirBuilder::new()
-                .recursive(true)
-                .mode(0o700)
-                .create(&options.directory)?;
+            crate::os::sys::files::create_private_directory(&options.directory)?;
         }
         let next = match segments(&options.directory)?.pop() {
             Some((number, path)) if number >= NUMBER_MAX => {

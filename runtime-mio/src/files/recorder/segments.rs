@@ -5,9 +5,8 @@
     reason = "runs at the start and in the recorder's thread"
 )]
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use villein_core::record::EXTENSION;
@@ -78,11 +77,7 @@ impl Segments {
             .options
             .directory
             .join(format!("{number:08}.{EXTENSION}"));
-        let mut file = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&path)?;
+        let mut file = crate::os::sys::files::create(&path, 0o600)?;
         let begun = file
             .write_all(head)
             .and_then(|()| match self.delete_oldest(number) {

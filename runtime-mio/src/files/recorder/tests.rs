@@ -2,11 +2,14 @@
 
 use std::fs::File;
 use std::io::Read as _;
-use std::os::fd::OwnedFd;
-use std::os::unix::fs::PermissionsExt as _;
+#[cfg(unix)]
+use std::os::fd::OwnedFd as Owned;
+#[cfg(windows)]
+use std::os::windows::io::OwnedHandle as Owned;
 use std::path::Path;
 
 use super::*;
+use crate::os::sys::files::permissions;
 use villein_core::config::Profile;
 use villein_core::io::{StreamEvent, StreamId};
 use villein_core::record::{EXTENSION, Entry, Reader};
@@ -127,19 +130,13 @@ fn the_oldest_segments_go_and_the_rest_replays() {
         .map(|path| std::fs::metadata(path).expect("it is there"));
     let total: u64 = sizes
         .map(|meta| {
-            assert_eq!(meta.permissions().mode() & 0o777, 0o600);
+            assert!(cfg!(windows) || permissions(&meta).0 == 0o600);
             meta.len()
         })
         .sum();
     assert!(total <= limit + limit / PARTS, "{total} bytes");
-    assert_eq!(
-        std::fs::metadata(&path)
-            .expect("it is there")
-            .permissions()
-            .mode()
-            & 0o777,
-        0o700
-    );
+    let directory = std::fs::metadata(&path).expect("it is there");
+    assert!(cfg!(windows) || permissions(&directory).0 == 0o700);
     let (head, again, _, inputs) = replay_file(&left[0]);
     let next = replay_file(&left[1]).0;
     assert_eq!(
@@ -187,6 +184,7 @@ fn datagrams_that_cannot_be_read_do_not_push_the_rest_out() {
     assert_eq!(again.checkpoint(), node.checkpoint());
 }
 
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
 #[test]
 fn nothing_is_written_behind_what_could_not_be() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -241,6 +239,7 @@ fn write_to(file: File, recorder: &mut Recorder, directory: &Path) {
     recorder.writer = Writer::start(files).expect("a thread");
 }
 
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /dev/full")]
 #[test]
 fn a_recording_goes_on_when_it_can_be_written_again() {
     let directory = tempfile::tempdir().expect("a directory");
@@ -300,7 +299,7 @@ fn a_disk_that_hangs_stops_nobody_and_the_segment_ends_whole() {
     // A pipe accepts only a few bytes until it is read.
     let (mut disk, pipe) = io::pipe().expect("a pipe");
     write_to(
-        File::from(OwnedFd::from(pipe)),
+        File::from(Owned::from(pipe)),
         &mut recorder,
         directory.path(),
     );

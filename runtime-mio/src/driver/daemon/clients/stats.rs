@@ -149,8 +149,8 @@ fn pairs(entries: impl IntoIterator<Item = (impl Into<Vec<u8>>, impl Into<Vec<u8
 fn runtime() -> Pairs {
     let processors = thread::available_parallelism().map_or(1, usize::from);
     pairs([
-        ("os", std::env::consts::OS),
-        ("arch", go_arch(std::env::consts::ARCH)),
+        ("os", go_name(std::env::consts::OS)),
+        ("arch", go_name(std::env::consts::ARCH)),
         ("version", concat!("villein", env!("CARGO_PKG_VERSION"))),
         ("max_procs", "1"),
         ("goroutines", "1"),
@@ -158,9 +158,10 @@ fn runtime() -> Pairs {
     ])
 }
 
-/// Returns Go's name for a processor architecture.
-fn go_arch(arch: &str) -> &str {
-    match arch {
+/// Returns Go's name for a system or a processor architecture.
+fn go_name(name: &str) -> &str {
+    match name {
+        "macos" => "darwin",
         "x86_64" => "amd64",
         "aarch64" => "arm64",
         "x86" => "386",

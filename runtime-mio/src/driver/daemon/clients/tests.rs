@@ -39,7 +39,7 @@ pub(crate) fn client_of(agent: &mut Driver, requests: &[Request]) -> TcpStream {
 
 #[test]
 fn patterns_of_so_many_bytes_are_compiled_in_one_turn_and_the_rest_waits() {
-    let mut agent = agent("127.0.87.20");
+    let mut agent = agent();
     let name = ".{1000}".repeat(70).into_bytes();
     let heavy = Request::MembersFiltered {
         tags: Vec::new(),
@@ -83,7 +83,7 @@ fn patterns_of_so_many_bytes_are_compiled_in_one_turn_and_the_rest_waits() {
 #[test]
 fn so_many_searches_are_under_way_at_one_time_and_others_wait_but_nobody_waits_with_something_else()
 {
-    let mut agent = agent("127.0.87.33");
+    let mut agent = agent();
     let filtered = Request::MembersFiltered {
         tags: Vec::new(),
         status: Vec::new(),
@@ -175,7 +175,7 @@ fn so_many_searches_are_under_way_at_one_time_and_others_wait_but_nobody_waits_w
 
 #[test]
 fn queries_of_a_client_that_is_gone_are_ended() {
-    let mut agent = agent("127.0.87.21");
+    let mut agent = agent();
     let year = 365 * 24 * 3_600 * 1_000_000_000;
     let query = Request::Query(rpc::Query {
         name: b"q".to_vec(),
@@ -210,7 +210,7 @@ fn queries_of_a_client_that_is_gone_are_ended() {
 
 #[test]
 fn of_one_client_so_many_requests_are_served_in_one_turn() {
-    let mut agent = agent("127.0.87.5");
+    let mut agent = agent();
     for (sent, served) in [
         (CLIENT_ACTIONS_PER_TURN, [CLIENT_ACTIONS_PER_TURN; 2]),
         (
@@ -249,7 +249,7 @@ fn of_one_client_so_many_requests_are_served_in_one_turn() {
 
 #[test]
 fn at_the_end_clients_have_a_moment_to_read_what_they_are_owed() {
-    let mut agent = agent("127.0.87.6");
+    let mut agent = agent();
     let _stream = client_of(&mut agent, &[]);
     serve(&mut agent);
     let before = agent.now();

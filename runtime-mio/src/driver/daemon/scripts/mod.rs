@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mio::Waker;
-use rustix::process::geteuid;
 use villein_core::command::{Command, CommandError, Reply};
 use villein_core::event::{Event, QueryKey};
 use villein_core::log::Level;
@@ -294,7 +293,8 @@ fn failure_detail(output: &[u8], cause: Option<String>) -> String {
     let output = String::from_utf8_lossy(output);
     let last = output.lines().next_back().unwrap_or_default().trim();
     // Upstream's packages run the agent as root, ours does not.
-    let is_denied = last.to_ascii_lowercase().contains("permission denied") && !geteuid().is_root();
+    let is_denied = last.to_ascii_lowercase().contains("permission denied")
+        && crate::os::sys::is_unprivileged();
     let hint = match cause {
         Some(cause) => format!(": {cause}"),
         None if is_denied => {

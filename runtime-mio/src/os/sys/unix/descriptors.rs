@@ -31,9 +31,18 @@ pub fn raise_descriptor_limit() {
 }
 
 /// If this fails, the agent continues with the current limit.
-fn raise(mut limit: Rlimit) {
-    limit.current = limit.maximum;
-    let _ = setrlimit(Resource::Nofile, limit);
+fn raise(limit: Rlimit) {
+    /// macOS refuses an unlimited number, and always accepts this one (`OPEN_MAX`).
+    const FALLBACK: u64 = 10_240;
+    let set = |current| setrlimit(Resource::Nofile, Rlimit { current, ..limit });
+    if set(limit.maximum).is_err() {
+        let _ = set(limit.current.map(|current| current.max(FALLBACK)));
+    }
+}
+
+/// Returns the number of files that this process may have open. `None` means no limit.
+pub(crate) fn descriptor_limit() -> Option<u64> {
+    getrlimit(Resource::Nofile).current
 }
 
 /// Starts a process with the limit that this one was given. `newest` is a descriptor that was
@@ -42,7 +51,7 @@ fn raise(mut limit: Rlimit) {
 /// A process inherits its limit, so that of the agent is lowered meanwhile. Open files are not
 /// affected. The limit stays if the agent has almost as many.
 #[expect(clippy::disallowed_methods, reason = "runs in the thread of a script")]
-pub(crate) fn spawn(command: &mut Command, newest: RawFd) -> io::Result<Child> {
+pub(super) fn spawn(command: &mut Command, newest: RawFd) -> io::Result<Child> {
     {
         let mut limit = LIMIT.lock();
         limit.starting += 1;

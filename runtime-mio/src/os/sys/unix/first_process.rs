@@ -15,7 +15,8 @@ use signal_hook::iterator::Signals;
 
 /// If this is process 1, runs the same command line in a child, and returns its exit code. Returns
 /// `None` if the caller must run the command itself.
-pub(crate) fn run_below() -> Option<ExitCode> {
+#[expect(clippy::disallowed_methods, reason = "this process only waits")]
+pub fn run_below() -> Option<ExitCode> {
     if std::process::id() != 1 {
         return None;
     }

@@ -1,0 +1,178 @@
+//! Tests of owners and access lists. They need Linux, where a single thread can change its user.
+
+use std::fs;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown, symlink};
+use std::path::Path;
+
+use rustix::fs::{Gid, Mode, OFlags, Uid, XattrFlags};
+use rustix::io::Errno;
+use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
+
+use super::tests::mode;
+use super::{AppendFile, Disk, PRIVATE, RealDisk, SHARED, replace};
+
+/// Returns `true` for root. Otherwise the test is skipped, which is a failure in CI.
+fn is_root() -> bool {
+    let is_root = rustix::process::geteuid().is_root();
+    if !is_root {
+        assert!(!villein_testing::is_full_run(), "this test needs root");
+        eprintln!("skipped: this test needs root");
+    }
+    is_root
+}
+
+/// Returns an access list: the owner may read and write, user 1234 may read, all others have no
+/// access.
+fn access_list() -> Vec<u8> {
+    const ANY: u32 = u32::MAX;
+    let entries: [(u16, u16, u32); 5] = [
+        (1, 6, ANY),
+        (2, 4, 1234),
+        (4, 0, ANY),
+        (16, 4, ANY),
+        (32, 0, ANY),
+    ];
+    let bytes = |(tag, may, whom): (u16, u16, u32)| {
+        [
+            &tag.to_le_bytes()[..],
+            &may.to_le_bytes(),
+            &whom.to_le_bytes(),
+        ]
+        .concat()
+    };
+    [2_u32.to_le_bytes().to_vec()]
+        .into_iter()
+        .chain(entries.map(bytes))
+        .flatten()
+        .collect()
+}
+
+fn list_of(path: &Path, name: &str) -> Result<Vec<u8>, Errno> {
+    let mut list = vec![0; 1 << 10];
+    let len = rustix::fs::getxattr(path, name, &mut list[..])?;
+    list.truncate(len);
+    Ok(list)
+}
+
+#[cfg_attr(feature = "posix", ignore = "the portable code copies no access lists")]
+#[test]
+fn an_old_file_keeps_its_access_list_and_gets_none_that_it_had_not() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("keyring.json");
+    let set = |path: &Path, name: &str| {
+        rustix::fs::setxattr(path, name, &access_list(), XattrFlags::empty())
+    };
+    let access = "system.posix_acl_access";
+    fs::write(&path, "one").expect("written");
+    match set(&path, access) {
+        // This file system does not support access lists.
+        Err(Errno::OPNOTSUPP) => return,
+        result => result.expect("is set"),
+    }
+    replace(&mut RealDisk, &path, b"two", PRIVATE).expect("written");
+    assert_eq!(
+        (mode(&path), list_of(&path, access)),
+        (0o640, Ok(access_list())),
+        "the group may nothing"
+    );
+    // Now every new file in this directory inherits the list, restricted by its mode.
+    rustix::fs::removexattr(&path, access).expect("is removed");
+    set(directory.path(), "system.posix_acl_default").expect("is set");
+    replace(&mut RealDisk, &path, b"three", PRIVATE).expect("written");
+    assert_eq!(
+        (mode(&path), list_of(&path, access)),
+        (0o640, Err(Errno::NODATA))
+    );
+}
+
+#[test]
+fn where_a_file_cannot_keep_its_group_no_other_group_gets_what_it_had() {
+    // Only root can give a file to a group that it does not belong to.
+    if !is_root() {
+        return;
+    }
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("keyring.json");
+    let (user, strange) = (65_534, 65_533);
+    chown(directory.path(), Some(user), Some(user)).expect("is root's to do");
+    let replaced = |kept: u32| {
+        fs::write(&path, "one").expect("written");
+        chown(&path, Some(user), Some(strange)).expect("is root's to do");
+        fs::set_permissions(&path, fs::Permissions::from_mode(kept)).expect("set");
+        // On Linux, user and groups can be set for a single thread.
+        let write = || {
+            set_thread_groups(&[]).expect("root may");
+            set_thread_gid(Gid::from_raw(user)).expect("root may");
+            set_thread_uid(Uid::from_raw(user)).expect("root may");
+            replace(&mut RealDisk, &path, b"two", PRIVATE).expect("written");
+        };
+        std::thread::scope(|scope| scope.spawn(write).join()).expect("no panic");
+        assert_eq!(fs::metadata(&path).expect("there").gid(), user);
+        mode(&path)
+    };
+    assert_eq!(
+        [0o640, 0o660, 0o644, 0o664, 0o600].map(replaced),
+        [0o600, 0o600, 0o644, 0o644, 0o600]
+    );
+}
+
+#[test]
+fn the_host_is_asked_to_sync() {
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("file");
+    fs::write(&path, "text").expect("a file");
+    // An `O_PATH` descriptor only identifies the file. The system refuses to sync it.
+    let file = rustix::fs::open(&path, OFlags::PATH, Mode::empty()).expect("opens");
+    let mut file = fs::File::from(file);
+    for synced in [RealDisk.sync(&mut file), RealDisk.sync_data(&mut file)] {
+        assert_eq!(
+            synced.expect_err("is refused").raw_os_error(),
+            Some(Errno::BADF.raw_os_error())
+        );
+    }
+}
+
+#[test]
+fn a_link_is_followed_only_if_a_trusted_user_made_it() {
+    // Only root can create links that belong to other users.
+    if !is_root() {
+        return;
+    }
+    let directory = tempfile::tempdir().expect("a directory");
+    let [link, target] = ["tags.json", "precious"].map(|name| directory.path().join(name));
+    let (agent, stranger) = (65_534, 65_533);
+    fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o1777)).expect("set");
+    symlink(&target, &link).expect("linked");
+    let write = |owner: u32, directory_owner: u32| {
+        fs::write(&target, "old").expect("written");
+        chown(&target, Some(agent), None).expect("is root's to do");
+        lchown(&link, Some(owner), None).expect("is root's to do");
+        chown(directory.path(), Some(directory_owner), None).expect("is root's to do");
+        let write = || {
+            set_thread_uid(Uid::from_raw(agent)).expect("root may");
+            let replaced =
+                replace(&mut RealDisk, &link, b"new", PRIVATE).map_err(|error| error.to_string());
+            let opened = AppendFile::open(RealDisk, &link, SHARED)
+                .map(drop)
+                .map_err(|error| error.to_string());
+            assert_eq!(replaced, opened);
+            replaced
+        };
+        let result = std::thread::scope(|scope| scope.spawn(write).join()).expect("no panic");
+        assert_eq!(
+            fs::read(&target).expect("there"),
+            if result.is_ok() { b"new" } else { b"old" }
+        );
+        result
+    };
+    assert_eq!(
+        [write(0, 0), write(agent, 0), write(stranger, stranger)],
+        [(); 3].map(Ok)
+    );
+    let refusal = format!(
+        "readlink {}: the link belongs to user {stranger}; only links of root, the agent's user and the directory's \
+         owner are followed",
+        link.display()
+    );
+    assert_eq!(write(stranger, 0), Err(refusal));
+}

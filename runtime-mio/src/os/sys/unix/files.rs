@@ -1,0 +1,184 @@
+//! Permissions, links and durability of files.
+
+#![expect(
+    clippy::disallowed_methods,
+    reason = "runs at the start and in threads that may wait for a disk"
+)]
+
+use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
+use std::io;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::path::{Path, PathBuf};
+
+use rustix::fs::{AtFlags, CWD, Mode, OFlags, accessat};
+use rustix::io::{Errno, retry_on_intr};
+use rustix::process::geteuid;
+
+use super::kernel::{self, copy_access_list, remove_access_list};
+use crate::os::sys::{Access, Permissions};
+
+/// Whether scripts name their interpreter in the first line, and fail with Windows line ends.
+pub(crate) const NEEDS_UNIX_LINE_ENDS: bool = true;
+
+/// Returns the target of a symbolic link in `directory`, or `None` for another kind of file.
+/// Refuses a link whose owner is not trusted.
+pub(crate) fn read_link(path: &Path, directory: &Path) -> io::Result<Option<PathBuf>> {
+    let Some((link, to)) = kernel::read_link(path)? else {
+        return Ok(None);
+    };
+    check_owner(link.uid(), directory).map(|()| Some(to))
+}
+
+/// Refuses a link in `directory` unless it belongs to root, to the agent's user or to the
+/// directory's owner.
+///
+/// The kernel applies the same rule to links in shared directories such as /tmp
+/// (`fs.protected_symlinks`). Without it another user could make the agent overwrite any file that
+/// it can write to.
+fn check_owner(owner: u32, directory: &Path) -> io::Result<()> {
+    if owner == 0 || owner == geteuid().as_raw() || owner == fs::metadata(directory)?.uid() {
+        return Ok(());
+    }
+    let why = format!(
+        "the link belongs to user {owner}; only links of root, the agent's user and the directory's owner are followed"
+    );
+    Err(io::Error::new(io::ErrorKind::PermissionDenied, why))
+}
+
+/// Returns the error for a chain of links that does not end.
+pub(crate) fn link_loop() -> io::Error {
+    Errno::LOOP.into()
+}
+
+pub(crate) fn permissions(file: &Metadata) -> Permissions {
+    (file.mode() & 0o7777, file.uid(), file.gid())
+}
+
+/// Returns `true` if every user of the host can read the file.
+pub fn is_public(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|file| file.mode() & 0o004 != 0)
+}
+
+/// Returns `true` for a program or script.
+pub fn is_executable(path: &Path) -> bool {
+    fs::symlink_metadata(path).is_ok_and(|file| file.is_file() && file.mode() & 0o111 != 0)
+}
+
+/// Checks that this user has an access.
+///
+/// # Errors
+/// Same as `access(2)`.
+pub fn check_access(path: &Path, access: Access) -> io::Result<()> {
+    use rustix::fs::Access as Bits;
+    let bits = match access {
+        Access::ReadWrite => Bits::READ_OK | Bits::WRITE_OK,
+        Access::Create => Bits::WRITE_OK | Bits::EXEC_OK,
+        Access::Execute => Bits::EXEC_OK,
+    };
+    Ok(rustix::fs::access(path, bits)?)
+}
+
+/// Creates a file for appending. Fails if it exists.
+pub(crate) fn create(path: &Path, mode: u32) -> io::Result<File> {
+    OpenOptions::new()
+        .append(true)
+        .create_new(true)
+        .mode(mode)
+        .open(path)
+}
+
+/// Creates a directory and its parents, for this user alone.
+pub(crate) fn create_private_directory(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
+
+/// Opens an existing file for appending.
+pub(crate) fn open_to_append(path: &Path) -> io::Result<File> {
+    // Links have been followed already, so a link here is new and not trusted.
+    open(path, OFlags::WRONLY | OFlags::APPEND | OFlags::NOFOLLOW)
+}
+
+/// Opens a file for reading, without waiting for the writer of a pipe.
+///
+/// # Errors
+/// Same as `open(2)`.
+pub fn open_to_read(path: &Path) -> io::Result<File> {
+    open(path, OFlags::RDONLY)
+}
+
+fn open(path: &Path, flags: OFlags) -> io::Result<File> {
+    let flags = flags | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    Ok(retry_on_intr(|| rustix::fs::open(path, flags, Mode::empty()))?.into())
+}
+
+/// Truncates a file that is open for appending.
+pub(crate) fn truncate(file: &File, len: u64) -> io::Result<()> {
+    file.set_len(len)
+}
+
+/// Gives a file the mode, the access list of the file at `like` and, where permitted, the owner and
+/// group. If the group or the list cannot be copied, the group gets only what all users have.
+pub(crate) fn set_permissions(
+    file: &File,
+    (mode, uid, gid): Permissions,
+    like: &Path,
+) -> io::Result<()> {
+    let has = file.metadata()?;
+    if (has.uid(), has.gid()) != (uid, gid) {
+        // Only root can change the owner, but every user can set a group that they belong to.
+        let both = fchown(file, Some(uid), Some(gid));
+        match both.or_else(|_| fchown(file, None, Some(gid))) {
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
+            changed => changed?,
+        }
+    }
+    let is_same_group = file.metadata()?.gid() == gid;
+    let list = if is_same_group {
+        copy_access_list(like, file)
+    } else {
+        remove_access_list(file)
+    };
+    let mode = if is_same_group && list.is_ok() {
+        mode
+    } else {
+        without_group(mode)
+    };
+    // The mode is set after the owner, because a change of owner clears mode bits.
+    file.set_permissions(fs::Permissions::from_mode(mode))
+}
+
+/// Returns the mode without the group permissions that other users do not have.
+const fn without_group(mode: u32) -> u32 {
+    const GROUP: u32 = 0o070;
+    mode & (!GROUP | (mode << 3 & GROUP))
+}
+
+/// Returns `true` if a rename failed because its target is a mount point, or belongs to another user
+/// in a directory with the sticky bit.
+pub(crate) fn is_pinned(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::BUSY | Errno::PERM))
+}
+
+/// Returns `true` if no file can be created in a directory.
+pub(crate) fn is_closed(directory: &Path) -> bool {
+    let asked = accessat(
+        CWD,
+        directory,
+        rustix::fs::Access::WRITE_OK,
+        AtFlags::EACCESS,
+    );
+    matches!(asked, Err(Errno::ACCESS | Errno::PERM | Errno::ROFS))
+}
+
+/// Waits until a directory's entries are on the disk.
+pub(crate) fn sync_directory(path: &Path) -> io::Result<()> {
+    match File::open(path) {
+        // An agent that may write in a directory need not be able to read it. Then only everything
+        // can be synced.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+            rustix::fs::sync();
+            Ok(())
+        }
+        directory => directory?.sync_all(),
+    }
+}

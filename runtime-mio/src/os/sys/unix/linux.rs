@@ -1,0 +1,97 @@
+//! The calls that only Linux has. `posix.rs` has their portable counterparts.
+
+#![expect(
+    clippy::disallowed_methods,
+    reason = "runs at the start and in threads that may wait for a disk"
+)]
+
+use std::fs::{self, File, Metadata};
+use std::io;
+use std::net::SocketAddr;
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rustix::fs::{Mode, OFlags, XattrFlags, fremovexattr, fsetxattr, getxattr, readlinkat};
+use rustix::io::Errno;
+use rustix::time::{ClockId, clock_gettime};
+use socket2::Socket;
+
+/// Whether services usually run under systemd.
+pub const HAS_SYSTEMD: bool = true;
+
+/// Returns a clock that also runs while the machine is suspended.
+pub(crate) fn time_with_sleep() -> Option<Duration> {
+    Duration::try_from(clock_gettime(ClockId::Boottime)).ok()
+}
+
+/// Returns the Unix time from the coarse clock, which is cheaper.
+pub(crate) fn wall_seconds() -> i64 {
+    clock_gettime(ClockId::RealtimeCoarse).tv_sec
+}
+
+/// Returns the content of a file below `/proc`, such as `self/status`.
+pub fn read_proc(name: &str) -> Option<String> {
+    fs::read_to_string(Path::new("/proc").join(name)).ok()
+}
+
+/// Returns an error's number on Linux, which the core and recordings use on all systems.
+pub(crate) fn linux_errno(error: &io::Error) -> i32 {
+    error.raw_os_error().unwrap_or_default()
+}
+
+/// Binds a socket to a multicast group whose port other programs share. It gets no unicast packets,
+/// and only those of the links on which it joins the group.
+pub(crate) fn bind_multicast(socket: &Socket, group: SocketAddr) -> io::Result<()> {
+    socket.set_reuse_address(true)?;
+    socket.set_reuse_port(true)?;
+    // An IPv6 group address contains the link.
+    if group.is_ipv4() {
+        socket.set_multicast_all_v4(false)?;
+    }
+    socket.bind(&group.into())
+}
+
+/// Returns the address of a socket in the abstract namespace.
+pub(super) fn abstract_address(name: &[u8]) -> Option<net::SocketAddr> {
+    net::SocketAddr::from_abstract_name(name).ok()
+}
+
+/// Returns the attributes and the target of a symbolic link, or `None` for another kind of file.
+pub(super) fn read_link(path: &Path) -> io::Result<Option<(Metadata, PathBuf)>> {
+    // The open descriptor ensures that both are those of the same link.
+    let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let link = File::from(rustix::fs::open(path, flags, Mode::empty())?);
+    let found = link.metadata()?;
+    if !found.is_symlink() {
+        return Ok(None);
+    }
+    let to = readlinkat(&link, "", Vec::new())?;
+    Ok(Some((found, super::os_string(to.into_bytes()).into())))
+}
+
+/// Extended attribute with the POSIX access list: permissions of further users and groups. If there
+/// is a list, the mode's group bits are the upper bound for them, and the group's own permissions
+/// are in the list.
+const ACCESS_LIST: &str = "system.posix_acl_access";
+/// Maximum length of an access list in bytes (XATTR_SIZE_MAX).
+const ACCESS_LIST_BYTES_MAX: usize = 64 << 10;
+
+/// Gives a file the access list of the one at `from`.
+pub(super) fn copy_access_list(from: &Path, to: &File) -> io::Result<()> {
+    let mut list = vec![0; ACCESS_LIST_BYTES_MAX];
+    match getxattr(from, ACCESS_LIST, &mut list[..]) {
+        Err(Errno::NODATA | Errno::OPNOTSUPP) => return remove_access_list(to),
+        len => list.truncate(len?),
+    }
+    Ok(fsetxattr(to, ACCESS_LIST, &list, XattrFlags::empty())?)
+}
+
+/// Removes the access list, which a new file may inherit from its directory.
+pub(super) fn remove_access_list(file: &File) -> io::Result<()> {
+    match fremovexattr(file, ACCESS_LIST) {
+        Ok(()) | Err(Errno::NODATA | Errno::OPNOTSUPP) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}

@@ -1,0 +1,92 @@
+//! Linux, macOS and FreeBSD.
+
+pub mod files;
+#[cfg(feature = "daemon")]
+pub mod first_process;
+#[cfg(feature = "daemon")]
+pub(crate) mod process;
+#[cfg(feature = "daemon")]
+pub(crate) mod signals;
+#[cfg(feature = "daemon")]
+pub mod socket_file;
+
+#[cfg(feature = "daemon")]
+mod descriptors;
+#[cfg_attr(all(target_os = "linux", not(feature = "posix")), path = "linux.rs")]
+#[cfg_attr(any(not(target_os = "linux"), feature = "posix"), path = "posix.rs")]
+mod kernel;
+
+use std::ffi::OsString;
+use std::io;
+use std::os::unix::ffi::OsStringExt as _;
+
+use rustix::io::Errno;
+use rustix::process::geteuid;
+use socket2::Socket;
+
+#[cfg(feature = "daemon")]
+pub(crate) use descriptors::descriptor_limit;
+#[cfg(feature = "daemon")]
+pub use descriptors::raise_descriptor_limit;
+pub use kernel::{HAS_SYSTEMD, read_proc};
+pub(crate) use kernel::{bind_multicast, linux_errno, time_with_sleep, wall_seconds};
+#[cfg(feature = "daemon")]
+pub use process::{detach, shell_assignment, shell_variable};
+#[cfg(feature = "daemon")]
+pub use signals::{die_of_broken_pipe, on_signal};
+pub(crate) use std::os::fd::AsFd as AsSocket;
+
+/// The directory of the files `hosts` and `services`.
+pub(crate) const ETC: &str = "/etc";
+
+/// The settings that this system cannot honour, each with the reason.
+pub const UNSUPPORTED: &[(&str, &str)] = &[];
+
+/// Converts bytes to an argument, a path or a variable.
+pub fn os_string(bytes: Vec<u8>) -> OsString {
+    OsString::from_vec(bytes)
+}
+
+/// Returns `true` if file permissions restrict this process, which is not root.
+pub(crate) fn is_unprivileged() -> bool {
+    !geteuid().is_root()
+}
+
+/// Returns the name of this process's user, or its number if `/etc/passwd` lacks it. Returns `None`
+/// for root.
+#[expect(clippy::disallowed_methods, reason = "runs only at the start")]
+pub fn unprivileged_user() -> Option<String> {
+    let number = is_unprivileged().then(|| geteuid().as_raw().to_string())?;
+    let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
+    let mut users = users.lines().map(|line| Vec::from_iter(line.split(':')));
+    let own = users.find(|fields| fields.get(2) == Some(&&*number));
+    Some(own.map_or(number, |fields| fields[0].to_owned()))
+}
+
+/// Returns `true` if standard output goes to systemd's journal. It then has the device and the
+/// inode that `JOURNAL_STREAM` names.
+pub fn is_output_to_journal() -> bool {
+    let Ok(stream) = std::env::var("JOURNAL_STREAM") else {
+        return false;
+    };
+    rustix::fs::fstat(io::stdout())
+        .is_ok_and(|stat| stream == format!("{}:{}", stat.st_dev, stat.st_ino))
+}
+
+/// Lets a listener take a port whose earlier connections are still closing.
+pub(crate) fn reuse_address(socket: &Socket) -> io::Result<()> {
+    socket.set_reuse_address(true)
+}
+
+/// Returns `true` if an IPv6 socket failed because the host has no IPv6.
+pub(crate) fn lacks_ipv6(error: &io::Error) -> bool {
+    matches!(
+        Errno::from_io_error(error),
+        Some(Errno::AFNOSUPPORT | Errno::ADDRNOTAVAIL | Errno::PROTONOSUPPORT)
+    )
+}
+
+/// Returns `true` if a datagram was too large for its socket.
+pub(crate) fn is_too_large(error: &io::Error) -> bool {
+    Errno::from_io_error(error) == Some(Errno::MSGSIZE)
+}

@@ -1,0 +1,116 @@
+//! Files. They have no modes, and inherit the access rights of their directory.
+
+#![expect(
+    clippy::disallowed_methods,
+    reason = "runs at the start and in threads that may wait for a disk"
+)]
+
+use std::fs::{self, File, Metadata, OpenOptions};
+use std::io::{self, ErrorKind, Seek as _, SeekFrom};
+use std::path::{Path, PathBuf};
+
+use crate::os::sys::{Access, Permissions};
+
+pub(crate) const NEEDS_UNIX_LINE_ENDS: bool = false;
+
+/// The extensions that `cmd` tries for a program.
+const PROGRAMS: [&str; 4] = ["com", "exe", "bat", "cmd"];
+
+/// The owner is not checked, because creating a link needs a privilege.
+pub(crate) fn read_link(path: &Path, _directory: &Path) -> io::Result<Option<PathBuf>> {
+    let is_link = fs::symlink_metadata(path)?.is_symlink();
+    is_link.then(|| fs::read_link(path)).transpose()
+}
+
+pub(crate) fn link_loop() -> io::Error {
+    io::Error::other("too many levels of symbolic links")
+}
+
+pub(crate) const fn permissions(_file: &Metadata) -> Permissions {
+    (0, 0, 0)
+}
+
+/// Returns `false`, because access lists are not read.
+pub const fn is_public(_path: &Path) -> bool {
+    false
+}
+
+/// Returns `true` for a program or script.
+pub fn is_executable(path: &Path) -> bool {
+    let extension = path.extension().unwrap_or_default();
+    PROGRAMS
+        .iter()
+        .chain(&["ps1"])
+        .any(|known| extension.eq_ignore_ascii_case(known))
+}
+
+/// Checks that this user has an access. For a directory or a program, it only checks that it exists.
+///
+/// # Errors
+/// Returns the system's error.
+pub fn check_access(path: &Path, access: Access) -> io::Result<()> {
+    match access {
+        Access::ReadWrite => OpenOptions::new()
+            .read(true)
+            .write(true)
+            .open(path)
+            .map(drop),
+        Access::Create if path.is_file() => Err(ErrorKind::NotADirectory.into()),
+        Access::Execute
+            if PROGRAMS
+                .iter()
+                .any(|it| path.with_added_extension(it).is_file()) =>
+        {
+            Ok(())
+        }
+        Access::Create | Access::Execute => fs::metadata(path).map(drop),
+    }
+}
+
+// A handle that only appends cannot truncate, so these keep their position at the end instead.
+
+pub(crate) fn create(path: &Path, _mode: u32) -> io::Result<File> {
+    File::create_new(path)
+}
+
+pub(crate) fn open_to_append(path: &Path) -> io::Result<File> {
+    let mut file = OpenOptions::new().write(true).open(path)?;
+    file.seek(SeekFrom::End(0)).map(|_| file)
+}
+
+pub(crate) fn truncate(mut file: &File, len: u64) -> io::Result<()> {
+    file.set_len(len)?;
+    file.seek(SeekFrom::End(0)).map(drop)
+}
+
+pub(crate) fn create_private_directory(path: &Path) -> io::Result<()> {
+    fs::create_dir_all(path)
+}
+
+/// Opens a file for reading.
+///
+/// # Errors
+/// Returns the system's error.
+pub fn open_to_read(path: &Path) -> io::Result<File> {
+    File::open(path)
+}
+
+pub(crate) const fn set_permissions(_: &File, _: Permissions, _like: &Path) -> io::Result<()> {
+    Ok(())
+}
+
+/// Returns `true` if another program has the target open, or it may not be deleted.
+pub(crate) fn is_pinned(error: &io::Error) -> bool {
+    const SHARING_VIOLATION: i32 = 32;
+    error.kind() == ErrorKind::PermissionDenied || error.raw_os_error() == Some(SHARING_VIOLATION)
+}
+
+/// Returns `true`: it is asked only after the directory has refused a file.
+pub(crate) const fn is_closed(_directory: &Path) -> bool {
+    true
+}
+
+/// Does nothing, because NTFS journals its directories.
+pub(crate) const fn sync_directory(_path: &Path) -> io::Result<()> {
+    Ok(())
+}

@@ -1,0 +1,141 @@
+//! Windows. `unix/` documents the interface.
+
+pub mod files;
+#[cfg(feature = "daemon")]
+pub(crate) mod process;
+#[cfg(feature = "daemon")]
+pub(crate) mod signals;
+#[cfg(feature = "daemon")]
+pub mod socket_file;
+
+use std::ffi::OsString;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+
+use socket2::Socket;
+
+use crate::os::clock::Clock;
+
+#[cfg(feature = "daemon")]
+pub use process::{detach, shell_assignment, shell_variable};
+#[cfg(feature = "daemon")]
+pub use signals::{die_of_broken_pipe, on_signal};
+pub(crate) use std::os::windows::io::AsSocket;
+
+pub(crate) const ETC: &str = r"C:\Windows\System32\drivers\etc";
+
+/// Whether services usually run under systemd.
+pub const HAS_SYSTEMD: bool = false;
+
+/// The settings that this system cannot honour, each with the reason.
+pub const UNSUPPORTED: &[(&str, &str)] = &[
+    (
+        "enable_syslog",
+        "Windows has no syslog. Redirect the agent's output instead",
+    ),
+    (
+        "leave_on_terminate",
+        "Windows has no SIGTERM. Ctrl-C and 'serf leave' make the agent leave",
+    ),
+    ("rpc_addr", NO_UNIX_SOCKETS),
+];
+const NO_UNIX_SOCKETS: &str =
+    "Unix sockets are not supported on Windows. Use HOST:PORT and a token";
+
+// Error numbers of Winsock.
+const WSAEMSGSIZE: i32 = 10_040;
+const WSAEPROTONOSUPPORT: i32 = 10_043;
+const WSAEAFNOSUPPORT: i32 = 10_047;
+const WSAEADDRNOTAVAIL: i32 = 10_049;
+
+/// The first process of a container.
+pub mod first_process {
+    /// Returns `None`, because no process has to collect others.
+    pub const fn run_below() -> Option<std::process::ExitCode> {
+        None
+    }
+}
+
+/// Converts bytes to an argument, a path or a variable. Invalid UTF-8 is replaced.
+pub fn os_string(bytes: Vec<u8>) -> OsString {
+    String::from_utf8_lossy(&bytes).into_owned().into()
+}
+
+pub(crate) const fn is_unprivileged() -> bool {
+    false
+}
+
+/// Returns `None`, because advice about root and `chown` does not apply.
+pub const fn unprivileged_user() -> Option<String> {
+    None
+}
+
+/// Returns `false`, because there is no journal.
+pub const fn is_output_to_journal() -> bool {
+    false
+}
+
+/// Returns `None`, because there is no `/proc`.
+pub const fn read_proc(_name: &str) -> Option<String> {
+    None
+}
+
+/// Does nothing, because there is no limit of open files.
+pub const fn raise_descriptor_limit() {}
+
+pub(crate) const fn descriptor_limit() -> Option<u64> {
+    None
+}
+
+pub(crate) const fn time_with_sleep() -> Option<Duration> {
+    None
+}
+
+pub(crate) fn wall_seconds() -> i64 {
+    i64::try_from(Clock::wall_nanos() / 1_000_000_000).unwrap_or_default()
+}
+
+/// Other numbers are kept, because those of Winsock are above all of Linux.
+pub(crate) fn linux_errno(error: &io::Error) -> i32 {
+    match error.raw_os_error().unwrap_or_default() {
+        10_013 => 13,
+        10_022 => 22,
+        10_024 => 24,
+        WSAEAFNOSUPPORT => 97,
+        10_048 => 98,
+        WSAEADDRNOTAVAIL => 99,
+        10_050 => 100,
+        10_055 => 105,
+        10_064 => 112,
+        other @ 10_000.. => other,
+        other => -other,
+    }
+}
+
+/// Does nothing. A port with closing connections is free anyway, and `SO_REUSEADDR` would let two
+/// agents listen on one port.
+pub(crate) const fn reuse_address(_socket: &Socket) -> io::Result<()> {
+    Ok(())
+}
+
+/// Binds to all addresses, because Windows cannot bind to a group.
+pub(crate) fn bind_multicast(socket: &Socket, group: SocketAddr) -> io::Result<()> {
+    let any: IpAddr = match group {
+        SocketAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
+        SocketAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
+    };
+    socket.set_reuse_address(true)?;
+    socket.bind(&SocketAddr::new(any, group.port()).into())
+}
+
+pub(crate) fn lacks_ipv6(error: &io::Error) -> bool {
+    matches!(
+        error.raw_os_error(),
+        Some(WSAEPROTONOSUPPORT | WSAEAFNOSUPPORT | WSAEADDRNOTAVAIL)
+    )
+}
+
+pub(crate) fn is_too_large(error: &io::Error) -> bool {
+    error.raw_os_error() == Some(WSAEMSGSIZE)
+}
