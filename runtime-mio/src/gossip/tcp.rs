@@ -563,7 +563,10 @@ mod tests {
 
     #[test]
     fn what_waits_for_all_peers_is_bounded_and_the_greediest_loses_first() {
-        let mut waiting = Waiting::new(["127.0.0.1", "127.0.0.1"]);
+        if !villein_testing::has_loopback_aliases() {
+            return;
+        }
+        let mut waiting = Waiting::new(["127.0.0.1", "127.0.0.2"]);
         let part = STREAMS_QUEUED_BYTES_MAX / 4;
         let [older, newer] = [(); 2].map(|()| waiting.finishing(0, part));
         let modest = waiting.finishing(1, part);
@@ -608,7 +611,10 @@ mod tests {
 
     #[test]
     fn streams_that_finish_are_bounded() {
-        let mut waiting = Waiting::new(["127.0.0.1", "127.0.0.1"]);
+        if !villein_testing::has_loopback_aliases() {
+            return;
+        }
+        let mut waiting = Waiting::new(["127.0.0.1", "127.0.0.2"]);
         let modest = waiting.finishing(1, 1);
         let greedy: Vec<_> = (1..STREAMS_FINISHING_MAX)
             .map(|_| waiting.finishing(0, 1))
