@@ -5,7 +5,6 @@ mod args;
 mod commands;
 mod go;
 mod help;
-mod nearest;
 mod output;
 mod pages;
 #[doc(hidden)]
@@ -46,7 +45,7 @@ pub fn main() -> ExitCode {
         ui::complain(help::usage(&ENTRIES));
         let names = ENTRIES.map(|entry| entry.name);
         if let Some(word) = words.first().filter(|word| !is_flag(word))
-            && let Some(name) = nearest::nearest(&word.to_string_lossy(), names)
+            && let Some(name) = villein::daemon::settings::nearest(&word.to_string_lossy(), names)
         {
             ui::complain(format!("Did you mean 'serf {name}'?"));
         }

@@ -3,8 +3,9 @@
 use villein_core::keyring::Key;
 use villein_core::types::Tags;
 
-use crate::agent::json_file::JsonFile;
-use crate::agent::{Settings, config_file, kept};
+use crate::agent::{Settings, kept};
+use villein::daemon::settings::config_file;
+use villein::daemon::settings::json_file::JsonFile;
 
 /// Parses a tags file.
 ///

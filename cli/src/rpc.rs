@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use socket2::Socket;
 use villein::daemon::keep_alive;
-use villein::daemon::sys::socket_file;
-use villein_core::msgpack::Value;
-use villein_core::rpc::{
-    self, Body, Coordinate, Incoming, KeyOperation, KeyReport, Member, Request, RunRecord,
+use villein::daemon::rpc::protocol::{
+    self as rpc, Body, Coordinate, Incoming, KeyOperation, KeyReport, Member, Request, RunRecord,
     RunSelection, Stats, WhyReport,
 };
+use villein::daemon::sys::socket_file;
+use villein_core::msgpack::Value;
 
 use crate::go;
 use crate::token::TokenFile;

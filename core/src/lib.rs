@@ -113,10 +113,6 @@ mod diagnosis;
 
 mod swim;
 
-#[cfg(feature = "rpc")]
-#[doc(hidden)]
-pub mod rpc;
-
 mod state;
 
 mod api;
@@ -131,7 +127,9 @@ mod base;
 #[doc(hidden)]
 pub use api::{command, config, event, io, log, settings};
 #[doc(hidden)]
-pub use base::{coordinate, faults, go_text, identity, lamport, limits, scale, time, types};
+pub use base::{
+    compact_sort, coordinate, faults, go_text, identity, lamport, limits, scale, time, types,
+};
 #[doc(hidden)]
 pub use formats::{go_regex, msgpack, snapshot};
 #[doc(hidden)]

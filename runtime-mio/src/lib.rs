@@ -90,33 +90,22 @@
 #![deny(clippy::print_stdout)]
 // Tests may wait for files and threads.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
-// A program that only embeds an agent does not use everything that the daemon needs.
-#![cfg_attr(not(feature = "daemon"), allow(dead_code, unreachable_pub))]
+// The driver is public only through the module `daemon`.
+#![cfg_attr(not(feature = "daemon"), allow(unreachable_pub))]
 
 // The modules stand in layers: each imports only from those that follow it. A test checks that.
 
 mod agent;
 
+#[cfg(feature = "daemon")]
+#[doc(hidden)]
+pub mod daemon;
+
 mod driver;
-
-#[cfg(feature = "daemon")]
-mod rpc;
-
-#[cfg(feature = "daemon")]
-mod http;
 
 mod gossip;
 
-#[cfg(feature = "daemon")]
-mod handlers;
-
 mod files;
-
-#[cfg(feature = "daemon")]
-mod mdns;
-
-#[cfg(feature = "daemon")]
-mod metrics;
 
 mod log;
 
@@ -129,34 +118,3 @@ pub use agent::{
     Profile, Query, Question, Run, RunResult, Status, UserEvent, WeakAgent, new_key,
 };
 pub use villein_core::{Amount, RunStatus};
-
-/// The parts of the program `serf`. This is no interface for other programs, because it changes
-/// without notice.
-#[cfg(feature = "daemon")]
-#[doc(hidden)]
-pub mod daemon {
-    pub use crate::driver::daemon::options::{DaemonOptions, LiveOptions, Reload, Reloader};
-    pub use crate::driver::options::{
-        Control, Controls, Exit, Listener, OnReply, OnUpdate, Options, StartError,
-    };
-    pub use crate::driver::{Driver, advertised};
-    pub use crate::files::durable::written_file;
-    pub use crate::files::recorder::RecordOptions;
-    pub use crate::files::{FileOptions, KeptFile};
-    pub use crate::handlers::event_script::{EventKind, EventScript};
-    pub use crate::limits::HANDLER_CONCURRENCY_MAX;
-    pub use crate::log::LogFormat;
-    pub use crate::log::outlet::Sink;
-    pub use crate::log::syslog::{SYSLOG_PATHS, Syslog};
-    pub use crate::log::text::{escape_line, escape_lines, is_hidden};
-    pub use crate::mdns::MdnsOptions;
-    pub use crate::metrics::TelemetryOptions;
-    pub use crate::os::address;
-    pub use crate::os::dns::reread_mdns;
-    pub use crate::os::errors::os_error;
-    pub use crate::os::interfaces::DefaultAddress;
-    pub use crate::os::signals::Signal;
-    pub use crate::os::sockets::keep_alive;
-    pub use crate::os::sys;
-    pub use crate::rpc::views::member_json;
-}

@@ -116,7 +116,12 @@ impl Faults {
     /// Returns the counts as one line of text, without those that are zero.
     pub fn line(&self) -> String {
         let text = |(name, count)| format!("{name} {count}");
-        join(self.happened().map(text), ", ")
+        let is_total = |(name, _): &(&str, u64)| ["packets", "streams", "restores"].contains(name);
+        let (totals, faults): (Vec<_>, Vec<_>) = self.happened().partition(is_total);
+        let [totals, faults] =
+            [totals, faults].map(|counts| join(counts.into_iter().map(text), ", "));
+        let faults = if faults.is_empty() { "none" } else { &faults };
+        format!("{faults} (totals: {totals})")
     }
 
     /// Returns the names and counts that are not zero.

@@ -60,7 +60,7 @@ pub enum Failure<'a> {
 impl fmt::Display for Failure<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Differs(from) => write!(f, "the two plays differ after {from}"),
+            Self::Differs(from) => write!(f, "the two runs differ after {from}"),
             Self::Broken(_, broken) => broken.fmt(f),
             Self::Unmet(unmet) => match &unmet.mistake {
                 Some(mistake) => write!(f, "{mistake}; expected {}", unmet.expected),
@@ -315,6 +315,6 @@ mod tests {
         };
         assert_ne!(one, other);
         assert_eq!(outcome.verdict.exit_code(), 3);
-        assert!(crate::report::text(&scenario, &outcome).contains("\n  first play:  "));
+        assert!(crate::report::text(&scenario, &outcome).contains("\n  first run:  "));
     }
 }

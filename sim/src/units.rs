@@ -20,42 +20,20 @@ pub(crate) fn join(items: impl IntoIterator<Item: ToString>, separator: &str) ->
 /// # Errors
 /// Returns a message with valid examples.
 pub(crate) fn nanos(text: &str) -> Result<u64, String> {
-    let wrong = || format!("invalid time \"{text}\": expected for example \"90s\" or \"1.5s\"");
-    let mut rest = text;
-    let mut total: u64 = 0;
-    if rest.is_empty() {
-        return Err(wrong());
-    }
-    while !rest.is_empty() {
-        let digits = rest
-            .find(|c: char| !c.is_ascii_digit() && c != '.')
-            .ok_or_else(wrong)?;
-        let (number, tail) = rest.split_at(digits);
-        let end = tail
-            .find(|c: char| c.is_ascii_digit())
-            .unwrap_or(tail.len());
-        let (unit, tail) = tail.split_at(end);
-        let unit: u64 = match unit {
-            "ns" => 1,
-            "us" | "µs" => 1_000,
-            "ms" => 1_000_000,
-            "s" => 1_000_000_000,
-            "m" => 60_000_000_000,
-            "h" => 3_600_000_000_000,
-            _ => return Err(wrong()),
-        };
-        let part = decimal(number, unit).ok_or_else(wrong)?;
-        total = total.checked_add(part).ok_or_else(wrong)?;
-        rest = tail;
-    }
-    Ok(total)
+    let is_unsigned = |_: &i64| !text.starts_with(['+', '-']);
+    let nanos = signed_nanos(text).ok().filter(is_unsigned);
+    nanos
+        .map(i64::unsigned_abs)
+        .ok_or_else(|| invalid_time(text))
 }
 
 /// Parses a duration that may begin with `+` or `-`. Returns nanoseconds.
 pub(crate) fn signed_nanos(text: &str) -> Result<i64, String> {
-    let size = nanos(text.strip_prefix(['+', '-']).unwrap_or(text))?;
-    let size = i64::try_from(size).map_err(|_| "the limit is 292 years")?;
-    Ok(if text.starts_with('-') { -size } else { size })
+    villein::daemon::go::duration::parse(text).map_err(|_| invalid_time(text))
+}
+
+fn invalid_time(text: &str) -> String {
+    format!("invalid time \"{text}\": expected for example \"90s\" or \"1.5s\"")
 }
 
 /// Returns `number * unit`, rounded down. The number may have a fraction.

@@ -1,7 +1,7 @@
 //! The summary that an agent prints after it has started.
 
 use super::plan::StartPlan;
-use super::settings::Settings;
+use villein::daemon::settings::Settings;
 
 /// Returns the lines below `==> Serf agent running!`, without a final newline.
 ///
@@ -48,7 +48,7 @@ mod tests {
     fn shown(line: &str) -> String {
         let words: Vec<OsString> = line.split_whitespace().map(OsString::from).collect();
         let config = AgentConfig::load(&words).unwrap().settings;
-        banner(&config, &config.plan().unwrap())
+        banner(&config, &crate::agent::plan(&config).unwrap())
     }
 
     #[test]

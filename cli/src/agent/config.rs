@@ -10,13 +10,15 @@ use clap::ArgMatches;
 use clap::parser::ValueSource;
 use villein::daemon::{EventScript, HANDLER_CONCURRENCY_MAX, LiveOptions, address};
 
-use super::config_file::{self, Sources};
 use super::flags::Check;
-use super::json_file::JsonFile;
 use super::merge::{Merged, Origin, Origins};
-use super::settings::{Setting, Settings, Slot};
-use super::{cures, flags, hints, ignored};
+use super::remedies::Refusal;
+use super::{flags, ignored, remedies};
 use crate::args::{self, FlagError};
+use villein::daemon::settings::config_file::{self, Sources};
+use villein::daemon::settings::hints;
+use villein::daemon::settings::json_file::JsonFile;
+use villein::daemon::settings::{Setting, Settings};
 
 /// The configuration of an agent. Files override the defaults in their order, and flags override
 /// files.
@@ -77,7 +79,7 @@ impl AgentConfig {
     fn merged(matches: &ArgMatches, sources: Sources) -> Result<Self, String> {
         // An invalid flag takes precedence over an invalid file, so the flags are checked first and
         // merged last.
-        Settings::default().merge_flags(matches)?;
+        flags::merge_flags(&mut Settings::default(), matches)?;
         let mut merged = Merged::new(Settings::defaults()?);
         for path in matches
             .get_many::<OsString>("config_file")
@@ -98,7 +100,7 @@ impl AgentConfig {
                 line: None,
             })
         };
-        merged.add(flag, |settings| settings.merge_flags(matches))?;
+        merged.add(flag, |settings| flags::merge_flags(settings, matches))?;
         let Merged {
             mut settings,
             origins,
@@ -111,14 +113,14 @@ impl AgentConfig {
             let origin = handlers.get(index).and_then(Option::as_ref);
             event_handlers.extend(
                 EventScript::parse(handler)
-                    .map_err(|error| cures::of_handler(error, handler, origin))?,
+                    .map_err(|error| remedies::of_handler(error, handler, origin))?,
             );
-            notes.extend(cures::without_equals_sign(handler, origin));
+            notes.extend(remedies::without_equals_sign(handler, origin));
         }
         notes.extend(flags::swallowed(matches));
-        notes.extend(cures::join_targets(&settings, &origins));
-        let cured = |refusal: String| cures::with_cure(refusal, &settings, &origins);
-        check_interfaces(&settings).map_err(cured)?;
+        notes.extend(remedies::join_targets(&settings, &origins));
+        let explain = |refusal: Refusal| refusal.explain(&origins);
+        check_interfaces(&settings).map_err(explain)?;
         let live = LiveOptions {
             leave_on_terminate: settings.leave_on_terminate,
             skip_leave_on_interrupt: settings.skip_leave_on_interrupt,
@@ -126,7 +128,7 @@ impl AgentConfig {
             handler_limit: Some(duration(settings.event_handler_timeout))
                 .filter(|limit| !limit.is_zero()),
             handler_concurrency: handler_concurrency(settings.event_handler_concurrency)
-                .map_err(cured)?,
+                .map_err(explain)?,
         };
         if settings
             .tags
@@ -197,11 +199,7 @@ pub(super) fn correct(settings: &mut Settings) -> Vec<String> {
     if settings.rejoin_after_leave && settings.snapshot_path.is_empty() {
         warnings.push("Warning: 'RejoinAfterLeave' enabled without snapshot file".into());
     }
-    for setting in Setting::all() {
-        if let Slot::Duration(nanos) = settings.slot(&setting) {
-            *nanos = setting.corrected(*nanos);
-        }
-    }
+    settings.correct_durations();
     warnings
 }
 
@@ -209,35 +207,55 @@ pub(super) fn correct(settings: &mut Settings) -> Vec<String> {
 const NO_INTERFACE: &str = "route ip+net: no such network interface";
 
 /// Checks the interface and discovery settings, in the original's order.
-fn check_interfaces(set: &Settings) -> Result<(), String> {
+fn check_interfaces(set: &Settings) -> Result<(), Refusal> {
     let is_missing = |name: &str| !name.is_empty() && !address::interface_exists(name);
     if is_missing(&set.interface) {
-        return Err(format!("Invalid network interface: {NO_INTERFACE}"));
+        return Err(Refusal::with_remedy(
+            "interface",
+            format!("Invalid network interface: {NO_INTERFACE}"),
+            remedies::interfaces(&set.interface),
+        ));
     }
     if !set.mdns_interface.is_empty() {
         if set.discover.is_empty() {
-            return Err("mDNS interface specified without enabling mDNS discovery".into());
+            return Err(Refusal::with_remedy(
+                "mdns_interface",
+                "mDNS interface specified without enabling mDNS discovery",
+                "set 'discover' too, or remove this setting",
+            ));
         }
         if is_missing(&set.mdns_interface) {
-            return Err(format!("Invalid mDNS network interface: {NO_INTERFACE}"));
+            return Err(Refusal::with_remedy(
+                "mdns_interface",
+                format!("Invalid mDNS network interface: {NO_INTERFACE}"),
+                remedies::interfaces(&set.mdns_interface),
+            ));
         }
     }
     // The original checks this only if an interface is configured. Otherwise it fails later, when
     // it opens its sockets.
     if !set.discover.is_empty() && set.mdns_disable_ipv4 && set.mdns_disable_ipv6 {
-        return Err("Invalid mDNS configuration: both IPv4 and IPv6 are disabled".into());
+        return Err(
+            "Invalid mDNS configuration: both IPv4 and IPv6 are disabled"
+                .to_owned()
+                .into(),
+        );
     }
     Ok(())
 }
 
 /// Returns the number of events to handle at the same time.
-fn handler_concurrency(set: i64) -> Result<NonZeroUsize, String> {
+fn handler_concurrency(set: i64) -> Result<NonZeroUsize, Refusal> {
     let most = usize::try_from(set)
         .ok()
         .filter(|most| *most <= HANDLER_CONCURRENCY_MAX)
         .and_then(NonZeroUsize::new);
     most.ok_or_else(|| {
-        format!("Invalid event_handler_concurrency: {set}. Must be in range: [1, {HANDLER_CONCURRENCY_MAX}]")
+        let range = format!("Must be in range: [1, {HANDLER_CONCURRENCY_MAX}]");
+        Refusal::of(
+            "event_handler_concurrency",
+            format!("Invalid event_handler_concurrency: {set}. {range}"),
+        )
     })
 }
 
@@ -368,6 +386,7 @@ mod tests {
         assert!(!settings(&["-disable-compression"]).enable_compression);
     }
 
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs the interface lo")]
     #[test]
     fn syslog_and_interface_merge_like_the_rest() {
         let (_directory, paths) = files(&[
@@ -390,6 +409,7 @@ mod tests {
         assert_eq!(settings(&["-syslog"]).syslog_facility, "LOCAL0");
     }
 
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs the interface lo")]
     #[test]
     fn discovery_merges_like_the_rest() {
         let (_directory, paths) = files(&[
@@ -754,9 +774,10 @@ mod tests {
                 )
             ]
         );
-        let refusal = "gossip_nodes is 99, must be 0 to 64";
+        let refusal =
+            villein::daemon::StartError::Config(config.settings.protocol_problem().unwrap());
         assert_eq!(
-            cures::with_cure(refusal.into(), &config.settings, &config.origins),
+            Refusal::of_start(&refusal, &config.settings).explain(&config.origins),
             format!("{refusal}\n    {path}:3: change 'gossip_nodes', or remove it")
         );
     }

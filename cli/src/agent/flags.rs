@@ -5,10 +5,10 @@ use std::ffi::OsString;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 
-use super::settings::{Setting, Settings, Slot};
 use crate::args::names;
 use crate::go::number::{parse_bool, parse_int};
-use crate::nearest::nearest;
+use villein::daemon::settings::nearest;
+use villein::daemon::settings::{Setting, Settings, Slot};
 
 const ABOUT: &str = "\
 Starts a Serf agent and runs until it receives SIGINT or SIGTERM. An agent is one node of a cluster. It gossips with \
@@ -147,21 +147,20 @@ pub(crate) fn swallowed(matches: &ArgMatches) -> Vec<String> {
     notes
 }
 
-impl Settings {
-    /// Merges the flags of the command line. The error is a complete message.
-    pub(crate) fn merge_flags(&mut self, matches: &ArgMatches) -> Result<(), String> {
-        for setting in Setting::all().filter(|setting| !setting.flag.is_empty()) {
-            if matches.value_source(setting.key) == Some(ValueSource::CommandLine) {
-                for value in matches.get_raw(setting.key).into_iter().flatten() {
-                    self.slot(&setting)
-                        .merge(value)
-                        .map_err(|error| format!("Error: {error}"))?;
-                }
-                if let Slot::Toggle(place) = self.slot(&setting) {
-                    *place = !*place;
-                }
+/// Merges the flags of the command line. The error is a complete message.
+pub(crate) fn merge_flags(settings: &mut Settings, matches: &ArgMatches) -> Result<(), String> {
+    for setting in Setting::all().filter(|setting| !setting.flag.is_empty()) {
+        if matches.value_source(setting.key) == Some(ValueSource::CommandLine) {
+            for value in matches.get_raw(setting.key).into_iter().flatten() {
+                settings
+                    .slot(&setting)
+                    .merge(value)
+                    .map_err(|error| format!("Error: {error}"))?;
+            }
+            if let Slot::Toggle(place) = settings.slot(&setting) {
+                *place = !*place;
             }
         }
-        Ok(())
     }
+    Ok(())
 }

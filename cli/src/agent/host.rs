@@ -10,82 +10,79 @@ use villein::daemon::{EventScript, address, os_error, written_file};
 use villein_core::types::JoinTarget;
 
 use super::plan::StartPlan;
-use super::settings::Settings;
+use villein::daemon::settings::Settings;
 
-impl Settings {
-    /// Returns what would prevent a start on this host. `check_warnings` returns the rest.
-    pub(crate) fn check_host(&self, plan: &StartPlan) -> Vec<String> {
-        let mut problems = Vec::new();
-        if let Err(error) = UdpSocket::bind((plan.bind.ip(), 0)) {
-            problems.push(format!(
-                "'bind': this host cannot listen on {}: {}",
-                plan.bind.ip(),
-                os_error(&error)
-            ));
-        }
-        let mut taken = vec![("bind", plan.bind)];
-        for (key, addr) in [
-            ("rpc_addr", &self.rpc_addr),
-            ("metrics_addr", &self.metrics_addr),
-        ] {
-            match listener(addr) {
-                Ok(None) => {}
-                Ok(Some(addr)) => {
-                    let other = taken.iter().find(|(_, other)| is_same_port(addr, *other));
-                    problems.extend(other.map(|(other, _)| {
-                        format!(
-                            "'{key}': '{other}' has the same address and port {}: use another port",
-                            addr.port()
-                        )
-                    }));
-                    taken.push((key, addr));
-                }
-                Err(problem) => problems.push(format!("'{key}': {problem}")),
+/// Returns what would prevent a start on this host. `check_warnings` returns the rest.
+pub(crate) fn check_host(settings: &Settings, plan: &StartPlan) -> Vec<String> {
+    let mut problems = Vec::new();
+    if let Err(error) = UdpSocket::bind((plan.bind.ip(), 0)) {
+        problems.push(format!(
+            "'bind': this host cannot listen on {}: {}",
+            plan.bind.ip(),
+            os_error(&error)
+        ));
+    }
+    let mut taken = vec![("bind", plan.bind)];
+    for (key, addr) in [
+        ("rpc_addr", &settings.rpc_addr),
+        ("metrics_addr", &settings.metrics_addr),
+    ] {
+        match listener(addr) {
+            Ok(None) => {}
+            Ok(Some(addr)) => {
+                let other = taken.iter().find(|(_, other)| is_same_port(addr, *other));
+                problems.extend(other.map(|(other, _)| {
+                    format!(
+                        "'{key}': '{other}' has the same address and port {}: use another port",
+                        addr.port()
+                    )
+                }));
+                taken.push((key, addr));
             }
+            Err(problem) => problems.push(format!("'{key}': {problem}")),
         }
-        let snapshot = file_problem(&self.snapshot_path, false)
-            .map(|problem| format!("'snapshot_path': {problem}"));
-        let record = Some(&self.record)
-            .filter(|path| !path.is_empty())
-            .and_then(|path| nearest_problem(Path::new(path)));
-        let targets = self
-            .start_join
-            .iter()
-            .map(|target| Some((target, JoinTarget::from(&**target).problem()?)));
-        // One valid target is enough for a start.
-        if let Some(invalid) = targets.collect::<Option<Vec<_>>>() {
-            problems.extend(
-                invalid
-                    .iter()
-                    .map(|(target, problem)| format!("'start_join': '{target}': {problem}")),
-            );
-        }
-        problems.extend(snapshot);
-        problems.extend(record.map(|problem| format!("'record': {problem}")));
-        problems
     }
+    let snapshot = file_problem(&settings.snapshot_path, false)
+        .map(|problem| format!("'snapshot_path': {problem}"));
+    let record = Some(&settings.record)
+        .filter(|path| !path.is_empty())
+        .and_then(|path| nearest_problem(Path::new(path)));
+    let targets = settings
+        .start_join
+        .iter()
+        .map(|target| Some((target, JoinTarget::from(&**target).problem()?)));
+    // One valid target is enough for a start.
+    if let Some(invalid) = targets.collect::<Option<Vec<_>>>() {
+        problems.extend(
+            invalid
+                .iter()
+                .map(|(target, problem)| format!("'start_join': '{target}': {problem}")),
+        );
+    }
+    problems.extend(snapshot);
+    problems.extend(record.map(|problem| format!("'record': {problem}")));
+    problems
+}
 
-    /// Returns what will fail on this host although the agent starts: event handlers, and changes
-    /// of tags or keys.
-    pub(crate) fn check_warnings(&self, handlers: &[EventScript]) -> Vec<String> {
-        let obstacles = handlers.iter().filter_map(EventScript::obstacle);
-        obstacles
-            .map(|obstacle| format!("'event_handlers': {obstacle}"))
-            .chain(self.check_kept_files())
-            .collect()
-    }
+/// Returns what will fail on this host although the agent starts: event handlers, and changes
+/// of tags or keys.
+pub(crate) fn check_warnings(settings: &Settings, handlers: &[EventScript]) -> Vec<String> {
+    let obstacles = handlers.iter().filter_map(EventScript::obstacle);
+    obstacles
+        .map(|obstacle| format!("'event_handlers': {obstacle}"))
+        .chain(check_kept_files(settings))
+        .collect()
+}
 
-    /// Returns why changed tags or keys could not be stored.
-    pub(crate) fn check_kept_files(&self) -> Vec<String> {
-        let files = [
-            ("tags_file", &self.tags_file),
-            ("keyring_file", &self.keyring_file),
-        ];
-        let problem = |(key, path): (&str, &OsString)| {
-            Some(format!("'{key}': {}", file_problem(path, true)?))
-        };
-        files.into_iter().filter_map(problem).collect()
-    }
+/// Returns why changed tags or keys could not be stored.
+pub(crate) fn check_kept_files(settings: &Settings) -> Vec<String> {
+    let files = [
+        ("tags_file", &settings.tags_file),
+        ("keyring_file", &settings.keyring_file),
+    ];
+    let problem =
+        |(key, path): (&str, &OsString)| Some(format!("'{key}': {}", file_problem(path, true)?));
+    files.into_iter().filter_map(problem).collect()
 }
 
 /// Returns why a file cannot be written. `is_replaced` is set for a file that the agent replaces as

@@ -5,11 +5,11 @@ use std::ffi::{OsStr, OsString};
 use std::path::Path;
 
 use super::config::AgentConfig;
-use super::config_file::{self, Sources};
 use super::flags::{self, Check};
-use super::json_file::JsonFile;
-use super::settings::Settings;
 use crate::args;
+use villein::daemon::settings::Settings;
+use villein::daemon::settings::config_file::{self, Sources};
+use villein::daemon::settings::json_file::JsonFile;
 
 /// The flags behind the first argument that is no flag.
 struct Hidden {
@@ -37,7 +37,7 @@ pub(crate) fn warn(operands: &[OsString], config: &mut AgentConfig) -> Result<()
         word
     };
     let word = word.to_string_lossy();
-    let cure = match &*word {
+    let remedy = match &*word {
         "" => "A variable in quotes may be empty",
         "--" => "Remove it",
         "true" | "false" => "A switch takes its value as in -rejoin=true",
@@ -46,7 +46,7 @@ pub(crate) fn warn(operands: &[OsString], config: &mut AgentConfig) -> Result<()
     let flags = hidden.names.join(", ");
     if is_encrypted(&hidden.settings) && !is_encrypted(&config.settings) {
         return Err(format!(
-            "Unexpected argument '{word}': flags after it would be ignored ({flags}), and gossip would not be encrypted. {cure}\n    \
+            "Unexpected argument '{word}': flags after it would be ignored ({flags}), and gossip would not be encrypted. {remedy}\n    \
              HashiCorp's Serf ignores such flags. If the running cluster was started like this, it is probably not encrypted, \
              and this host cannot join it with a key. Then remove the key here, or encrypt all hosts: docs/operators/key-rotation.md"
         ));
@@ -59,7 +59,7 @@ pub(crate) fn warn(operands: &[OsString], config: &mut AgentConfig) -> Result<()
     };
     config
         .notes
-        .push(format!("Ignoring the argument '{word}'{behind}. {cure}"));
+        .push(format!("Ignoring the argument '{word}'{behind}. {remedy}"));
     Ok(())
 }
 
@@ -87,7 +87,7 @@ impl Hidden {
                 continue;
             };
             hidden.check = hidden.check.or_else(|| Check::asked(&matches));
-            let _ = hidden.settings.merge_flags(&matches);
+            let _ = flags::merge_flags(&mut hidden.settings, &matches);
             for path in matches
                 .get_many::<OsString>("config_file")
                 .into_iter()

@@ -11,10 +11,10 @@ use villein_core::keyring::{Key, decode_base64};
 use villein_core::log::Level;
 use villein_core::types::Tags;
 
-use super::cures;
-use super::json_file::JsonFile;
-use super::settings::Settings;
+use super::remedies::{self, Refusal};
 use crate::go;
+use villein::daemon::settings::Settings;
+use villein::daemon::settings::json_file::JsonFile;
 
 /// Content of the tags and keyring files.
 #[derive(Debug, Default)]
@@ -30,17 +30,17 @@ pub(crate) struct Kept {
 impl Kept {
     /// Reads the configured files. The error is the original's complete message, with the path and
     /// position added.
-    pub(crate) fn read(config: &Settings) -> Result<Self, String> {
+    pub(crate) fn read(config: &Settings) -> Result<Self, Refusal> {
         let mut kept = Self::default();
         kept.read_all(config)
-            .map_err(|problem| format!("Failed to setup the Serf agent: {problem}"))?;
+            .map_err(|error| error.after("Failed to setup the Serf agent: "))?;
         Ok(kept)
     }
 
-    fn read_all(&mut self, config: &Settings) -> Result<(), String> {
+    fn read_all(&mut self, config: &Settings) -> Result<(), Refusal> {
         if !config.tags_file.is_empty() {
             if !config.tags.is_empty() {
-                return Err(TAGS_TWICE.into());
+                return Err(tags_twice());
             }
             let path = &*config.tags_file.to_string_lossy();
             self.tags = Some(Tags::new());
@@ -65,17 +65,28 @@ impl Kept {
                     return Err(format!(
                         "Failed to read tags file: {}",
                         unreadable(&config.tags_file, &error)
-                    ));
+                    )
+                    .into());
                 }
             }
         }
         if !config.keyring_file.is_empty() {
             if !config.encrypt_key.is_empty() {
-                return Err("Encryption key not allowed while using a keyring".into());
+                return Err(Refusal::with_remedy(
+                    "encrypt_key",
+                    "Encryption key not allowed while using a keyring",
+                    remedies::key_or_file(Path::new(&config.keyring_file)),
+                ));
             }
             let path = &*config.keyring_file.to_string_lossy();
-            fs::metadata(&config.keyring_file)
-                .map_err(|error| format!("stat {path}: {}", go::os_error(&error)))?;
+            fs::metadata(&config.keyring_file).map_err(|error| {
+                let message = format!("stat {path}: {}", go::os_error(&error));
+                Refusal::with_remedy(
+                    "keyring_file",
+                    message,
+                    remedies::first_keyring(Path::new(path)),
+                )
+            })?;
             let text = fs::read(&config.keyring_file).map_err(|error| {
                 format!(
                     "Failed to read keyring file: {}",
@@ -95,6 +106,13 @@ impl Kept {
 
 /// Error if tags are configured together with a tags file.
 pub(crate) const TAGS_TWICE: &str = "Tags config not allowed while using tag files";
+
+pub(crate) fn tags_twice() -> Refusal {
+    Refusal::with_advice(
+        TAGS_TWICE,
+        "Remove 'tags_file', or remove 'tags' and use 'serf tags -set'",
+    )
+}
 
 /// Encodes a tags file. Returns a complete error message if a tag is not UTF-8, because JSON cannot
 /// store it unchanged.
@@ -158,9 +176,9 @@ pub(crate) fn read_tags(text: &[u8], path: &str) -> Result<Tags, String> {
         Value::Null => return Ok(Tags::new()),
         Value::Object(tags) => tags,
         other @ (Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Array(_)) => {
-            let cure = file.note(1, "write tags like { \"role\": \"web\" }");
+            let remedy = file.note(1, "write tags like { \"role\": \"web\" }");
             return Err(format!(
-                "{} ({path})\n{cure}",
+                "{} ({path})\n{remedy}",
                 mismatch(&other, "map[string]string")
             ));
         }
@@ -179,9 +197,9 @@ pub(crate) fn read_tags(text: &[u8], path: &str) -> Result<Tags, String> {
             } else {
                 other.to_string()
             };
-            let cure = file.note(line, format!("write it like \"{example}\""));
+            let remedy = file.note(line, format!("write it like \"{example}\""));
             Err(format!(
-                "{} (tag '{key}' in {path})\n{cure}",
+                "{} (tag '{key}' in {path})\n{remedy}",
                 mismatch(&other, "string")
             ))
         }
@@ -196,11 +214,11 @@ pub(crate) fn read_keys(text: &[u8], path: &str) -> Result<(Vec<Key>, usize), St
         if Key::from_base64(file.text.trim().trim_matches('"')).is_err() {
             return error;
         }
-        let cure = file.note(
+        let remedy = file.note(
             1,
             "write the key in double quotes and brackets, like [\"KEY\"]",
         );
-        format!("{}\n{cure}", error.lines().next().unwrap_or_default())
+        format!("{}\n{remedy}", error.lines().next().unwrap_or_default())
     })
 }
 
@@ -246,7 +264,7 @@ fn read_key_list(text: &[u8], path: &str) -> Result<(Vec<Key>, usize), String> {
         format!(
             "(key {} in {path})\n{}",
             index + 1,
-            file.note(line, cures::key(raw[index]))
+            file.note(line, remedies::key(raw[index]))
         )
     };
     let mut decoded = Vec::new();
@@ -403,8 +421,12 @@ mod tests {
     fn a_bare_key_in_a_keyring_file_is_told_to_stand_in_a_list() {
         for text in [format!("{ONE}\n"), format!("\"{ONE}\"")] {
             let error = read_keys(text.as_bytes(), "k.json").unwrap_err();
-            let cure = "k.json:1: write the key in double quotes and brackets, like [\"KEY\"]";
-            assert_eq!(error.lines().skip(1).collect::<Vec<_>>(), [cure], "{error}");
+            let remedy = "k.json:1: write the key in double quotes and brackets, like [\"KEY\"]";
+            assert_eq!(
+                error.lines().skip(1).collect::<Vec<_>>(),
+                [remedy],
+                "{error}"
+            );
         }
     }
 

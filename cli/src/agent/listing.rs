@@ -4,8 +4,8 @@ use villein_core::Profile;
 use villein_core::settings::Value;
 
 use super::merge::Origins;
-use super::settings::{Mark, Settings};
 use crate::table;
+use villein::daemon::settings::{Mark, Settings};
 
 /// Returns the settings that have a value, each with the file, flag or profile that it comes from.
 pub(crate) fn listing(settings: &Settings, origins: &Origins, profile: Profile) -> Vec<u8> {
@@ -51,7 +51,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::agent::settings::{Setting, Slot};
+    use villein::daemon::settings::{Setting, Slot};
 
     const HEAD: &str = "\
 # Settings of the agent

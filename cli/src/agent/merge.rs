@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::settings::{Setting, Settings, Slot};
+use villein::daemon::settings::{Setting, Settings, Slot};
 
 /// The file or flag that sets a value.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,16 +3,17 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use villein_core::config::{Profile, Wire};
+use super::remedies::{self, Refusal};
+use villein_core::config::{ConfigError, Profile, Wire};
 use villein_core::keyring::{Key, decode_base64};
 use villein_core::limits::{LABEL_BYTES_MAX, META_BYTES_MAX};
 use villein_core::log::Level;
 use villein_core::wire::tags;
 
-use villein::daemon::{LogFormat, SYSLOG_PATHS, Syslog, address, sys};
+use villein::daemon::{LogFormat, SYSLOG_PATHS, StartError, Syslog, SyslogError, address, sys};
 
-use super::settings::Settings;
 use crate::token::TokenFile;
+use villein::daemon::settings::Settings;
 
 /// Supported Serf protocol versions.
 const PROTOCOLS: std::ops::RangeInclusive<i64> = 2..=5;
@@ -60,172 +61,211 @@ pub(crate) fn log_level(text: &str) -> Result<Level, String> {
     })
 }
 
-impl Settings {
-    /// Refuses the settings that this system cannot honour. Each key comes with its reason.
-    fn check_supported(&self, unsupported: &[(&str, &str)]) -> Result<(), String> {
-        let used = [
-            ("enable_syslog", self.enable_syslog),
-            ("leave_on_terminate", self.leave_on_terminate),
-            ("rpc_addr", self.rpc_addr.starts_with("unix:")),
-        ];
-        match unsupported
-            .iter()
-            .find(|(key, _)| used.contains(&(key, true)))
-        {
-            Some((key, reason)) => Err(format!("Unsupported setting '{key}': {reason}")),
-            None => Ok(()),
-        }
+/// Refuses the settings that this system cannot honour. Each key comes with its reason.
+fn check_supported(
+    settings: &Settings,
+    unsupported: &[(&'static str, &str)],
+) -> Result<(), Refusal> {
+    let used = [
+        ("enable_syslog", settings.enable_syslog),
+        ("leave_on_terminate", settings.leave_on_terminate),
+        ("rpc_addr", settings.rpc_addr.starts_with("unix:")),
+    ];
+    match unsupported
+        .iter()
+        .find(|(key, _)| used.contains(&(key, true)))
+    {
+        Some((key, reason)) => Err(Refusal::of(
+            key,
+            format!("Unsupported setting '{key}': {reason}"),
+        )),
+        None => Ok(()),
     }
+}
 
-    /// Performs the checks that come before `Starting Serf agent...`, in the original's order, and
-    /// connects to syslog. The error is a complete message.
-    pub(crate) fn plan(&self) -> Result<StartPlan, String> {
-        self.check_supported(sys::UNSUPPORTED)?;
-        let log_level = log_level(&self.log_level)?;
-        let log_format = match self.log_format.as_str() {
-            "text" => LogFormat::Text,
-            "json" => LogFormat::Json,
-            other => return Err(format!("Invalid log format: {other}. Must be text or json")),
-        };
-        let log_to_journal = sys::is_output_to_journal();
-        let syslog = match self.enable_syslog {
-            true => Some(Syslog::open(&self.syslog_facility, SYSLOG_PATHS)?),
-            false => None,
-        };
-        let mut bind = address::resolve(&self.bind)
-            .map_err(|error| format!("Invalid bind address: {error}"))?;
-        let mut notices = Vec::new();
-        if !self.interface.is_empty() {
-            let ip = address::interface_addr(&self.interface, bind.ip())?;
-            if bind.ip().is_unspecified() {
-                notices.push(format!(
-                    "Using interface '{}' address '{ip}'",
-                    self.interface
-                ));
-            }
-            bind.set_ip(ip);
-        }
-        let advertise = match self.advertise.as_str() {
-            "" => None,
-            advertise => Some(
-                address::resolve(advertise)
-                    .map_err(|error| format!("Invalid advertise address: {error}"))?,
-            ),
-        };
-        let encrypt_key = match self.encrypt_key.as_str() {
-            "" => None,
-            key => Some(
-                decode_base64(key.as_bytes())
-                    .map_err(|error| format!("Invalid encryption key: {error}"))?
-                    .to_vec(),
-            ),
-        };
-        let profile = Profile::from_name(&self.profile)
-            .ok_or_else(|| format!("Unknown profile: {}", self.profile))?;
-        let wire = Wire::from_name(&self.wire).ok_or_else(|| {
-            format!(
-                "Unknown wire: {}. Known are: auto, native, memberlist",
-                self.wire
-            )
-        })?;
-        if self.label.len() > LABEL_BYTES_MAX {
-            let bytes = self.label.len();
-            return Err(format!(
-                "Invalid label: it has {bytes} bytes, at most {LABEL_BYTES_MAX} are possible"
+/// Performs the checks that come before `Starting Serf agent...`, in the original's order, and
+/// connects to syslog. The error is a complete message.
+pub(crate) fn plan(settings: &Settings) -> Result<StartPlan, Refusal> {
+    check_supported(settings, sys::UNSUPPORTED)?;
+    let log_level =
+        log_level(&settings.log_level).map_err(|error| Refusal::of("log_level", error))?;
+    let log_format = match settings.log_format.as_str() {
+        "text" => LogFormat::Text,
+        "json" => LogFormat::Json,
+        other => {
+            return Err(Refusal::of(
+                "log_format",
+                format!("Invalid log format: {other}. Must be text or json"),
             ));
         }
-        if !self.metrics_addr.is_empty() && !self.metrics_addr.contains(':') {
-            return Err(format!(
-                "Invalid metrics_addr: {0}. Write it with a port, like {0}:7374",
-                self.metrics_addr
-            ));
-        }
-        let rpc_auth = self.rpc_token(&mut notices)?;
-        Ok(StartPlan {
-            log_level,
-            log_format,
-            log_to_journal,
-            syslog,
-            bind,
-            advertise,
-            encrypt_key,
-            rpc_auth,
-            profile,
-            wire,
-            notices,
+    };
+    let log_to_journal = sys::is_output_to_journal();
+    let syslog = match settings.enable_syslog {
+        true => Some(
+            Syslog::open(&settings.syslog_facility, SYSLOG_PATHS).map_err(|error| match error {
+                SyslogError::Facility(_) => Refusal::with_remedy(
+                    "syslog_facility",
+                    error.to_string(),
+                    "write a facility such as LOCAL0 or DAEMON",
+                ),
+                SyslogError::Unreachable => error.to_string().into(),
+            })?,
+        ),
+        false => None,
+    };
+    let resolve = |key, text| {
+        address::resolve(text).map_err(|error| {
+            let message = format!("Invalid {key} address: {error}");
+            Refusal::with_remedy(key, message, remedies::address(text))
         })
-    }
-
-    /// Returns the token for RPC clients, from the configuration or else from its file.
-    fn rpc_token(&self, notices: &mut Vec<String>) -> Result<Vec<u8>, String> {
-        let path = &self.rpc_auth_file;
-        if path.is_empty() || !self.rpc_auth.is_empty() {
-            if !path.is_empty() {
-                notices.push(format!(
-                    "Warning: the RPC token is 'rpc_auth', '{path}' is not read"
-                ));
-            }
-            return Ok(self.rpc_auth.clone().into_bytes());
-        }
-        let file = TokenFile::read(Path::new(path))?;
-        if file.is_public {
+    };
+    let mut bind = resolve("bind", &settings.bind)?;
+    let mut notices = Vec::new();
+    if !settings.interface.is_empty() {
+        let ip = address::interface_addr(&settings.interface, bind.ip())?;
+        if bind.ip().is_unspecified() {
             notices.push(format!(
-                "Warning: every user of this host can read the RPC token in '{path}'"
+                "Using interface '{}' address '{ip}'",
+                settings.interface
             ));
         }
-        Ok(file.token)
+        bind.set_ip(ip);
     }
-
-    /// Performs the checks that the original makes after `Starting Serf agent...`, while it creates
-    /// its Serf instance.
-    pub(crate) fn check_serf(&self, plan: &StartPlan) -> Result<(), String> {
-        let refused = |reason: String| {
-            Err(format!(
-                "Failed to start the Serf agent: Error creating Serf: {reason}"
-            ))
-        };
-        if !PROTOCOLS.contains(&self.protocol) {
-            let side = if self.protocol < *PROTOCOLS.start() {
-                "low"
-            } else {
-                "high"
-            };
-            let (least, most) = PROTOCOLS.into_inner();
-            let version = self.protocol;
-            return refused(format!(
-                "Protocol version '{version}' too {side}. Must be in range: [{least}, {most}]"
-            ));
-        }
-        if self.user_event_size_limit > USER_EVENT_SIZE_LIMIT {
-            return refused(format!(
-                "user event size limit exceeds limit of {USER_EVENT_SIZE_LIMIT} bytes"
-            ));
-        }
-        self.check_tags().or_else(refused)?;
-        if let Some(Err(error)) = plan.encrypt_key.as_deref().map(Key::new) {
-            return refused(format!("Failed to create memberlist: {error}"));
-        }
-        // A port alone is enough to listen, but not to advertise, because peers need an IP address.
-        if matches!(address::split(&self.advertise), Ok(("", _))) {
-            return refused(NOTHING_TO_ADVERTISE.into());
-        }
-        Ok(())
+    let advertise = match settings.advertise.as_str() {
+        "" => None,
+        advertise => Some(resolve("advertise", advertise)?),
+    };
+    let encrypt_key = match settings.encrypt_key.as_str() {
+        "" => None,
+        key => Some(
+            decode_base64(key.as_bytes())
+                .map_err(|error| {
+                    Refusal::with_remedy(
+                        "encrypt_key",
+                        format!("Invalid encryption key: {error}"),
+                        remedies::key(key),
+                    )
+                })?
+                .to_vec(),
+        ),
+    };
+    let profile = Profile::from_name(&settings.profile).ok_or_else(|| {
+        Refusal::with_remedy(
+            "profile",
+            format!("Unknown profile: {}", settings.profile),
+            "write lan, wan or local",
+        )
+    })?;
+    let wire = Wire::from_name(&settings.wire).ok_or_else(|| {
+        let wire = &settings.wire;
+        Refusal::of(
+            "wire",
+            format!("Unknown wire: {wire}. Known are: auto, native, memberlist"),
+        )
+    })?;
+    if settings.label.len() > LABEL_BYTES_MAX {
+        let bytes = settings.label.len();
+        return Err(Refusal::of(
+            "label",
+            format!("Invalid label: it has {bytes} bytes, at most {LABEL_BYTES_MAX} are possible"),
+        ));
     }
+    if !settings.metrics_addr.is_empty() && !settings.metrics_addr.contains(':') {
+        return Err(Refusal::of(
+            "metrics_addr",
+            format!(
+                "Invalid metrics_addr: {0}. Write it with a port, like {0}:7374",
+                settings.metrics_addr
+            ),
+        ));
+    }
+    let rpc_auth = rpc_token(settings, &mut notices)?;
+    Ok(StartPlan {
+        log_level,
+        log_format,
+        log_to_journal,
+        syslog,
+        bind,
+        advertise,
+        encrypt_key,
+        rpc_auth,
+        profile,
+        wire,
+        notices,
+    })
+}
 
-    /// Checks that members can announce tags of this size. Protocol 2 sends only the role.
-    pub(crate) fn check_tags(&self) -> Result<(), String> {
-        let bytes = if self.protocol < 3 {
-            self.tags.get(&b"role"[..]).map_or(0, Vec::len)
+/// Returns the token for RPC clients, from the configuration or else from its file.
+fn rpc_token(settings: &Settings, notices: &mut Vec<String>) -> Result<Vec<u8>, String> {
+    let path = &settings.rpc_auth_file;
+    if path.is_empty() || !settings.rpc_auth.is_empty() {
+        if !path.is_empty() {
+            notices.push(format!(
+                "Warning: the RPC token is 'rpc_auth', '{path}' is not read"
+            ));
+        }
+        return Ok(settings.rpc_auth.clone().into_bytes());
+    }
+    let file = TokenFile::read(Path::new(path))?;
+    if file.is_public {
+        notices.push(format!(
+            "Warning: every user of this host can read the RPC token in '{path}'"
+        ));
+    }
+    Ok(file.token)
+}
+
+/// Performs the checks that the original makes after `Starting Serf agent...`, while it creates
+/// its Serf instance.
+pub(crate) fn check_serf(settings: &Settings, plan: &StartPlan) -> Result<(), Refusal> {
+    let failed = |reason: String| StartError::Serf(reason).to_string();
+    if !PROTOCOLS.contains(&settings.protocol) {
+        let side = if settings.protocol < *PROTOCOLS.start() {
+            "low"
         } else {
-            tags::encode(&self.tags).as_bytes().len()
+            "high"
         };
-        if bytes > META_BYTES_MAX {
-            return Err(format!(
-                "Encoded length of tags exceeds limit of {META_BYTES_MAX} bytes"
-            ));
-        }
-        Ok(())
+        let (least, most) = PROTOCOLS.into_inner();
+        let version = settings.protocol;
+        let message = failed(format!(
+            "Protocol version '{version}' too {side}. Must be in range: [{least}, {most}]"
+        ));
+        let remedy = "remove this setting: the default works with all releases since 0.8.1";
+        return Err(Refusal::with_remedy("protocol", message, remedy));
     }
+    if settings.user_event_size_limit > USER_EVENT_SIZE_LIMIT {
+        let message = failed(ConfigError::UserEventBytes.to_string());
+        return Err(Refusal::of("user_event_size_limit", message));
+    }
+    check_tags(settings).map_err(failed)?;
+    if let Some(Err(error)) = plan.encrypt_key.as_deref().map(Key::new) {
+        let message = failed(format!("Failed to create memberlist: {error}"));
+        return Err(Refusal::with_remedy(
+            "encrypt_key",
+            message,
+            remedies::key(&settings.encrypt_key),
+        ));
+    }
+    // A port alone is enough to listen, but not to advertise, because peers need an IP address.
+    if matches!(address::split(&settings.advertise), Ok(("", _))) {
+        return Err(failed(NOTHING_TO_ADVERTISE.into()).into());
+    }
+    Ok(())
+}
+
+/// Checks that members can announce tags of this size. Protocol 2 sends only the role.
+pub(crate) fn check_tags(settings: &Settings) -> Result<(), String> {
+    let bytes = if settings.protocol < 3 {
+        settings.tags.get(&b"role"[..]).map_or(0, Vec::len)
+    } else {
+        tags::encode(&settings.tags).as_bytes().len()
+    };
+    if bytes > META_BYTES_MAX {
+        return Err(format!(
+            "Encoded length of tags exceeds limit of {META_BYTES_MAX} bytes"
+        ));
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -240,15 +280,20 @@ mod tests {
         AgentConfig::load(&words).unwrap().settings
     }
 
+    fn plan_of(settings: &Settings) -> Result<StartPlan, String> {
+        plan(settings).map_err(|error| error.message)
+    }
+
     fn refusal(line: &str) -> String {
-        config(line).plan().unwrap_err()
+        plan_of(&config(line)).unwrap_err()
     }
 
     #[test]
     fn texts_become_what_they_mean() {
-        let plan = config("-bind [::1]:0 -advertise 127.0.0.9 -log-level wArN -profile wan")
-            .plan()
-            .unwrap();
+        let plan = plan_of(&config(
+            "-bind [::1]:0 -advertise 127.0.0.9 -log-level wArN -profile wan",
+        ))
+        .unwrap();
         assert_eq!(plan.bind.to_string(), "[::1]:0");
         assert_eq!(
             plan.advertise.map(|address| address.to_string()).as_deref(),
@@ -258,17 +303,21 @@ mod tests {
             (plan.log_level, plan.profile, plan.encrypt_key),
             (Level::Warn, Profile::Wan, None)
         );
-        assert_eq!(config("").plan().unwrap().bind.to_string(), "0.0.0.0:7946");
         assert_eq!(
-            config("-bind [::1]").plan().unwrap().bind.to_string(),
+            plan_of(&config("")).unwrap().bind.to_string(),
+            "0.0.0.0:7946"
+        );
+        assert_eq!(
+            plan_of(&config("-bind [::1]")).unwrap().bind.to_string(),
             "[::1]:7946"
         );
         assert_eq!(
-            config("-bind :7").plan().unwrap().bind.to_string(),
+            plan_of(&config("-bind :7")).unwrap().bind.to_string(),
             "0.0.0.0:7"
         );
     }
 
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs the interface lo")]
     #[test]
     fn refusals_come_in_the_order_and_words_of_the_original() {
         for (line, text) in [
@@ -340,7 +389,7 @@ mod tests {
 
     #[test]
     fn a_label_has_at_most_255_bytes() {
-        let label = |bytes: usize| config(&format!("-label {}", "x".repeat(bytes))).plan();
+        let label = |bytes: usize| plan_of(&config(&format!("-label {}", "x".repeat(bytes))));
         assert!(label(255).is_ok());
         assert_eq!(
             label(256).unwrap_err(),
@@ -353,24 +402,24 @@ mod tests {
         let mut config = config("-syslog -bind ::1");
         config.syslog_facility = "BOGUS".to_owned();
         assert_eq!(
-            config.plan().unwrap_err(),
+            plan_of(&config).unwrap_err(),
             "Syslog setup failed: invalid syslog facility: BOGUS"
         );
         config.log_level = "x".to_owned();
         assert!(
-            config
-                .plan()
+            plan_of(&config)
                 .unwrap_err()
                 .starts_with("Invalid log level: X.")
         );
     }
 
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs the interface lo")]
     #[test]
     fn an_interface_stands_for_its_first_address() {
-        let plan = config("-iface lo").plan().unwrap();
+        let plan = plan_of(&config("-iface lo")).unwrap();
         assert_eq!(plan.bind.to_string(), "127.0.0.1:7946");
         assert_eq!(plan.notices, ["Using interface 'lo' address '127.0.0.1'"]);
-        let plan = config("-iface lo -bind 127.0.0.1:7").plan().unwrap();
+        let plan = plan_of(&config("-iface lo -bind 127.0.0.1:7")).unwrap();
         assert_eq!(
             (plan.bind.to_string().as_str(), plan.notices.len()),
             ("127.0.0.1:7", 0)
@@ -381,7 +430,8 @@ mod tests {
     fn serf_itself_refuses_versions_sizes_and_keys_in_this_order() {
         let serf = |line: &str| {
             let config = config(line);
-            config.check_serf(&config.plan().unwrap()).map_err(|text| {
+            check_serf(&config, &plan_of(&config).unwrap()).map_err(|error| {
+                let text = error.message;
                 text.strip_prefix("Failed to start the Serf agent: Error creating Serf: ")
                     .unwrap()
                     .to_string()

@@ -4,9 +4,10 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use villein::daemon::settings::Setting;
 use villein_core::config::{Profile, SwimConfig};
 use villein_core::scale::{push_pull_interval, suspicion_min};
-use villein_core::settings::{Range, Setting, Tunable, Value};
+use villein_core::settings::{Range, Tunable, Value};
 
 const HEAD: &str = "\
 # Profiles and settings of the protocol

@@ -2,13 +2,14 @@
 
 use std::ffi::{OsStr, OsString};
 use std::hash::{BuildHasher as _, RandomState};
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use villein::daemon::sys::{self, die_of_broken_pipe, first_process, raise_descriptor_limit};
 use villein::daemon::{
     DaemonOptions, Driver, Exit, FileOptions, KeptFile, LiveOptions, MdnsOptions, Options,
-    RecordOptions, Reload, Reloader, StartError, TelemetryOptions, advertised,
+    RecordOptions, Reload, Reloader, StartError, TelemetryOptions, advertised, os_error,
 };
 use villein_core::config::{Coalesce, RetryJoin, SnapshotConfig};
 use villein_core::limits;
@@ -17,8 +18,8 @@ use villein_core::types::{GossipAddr, JoinTarget, Name, Versions};
 use villein_core::{Config, Node, Saved, Seed, Time};
 
 use crate::agent::{
-    self, AgentConfig, Check, ConfigError, Kept, Mark, Origin, Origins, Setting, Settings, Slot,
-    StartPlan, TAGS_TWICE, banner, duration, encode_keys, encode_tags, log_level, with_cure,
+    self, AgentConfig, Check, ConfigError, Kept, Mark, Origin, Origins, Refusal, Setting, Settings,
+    Slot, StartPlan, TAGS_TWICE, banner, duration, encode_keys, encode_tags, log_level,
 };
 use crate::args::FlagError;
 use crate::{help, ui};
@@ -65,28 +66,26 @@ fn run(config: AgentConfig, words: Vec<OsString>) -> ExitCode {
         ui::print(format!("==> {warning}"));
     }
     if check == Some(Check::Reload) {
-        notes.extend(settings.check_warnings(&live.event_handlers));
+        notes.extend(agent::check_warnings(&settings, &live.event_handlers));
         show_notes(&notes);
         let has_tags_twice = !settings.tags_file.is_empty() && !settings.tags.is_empty();
-        let refused = log_level(&settings.log_level).and_then(|_| {
-            if has_tags_twice {
-                Err(TAGS_TWICE.to_owned())
-            } else {
-                settings.check_tags()
-            }
+        let level = log_level(&settings.log_level).map_err(|error| Refusal::of("log_level", error));
+        let refused = level.and_then(|_| match has_tags_twice {
+            true => Err(agent::tags_twice()),
+            false => Ok(agent::check_tags(&settings)?),
         });
         return refused.map_or_else(
-            |refusal| fail(&with_cure(refusal, &settings, &origins)),
+            |refusal| fail(&refusal.explain(&origins)),
             |()| ExitCode::SUCCESS,
         );
     }
-    let refuse = |notes: &[String], refusal: String, settings: &Settings, origins: &Origins| {
+    let refuse = |notes: &[String], refusal: Refusal, origins: &Origins| {
         show_notes(notes);
-        fail(&with_cure(refusal, settings, origins))
+        fail(&refusal.explain(origins))
     };
-    let plan = match settings.plan() {
+    let plan = match agent::plan(&settings) {
         Ok(plan) => plan,
-        Err(refusal) => return refuse(&notes, refusal, &settings, &origins),
+        Err(refusal) => return refuse(&notes, refusal, &origins),
     };
     for notice in &plan.notices {
         ui::print(format!("==> {notice}"));
@@ -95,13 +94,13 @@ fn run(config: AgentConfig, words: Vec<OsString>) -> ExitCode {
         if let Some(tags) = &kept.tags {
             settings.tags.clone_from(tags);
         }
-        settings.check_serf(&plan).map(|()| kept)
+        agent::check_serf(&settings, &plan).map(|()| kept)
     });
     let mut kept = match checked {
         Ok(kept) => kept,
         Err(refusal) => {
             ui::print("==> Starting Serf agent...");
-            return refuse(&notes, refusal, &settings, &origins);
+            return refuse(&notes, refusal, &origins);
         }
     };
     if check.is_some() {
@@ -123,7 +122,7 @@ fn run(config: AgentConfig, words: Vec<OsString>) -> ExitCode {
         }
         return show(settings, &live, &plan, origins);
     }
-    notes.extend(settings.check_kept_files());
+    notes.extend(agent::check_kept_files(&settings));
     // The log appears only after the start-up join, and not at all if that fails.
     if !settings.start_join.is_empty() {
         show_notes(&notes);
@@ -134,7 +133,7 @@ fn run(config: AgentConfig, words: Vec<OsString>) -> ExitCode {
     let public = hide_secrets(&settings, &RandomState::new());
     let agent = match Driver::start(options(settings, live, plan, kept, words)) {
         Ok(agent) => agent,
-        Err(error) => return refuse(&notes, error.to_string(), &public, &origins),
+        Err(error) => return refuse(&notes, Refusal::of_start(&error, &public), &origins),
     };
     let exit = agent.run();
     if exit == Exit::BrokenPipe {
@@ -161,7 +160,7 @@ fn show(
     // A start announces the free port that it gets, so the check needs any number but 0.
     let (advertise, chosen) = match advertised(plan.bind, plan.advertise, plan.bind.port().max(1)) {
         Ok(advertised) => advertised,
-        Err(error) => return fail(&error.to_string()),
+        Err(error) => return fail(&Refusal::of_start(&error, &settings).explain(&origins)),
     };
     let node = Config {
         advertise,
@@ -173,13 +172,9 @@ fn show(
         Time::ZERO,
         Saved::default(),
     ) {
-        return fail(&with_cure(
-            StartError::Serf(error.to_string()).to_string(),
-            &settings,
-            &origins,
-        ));
+        return fail(&Refusal::of_start(&StartError::Config(error), &settings).explain(&origins));
     }
-    let mut warnings = settings.check_warnings(&live.event_handlers);
+    let mut warnings = agent::check_warnings(&settings, &live.event_handlers);
     if let Some(chosen) = chosen {
         warnings.extend(chosen.former.map(|former| {
             format!(
@@ -199,7 +194,7 @@ fn show(
     }
     ui::print(agent::listing(&settings, &origins, plan.profile));
     show_notes(&warnings);
-    let problems = settings.check_host(plan);
+    let problems = agent::check_host(&settings, plan);
     problems
         .iter()
         .for_each(|problem| ui::print(format!("==> {problem}")));
@@ -210,31 +205,19 @@ fn show(
     }
 }
 
-/// Prints why the agent does not start, and the cure if there is a usual one.
+/// Prints why the agent does not start, with advice if the system has denied it a file.
 fn fail(refusal: &str) -> ExitCode {
     ui::print(format!("==> {refusal}"));
-    let own = sys::unprivileged_user().map_or_else(String::new, |user| {
+    let is_denied = refusal.contains(&os_error(&ErrorKind::PermissionDenied.into()));
+    if let Some(user) = sys::unprivileged_user().filter(|_| is_denied) {
         let unit = if sys::HAS_SYSTEMD {
             ", or set User= in the unit of systemd"
         } else {
             ""
         };
-        format!("The agent runs as the user {user}. Use 'chown {user}' for the file{unit}")
-    });
-    for (problem, cure) in [
-        (
-            "No private IP address found",
-            "Set 'bind' or 'advertise' to the address of this host",
-        ),
-        (
-            TAGS_TWICE,
-            "Remove 'tags_file', or remove 'tags' and use 'serf tags -set'",
-        ),
-        ("permission denied", &own),
-    ] {
-        if refusal.contains(problem) && !cure.is_empty() {
-            ui::print(format!("    {cure}"));
-        }
+        ui::print(format!(
+            "    The agent runs as the user {user}. Use 'chown {user}' for the file{unit}"
+        ));
     }
     ExitCode::FAILURE
 }
@@ -420,7 +403,7 @@ fn reloader(words: Vec<OsString>, started: &Settings, has_tags_file: bool) -> Re
         if log_level.is_err() {
             accepted.log_level.clone_from(&applied.log_level);
         }
-        if has_tags_file || settings.check_tags().is_err() {
+        if has_tags_file || agent::check_tags(&settings).is_err() {
             accepted.tags.clone_from(&applied.tags);
             accepted.role.clone_from(&applied.role);
         }
@@ -563,7 +546,7 @@ mod tests {
 
     fn node(file: &str, line: &str) -> Config {
         let config = load(file, line).settings;
-        node_config(&config, &config.plan().unwrap())
+        node_config(&config, &agent::plan(&config).unwrap())
     }
 
     #[test]

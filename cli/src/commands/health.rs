@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::{CommandFactory, Parser};
 use villein::daemon::escape_line;
-use villein_core::rpc::{Member, Request, Stats};
+use villein::daemon::rpc::protocol::{Member, Request, Stats};
 use villein_core::{Cause, faults};
 
 use crate::output::lossy;
@@ -237,7 +237,7 @@ fn judge(
     let sentence = |text| lossy(text).trim_end_matches('.').to_owned();
     problems.extend(others.filter_map(trouble).map(sentence));
     if let Some(pause) = statistic(&answer.stats, "pauses", "longest_in_last_minute").map(lossy) {
-        problems.push(format!("this agent's process stood still for {pause} in the last minute: look for CPU limits or swapping"));
+        problems.push(format!("this agent's process was paused for {pause} in the last minute: look for CPU limits or swapping"));
     }
     // HashiCorp's agents keep the last score when no other member is left to probe.
     if score > max_score && alive > 1 {
@@ -344,10 +344,10 @@ mod tests {
                 "open the UDP port",
             ),
         ];
-        for (members, signs, problem, cure) in cases {
+        for (members, signs, problem, remedy) in cases {
             let (state, line) = unreached_with(members, signs);
             assert_eq!(state, State::Warning, "{line}");
-            assert!(line.contains(problem) && line.contains(cure), "{line}");
+            assert!(line.contains(problem) && line.contains(remedy), "{line}");
         }
         let (state, line) = unreached_with("7", &[("silent", "1"), ("silent_members", "b")]);
         assert_eq!(state, State::Ok, "one is allowed: {line}");

@@ -5,7 +5,8 @@ use std::ffi::OsString;
 use clap::Parser;
 use serde_json::Value;
 use villein::daemon::escape_line;
-use villein_core::rpc::Stats;
+use villein::daemon::rpc::protocol::Stats;
+use villein_core::compact_sort::CompactSort as _;
 
 use super::{ClientCommand, Failure};
 use crate::output::{self, Output, OutputArgs, lossy, object};
@@ -26,8 +27,10 @@ pub(crate) struct Info {
 impl ClientCommand for Info {
     fn run(self, _operands: Vec<OsString>) -> Result<(), Failure> {
         let mut stats = Client::connect(&self.rpc)?.stats()?;
-        stats.sort();
-        stats.iter_mut().for_each(|(_, entries)| entries.sort());
+        stats.compact_sort();
+        stats
+            .iter_mut()
+            .for_each(|(_, entries)| entries.compact_sort());
         Ok(output::show(&Sections(stats), self.output.form()?)?)
     }
 }

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::Parser;
-use villein_core::rpc::Request;
+use villein::daemon::rpc::protocol::Request;
 
 use super::{ClientCommand, Failure};
 use crate::rpc::{Client, RpcArgs};

@@ -3,8 +3,9 @@
 use std::ffi::OsString;
 
 use clap::Parser;
+use villein::daemon::rpc::protocol::Request;
+use villein_core::compact_sort::CompactSort as _;
 use villein_core::msgpack::Value;
-use villein_core::rpc::Request;
 
 use super::{ClientCommand, Failure, exit_on_interrupt};
 use crate::go::literal::literal;
@@ -57,6 +58,6 @@ fn event_block(fields: &[(Value, Value)]) -> String {
         .iter()
         .map(|(field, value)| format!("\n\t{}: {}", name(field), literal(value)))
         .collect();
-    lines.sort_unstable();
+    lines.compact_sort();
     format!("Event Info:{}", lines.concat())
 }

@@ -7,8 +7,9 @@ use std::io::{self, IsTerminal as _};
 use clap::Parser;
 use serde_json::{Value, json};
 use villein::daemon::escape_line;
+use villein::daemon::rpc::protocol as rpc;
+use villein_core::compact_sort::CompactSort as _;
 use villein_core::go_regex::GoRegex;
-use villein_core::rpc;
 
 use super::{
     ClientCommand, Failure, exit_on_interrupt, explain_strangers, explain_tag_patterns,
@@ -109,7 +110,7 @@ fn selected(mut members: Vec<rpc::Member>, query: &rpc::Query) -> Vec<rpc::Membe
             pattern.as_ref().is_ok_and(|it| it.is_match(value))
         });
     }
-    members.sort_by(|one, other| one.name.cmp(&other.name));
+    members.compact_sort_by(|one, other| one.name.cmp(&other.name));
     members
 }
 

@@ -8,7 +8,7 @@ use clap::Parser;
 use serde_json::{Value, json};
 use villein::daemon::Signal;
 use villein::daemon::escape_line;
-use villein_core::rpc;
+use villein::daemon::rpc::protocol as rpc;
 
 use super::{ClientCommand, Failure, stopwatch, why};
 use crate::output::{self, Form, Output, OutputArgs, lossy};

@@ -6,14 +6,14 @@ use std::net::{IpAddr, SocketAddr};
 
 use clap::Parser;
 use serde_json::{Value, json};
+use villein::daemon::rpc::protocol::{WhyFinding, WhyReport};
 use villein_core::Cause;
-use villein_core::rpc::{WhyFinding, WhyReport};
 
 use super::{ClientCommand, Failure};
-use crate::nearest::nearest;
 use crate::output::{self, Form, Output, OutputArgs, lossy, shown};
 use crate::rpc::{Client, RpcArgs};
 use crate::{table, ui};
+use villein::daemon::settings::nearest;
 
 /// Lets all members test their links for 5 to 12 seconds, and prints one line for each fault with
 /// its cause. With a member's name or IP address, prints only its faults, and the evidence. The
@@ -62,7 +62,7 @@ impl Why {
             .as_ref()
             .filter(|_| report.findings.is_empty() && report.evidence.is_empty())
         {
-            return Err(format!("No tested member has the address {}, and no packet from there was turned away lately", shown(ip)).into());
+            return Err(format!("No tested member has the address {}, and no packet from there was rejected recently", shown(ip)).into());
         }
         output::show(&Findings { report, member }, form)?;
         if is_healthy {

@@ -1,15 +1,13 @@
-//! Behaviour of Go's standard library that is visible to users of the original: number and duration
-//! syntax, quoting, and the texts of JSON and network errors.
+//! Behaviour of Go's standard library that is visible to users of the original: quoting,
+//! and the texts of JSON and network errors.
 
-pub(crate) mod duration;
 pub(crate) mod json;
-pub(crate) mod json_text;
 pub(crate) mod literal;
 pub(crate) mod net;
-pub(crate) mod number;
 
 use villein_core::go_text::GoQuoted;
 
+pub(crate) use villein::daemon::go::{duration, json_text, number};
 pub(crate) use villein::daemon::os_error;
 
 /// Quotes text like Go's `%q`: double quotes, Go's escapes, and `\x..` for invalid UTF-8.

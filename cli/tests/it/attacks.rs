@@ -187,7 +187,7 @@ fn votes_of_invented_members_stop_no_agent() {
 }
 
 #[test]
-fn a_time_from_the_end_of_time_ends_neither_events_nor_leaves() {
+fn maximum_lamport_time_blocks_neither_events_nor_leaves() {
     against_both(&[], |net, agents| {
         let attacker = Attacker::at(&net.ip(66));
         for ltime in [u64::MAX, u64::MAX - 1, 1 << 63, 1 << 40].map(LamportTime) {

@@ -4,7 +4,7 @@ use villein_testing::{map, text};
 
 use crate::client::{against, failure, member, success};
 use crate::fake_agent::{self, Step};
-use crate::words::query;
+use crate::requests::query;
 
 /// Text that clears the screen, forges a line, and reverses the rest of it.
 const HOSTILE: &str = "\x1b[2J\nx\u{202e}";

@@ -1,4 +1,4 @@
-//! Small floods of an agent's gossip and RPC ports. `stress/flood.py` sends full-size ones.
+//! Small floods of an agent's gossip and RPC ports. `dev/stress/flood.py` sends full-size ones.
 
 use std::io::{self, Read};
 use std::net::{TcpStream, UdpSocket};

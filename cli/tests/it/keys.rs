@@ -84,7 +84,7 @@ fn a_rotation_removes_more_keys_than_fit_into_an_answer() {
     let text = one.ask(&["keys", "-rotate", NEW, "-grace", "0s", "-patience", "5s"]);
     assert_eq!(text.matches("==> Installing it").count(), 1, "{text}");
     assert!(
-        text.ends_with("==> Rotated: 1 members have this key alone; 30 other keys were removed\n"),
+        text.ends_with("==> Rotated: 1 members have only this key; 30 other keys were removed\n"),
         "{text}"
     );
     assert_eq!(keyring(&folder, "keyring"), [NEW]);
@@ -113,7 +113,7 @@ fn a_key_is_not_used_as_long_as_somebody_who_failed_could_not_come_back() {
     wait_for_members([&one, &two, &three], "n1 alive, n2 alive, n3 alive");
     let text = shown(&one.ask(&["keys", "-rotate", NEW, "-grace", "0s"]));
     assert!(
-        text.ends_with("==> Rotated: 3 members have this key alone; 1 other key was removed\n"),
+        text.ends_with("==> Rotated: 3 members have only this key; 1 other key was removed\n"),
         "{text}"
     );
     let status = shown(&three.ask(&["keys", "-status", "-format", "json"]));

@@ -1,4 +1,4 @@
-//! The causes of failures as real agents show them. `stress/why.py` adds faults of the network.
+//! The causes of failures as real agents show them. `dev/stress/why.py` adds faults of the network.
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -60,7 +60,7 @@ fn an_agent_whose_process_stood_still_is_named_and_is_not_healthy() {
     stopped.wait_until(
         "a warning",
         |agent| agent.run(&["health"]).stdout,
-        |line| line.starts_with("WARNING") && line.contains("process stood still"),
+        |line| line.starts_with("WARNING") && line.contains("process was paused"),
     );
 }
 

@@ -1,4 +1,4 @@
-//! `serf xray` on real agents of both makes, and on Alertmanager. `stress/xray.py` adds faults of the
+//! `serf xray` on real agents of both makes, and on Alertmanager. `dev/stress/xray.py` adds faults of the
 //! network.
 
 use std::io::{Read as _, Write as _};

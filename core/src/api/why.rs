@@ -42,7 +42,7 @@ pub struct Finding {
     pub with: Vec<Name>,
     /// Time since the first sign of the fault. `None` if only the tests show it.
     pub age: Option<Duration>,
-    /// The fault and its cure, for people.
+    /// The fault and its remedy, for people.
     pub text: String,
     /// Sentences about the member.
     pub evidence: Vec<String>,

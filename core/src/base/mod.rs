@@ -1,10 +1,12 @@
 //! Basic types and arithmetic that all other modules use.
 
+pub mod compact_sort;
 pub mod coordinate;
 pub mod faults;
 pub mod go_text;
 pub(crate) mod hash_key;
 pub mod identity;
+mod join_target;
 pub mod lamport;
 pub(crate) mod level;
 pub mod limits;

@@ -8,6 +8,7 @@ use super::survey::Survey;
 use super::words;
 use crate::api::event::Status;
 use crate::api::why::{Cause, Finding};
+use crate::base::compact_sort::CompactSort as _;
 
 /// A diagnosis in progress. Members are indices into the survey.
 pub(super) struct Case<'a> {
@@ -87,7 +88,7 @@ impl<'a> Case<'a> {
     /// Returns the findings, worst first.
     pub(super) fn into_findings(mut self) -> Vec<Finding> {
         self.findings
-            .sort_by_cached_key(|it| (!it.cause.is_fault(), it.cause, it.text.clone()));
+            .compact_sort_by_key(|it| (!it.cause.is_fault(), it.cause, it.text.clone()));
         self.findings
     }
 }

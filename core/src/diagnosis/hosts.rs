@@ -11,6 +11,7 @@ use super::survey::{ASKER, Link, Survey, TESTS};
 use super::words::{headline, millis, names, times};
 use crate::api::event::Status;
 use crate::api::why::{Cause, Reason};
+use crate::base::compact_sort::CompactSort as _;
 use crate::base::faults::TOGETHER;
 use crate::base::time::About;
 use crate::base::types::GossipAddr;
@@ -18,7 +19,7 @@ use crate::state::evidence::Tcp;
 
 /// Number of members with the same fault that are one finding.
 pub(super) const GROUP_MIN: usize = 3;
-const FROZEN_CURE: &str = "Look for CPU limits, swapping, a stopped process or a paused machine.";
+const FROZEN_REMEDY: &str = "Look for CPU limits, swapping, a stopped process or a paused machine.";
 
 /// Blames the asker if it reaches nobody. One broken host is likelier than several, and errors of
 /// its own host decide between two.
@@ -129,7 +130,7 @@ fn silent_hosts(case: &mut Case<'_>, mut down: Vec<(usize, String)>) {
             Duration::ZERO
         }
     };
-    down.sort_by_key(|&(member, _)| core::cmp::Reverse(age(member)));
+    down.compact_sort_by_key(|&(member, _)| core::cmp::Reverse(age(member)));
     for same in down.chunk_by(|one, next| age(one.0).abs_diff(age(next.0)) <= TOGETHER) {
         let members: Vec<usize> = same.iter().map(|&(member, _)| member).collect();
         if members.len() < GROUP_MIN {
@@ -167,7 +168,7 @@ fn by_address(survey: &Survey, member: usize, twin: Option<usize>) -> Option<(Ca
         .about(member)
         .filter(|link| link.is_heard)
         .find_map(|link| link.elsewhere);
-    let cure = format!("Correct 'advertise' on {name}");
+    let remedy = format!("Correct 'advertise' on {name}");
     // Only an agent that still runs can refute its failure.
     let flaps = subject
         .recent_failure()
@@ -176,13 +177,13 @@ fn by_address(survey: &Survey, member: usize, twin: Option<usize>) -> Option<(Ca
         (Some(twin), Some(source)) => (
             Cause::SameAddress,
             format!(
-                "it announces {addr}, the address of {twin}, but sends from {}. {cure}.",
+                "it announces {addr}, the address of {twin}, but sends from {}. {remedy}.",
                 source.ip()
             ),
         ),
         (Some(twin), None) if flaps && subject.status == Status::Alive => (
             Cause::SameAddress,
-            format!("it announces {addr}, the address of {twin}. {cure}."),
+            format!("it announces {addr}, the address of {twin}. {remedy}."),
         ),
         (Some(twin), None) => (
             Cause::Renamed,
@@ -193,7 +194,7 @@ fn by_address(survey: &Survey, member: usize, twin: Option<usize>) -> Option<(Ca
         (None, Some(source)) => (
             Cause::WrongAddress,
             format!(
-                "it announces {addr}, where nobody reaches it, and sends from {source}. {cure}, or forward that port."
+                "it announces {addr}, where nobody reaches it, and sends from {source}. {remedy}, or forward that port."
             ),
         ),
         (None, None) => return None,
@@ -240,7 +241,7 @@ fn by_tcp(survey: &Survey, member: usize) -> Option<(Cause, String)> {
         ),
         Tcp::Silent => (
             Cause::Frozen,
-            format!("its host accepts connections, but its process stands still. {FROZEN_CURE}"),
+            format!("its host accepts connections, but its process stands still. {FROZEN_REMEDY}"),
         ),
         // It has sent a report, so its process runs.
         Tcp::Refused
@@ -371,7 +372,7 @@ pub(super) fn frozen(case: &mut Case<'_>) {
             ),
         };
         let text = format!(
-            "{} {effect}: its process stood still {when}. {FROZEN_CURE}",
+            "{} {effect}: its process stood still {when}. {FROZEN_REMEDY}",
             subject.name
         );
         case.recall(Cause::Frozen, member, pauses.since_first, text);
@@ -403,7 +404,7 @@ pub(super) fn frozen(case: &mut Case<'_>) {
         if survey.subjects[member].own.is_none() && 2 * late > links.len() && fastest < slowest / 4
         {
             let text = format!(
-                "{} answers late, after up to {}, and at other times after {}: its process probably stands still. {FROZEN_CURE}",
+                "{} answers late, after up to {}, and at other times after {}: its process probably stands still. {FROZEN_REMEDY}",
                 survey.name(member),
                 millis(slowest),
                 millis(fastest),

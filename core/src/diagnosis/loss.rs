@@ -7,6 +7,7 @@ use super::case::Case;
 use super::survey::{ASKER, Link, Survey};
 use super::words::Share;
 use crate::api::why::Cause;
+use crate::base::compact_sort::CompactSort as _;
 use crate::base::faults::rounded;
 
 /// Lowest share of unanswered pings that is a fault, in percent.
@@ -23,7 +24,7 @@ pub(super) fn of_hosts(case: &mut Case<'_>) {
         .pairs()
         .filter_map(|(one, other)| Some((unanswered(survey, one, other)?, [one, other])))
         .collect();
-    pairs.sort_unstable_by_key(|&(share, ends)| (share.percent(), ends));
+    pairs.compact_sort_by_key(|&(share, ends)| (share.percent(), ends));
     loop {
         let open = case.open();
         let mut shares = alloc::vec![Vec::new(); survey.subjects.len()];

@@ -10,6 +10,7 @@ use super::survey::{ASKER, Subject};
 use super::words::{headline, names};
 use crate::api::event::Status;
 use crate::api::why::{Cause, Reason};
+use crate::base::compact_sort::CompactSort as _;
 use crate::base::faults::TOGETHER;
 use crate::base::time::About;
 
@@ -50,7 +51,7 @@ pub(super) fn unexplained(case: &mut Case<'_>) {
             }
         }
     }
-    interrupted.sort_unstable();
+    interrupted.compact_sort();
     for same in interrupted.chunk_by(|one, next| one.0.abs_diff(next.0) <= TOGETHER) {
         if let [.., (age, first, _)] = same
             && same.len() >= GROUP_MIN

@@ -8,6 +8,7 @@ use super::case::Case;
 use super::survey::{ASKER, Survey};
 use super::words::names;
 use crate::api::why::{Cause, Finding};
+use crate::base::compact_sort::CompactSort as _;
 use crate::base::limits;
 use crate::base::time::About;
 use crate::base::types::Name;
@@ -60,7 +61,7 @@ pub(super) fn asker_differs(case: &mut Case<'_>) {
     }
 }
 
-/// Returns in what a member differs that ends connections with `tcp`, and the cure. Returns `None`
+/// Returns in what a member differs that ends connections with `tcp`, and the remedy. Returns `None`
 /// if no packet shows that.
 pub(super) fn mismatch(survey: &Survey, member: usize, tcp: Tcp) -> Option<(Cause, String)> {
     let ip = survey.subjects[member].addr.ip();
@@ -80,7 +81,7 @@ pub(super) fn outside(case: &mut Case<'_>) {
         return;
     }
     let mut latest: Vec<&Stranger> = survey.strangers().collect();
-    latest.sort_unstable_by_key(|stranger| (stranger.host.ip(), stranger.age));
+    latest.compact_sort_by_key(|stranger| (stranger.host.ip(), stranger.age));
     latest.dedup_by_key(|stranger| stranger.host.ip());
     for stranger in latest.into_iter().take(limits::PANEL_MAX) {
         let ip = stranger.host.ip();
@@ -115,7 +116,7 @@ pub(super) fn outside(case: &mut Case<'_>) {
     }
 }
 
-/// Describes the other agent's setting, and the cure. Encrypted packets do not name their key.
+/// Describes the other agent's setting, and the remedy. Encrypted packets do not name their key.
 fn difference(survey: &Survey, mismatch: &Mismatch) -> (Cause, String) {
     let theirs = match mismatch {
         Mismatch::OtherKey => "another key",
@@ -129,14 +130,14 @@ fn difference(survey: &Survey, mismatch: &Mismatch) -> (Cause, String) {
             return (Cause::WrongLabel, text);
         }
     };
-    let cure = if survey.key.is_some() {
+    let remedy = if survey.key.is_some() {
         "Give it the keyring of this host."
     } else {
         "Remove the key of that agent, or give it to all members."
     };
     (
         Cause::WrongKey,
-        format!("{theirs} (here {}). {cure}", key(survey)),
+        format!("{theirs} (here {}). {remedy}", key(survey)),
     )
 }
 

@@ -8,6 +8,7 @@ use core::time::Duration;
 
 use super::survey::{ASKER, Link, Mark, Survey};
 use crate::api::event::Status;
+use crate::base::compact_sort::CompactSort as _;
 use crate::base::faults;
 use crate::base::time::About;
 use crate::state::evidence::Tcp;
@@ -49,7 +50,7 @@ pub(super) fn names(survey: &Survey, members: &[usize]) -> String {
         .iter()
         .map(|&member| survey.name(member).to_string())
         .collect();
-    names.sort_unstable();
+    names.compact_sort();
     faults::list(&names, NAMES_SHOWN)
 }
 
@@ -131,8 +132,8 @@ pub(super) fn evidence(survey: &Survey, member: usize) -> Vec<String> {
     }
     if let Some(own) = subject.own {
         let pauses = own.pauses.map_or_else(
-            || "has not stood still".into(),
-            |pauses| format!("stood still {}", times(pauses.count)),
+            || "has not been paused".into(),
+            |pauses| format!("was paused {}", times(pauses.count)),
         );
         lines.push(format!(
             "Its process is {} old, and {pauses} lately.",

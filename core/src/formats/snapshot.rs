@@ -128,7 +128,7 @@ impl Numbers {
 /// Holds at most [`MEMBERS_MAX`] alive and [`SNAPSHOT_FAILED_MAX`] failed members. Further ones are
 /// only counted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Book {
+pub struct SnapshotState {
     rejoin: bool,
     alive: SortedMap<Name, GossipAddr>,
     failed: SortedMap<Name, GossipAddr>,
@@ -137,7 +137,7 @@ pub struct Book {
     dropped: u64,
 }
 
-impl Book {
+impl SnapshotState {
     /// Makes an empty state. With `rejoin`, a leave does not remove the members.
     pub fn new(rejoin: bool) -> Self {
         Self {
@@ -271,7 +271,7 @@ pub(crate) fn should_compact(members: usize, file_bytes: u64, compacted_bytes: u
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Parsed {
     /// The state that its records describe.
-    pub book: Book,
+    pub book: SnapshotState,
     /// Problems with the file, in line order. At most [`SNAPSHOT_NOTICES_MAX`].
     pub notices: Vec<Notice>,
     /// Number of further problems.
@@ -287,7 +287,7 @@ pub struct Parsed {
 /// [`SNAPSHOT_BYTES_MAX`] are ignored.
 pub fn parse(bytes: &[u8], rejoin: bool) -> Parsed {
     let mut parsed = Parsed {
-        book: Book::new(rejoin),
+        book: SnapshotState::new(rejoin),
         notices: Vec::new(),
         notices_dropped: 0,
         torn: false,

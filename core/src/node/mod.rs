@@ -27,7 +27,6 @@ use crate::base::lamport::{LamportClock, LamportTime};
 use crate::base::limits;
 use crate::base::rng::{Purpose, Rng, Seed};
 use crate::base::time::Time;
-use crate::base::types::Name;
 use crate::formats::snapshot::parse;
 #[cfg(feature = "record")]
 pub(crate) use crate::node::checkpoint::CHECKPOINT_VERSION;
@@ -40,7 +39,7 @@ use crate::serf::Serf;
 use crate::state::ctx::{Ctx, Phase, To};
 use crate::state::evidence::Evidence;
 use crate::state::junk::{Sources, network};
-use crate::state::members::{Bounds, Guess, Table};
+use crate::state::members::{Bounds, Table};
 use crate::state::queues::Queues;
 use crate::state::snapshot_lines::SnapshotLines;
 use crate::state::timers::Timers;
@@ -169,7 +168,6 @@ impl Rejected {
 #[derive(Clone, Debug, Default)]
 struct Scratch {
     incoming: Incoming,
-    guesses: Vec<Guess>,
     /// Source and error of the last input, if it was a datagram that could not be read.
     unusable: Option<(SocketAddr, WireError)>,
 }
@@ -450,15 +448,7 @@ impl Node {
                     .on_packet(ctx, serf.queries.seen().time(), from, &mut messages)
             });
         }
-        let mut guesses = core::mem::take(&mut self.scratch.guesses);
-        if messages.len() > 1 {
-            let subjects = messages.iter().map(|received| subject(&received.message));
-            self.table.guess(subjects, &mut guesses);
-            self.swim.load(&self.table, &guesses);
-        }
-        for (index, received) in messages.drain(..).enumerate() {
-            self.table
-                .prefer(guesses.get(index).map(|guess| guess.slot));
+        for received in messages.drain(..) {
             let original = incoming.original(&received);
             let message = received.message;
             if let Message::Serf(_) = message {
@@ -478,9 +468,6 @@ impl Node {
             // The next message may be an intent about a member that this one has added.
             self.settle(out);
         }
-        self.table.prefer(None);
-        guesses.clear();
-        self.scratch.guesses = guesses;
         incoming.messages = messages;
         incoming.clear();
         self.scratch.incoming = incoming;
@@ -574,7 +561,8 @@ impl Node {
 
     /// Passes events between the layers until none is left. After most inputs there are none.
     fn settle(&mut self, out: &mut Vec<Output>) {
-        if self.swim.is_settled() && self.queues.is_settled() && self.table.is_settled() {
+        if self.swim.is_settled() && self.queues.is_settled() && self.table.tombstones.is_settled()
+        {
             return;
         }
         self.with(out, |ctx, swim, serf| {
@@ -584,7 +572,7 @@ impl Node {
                 let finished = ctx.queues.take_finished();
                 let outcomes = swim.streams().take_outcomes();
                 if events.is_empty() && finished.is_empty() && outcomes.is_empty() {
-                    let evicted = ctx.table.take_evicted();
+                    let evicted = ctx.table.tombstones.take_evicted();
                     if evicted > 0 {
                         ctx.dropped("forgotten members", limits::TOMBSTONES_MAX, evicted);
                     }
@@ -653,19 +641,6 @@ impl Node {
     /// input.
     pub fn next_deadline(&self) -> Option<Deadline> {
         self.timers.next()
-    }
-}
-
-/// Returns the member that a gossiped state is about.
-const fn subject(message: &Message) -> Option<&Name> {
-    match message {
-        Message::Suspect(accused) | Message::Dead(accused) => Some(&accused.node),
-        Message::Alive(alive) => Some(&alive.node),
-        Message::Ping(_)
-        | Message::IndirectPing(_)
-        | Message::Ack(_)
-        | Message::Nack(_)
-        | Message::Serf(_) => None,
     }
 }
 

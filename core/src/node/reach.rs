@@ -3,9 +3,10 @@
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use crate::base::compact_sort::CompactSort as _;
 use crate::base::types::Name;
 use crate::node::Node;
-use crate::swim::ways::unanswered_min;
+use crate::swim::relays::unanswered_min;
 
 /// Number of probe intervals without a ping from others. On average, the others ping a member once
 /// per interval.
@@ -53,7 +54,7 @@ impl Node {
             }
             listed_since = listed_since.min(member.status_since);
         }
-        silent.sort_unstable();
+        silent.compact_sort();
         let is_unanswered = self.swim.unanswered() >= unanswered_min(interval, 1);
         let unpinged = self.now.since(self.swim.pinged_at().max(listed_since));
         let is_unpinged = unpinged > interval.saturating_mul(UNPINGED_INTERVALS);

@@ -9,6 +9,7 @@ use crate::api::deadline::TimerKind;
 use crate::api::event::{MemberInfo, Status};
 use crate::api::measurement::Measurement;
 use crate::api::why::{Failure, Trouble};
+use crate::base::compact_sort::CompactSort as _;
 use crate::base::coordinate::Coordinate;
 use crate::base::lamport::LamportTime;
 use crate::base::time::Time;
@@ -139,7 +140,7 @@ impl Node {
             .live_without_native()
             .map(|member| member.name().clone())
             .collect();
-        names.sort_unstable();
+        names.compact_sort();
         names
     }
 

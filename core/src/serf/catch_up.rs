@@ -69,7 +69,7 @@ impl CatchUp {
             self.rounds = 0;
         } else if ctx.queues.events.len() < BACKLOG {
             self.rounds = self.rounds.saturating_sub(1);
-            let any = !ctx.table.is_misled();
+            let any = !ctx.table.proofs.is_misled();
             let fits = |member: &Member| member.is_alive() && (any || member.is_proven);
             for slot in ctx.draw_others(Purpose::PushPullPeer, 1, fits) {
                 send(ctx, slot, summary(seen, until, false), clock);

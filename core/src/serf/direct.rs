@@ -230,7 +230,7 @@ impl Round {
             let (is_proven, is_native) = (member.is_proven, member.supports_native());
             let to = ctx.to_slot(slot)?;
             // Heavy loss also makes members look invented, so polls and runs still go to them.
-            let is_skipped = self.is_for_all && ctx.table.is_misled();
+            let is_skipped = self.is_for_all && ctx.table.proofs.is_misled();
             if !is_proven && (is_skipped || !unproven.take(ctx, to, count)) {
                 continue;
             }

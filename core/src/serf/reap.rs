@@ -36,7 +36,7 @@ impl Serf {
         let members = gone(ctx).chain(moved).map(|(_, end)| end);
         let intents = self.intents.values();
         let intents = intents.map(|intent| intent.arrived + serf.recent_intent_timeout);
-        let tombstone = ctx.table.oldest_tombstone();
+        let tombstone = ctx.table.tombstones.oldest();
         let tombstone = tombstone.map(|since| since + ctx.config.swim.tombstone);
         Some(members.chain(intents).chain(tombstone).min()?.next())
     }

@@ -15,7 +15,7 @@ use crate::api::why::Cause;
 use crate::base::lamport::LamportTime;
 use crate::base::sorted::SortedMap;
 use crate::base::time::Time;
-use crate::formats::snapshot::{Book, Line, Parsed, should_compact};
+use crate::formats::snapshot::{Line, Parsed, SnapshotState, should_compact};
 use crate::serf::contacts::former::FormerMembers;
 use crate::state::ctx::Ctx;
 
@@ -204,13 +204,13 @@ const fn last_time(ctx: &Ctx<'_>) -> LamportTime {
 }
 
 /// Returns the complete content of the file.
-fn book(ctx: &Ctx<'_>, former: &FormerMembers) -> Book {
+fn book(ctx: &Ctx<'_>, former: &FormerMembers) -> SnapshotState {
     let rejoin = ctx
         .config
         .serf
         .snapshot
         .is_some_and(|snapshot| snapshot.rejoin_after_leave);
-    let mut book = Book::new(rejoin);
+    let mut book = SnapshotState::new(rejoin);
     for (name, addr, alive) in former.all() {
         let name = name.clone();
         book.apply(&if alive {

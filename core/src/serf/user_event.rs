@@ -13,6 +13,7 @@ use crate::api::event::Event;
 use crate::api::io::RequestId;
 use crate::api::log::Log;
 use crate::api::open::Note;
+use crate::base::compact_sort::CompactSort as _;
 use crate::base::hash_key::HashKey;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
@@ -185,7 +186,7 @@ impl UserEvents {
     /// Processes the user events of a push/pull, sorted by Lamport time. With `pass_on`, new ones
     /// are gossiped, because the members around this node have probably missed them too.
     pub(super) fn replay(&mut self, ctx: &mut Ctx<'_>, mut events: Vec<EventsAt>, pass_on: bool) {
-        events.sort_by_key(|at| at.ltime);
+        events.compact_sort_by_key(|at| at.ltime);
         for EventsAt { ltime, events } in events {
             // An honest peer never sends Lamport time 0.
             for Fired { name, payload } in events.into_iter().filter(|_| ltime > LamportTime(0)) {
@@ -284,7 +285,7 @@ impl UserEvents {
             .flatten()
             .collect();
         self.coalesced_len = 0;
-        events.sort_by_key(|event| event.ltime);
+        events.compact_sort_by_key(|event| event.ltime);
         for event in events {
             ctx.emit(Event::User(event));
         }

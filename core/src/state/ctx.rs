@@ -519,7 +519,7 @@ impl Ctx<'_> {
     /// if many members seem to be invented from now on. Queued broadcasts about unproven members
     /// are deferred then.
     pub(crate) fn count_unproven(&mut self, answered: usize, silent: usize) -> bool {
-        let is_news = self.table.count_unproven(answered, silent);
+        let is_news = self.table.proofs.count_unproven(answered, silent);
         if is_news {
             self.queues
                 .swim
@@ -536,7 +536,7 @@ impl Ctx<'_> {
         if !self.queues.swim.push(key, bytes, waiter) {
             self.dropped("broadcast queue", limits::BROADCASTS_MAX, 1);
         }
-        if self.table.is_misled() && self.table.is_doubted(key.slot) {
+        if self.table.proofs.is_misled() && self.table.is_doubted(key.slot) {
             self.queues.swim.defer(&key);
         }
         self.arm_gossip();

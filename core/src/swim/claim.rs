@@ -288,8 +288,9 @@ impl Claims {
             let to = To::new(addr.socket_addr(), ctx.opening());
             let seq = shared.ping_at(ctx, &claim.alive.node, to, asked);
             // Two agents of one name may not reach each other, although the others reach both.
-            if slot == ctx.table.me() || (asked == Asked::Claimed(slot) && shared.ways.has(slot)) {
-                shared.ways.ask_helpers(ctx, 1, (slot, addr), seq, None);
+            if slot == ctx.table.me() || (asked == Asked::Claimed(slot) && shared.relays.has(slot))
+            {
+                shared.relays.ask_helpers(ctx, 1, (slot, addr), seq, None);
             }
             // This node may reach the member only over TCP.
             let is_unreached = ctx

@@ -16,7 +16,7 @@ use crate::base::time::Time;
 use crate::base::types::{Incarnation, Meta, SeqNo, Slot};
 use crate::state::broadcasts::Waiter;
 use crate::state::ctx::{Ctx, To};
-use crate::state::members::{Draw, Guess, Member, Table};
+use crate::state::members::{Draw, Member, Table};
 use crate::state::timers::Timers;
 use crate::wire::{Alive, Message, NodeState, Ping, SwimState};
 
@@ -44,7 +44,7 @@ mod stopping;
 
 mod shared;
 
-pub(crate) mod ways;
+pub(crate) mod relays;
 
 mod schedule;
 
@@ -58,8 +58,11 @@ mod awareness;
 
 mod stream;
 
+mod exchange;
+
+pub(crate) use exchange::{Exchange, ExchangeKind, StreamStep};
 pub(crate) use shared::{SwimEvent, phase};
-pub(crate) use stream::{Check, Exchange, ExchangeKind, StreamStep, Streams};
+pub(crate) use stream::{Check, Streams};
 
 use pings::Asked;
 use probe::Probe;
@@ -200,11 +203,6 @@ impl Swim {
         push_pull::merge_members(ctx, shared, rules, speaker, nodes, exchange)
     }
 
-    /// Loads what the messages of a packet will need into the processor's cache.
-    pub(crate) fn load(&self, table: &Table, guesses: &[Guess]) {
-        self.rules.suspects().load(table, guesses);
-    }
-
     /// Handles one message of a packet. Answers go to `from`. Serf messages are ignored here.
     pub(crate) fn on_message(&mut self, ctx: &mut Ctx<'_>, from: To, message: Message) {
         let Self { shared, rules, .. } = self;
@@ -289,7 +287,7 @@ impl Swim {
         self.rules.check(&self.shared, table, timers)?;
         self.shared.pings.check(timers)?;
         if self.probe.is_running() != timers.is_armed(TimerKind::ProbeDeadline) {
-            return Err("a probe and its deadline do not stand together".into());
+            return Err("probe state and its deadline timer are inconsistent".into());
         }
         self.shared.streams.check(timers)
     }
@@ -309,7 +307,7 @@ fn on_gossip_tick(ctx: &mut Ctx<'_>) {
         purpose: Purpose::GossipTargets,
         count: gossip_targets(ctx.config.swim.gossip_nodes, ctx.members()),
         with_dead: true,
-        only_proven: ctx.table.is_misled(),
+        only_proven: ctx.table.proofs.is_misled(),
     };
     let targets = draw.among(ctx.table, ctx.rng, |slot, member| {
         slot != me

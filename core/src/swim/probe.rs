@@ -124,7 +124,8 @@ impl Probe {
         }
         self.turns = self.turns.wrapping_add(1);
         // Invented members would otherwise get most probes, and real failures would go unnoticed.
-        let passes_over = ctx.table.is_misled() && !self.turns.is_multiple_of(UNPROVEN_SHARE);
+        let passes_over =
+            ctx.table.proofs.is_misled() && !self.turns.is_multiple_of(UNPROVEN_SHARE);
         let mut passed_over = 0;
         let mut wrapped = false;
         for _ in 0..=ctx.table.probe_order.count().saturating_mul(2) {
@@ -217,7 +218,7 @@ impl Probe {
 
     /// Lets other members and a stream try, because the direct ping was not answered.
     pub(super) fn ask_helpers(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared) {
-        let may_be_misled = ctx.table.may_be_misled();
+        let may_be_misled = ctx.table.proofs.may_be_misled();
         let Some(run) = self.run.as_mut().filter(|run| run.stage == Stage::Direct) else {
             return;
         };
@@ -242,7 +243,7 @@ impl Probe {
                 .take(wanted)
                 .count()
                 == wanted;
-        let helpers = shared.ways.draw(ctx, target, wanted, only_proven);
+        let helpers = shared.relays.draw(ctx, target, wanted, only_proven);
         let (mut asked, mut nacks_expected) = (0_u32, 0_u32);
         for helper in helpers {
             let Some(to) = ctx.to_slot(helper) else {
@@ -286,7 +287,7 @@ impl Probe {
                 .open_ping(ctx, addr.socket_addr(), ping, deadline);
         }
         if !is_proven {
-            shared.call_roll(ctx);
+            shared.verify_members(ctx);
         }
     }
 
@@ -311,7 +312,7 @@ impl Probe {
             }
             let time = ctx.now.since(run.sent_at);
             ctx.trace(|| Log::PingAnswered(run.identity.name.clone(), time));
-            shared.ways.learn(ctx, run.slot, from);
+            shared.relays.learn(ctx, run.slot, from);
             shared.learn_from_probe(ctx, run.slot, true);
             shared.awareness.judge(ctx, -1);
             self.end_probe(ctx, shared, rules);

@@ -6,15 +6,16 @@ use crate::api::command::ExchangeError;
 use crate::api::config::Wire;
 use crate::api::io::Activity;
 use crate::api::log::Log;
+use crate::base::compact_sort::CompactSort as _;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::types::{Name, Slot};
 use crate::state::ctx::{Ctx, To};
 use crate::state::members::{Member, OrderedLookup};
+use crate::swim::exchange::Exchange;
 use crate::swim::pings::ping;
 use crate::swim::rules::{Rebroadcast, Rules};
 use crate::swim::shared::{Shared, SwimEvent};
-use crate::swim::stream::Exchange;
 use crate::swim::trust::trust;
 use crate::swim::verdict::SuspicionSource;
 use crate::wire::tags::shows_native;
@@ -104,8 +105,7 @@ pub(super) fn merge_members(
     let lacks_suspect =
         ctx.config.swim.lifeguard.ask_first && ask_unknown_suspects(ctx, shared, &nodes);
     let mut any = false;
-    for (NodeState { mut alive, state }, slot) in nodes.into_iter().zip(slots) {
-        ctx.table.prefer(slot);
+    for NodeState { mut alive, state } in nodes {
         if state == SwimState::Alive && !versions.accepts(alive.versions) {
             ctx.log(Log::Incompatible(alive.node));
             continue;
@@ -120,7 +120,6 @@ pub(super) fn merge_members(
             rebroadcast,
         );
     }
-    ctx.table.prefer(None);
     if any {
         shared.arm_periodic(ctx);
     }
@@ -246,7 +245,7 @@ pub(crate) fn local_nodes(ctx: &mut Ctx<'_>, mention: impl Fn(&Member) -> bool) 
         nodes
             .get_mut(1..)
             .unwrap_or_default()
-            .sort_by_cached_key(|node| !is_proven(node));
+            .compact_sort_by_key(|node| !is_proven(node));
         let mut room = limits::PUSH_PULL_MEMBERS_BYTES;
         nodes.retain(|node| {
             room = room.saturating_sub(listed_bytes(&node.alive));

@@ -369,7 +369,7 @@ impl Rules {
             add_mark(&mut accused);
         }
         self.suspects.end(ctx, &mut shared.pings, slot);
-        shared.ways.forget(slot);
+        shared.relays.forget(slot);
         let state = if on_purpose {
             SwimState::Left
         } else {
@@ -548,7 +548,7 @@ impl Rules {
         shared
             .pings
             .check_owners(self.suspects.pings().chain(self.claims.pings()))?;
-        if let Some(slot) = shared.ways.members().find(|&slot| is_gone(slot)) {
+        if let Some(slot) = shared.relays.members().find(|&slot| is_gone(slot)) {
             return Err(format!(
                 "there is a way to or through {slot:?}, which is gone"
             ));

@@ -13,7 +13,8 @@ use crate::base::time::{Time, nanos};
 use crate::base::types::{Incarnation, Slot};
 use crate::state::ctx::Ctx;
 use crate::state::members::Member;
-use crate::swim::stream::{Exchange, ExchangeKind, Streams};
+use crate::swim::exchange::{Exchange, ExchangeKind};
+use crate::swim::stream::Streams;
 use crate::swim::trust::is_far;
 use crate::wire::Encoding;
 
@@ -68,7 +69,7 @@ impl Schedule {
     fn interval(&self, ctx: &Ctx<'_>) -> Duration {
         // Count only proven members: invented ones would lengthen the interval, and gossip misses
         // some members when there is much of it.
-        let members = if ctx.table.is_misled() {
+        let members = if ctx.table.proofs.is_misled() {
             ctx.table
                 .live_others()
                 .filter(|member| member.is_proven)
@@ -175,7 +176,7 @@ impl Schedule {
         if let Err(error) = result {
             ctx.log(Log::PushPullFailed(exchange.to, alloc::format!("{error}")));
             // Retry soon, because gossip has missed some changes.
-            if ctx.table.is_misled() {
+            if ctx.table.proofs.is_misled() {
                 self.advance(ctx);
             }
         }

@@ -15,11 +15,11 @@ use crate::base::types::{GossipAddr, Name, SeqNo, Slot};
 use crate::state::ctx::{Ctx, To};
 use crate::swim::awareness::Awareness;
 use crate::swim::pings::{Asked, Pings, ping};
+use crate::swim::relays::RelayCache;
 use crate::swim::same_address::SameAddress;
 use crate::swim::schedule::Schedule;
 use crate::swim::stream::Streams;
 use crate::swim::trust::Budgets;
-use crate::swim::ways::Ways;
 use crate::wire::{Message, Ping};
 
 /// Number of proven members in a roll call.
@@ -32,7 +32,7 @@ pub(crate) struct Shared {
     pub(super) streams: Streams,
     pub(crate) budgets: Budgets,
     pub(crate) schedule: Schedule,
-    pub(super) ways: Ways,
+    pub(super) relays: RelayCache,
     pub(super) awareness: Awareness,
     pub(super) same_address: SameAddress,
     /// Events that Serf has not processed yet.
@@ -76,7 +76,7 @@ impl Shared {
             pings: Pings::default(),
             streams: Streams::default(),
             budgets: Budgets::new(ctx.table.hash_key()),
-            ways: Ways::default(),
+            relays: RelayCache::default(),
             awareness: Awareness::default(),
             same_address: SameAddress::default(),
             events: Vec::new(),
@@ -163,7 +163,7 @@ impl Shared {
     /// Starts a roll call: pings members that have never answered, because one of them did not
     /// answer a probe. An attacker may have invented many of them. Those that answer are then used
     /// as helpers and as targets of probes and gossip.
-    pub(super) fn call_roll(&mut self, ctx: &mut Ctx<'_>) {
+    pub(super) fn verify_members(&mut self, ctx: &mut Ctx<'_>) {
         _ = self.pings.take_roll_call();
         let mut draw = |count, is_proven| {
             ctx.draw_others(Purpose::Helpers, count, |member| {

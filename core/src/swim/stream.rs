@@ -17,15 +17,14 @@ use crate::base::limits;
 use crate::base::sorted::SortedMap;
 use crate::base::time::Time;
 use crate::base::token_bucket::TokenBucket;
-use crate::base::types::SeqNo;
 use crate::state::ctx::Ctx;
 use crate::state::evidence::Tcp;
 use crate::state::junk::network;
 use crate::state::timers::Timers;
+use crate::swim::exchange::{Exchange, ExchangeKind, Outcome, StreamStep};
 use crate::wire::memberlist::Progress;
 use crate::wire::{
-    Digest, Encoding, Pieces, Ping, PushPull, StreamMessage, WireError, open_stream, seal_stream,
-    stream_encoding,
+    Encoding, Pieces, Ping, StreamMessage, WireError, open_stream, seal_stream, stream_encoding,
 };
 
 /// Timeout of a stream of a diagnosis. It allows for one lost segment.
@@ -97,94 +96,6 @@ pub(crate) enum Check {
     Request(Box<[u8]>),
     /// An encoded Serf message without an answer. Its result is kept like that of a ping.
     Padding(Box<[u8]>),
-}
-
-/// A push/pull that this node started.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Exchange {
-    pub(crate) kind: ExchangeKind,
-    #[serde(with = "crate::base::types::socket_addr")]
-    pub(crate) to: SocketAddr,
-    pub(crate) encoding: Encoding,
-    pub(crate) started: Time,
-}
-
-impl Exchange {
-    /// Returns `true` if digests are compared first. Only members that exchange regularly are
-    /// likely to have equal tables.
-    pub(crate) fn compares(&self) -> bool {
-        self.kind == ExchangeKind::Periodic && self.encoding == Encoding::Native
-    }
-}
-
-/// The purpose of a push/pull.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum ExchangeKind {
-    /// The periodic exchange.
-    Periodic,
-    /// A join by command.
-    Join,
-    /// A join that is repeated until it succeeds.
-    RetryJoin,
-    /// An attempt to reach a failed member, or an agent that may not list this node.
-    Reconnect,
-    /// An attempt to reach a peer of the snapshot.
-    Snapshot,
-}
-
-/// The result of a push/pull that this node started.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Outcome {
-    pub(crate) exchange: Exchange,
-    pub(crate) result: Result<(), ExchangeError>,
-}
-
-/// The next action of the node after a stream event.
-#[derive(Debug)]
-pub(crate) enum StreamStep {
-    /// No action.
-    Done,
-    /// A peer sent a stream ping and waits for the ack.
-    Ping(StreamId, Ping),
-    /// This node's stream ping was answered.
-    Ack(SeqNo),
-    /// The peer's host refused this node's stream ping: nothing listens on the port.
-    Refused(SeqNo),
-    /// The peer accepted this node's stream ping and closed the connection without an ack.
-    Rejected(SeqNo),
-    /// The stream is connected and waits for this node's digest or state.
-    Begin(StreamId, Exchange),
-    /// A peer sent its digest and waits for this node's digest.
-    AnswerDigest(StreamId, Digest),
-    /// The peer answered with its digest. If the digests differ, it waits for this node's state.
-    Compare(StreamId, Exchange, Digest),
-    /// A peer sent its state and waits for this node's state.
-    AnswerState(StreamId, SocketAddr, Encoding, PushPull),
-    /// The peer answered with its state.
-    State(Exchange, PushPull),
-    /// A peer sent a Serf message. [`Streams::end_user`] must follow.
-    User(StreamId, SocketAddr, Box<[u8]>),
-}
-
-impl ExchangeKind {
-    /// Returns `true` if the end of such an exchange is logged with its error, and not only as a
-    /// detail for debugging.
-    const fn logs_errors(self) -> bool {
-        matches!(self, Self::Periodic | Self::Join | Self::RetryJoin)
-    }
-
-    pub(crate) const fn is_join(self) -> bool {
-        matches!(self, Self::Join | Self::RetryJoin)
-    }
-
-    /// Returns the connection timeout in probe intervals, for exchanges that try one address after
-    /// another and repeat. Otherwise a few dead addresses would keep a node alone for a minute.
-    const fn connect_intervals(self) -> Option<u32> {
-        match self {
-            Self::RetryJoin | Self::Snapshot => Some(4),
-            Self::Join | Self::Periodic | Self::Reconnect => None,
-        }
-    }
 }
 
 impl Streams {

@@ -137,11 +137,6 @@ impl Suspicion {
         self.confirmations >= self.needed
     }
 
-    /// Returns the accusers that a confirmation is compared with.
-    pub(super) fn accusers(&self) -> &[Name] {
-        &self.accusers
-    }
-
     /// Returns the number of confirmations so far.
     pub(super) const fn confirmations(&self) -> u8 {
         self.confirmations

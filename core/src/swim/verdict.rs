@@ -31,15 +31,15 @@ use crate::base::limits;
 use crate::base::rng::Purpose;
 use crate::base::slot_map::SlotMap;
 use crate::base::time::Time;
-use crate::base::types::{Name, SeqNo, Slot};
+use crate::base::types::{SeqNo, Slot};
 use crate::state::ctx::{Ctx, To};
-use crate::state::members::{Guess, Member, Table};
+use crate::state::members::{Member, Table};
 use crate::state::queues::{BroadcastKey, BroadcastKind};
 use crate::state::timers::Timers;
+use crate::swim::exchange::ExchangeKind;
 use crate::swim::pings::{Asked, Pings, reply_to};
 use crate::swim::shared::Shared;
 use crate::swim::stopping::Stopping;
-use crate::swim::stream::ExchangeKind;
 use crate::swim::suspicion::{PingTiming, Suspicion};
 use crate::wire::{Accused, Message, Ping, SwimState};
 
@@ -176,7 +176,7 @@ impl Suspects {
     /// Returns the suspect whose probe after a refusal is most overdue, or `None` if none is due.
     /// Skips members that seem to be invented.
     pub(super) fn due_again(&mut self, ctx: &Ctx<'_>) -> Option<Slot> {
-        let is_misled = ctx.table.is_misled();
+        let is_misled = ctx.table.proofs.is_misled();
         let due = self
             .0
             .iter()
@@ -290,21 +290,6 @@ impl Suspects {
         self.0.get(slot).map(|suspicion| &**suspicion)
     }
 
-    /// Loads the suspicions that still count their accusers into the processor's cache, step by
-    /// step as in [`Table::guess`].
-    pub(super) fn load(&self, table: &Table, guesses: &[Guess]) {
-        if self.0.is_empty() {
-            return;
-        }
-        let is_open = |member: &Member| member.is_suspect() && !member.enough_accusers;
-        let slots = guesses.iter().map(|guess| guess.slot);
-        let open = slots.filter(|&slot| table.find(slot).is_some_and(is_open));
-        let found: Vec<&Suspicion> = open.filter_map(|slot| self.get(slot)).collect();
-        for suspicion in found {
-            core::hint::black_box(suspicion.accusers().last().map(Name::allocated));
-        }
-    }
-
     /// Runs the next step of a suspicion. Returns the dead message if the suspicion is over.
     pub(super) fn on_timer(
         &mut self,
@@ -371,7 +356,7 @@ impl Suspects {
         // With the suspicion first, the ack can contain the refutation.
         let messages = [accusation.clone(), Message::Ping(ping)];
         ctx.send(Activity::Probe, to, &messages);
-        if seeks_helper || shared.ways.has(slot) {
+        if seeks_helper || shared.relays.has(slot) {
             // The helper may know a refutation that this node has missed.
             let news = Some(accusation);
             let count = if tries_all {
@@ -379,7 +364,9 @@ impl Suspects {
             } else {
                 1
             };
-            shared.ways.ask_helpers(ctx, count, (slot, addr), seq, news);
+            shared
+                .relays
+                .ask_helpers(ctx, count, (slot, addr), seq, news);
         }
     }
 
@@ -397,7 +384,7 @@ impl Suspects {
         };
         let (name, to) = (member.name().clone(), member.socket_addr());
         if let Some(from) = from {
-            shared.ways.learn(ctx, slot, from);
+            shared.relays.learn(ctx, slot, from);
         }
         suspicion.pings().for_each(|seq| shared.pings.end(seq));
         let again = suspicion.answer(ctx.now);
@@ -405,7 +392,7 @@ impl Suspects {
         ctx.log(Log::SuspectAnswered(name));
         if again {
             // The suspect answers but does not refute the suspicion. It may have restarted and have
-            // no members to gossip to.
+            // no members remainingssip to.
             shared.streams.contact(ctx, ExchangeKind::Reconnect, to);
         }
     }

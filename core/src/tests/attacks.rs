@@ -144,7 +144,7 @@ fn a_forged_leave_does_not_give_a_name_away() {
 }
 
 #[test]
-fn a_time_from_the_end_of_time_ends_neither_events_nor_leaves() {
+fn maximum_lamport_time_blocks_neither_events_nor_leaves() {
     for ltime in [u64::MAX, u64::MAX - 1, 1 << 63, 1 << 40] {
         let mut cluster = cluster(3, false);
         attack(&mut cluster, &[event(ltime, "x"), leave(2, ltime)], false);

@@ -507,7 +507,10 @@ fn a_full_member_table_takes_nobody_in_but_in_the_place_of_a_forgotten_one() {
         .insert(identity(100), Time::ZERO)
         .expect("the forgotten one makes room");
     assert_eq!(
-        (table.take_evicted(), table.slot(&identity(99).name)),
+        (
+            table.tombstones.take_evicted(),
+            table.slot(&identity(99).name)
+        ),
         (1, None)
     );
     table.set_state(slot, Some(SwimState::Alive), Time::ZERO);
@@ -530,12 +533,15 @@ fn one_more_forgotten_member_than_the_bound_costs_the_oldest() {
     for number in 1..=limits::TOMBSTONES_MAX {
         forgotten(&mut table, number, Time::from_millis(number as u64));
     }
-    assert_eq!(table.take_evicted(), 0);
+    assert_eq!(table.tombstones.take_evicted(), 0);
     assert!(table.slot(&identity(1).name).is_some());
     let beyond = limits::TOMBSTONES_MAX + 1;
     forgotten(&mut table, beyond, Time::from_millis(beyond as u64));
     assert_eq!(
-        (table.take_evicted(), table.slot(&identity(1).name)),
+        (
+            table.tombstones.take_evicted(),
+            table.slot(&identity(1).name)
+        ),
         (1, None)
     );
     assert!(

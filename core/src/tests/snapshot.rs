@@ -5,7 +5,7 @@ use crate::base::limits::{
     NAME_BYTES_MAX, SNAPSHOT_BYTES_MAX, SNAPSHOT_FAILED_MAX, SNAPSHOT_LINE_BYTES_MAX,
     SNAPSHOT_NOTICES_MAX,
 };
-use crate::formats::snapshot::{Book, Line, NoticeKind, Parsed, parse, should_compact};
+use crate::formats::snapshot::{Line, NoticeKind, Parsed, SnapshotState, parse, should_compact};
 
 /// A file that a Serf 0.9.4 agent wrote.
 const CAPTURED: &[u8] = include_bytes!("vectors/snapshot.txt");
@@ -30,8 +30,8 @@ fn text(lines: &[Line]) -> Vec<u8> {
     out
 }
 
-fn book(lines: &[Line], rejoin: bool) -> Book {
-    let mut book = Book::new(rejoin);
+fn book(lines: &[Line], rejoin: bool) -> SnapshotState {
+    let mut book = SnapshotState::new(rejoin);
     lines.iter().for_each(|line| book.apply(line));
     book
 }
@@ -299,7 +299,7 @@ fn lines_files_and_complaints_have_a_longest_length() {
 
 #[test]
 fn failed_members_beyond_the_bound_are_counted() {
-    let mut book = Book::new(false);
+    let mut book = SnapshotState::new(false);
     let line_of = |number: usize| failed(&number.to_string(), "127.0.0.1:1");
     for number in 0..SNAPSHOT_FAILED_MAX {
         book.apply(&line_of(number));
@@ -319,7 +319,7 @@ fn failed_members_beyond_the_bound_are_counted() {
 
 #[test]
 fn a_file_is_compacted_at_128_kib_or_twice_128_bytes_a_node() {
-    let mut book = Book::new(false);
+    let mut book = SnapshotState::new(false);
     assert!(!should_compact(
         book.alive().len() + book.failed().len(),
         128 << 10,

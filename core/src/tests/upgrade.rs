@@ -1,4 +1,4 @@
-//! Checkpoints that another release restores. `testing/releases/` has those of real releases.
+//! Checkpoints that another release restores. `dev/testing/releases/` has those of real releases.
 
 use super::*;
 use crate::node::{CHECKPOINT_VERSION, RestoreError};

@@ -283,10 +283,7 @@ impl fmt::Debug for Builder {
 fn failure(error: StartError) -> Error {
     match error {
         StartError::Address(ErrorKind::AddrInUse, problem) => Error::AddressInUse(problem),
-        StartError::Address(_, problem)
-        | StartError::Serf(problem)
-        | StartError::Record(problem) => Error::Start(problem),
-        other => Error::Start(other.to_string()),
+        other => Error::Start(other.problem()),
     }
 }
 

@@ -1,13 +1,11 @@
 //! The poll loop around one node. It runs the agent of this package's API and of the program
 //! `serf`.
 
-#[cfg(feature = "daemon")]
-pub(crate) mod daemon;
-mod desk;
+pub(crate) mod context;
 pub(crate) mod options;
 mod outputs;
 mod own_address;
-mod parts;
+pub(crate) mod parts;
 mod shutdown;
 
 use std::collections::VecDeque;
@@ -26,7 +24,7 @@ use villein_core::log::Level;
 use villein_core::types::GossipAddr;
 use villein_core::{Input, Node, Note, Output, Request, RequestId, Saved, Seed, Stimulus, Time};
 
-use crate::driver::desk::{Asker, Commands};
+use crate::driver::context::{Asker, Commands};
 use crate::driver::options::{Control, Controls, Exit, Listener, Options, StartError};
 use crate::driver::own_address::OwnAddress;
 use crate::driver::parts::{Installed, Parts as _, Polled};
@@ -71,7 +69,7 @@ pub struct Driver {
     resolver: Resolver,
     files: Files,
     journal: Journal,
-    commands: Commands,
+    pub(crate) commands: Commands,
     /// Failed or delayed outputs that must be reported to the core.
     answers: VecDeque<Stimulus<'static>>,
     outputs: Vec<Output>,
@@ -84,7 +82,7 @@ pub struct Driver {
     on_event: Option<Listener>,
     controls: Controls,
     control: Receiver<Control>,
-    stage: Stage,
+    pub(crate) stage: Stage,
     /// Set if the agent has chosen the announced address itself.
     own_address: Option<OwnAddress>,
     /// Next time to wipe key material from the stack.
@@ -93,7 +91,7 @@ pub struct Driver {
     stirred: bool,
     /// Next time for housekeeping if nothing happens before.
     look_at: Time,
-    parts: Installed,
+    pub(crate) parts: Installed,
 }
 
 /// Lifecycle stage of an agent.
@@ -159,7 +157,7 @@ impl Driver {
             config.serf.snapshot = None;
         }
         let (files, snapshot) =
-            Files::open(options.files, Arc::clone(&waker)).map_err(StartError::Serf)?;
+            Files::open(options.files, Arc::clone(&waker)).map_err(StartError::Snapshot)?;
         let gossip =
             Gossip::open(bind).map_err(|(kind, problem)| StartError::Address(kind, problem))?;
         let (advertise, chosen) = advertised(bind, options.advertise, gossip.port)?;
@@ -176,7 +174,7 @@ impl Driver {
             ..Saved::default()
         };
         let node = Node::with_options(config, &options.node, Seed::from_entropy(seed), now, saved)
-            .map_err(|error| StartError::Serf(error.to_string()))?;
+            .map_err(StartError::Config)?;
         #[cfg(feature = "record")]
         let recorder = options
             .record
@@ -273,7 +271,7 @@ impl Driver {
     pub fn run(mut self) -> Exit {
         let now = self.clock.now();
         self.mix_entropy(now);
-        self.call(now, |parts, desk| parts.begin(desk));
+        self.call(now, |parts, context| parts.begin(context));
         let mut events = Events::with_capacity(EVENTS_PER_TURN);
         loop {
             if self.journal.is_broken() {
@@ -375,7 +373,7 @@ impl Driver {
     /// Lets each part work, in a fixed order.
     fn poll_parts(&mut self, now: Time) {
         let mut part = 0;
-        while let Some(polled) = self.call(now, |parts, desk| parts.poll(part, desk)) {
+        while let Some(polled) = self.call(now, |parts, context| parts.poll(part, context)) {
             if let Polled::Done(name) = polled {
                 self.lap(name);
                 part += 1;
@@ -413,7 +411,7 @@ impl Driver {
             leave,
             self.network.deadline(now),
             self.own_address.as_ref().map(OwnAddress::deadline),
-            self.call(now, |parts, desk| parts.deadline(desk)),
+            self.call(now, |parts, context| parts.deadline(context)),
             self.journal.is_holding().then(|| now + LOG_WAIT_MAX),
         ];
         deadlines
@@ -530,7 +528,7 @@ impl Driver {
         }
     }
 
-    fn now(&self) -> Time {
+    pub(crate) fn now(&self) -> Time {
         self.clock.now()
     }
 
@@ -567,7 +565,7 @@ impl Driver {
                 }
                 Control::Look(look) => look(&self.node),
                 Control::Leave => {
-                    self.call(now, |_, desk| desk.leave_and_stop(Asker::Nobody));
+                    self.call(now, |_, context| context.leave_and_stop(Asker::Nobody));
                 }
                 Control::Kill => return Err(Exit::Abrupt),
                 #[cfg(feature = "daemon")]
@@ -576,7 +574,7 @@ impl Driver {
                     if self.stage == Stage::Starting && signal != Signal::Measurements {
                         return Err(Exit::Abrupt);
                     }
-                    self.call(now, |parts, desk| parts.on_signal(desk, signal));
+                    self.call(now, |parts, context| parts.on_signal(context, signal));
                 }
             }
         }
@@ -602,12 +600,11 @@ pub fn advertised(
         let bound = SocketAddr::new(bind.ip(), port);
         return Ok((advertise.unwrap_or(bound).into(), None));
     }
-    let problem = "Failed to get final advertise address: No private IP address found, and explicit IP not provided";
-    let chosen = interfaces::default_address().ok_or_else(|| memberlist_error(problem))?;
+    let chosen = interfaces::default_address().ok_or(StartError::NoPrivateAddress)?;
     // Like upstream's, it has 16 bytes even for IPv4 (rpc.md 6).
     let addr = GossipAddr::in_16_bytes(SocketAddr::new(chosen.ip, port));
     Ok((addr, Some(chosen)))
 }
 
 #[cfg(all(test, feature = "daemon"))]
-mod tests;
+pub(crate) mod tests;

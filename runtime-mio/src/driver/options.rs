@@ -10,10 +10,10 @@ use mio::Waker;
 use villein_core::command::{Command, Reply};
 use villein_core::event::Event;
 use villein_core::log::Level;
-use villein_core::{Config, Node, Run, RunUpdate};
+use villein_core::{Config, ConfigError, Node, Run, RunUpdate};
 
 #[cfg(feature = "daemon")]
-use crate::driver::daemon::options::DaemonOptions;
+use crate::driver::parts::DaemonOptions;
 use crate::files::FileOptions;
 #[cfg(feature = "record")]
 use crate::files::recorder::RecordOptions;
@@ -82,16 +82,38 @@ pub enum StartError {
     Address(ErrorKind, String),
     /// The node cannot be set up.
     Serf(String),
+    /// The core refuses the configuration.
+    Config(ConfigError),
+    /// The snapshot file cannot be used.
+    Snapshot(String),
+    /// The agent listens on all addresses, and none of them can be advertised by default.
+    NoPrivateAddress,
     /// Multicast DNS cannot be started.
+    #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
     Mdns(String),
     /// The RPC listener cannot be opened.
+    #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
     Rpc(String),
     /// The HTTP server for monitoring cannot be started.
+    #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
     Http(String),
     /// The recording cannot be started.
+    #[cfg_attr(not(feature = "record"), expect(dead_code))]
     Record(String),
     /// The poll loop or the system's entropy is not available.
     System(io::Error),
+}
+
+impl StartError {
+    /// Returns the cause, without the steps that upstream's message names before it.
+    pub(crate) fn problem(&self) -> String {
+        match self {
+            Self::Address(_, problem) | Self::Serf(problem) | Self::Snapshot(problem) | Self::Record(problem) => problem.clone(),
+            Self::Config(error) => error.to_string(),
+            Self::NoPrivateAddress => "Failed to create memberlist: Failed to get final advertise address: No private IP address found, and explicit IP not provided".to_owned(),
+            Self::Mdns(_) | Self::Rpc(_) | Self::Http(_) | Self::System(_) => self.to_string(),
+        }
+    }
 }
 
 impl fmt::Display for StartError {
@@ -102,9 +124,10 @@ impl fmt::Display for StartError {
                 "Failed to start the Serf agent: Error creating Serf: Failed to create memberlist: Could not set up network transport: \
                  failed to obtain an address: {problem}"
             ),
-            Self::Serf(problem) => write!(
+            Self::Serf(_) | Self::Config(_) | Self::Snapshot(_) | Self::NoPrivateAddress => write!(
                 f,
-                "Failed to start the Serf agent: Error creating Serf: {problem}"
+                "Failed to start the Serf agent: Error creating Serf: {}",
+                self.problem()
             ),
             Self::Mdns(problem) => write!(f, "Error starting mDNS listener: {problem}"),
             Self::Rpc(problem) => write!(f, "Error starting RPC listener: {problem}"),
@@ -130,12 +153,13 @@ pub enum Exit {
     Graceful,
     /// The agent stopped without a leave, or failed.
     Abrupt,
-    /// The reader of the agent's output has gone; see [`crate::daemon::sys::die_of_broken_pipe`].
+    /// The reader of the agent's output has gone.
     BrokenPipe,
 }
 
 impl Exit {
     /// Returns the exit code of the process (cli.md 3.5).
+    #[cfg(feature = "daemon")]
     pub const fn code(self) -> u8 {
         match self {
             Self::Graceful => 0,

@@ -5,7 +5,7 @@ use villein_core::event::{Event, ShutdownReason};
 use villein_core::io::RequestId;
 use villein_core::{Log, Note, Output, Request, RunUpdate, Stimulus};
 
-use crate::driver::desk::Asker;
+use crate::driver::context::Asker;
 use crate::driver::parts::Parts as _;
 use crate::driver::{Driver, End, Stage};
 
@@ -54,7 +54,7 @@ impl Driver {
             return;
         }
         self.journal.log(note.level(), format_args!("{note}"));
-        self.call(self.last, |parts, desk| parts.on_note(desk, &note));
+        self.call(self.last, |parts, context| parts.on_note(context, &note));
     }
 
     fn updated(&mut self, id: RequestId, update: RunUpdate) {
@@ -69,8 +69,8 @@ impl Driver {
                 }
             }
             Asker::Part(ticket) => {
-                self.call(self.last, |parts, desk| {
-                    parts.on_update(desk, ticket, update)
+                self.call(self.last, |parts, context| {
+                    parts.on_update(context, ticket, update)
                 });
             }
             Asker::Program(_) | Asker::Nobody => {}
@@ -96,7 +96,7 @@ impl Driver {
         if let Event::Shutdown(reason) = event {
             return self.must_stop(*reason);
         }
-        self.call(self.last, |parts, desk| parts.on_event(desk, event));
+        self.call(self.last, |parts, context| parts.on_event(context, event));
     }
 
     /// Stops the agent because its node cannot continue. The loser of a name conflict exits with an
@@ -120,9 +120,9 @@ impl Driver {
     fn replied(&mut self, id: RequestId, reply: Reply) {
         match reply {
             Reply::Left if matches!(self.stage, Stage::Leaving(_)) => {
-                self.call(self.last, |_, desk| desk.finish(End::GRACEFUL));
+                self.call(self.last, |_, context| context.finish(End::GRACEFUL));
             }
-            Reply::TagsSet => self.call(self.last, |parts, desk| parts.on_tags(desk)),
+            Reply::TagsSet => self.call(self.last, |parts, context| parts.on_tags(context)),
             _ => {}
         }
         let Some(mut asker) = self.commands.asker(id) else {
@@ -137,7 +137,9 @@ impl Driver {
             Asker::Program(on_reply) => on_reply(reply),
             Asker::Run(_) | Asker::Nobody => {}
             Asker::Part(ticket) => {
-                self.call(self.last, |parts, desk| parts.on_reply(desk, ticket, reply));
+                self.call(self.last, |parts, context| {
+                    parts.on_reply(context, ticket, reply)
+                });
             }
         }
         if goes_on {

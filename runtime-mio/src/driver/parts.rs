@@ -7,42 +7,43 @@ use villein_core::event::Event;
 use villein_core::io::PersistId;
 use villein_core::{Node, Note, Output, RunUpdate, Time};
 
-use crate::driver::desk::Desk;
+use crate::driver::context::Context;
 use crate::gossip::Arrival;
 use crate::os::clock::Clock;
 use crate::os::tokens::Source;
 
+// The only import from a higher layer: the feature plugs the daemon in here.
 #[cfg(feature = "daemon")]
-pub(crate) use crate::driver::daemon::{Daemon as Installed, Ticket};
+pub(crate) use crate::daemon::{options::DaemonOptions, parts::Daemon as Installed, parts::Ticket};
 
 /// The parts that an agent has besides its node, its network and its files. None of these functions
 /// may wait.
 pub(crate) trait Parts {
     /// Starts the parts when the loop does.
-    fn begin(&mut self, desk: &mut Desk<'_>) {
-        desk.open_gate();
+    fn begin(&mut self, context: &mut Context<'_>) {
+        context.open_gate();
     }
 
     /// Records that a source is ready.
     fn on_ready(&mut self, _source: Source, _readable: bool, _writable: bool) {}
 
     /// Handles an event of the cluster.
-    fn on_event(&mut self, _desk: &mut Desk<'_>, _event: &Event) {}
+    fn on_event(&mut self, _desk: &mut Context<'_>, _event: &Event) {}
 
     /// Handles a reply to a command. A query has several.
-    fn on_reply(&mut self, _desk: &mut Desk<'_>, _ticket: &Ticket, _reply: Reply) {}
+    fn on_reply(&mut self, _desk: &mut Context<'_>, _ticket: &Ticket, _reply: Reply) {}
 
     /// Handles the progress of a run that a part has requested.
-    fn on_update(&mut self, _desk: &mut Desk<'_>, _ticket: &Ticket, _update: RunUpdate) {}
+    fn on_update(&mut self, _desk: &mut Context<'_>, _ticket: &Ticket, _update: RunUpdate) {}
 
     /// Handles any other note of the core.
-    fn on_note(&mut self, _desk: &mut Desk<'_>, _note: &Note) {}
+    fn on_note(&mut self, _desk: &mut Context<'_>, _note: &Note) {}
 
     /// Handles a change of the node's own tags.
-    fn on_tags(&mut self, _desk: &mut Desk<'_>) {}
+    fn on_tags(&mut self, _desk: &mut Context<'_>) {}
 
     /// Lets one part do its work. Returns `None` if there is no part with this number.
-    fn poll(&mut self, _part: usize, _desk: &mut Desk<'_>) -> Option<Polled> {
+    fn poll(&mut self, _part: usize, _desk: &mut Context<'_>) -> Option<Polled> {
         None
     }
 
@@ -52,7 +53,7 @@ pub(crate) trait Parts {
     }
 
     /// Returns when the parts must work again if nothing happens before.
-    fn deadline(&self, _desk: &Desk<'_>) -> Option<Time> {
+    fn deadline(&self, _desk: &Context<'_>) -> Option<Time> {
         None
     }
 
@@ -62,10 +63,10 @@ pub(crate) trait Parts {
     }
 
     /// Logs and records what is left undone by the shutdown.
-    fn log_undone(&mut self, _desk: &mut Desk<'_>) {}
+    fn log_undone(&mut self, _desk: &mut Context<'_>) {}
 
     /// Sends what clients are still owed. Returns `true` if some of it is left.
-    fn settle_debts(&mut self, _desk: &mut Desk<'_>) -> bool {
+    fn flush(&mut self, _desk: &mut Context<'_>) -> bool {
         false
     }
 
@@ -89,8 +90,10 @@ pub(crate) trait Parts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Polled {
     /// It has given a command and goes on after the reply.
+    #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
     GoesOn,
     /// The part with this name has nothing more to do.
+    #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
     Done(&'static str),
 }
 

@@ -5,7 +5,7 @@ use villein_core::Time;
 use villein_core::command::Command;
 use villein_core::go_text::GoDuration;
 
-use crate::driver::desk::Asker;
+use crate::driver::context::Asker;
 use crate::driver::options::Exit;
 use crate::driver::parts::Parts as _;
 use crate::driver::{Driver, End, Stage};
@@ -16,7 +16,7 @@ impl Driver {
     /// too long.
     pub(crate) fn poll_leave(&mut self, now: Time) {
         if matches!(self.stage, Stage::Leaving(until) if until <= now) {
-            self.call(now, |_, desk| desk.finish(End::ABRUPT));
+            self.call(now, |_, context| context.finish(End::ABRUPT));
         }
         if let Stage::Finishing { until, end } = self.stage
             && (until <= now || !self.parts.is_busy())
@@ -37,7 +37,7 @@ impl Driver {
             // it.
             self.command(Asker::Nobody, Command::Stop);
         }
-        self.call(self.last, |parts, desk| parts.log_undone(desk));
+        self.call(self.last, |parts, context| parts.log_undone(context));
         // Wait for pending writes, so that the shutdown does not cut them short.
         let disk_until = self.now() + DISK_END_MAX;
         let unwritten = self.files.finish(|| disk_until.since(self.clock.now()));
@@ -71,12 +71,12 @@ impl Driver {
 
     /// Sends clients their remaining data before the agent stops, for at most
     /// [`CLIENT_GOODBYE_MAX`].
-    pub(super) fn close_clients(&mut self) {
+    pub(crate) fn close_clients(&mut self) {
         let mut events = Events::with_capacity(EVENTS_PER_TURN);
         let until = self.now() + CLIENT_GOODBYE_MAX;
         loop {
             let now = self.now();
-            if !self.call(now, |parts, desk| parts.settle_debts(desk))
+            if !self.call(now, |parts, context| parts.flush(context))
                 || now >= until
                 || self.poll.poll(&mut events, Some(until.since(now))).is_err()
             {

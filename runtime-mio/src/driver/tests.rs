@@ -12,15 +12,15 @@ use villein_core::config::Profile;
 use villein_core::io::{Persist, PersistId};
 
 use super::*;
-use crate::driver::daemon::clients::tests::{client_of, owe, serve};
-use crate::driver::daemon::options::DaemonOptions;
+use crate::daemon::options::DaemonOptions;
+use crate::daemon::rpc::clients::tests::{client_of, owe, serve};
 use crate::files::FileOptions;
 use crate::limits::SHUTDOWN_MAX;
 use crate::log::outlet::Sink;
 use crate::os::sockets::settle;
 
 /// An agent whose loop does not run.
-pub(super) fn agent() -> Driver {
+pub(crate) fn agent() -> Driver {
     agent_with(None, Box::new(io::sink()))
 }
 
@@ -43,7 +43,7 @@ fn agent_with(encrypt_key: Option<Vec<u8>>, dump: Sink) -> Driver {
 
 impl Driver {
     /// Waits until something is ready and records it.
-    pub(super) fn wake(&mut self) {
+    pub(crate) fn wake(&mut self) {
         let mut events = Events::with_capacity(EVENTS_PER_TURN);
         crate::os::wait(&mut self.poll, &mut events);
         assert!(!events.is_empty(), "nothing happens");
@@ -134,8 +134,8 @@ fn an_agent_ends_in_time_although_disk_clients_and_readers_are_all_stuck() {
     let disk = agent.with_stuck_record(&folder.path().join("snapshot"));
     agent.journal = Journal::new(Box::new(log), Level::Err);
     agent.journal.open_gate();
-    agent.call(agent.now(), |parts, desk| {
-        parts.on_signal(desk, Signal::Measurements);
+    agent.call(agent.now(), |parts, context| {
+        parts.on_signal(context, Signal::Measurements);
     });
     let _stream = client_of(&mut agent, &[]);
     serve(&mut agent);

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use villein_core::io::PersistError;
 use villein_core::lamport::LamportTime;
-use villein_core::snapshot::{Book, Line, Numbers, parse};
+use villein_core::snapshot::{Line, Numbers, SnapshotState, parse};
 use villein_core::types::{GossipAddr, Incarnation, Name};
 
 use super::writer::{Job, Writer};
@@ -232,7 +232,7 @@ impl Kind for Snapshot {
 
     fn jobs(seed: u64) -> Vec<Job> {
         let mut draw = Draw(seed);
-        let mut book = Book::new(false);
+        let mut book = SnapshotState::new(false);
         let mut time = 0;
         let mut jobs = vec![];
         for number in 0..6 {
@@ -388,7 +388,7 @@ struct Facts {
 }
 
 impl Facts {
-    fn of(book: &Book) -> Self {
+    fn of(book: &SnapshotState) -> Self {
         let alive = book
             .alive()
             .map(|(name, addr)| (name.clone(), format!("alive {addr}")));

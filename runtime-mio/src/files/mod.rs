@@ -251,7 +251,7 @@ fn read(path: &Path) -> io::Result<Option<Content>> {
 #[cfg(all(test, unix))]
 mod crashes;
 #[cfg(all(test, unix))]
-mod troubles;
+mod disk_errors;
 
 #[cfg(test)]
 mod tests {

@@ -77,6 +77,7 @@ mod tests {
     use super::*;
     use villein_core::log::Level;
 
+    #[cfg_attr(not(target_os = "linux"), ignore = "has Linux's error numbers")]
     #[test]
     fn each_cause_is_logged_once_while_it_lasts() {
         let mut journal = Journal::new(Box::new(io::sink()), Level::Err);

@@ -465,6 +465,7 @@ mod tests {
         assert!(streams.open.is_empty());
     }
 
+    #[cfg_attr(windows, ignore = "Wine reports a reset as the end of the stream")]
     #[test]
     fn a_reset_is_told_with_its_reason() {
         let Pair {

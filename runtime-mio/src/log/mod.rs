@@ -5,6 +5,7 @@
 mod json;
 pub(crate) mod outlet;
 pub(crate) mod pace;
+#[cfg(feature = "daemon")]
 pub(crate) mod syslog;
 pub(crate) mod text;
 
@@ -22,6 +23,7 @@ use crate::limits::{
 };
 use crate::log::outlet::{Outlet, Sink};
 use crate::log::pace::{Kind, Pace, Paces};
+#[cfg(feature = "daemon")]
 use crate::log::syslog::{Syslog, SyslogQueue};
 use crate::log::text::{Breaks, LogText};
 use crate::os::clock::Clock;
@@ -30,6 +32,10 @@ use crate::os::local_time::Zone;
 /// A log line. Its text contains the time and the level.
 #[derive(Debug)]
 pub(crate) struct Line {
+    #[cfg_attr(
+        not(feature = "daemon"),
+        expect(dead_code, reason = "only `serf monitor` filters by it")
+    )]
     pub(crate) level: Level,
     /// The text without a final line break, for example `2026/11/23 06:07:53 [INFO] agent: ...`.
     pub(crate) text: String,
@@ -58,6 +64,10 @@ pub(crate) struct Journal {
     lost: usize,
     zone: Zone,
     level: Level,
+    #[cfg_attr(
+        not(feature = "daemon"),
+        expect(dead_code, reason = "JSON is the daemon's")
+    )]
     format: LogFormat,
     /// Set if each line of the output begins with its priority.
     has_priorities: bool,
@@ -73,6 +83,7 @@ pub(crate) struct Journal {
     first: u64,
     gate: Option<Gate>,
     broken: bool,
+    #[cfg(feature = "daemon")]
     syslog: Option<SyslogQueue>,
     paces: Paces,
 }
@@ -102,29 +113,34 @@ impl Journal {
             first: 0,
             gate: Some(Gate::default()),
             broken: false,
+            #[cfg(feature = "daemon")]
             syslog: None,
             paces: Paces::default(),
         }
     }
 
     /// Sets the time zone of the lines. It is UTC at first.
+    #[cfg(feature = "daemon")]
     pub(crate) fn set_zone(&mut self, zone: Zone) {
         self.second = (0, zone.stamp(0).to_string());
         self.zone = zone;
     }
 
     /// Sets the form of the output. It must be set before the first line.
+    #[cfg(feature = "daemon")]
     pub(crate) const fn set_format(&mut self, format: LogFormat) {
         self.format = format;
     }
 
     /// Begins each line with its priority, such as `<4>`, which systemd's journal removes and
     /// stores.
+    #[cfg(feature = "daemon")]
     pub(crate) const fn add_priorities(&mut self) {
         self.has_priorities = true;
     }
 
     /// Sets the minimum level of lines that are written to the output.
+    #[cfg(feature = "daemon")]
     pub(crate) const fn set_level(&mut self, level: Level) {
         self.level = level;
     }
@@ -137,6 +153,7 @@ impl Journal {
 
     /// Also sends lines to the syslog from now on. The minimum level applies, but lines are not
     /// held back during start-up.
+    #[cfg(feature = "daemon")]
     pub(crate) fn set_syslog(&mut self, syslog: Option<Syslog>) {
         self.syslog = syslog.map(SyslogQueue::new);
     }
@@ -170,12 +187,14 @@ impl Journal {
 
     /// Same as [`Journal::info`], for lines about connecting clients.
     #[track_caller]
+    #[cfg(feature = "daemon")]
     pub(crate) fn log_visit(&mut self, text: fmt::Arguments<'_>) {
         self.log_at(Pace::VISIT.here(), Level::Info, 1, text);
     }
 
     /// Same as [`Journal::log`], for text with line breaks of its own.
     #[track_caller]
+    #[cfg(feature = "daemon")]
     pub(crate) fn log_lines(&mut self, level: Level, breaks: Breaks, text: fmt::Arguments<'_>) {
         let kind = Pace::of_level(level).here();
         self.log_text(kind, level, 1, LogText(text, breaks));
@@ -258,10 +277,11 @@ impl Journal {
     }
 
     fn write(&mut self, level: Level, text: fmt::Arguments<'_>) {
-        let now = self.take_time();
+        self.take_time();
         let is_put_out = level >= self.level;
+        #[cfg(feature = "daemon")]
         if is_put_out && let Some(syslog) = &mut self.syslog {
-            syslog.send(level, &self.zone.stamp(now), &text.to_string());
+            syslog.send(level, &self.zone.stamp(self.second.0), &text.to_string());
         }
         let mut line = std::mem::take(&mut self.room);
         line.extend([INDENT, &self.second.1]);
@@ -333,6 +353,7 @@ impl Journal {
     }
 
     /// Prints a message for the terminal. It is not a log line and is not kept in memory.
+    #[cfg(feature = "daemon")]
     pub(crate) fn print(&mut self, text: fmt::Arguments<'_>) {
         match self.format {
             LogFormat::Text => self.put(&format!("{text}\n")),
@@ -403,22 +424,26 @@ impl Journal {
         if self.outlet.finish(remaining()) && self.lost > 0 && self.tell_lost() {
             self.outlet.finish(remaining());
         }
+        #[cfg(feature = "daemon")]
         if let Some(syslog) = &mut self.syslog {
             syslog.finish(&self.zone.stamp(Clock::wall()), remaining);
         }
     }
 
     /// Returns the number that the next line will get.
+    #[cfg(feature = "daemon")]
     pub(crate) fn next(&self) -> u64 {
         self.first + self.lines.len() as u64
     }
 
     /// Returns the number of the oldest line in memory.
+    #[cfg(feature = "daemon")]
     pub(crate) const fn first(&self) -> u64 {
         self.first
     }
 
     /// Returns the lines in memory from number `from` on.
+    #[cfg(feature = "daemon")]
     pub(crate) fn since(&self, from: u64) -> impl Iterator<Item = &Line> {
         let skip = usize::try_from(from.saturating_sub(self.first))
             .unwrap_or(usize::MAX)

@@ -24,6 +24,7 @@ pub(crate) enum Kind {
     /// Lines from one call site in the driver.
     Place(&'static Location<'static>),
     /// Events that a slow client has missed.
+    #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
     MissedEvent,
 }
 
@@ -58,6 +59,7 @@ impl Pace {
     };
     /// Connecting clients. Upstream logs each one, and a script may connect 10 times per second for
     /// a minute.
+    #[cfg(feature = "daemon")]
     pub(crate) const VISIT: Self = Self {
         per_second: 1,
         at_once: 600,

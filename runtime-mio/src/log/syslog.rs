@@ -29,6 +29,25 @@ const LOCAL_FACILITIES: [&str; 8] = [
 /// Interval of attempts to connect while no syslog listens.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(200);
 
+/// The reason why the syslog cannot be used. `Display` writes upstream's message.
+#[derive(Debug)]
+pub enum SyslogError {
+    /// No facility has this name.
+    Facility(String),
+    /// No syslog listens.
+    Unreachable,
+}
+
+impl std::fmt::Display for SyslogError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Syslog setup failed: ")?;
+        match self {
+            Self::Facility(name) => write!(f, "invalid syslog facility: {name}"),
+            Self::Unreachable => f.write_str("Unix syslog delivery error"),
+        }
+    }
+}
+
 /// A connection to the host's syslog. Writing blocks until the syslog has the record.
 #[derive(Debug)]
 pub struct Syslog {
@@ -46,14 +65,14 @@ impl Syslog {
     pub fn open(
         facility: &str,
         paths: impl IntoIterator<Item = impl Into<PathBuf>>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, SyslogError> {
         let name = facility.to_uppercase();
         let mut codes = (0..).zip(FACILITIES).chain((16..).zip(LOCAL_FACILITIES));
         let (facility, _) = codes
             .find(|(_, known)| *known == name)
-            .ok_or_else(|| format!("Syslog setup failed: invalid syslog facility: {name}"))?;
+            .ok_or(SyslogError::Facility(name))?;
         let paths: Vec<PathBuf> = paths.into_iter().map(Into::into).collect();
-        let socket = connect(&paths).ok_or("Syslog setup failed: Unix syslog delivery error")?;
+        let socket = connect(&paths).ok_or(SyslogError::Unreachable)?;
         Ok(Self {
             facility,
             paths,
@@ -308,8 +327,11 @@ mod tests {
 
     #[test]
     fn what_stands_in_the_way_is_said_in_upstreams_words() {
-        let refused =
-            |facility| Syslog::open(facility, ["/nosuch/log"]).expect_err("nobody listens");
+        let refused = |facility| {
+            Syslog::open(facility, ["/nosuch/log"])
+                .expect_err("nobody listens")
+                .to_string()
+        };
         assert_eq!(
             refused("bogus"),
             "Syslog setup failed: invalid syslog facility: BOGUS"

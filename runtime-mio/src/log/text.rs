@@ -12,6 +12,7 @@ pub(crate) enum Breaks {
     /// for a log line.
     List,
     /// All line breaks, for the output of commands.
+    #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
     All,
 }
 
@@ -29,15 +30,18 @@ impl Breaks {
 /// Returns one line that is safe to print on a terminal. Control characters appear as `\n` or
 /// `\x1b`, bidirectional controls as `\u202e`. Bytes that are not UTF-8 stay, except for 0x80 to
 /// 0x9f.
+#[cfg(feature = "daemon")]
 pub fn escape_line(text: &[u8]) -> Vec<u8> {
     escape(text, Breaks::None)
 }
 
 /// Escapes like [`escape_line`], but keeps line breaks and tabs.
+#[cfg(feature = "daemon")]
 pub fn escape_lines(text: &[u8]) -> Vec<u8> {
     escape(text, Breaks::All)
 }
 
+#[cfg(feature = "daemon")]
 fn escape(text: &[u8], breaks: Breaks) -> Vec<u8> {
     let mut escaped = Vec::with_capacity(text.len());
     for chunk in text.utf8_chunks() {

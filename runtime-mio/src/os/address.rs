@@ -3,7 +3,9 @@
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use crate::os::interfaces::{self, is_shared};
+#[cfg(feature = "daemon")]
+use crate::os::interfaces;
+use crate::os::interfaces::is_shared;
 #[cfg(feature = "daemon")]
 pub use crate::os::names::TargetNames;
 pub use crate::os::names::look_up;
@@ -109,11 +111,13 @@ fn service_port(services: &str, wanted: &str) -> Option<u16> {
 }
 
 /// Returns `true` if the host has a network interface with this name.
+#[cfg(feature = "daemon")]
 pub fn interface_exists(name: &str) -> bool {
     getifaddrs::if_nametoindex(name).is_ok() || interface_names().iter().any(|it| it == name)
 }
 
 /// Returns the names of the host's network interfaces, sorted.
+#[cfg(feature = "daemon")]
 pub fn interface_names() -> Vec<String> {
     let found = getifaddrs::getifaddrs().into_iter().flatten();
     Vec::from_iter(std::collections::BTreeSet::from_iter(
@@ -128,6 +132,7 @@ pub fn interface_names() -> Vec<String> {
 ///
 /// # Errors
 /// Returns upstream's message if the interface has no suitable address (cli.md 3.3, step 9).
+#[cfg(feature = "daemon")]
 pub fn interface_addr(name: &str, bind: IpAddr) -> Result<IpAddr, String> {
     let ips: Vec<IpAddr> = interfaces::all()
         .into_iter()
@@ -137,6 +142,7 @@ pub fn interface_addr(name: &str, bind: IpAddr) -> Result<IpAddr, String> {
     choose(name, &ips, bind)
 }
 
+#[cfg(feature = "daemon")]
 fn choose(name: &str, ips: &[IpAddr], bind: IpAddr) -> Result<IpAddr, String> {
     if ips.is_empty() {
         return Err(format!("Interface '{name}' has no addresses"));
@@ -262,6 +268,7 @@ mod tests {
         );
     }
 
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs the interface lo")]
     #[test]
     fn an_interface_must_have_the_address() {
         let ips = ["169.254.0.1", "10.0.0.1"].map(ip);
@@ -284,6 +291,7 @@ mod tests {
         }
     }
 
+    #[cfg_attr(not(target_os = "linux"), ignore = "needs the interface lo")]
     #[test]
     fn the_loopback_interface_is_found_by_name() {
         assert!(interface_exists("lo") && !interface_exists("nosuch0"));

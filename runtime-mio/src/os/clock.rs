@@ -42,6 +42,10 @@ impl Clock {
         clippy::disallowed_methods,
         reason = "only this module reads the clock"
     )]
+    #[cfg_attr(
+        not(feature = "record"),
+        allow(dead_code, reason = "Windows needs it anyway")
+    )]
     pub(crate) fn wall_nanos() -> i128 {
         let since = SystemTime::now()
             .duration_since(UNIX_EPOCH)

@@ -24,6 +24,7 @@ const TYPE_PTR: u16 = 12;
 const TYPE_TXT: u16 = 16;
 const TYPE_AAAA: u16 = 28;
 const TYPE_SRV: u16 = 33;
+#[cfg(feature = "daemon")]
 const TYPE_ANY: u16 = 255;
 
 /// A domain name in wire format, without compression.
@@ -47,6 +48,7 @@ impl DomainName {
     }
 
     /// Returns `true` if the name ends with `domain`.
+    #[cfg(feature = "daemon")]
     fn is_in(&self, domain: &Self) -> bool {
         let start = self.0.len().checked_sub(domain.0.len());
         start
@@ -100,11 +102,13 @@ pub(crate) struct Question {
 
 impl Question {
     /// Returns `true` if the record answers the question.
+    #[cfg(feature = "daemon")]
     pub(crate) fn wants(&self, record: &Record) -> bool {
         self.name == record.name && (self.kind == TYPE_ANY || self.kind == record.data.kind())
     }
 
     /// Returns `true` if the question asks for the instances of a service, or for all records.
+    #[cfg(feature = "daemon")]
     pub(crate) const fn wants_instances(&self) -> bool {
         matches!(self.kind, TYPE_PTR | TYPE_ANY)
     }
@@ -152,6 +156,7 @@ pub(crate) struct Message {
 
 impl Message {
     /// Creates a query for the instances of a service.
+    #[cfg(feature = "daemon")]
     pub(crate) fn query(service: &DomainName) -> Self {
         Self::asking(0, service.clone(), TYPE_PTR)
     }
@@ -207,6 +212,7 @@ impl Message {
     }
 
     /// Parses a message. Returns `None` if it is invalid or truncated.
+    #[cfg(feature = "daemon")]
     pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
         Self::parse_up_to(MDNS_ENTRIES_MAX, bytes)
     }
@@ -238,6 +244,7 @@ impl Message {
     }
 
     /// Returns the addresses and ports of the instances of `service`. IPv4 addresses are preferred.
+    #[cfg(feature = "daemon")]
     pub(crate) fn instances(&self, service: &DomainName) -> impl Iterator<Item = (IpAddr, u16)> {
         self.records
             .iter()
@@ -248,6 +255,7 @@ impl Message {
             })
     }
 
+    #[cfg(feature = "daemon")]
     fn address(&self, host: &DomainName) -> Option<IpAddr> {
         let records = self.records.iter().filter(|record| record.name == *host);
         records
@@ -275,6 +283,7 @@ pub(crate) fn addresses(answer: &[u8], id: u16) -> Vec<IpAddr> {
 
 /// Parses a multicast DNS packet and encodes it again. Returns the new packet and the number of
 /// instances that it announces, or `None` if it is invalid.
+#[cfg(feature = "daemon")]
 pub fn reread_mdns(packet: &[u8]) -> Option<(Vec<u8>, usize)> {
     let message = Message::parse(packet)?;
     let found = message

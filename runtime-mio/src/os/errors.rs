@@ -49,6 +49,7 @@ pub(crate) fn attempt(mut call: impl FnMut() -> io::Result<usize>) -> io::Result
 mod tests {
     use super::*;
 
+    #[cfg_attr(not(target_os = "linux"), ignore = "has Linux's error numbers")]
     #[test]
     fn system_errors_are_worded_as_in_go() {
         let texts =

@@ -48,6 +48,7 @@ impl<C: 'static> Listener<C> {
     }
 
     /// Returns a listener without a socket, to which nobody can connect.
+    #[cfg(feature = "daemon")]
     pub(crate) fn closed() -> Self {
         Self {
             take: Box::new(|| Err(ErrorKind::WouldBlock.into())),

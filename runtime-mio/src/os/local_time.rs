@@ -1,16 +1,20 @@
 //! Local time for log lines.
 
 use std::fmt;
+#[cfg(feature = "daemon")]
 use std::fs;
+#[cfg(feature = "daemon")]
 use std::path::Path;
 
 use tz::{TimeZone, UtcDateTime};
 
+#[cfg(feature = "daemon")]
 const ZONE_DIRS: [&str; 3] = [
     "/usr/share/zoneinfo/",
     "/usr/lib/locale/TZ/",
     "/etc/zoneinfo/",
 ];
+#[cfg(feature = "daemon")]
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// A time zone.
@@ -27,6 +31,7 @@ impl Zone {
     /// Loads the time zone for a value of `TZ`, as Go does. Unset means the system's zone; empty or
     /// unknown means UTC.
     #[expect(clippy::disallowed_methods, reason = "runs only at the start")]
+    #[cfg(feature = "daemon")]
     pub(crate) fn load(tz: Option<&str>) -> Self {
         let read = |path: &Path| {
             if fs::metadata(path).ok()?.len() > FILE_BYTES_MAX {
@@ -76,12 +81,14 @@ impl fmt::Display for Stamp {
 
 impl Stamp {
     /// Returns the time in Go's format: `2026-11-23 06:22:05`.
+    #[cfg(feature = "daemon")]
     pub(crate) fn dashed(self) -> String {
         self.to_string().replace('/', "-")
     }
 
     /// Returns the time in syslog's format: `Nov 23 06:05:04`, with the day padded with a blank
     /// (RFC 3164, 4.1.2).
+    #[cfg(any(test, feature = "daemon"))]
     pub(crate) fn rfc3164(self) -> impl fmt::Display {
         const MONTHS: [&str; 12] = [
             "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",

@@ -37,8 +37,8 @@ pub fn look_up(host: &str, port: u16) -> Result<Box<[SocketAddr]>, String> {
         if !found.is_empty() {
             return Ok(found);
         }
-        let cure = padded.map_or("", |_| ". Remove the leading zeros");
-        return Err(format!("lookup {host}: {NO_SUCH_HOST}{cure}"));
+        let remedy = padded.map_or("", |_| ". Remove the leading zeros");
+        return Err(format!("lookup {host}: {NO_SUCH_HOST}{remedy}"));
     }
     let reason = match (host, port).to_socket_addrs().map(Box::<[_]>::from_iter) {
         Ok(found) if !found.is_empty() => return Ok(found),

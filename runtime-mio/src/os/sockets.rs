@@ -86,6 +86,7 @@ impl std::fmt::Display for ListenError {
 
 /// Listens on `addr`, which is `host:port`.
 #[expect(clippy::disallowed_methods, reason = "runs only at the start")]
+#[cfg(feature = "daemon")]
 pub(crate) fn tcp_listener(addr: &str) -> Result<TcpListener, String> {
     let addr = crate::os::address::resolve_with_port(addr)
         .map_err(|error| format!("listen tcp: {error}"))?;

@@ -178,7 +178,7 @@ fn seeds(text: &str) -> Result<Range<u32>, String> {
     let seeds: Range<u32> = super::range(text, "0..950")?;
     (seeds.len() <= 10_000_000)
         .then_some(seeds)
-        .ok_or_else(|| "at most 10,000,000 seeds are played".to_owned())
+        .ok_or_else(|| "the limit is 10,000,000 seeds".to_owned())
 }
 
 impl Why {

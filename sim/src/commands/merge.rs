@@ -45,7 +45,7 @@ impl Merge {
         let merger = self.read()?;
         let origin = merger
             .origin()
-            .ok_or("no seed was played: the input has no output of `sim sweep --format json`")?;
+            .ok_or("no seed was run: the input has no output of `sim sweep --format json`")?;
         let (tally, gaps) = (merger.tally(), merger.gaps());
         let failures = self.keep_failures(&merger, &origin.build)?;
         if self.format == Format::Json {
@@ -54,7 +54,7 @@ impl Merge {
             }
             let mut last = tally.json();
             if !gaps.is_empty() {
-                let gap = |gap: &Gap| json!({ "seeds": gap.count, "command": cure(gap) });
+                let gap = |gap: &Gap| json!({ "seeds": gap.count, "command": remedy(gap) });
                 last["missing"] = gaps.iter().map(gap).collect();
             }
             super::print(&format!("{last}\n"));
@@ -105,7 +105,7 @@ impl Merge {
                 text += &failure_text(seed, failure, &self.out);
             } else {
                 eprintln!(
-                    "warning: seed {seed}: scenario not written, because this build plays it differently. Merge with the sim that played it ({build})"
+                    "warning: seed {seed}: scenario not written, because this build runs it differently. Merge with the sim that ran it ({build})"
                 );
                 text += &format!("seed {seed}: {failure}\n");
             }
@@ -131,7 +131,7 @@ fn unreadable(path: &Path, error: &std::io::Error) -> String {
 }
 
 /// Returns the command that plays the seeds of a gap.
-fn cure(gap: &Gap) -> String {
+fn remedy(gap: &Gap) -> String {
     format!("{} --format json", command(&gap.seeds, gap.shard))
 }
 
@@ -145,7 +145,7 @@ fn gaps_text(gaps: &[Gap], Range { start, end }: &Range<u64>) -> String {
     );
     for gap in gaps {
         let ((part, parts), count) = (gap.shard, gap.count);
-        text += &format!("shard {part}/{parts}: {count} missing\n  {}\n", cure(gap));
+        text += &format!("shard {part}/{parts}: {count} missing\n  {}\n", remedy(gap));
     }
     text
 }

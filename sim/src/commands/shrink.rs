@@ -42,7 +42,7 @@ impl Shrink {
         settings.extend(self.seed.map(|seed| format!("seed={seed}")));
         let bar = ProgressBar::new_spinner();
         let shrunk = shrink(&file, &text, &settings, &|plays, steps, nodes| {
-            bar.set_message(format!("{plays} plays: {steps} steps, {nodes} nodes"));
+            bar.set_message(format!("{plays} runs: {steps} steps, {nodes} nodes"));
             bar.tick();
         });
         bar.finish_and_clear();

@@ -27,7 +27,7 @@ const TERMINATED: u8 = 143;
 /// A scenario has a random cluster, network and faults. When all faults have ended, the cluster must
 /// recover. Failing scenarios are written to --out, for `sim run` and `sim shrink`. Ctrl-C and
 /// SIGTERM print the results so far and the command that continues. `sim merge` joins the results of
-/// shards. Exit codes: 0 no seed failed; 1 a seed failed; 2 wrong usage, or no seed was played;
+/// shards. Exit codes: 0 no seed failed; 1 a seed failed; 2 wrong usage, or no seed was run;
 /// 143 stopped by SIGTERM.
 #[derive(clap::Args)]
 pub(crate) struct Sweep {
@@ -118,7 +118,7 @@ impl Sweep {
         if tally.played == 0 {
             let (Range { start, end }, (part, parts)) = (&self.seeds, self.shard);
             return Err(format!(
-                "no seed was played: part {part}/{parts} of {start}..{end} is empty, or the sweep was interrupted"
+                "no seed was run: part {part}/{parts} of {start}..{end} is empty, or the sweep was interrupted"
             ));
         }
         self.report(&tally, progress.elapsed());

@@ -110,14 +110,15 @@ impl Tune {
     /// Reads the configuration file. Each line of an error begins with its path.
     fn settings(&self) -> Result<AgentSettings, String> {
         let Some(path) = &self.config else {
-            return read(b"{}");
+            return read("", b"{}");
         };
         let file = std::fs::read(path).map_err(|error| format!("cannot be read: {error}"));
-        file.and_then(|file| read(&file)).map_err(|problems| {
-            let lines = problems
-                .lines()
-                .map(|line| format!("{}: {line}", path.display()));
-            Vec::from_iter(lines).join("\n")
-        })
+        file.and_then(|file| read(&path.display().to_string(), &file))
+            .map_err(|problems| {
+                let lines = problems
+                    .lines()
+                    .map(|line| format!("{}: {line}", path.display()));
+                Vec::from_iter(lines).join("\n")
+            })
     }
 }

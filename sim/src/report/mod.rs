@@ -25,7 +25,7 @@ pub fn text(scenario: &Scenario, outcome: &Outcome) -> String {
         .min_by_key(|(at, _)| *at)
     {
         let ([before, after], is_all) = outcome.timeline.around(at, &names);
-        lines.extend((!is_all).then(|| "around the first mistake".to_owned()));
+        lines.extend((!is_all).then(|| "around the first failure".to_owned()));
         lines.extend(before);
         lines.push(format!("{:>9}  {finding}", ">>>"));
         lines.extend(after);
@@ -133,11 +133,11 @@ pub(crate) fn findings(scenario: &Scenario, outcome: &Outcome) -> Vec<(u64, Stri
     }
     if let Verdict::Differs { from, first } = &outcome.verdict {
         let end = Seconds(from.0 + 1_000_000_000);
-        let line = format!("two plays of one seed differ within the second that ends at {end}");
+        let line = format!("two runs of one seed differ within the second that ends at {end}");
         lines.push((from.0, line));
         if let Some((one, other)) = first {
-            lines.push((from.0, format!("  first play:  {one}")));
-            lines.push((from.0, format!("  second play: {other}")));
+            lines.push((from.0, format!("  first run:  {one}")));
+            lines.push((from.0, format!("  second run: {other}")));
         }
     }
     lines

@@ -28,7 +28,6 @@ pub use link::{Block, Link, LinkRule, Stateful};
 pub(crate) use node::{config, key, model_draw, seed};
 pub use parse::ScenarioError;
 pub use parse::effective;
-pub(crate) use parse::read::hint;
 pub(crate) use parse::{ACTIVITIES, key_and_value, settings};
 pub use step::{Answer, DiskFault, KeyOperation, Rolling, Step, Verb};
 pub(crate) use step::{across, one_way};
@@ -402,13 +401,13 @@ impl Scenario {
                 _ => return None,
             };
             let name = self.name(*absent.first().filter(|_| absent.len() >= all)?);
-            let cure = match expect.what {
+            let remedy = match expect.what {
                 Expectation::Sees(_) => format!("leave it out, or add {name} = \"none\""),
                 _ => "use the name that a restart gives it".to_owned(),
             };
             let line = expect.line;
             Some(format!(
-                "warning: line {line}: no process is ever named {name}; {cure}"
+                "warning: line {line}: no process is ever named {name}; {remedy}"
             ))
         })
     }

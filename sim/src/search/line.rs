@@ -52,7 +52,7 @@ pub fn write(played: &Played, origin: &Origin) -> Value {
     })
 }
 
-/// Reads the line of a seed. The error has the problem and its cure.
+/// Reads the line of a seed. The error has the problem and its remedy.
 pub(super) fn read(line: &Value) -> Result<(Played, Origin), String> {
     if ["range", "shard", "build"].map(|key| line.get(key)) == [None; 3] {
         let problem =
@@ -95,7 +95,7 @@ pub(super) fn read(line: &Value) -> Result<(Played, Origin), String> {
 
 fn field<T>(line: &Value, key: &str, read: impl Fn(&Value) -> Option<T>) -> Result<T, String> {
     line.get(key).and_then(read).ok_or_else(|| {
-        format!("\"{key}\" is absent or invalid. Delete the line, and merge again to see how to play its seed")
+        format!("\"{key}\" is absent or invalid. Delete the line, and merge again to see how to run its seed")
     })
 }
 

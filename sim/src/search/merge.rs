@@ -74,7 +74,7 @@ impl Merger {
         let (build, other_place) = self.build.get_or_insert_with(first);
         if *build != origin.build {
             return Err(format!(
-                "played by build {}, but {other_place} by build {build}. Remove the logs of one build, and play their seeds with the other",
+                "run by build {}, but {other_place} by build {build}. Remove the logs of one build, and run their seeds with the other",
                 origin.build
             ));
         }

@@ -1,6 +1,7 @@
 //! The verdict on each expectation, with its text.
 
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use villein_core::event::MemberInfo;
 use villein_core::keyring::Key;
@@ -8,7 +9,9 @@ use villein_core::types::Name;
 
 use crate::check::expectations::{Judge, Unmet, Watch};
 use crate::record::expected::{LISTED_MAX, expected, shown};
-use crate::scenario::{Counted, Expect, Expectation, HostId, Standing, addr, host_at};
+use crate::scenario::{
+    Counted, Expect, Expectation, HostId, KeyOperation, Standing, Verb, addr, host_at,
+};
 use crate::units::join;
 use crate::world::deliveries::Deliveries;
 use crate::world::hosts::Agent;
@@ -159,13 +162,25 @@ impl<'w> Verdict<'w> {
     }
 
     fn wrong_keys(&self, words: &[String]) -> Option<String> {
-        let wanted = Vec::from_iter(words.iter().map(|word| self.scene.hosts.key(word)));
+        let scenario = &self.scene.scenario;
+        let installed = scenario.steps.iter().filter_map(|step| match &step.verb {
+            Verb::Key {
+                operation: KeyOperation::Install(word),
+                ..
+            } => Some(word),
+            _ => None,
+        });
+        let initial = scenario.nodes.iter().filter_map(|node| node.key.as_ref());
+        let named = BTreeSet::from_iter(initial.chain(installed).chain(words));
+        let named = Vec::from_iter(
+            named
+                .into_iter()
+                .map(|word| (self.scene.hosts.key(word), word)),
+        );
         self.wrong_at(|name, node| {
             let word = |key: &Key| {
-                let index = wanted
-                    .iter()
-                    .position(|wanted| wanted.as_bytes() == key.as_bytes());
-                index.map_or("another", |index| words[index].as_str())
+                let found = named.iter().find(|(it, _)| it.as_bytes() == key.as_bytes());
+                found.map_or("an unnamed key", |(_, word)| word.as_str())
             };
             let ring: Vec<&str> = node.keys().map(word).collect();
             let has_all =

@@ -16,7 +16,7 @@ const SEEDS: u64 = 100;
 /// at the member lists comes.
 const RESOLUTION: u64 = 400;
 
-/// Returns the sorted times of an expectation as stress/calibrate.py measures them: milliseconds
+/// Returns the sorted times of an expectation as dev/stress/calibrate.py measures them: milliseconds
 /// since the last step before its end.
 fn times(scenario: &Scenario, index: usize, score: &Score) -> Vec<u64> {
     let expect = &scenario.expects[index];
@@ -62,7 +62,7 @@ fn the_median_of_the_model_and_that_of_ten_real_runs_lie_within_each_others_spre
     assert_eq!(
         files.count(),
         real.len(),
-        "run stress/calibrate.py for each scenario"
+        "run dev/stress/calibrate.py for each scenario"
     );
     let (mut table, mut outside) = (String::new(), Vec::new());
     for (file, rows) in real {

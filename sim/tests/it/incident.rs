@@ -338,7 +338,7 @@ fn from_and_to_select_a_part_of_the_recordings() {
         "{text}"
     );
     assert!(
-        text.contains("d was killed") && !text.contains("stood still"),
+        text.contains("d was killed") && !text.contains("was paused"),
         "{text}"
     );
     assert_eq!(sim(&dir, "run x.toml").0, 0);

@@ -1,6 +1,6 @@
 //! Integration tests of the simulator: shipped scenarios, determinism, faults and checkers.
 
-mod bite;
+mod checkers;
 mod clusters;
 mod controls;
 mod determinism;

@@ -267,7 +267,7 @@ fn unusable_input_is_refused_with_its_place() {
         (
             &changed(&WHOLE, &[("build", "b")]),
             "logs",
-            "logs/1:1: played by build b, but logs/0:1 by",
+            "logs/1:1: run by build b, but logs/0:1 by",
         ),
         (
             &changed(&WHOLE, &[("shard", "x")]),

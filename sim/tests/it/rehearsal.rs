@@ -209,7 +209,7 @@ fn options_that_would_mislead_are_refused_or_explained() {
         (
             "run x.toml --seeds 0..2 --against seed=4",
             1,
-            "warning: B played exactly like A",
+            "warning: B behaved exactly like A",
         ),
         (
             "tune --nodes 3 --seeds 1 --set profile=local",

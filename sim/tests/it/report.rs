@@ -308,11 +308,11 @@ fn the_page_of_recordings_shows_each_fault_in_wall_clock_time() {
     seen.check("badge", "3 faults");
     seen.check(
         "faults",
-        "the process of b stood still; about 45 % of the packets between a and c were lost; d was killed or crashed",
+        "the process of b was paused; about 45 % of the packets between a and c were lost; d was killed or crashed",
     );
     seen.check("bars", "pause,link,crash");
     seen.check("begin", "00:00:4");
-    seen.check("cause", "fault: the process of b stood still");
+    seen.check("cause", "fault: the process of b was paused");
     seen.check("unrecorded", "there is no recording of e");
     seen.check("lost", "0");
     seen.check("lost on request", "true");

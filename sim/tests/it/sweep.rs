@@ -165,7 +165,7 @@ fn the_command_prints_one_line_a_seed_and_one_in_the_end() {
         (&["--time-limit", "5"], "invalid time"),
         (
             &["--seeds", "0..2", "--shard", "3/4"],
-            "no seed was played: part 3/4 of 0..2 is empty",
+            "no seed was run: part 3/4 of 0..2 is empty",
         ),
     ] {
         let output = run(words);

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 use villein_sim::measure::tune::{Plan, json, measurements, read, text, tune};
 
 fn plan(config: &str) -> Plan {
-    let settings = read(config.as_bytes()).expect("an agent's file");
+    let settings = read("a.json", config.as_bytes()).expect("an agent's file");
     Plan {
         nodes: 4,
         loss: "5%".to_owned(),

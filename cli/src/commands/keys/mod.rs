@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use clap::Parser;
 use serde_json::{Value, json};
+use villein::daemon::rpc::protocol::{KeyOperation, KeyReport};
+use villein_core::compact_sort::CompactSort as _;
 use villein_core::keyring::Key;
-use villein_core::rpc::{KeyOperation, KeyReport};
 
 use self::rotation::Rotation;
 use self::status::{KeyStatus, fingerprint};
@@ -137,8 +138,8 @@ impl ClientCommand for Keys {
             Ok((error, report)) => ((!error.is_empty()).then(|| lossy(&error)), report),
             Err(error) => (Some(error.to_string()), KeyReport::default()),
         };
-        report.messages.sort();
-        report.keys.iter_mut().for_each(|keys| keys.sort());
+        report.messages.compact_sort();
+        report.keys.iter_mut().for_each(|keys| keys.compact_sort());
         let outcome = Outcome {
             report,
             error,

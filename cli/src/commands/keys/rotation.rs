@@ -5,8 +5,9 @@ use std::thread;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use villein::daemon::rpc::protocol::KeyOperation;
+use villein_core::compact_sort::CompactSort as _;
 use villein_core::keyring::Key;
-use villein_core::rpc::KeyOperation;
 
 use super::status::KeyStatus;
 use crate::commands::stopwatch;
@@ -57,7 +58,7 @@ impl Rotation {
         let primary = self.step("Using it", KeyOperation::Use, &text, not_using)?;
         if !self.grace.is_zero() && !primary.others(&text).is_empty() {
             self.form.progress(format!(
-                "==> Keeping the old for {:?}: what is on its way may need it",
+                "==> Keeping the old key for {:?}: messages in flight may need it",
                 self.grace
             ));
             pause(self.grace);
@@ -81,11 +82,11 @@ impl Rotation {
         while !status.has_only(key) {
             let others = status.others(key);
             let mut by_use: Vec<&Vec<u8>> = others.iter().collect();
-            by_use.sort_by_key(|one| Reverse(before.uses(one)));
+            by_use.compact_sort_by_key(|one| Reverse(before.uses(one)));
             for one in by_use.into_iter().take(KEYS_PER_PASS) {
                 let left = status.with(one).len();
                 self.form.progress(format!(
-                    "==> Removing an old key: {left} of {} members to go",
+                    "==> Removing an old key: {left} of {} members remaining",
                     status.asked()
                 ));
                 match self.change(KeyOperation::Remove, one) {
@@ -148,7 +149,7 @@ impl Rotation {
                 pause(AGAIN);
             }
             self.form.progress(format!(
-                "==> {what}: {} of {} members to go",
+                "==> {what}: {} of {} members remaining",
                 waits_for.len(),
                 status.asked()
             ));
@@ -177,7 +178,7 @@ impl Rotation {
         let with_status = |status: &[u8]| {
             let found = members.iter().filter(|member| member.status == status);
             let mut names: Vec<String> = found.map(|member| shown(&member.name)).collect();
-            names.sort();
+            names.compact_sort();
             names
         };
         let (away, left) = (with_status(b"failed"), with_status(b"left"));
@@ -213,7 +214,7 @@ fn pause(duration: Duration) {
 impl Output for Rotated {
     fn text(&self) -> Vec<u8> {
         let (members, count, noun) = (self.members, self.removed, keys_were(self.removed));
-        format!("==> Rotated: {members} members have this key alone; {count} other {noun} removed")
+        format!("==> Rotated: {members} members have only this key; {count} other {noun} removed")
             .into()
     }
 

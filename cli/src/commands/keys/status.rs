@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
+use villein::daemon::rpc::protocol::{KeyOperation, KeyReport, texts};
+use villein_core::compact_sort::CompactSort as _;
 use villein_core::keyring::Key;
-use villein_core::rpc::{KeyOperation, KeyReport, texts};
 
 use crate::output::{Output, lossy, shown};
 use crate::rpc::{Client, RpcError};
@@ -61,7 +62,7 @@ impl KeyStatus {
                 other @ (Answer::Keys(_) | Answer::Cut(..) | Answer::Words(_)) => other,
             };
         }
-        report.messages.sort();
+        report.messages.compact_sort();
         Ok(Self {
             members,
             report,

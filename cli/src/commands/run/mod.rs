@@ -15,8 +15,8 @@ use clap::{CommandFactory as _, Parser};
 use serde_json::json;
 use villein::daemon::Signal;
 use villein::daemon::escape_line;
+use villein::daemon::rpc::protocol::{RunRecord, RunSelection};
 use villein_core::limits::RUN_PAYLOAD_BYTES_MAX;
-use villein_core::rpc::{RunRecord, RunSelection};
 use villein_core::{Amount, Name, Run};
 
 use self::report::Report;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 use villein::daemon::escape_lines;
+use villein_core::compact_sort::CompactSort as _;
 use villein_core::go_text::GoDuration;
 use villein_core::keyring::encode_base64;
 use villein_core::{Run, RunResult, RunStatus};
@@ -34,7 +35,7 @@ impl Report<'_> {
     /// Passes each line of the text to `print`. Problems come last.
     pub(super) fn lines(&self, mut print: impl FnMut(&[u8])) {
         let mut groups = Vec::from_iter(&self.results.groups);
-        groups.sort_by_key(|(result, members)| (result.status, members.keys().next()));
+        groups.compact_sort_by_key(|(result, members)| (result.status, members.keys().next()));
         let ok = groups.partition_point(|(result, _)| result.status == RunStatus::Ok);
         let is_table = ok > 1 && groups[..ok].iter().all(is_one_line);
         for (result, members) in groups {

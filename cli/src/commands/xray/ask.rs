@@ -161,17 +161,18 @@ impl Asker {
         }
     }
 
-    /// Returns the cure for the silence of the first member.
-    pub(super) fn cure(&self, addr: SocketAddr, silence: &Silence) -> String {
+    /// Returns the remedy for the silence of the first member.
+    pub(super) fn remedy(&self, addr: SocketAddr, silence: &Silence) -> String {
         let Product { name, port, .. } = self.product;
         let has_label = !self.label.is_empty();
-        let cure = match silence {
+        let remedy = match silence {
             Silence::Encrypted => {
                 return "Give its key with -encrypt, -keyring-file or -secret-file.".to_owned();
             }
             Silence::NotEncrypted => return "Leave out the key.".to_owned(),
             Silence::OtherKey | Silence::LaterKey => {
-                return "Give the key that its agents use now. Another label than theirs looks the same.".to_owned();
+                return "Pass the key that its agents use now. A wrong label has the same effect."
+                    .to_owned();
             }
             Silence::NoConnection(_) => {
                 "Check the address, and that its TCP port is open to this host."
@@ -187,8 +188,8 @@ impl Asker {
             _ => "Check the port, or select the product with -as.",
         };
         match addr.port() == *port {
-            true => cure.to_owned(),
-            false => format!("The gossip port of {name} is usually {port}. {cure}"),
+            true => remedy.to_owned(),
+            false => format!("The gossip port of {name} is usually {port}. {remedy}"),
         }
     }
 

@@ -53,7 +53,7 @@ use walk::{Limits, Survey};
 /// member is silent, and 1 if nobody could be asked.
 #[derive(Debug, Parser)]
 #[command(
-    about = "Shows what each member of any memberlist cluster believes",
+    about = "Shows each member's view of any memberlist cluster",
     long_about
 )]
 #[command(override_usage = "serf xray [options] address ...")]
@@ -158,7 +158,7 @@ impl ClientCommand for Xray {
             Vec::from_iter(operands.iter().map(|word| shown(word.as_encoded_bytes()))).join(" ");
         let mut page = self
             .report
-            .map(|path| page::Chronicle::new(path, heading))
+            .map(|path| page::History::new(path, heading))
             .transpose()?;
         let mut survey = Survey::new(&asker, limits);
         survey.look(&seeds)?;

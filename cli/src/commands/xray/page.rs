@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Instant;
 
+use villein_core::compact_sort::CompactSort as _;
 use villein_page::{Bar, Belief, CHANGES_MAX, Change, NODES_MAX, Page, Process, Source};
 
 use super::ask::Silence;
@@ -18,7 +19,7 @@ use crate::go;
 const ENTRIES_MAX: usize = 20_000;
 
 /// The looks so far. Times are in milliseconds since the first one.
-pub(super) struct Chronicle {
+pub(super) struct History {
     path: PathBuf,
     heading: String,
     began: (Instant, u64),
@@ -32,7 +33,7 @@ pub(super) struct Chronicle {
     lines: Vec<(u64, String)>,
 }
 
-impl Chronicle {
+impl History {
     /// Tries to open the file, so that a bad path is reported before anybody is asked.
     pub(super) fn new(path: PathBuf, heading: String) -> Result<Self, String> {
         let chronicle = Self {
@@ -159,7 +160,7 @@ impl Chronicle {
     pub(super) fn write(&self, survey: &Survey<'_>, picture: &Picture) -> Result<(), String> {
         // The page has the members in the order of their names.
         let mut order = Vec::from_iter(0..self.rows.len());
-        order.sort_by_key(|&member| picture.names.order(member));
+        order.compact_sort_by_key(|&member| picture.names.order(member));
         let mut numbers = vec![0; order.len()];
         (0..)
             .zip(&order)
@@ -207,7 +208,7 @@ impl Chronicle {
             ok: self.findings.is_empty(),
             facts: vec![
                 ("looks", self.looks.to_string()),
-                ("last look", text::headline(survey, picture)),
+                ("last survey", text::headline(survey, picture)),
             ],
             repeat: repeat(),
             wall: Some(self.began.1),

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use villein_core::Versions;
+use villein_core::compact_sort::CompactSort as _;
 use villein_page::Belief;
 
 use super::ask::Silence;
@@ -119,14 +120,14 @@ impl Picture {
                 .any(|(_, view)| view.cell(member).belief != Belief::Unknown)
         };
         let mut listed = Vec::from_iter((0..survey.members.len()).filter(is_listed));
-        listed.sort_by_key(|&member| names.order(member));
+        listed.compact_sort_by_key(|&member| names.order(member));
         let mut observers = Vec::from_iter(
             survey
                 .answers
                 .keys()
                 .filter_map(|&addr| observer(survey, addr)),
         );
-        observers.sort_by_key(|observer| names.order(observer.member));
+        observers.compact_sort_by_key(|observer| names.order(observer.member));
         let sides = sides(survey, &observers);
         let mut findings = Vec::from_iter(split(&sides));
         if survey.views().next().is_none() {
@@ -157,7 +158,7 @@ impl Picture {
             findings.extend(case.findings(usual.unwrap_or_default()));
         }
         findings.extend(sides.iter().flat_map(|side| data(side)));
-        findings.sort_by_key(|finding| finding.kind);
+        findings.compact_sort_by_key(|finding| finding.kind);
         let addrs = |side: &Vec<Observer<'_>>| side.iter().map(|observer| observer.addr).collect();
         Self {
             sides: sides.iter().map(addrs).collect(),
@@ -189,7 +190,7 @@ impl Picture {
     /// Returns the observers in the order of their names.
     pub(super) fn observers<'s>(&self, survey: &'s Survey<'_>) -> Vec<Observer<'s>> {
         let mut observers = self.sides(survey).concat();
-        observers.sort_by_key(|observer| self.names.order(observer.member));
+        observers.compact_sort_by_key(|observer| self.names.order(observer.member));
         observers
     }
 }
@@ -226,7 +227,7 @@ pub(super) fn tally<T: Ord>(values: impl Iterator<Item = T>) -> Vec<(T, usize)> 
     let mut counts = BTreeMap::new();
     values.for_each(|value| *counts.entry(value).or_default() += 1);
     let mut counts = Vec::from_iter(counts);
-    counts.sort_by_key(|&(_, count)| Reverse(count));
+    counts.compact_sort_by_key(|&(_, count)| Reverse(count));
     counts
 }
 
@@ -263,12 +264,12 @@ fn sides<'s>(survey: &Survey<'_>, observers: &[Observer<'s>]) -> Vec<Vec<Observe
             side.extend(rest.extract_if(.., |(_, other)| holds(&one, other) && holds(other, &one)));
             next += 1;
         }
-        side.sort_by_key(|&(place, _)| place);
+        side.compact_sort_by_key(|&(place, _)| place);
         sides.push(Vec::from_iter(
             side.into_iter().map(|(_, observer)| observer),
         ));
     }
-    sides.sort_by_key(|side| Reverse(side.len()));
+    sides.compact_sort_by_key(|side| Reverse(side.len()));
     sides
 }
 

@@ -3,6 +3,7 @@
 use std::hash::{DefaultHasher, Hasher as _};
 use std::time::SystemTime;
 
+use villein_core::compact_sort::CompactSort as _;
 use villein_core::wire::memberlist::Listing;
 
 /// One kind of shared state at one member.
@@ -60,7 +61,7 @@ fn alertmanager(mut state: &[u8], now: u64) -> Option<Vec<Shared>> {
             is_compared,
         });
     }
-    shared.sort();
+    shared.compact_sort();
     Some(shared)
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use villein_core::compact_sort::CompactSort as _;
 use villein_core::time::About;
 use villein_page::Belief;
 
@@ -293,7 +294,7 @@ fn grouped(
             .push(observer.member)
     });
     let mut groups = Vec::from_iter(groups);
-    groups.sort_by_key(|(_, members)| {
+    groups.compact_sort_by_key(|(_, members)| {
         (
             std::cmp::Reverse(members.len()),
             picture.names.order(members[0]),
@@ -322,7 +323,7 @@ fn letters(picture: &Picture, observers: &[Observer<'_>], all: bool) -> String {
             .collect()
     };
     format!(
-        "who believes what of whom; the columns are {}\n{}\n  . alive  s suspect  x failed  L left  ? unknown",
+        "each row is one member's view; the columns are {}\n{}\n  . alive  s suspect  x failed  L left  ? unknown",
         picture.names.list(picture.listed.iter().copied(), true),
         grouped(picture, observers, all, row)
     )

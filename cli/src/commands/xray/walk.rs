@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
+use villein_core::compact_sort::CompactSort as _;
 use villein_core::wire::{Alive, NodeState};
 use villein_core::{LamportTime, Name, SwimState};
 use villein_page::Belief;
@@ -133,7 +134,7 @@ impl<'a> Survey<'a> {
     /// Asks the seeds one by one until one answers, and then all others.
     ///
     /// # Errors
-    /// No seed answers, or one shows that a setting is wrong. The text has the cure.
+    /// No seed answers, or one shows that a setting is wrong. The text has the remedy.
     pub(super) fn look(&mut self, seeds: &[SocketAddr]) -> Result<(), String> {
         let began = stopwatch();
         // The members of the last look come first, because a seed may be gone by now.
@@ -142,7 +143,7 @@ impl<'a> Survey<'a> {
             // After an outage, any member may be the first one that returns.
             known.extend((0..self.members.len()).filter_map(|member| self.addr_of(member)));
             known.retain(|addr| is_host(addr) && !self.too_old.contains(addr));
-            known.sort_by_cached_key(|_| random::<4>());
+            known.compact_sort_by_key(|_| random::<4>());
         }
         self.answers.clear();
         (self.looks, self.bytes, self.estimate) = (self.looks + 1, 0, None);
@@ -166,8 +167,8 @@ impl<'a> Survey<'a> {
                     } else {
                         ""
                     };
-                    let cure = self.asker.cure(addr, silence);
-                    problems.push(format!("{addr}{colon} {silence}. {cure}"));
+                    let remedy = self.asker.remedy(addr, silence);
+                    problems.push(format!("{addr}{colon} {silence}. {remedy}"));
                 }
                 self.add(addr, answer);
                 ends
@@ -185,7 +186,7 @@ impl<'a> Survey<'a> {
             } else {
                 usize::MAX
             };
-            named.sort_by_cached_key(|_| random::<4>());
+            named.compact_sort_by_key(|_| random::<4>());
             named.truncate((self.limits.bytes / cost).saturating_sub(1).clamp(1, most));
             named.extend(self.named(first, |cell| cell.belief != Belief::Alive));
         } else {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use villein::daemon::Signal;
 use villein_page::Belief;
 
-use super::page::Chronicle;
+use super::page::History;
 use super::picture::{Finding, Key, Picture, usual_belief, word};
 use super::shared::unix_millis;
 use super::walk::{Member, Survey};
@@ -38,7 +38,7 @@ pub(super) fn watch(
     seeds: &[SocketAddr],
     interval: Duration,
     (form, all): (Form, bool),
-    mut page: Option<Chronicle>,
+    mut page: Option<History>,
 ) -> Result<bool, Failure> {
     let stop = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&stop);

@@ -1,5 +1,5 @@
-//! All settings as data. `protocol.rs` has the table of the protocol's settings, and `agent.rs` that
-//! of an agent's flags and files. Parsers, checks and reference pages loop over them.
+//! The settings of the protocol as data, so that parsers, checks and reference pages can loop over
+//! them. `protocol.rs` has the table.
 
 use alloc::string::ToString;
 use core::fmt;
@@ -9,10 +9,8 @@ use crate::api::config::{ConfigError, Profile};
 use crate::base::go_text::GoDuration;
 use crate::base::limits;
 
-mod agent;
 mod protocol;
 
-pub use agent::{Mark, OBJECTS, Setting};
 pub use protocol::{Lifeguard, SerfConfig, SwimConfig};
 
 /// A setting of the protocol.
@@ -26,8 +24,8 @@ pub struct Tunable {
     pub range: Range,
     /// Set if only Villein has it.
     pub is_own: bool,
-    /// Its key in the object `gossip` of an agent, as [`Setting::key`]. Empty if it has none.
-    key: &'static str,
+    /// Its key in the object `gossip` of an agent, such as `gossip_probe_interval`. Empty if it has none.
+    pub key: &'static str,
     get: fn(&SwimConfig, &SerfConfig) -> Value,
     /// Stores a [`Value::number`]. One that is too large for the field becomes its largest value.
     pub set: fn(&mut SwimConfig, &mut SerfConfig, u64),

@@ -8,7 +8,8 @@
 //! A row ends with `only villein` if HashiCorp's programs have no such setting.
 //!
 //! With `in gossip`, a time or number is also a key of the object `gossip` in an agent's files. There
-//! zero means "not set", and a negative time means zero. Any other key needs a row in `agent.rs`.
+//! zero means "not set", and a negative time means zero. Any other key needs a row in the daemon's
+//! table of settings.
 
 use core::time::Duration;
 

@@ -8,7 +8,7 @@ use crate::base::lamport::LamportTime;
 use crate::base::types::Name;
 
 /// A value that can be a field of a structure.
-pub(crate) trait Encode {
+pub trait Encode {
     /// Writes the value.
     fn encode(&self, writer: &mut Writer);
 
@@ -107,7 +107,7 @@ impl<T: Encode> Encode for Option<T> {
 }
 
 /// A field that is left out if it is `None`.
-pub(crate) struct Optional<T>(pub(crate) Option<T>);
+pub struct Optional<T>(pub Option<T>);
 
 impl<T: Encode> Encode for Optional<T> {
     fn encode(&self, writer: &mut Writer) {
@@ -120,7 +120,7 @@ impl<T: Encode> Encode for Optional<T> {
 }
 
 /// A value that a function writes.
-pub(crate) struct WrittenBy<F: Fn(&mut Writer)>(pub(crate) F);
+pub struct WrittenBy<F: Fn(&mut Writer)>(pub F);
 
 impl<F: Fn(&mut Writer)> Encode for WrittenBy<F> {
     fn encode(&self, writer: &mut Writer) {
@@ -129,6 +129,6 @@ impl<F: Fn(&mut Writer)> Encode for WrittenBy<F> {
 }
 
 /// Turns an empty list or payload into nil, like upstream's command line (gossip-wire.md 6.2).
-pub(crate) fn nil_if_empty<T>(values: &[T]) -> Option<&[T]> {
+pub fn nil_if_empty<T>(values: &[T]) -> Option<&[T]> {
     (!values.is_empty()).then_some(values)
 }

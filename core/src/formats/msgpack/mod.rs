@@ -16,13 +16,13 @@ mod structure;
 mod value;
 mod writer;
 
-pub(crate) use encode::{Encode, Optional, WrittenBy, nil_if_empty};
-pub(crate) use reader::FieldId;
+pub use encode::{Encode, Optional, WrittenBy, nil_if_empty};
+pub use reader::FieldId;
 pub use reader::Reader;
 pub use scan::Scan;
-pub(crate) use structure::{read_fields, structure};
+pub use structure::{read_fields, structure};
 pub use value::Value;
-pub use writer::Writer;
+pub use writer::{FieldWriter, Writer};
 
 /// The formats in which text and byte strings are written. Readers accept both dialects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

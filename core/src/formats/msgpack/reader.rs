@@ -15,7 +15,7 @@ pub struct Reader<'a> {
 }
 
 /// Identifies a received field of a structure.
-pub(crate) enum FieldId<'a> {
+pub enum FieldId<'a> {
     /// Its position, if the structure is a list.
     Position(usize),
     /// Its key, if the structure is a map.
@@ -33,7 +33,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Makes a reader for complete data. No value in it can be longer than the data.
-    pub(crate) const fn whole(bytes: &'a [u8]) -> Self {
+    pub const fn whole(bytes: &'a [u8]) -> Self {
         let length = bytes.len();
         Self::new(bytes, Limits { length, depth: 4 })
     }
@@ -62,7 +62,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// Fails at the end of the data.
-    pub(crate) fn peek(&self) -> Result<u8, ReadError> {
+    pub fn peek(&self) -> Result<u8, ReadError> {
         self.bytes
             .get(self.at)
             .copied()
@@ -116,7 +116,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// Fails if the value is neither a map nor a list, or if `visit` fails.
-    pub(crate) fn structure(
+    pub fn structure(
         &mut self,
         mut visit: impl FnMut(&mut Self, FieldId<'a>) -> Result<(), ReadError>,
     ) -> Result<(), ReadError> {
@@ -137,7 +137,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// Those of [`Self::structure`].
-    pub(crate) fn only_field<T: Default>(
+    pub fn only_field<T: Default>(
         &mut self,
         key: &[u8],
         read: impl Fn(&mut Self) -> Result<T, ReadError>,
@@ -155,7 +155,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// Those of [`Self::array`] and of `read`.
-    pub(crate) fn list<T>(
+    pub fn list<T>(
         &mut self,
         read: impl Fn(&mut Self) -> Result<T, ReadError>,
     ) -> Result<Vec<T>, ReadError> {
@@ -217,7 +217,7 @@ impl<'a> Reader<'a> {
     ///
     /// # Errors
     /// Those of [`Self::uint`], or the text `error` if the number does not fit.
-    pub(crate) fn narrow<T: TryFrom<u64>>(&mut self, error: &'static str) -> Result<T, ReadError> {
+    pub fn narrow<T: TryFrom<u64>>(&mut self, error: &'static str) -> Result<T, ReadError> {
         T::try_from(self.uint()?).map_err(|_| ReadError::Invalid(error))
     }
 

@@ -13,7 +13,9 @@
 /// This row reads the field `payload` with `read_bytes(reader, limit)` and writes
 /// `nil_if_empty(&self.payload)`. The arguments and the part from `=>` on are optional. Parameters
 /// after the name of the type become parameters of `read`. A missing field has its default value.
-macro_rules! structure {
+#[doc(hidden)]
+#[macro_export]
+macro_rules! msgpack_structure {
     // Does not compile if a field has no row. A type with several rows for one array is not checked.
     (@has_all_fields $value:ident $($field:ident)*) => { let Self { $($field: _),* } = $value; };
     (@has_all_fields $($with_array:tt)*) => {};
@@ -27,7 +29,7 @@ macro_rules! structure {
                 $($($parameter: $parameter_type),*)?
             ) -> Result<Self, ReadError> {
                 let mut value = Self::default();
-                $crate::formats::msgpack::read_fields!(reader, $(
+                $crate::msgpack::read_fields!(reader, $(
                     $position $key =>
                         value.$field $([$index])? = $($read)::+(reader, $($($argument),*)?)?,
                 )*)?;
@@ -37,7 +39,7 @@ macro_rules! structure {
 
         impl Encode for $type {
             fn encode(&self, writer: &mut Writer) {
-                structure!(@has_all_fields self $($field $([$index])?)*);
+                $crate::msgpack::structure!(@has_all_fields self $($field $([$index])?)*);
                 writer.structure()$(.field($key, $($convert)?(&self.$field $([$index])?)))*;
             }
         }
@@ -46,10 +48,12 @@ macro_rules! structure {
 
 /// Reads a structure. Evaluates the expression of each field that occurs, with the reader in front
 /// of its value. Unknown fields are skipped.
-macro_rules! read_fields {
+#[doc(hidden)]
+#[macro_export]
+macro_rules! msgpack_read_fields {
     ($reader:ident, $($position:literal $key:literal => $read:expr,)*) => {
         $reader.structure(|$reader, field| {
-            use $crate::formats::msgpack::FieldId;
+            use $crate::msgpack::FieldId;
             match field {
                 $(FieldId::Position($position) | FieldId::Key($key) => $read,)*
                 FieldId::Position(_) | FieldId::Key(_) => $reader.skip()?,
@@ -59,4 +63,4 @@ macro_rules! read_fields {
     };
 }
 
-pub(crate) use {read_fields, structure};
+pub use {msgpack_read_fields as read_fields, msgpack_structure as structure};

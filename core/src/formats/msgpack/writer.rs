@@ -82,7 +82,7 @@ impl Writer {
     }
 
     /// Starts a structure: a map of up to 15 fields, which counts them itself.
-    pub(crate) fn structure(&mut self) -> FieldWriter<'_> {
+    pub fn structure(&mut self) -> FieldWriter<'_> {
         FieldWriter {
             head_at: self.bytes.len(),
             writer: self.map(0),
@@ -158,7 +158,7 @@ impl Writer {
 }
 
 /// Appends the fields of a structure.
-pub(crate) struct FieldWriter<'w> {
+pub struct FieldWriter<'w> {
     writer: &'w mut Writer,
     /// Position of the map's first byte, whose low 4 bits are the number of fields.
     head_at: usize,
@@ -166,7 +166,7 @@ pub(crate) struct FieldWriter<'w> {
 
 impl FieldWriter<'_> {
     /// Writes a field, unless its value is omitted.
-    pub(crate) fn field(self, key: &[u8], value: impl Encode) -> Self {
+    pub fn field(self, key: &[u8], value: impl Encode) -> Self {
         if !value.is_omitted()
             && let Some(head) = self.writer.bytes.get_mut(self.head_at)
         {

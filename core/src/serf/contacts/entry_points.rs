@@ -16,6 +16,7 @@ use core::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::api::event::Status;
+use crate::base::compact_sort::CompactSort as _;
 use crate::base::limits;
 use crate::base::sorted::SortedMap;
 use crate::base::time::Time;
@@ -81,7 +82,7 @@ impl EntryPoints {
             .map(|member| Addr::from(member.identity.addr))
             .collect();
         addrs.retain(|&addr| self.contains(addr));
-        addrs.sort_unstable();
+        addrs.compact_sort();
         addrs.dedup();
         addrs
     }

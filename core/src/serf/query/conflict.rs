@@ -107,7 +107,7 @@ impl Queries {
             .table
             .named(voter)
             .is_some_and(|member| member.is_alive() && member.identity.addr.ip() == host);
-        let Some(Testimony {
+        let Some(Ballot {
             name,
             addr,
             is_live,
@@ -232,7 +232,7 @@ const fn status_number(status: Status) -> u64 {
 }
 
 /// The member that a voter lists under the name.
-struct Testimony {
+struct Ballot {
     name: Name,
     addr: GossipAddr,
     /// `false` if it has failed or left.
@@ -240,7 +240,7 @@ struct Testimony {
 }
 
 /// Decodes a member record. Returns `None` if the response has none.
-fn read_testimony(payload: &[u8]) -> Option<Testimony> {
+fn read_testimony(payload: &[u8]) -> Option<Ballot> {
     let (&TESTIMONY, rest) = payload.split_first()? else {
         return None;
     };
@@ -268,7 +268,7 @@ fn read_testimony(payload: &[u8]) -> Option<Testimony> {
         Ok(())
     })
     .ok()?;
-    Some(Testimony {
+    Some(Ballot {
         name: Name::new(name),
         addr: GossipAddr::from_bytes(&ip, port)?,
         is_live,

@@ -334,7 +334,7 @@ impl Queries {
         // Afterwards it knows the query clock.
         if task != KeyTask::List
             && !origin.addr.is_same(ctx.config.advertise)
-            && !ctx.table.has_proven_others()
+            && !ctx.table.proofs.has_proven_others()
         {
             return ctx.log(Log::TaskFailed(
                 task.words(),

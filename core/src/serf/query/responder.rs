@@ -171,7 +171,7 @@ impl Responder {
         if helpers == 0 {
             return;
         }
-        let any = is_proven || !ctx.table.has_proven_others();
+        let any = is_proven || !ctx.table.proofs.has_proven_others();
         // U-25: the asker does not relay responses to itself.
         let picked = ctx.draw_others(Purpose::Relay, helpers, |member| {
             !member.identity.addr.is_same(relay.to)

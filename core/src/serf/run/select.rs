@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use crate::api::event::Status;
 use crate::api::run::{Run, RunError};
+use crate::base::compact_sort::CompactSort as _;
 use crate::base::limits;
 use crate::base::types::Name;
 use crate::formats::go_regex::GoRegex;
@@ -36,7 +37,7 @@ pub(super) fn select(ctx: &Ctx<'_>, run: &Run) -> Result<(Vec<Name>, Vec<Name>),
         }
     }
     for names in [&mut members, &mut left] {
-        names.sort_unstable_by(|one, other| natural(one).cmp(&natural(other)));
+        names.compact_sort_by(|one, other| natural(one).cmp(&natural(other)));
         names.dedup();
     }
     if members.is_empty() {

@@ -16,6 +16,7 @@ use super::note::{Body, Call, Id, Note};
 use crate::api::config::Wire;
 use crate::api::event::Status;
 use crate::api::io::{Activity, Output, StreamId};
+use crate::base::compact_sort::CompactSort as _;
 use crate::base::lamport::LamportTime;
 use crate::base::rng::Purpose;
 use crate::base::time::Time;
@@ -110,7 +111,7 @@ impl Exam {
             })
             .collect();
         // Each member begins behind its own name, so that all get the same number of connections.
-        targets.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+        targets.compact_sort_by(|one, other| one.name.cmp(&other.name));
         let before = targets.partition_point(|target| target.name < ctx.config.name);
         targets.rotate_left(before);
         Self {

@@ -12,6 +12,7 @@ use super::exam::{Exam, MEASURING, ROUND};
 use super::note::{Body, Call, Id, Note, Panel, Part, testable};
 use crate::api::event::Status;
 use crate::api::io::Activity;
+use crate::base::compact_sort::CompactSort as _;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::rng::Purpose;
@@ -89,7 +90,7 @@ impl Inquiry {
         };
         inquiry.add(ctx.config.name.clone(), ctx.config.advertise, true);
         let mut members: Vec<_> = panel.members(ctx.table).collect();
-        members.sort_unstable_by(|one, other| one.name().cmp(other.name()));
+        members.compact_sort_by(|one, other| one.name().cmp(other.name()));
         for member in members {
             inquiry.add(
                 member.name().clone(),
@@ -219,7 +220,7 @@ impl Inquiry {
             return true;
         }
         if is_collecting {
-            missing.sort_unstable_by_key(|&(_, index, _)| (self.witnesses[index].asked_in, index));
+            missing.compact_sort_by_key(|&(_, index, _)| (self.witnesses[index].asked_in, index));
             missing.truncate(ASKED_PER_ROUND);
         }
         for (attempts, index, id) in missing {

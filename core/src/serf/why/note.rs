@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::event::Status;
 use crate::api::why::Trouble;
+use crate::base::compact_sort::CompactSort as _;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::rng::Purpose;
@@ -115,12 +116,12 @@ impl Panel {
             .iter()
             .map(|member| Id::of(member.name()).rank(salt))
             .collect();
-        ranks.sort_unstable();
+        ranks.compact_sort();
         let lowest = ranks
             .iter()
             .nth_back(limits::PANEL_MAX - limits::PANEL_NAMED_MAX - 1);
         members.retain(|member| !member.is_alive() || member.unanswered > 0);
-        members.sort_by_key(|member| core::cmp::Reverse(member.state_since));
+        members.compact_sort_by_key(|member| core::cmp::Reverse(member.state_since));
         let faulty = members.into_iter().map(Member::name);
         let named = [&ctx.config.name].into_iter().chain(focus).chain(faulty);
         Self {

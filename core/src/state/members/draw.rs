@@ -47,7 +47,7 @@ impl Draw {
                 .copied()
         };
         let fits = |slot: Slot| {
-            (!self.only_proven || table.proven().contains(slot))
+            (!self.only_proven || table.proofs.proven.contains(slot))
                 && table.find(slot).is_some_and(|it| eligible(slot, it))
         };
         let mut drawn: Vec<Slot> = Vec::with_capacity(count.min(total));
@@ -82,7 +82,7 @@ impl Draw {
     /// Returns the proven members that take part, in the order of the table's lists. In a large
     /// cluster they are few for hours.
     fn proven(self, table: &Table) -> Vec<Slot> {
-        let placed = table.proven().slots().filter_map(|slot| {
+        let placed = table.proofs.proven.slots().filter_map(|slot| {
             let member = table.find(slot)?;
             let is_dead = self.with_dead && member.state == Some(SwimState::Dead);
             (member.is_live() || is_dead).then_some((is_dead, member.listed_at, slot))

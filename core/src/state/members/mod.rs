@@ -2,14 +2,13 @@
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::hash::BuildHasher;
 use core::time::Duration;
 
-use hashbrown::HashTable;
 use serde::{Deserialize, Serialize};
 
 use crate::api::config::Wire;
 use crate::api::event::Status;
+use crate::base::compact_sort::CompactSort as _;
 use crate::base::hash_key::HashKey;
 use crate::base::identity::Identity;
 use crate::base::limits;
@@ -26,44 +25,35 @@ use crate::wire::SwimState;
 use crate::wire::tags::shows_native;
 
 mod addresses;
+mod check;
 mod draw;
 mod entry;
+mod lookup;
 mod probe_order;
+mod proofs;
+mod tombstones;
 
-use addresses::Addresses;
 pub(crate) use draw::Draw;
 pub(crate) use entry::Member;
+use lookup::Lookup;
 use probe_order::ProbeOrder;
-
-/// Number of silent unproven members from which most unproven members count as invented.
-const MISLED: u8 = 4;
-const MISLED_MAX: u8 = 8;
+use proofs::Proofs;
+use tombstones::Tombstones;
 
 /// All members by slot and by name, and the lists from which the protocol draws members.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Table {
-    key: HashKey,
-    #[serde(skip)]
-    index: HashTable<Slot>,
-    #[serde(skip)]
-    addresses: Addresses,
-    /// Chunks of equal capacity, so that growing never copies an entry. All but the last are full.
-    chunks: Vec<Vec<Option<Member>>>,
-    free: SortedSet<Slot>,
+    lookup: Lookup,
+    pub(crate) proofs: Proofs,
+    pub(crate) tombstones: Tombstones,
     /// Alive and suspect members, including this node, without gaps.
     live: Vec<Slot>,
     /// Dead members that are not forgotten, without gaps. Members that left are not included.
     dead: Vec<Slot>,
-    /// Members that both layers have forgotten, by the time when they were forgotten.
-    tombstones: SortedSet<(Time, Slot)>,
     /// Members whose Serf status is failed.
     failed: SortedSet<Slot>,
     /// Members whose Serf status is left.
     left: SortedSet<Slot>,
-    /// Members that are proven to be at their address.
-    proven: SlotMap<()>,
-    /// Number of live members among them, not counting this node.
-    proven_live: usize,
     /// When a stale message about a member was last answered (U-04).
     answered: SlotMap<Time>,
     pub(crate) probe_order: ProbeOrder,
@@ -72,20 +62,9 @@ pub(crate) struct Table {
     known: usize,
     me: Slot,
     bounds: Bounds,
-    /// Number of unproven members that did not answer a ping, minus those that did. At most
-    /// [`MISLED_MAX`].
-    misled: u8,
-    /// Tombstones that were dropped because of a limit since the last [`Table::take_evicted`].
-    evicted: u64,
     /// Digest of all members. `None` after a change.
     #[serde(skip)]
     digest: Option<u64>,
-    /// See [`Table::revision`].
-    #[serde(skip)]
-    revision: u64,
-    /// The slot that [`Table::slot`] tries first. It has no effect on the result.
-    #[serde(skip)]
-    likely: Slot,
     pub(crate) defects: Defects,
 }
 
@@ -112,13 +91,6 @@ impl OrderedLookup {
     }
 }
 
-/// The slot in which a name probably is.
-#[derive(Clone, Debug)]
-pub(crate) struct Guess {
-    hash: Option<u64>,
-    pub(crate) slot: Slot,
-}
-
 /// The limits of a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Bounds {
@@ -137,44 +109,32 @@ impl Default for Bounds {
     }
 }
 
-const CHUNK: usize = 1024;
-
 impl Table {
     /// Makes a table with the given limits that contains only this node. Its state is not set yet.
     pub(crate) fn new(key: HashKey, me: Arc<Identity>, now: Time, bounds: Bounds) -> Self {
-        let mut table = Self {
-            key,
-            index: HashTable::new(),
-            addresses: Addresses::default(),
-            chunks: Vec::new(),
-            free: SortedSet::new(),
+        let mut lookup = Lookup::new(key);
+        Self {
+            me: lookup.insert(Member::new(me, now)),
+            lookup,
+            proofs: Proofs::new(),
+            tombstones: Tombstones::default(),
             live: Vec::new(),
             dead: Vec::new(),
-            tombstones: SortedSet::new(),
             failed: SortedSet::new(),
             left: SortedSet::new(),
-            proven: SlotMap::new(),
-            proven_live: 0,
             answered: SlotMap::new(),
             probe_order: ProbeOrder::default(),
             without_native: 0,
             known: 0,
-            me: Slot(0),
             bounds,
-            misled: 0,
-            evicted: 0,
             digest: None,
-            revision: 0,
-            likely: Slot(0),
             defects: Defects::default(),
-        };
-        table.me = table.place(me, now);
-        table
+        }
     }
 
     /// Returns the key of the name index's hash function.
     pub(crate) const fn hash_key(&self) -> HashKey {
-        self.key
+        self.lookup.key
     }
 
     /// Returns the slot of this node.
@@ -184,29 +144,21 @@ impl Table {
 
     /// Returns the member in `slot`, or `None` if the slot is free.
     pub(crate) fn find(&self, slot: Slot) -> Option<&Member> {
-        let (chunk, offset) = position(slot);
-        self.chunks.get(chunk)?.get(offset)?.as_ref()
+        self.lookup.get(slot)
     }
 
     /// Returns the member in `slot` for changes, or `None` if the slot is free.
     pub(crate) fn find_mut(&mut self, slot: Slot) -> Option<&mut Member> {
         self.digest = None;
-        self.cell(slot)?.as_mut()
+        self.lookup.get_mut(slot)
     }
 
     /// Returns a number that changes with each change of an entry, a list or a counter that
     /// [`Table::check`] reads. It starts again after a restore.
     ///
-    /// Lists and counters change only together with an entry, and entries only through
-    /// [`Table::cell`] and [`Table::append`].
+    /// Lists and counters change only together with an entry.
     pub(crate) const fn revision(&self) -> u64 {
-        self.revision
-    }
-
-    fn cell(&mut self, slot: Slot) -> Option<&mut Option<Member>> {
-        self.revision = self.revision.wrapping_add(1);
-        let (chunk, offset) = position(slot);
-        self.chunks.get_mut(chunk)?.get_mut(offset)
+        self.lookup.revision
     }
 
     /// Returns the member in a slot that cannot be free. If it is, the defect is recorded.
@@ -249,52 +201,7 @@ impl Table {
 
     /// Returns the slot of `name`.
     pub(crate) fn slot(&self, name: &Name) -> Option<Slot> {
-        match self.find(self.likely) {
-            Some(member) if member.name() == name => Some(self.likely),
-            Some(_) | None => self.search(name),
-        }
-    }
-
-    /// Finds the likely slot of each name, for [`Table::prefer`], and loads its entry into the
-    /// processor's cache.
-    ///
-    /// In a large table each step of a lookup waits for memory. Each step is therefore done for all
-    /// names in one loop, in which the processor overlaps the waits.
-    pub(crate) fn guess<'a>(
-        &self,
-        names: impl Iterator<Item = Option<&'a Name>>,
-        guesses: &mut Vec<Guess>,
-    ) {
-        guesses.extend(names.map(|name| Guess {
-            hash: name.map(|name| self.key.hash_one(name)),
-            slot: self.me,
-        }));
-        for guess in guesses.iter_mut() {
-            if let Some(&slot) = guess.hash.and_then(|hash| self.index.find(hash, |_| true)) {
-                guess.slot = slot;
-            }
-        }
-        for guess in guesses.iter() {
-            core::hint::black_box(
-                self.find(guess.slot)
-                    .map(|member| (member.name().allocated(), member.state)),
-            );
-        }
-    }
-
-    /// Lets the next lookups try a slot first. Without one they try this node.
-    pub(crate) fn prefer(&mut self, slot: Option<Slot>) {
-        self.likely = slot.unwrap_or(self.me);
-    }
-
-    /// Returns the slot of `name` according to the index.
-    fn search(&self, name: &Name) -> Option<Slot> {
-        let hash = self.key.hash_one(name);
-        self.index
-            .find(hash, |&slot| {
-                self.find(slot).is_some_and(|member| member.name() == name)
-            })
-            .copied()
+        self.lookup.slot(name)
     }
 
     /// Returns the member with this name, even if it is forgotten.
@@ -311,10 +218,13 @@ impl Table {
 
     /// Returns the members with this address, in slot order.
     pub(crate) fn at(&self, addr: GossipAddr) -> impl Iterator<Item = (Slot, &Member)> {
-        self.addresses.candidates(addr).filter_map(move |slot| {
-            let member = self.find(slot)?;
-            member.identity.addr.is_same(addr).then_some((slot, member))
-        })
+        self.lookup
+            .addresses
+            .candidates(addr)
+            .filter_map(move |slot| {
+                let member = self.find(slot)?;
+                member.identity.addr.is_same(addr).then_some((slot, member))
+            })
     }
 
     /// Returns the entries of the members whose Serf status is failed.
@@ -335,7 +245,7 @@ impl Table {
 
     /// Returns `true` if the failure detector has forgotten members that are still in the table.
     pub(crate) fn has_forgotten(&self) -> bool {
-        self.index.len() > self.known
+        self.lookup.len() > self.known
     }
 
     /// Returns the alive and suspect members, including this node.
@@ -364,16 +274,6 @@ impl Table {
     /// Returns `true` if another member is alive or suspect.
     pub(crate) fn has_live_others(&self) -> bool {
         self.live.iter().any(|&slot| slot != self.me)
-    }
-
-    /// Returns `true` if another live member has proved to be at its address.
-    pub(crate) const fn has_proven_others(&self) -> bool {
-        self.proven_live > 0
-    }
-
-    /// Returns the members that have proved to be at their address, whatever their state.
-    const fn proven(&self) -> &SlotMap<()> {
-        &self.proven
     }
 
     /// Returns `true` if another live member has an address in that network.
@@ -418,7 +318,7 @@ impl Table {
             member.identity = identity;
             member.announces_native = native;
             if has_moved {
-                self.addresses.set(slot, addr);
+                self.lookup.addresses.set(slot, addr);
                 self.set_proven(slot, false);
             }
         }
@@ -442,12 +342,12 @@ impl Table {
         };
         let before = core::mem::replace(&mut member.is_proven, is_proven);
         if slot != me && member.is_live() {
-            recount(&mut self.proven_live, before, is_proven);
+            recount(&mut self.proofs.live, before, is_proven);
         }
         if is_proven {
-            self.proven.insert(slot, ());
+            self.proofs.proven.insert(slot, ());
         } else {
-            self.proven.remove(slot);
+            self.proofs.proven.remove(slot);
         }
     }
 
@@ -490,30 +390,6 @@ impl Table {
         self.find(slot).is_some_and(|member| !member.is_proven)
     }
 
-    /// Counts unproven members that were just pinged, by whether they have answered. Returns `true`
-    /// if many members seem to be invented from now on.
-    pub(crate) fn count_unproven(&mut self, answered: usize, silent: usize) -> bool {
-        let before = self.misled;
-        let misled = usize::from(before)
-            .saturating_add(silent)
-            .saturating_sub(answered);
-        self.misled = u8::try_from(misled).unwrap_or(u8::MAX).min(MISLED_MAX);
-        before < MISLED && self.misled >= MISLED
-    }
-
-    /// Returns `true` if many members seem to be invented. Proven members are preferred then.
-    /// Otherwise invented ones would replace real ones as helpers and as targets of probes, gossip
-    /// and push/pulls, and failures would go unnoticed.
-    pub(crate) const fn is_misled(&self) -> bool {
-        self.misled >= MISLED && self.has_proven_others()
-    }
-
-    /// Returns `true` if more unproven members were silent than answered lately. A push/pull with
-    /// one of them would probably fail, and the next push/pull may be minutes away.
-    pub(crate) const fn may_be_misled(&self) -> bool {
-        self.misled > 0 && self.has_proven_others()
-    }
-
     /// Sets whether a member supports the native encoding.
     pub(crate) fn set_native(&mut self, slot: Slot, native: bool) {
         let me = self.me;
@@ -528,74 +404,31 @@ impl Table {
 
     /// Returns all entries in slot order.
     pub(crate) fn entries(&self) -> impl Iterator<Item = (Slot, &Member)> {
-        self.chunks
-            .iter()
-            .flatten()
-            .enumerate()
-            .filter_map(|(number, member)| {
-                Some((Slot(u32::try_from(number).ok()?), member.as_ref()?))
-            })
+        self.lookup.iter()
     }
 
     /// Returns all members that Serf lists, sorted by name.
     pub(crate) fn by_name(&self) -> Vec<&Member> {
         let mut members: Vec<_> = self.listed().collect();
-        members.sort_unstable_by(|one, other| one.name().cmp(other.name()));
+        members.compact_sort_by(|one, other| one.name().cmp(other.name()));
         members
     }
 
     /// Reserves memory for `more` additional members.
     pub(crate) fn reserve(&mut self, more: usize) {
         let more = more.min(self.bounds.members);
-        let (key, chunks) = (self.key, &self.chunks);
-        self.index.reserve(more, |&slot| hash_of(key, chunks, slot));
-        self.addresses.reserve(more);
+        self.lookup.reserve(more);
         self.live.reserve_exact(more);
         self.probe_order.reserve(more);
     }
 
     /// Adds an entry for a new name, in the state "forgotten". Returns `None` if the table is full.
     pub(crate) fn insert(&mut self, identity: Arc<Identity>, now: Time) -> Option<Slot> {
-        let held = self.index.len();
+        let held = self.lookup.len();
         if held >= self.bounds.members && !self.evict() {
             return None;
         }
-        Some(self.place(identity, now))
-    }
-
-    fn place(&mut self, identity: Arc<Identity>, now: Time) -> Slot {
-        let hash = self.key.hash_one(&identity.name);
-        let addr = identity.addr;
-        let member = Member::new(identity, now);
-        let slot = match self.free.pop_first() {
-            Some(slot) => {
-                if let Some(place) = self.cell(slot) {
-                    *place = Some(member);
-                }
-                slot
-            }
-            None => self.append(member),
-        };
-        self.addresses.set(slot, addr);
-        let (key, chunks) = (self.key, &self.chunks);
-        self.index
-            .insert_unique(hash, slot, |&slot| hash_of(key, chunks, slot));
-        slot
-    }
-
-    /// Appends an entry. A chunk is allocated at its full capacity.
-    fn append(&mut self, member: Member) -> Slot {
-        self.revision = self.revision.wrapping_add(1);
-        if self.chunks.last().is_none_or(|chunk| chunk.len() == CHUNK) {
-            self.chunks.push(Vec::with_capacity(CHUNK));
-        }
-        let before = self.chunks.len().saturating_sub(1).saturating_mul(CHUNK);
-        let Some(chunk) = self.chunks.last_mut() else {
-            return Slot(0);
-        };
-        let number = before.saturating_add(chunk.len());
-        chunk.push(Some(member));
-        Slot(u32::try_from(number).unwrap_or(u32::MAX))
+        Some(self.lookup.insert(Member::new(identity, now)))
     }
 
     /// Sets the failure detector's state of `slot` and updates the lists.
@@ -613,7 +446,7 @@ impl Table {
             member.unanswered = 0;
         }
         if before.is_none() && status == Status::None {
-            self.tombstones.remove(&(since, slot));
+            self.tombstones.by_age.remove(&(since, slot));
         }
         // The last member of the old list fills the gap, so that a random index always hits one.
         if let Some(moved) = self.list_of(before).and_then(|list| unlist(list, at))
@@ -629,7 +462,7 @@ impl Table {
             recount(&mut self.without_native, was_live, is_live);
         }
         if slot != self.me && is_proven {
-            recount(&mut self.proven_live, was_live, is_live);
+            recount(&mut self.proofs.live, was_live, is_live);
         }
         recount(&mut self.known, before.is_some(), state.is_some());
         self.note_tombstone(slot);
@@ -658,7 +491,7 @@ impl Table {
             member.state_since = now;
         }
         match before {
-            Status::None => _ = self.tombstones.remove(&tombstone),
+            Status::None => _ = self.tombstones.by_age.remove(&tombstone),
             Status::Failed => _ = self.failed.remove(&slot),
             Status::Left => _ = self.left.remove(&slot),
             Status::Alive | Status::Leaving => (),
@@ -689,8 +522,8 @@ impl Table {
         };
         if member.state.is_none() && member.status == Status::None && slot != self.me {
             let key = (member.state_since, slot);
-            self.tombstones.insert(key);
-            if self.tombstones.len() > self.bounds.tombstones {
+            self.tombstones.by_age.insert(key);
+            if self.tombstones.by_age.len() > self.bounds.tombstones {
                 self.evict();
             }
         }
@@ -698,54 +531,23 @@ impl Table {
 
     /// Frees the tombstones that are older than `before`.
     pub(crate) fn retire(&mut self, before: Time) {
-        while self
-            .tombstones
-            .first()
-            .is_some_and(|&(since, _)| since < before)
-        {
-            self.free_oldest_tombstone();
+        while let Some(slot) = self.tombstones.expire(before) {
+            self.free(slot);
         }
-    }
-
-    /// Returns the time of the oldest tombstone.
-    pub(crate) fn oldest_tombstone(&self) -> Option<Time> {
-        self.tombstones.first().map(|&(since, _)| since)
     }
 
     /// Frees the oldest tombstone early. Returns `false` if there is none.
     fn evict(&mut self) -> bool {
-        let done = self.free_oldest_tombstone();
-        self.evicted = self.evicted.saturating_add(u64::from(done));
-        done
+        self.tombstones
+            .evict()
+            .map(|slot| self.free(slot))
+            .is_some()
     }
 
-    /// Returns `true` if no tombstone was dropped because of a limit since the last
-    /// [`Table::take_evicted`].
-    pub(crate) const fn is_settled(&self) -> bool {
-        self.evicted == 0
-    }
-
-    /// Takes the number of tombstones that were dropped because of a limit.
-    pub(crate) const fn take_evicted(&mut self) -> u64 {
-        core::mem::replace(&mut self.evicted, 0)
-    }
-
-    fn free_oldest_tombstone(&mut self) -> bool {
-        let Some((_, slot)) = self.tombstones.pop_first() else {
-            return false;
-        };
-        let (key, chunks) = (self.key, &self.chunks);
-        let hash = hash_of(key, chunks, slot);
-        if let Ok(entry) = self.index.find_entry(hash, |&other| other == slot) {
-            entry.remove();
-        }
-        if let Some(place) = self.cell(slot) {
-            *place = None;
-        }
-        self.proven.remove(slot);
+    fn free(&mut self, slot: Slot) {
+        self.lookup.remove(slot);
+        self.proofs.proven.remove(slot);
         self.forget_answer(slot);
-        self.free.insert(slot);
-        true
     }
 
     /// Ends a pass over the probe list: forgets members that have been gone since `before`, and
@@ -768,94 +570,7 @@ impl Table {
     /// process.
     #[cfg(feature = "record")]
     pub(crate) fn rebuild(&mut self, interner: &crate::base::identity::Interner) {
-        self.index = HashTable::with_capacity(self.entries().count());
-        interner.rekey(self.key);
-        for member in self.chunks.iter_mut().flatten().flatten() {
-            member.identity = interner.share((*member.identity).clone());
-        }
-        let members = self.entries().map(|(slot, it)| (slot, it.identity.addr));
-        let members: Vec<_> = members.collect();
-        let (key, chunks) = (self.key, &self.chunks);
-        self.addresses.reserve(members.len());
-        for (slot, addr) in members {
-            self.addresses.set(slot, addr);
-            self.index
-                .insert_unique(hash_of(key, chunks, slot), slot, |&slot| {
-                    hash_of(key, chunks, slot)
-                });
-        }
-    }
-
-    /// Checks that the lists and counters match the entries.
-    pub(crate) fn check(&self) -> Result<(), alloc::string::String> {
-        self.defects.check()?;
-        let mut known = 0_usize;
-        for (slot, member) in self.entries() {
-            known = known.saturating_add(usize::from(member.state.is_some()));
-            let dead = (member.state == Some(SwimState::Dead)).then_some(&self.dead);
-            let list = member.is_live().then_some(&self.live).or(dead);
-            if list.is_some_and(|list| list.get(member.listed_at as usize) != Some(&slot)) {
-                return Err(alloc::format!(
-                    "{} is not in the list of its state",
-                    member.name()
-                ));
-            }
-            if self.search(member.name()) != Some(slot) {
-                return Err(alloc::format!("{} is not found by its name", member.name()));
-            }
-            if !self.addresses.has(slot, member.identity.addr) {
-                return Err(alloc::format!(
-                    "{} is not found by its address",
-                    member.name()
-                ));
-            }
-            if self.proven.contains(slot) != member.is_proven {
-                return Err(alloc::format!(
-                    "{} is wrongly counted as proven",
-                    member.name()
-                ));
-            }
-            let lists = (self.failed.contains(&slot), self.left.contains(&slot));
-            if lists
-                != (
-                    member.status == Status::Failed,
-                    member.status == Status::Left,
-                )
-            {
-                return Err(alloc::format!(
-                    "{} is {} and in the lists {lists:?}",
-                    member.name(),
-                    member.status
-                ));
-            }
-            let tombstone =
-                member.state.is_none() && member.status == Status::None && slot != self.me;
-            if tombstone != self.tombstones.contains(&(member.state_since, slot)) {
-                return Err(alloc::format!(
-                    "{} is wrongly counted as forgotten",
-                    member.name()
-                ));
-            }
-        }
-        if self.live_without_native().count() != self.without_native {
-            return Err(alloc::format!(
-                "{} members without native support are counted",
-                self.without_native
-            ));
-        }
-        if self.live_others().filter(|it| it.is_proven).count() != self.proven_live {
-            return Err(alloc::format!(
-                "{} proven members are counted",
-                self.proven_live
-            ));
-        }
-        if known != self.known || self.live.len().saturating_add(self.dead.len()) > known {
-            return Err(alloc::format!(
-                "{known} members are known, {} are counted",
-                self.known
-            ));
-        }
-        Ok(())
+        self.lookup.rebuild(interner);
     }
 }
 
@@ -876,19 +591,6 @@ fn unlist(list: &mut Vec<Slot>, at: u32) -> Option<Slot> {
         list.swap_remove(at);
     }
     list.get(at).copied()
-}
-
-const fn position(slot: Slot) -> (usize, usize) {
-    (slot.0 as usize / CHUNK, slot.0 as usize % CHUNK)
-}
-
-fn hash_of(key: HashKey, chunks: &[Vec<Option<Member>>], slot: Slot) -> u64 {
-    let (chunk, offset) = position(slot);
-    let member = chunks
-        .get(chunk)
-        .and_then(|chunk| chunk.get(offset))
-        .and_then(Option::as_ref);
-    member.map_or(0, |member| key.hash_one(&member.identity.name))
 }
 
 #[cfg(test)]

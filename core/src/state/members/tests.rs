@@ -27,16 +27,9 @@ fn table(count: usize) -> Table {
 /// Returns the bytes of the entries, and those of the lists and the index including their spare
 /// capacity.
 fn bytes(mut table: Table) -> (usize, usize) {
-    let entries = table
-        .chunks
-        .iter()
-        .map(|chunk| chunk.len() * size_of::<Option<Member>>())
-        .sum();
+    let (entries, indexes) = table.lookup.bytes();
     let slots = table.live.capacity() + table.dead.capacity() + table.probe_order.take().capacity();
-    (
-        entries,
-        slots * size_of::<Slot>() + table.index.allocation_size() + table.addresses.bytes(),
-    )
+    (entries, slots * size_of::<Slot>() + indexes)
 }
 
 #[test]
@@ -122,20 +115,6 @@ fn a_draw_of_proven_members_has_the_result_of_a_search_among_all() {
         };
         assert_eq!(draw(true), draw(false));
         assert_eq!(draw(true).len(), 4 + usize::from(with_dead));
-    }
-}
-
-#[test]
-fn a_guess_never_changes_the_result_of_a_lookup() {
-    let mut table = table(300);
-    let names = ["n7", "n299", "unknown"].map(Name::from);
-    let mut guesses = Vec::new();
-    table.guess(names.iter().map(Some).chain([None]), &mut guesses);
-    assert_eq!(guesses.len(), 4);
-    for guess in &guesses {
-        table.prefer(Some(guess.slot));
-        let slots = names.each_ref().map(|name| table.slot(name));
-        assert_eq!(slots, [Some(Slot(7)), Some(Slot(299)), None]);
     }
 }
 

@@ -305,6 +305,7 @@ impl<D: Disk> AppendFile<D> {
 ///
 /// # Errors
 /// Returns the complete message if a link cannot be followed or its owner is not trusted.
+#[cfg(feature = "daemon")]
 pub fn written_file(path: &Path) -> Result<PathBuf, String> {
     follow(&mut RealDisk, path).map_err(|error| error.to_string())
 }

@@ -225,7 +225,7 @@ mod tests {
     use crate::measure::tune::read;
 
     fn crashes_with(nodes: u32, config: &str, down: Down) -> Detection {
-        let settings = read(config.as_bytes()).expect("an agent's file");
+        let settings = read("a.json", config.as_bytes()).expect("an agent's file");
         let plan = Plan {
             nodes,
             loss: "5%".to_owned(),

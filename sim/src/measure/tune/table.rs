@@ -78,7 +78,7 @@ fn rows(plan: &Plan, found: &Findings) -> [(&'static str, String); 9] {
         ),
         ("events a second of one node", capacity(&found.capacity)),
         (
-            "halves of 60 s find together",
+            "recovery from a 60 s partition",
             but(
                 times(&found.heal_ms, "partitions"),
                 found.unhealed,

@@ -165,7 +165,7 @@ impl Fault {
             FaultKind::PoweredOff => format!("the host of {from} went down"),
             FaultKind::Unreachable => format!("{from} went down or out of reach"),
             FaultKind::Displaced => format!("another program or agent had the address of {from}"),
-            FaultKind::Frozen => format!("the process of {from} stood still"),
+            FaultKind::Frozen => format!("the process of {from} was paused"),
             FaultKind::Cut => format!("nothing passed {route}"),
             FaultKind::UdpBlocked => format!("only TCP passed {route}"),
             FaultKind::Unreadable => format!("packets {route} had another key or label"),

@@ -52,23 +52,24 @@ pub(super) fn with_table<T>(
             return Err(about(setting, form.to_owned()));
         };
         if ["from", "to", "both"].contains(&key) {
-            let cure = "a setting applies to all links; write a [[link]] for some into the file";
-            return Err(about(setting, cure.to_owned()));
+            let remedy = "a setting applies to all links; write a [[link]] for some into the file";
+            return Err(about(setting, remedy.to_owned()));
         }
         // These two would replace a whole table of the file.
         if key == "config" {
-            let cure = "give each key of config as a setting of its own";
-            return Err(about(setting, cure.to_owned()));
+            let remedy = "give each key of config as a setting of its own";
+            return Err(about(setting, remedy.to_owned()));
         }
         if let Some((table, _)) = key.split_once('.') {
-            let cure = format!("give the whole value, as in {table}={{…}}, or a key without a dot");
-            return Err(about(setting, cure));
+            let remedy =
+                format!("give the whole value, as in {table}={{…}}, or a key without a dot");
+            return Err(about(setting, remedy));
         }
         if OF_SINGLE_NODES.contains(&key) {
-            let cure = format!(
+            let remedy = format!(
                 "{key} describes single nodes: write it in a [[node]] of a copy of the scenario"
             );
-            return Err(about(setting, cure));
+            return Err(about(setting, remedy));
         }
         // A shell has removed the quotes of a text.
         let line = format!("{key} = {value}");

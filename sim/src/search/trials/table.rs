@@ -9,7 +9,7 @@ use super::{Trial, median};
 use crate::record::expected::expected;
 use crate::record::words;
 use crate::report::{options, repeat};
-use crate::scenario::{Expectation, Step, Verb};
+use crate::scenario::{Counted, Expectation, KeyOperation, Step, Verb};
 use crate::units::{Span, join};
 
 /// Formats the results as text. The configurations are called A and B if there are two.
@@ -69,7 +69,7 @@ pub fn text(trials: &[Trial<'_>], seeds: &Range<u64>) -> String {
     lines.push(String::new());
     if matches!(trials, [one, other] if one.digests == other.digests && one.played > 0) {
         lines.push(
-            "warning: B played exactly like A in every seed, so its settings have no effect"
+            "warning: B behaved exactly like A in every seed, so its settings have no effect"
                 .to_owned(),
         );
     }
@@ -127,6 +127,30 @@ fn anchor<'a>(trials: &[Trial<'a>], index: usize) -> Option<&'a Step> {
 fn concerns(verb: &Verb, what: &Expectation) -> bool {
     match (verb, what) {
         (Verb::WallClock { .. }, _) => false,
+        // A repair can complete a delivery or a key change. Other steps in between are unrelated.
+        (
+            Verb::Heal(_) | Verb::Plug(_) | Verb::Resume(_),
+            Expectation::Delivered
+            | Expectation::Keys(_)
+            | Expectation::Count {
+                what: Counted::Received { .. },
+                ..
+            },
+        ) => true,
+        (
+            _,
+            Expectation::Delivered
+            | Expectation::Count {
+                what: Counted::Received { .. },
+                ..
+            },
+        ) => {
+            matches!(verb, Verb::Event { .. } | Verb::Run { .. })
+                || matches!(verb.command(), Some(Command::Query { .. }))
+        }
+        (_, Expectation::Keys(_)) => {
+            matches!(verb, Verb::Key { operation, .. } if *operation != KeyOperation::List)
+        }
         // These can be about other members than the nodes that they act on.
         (Verb::Restart { name: Some(_), .. }, _) => true,
         _ if verb.nodes().is_empty()

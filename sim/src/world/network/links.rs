@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::past::Past;
-use super::trail::Mishap;
+use super::trail::LossCause;
 use crate::draw::{Draw, Purpose};
 use crate::faults::Faults;
 use crate::scenario::{Block, HostId, Link, LinkRule};
@@ -44,11 +44,11 @@ pub(super) struct Fate {
     /// `true` if the packet is truncated. The copy stays intact.
     pub(crate) truncate: bool,
     /// The reason why the packet is lost or damaged.
-    pub(crate) mishap: Option<Mishap>,
+    pub(crate) mishap: Option<LossCause>,
 }
 
 impl Fate {
-    pub(super) fn lost(mishap: Mishap) -> Self {
+    pub(super) fn lost(mishap: LossCause) -> Self {
         Self {
             mishap: Some(mishap),
             ..Self::default()
@@ -157,22 +157,22 @@ impl Links {
             faults.cut += 1;
             let is_unplugged = self.is_unplugged(from) || self.is_unplugged(to);
             return Fate::lost(if is_unplugged {
-                Mishap::Unplugged
+                LossCause::Unplugged
             } else {
-                Mishap::Cut
+                LossCause::Cut
             });
         }
         let link = self.link(from, to);
         let is_answer = || self.has_sent((to, from), link.stateful.0, now);
         if matches!(link.block, Block::Datagrams | Block::All) && !is_answer() {
             faults.udp_blocked += 1;
-            return Fate::lost(Mishap::Dropped("block"));
+            return Fate::lost(LossCause::Dropped("block"));
         }
         if link.mtu.is_some_and(|mtu| bytes > mtu as usize) {
             faults.oversized += 1;
-            return Fate::lost(Mishap::Dropped("mtu"));
+            return Fate::lost(LossCause::Dropped("mtu"));
         }
-        let mut fate = Fate::lost(Mishap::Dropped("loss"));
+        let mut fate = Fate::lost(LossCause::Dropped("loss"));
         if link.loss.happens(&mut self.draw) {
             faults.lost += 1;
         } else {
@@ -182,7 +182,7 @@ impl Links {
             let damage = fate.corrupt.then_some("corrupt");
             fate.mishap = damage
                 .or_else(|| fate.truncate.then_some("truncate"))
-                .map(Mishap::Damaged);
+                .map(LossCause::Damaged);
         }
         if link.duplicate.happens(&mut self.draw) {
             faults.duplicated += 1;
@@ -394,7 +394,7 @@ mod tests {
         network.cut(A, B);
         assert_eq!(
             network.packet((A, B), 100, 0, &mut faults),
-            Fate::lost(Mishap::Cut)
+            Fate::lost(LossCause::Cut)
         );
         assert!(network.packet((B, A), 100, 0, &mut faults).first.is_some());
         network.heal(A, B);

@@ -17,7 +17,7 @@ use villein_core::{Name, Stimulus};
 use self::attacker::Attacker;
 use self::links::Fate;
 use self::streams::Streams;
-use self::trail::{Mishap, Trail};
+use self::trail::{LossCause, Trail};
 use crate::faults::Faults;
 use crate::record::clue::Clue;
 use crate::scenario::{Answer, HostId, Link, Scenario, host_at};
@@ -100,16 +100,16 @@ impl<'a> Network<'a> {
         // Half of the timeout remains for the other direction.
         let is_late = fate.first > Some(nanos(sender.config().swim.probe_timeout) / 2);
         let mishap = match fate.mishap {
-            _ if hosts[to].node().is_none() => Mishap::NoProcess,
-            _ if !hosts[to].reads_datagrams() => Mishap::Unread,
+            _ if hosts[to].node().is_none() => LossCause::NoProcess,
+            _ if !hosts[to].reads_datagrams() => LossCause::Unread,
             Some(mishap) if fate.second.is_none() => mishap,
-            _ if is_late => Mishap::Late,
-            _ if hosts[to].is_slow() || hosts[from].is_slow() => Mishap::Slow,
+            _ if is_late => LossCause::Late,
+            _ if hosts[to].is_slow() || hosts[from].is_slow() => LossCause::Slow,
             _ => return,
         };
         let barrier = fate
             .mishap
-            .filter(|it| matches!(it, Mishap::Cut | Mishap::Unplugged));
+            .filter(|it| matches!(it, LossCause::Cut | LossCause::Unplugged));
         trail.note(
             agenda.time(),
             (from, to),
@@ -143,7 +143,7 @@ impl<'a> Network<'a> {
         self.links.note_flow(link, now);
         let fate = if self.is_unmapped(link, address, now) {
             self.faults.unmapped += 1;
-            Fate::lost(Mishap::Unmapped)
+            Fate::lost(LossCause::Unmapped)
         } else {
             self.links.packet(link, bytes.len(), now, &mut self.faults)
         };
@@ -180,7 +180,7 @@ impl<'a> Network<'a> {
                 self.follow(
                     (from, to),
                     bytes,
-                    Fate::lost(Mishap::Unplugged),
+                    Fate::lost(LossCause::Unplugged),
                     (hosts, agenda),
                 );
             }

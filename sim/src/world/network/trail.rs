@@ -17,7 +17,7 @@ const INTERVALS: u64 = 10;
 
 /// The reason why a packet is not read in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Mishap {
+pub(super) enum LossCause {
     Cut,
     Unplugged,
     /// This property of the link has dropped it.
@@ -38,9 +38,9 @@ pub(super) enum Mishap {
 struct Miss {
     at: u64,
     is_ack: bool,
-    mishap: Mishap,
+    mishap: LossCause,
     /// The packet would not have arrived anyway, because of a cut or an unplugged host.
-    barrier: Option<Mishap>,
+    barrier: Option<LossCause>,
 }
 
 /// The last miss by pinged host and pinging host. Times are those of the scenario.
@@ -63,7 +63,7 @@ impl Trail {
         at: u64,
         (from, to): (HostId, HostId),
         (sender, bytes): (&Agent, &[u8]),
-        (mishap, barrier): (Mishap, Option<Mishap>),
+        (mishap, barrier): (LossCause, Option<LossCause>),
     ) {
         if let Some(probe) = self
             .sniffer
@@ -139,7 +139,7 @@ impl Trail {
     }
 }
 
-impl Mishap {
+impl LossCause {
     const fn fate(self) -> &'static str {
         match self {
             Self::Cut | Self::Unplugged | Self::Dropped(_) | Self::Unmapped => "was lost",

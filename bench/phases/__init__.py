@@ -1,1 +1,0 @@
-"""The measurements of bench/agent_bench.py, one function per phase."""

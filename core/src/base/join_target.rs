@@ -1,0 +1,123 @@
+//! The addresses through which a node joins, as operators write them.
+
+use alloc::boxed::Box;
+use alloc::string::String;
+use core::fmt;
+use core::net::{IpAddr, SocketAddr};
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::go_text::GoQuoted;
+
+/// A join target in the operator's notation: `[name/]host[:port]`.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct JoinTarget(Box<[u8]>);
+
+/// A parsed join target.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum TargetAddr {
+    /// An IP address, which needs no resolver.
+    Addr(SocketAddr),
+    /// A host name and a port.
+    Host(String, u16),
+    /// An invalid target, with upstream's error text.
+    Bad(String),
+}
+
+impl JoinTarget {
+    /// Stores the text without parsing it.
+    pub fn new(text: impl Into<Box<[u8]>>) -> Self {
+        Self(text.into())
+    }
+
+    /// Returns why the target is invalid, or `None` if it is not.
+    pub fn problem(&self) -> Option<String> {
+        match self.read(1) {
+            TargetAddr::Bad(problem) => Some(problem),
+            TargetAddr::Addr(_) | TargetAddr::Host(..) => None,
+        }
+    }
+
+    /// Returns the IP address or host name, and the port.
+    ///
+    /// # Errors
+    /// Returns why the target is invalid.
+    pub fn host_and_port(&self, default_port: u16) -> Result<(String, u16), String> {
+        match self.read(default_port) {
+            TargetAddr::Bad(problem) => Err(problem),
+            TargetAddr::Addr(addr) => Ok((alloc::format!("{}", addr.ip()), addr.port())),
+            TargetAddr::Host(name, port) => Ok((name, port)),
+        }
+    }
+
+    /// Parses the target. A missing port becomes `default_port` (cli.md 2.6). An IPv6 address
+    /// without a port needs no brackets. The error texts are those of a Serf agent.
+    pub(crate) fn read(&self, default_port: u16) -> TargetAddr {
+        let text = String::from_utf8_lossy(&self.0);
+        let host = match text.split_once('/') {
+            Some(("", _)) => return TargetAddr::Bad("empty node name provided".into()),
+            Some((_, host)) => host,
+            None => &text,
+        };
+        if let Ok(addr) = host.parse::<SocketAddr>() {
+            return TargetAddr::Addr(addr);
+        }
+        if let Ok(ip) = host
+            .trim_start_matches('[')
+            .trim_end_matches(']')
+            .parse::<IpAddr>()
+        {
+            return TargetAddr::Addr(SocketAddr::new(ip, default_port));
+        }
+        // Templates put brackets around every address, also around one of IPv4.
+        if let Some((ip, port)) = host.rsplit_once(':')
+            && !port.starts_with('+')
+            && let (Some(ip), Ok(port)) = (bracketed(ip), port.parse())
+        {
+            return TargetAddr::Addr(SocketAddr::new(ip, port));
+        }
+        match host.rsplit_once(':') {
+            None if host.is_empty() => TargetAddr::Bad("lookup : no such host".into()),
+            None => TargetAddr::Host(host.into(), default_port),
+            // Rust accepts a plus sign in front of a number, Go does not.
+            Some((name, port)) if !name.contains(':') || name.ends_with(']') => {
+                match port.parse() {
+                    Ok(number) if !port.starts_with('+') => TargetAddr::Host(name.into(), number),
+                    Ok(_) | Err(_) => TargetAddr::Bad(bad_port(port)),
+                }
+            }
+            Some(_) => TargetAddr::Bad(alloc::format!("lookup {host}: no such host")),
+        }
+    }
+}
+
+/// Returns the address in `[ADDRESS]`.
+fn bracketed(text: &str) -> Option<IpAddr> {
+    text.strip_prefix('[')?.strip_suffix(']')?.parse().ok()
+}
+
+/// Returns Go's error text for an invalid port.
+fn bad_port(port: &str) -> String {
+    let digits = !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
+    let problem = if digits {
+        "value out of range"
+    } else {
+        "invalid syntax"
+    };
+    alloc::format!(
+        "strconv.ParseUint: parsing {}: {problem}",
+        GoQuoted(port.as_bytes())
+    )
+}
+
+impl From<&str> for JoinTarget {
+    fn from(text: &str) -> Self {
+        Self(text.as_bytes().into())
+    }
+}
+
+impl fmt::Display for JoinTarget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&String::from_utf8_lossy(&self.0))
+    }
+}

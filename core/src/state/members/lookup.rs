@@ -1,0 +1,158 @@
+//! Stores the entries, and finds them by slot, by name and by address.
+
+use alloc::vec::Vec;
+use core::hash::BuildHasher;
+
+use hashbrown::HashTable;
+use serde::{Deserialize, Serialize};
+
+use super::Member;
+use super::addresses::Addresses;
+use crate::base::hash_key::HashKey;
+use crate::base::sorted::SortedSet;
+use crate::base::types::{Name, Slot};
+
+const CHUNK: usize = 1024;
+
+/// The entries with their indexes.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Lookup {
+    pub(super) key: HashKey,
+    #[serde(skip)]
+    names: HashTable<Slot>,
+    #[serde(skip)]
+    pub(super) addresses: Addresses,
+    /// Chunks of equal capacity, so that growing never copies an entry. All but the last are full.
+    chunks: Vec<Vec<Option<Member>>>,
+    free: SortedSet<Slot>,
+    /// Changes with each change of an entry.
+    #[serde(skip)]
+    pub(super) revision: u64,
+}
+
+impl Lookup {
+    pub(super) fn new(key: HashKey) -> Self {
+        Self {
+            key,
+            names: HashTable::new(),
+            addresses: Addresses::default(),
+            chunks: Vec::new(),
+            free: SortedSet::new(),
+            revision: 0,
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.names.len()
+    }
+
+    pub(super) fn get(&self, slot: Slot) -> Option<&Member> {
+        let (chunk, offset) = position(slot);
+        self.chunks.get(chunk)?.get(offset)?.as_ref()
+    }
+
+    pub(super) fn get_mut(&mut self, slot: Slot) -> Option<&mut Member> {
+        self.cell(slot)?.as_mut()
+    }
+
+    fn cell(&mut self, slot: Slot) -> Option<&mut Option<Member>> {
+        self.revision = self.revision.wrapping_add(1);
+        let (chunk, offset) = position(slot);
+        self.chunks.get_mut(chunk)?.get_mut(offset)
+    }
+
+    pub(super) fn slot(&self, name: &Name) -> Option<Slot> {
+        let has_name = |&slot: &Slot| self.get(slot).is_some_and(|member| member.name() == name);
+        self.names.find(self.key.hash_one(name), has_name).copied()
+    }
+
+    /// Returns all entries in slot order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (Slot, &Member)> {
+        let cells = self.chunks.iter().flatten().enumerate();
+        cells.filter_map(|(number, member)| {
+            Some((Slot(u32::try_from(number).ok()?), member.as_ref()?))
+        })
+    }
+
+    pub(super) fn reserve(&mut self, more: usize) {
+        let (key, chunks) = (self.key, &self.chunks);
+        self.names.reserve(more, |&slot| hash_of(key, chunks, slot));
+        self.addresses.reserve(more);
+    }
+
+    /// Adds a member with a new name in the lowest free slot.
+    pub(super) fn insert(&mut self, member: Member) -> Slot {
+        let slot = self.free.pop_first().unwrap_or_else(|| self.grow());
+        if let Some(cell) = self.cell(slot) {
+            *cell = Some(member);
+        }
+        self.index(slot);
+        slot
+    }
+
+    /// Appends an empty slot. A chunk is allocated at its full capacity.
+    fn grow(&mut self) -> Slot {
+        if self.chunks.last().is_none_or(|chunk| chunk.len() == CHUNK) {
+            self.chunks.push(Vec::with_capacity(CHUNK));
+        }
+        let number = self.chunks.iter().map(Vec::len).sum::<usize>();
+        self.chunks
+            .last_mut()
+            .into_iter()
+            .for_each(|chunk| chunk.push(None));
+        Slot(u32::try_from(number).unwrap_or(u32::MAX))
+    }
+
+    fn index(&mut self, slot: Slot) {
+        if let Some(addr) = self.get(slot).map(|member| member.identity.addr) {
+            self.addresses.set(slot, addr);
+            let hash = |&slot: &Slot| hash_of(self.key, &self.chunks, slot);
+            self.names.insert_unique(hash(&slot), slot, hash);
+        }
+    }
+
+    pub(super) fn remove(&mut self, slot: Slot) {
+        let hash = hash_of(self.key, &self.chunks, slot);
+        if let Ok(entry) = self.names.find_entry(hash, |&other| other == slot) {
+            entry.remove();
+        }
+        self.cell(slot).map(Option::take);
+        self.free.insert(slot);
+    }
+
+    /// Restores what a checkpoint omits: the indexes, and the identities shared within the process.
+    #[cfg(feature = "record")]
+    pub(super) fn rebuild(&mut self, interner: &crate::base::identity::Interner) {
+        interner.rekey(self.key);
+        for member in self.chunks.iter_mut().flatten().flatten() {
+            member.identity = interner.share((*member.identity).clone());
+        }
+        let slots = Vec::from_iter(self.iter().map(|(slot, _)| slot));
+        self.names = HashTable::with_capacity(slots.len());
+        self.addresses.reserve(slots.len());
+        slots.into_iter().for_each(|slot| self.index(slot));
+    }
+
+    /// Returns the bytes of the entries and of the indexes.
+    #[cfg(test)]
+    pub(super) fn bytes(&self) -> (usize, usize) {
+        let cells = self.chunks.iter().map(Vec::len).sum::<usize>();
+        (
+            cells * size_of::<Option<Member>>(),
+            self.names.allocation_size() + self.addresses.bytes(),
+        )
+    }
+}
+
+const fn position(slot: Slot) -> (usize, usize) {
+    (slot.0 as usize / CHUNK, slot.0 as usize % CHUNK)
+}
+
+fn hash_of(key: HashKey, chunks: &[Vec<Option<Member>>], slot: Slot) -> u64 {
+    let (chunk, offset) = position(slot);
+    let member = chunks
+        .get(chunk)
+        .and_then(|chunk| chunk.get(offset))
+        .and_then(Option::as_ref);
+    member.map_or(0, |member| key.hash_one(&member.identity.name))
+}

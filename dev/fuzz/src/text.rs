@@ -1,0 +1,35 @@
+//! Patterns and filters from peers and clients.
+
+use villein::daemon::rpc::protocol::StreamFilter;
+use villein_core::go_regex::GoRegex;
+use villein_core::limits;
+
+use crate::measure::within;
+use crate::pick::Pick;
+
+/// Maximum heap memory of two patterns and of matching with them, in bytes.
+const HELD_MAX: usize = 32 << 20;
+
+/// Matches any value against any pattern, and parses the pattern as a stream filter.
+pub(crate) fn filter(bytes: &[u8]) {
+    within(HELD_MAX, || matched(bytes));
+}
+
+fn matched(bytes: &[u8]) {
+    let mut pick = Pick::new(bytes);
+    let value = pick.bytes();
+    let pattern = pick.rest();
+    let _ = StreamFilter::parse(pattern);
+    // The limit for a peer's query. The core's tests check that larger programs are rejected.
+    let compiled = |pattern: &[u8]| {
+        GoRegex::within(pattern, &mut { limits::FILTERS_PROGRAM_BYTES_MAX as usize })
+    };
+    match (compiled(pattern), compiled(&[b"^", pattern, b"$"].concat())) {
+        (Ok(free), Ok(bound)) => assert!(
+            !bound.is_match(value) || free.is_match(value),
+            "a match of all is a match"
+        ),
+        (Err(free), _) => _ = free.to_string(),
+        (Ok(_), Err(bound)) => _ = bound.to_string(),
+    }
+}

@@ -1,0 +1,1 @@
+"""The parts of dev/stress/flood.py."""

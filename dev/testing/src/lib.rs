@@ -1,0 +1,24 @@
+//! Shared code of the integration tests of `villein` and `villein-cli`: an RPC client,
+//! output and conditions to wait for, temporary files, and keys.
+
+mod client;
+mod files;
+mod installed;
+mod msgpack;
+mod releases;
+
+mod wait;
+
+pub use client::Client;
+pub use files::Folder;
+pub use installed::{has_loopback_aliases, installed, is_full_run};
+pub use msgpack::{Value, map, text};
+pub use releases::releases;
+pub use wait::{Output, PATIENCE, poll, untimed, wait_until};
+
+/// Keys of 32 bytes in base64.
+pub const KEY: &str = "HvY8ubRZMgafUOWvrOadwOckVa1wN3QWAo46FVKbVN8=";
+/// Another key of 32 bytes.
+pub const OTHER_KEY: &str = "T9jncgl9mbLus+baTTa7q7nPSUrXwbDi2dhbtqir37s=";
+/// A third key of 32 bytes.
+pub const THIRD_KEY: &str = "5K9OtfP7efFrNKe5WCQvXvnaXJ5cWP0SvXiwe0kkjM4=";

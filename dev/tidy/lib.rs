@@ -1,0 +1,9 @@
+//! Checks on the repository that no compiler makes. They run with `cargo test`.
+
+#![cfg(test)]
+
+mod citations;
+mod layers;
+mod mutants;
+mod systems;
+mod waits;

@@ -1,0 +1,800 @@
+//! Event handlers: decides which script runs when (cli.md 4).
+//!
+//! Events are handled in order, one at a time or as many at once as the configuration allows. The
+//! scripts for one event run one after another, in the order of the configuration. A script is a
+//! process whose pipes are served by the poll loop, so nothing here blocks. Other events do not
+//! wait for processes that a script leaves running.
+
+pub(crate) mod check;
+pub(crate) mod event_script;
+pub(crate) mod invocation;
+mod left_open;
+pub(crate) mod process;
+pub(crate) mod run;
+mod script_file;
+
+use std::collections::VecDeque;
+use std::io;
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mio::{Registry, Waker};
+use villein_core::event::{Event, QueryKey};
+use villein_core::limits::RUN_OUTPUT_BYTES_MAX;
+use villein_core::log::Level;
+use villein_core::types::{Name, Tags};
+use villein_core::{LamportTime, Request, RunId, RunOffer, RunStatus, Time};
+
+use crate::daemon::handlers::event_script::{EventKind, EventScript};
+use crate::daemon::handlers::invocation::Occurrence;
+use crate::daemon::handlers::left_open::LeftOpen;
+use crate::daemon::handlers::process::{Ended, Output, SLOW, Script, Tail};
+use crate::daemon::handlers::run::{ActiveRun, decline};
+use crate::daemon::limits::{
+    EVENTS_NAMED_PER_LINE, EVENTS_WAITING_BYTES_MAX, EVENTS_WAITING_MAX, HANDLER_CONCURRENCY_MAX,
+    OUTPUTS_LEFT_OPEN_MAX, SCRIPT_READS_PER_TURN,
+};
+use crate::log::Journal;
+
+/// The queue of events and the events whose scripts are running.
+pub(crate) struct Handlers {
+    waker: Arc<Waker>,
+    waiting: VecDeque<Occurrence>,
+    waiting_bytes: usize,
+    /// Events dropped since the last log line about dropped events.
+    dropped: u64,
+    /// Events being handled, in the order in which they started.
+    current: Vec<Current>,
+    left_open: VecDeque<LeftOpen>,
+    /// Number of pipes created so far; the next pipe's id.
+    pipes: u64,
+    counts: Counts,
+    /// Set from a dropped event until the queue is half empty.
+    has_overflowed: bool,
+    /// The highest Lamport time of a user event whose scripts have started.
+    started: u64,
+    /// User events that arrived after the agent had begun to stop.
+    late: Vec<Occurrence>,
+    /// Queries whose scripts have all ended, or that have none.
+    finished: Vec<QueryKey>,
+    /// The news about runs for the core.
+    requests: Vec<Request>,
+}
+
+/// Figures for the metrics. The counters run from the start of the agent.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Counts {
+    pub(crate) runs: u64,
+    pub(crate) failures: u64,
+    pub(crate) dropped: u64,
+    pub(crate) waiting: usize,
+}
+
+/// An event whose scripts are running.
+struct Current {
+    occurrence: Occurrence,
+    lines: VecDeque<String>,
+    script: Option<Script>,
+    run: Option<ActiveRun>,
+}
+
+/// A finished script's command line and the event that it was run for.
+#[derive(Clone, Debug)]
+pub(crate) struct Cause {
+    pub(crate) line: String,
+    pub(crate) kind: EventKind,
+    pub(crate) name: String,
+    pub(crate) query: Option<QueryKey>,
+    /// `true` for output that other processes have written after the end of the script.
+    pub(crate) is_late: bool,
+}
+
+impl Handlers {
+    /// Creates an empty queue.
+    pub(crate) fn new(waker: Arc<Waker>) -> Self {
+        Self {
+            waker,
+            waiting: VecDeque::new(),
+            waiting_bytes: 0,
+            dropped: 0,
+            current: Vec::new(),
+            left_open: VecDeque::new(),
+            pipes: 0,
+            counts: Counts::default(),
+            has_overflowed: false,
+            started: 0,
+            late: Vec::new(),
+            finished: Vec::new(),
+            requests: Vec::new(),
+        }
+    }
+
+    /// Returns `true` if one more event may be handled now.
+    fn has_room(&self, most: NonZeroUsize) -> bool {
+        self.current.len() < most.get().min(HANDLER_CONCURRENCY_MAX)
+    }
+
+    /// Queues an event if a script matches it.
+    pub(crate) fn add(&mut self, event: &Event, scripts: &[EventScript], journal: &mut Journal) {
+        if let Some(occurrence) = Occurrence::of(event) {
+            self.enqueue(occurrence, scripts, journal);
+        }
+    }
+
+    /// Queues a run, or declines it.
+    pub(crate) fn offer(&mut self, run: &RunOffer, scripts: &[EventScript], journal: &mut Journal) {
+        self.enqueue(Occurrence::of_run(run), scripts, journal);
+    }
+
+    /// Lets the scripts of a run start.
+    pub(crate) fn confirm(&mut self, offer: &RunOffer) {
+        let runs = self.current.iter_mut().flat_map(|event| &mut event.run);
+        for run in runs.filter(|run| run.id == offer.id) {
+            run.until = Some(offer.until);
+        }
+    }
+
+    /// Removes a run that has not started.
+    pub(crate) fn withdraw(&mut self, id: RunId) {
+        self.current
+            .retain(|event| event.occurrence.run != Some(id));
+        let at = self.waiting.iter().position(|event| event.run == Some(id));
+        if let Some(run) = at.and_then(|at| self.waiting.remove(at)) {
+            self.waiting_bytes -= run.bytes();
+        }
+    }
+
+    /// Takes the news about runs.
+    pub(crate) fn take_requests(&mut self) -> Vec<Request> {
+        std::mem::take(&mut self.requests)
+    }
+
+    /// Records that no script will start for an event.
+    fn give_up(&mut self, event: &Occurrence, status: RunStatus, reason: &str) {
+        self.finished.extend(event.query);
+        self.requests
+            .extend(event.run.map(|id| decline(id, status, reason)));
+    }
+
+    /// Queues an occurrence. In a full queue, a member event takes the place of the newest user
+    /// events, queries and runs, because a missed failure leaves lasting damage.
+    fn enqueue(&mut self, occurrence: Occurrence, scripts: &[EventScript], journal: &mut Journal) {
+        const FULL: &str = "its queue of handlers is full";
+        if !scripts.iter().any(|script| occurrence.matches(script)) {
+            self.give_up(&occurrence, RunStatus::NoHandler, "");
+            log_received(&occurrence, journal);
+            return log_unmatched(&occurrence, scripts, journal);
+        }
+        let is_member = |event: &Occurrence| matches!(event.kind, EventKind::Members(_));
+        while self.waiting.len() >= EVENTS_WAITING_MAX
+            || self.waiting_bytes + occurrence.bytes() > EVENTS_WAITING_BYTES_MAX
+        {
+            self.count_dropped(journal);
+            let victim = is_member(&occurrence)
+                .then(|| self.waiting.iter().rposition(|event| !is_member(event)));
+            let Some(victim) = victim.flatten().and_then(|at| self.waiting.remove(at)) else {
+                return self.give_up(&occurrence, RunStatus::Unreachable, FULL);
+            };
+            self.waiting_bytes -= victim.bytes();
+            self.give_up(&victim, RunStatus::Unreachable, FULL);
+        }
+        self.waiting_bytes += occurrence.bytes();
+        self.waiting.push_back(occurrence);
+    }
+
+    fn count_dropped(&mut self, journal: &mut Journal) {
+        self.dropped += 1;
+        self.counts.dropped += 1;
+        self.has_overflowed = true;
+        if self.dropped == 1 {
+            let count = self.waiting.len();
+            let problem = format_args!(
+                "agent: event handlers lag behind: {count} events wait, new ones are dropped"
+            );
+            journal.warn(problem);
+        }
+    }
+
+    /// Remembers a user event that is not handled because the agent is stopping.
+    pub(crate) fn add_late(&mut self, event: &Event, scripts: &[EventScript]) {
+        let is_missed = |event: &Occurrence| {
+            event.kind == EventKind::User && scripts.iter().any(|script| event.matches(script))
+        };
+        if self.late.len() < EVENTS_WAITING_MAX {
+            self.late.extend(Occurrence::of(event).filter(is_missed));
+        }
+    }
+
+    pub(crate) fn counts(&self) -> Counts {
+        Counts {
+            waiting: self.waiting.len(),
+            ..self.counts
+        }
+    }
+
+    /// Returns `true` if the queue drops events, or is about to.
+    pub(crate) fn is_full(&self) -> bool {
+        self.has_overflowed || self.waiting.len() >= EVENTS_WAITING_MAX
+    }
+
+    /// Returns when the longest-running script has started.
+    pub(crate) fn oldest_start(&self) -> Option<Time> {
+        self.running().map(|script| script.started).min()
+    }
+
+    /// Takes the queries that no script and no background process will respond to any more.
+    pub(crate) fn take_finished(&mut self) -> Vec<QueryKey> {
+        let mut finished = std::mem::take(&mut self.finished);
+        finished.retain(|&key| self.left_open.iter().all(|it| it.query() != Some(key)));
+        finished
+    }
+
+    /// Returns the request that lets the next process get the user events that have not started.
+    pub(crate) fn unhandled(&self) -> Request {
+        let waiting = self.waiting.iter().chain(&self.late);
+        let waiting = waiting.filter(|event| event.kind == EventKind::User);
+        Request::RecordUnhandled {
+            started: LamportTime(self.started),
+            waiting: waiting.map(|event| LamportTime(event.ltime)).collect(),
+        }
+    }
+
+    /// Returns the next command line to run and the index of its event. Returns `None` if nothing
+    /// can start now.
+    pub(crate) fn next_line(
+        &mut self,
+        scripts: &[EventScript],
+        most: NonZeroUsize,
+        journal: &mut Journal,
+    ) -> Option<(usize, String)> {
+        loop {
+            let mut events = self.current.iter_mut().enumerate();
+            if let Some((at, idle)) = events.find(|(_, event)| event.is_idle()) {
+                let goes_on = idle.run.as_ref().is_none_or(ActiveRun::goes_on);
+                if let Some(line) = idle.lines.pop_front().filter(|_| goes_on) {
+                    return Some((at, line));
+                }
+                let done = self.current.remove(at);
+                self.finished.extend(done.occurrence.query);
+                self.requests.extend(done.run.map(ActiveRun::end));
+            } else if self.has_room(most) {
+                self.take_up(scripts, journal)?;
+            } else {
+                return None;
+            }
+        }
+    }
+
+    /// Starts handling the oldest queued event. Returns `None` if the queue is empty.
+    fn take_up(&mut self, scripts: &[EventScript], journal: &mut Journal) -> Option<()> {
+        let occurrence = self.waiting.pop_front()?;
+        self.waiting_bytes -= occurrence.bytes();
+        self.has_overflowed &= self.waiting.len() > EVENTS_WAITING_MAX / 2
+            || self.waiting_bytes > EVENTS_WAITING_BYTES_MAX / 2;
+        if occurrence.kind == EventKind::User {
+            self.started = self.started.max(occurrence.ltime);
+        }
+        self.say_dropped(journal);
+        log_received(&occurrence, journal);
+        let started = scripts.iter().filter(|script| occurrence.matches(script));
+        let lines: VecDeque<_> = started.map(|script| script.script.clone()).collect();
+        if lines.is_empty() {
+            log_unmatched(&occurrence, scripts, journal);
+            self.give_up(&occurrence, RunStatus::NoHandler, "");
+            return Some(());
+        }
+        self.requests.extend(occurrence.run.map(Request::RunReady));
+        self.current.push(Current {
+            run: occurrence.run.map(ActiveRun::new),
+            occurrence,
+            lines,
+            script: None,
+        });
+        Some(())
+    }
+
+    /// Logs how many events were dropped. If the log's rate limit forbids it now, the count is kept
+    /// for later.
+    fn say_dropped(&mut self, journal: &mut Journal) {
+        let dropped = self.dropped;
+        let problem =
+            format_args!("agent: {dropped} events were dropped: event handlers lagged behind");
+        if dropped > 0 && journal.log_sum(Level::Warn, problem) {
+            self.dropped = 0;
+        }
+    }
+
+    /// Returns the command lines that are running, and the number of events that wait.
+    pub(crate) fn state(&self) -> (Vec<&str>, usize) {
+        let lines = self.running().map(|script| script.line.as_str());
+        (lines.collect(), self.waiting.len())
+    }
+
+    fn running(&self) -> impl Iterator<Item = &Script> {
+        self.current.iter().flat_map(|event| &event.script)
+    }
+
+    /// Returns `true` while an event is handled or waits.
+    pub(crate) fn is_busy(&self) -> bool {
+        !(self.current.is_empty() && self.waiting.is_empty())
+    }
+
+    /// Logs at shutdown the scripts that still run, and the events that were never handled.
+    pub(crate) fn log_unhandled(&self, journal: &mut Journal) {
+        for line in self.state().0 {
+            journal.info(format_args!(
+                "agent: Script '{line}' still runs at shutdown"
+            ));
+        }
+        let unstarted = Vec::from_iter(self.waiting.iter().chain(&self.late));
+        let count = self.dropped + unstarted.len() as u64;
+        if count > 0 {
+            let problem = format_args!(
+                "agent: dropped {count} events at shutdown: their handlers had not started"
+            );
+            journal.warn(problem);
+        }
+        for events in unstarted.chunks(EVENTS_NAMED_PER_LINE) {
+            let names = Vec::from_iter(events.iter().map(|event| match event.ltime {
+                0 => event.to_string(),
+                ltime => format!("{:.128} (LTime: {ltime})", event.to_string()),
+            }));
+            let names = names.join(", ");
+            journal.warn(format_args!("agent: Not handled at shutdown: {names}"));
+        }
+    }
+
+    /// Runs a command line for the event at the index that [`Self::next_line`] returned.
+    pub(crate) fn start(
+        &mut self,
+        (at, line): (usize, String),
+        (node, tags): (&Name, &Tags),
+        registry: &Registry,
+        (now, mut limit): (Time, Option<Duration>),
+        response_bytes: usize,
+    ) -> io::Result<()> {
+        let Some(current) = self.current.get_mut(at) else {
+            return Ok(());
+        };
+        if let Some(run) = &mut current.run {
+            limit = Some(run.limit(now, limit));
+            // This process was frozen after the confirmation, or earlier scripts took all the time.
+            if limit == Some(Duration::ZERO) {
+                run.fail(RunStatus::Timeout, "no time was left to start a handler");
+                return Ok(());
+            }
+        }
+        let errors = current.run.is_some().then_some(self.pipes + 2);
+        let pipes = ([self.pipes, self.pipes + 1], errors);
+        self.pipes += 3;
+        let input = current.occurrence.input.clone();
+        let poll = (registry, &self.waker);
+        let started = match current.occurrence.environment(node, tags) {
+            Ok(environment) => Script::start(line, environment, input, pipes, poll, (now, limit)),
+            Err(error) => Err(process::refused(&line, &error)),
+        };
+        self.counts.runs += 1;
+        self.counts.failures += u64::from(started.is_err());
+        if let (Some(run), Err(error)) = (&mut current.run, &started) {
+            run.fail(RunStatus::Failed, error.to_string());
+        }
+        let script = current.script.insert(started?);
+        if current.run.is_some() {
+            script.keep_output(RUN_OUTPUT_BYTES_MAX);
+        } else if current.occurrence.query.is_some() {
+            // With one byte more, a response that is too long is refused instead of truncated.
+            script.keep_output(response_bytes + 1);
+        }
+        Ok(())
+    }
+
+    /// Serves the pipes of all scripts. Returns the scripts that have ended, each with the event it
+    /// was run for.
+    pub(crate) fn progress(
+        &mut self,
+        now: Time,
+        buffer: &mut [u8],
+        journal: &mut Journal,
+    ) -> Vec<(Cause, Ended)> {
+        let reads = self.reads_per_script();
+        if self.waiting.is_empty() {
+            self.say_dropped(journal);
+        }
+        let mut ended = Vec::new();
+        for current in &mut self.current {
+            let Some(mut script) = current.script.take() else {
+                continue;
+            };
+            if let Some(end) = script.progress(now, reads, buffer) {
+                let cause = Cause {
+                    line: script.line.clone(),
+                    kind: current.occurrence.kind,
+                    name: String::from_utf8_lossy(&current.occurrence.name).into_owned(),
+                    query: current.occurrence.query,
+                    is_late: false,
+                };
+                let end = script.end(end);
+                current.run.iter_mut().for_each(|run| run.add(now, &end));
+                ended.push((cause, end));
+                continue;
+            }
+            if script.turns_slow(now) {
+                let line = &script.line;
+                let problem = format_args!("agent: Script '{line}' slow, execution exceeding 1s");
+                journal.warn(problem);
+            }
+            current.script = Some(script);
+        }
+        for (cause, ended) in &mut ended {
+            self.counts.failures += u64::from(ended.problem.is_some());
+            for output in std::mem::take(&mut ended.left_open) {
+                self.leave_open(output, cause, ended, journal);
+            }
+        }
+        ended
+    }
+
+    /// Reads the output of processes that run on after their script. Returns output that can answer
+    /// a query.
+    pub(crate) fn late_output(&mut self, now: Time, buffer: &mut [u8]) -> Vec<(Cause, Tail)> {
+        let reads = self.reads_per_script();
+        let late = self
+            .left_open
+            .iter_mut()
+            .filter_map(|output| output.progress(now, reads, buffer))
+            .collect();
+        self.left_open.retain(|output| !output.has_ended());
+        late
+    }
+
+    /// Discards further output of a script whose answer was refused.
+    pub(crate) fn discard_output(&mut self, refused: &Cause) {
+        self.left_open
+            .iter_mut()
+            .for_each(|output| output.discard(refused));
+    }
+
+    /// All scripts share one budget of reads, so that many scripts delay the poll loop no longer
+    /// than one.
+    fn reads_per_script(&self) -> usize {
+        (SCRIPT_READS_PER_TURN / (self.current.len() + self.left_open.len()).max(1)).max(1)
+    }
+
+    /// Keeps the output pipe that background processes of a script still hold. Closes the oldest
+    /// one if there are too many.
+    fn leave_open(&mut self, output: Output, cause: &Cause, ended: &Ended, journal: &mut Journal) {
+        let may_answer = cause.query.is_some() && ended.problem.is_none();
+        let late = may_answer.then(|| Cause {
+            is_late: true,
+            ..cause.clone()
+        });
+        self.left_open
+            .push_back(LeftOpen::new(output, late, ended.output.limit));
+        if self.left_open.len() > OUTPUTS_LEFT_OPEN_MAX {
+            self.left_open.pop_front();
+            let problem = format_args!(
+                "agent: Script '{}' and others left more than {OUTPUTS_LEFT_OPEN_MAX} outputs open: the oldest is closed",
+                cause.line
+            );
+            journal.warn(problem);
+        }
+    }
+
+    /// Handles a readiness event for a pipe.
+    pub(crate) fn ready(&mut self, pipe: u64) {
+        for script in self.current.iter_mut().flat_map(|event| &mut event.script) {
+            script.ready(pipe);
+        }
+        for output in &mut self.left_open {
+            output.on_ready(pipe);
+        }
+    }
+
+    /// Returns when [`Self::progress`] must be called without a readiness event; `now` if there is
+    /// work already.
+    pub(crate) fn deadline(&self, now: Time) -> Option<Time> {
+        if self.running().any(Script::is_ready) {
+            return Some(now);
+        }
+        let left_open = self
+            .left_open
+            .iter()
+            .filter_map(|output| output.deadline(now));
+        let unsaid = (self.dropped > 0 && self.waiting.is_empty()).then(|| now + SLOW);
+        self.running()
+            .filter_map(Script::deadline)
+            .chain(left_open)
+            .chain(unsaid)
+            .min()
+    }
+}
+
+impl Current {
+    /// Returns `true` if its next script can start, or none is left.
+    fn is_idle(&self) -> bool {
+        self.script.is_none() && self.run.as_ref().is_none_or(|run| run.until.is_some())
+    }
+}
+
+/// Logs the start of handling as upstream does. Each kind has its own rate limit, so that a flood
+/// of one kind does not hide the others.
+fn log_received(event: &Occurrence, journal: &mut Journal) {
+    match event.kind {
+        EventKind::Members(_) | EventKind::Any => {
+            journal.info(format_args!("agent: Received event: {event}"));
+        }
+        EventKind::User => journal.info(format_args!("agent: Received event: {event}")),
+        EventKind::Query => journal.info(format_args!("agent: Received event: {event}")),
+    }
+}
+
+/// Logs that no handler is for an event. A name that differs only in case is probably a typing
+/// error.
+fn log_unmatched(event: &Occurrence, scripts: &[EventScript], journal: &mut Journal) {
+    let is_near = |script: &&EventScript| {
+        script.event == event.kind
+            && script.name.as_bytes().eq_ignore_ascii_case(&event.name)
+            && !script.name.is_empty()
+    };
+    if let Some(near) = scripts.iter().find(is_near) {
+        let near = near.filter();
+        journal.warn(format_args!(
+            "agent: No handler for {event}: the filter '{near}' differs in case"
+        ));
+    } else if !scripts.is_empty() {
+        journal.debug(format_args!("agent: No handler for {event}"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use mio::{Poll, Token};
+    use villein_core::event::UserEvent;
+    use villein_core::lamport::LamportTime;
+
+    fn user(name: &str, payload: usize) -> Event {
+        let payload = vec![b'\n'; payload].into();
+        Event::User(UserEvent {
+            ltime: LamportTime(1),
+            name: name.as_bytes().into(),
+            payload,
+            coalesce: false,
+        })
+    }
+
+    fn make() -> (Handlers, Journal, Vec<EventScript>) {
+        let poll = Poll::new().expect("a poll");
+        let waker = Arc::new(Waker::new(poll.registry(), Token(0)).expect("a waker"));
+        let journal = Journal::new(Box::new(io::sink()), Level::Err);
+        (
+            Handlers::new(waker),
+            journal,
+            EventScript::parse("user:a=x").expect("reads"),
+        )
+    }
+
+    fn lines(journal: &Journal, part: &str) -> usize {
+        journal
+            .since(0)
+            .filter(|line| line.text.contains(part))
+            .count()
+    }
+
+    #[test]
+    fn an_event_without_a_handler_takes_no_place() {
+        let (mut handlers, mut journal, scripts) = make();
+        handlers.add(&user("b", 0), &scripts, &mut journal);
+        assert!(handlers.waiting.is_empty());
+        handlers.add(&user("a", 0), &scripts, &mut journal);
+        handlers.add(&user("b", 0), &scripts, &mut journal);
+        assert_eq!(handlers.waiting.len(), 1);
+    }
+
+    #[test]
+    fn a_filter_that_differs_in_case_is_named() {
+        let (mut handlers, mut journal, scripts) = make();
+        handlers.add(&user("A", 0), &scripts, &mut journal);
+        handlers.add(&user("b", 0), &scripts, &mut journal);
+        let near =
+            "[WARN] agent: No handler for user-event: A: the filter 'user:a' differs in case";
+        assert_eq!(
+            (
+                lines(&journal, near),
+                lines(&journal, "[DEBUG] agent: No handler for user-event: b")
+            ),
+            (1, 1)
+        );
+    }
+
+    #[test]
+    fn beyond_the_bound_the_newest_events_are_dropped_and_that_is_said() {
+        let (mut handlers, mut journal, scripts) = make();
+        for _ in 0..EVENTS_WAITING_MAX {
+            handlers.add(&user("a", 0), &scripts, &mut journal);
+        }
+        assert_eq!(
+            (handlers.waiting.len(), lines(&journal, "lag behind")),
+            (EVENTS_WAITING_MAX, 0)
+        );
+        for _ in 0..3 {
+            handlers.add(&user("a", 0), &scripts, &mut journal);
+        }
+        assert_eq!(
+            (
+                handlers.waiting.len(),
+                lines(&journal, "lag behind: 1024 events wait")
+            ),
+            (EVENTS_WAITING_MAX, 1)
+        );
+        assert_eq!(
+            handlers.next_line(&scripts, NonZeroUsize::MIN, &mut journal),
+            Some((0, "x".to_owned()))
+        );
+        assert_eq!(lines(&journal, "agent: 3 events were dropped"), 1);
+        // While the rate limit forbids the log line, the count is kept.
+        let mut said = 0;
+        for round in 1..=100 {
+            handlers.dropped += round;
+            let before = lines(&journal, "events were dropped");
+            handlers.say_dropped(&mut journal);
+            let is_said = lines(&journal, "events were dropped") > before;
+            assert_eq!(is_said, handlers.dropped == 0, "{round}");
+            said += usize::from(is_said);
+        }
+        assert!((9..=11).contains(&said), "{said}");
+    }
+
+    #[test]
+    fn as_many_events_run_as_are_allowed_and_the_next_begins_when_one_is_done() {
+        let (mut handlers, mut journal, mut scripts) = make();
+        scripts.extend(EventScript::parse("user:a=y").expect("reads"));
+        let poll = Poll::new().expect("a poll");
+        let two = NonZeroUsize::new(2).expect("is not zero");
+        for _ in 0..3 {
+            handlers.add(&user("a", 0), &scripts, &mut journal);
+        }
+        // This line starts no shell and fails at once. The result does not matter here.
+        let start = |handlers: &mut Handlers, at| {
+            let line = (at, "argv:/nonexistent".to_owned());
+            let now = Time::ZERO;
+            handlers
+                .start(
+                    line,
+                    (&"n1".into(), &Tags::new()),
+                    poll.registry(),
+                    (now, None),
+                    0,
+                )
+                .expect("starts");
+        };
+        for at in [0, 1] {
+            assert_eq!(
+                handlers.next_line(&scripts, two, &mut journal),
+                Some((at, "x".to_owned()))
+            );
+            start(&mut handlers, at);
+        }
+        assert_eq!(
+            (
+                handlers.next_line(&scripts, two, &mut journal),
+                handlers.waiting.len()
+            ),
+            (None, 1)
+        );
+        // The first script of the second event has ended. Its second script runs before the queued
+        // event.
+        handlers.current[1].script = None;
+        assert_eq!(
+            handlers.next_line(&scripts, two, &mut journal),
+            Some((1, "y".to_owned()))
+        );
+        start(&mut handlers, 1);
+        assert_eq!(handlers.next_line(&scripts, two, &mut journal), None);
+        handlers.current[0].script = None;
+        handlers.current[0].lines.clear();
+        assert_eq!(
+            handlers.next_line(&scripts, two, &mut journal),
+            Some((1, "x".to_owned()))
+        );
+        assert_eq!(
+            (
+                handlers.current.len(),
+                handlers.waiting.len(),
+                handlers.waiting_bytes
+            ),
+            (2, 0, 0)
+        );
+    }
+
+    #[test]
+    fn no_configuration_handles_more_events_at_the_same_time_than_there_may_be() {
+        let (mut handlers, mut journal, _) = make();
+        let scripts = EventScript::parse("user:a=argv:/nonexistent").expect("reads");
+        let poll = Poll::new().expect("a poll");
+        for _ in 0..=HANDLER_CONCURRENCY_MAX {
+            handlers.add(&user("a", 0), &scripts, &mut journal);
+        }
+        while let Some(line) = handlers.next_line(&scripts, NonZeroUsize::MAX, &mut journal) {
+            let limit = (Time::ZERO, None);
+            handlers
+                .start(
+                    line,
+                    (&"n1".into(), &Tags::new()),
+                    poll.registry(),
+                    limit,
+                    0,
+                )
+                .expect("starts");
+        }
+        assert_eq!(
+            (handlers.current.len(), handlers.waiting.len()),
+            (HANDLER_CONCURRENCY_MAX, 1)
+        );
+    }
+
+    #[test]
+    fn outputs_that_are_left_open_are_bounded_and_the_oldest_is_closed() {
+        let (mut handlers, mut journal, _) = make();
+        let poll = Poll::new().expect("a poll");
+        let mut writers = Vec::new();
+        let mut leave = |handlers: &mut Handlers, journal: &mut Journal| {
+            let (reader, writer) = crate::os::sys::process::pipe_from_child().expect("a pipe");
+            let output =
+                Output::new(writers.len() as u64, reader, poll.registry()).expect("registers");
+            writers.push(writer);
+            let ended = Ended {
+                took: Duration::ZERO,
+                problem: None,
+                cause: None,
+                output: Tail::new(0),
+                code: Some(0),
+                is_timeout: false,
+                errors: None,
+                left_open: Vec::new(),
+            };
+            let cause = Cause {
+                line: "x".to_owned(),
+                kind: EventKind::User,
+                name: String::new(),
+                query: None,
+                is_late: false,
+            };
+            handlers.leave_open(output, &cause, &ended, journal);
+        };
+        for _ in 0..OUTPUTS_LEFT_OPEN_MAX {
+            leave(&mut handlers, &mut journal);
+        }
+        assert_eq!(
+            (handlers.left_open.len(), lines(&journal, "outputs open")),
+            (OUTPUTS_LEFT_OPEN_MAX, 0)
+        );
+        leave(&mut handlers, &mut journal);
+        assert_eq!(
+            (handlers.left_open.len(), lines(&journal, "outputs open")),
+            (OUTPUTS_LEFT_OPEN_MAX, 1)
+        );
+        let is_open = |handlers: &mut Handlers, pipe| {
+            handlers.ready(pipe);
+            handlers.deadline(Time::ZERO).is_some()
+        };
+        assert_eq!(
+            [0, 1].map(|pipe| is_open(&mut handlers, pipe)),
+            [false, true],
+            "the first is gone"
+        );
+    }
+
+    #[test]
+    fn events_that_wait_are_bounded_in_bytes_too() {
+        let (mut handlers, mut journal, scripts) = make();
+        handlers.add(
+            &user("a", EVENTS_WAITING_BYTES_MAX - 1),
+            &scripts,
+            &mut journal,
+        );
+        handlers.add(&user("a", 0), &scripts, &mut journal);
+        assert_eq!((handlers.waiting.len(), handlers.dropped), (1, 1));
+    }
+}

@@ -1,0 +1,533 @@
+//! Encoding of headers and bodies. Struct fields are sorted by name (rpc.md 2).
+//! `formats/msgpack/structure.rs` explains the rows of the declarations.
+
+use super::{
+    Body, Coordinate, KeyOperation, KeyReport, Member, Query, QueryRecord, REQUEST_BYTES_MAX,
+    Request, Rings, Run, RunSelection, StreamEvent, WhyFinding, WhyReport,
+};
+use villein_core::msgpack::{
+    Dialect, Encode, Limits, Optional, ReadError, Reader, Writer, WrittenBy, nil_if_empty,
+    read_fields, structure,
+};
+
+/// Limits for decoding requests.
+pub(super) const LIMITS: Limits = Limits {
+    length: REQUEST_BYTES_MAX,
+    depth: 8,
+};
+
+/// The header of a request. A missing field keeps the value of the previous header (rpc.md 3).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Header {
+    pub(super) command: Vec<u8>,
+    pub(super) seq: u64,
+}
+
+impl Header {
+    /// Reads the next header and updates this one with its fields.
+    pub(super) fn update(&mut self, reader: &mut Reader<'_>) -> Result<(), ReadError> {
+        if reader.nil()? {
+            *self = Self::default();
+            return Ok(());
+        }
+        read_fields!(reader,
+            0 b"Command" => self.command = text(reader)?,
+            1 b"Seq" => self.seq = reader.uint()?,
+        )
+    }
+}
+
+/// Declares the commands: the name on the wire, the variant of [`Request`], and the rows of the
+/// body if there is one. Queries, runs and key operations are not in the table, because the fields of
+/// their variants are not those of their bodies.
+macro_rules! commands {
+    ($($name:literal => $variant:ident $({$(
+        $position:literal $key:literal $field:ident:
+            $($read:ident)::+ $(($argument:expr))? $(=> $convert:path)?,
+    )*})?,)*) => {
+        /// A command that this server supports.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub(super) enum CommandName {
+            $($variant,)*
+            Query,
+            Run,
+            Key(KeyOperation),
+        }
+
+        impl CommandName {
+            /// Parses the name of a command. Names are case-sensitive. Returns `None` if the
+            /// command is unknown.
+            pub(super) fn parse(name: &[u8]) -> Option<Self> {
+                match str::from_utf8(name).ok()? {
+                    $($name => Some(Self::$variant),)*
+                    "query" => Some(Self::Query),
+                    "run" => Some(Self::Run),
+                    name => KeyOperation::ALL
+                        .into_iter()
+                        .find(|operation| operation.command() == name)
+                        .map(Self::Key),
+                }
+            }
+
+            /// Reads the body for the command. A nil body means that all fields are zero.
+            pub(super) fn read_body(self, reader: &mut Reader<'_>) -> Result<Request, ReadError> {
+                Ok(match self {
+                    $(Self::$variant => {
+                        $(
+                            $(let mut $field = Default::default();)*
+                            read_fields!(reader, $(
+                                $position $key => $field = $($read)::+(reader, $($argument)?)?,
+                            )*)?;
+                        )?
+                        Request::$variant $({ $($field),* })?
+                    })*
+                    Self::Query => Request::Query(Query::read(reader)?),
+                    Self::Run => Request::Run(Run::read(reader)?),
+                    Self::Key(operation) => {
+                        let key = self.has_body().then(|| reader.only_field(b"Key", text));
+                        let key = key.transpose()?.unwrap_or_default();
+                        Request::Key { operation, key }
+                    }
+                })
+            }
+        }
+
+        impl Request {
+            /// Returns the name of the command on the wire.
+            pub const fn command(&self) -> &'static str {
+                match self {
+                    $(Self::$variant { .. } => $name,)*
+                    Self::Query(_) => "query",
+                    Self::Run(_) => "run",
+                    Self::Key { operation, .. } => operation.command(),
+                }
+            }
+
+            fn write_body(&self, w: &mut Writer) {
+                match self {
+                    $(Self::$variant $({ $($field),* })? => {
+                        $(w.structure()$(.field($key, $($convert)?($field)))*;)?
+                    })*
+                    Self::Query(query) => query.encode(w),
+                    Self::Run(run) => run.encode(w),
+                    Self::Key { operation, .. } if operation.is_question() => {}
+                    Self::Key { key, .. } => _ = w.structure().field(b"Key", key),
+                }
+            }
+        }
+    };
+}
+
+commands! {
+    "handshake" => Handshake {
+        0 b"Version" version: handshake_version,
+    },
+    "auth" => Auth {
+        0 b"AuthKey" key: text,
+    },
+    "event" => Event {
+        2 b"Coalesce" coalesce: Reader::boolean,
+        0 b"Name" name: text,
+        1 b"Payload" payload: Reader::blob => blob_or_nil,
+    },
+    "force-leave" => ForceLeave {
+        0 b"Node" node: text,
+        1 b"Prune" prune: Reader::boolean,
+    },
+    "join" => Join {
+        0 b"Existing" existing: Reader::list(text) => nil_if_empty,
+        1 b"Replay" replay: Reader::boolean,
+    },
+    "members" => Members,
+    "members-filtered" => MembersFiltered {
+        3 b"Encodings" encodings: Reader::boolean => omit_false,
+        2 b"Name" name: text,
+        1 b"Status" status: text,
+        0 b"Tags" tags: map(text),
+    },
+    "tags" => Tags {
+        1 b"DeleteTags" delete: Reader::list(text) => nil_if_empty,
+        0 b"Tags" tags: map(text),
+    },
+    "stream" => Stream {
+        0 b"Type" kind: text,
+    },
+    "monitor" => Monitor {
+        0 b"LogLevel" level: text,
+    },
+    "stop" => Stop {
+        0 b"Stop" seq: Reader::uint,
+    },
+    "leave" => Leave,
+    "respond" => Respond {
+        0 b"ID" id: Reader::uint,
+        1 b"Payload" payload: Reader::blob => blob_or_nil,
+    },
+    "stats" => Stats,
+    "get-coordinate" => GetCoordinate {
+        0 b"Node" node: text,
+    },
+    "why" => Why {
+        0 b"Node" node: text,
+    },
+    "stop-run" => StopRun {
+        0 b"Stop" seq: Reader::uint,
+    },
+}
+
+impl CommandName {
+    /// Returns `true` if a request with this command has a body.
+    pub(super) const fn has_body(self) -> bool {
+        !(matches!(self, Self::Members | Self::Leave | Self::Stats)
+            || matches!(self, Self::Key(operation) if operation.is_question()))
+    }
+}
+
+structure! {
+    Query {
+        0 b"FilterNodes" filter_nodes: Reader::list(text) => nil_if_empty,
+        1 b"FilterTags" filter_tags: map(text) => nil_if_empty,
+        5 b"Name" name: text,
+        6 b"Payload" payload: Reader::blob => blob_or_nil,
+        3 b"RelayFactor" relay_factor: Reader::narrow("a relay factor of 8 bits is wanted"),
+        2 b"RequestAck" request_ack: Reader::boolean,
+        4 b"Timeout" timeout: Reader::int,
+    }
+}
+
+structure! {
+    Run {
+        0 b"Batch" batch: text,
+        1 b"DryRun" dry_run: Reader::boolean,
+        2 b"FilterNodes" filter_nodes: unless_nil(|names| names.list(text)),
+        3 b"FilterTags" filter_tags: map(text) => nil_if_empty,
+        4 b"MaxErrors" max_errors: text,
+        5 b"Name" name: text,
+        6 b"Payload" payload: bytes => blob,
+        7 b"Timeout" timeout: Reader::uint,
+    }
+}
+
+structure! {
+    RunSelection {
+        0 b"ID" id: text,
+        1 b"Left" left: Reader::list(text),
+        2 b"Members" members: Reader::list(text),
+    }
+}
+
+structure! {
+    Member {
+        1 b"Addr" addr: bytes => blob,
+        10 b"DelegateCur" delegate[2]: version,
+        9 b"DelegateMax" delegate[1]: version,
+        8 b"DelegateMin" delegate[0]: version,
+        11 b"Encoding" encoding: present(text) => omit_none,
+        12 b"Failure" failure: present(text) => omit_none,
+        0 b"Name" name: text,
+        2 b"Port" port: Reader::narrow("a port is wanted"),
+        7 b"ProtocolCur" protocol[2]: version,
+        6 b"ProtocolMax" protocol[1]: version,
+        5 b"ProtocolMin" protocol[0]: version,
+        4 b"Status" status: text,
+        3 b"Tags" tags: map(text),
+    }
+}
+
+structure! {
+    KeyReport {
+        0 b"Keys" keys: unless_nil(|reader| map(reader, Reader::uint)),
+        1 b"Messages" messages: map(text),
+        2 b"NumErr" errors: Reader::uint,
+        3 b"NumNodes" nodes: Reader::uint,
+        4 b"NumResp" responses: Reader::uint,
+        5 b"Rings" rings: present(rings) => omit_none,
+    }
+}
+
+structure! {
+    Coordinate {
+        0 b"Adjustment" adjustment: Reader::float,
+        1 b"Error" error: Reader::float,
+        2 b"Height" height: Reader::float,
+        3 b"Vec" vec: Reader::list(Reader::float) => nil_if_empty,
+    }
+}
+
+structure! {
+    WhyReport {
+        0 b"Answered" answered: Reader::uint,
+        1 b"Asked" asked: Reader::uint,
+        2 b"Evidence" evidence: Reader::list(text),
+        3 b"Findings" findings: Reader::list(WhyFinding::read),
+        4 b"Matrix" matrix: map(|row| row.list(text)),
+        5 b"Notes" notes: Reader::list(text),
+    }
+}
+
+structure! {
+    WhyFinding {
+        0 b"Cause" cause: text,
+        1 b"Evidence" evidence: Reader::list(text),
+        2 b"Member" member: text,
+        3 b"Since" since: text,
+        4 b"Text" text: text,
+        5 b"With" with: Reader::list(text),
+    }
+}
+
+/// Encodes a request: header and body.
+pub(super) fn write_request(seq: u64, request: &Request) -> Vec<u8> {
+    let mut w = Writer::new(Dialect::Rpc);
+    w.structure()
+        .field(b"Command", request.command())
+        .field(b"Seq", seq);
+    request.write_body(&mut w);
+    w.finish()
+}
+
+/// Encodes a reply: header and body in one buffer.
+pub(super) fn write_reply(seq: u64, error: &[u8], body: &Body) -> Vec<u8> {
+    let mut w = header(seq, error);
+    match body {
+        Body::None => {}
+        Body::Joined(contacted) => _ = w.structure().field(b"Num", contacted),
+        Body::Members(members) => _ = w.structure().field(b"Members", members),
+        Body::Stats(stats) => stats.encode(&mut w),
+        Body::Keys(report) => report.encode(&mut w),
+        Body::Why(report) => report.encode(&mut w),
+        Body::Run(selection) => selection.encode(&mut w),
+        Body::Coordinate(coordinate) => {
+            let zero = Coordinate::default();
+            w.structure()
+                .field(b"Coord", coordinate.as_ref().unwrap_or(&zero))
+                .field(b"Ok", coordinate.is_some());
+        }
+    }
+    w.finish()
+}
+
+/// Starts a reply with its header. Both fields are always present (rpc.md 3).
+pub(super) fn header(seq: u64, error: &[u8]) -> Writer {
+    let mut w = Writer::new(Dialect::Rpc);
+    w.structure().field(b"Error", error).field(b"Seq", seq);
+    w
+}
+
+/// Reads the header of a reply: the request number and the error text.
+pub(super) fn read_header(reader: &mut Reader<'_>) -> Result<(u64, Vec<u8>), ReadError> {
+    let (mut seq, mut error) = (0, Vec::new());
+    read_fields!(reader,
+        0 b"Error" => error = text(reader)?,
+        1 b"Seq" => seq = reader.uint()?,
+    )?;
+    Ok((seq, error))
+}
+
+/// Encodes a record of a stream. `id` is the number of a query on this connection.
+pub(super) fn write_event(seq: u64, event: &StreamEvent, id: u64) -> Vec<u8> {
+    let mut w = header(seq, &[]);
+    let record = w.structure();
+    match event {
+        StreamEvent::Members { kind, members } => {
+            record.field(b"Event", kind).field(b"Members", members)
+        }
+        StreamEvent::User {
+            ltime,
+            name,
+            payload,
+            coalesce,
+        } => record
+            .field(b"Coalesce", coalesce)
+            .field(b"Event", "user")
+            .field(b"LTime", ltime)
+            .field(b"Name", name)
+            .field(b"Payload", blob_or_nil(payload)),
+        StreamEvent::Query {
+            ltime,
+            name,
+            payload,
+        } => record
+            .field(b"Event", "query")
+            .field(b"ID", id)
+            .field(b"LTime", ltime)
+            .field(b"Name", name)
+            .field(b"Payload", blob_or_nil(payload)),
+    };
+    w.finish()
+}
+
+/// Encodes a record of a monitor.
+pub(super) fn write_log(seq: u64, line: &[u8]) -> Vec<u8> {
+    let mut w = header(seq, &[]);
+    w.structure().field(b"Log", line);
+    w.finish()
+}
+
+/// Encodes a record of a query.
+pub(super) fn write_query_record(seq: u64, record: &QueryRecord) -> Vec<u8> {
+    let (from, payload, kind): (&[u8], Option<&[u8]>, &str) = match record {
+        QueryRecord::Ack { from } => (from, None, "ack"),
+        QueryRecord::Response { from, payload } => (from, payload.as_deref(), "response"),
+        QueryRecord::Done => (&[], None, "done"),
+    };
+    let mut w = header(seq, &[]);
+    w.structure()
+        .field(b"From", from)
+        .field(b"Payload", payload.map(blob))
+        .field(b"Type", kind);
+    w.finish()
+}
+
+/// The kind of body in a reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BodyKind {
+    /// No body.
+    None,
+    /// Number of members contacted.
+    Joined,
+    /// Members.
+    Members,
+    /// Statistics.
+    Stats,
+    /// Result of a key operation.
+    Keys,
+    /// A coordinate.
+    Coordinate,
+    /// The causes of faults.
+    Why,
+    /// The members of a run.
+    Run,
+}
+
+impl BodyKind {
+    /// Returns the kind of body in the reply to `request`.
+    pub const fn of(request: &Request) -> Self {
+        match request {
+            Request::Join { .. } => Self::Joined,
+            Request::Members | Request::MembersFiltered { .. } => Self::Members,
+            Request::Stats => Self::Stats,
+            Request::Key { .. } => Self::Keys,
+            Request::GetCoordinate { .. } => Self::Coordinate,
+            Request::Why { .. } => Self::Why,
+            Request::Run(_) => Self::Run,
+            Request::Handshake { .. }
+            | Request::Auth { .. }
+            | Request::Event { .. }
+            | Request::ForceLeave { .. }
+            | Request::Tags { .. }
+            | Request::Stream { .. }
+            | Request::Monitor { .. }
+            | Request::Stop { .. }
+            | Request::StopRun { .. }
+            | Request::Leave
+            | Request::Query(_)
+            | Request::Respond { .. } => Self::None,
+        }
+    }
+
+    /// Reads the body.
+    pub(super) fn read(self, reader: &mut Reader<'_>) -> Result<Body, ReadError> {
+        Ok(match self {
+            Self::None => Body::None,
+            Self::Joined => Body::Joined(reader.only_field(b"Num", Reader::int)?),
+            Self::Members => {
+                Body::Members(reader.only_field(b"Members", |reader| reader.list(Member::read))?)
+            }
+            Self::Stats => Body::Stats(map(reader, |section| map(section, text))?),
+            Self::Keys => Body::Keys(KeyReport::read(reader)?),
+            Self::Why => Body::Why(WhyReport::read(reader)?),
+            Self::Run => Body::Run(RunSelection::read(reader)?),
+            Self::Coordinate => {
+                let (mut coordinate, mut known) = (Coordinate::default(), false);
+                read_fields!(reader,
+                    0 b"Coord" => coordinate = Coordinate::read(reader)?,
+                    1 b"Ok" => known = reader.boolean()?,
+                )?;
+                Body::Coordinate(known.then_some(coordinate))
+            }
+        })
+    }
+}
+
+impl Body {
+    /// Returns the body of an error reply: all zero, if the command has one (rpc.md 6).
+    pub(super) fn after_error(request: &Request) -> Self {
+        match BodyKind::of(request) {
+            BodyKind::Joined => Self::Joined(0),
+            BodyKind::Keys => {
+                let list =
+                    matches!(request, Request::Key { operation, .. } if operation.is_question());
+                Self::Keys(KeyReport {
+                    keys: list.then(Vec::new),
+                    ..KeyReport::default()
+                })
+            }
+            BodyKind::Coordinate => Self::Coordinate(None),
+            BodyKind::None
+            | BodyKind::Members
+            | BodyKind::Stats
+            | BodyKind::Why
+            | BodyKind::Run => Self::None,
+        }
+    }
+}
+
+/// A function that reads one value.
+type Read<'a, T> = fn(&mut Reader<'a>) -> Result<T, ReadError>;
+
+fn text(reader: &mut Reader<'_>) -> Result<Vec<u8>, ReadError> {
+    Ok(reader.text()?.to_vec())
+}
+
+fn bytes(reader: &mut Reader<'_>) -> Result<Vec<u8>, ReadError> {
+    Ok(reader.raw()?.into_owned())
+}
+
+fn version(reader: &mut Reader<'_>) -> Result<u8, ReadError> {
+    reader.narrow("a version of 8 bits is wanted")
+}
+
+fn handshake_version(reader: &mut Reader<'_>) -> Result<i32, ReadError> {
+    i32::try_from(reader.int()?).map_err(|_| ReadError::Invalid("a version of 32 bits is wanted"))
+}
+
+fn rings(reader: &mut Reader<'_>) -> Result<Rings, ReadError> {
+    map(reader, |ring| unless_nil(ring, |keys| keys.list(text)))
+}
+
+/// Reads a map with text keys, in the order received.
+fn map<'a, T>(reader: &mut Reader<'a>, read: Read<'a, T>) -> Result<Vec<(Vec<u8>, T)>, ReadError> {
+    let mut pairs = Vec::new();
+    for _ in 0..reader.map()? {
+        pairs.push((text(reader)?, read(reader)?));
+    }
+    Ok(pairs)
+}
+
+/// Reads a value. Returns `None` if it is nil.
+fn unless_nil<'a, T>(reader: &mut Reader<'a>, read: Read<'a, T>) -> Result<Option<T>, ReadError> {
+    (!reader.nil()?).then(|| read(reader)).transpose()
+}
+
+/// Reads a field that is `None` only if it is missing.
+fn present<'a, T>(reader: &mut Reader<'a>, read: Read<'a, T>) -> Result<Option<T>, ReadError> {
+    read(reader).map(Some)
+}
+
+/// Marks bytes as a byte string, because they would otherwise be written as text.
+pub(super) fn blob(bytes: &[u8]) -> impl Encode {
+    WrittenBy(|w| _ = w.blob(bytes))
+}
+
+fn blob_or_nil(bytes: &Option<Vec<u8>>) -> impl Encode {
+    bytes.as_deref().map(blob)
+}
+
+const fn omit_none<T>(value: &Option<T>) -> Optional<&T> {
+    Optional(value.as_ref())
+}
+
+fn omit_false(flag: &bool) -> Optional<bool> {
+    Optional(flag.then_some(true))
+}

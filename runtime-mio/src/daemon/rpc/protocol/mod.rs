@@ -1,0 +1,475 @@
+//! The client protocol (rpc.md): records, their encoding, and sessions for both sides, without
+//! sockets.
+//!
+//! The records have their own types, because their field names are fixed by upstream and those of
+//! the core are not. Text is stored as bytes, because names, tags and event names need not be
+//! UTF-8.
+
+#![deny(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    clippy::arithmetic_side_effects,
+    clippy::cast_possible_truncation
+)]
+
+use std::net::{IpAddr, SocketAddr};
+
+mod client;
+mod codec;
+mod filter;
+mod run;
+mod session;
+#[cfg(test)]
+mod tests;
+
+pub use client::{Client, Incoming};
+pub use codec::BodyKind;
+pub use filter::StreamFilter;
+pub use run::{Run, RunRecord, RunSelection};
+pub use session::{CloseReason, Dropped, Refusal, Session, SessionAction};
+
+/// The only protocol version.
+pub const VERSION: i32 = 1;
+
+/// Maximum number of records queued for one stream or monitor. Newer ones are dropped (rpc.md 6.2).
+pub const RECORDS_MAX: usize = 512;
+/// Maximum bytes of stream and monitor records queued for one client. The last record may exceed
+/// it.
+pub const RECORD_BYTES_MAX: usize = 8 << 20;
+/// Maximum bytes of one header or body, and of requests that wait behind an unanswered one.
+/// The largest response to a query fits.
+pub const REQUEST_BYTES_MAX: usize = villein_core::limits::RESPONSE_BYTES_MAX + 1_024;
+/// Maximum bytes of queued replies before the next request is read. The last reply may exceed it.
+pub const REPLY_BYTES_MAX: usize = 1 << 16;
+/// Maximum bytes of query records queued for one client. Beyond it, acks and responses are dropped,
+/// but not the last record of a query. It has room for the large responses that are being fetched
+/// when the agent pauses a query.
+pub const QUERY_RECORD_BYTES_MAX: usize = 10 << 20;
+/// Maximum number of streams per connection.
+pub const SUBSCRIPTIONS_MAX: usize = 1_024;
+/// Maximum length of a stream's filter, in bytes.
+pub const FILTER_BYTES_MAX: usize = 16 << 10;
+/// Maximum number of different event kinds in a stream's filter.
+pub const FILTER_KINDS_MAX: usize = 256;
+
+/// Error texts that clients can see (rpc.md 5).
+pub mod texts {
+    /// The command's name is unknown; the connection is closed.
+    pub const UNSUPPORTED_COMMAND: &str = "Unsupported command";
+    /// The handshake requests a version other than 1.
+    pub const UNSUPPORTED_VERSION: &str = "Unsupported IPC version";
+    /// A second handshake.
+    pub const DUPLICATE_HANDSHAKE: &str = "Handshake already performed";
+    /// A command before the handshake; the connection is closed.
+    pub const HANDSHAKE_REQUIRED: &str = "Handshake required";
+    /// A second monitor on one connection.
+    pub const MONITOR_EXISTS: &str = "Monitor already exists";
+    /// The filter of a stream is invalid.
+    pub const INVALID_FILTER: &str = "Invalid event filter";
+    /// The number of a stream is in use.
+    pub const STREAM_EXISTS: &str = "Stream with given sequence exists";
+    /// The connection has [`SUBSCRIPTIONS_MAX`](super::SUBSCRIPTIONS_MAX) streams. Upstream has no
+    /// limit.
+    pub const TOO_MANY_STREAMS: &str = "Too many streams on this connection";
+    /// The query of a respond command does not exist.
+    pub const NO_PENDING_QUERY: &str = "No pending queries matching ID";
+    /// A command before the authentication. Upstream's client compares this text.
+    pub const AUTH_REQUIRED: &str = "Authentication required";
+    /// A wrong token.
+    pub const INVALID_TOKEN: &str = "Invalid authentication token";
+}
+
+/// A command with its body.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Request {
+    /// Opens the connection.
+    Handshake {
+        /// The client's protocol version.
+        version: i32,
+    },
+    /// Authenticates with a token.
+    Auth {
+        /// The token.
+        key: Vec<u8>,
+    },
+    /// Sends a user event.
+    Event {
+        /// Its name.
+        name: Vec<u8>,
+        /// Its payload.
+        payload: Option<Vec<u8>>,
+        /// Set if receivers may coalesce it.
+        coalesce: bool,
+    },
+    /// Marks a failed member as left.
+    ForceLeave {
+        /// Its name.
+        node: Vec<u8>,
+        /// Set if the member is also forgotten at once.
+        prune: bool,
+    },
+    /// Contacts members to join their cluster.
+    Join {
+        /// The addresses to contact.
+        existing: Vec<Vec<u8>>,
+        /// Set if past user events are delivered.
+        replay: bool,
+    },
+    /// Lists all members.
+    Members,
+    /// Lists the members that match. An empty name or status pattern matches all, but tag patterns
+    /// always apply.
+    MembersFiltered {
+        /// Patterns by tag, in the given order.
+        tags: Pairs,
+        /// Pattern for the status.
+        status: Vec<u8>,
+        /// Pattern for the name.
+        name: Vec<u8>,
+        /// Set if each member's encoding and last failure are requested too. Only our agents support
+        /// this field.
+        encodings: bool,
+    },
+    /// Changes tags: deletes first, then sets.
+    Tags {
+        /// Tags to set.
+        tags: Pairs,
+        /// Tags to delete.
+        delete: Vec<Vec<u8>>,
+    },
+    /// Subscribes to events.
+    Stream {
+        /// The filter, as text.
+        kind: Vec<u8>,
+    },
+    /// Subscribes to log lines.
+    Monitor {
+        /// The minimum log level.
+        level: Vec<u8>,
+    },
+    /// Ends a subscription.
+    Stop {
+        /// The number of the request that started it.
+        seq: u64,
+    },
+    /// Leaves the cluster and shuts the agent down.
+    Leave,
+    /// Sends a query to the cluster.
+    Query(Query),
+    /// Responds to a query.
+    Respond {
+        /// The id of the query on this connection.
+        id: u64,
+        /// The payload of the response.
+        payload: Option<Vec<u8>>,
+    },
+    /// Installs, uses, removes or lists keys.
+    Key {
+        /// The operation.
+        operation: KeyOperation,
+        /// The key in base64. `List` and `Status` ignore it.
+        key: Vec<u8>,
+    },
+    /// Requests statistics.
+    Stats,
+    /// Requests the network coordinate of a member.
+    GetCoordinate {
+        /// The member's name.
+        node: Vec<u8>,
+    },
+    /// Finds the causes of faults. Only our agents support this command.
+    Why {
+        /// The name or IP address of one member; empty for all.
+        node: Vec<u8>,
+    },
+    /// Runs a handler on many members. Only our agents support this command.
+    Run(Run),
+    /// Starts no more members of a run.
+    StopRun {
+        /// The number of the request that started it.
+        seq: u64,
+    },
+}
+
+/// A key operation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyOperation {
+    /// Adds a key.
+    Install,
+    /// Makes a key the primary one.
+    Use,
+    /// Removes a key.
+    Remove,
+    /// Lists the keys.
+    List,
+    /// Lists the keys of each member. Only our agents support this command.
+    Status,
+}
+
+impl KeyOperation {
+    const ALL: [Self; 5] = [
+        Self::Install,
+        Self::Use,
+        Self::Remove,
+        Self::List,
+        Self::Status,
+    ];
+
+    /// Returns `true` if the operation changes nothing and therefore has no key.
+    pub const fn is_question(self) -> bool {
+        matches!(self, Self::List | Self::Status)
+    }
+
+    /// Returns the name of the command on the wire.
+    const fn command(self) -> &'static str {
+        match self {
+            Self::Install => "install-key",
+            Self::Use => "use-key",
+            Self::Remove => "remove-key",
+            Self::List => "list-keys",
+            Self::Status => "key-status",
+        }
+    }
+}
+
+/// The parameters of a query.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Query {
+    /// Names of the members to ask; empty for all.
+    pub filter_nodes: Vec<Vec<u8>>,
+    /// Patterns by tag.
+    pub filter_tags: Pairs,
+    /// Set if acks are requested.
+    pub request_ack: bool,
+    /// Number of other members that also relay each response.
+    pub relay_factor: u8,
+    /// Timeout in nanoseconds; 0 for the default.
+    pub timeout: i64,
+    /// Its name.
+    pub name: Vec<u8>,
+    /// Its payload.
+    pub payload: Option<Vec<u8>>,
+}
+
+/// The reply to a request.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Reply {
+    /// The error text; empty on success.
+    pub error: Vec<u8>,
+    /// The body. Some commands have one even after an error (rpc.md 6).
+    pub body: Body,
+}
+
+impl Reply {
+    /// Creates a successful reply without a body.
+    pub const fn ok() -> Self {
+        Self::with(Body::None)
+    }
+
+    /// Creates a successful reply with a body.
+    pub const fn with(body: Body) -> Self {
+        Self {
+            error: Vec::new(),
+            body,
+        }
+    }
+
+    /// Creates an error reply, with the empty body that `request` requires after an error.
+    pub fn error(request: &Request, text: impl Into<Vec<u8>>) -> Self {
+        Self {
+            error: text.into(),
+            body: Body::after_error(request),
+        }
+    }
+}
+
+/// The body after the header of a reply.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Body {
+    /// No body.
+    None,
+    /// Number of members contacted.
+    Joined(i64),
+    /// Members.
+    Members(Vec<Member>),
+    /// Statistics in sections, all as text.
+    Stats(Stats),
+    /// Result of a key operation.
+    Keys(KeyReport),
+    /// A coordinate, or `None` if it is unknown.
+    Coordinate(Option<Coordinate>),
+    /// The causes of faults.
+    Why(WhyReport),
+    /// The members of a run.
+    Run(RunSelection),
+}
+
+/// The reply to [`Request::Why`]. It has the fields of [`Diagnosis`](villein_core::Diagnosis).
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WhyReport {
+    /// Number of members that were tested.
+    pub asked: u64,
+    /// Number of members that sent their own results.
+    pub answered: u64,
+    /// The faults, worst first.
+    pub findings: Vec<WhyFinding>,
+    /// Sentences about what could not be tested.
+    pub notes: Vec<Vec<u8>>,
+    /// Sentences about the member that the request named.
+    pub evidence: Vec<Vec<u8>>,
+    /// Each member with the results of its pings.
+    pub matrix: Vec<(Vec<u8>, Vec<Vec<u8>>)>,
+}
+
+/// One fault.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct WhyFinding {
+    /// The name of its cause.
+    pub cause: Vec<u8>,
+    /// The member to look at.
+    pub member: Vec<u8>,
+    /// The other members that it concerns.
+    pub with: Vec<Vec<u8>>,
+    /// The time of its first sign, as in RFC 3339.
+    pub since: Vec<u8>,
+    /// The fault and its remedy.
+    pub text: Vec<u8>,
+    /// Sentences about the member.
+    pub evidence: Vec<Vec<u8>>,
+}
+
+/// Pairs of text, in the order received.
+pub type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
+
+/// Statistics: sections by name, each with its entries, all as text.
+pub type Stats = Vec<(Vec<u8>, Pairs)>;
+
+/// A member.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Member {
+    /// Its name.
+    pub name: Vec<u8>,
+    /// Its address: 4 or 16 bytes.
+    pub addr: Vec<u8>,
+    /// Its port.
+    pub port: u16,
+    /// Its tags.
+    pub tags: Pairs,
+    /// The status: alive, leaving, left, failed or none.
+    pub status: Vec<u8>,
+    /// Memberlist protocol versions: minimum, maximum, in use.
+    pub protocol: [u8; 3],
+    /// Serf protocol versions: minimum, maximum, in use.
+    pub delegate: [u8; 3],
+    /// The best encoding that the member supports, by name. `None` if it was not requested or is
+    /// not known.
+    pub encoding: Option<Vec<u8>>,
+    /// Time and reason of its last failure. It is sent with the encoding, if there was one.
+    pub failure: Option<Vec<u8>>,
+}
+
+impl Member {
+    /// Returns the address as `ip:port` or `[v6]:port`. Like Go, shows an IPv4-mapped IPv6 address
+    /// as IPv4.
+    pub fn address(&self) -> String {
+        let ip = match (
+            <[u8; 4]>::try_from(&self.addr[..]),
+            <[u8; 16]>::try_from(&self.addr[..]),
+        ) {
+            (Ok(v4), _) => IpAddr::from(v4),
+            (_, Ok(v6)) => IpAddr::from(v6).to_canonical(),
+            (Err(_), Err(_)) if self.addr.is_empty() => return format!(":{}", self.port),
+            (Err(_), Err(_)) => {
+                let digits: String = self.addr.iter().map(|byte| format!("{byte:02x}")).collect();
+                return format!("?{digits}:{}", self.port);
+            }
+        };
+        SocketAddr::new(ip, self.port).to_string()
+    }
+}
+
+/// Result of a key operation.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct KeyReport {
+    /// Messages by node.
+    pub messages: Pairs,
+    /// Number of nodes that have each key. `None` if no keys were requested.
+    pub keys: Option<Vec<(Vec<u8>, u64)>>,
+    /// Number of nodes that were asked.
+    pub nodes: u64,
+    /// Number of nodes that failed.
+    pub errors: u64,
+    /// Number of nodes that responded.
+    pub responses: u64,
+    /// The keys of each node, primary first; `None` for a node that did not respond. Only
+    /// [`KeyOperation::Status`] sets this field.
+    pub rings: Option<Rings>,
+}
+
+/// Nodes with their keys in base64.
+pub type Rings = Vec<(Vec<u8>, Option<Vec<Vec<u8>>>)>;
+
+/// A network coordinate.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Coordinate {
+    /// Adjustment, in seconds.
+    pub adjustment: f64,
+    /// Error, without unit.
+    pub error: f64,
+    /// Height, in seconds.
+    pub height: f64,
+    /// Position, in seconds.
+    pub vec: Vec<f64>,
+}
+
+/// An event for the subscribers of streams.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StreamEvent {
+    /// Members changed.
+    Members {
+        /// member-join, member-leave, …
+        kind: &'static str,
+        /// The members.
+        members: Vec<Member>,
+    },
+    /// A user event.
+    User {
+        /// Its Lamport time.
+        ltime: u64,
+        /// Its name.
+        name: Vec<u8>,
+        /// Its payload.
+        payload: Option<Vec<u8>>,
+        /// Set if receivers may coalesce it.
+        coalesce: bool,
+    },
+    /// A query.
+    Query {
+        /// Its Lamport time.
+        ltime: u64,
+        /// Its name.
+        name: Vec<u8>,
+        /// Its payload.
+        payload: Option<Vec<u8>>,
+    },
+}
+
+/// A record of a running query, for the client that sent it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum QueryRecord {
+    /// A node received the query.
+    Ack {
+        /// The node's name.
+        from: Vec<u8>,
+    },
+    /// A node responded.
+    Response {
+        /// The node's name.
+        from: Vec<u8>,
+        /// The payload of the response.
+        payload: Option<Vec<u8>>,
+    },
+    /// The query has ended.
+    Done,
+}

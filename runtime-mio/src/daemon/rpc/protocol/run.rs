@@ -1,0 +1,157 @@
+//! The request, the reply and the records of the command `run`.
+
+use std::time::Duration;
+
+use super::Pairs;
+use super::codec::{blob, header};
+use villein_core::msgpack::{Value, WrittenBy};
+use villein_core::time::nanos;
+use villein_core::types::Name;
+use villein_core::{Amount, RunResult, RunStatus};
+
+/// The parameters of a run. They are those of [`villein_core::Run`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Run {
+    /// The name of the handlers.
+    pub name: Vec<u8>,
+    /// Their input.
+    pub payload: Vec<u8>,
+    /// Names of the members; `None` for all.
+    pub filter_nodes: Option<Vec<Vec<u8>>>,
+    /// Patterns by tag.
+    pub filter_tags: Pairs,
+    /// The size of a batch, such as `5` or `10%`; empty for all.
+    pub batch: Vec<u8>,
+    /// The error limit in the same form; empty for 0.
+    pub max_errors: Vec<u8>,
+    /// Timeout in nanoseconds; 0 for the default.
+    pub timeout: u64,
+    /// Set if the members are only selected.
+    pub dry_run: bool,
+}
+
+impl From<&villein_core::Run> for Run {
+    fn from(run: &villein_core::Run) -> Self {
+        let names = |names: &Vec<Name>| names.iter().map(|it| it.as_bytes().to_vec()).collect();
+        Self {
+            name: run.name.to_vec(),
+            payload: run.payload.to_vec(),
+            filter_nodes: run.nodes.as_ref().map(names),
+            filter_tags: run.tags.clone(),
+            batch: run
+                .batch
+                .map(|it| it.to_string())
+                .unwrap_or_default()
+                .into(),
+            max_errors: run.max_errors.to_string().into(),
+            timeout: nanos(run.timeout),
+            dry_run: run.dry_run,
+        }
+    }
+}
+
+impl TryFrom<Run> for villein_core::Run {
+    type Error = String;
+
+    fn try_from(request: Run) -> Result<Self, String> {
+        let amount = |field: &str, text: &[u8]| {
+            let parsed =
+                (!text.is_empty()).then(|| String::from_utf8_lossy(text).parse::<Amount>());
+            parsed
+                .transpose()
+                .map_err(|error| format!("invalid {field}: {error}"))
+        };
+        let mut run = Self::new(request.name);
+        run.payload = request.payload.into();
+        run.nodes = request
+            .filter_nodes
+            .map(|names| names.iter().map(Name::new).collect());
+        run.tags = request.filter_tags;
+        run.batch = amount("Batch", &request.batch)?;
+        run.max_errors = amount("MaxErrors", &request.max_errors)?.unwrap_or(run.max_errors);
+        run.dry_run = request.dry_run;
+        if request.timeout > 0 {
+            run.timeout = Duration::from_nanos(request.timeout);
+        }
+        Ok(run)
+    }
+}
+
+/// The reply to a run.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RunSelection {
+    /// The id of the run.
+    pub id: Vec<u8>,
+    /// The selected members, in the order in which they start.
+    pub members: Vec<Vec<u8>>,
+    /// Members that were selected by name, but have left.
+    pub left: Vec<Vec<u8>>,
+}
+
+/// A record of a run, for the client that has started it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RunRecord {
+    /// This member was told to start.
+    Started(Name),
+    /// The result of a member.
+    Result(Name, RunResult),
+    /// The run is over.
+    Done,
+}
+
+impl RunRecord {
+    pub(super) fn encode(&self, seq: u64) -> Vec<u8> {
+        let mut w = header(seq, &[]);
+        let record = w.structure();
+        match self {
+            Self::Started(name) => record
+                .field(b"From", name.as_bytes())
+                .field(b"Type", "started"),
+            Self::Result(name, result) => {
+                let code = |code: i32| WrittenBy(move |w| _ = w.int(code.into()));
+                record
+                    .field(b"Duration", nanos(result.duration))
+                    .field(b"ExitCode", result.exit_code.map(code))
+                    .field(b"From", name.as_bytes())
+                    .field(b"Reason", result.reason.as_bytes())
+                    .field(b"Status", result.status.as_str())
+                    .field(b"Stderr", blob(&result.stderr))
+                    .field(b"Stdout", blob(&result.stdout))
+                    .field(b"Truncated", result.truncated)
+                    .field(b"Type", "result")
+            }
+            Self::Done => record.field(b"Type", "done"),
+        };
+        w.finish()
+    }
+
+    /// Reads a record. Returns `None` for a type of a newer agent.
+    pub fn read(record: &Value) -> Option<Self> {
+        let bytes = |field| match record.get(field) {
+            Some(Value::Text(bytes) | Value::Blob(bytes)) => bytes.as_slice(),
+            _ => &[],
+        };
+        let number = |field| match record.get(field) {
+            Some(&Value::Int(number)) => Some(number),
+            Some(&Value::Uint(number)) => number.try_into().ok(),
+            _ => None,
+        };
+        let from = Name::new(bytes("From"));
+        match bytes("Type") {
+            b"started" => Some(Self::Started(from)),
+            b"result" => {
+                let status = RunStatus::from_name(bytes("Status")).unwrap_or(RunStatus::Unknown);
+                let mut result = RunResult::new(status, String::from_utf8_lossy(bytes("Reason")));
+                result.exit_code = number("ExitCode").and_then(|code| code.try_into().ok());
+                result.stdout = bytes("Stdout").into();
+                result.stderr = bytes("Stderr").into();
+                result.truncated = record.get("Truncated") == Some(&Value::Bool(true));
+                result.duration =
+                    Duration::from_nanos(number("Duration").map_or(0, i64::unsigned_abs));
+                Some(Self::Result(from, result))
+            }
+            b"done" => Some(Self::Done),
+            _ => None,
+        }
+    }
+}

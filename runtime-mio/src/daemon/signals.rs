@@ -1,0 +1,95 @@
+//! Signals (cli.md 3.5 and 3.6).
+
+use std::sync::Arc;
+
+use mio::Waker;
+use villein_core::command::Reply;
+
+use crate::daemon::parts::{Daemon, Ticket};
+use crate::driver::context::{Asker, Context};
+use crate::driver::{End, Stage};
+use crate::log::Journal;
+use crate::os::signals::Signal;
+use crate::os::sys::signals::Signals;
+use crate::os::tokens::Source;
+
+/// The signals of this process.
+pub(super) struct SignalSource {
+    is_wanted: bool,
+    waker: Arc<Waker>,
+    signals: Option<Signals>,
+}
+
+impl SignalSource {
+    pub(super) const fn new(is_wanted: bool, waker: Arc<Waker>) -> Self {
+        Self {
+            is_wanted,
+            waker,
+            signals: None,
+        }
+    }
+
+    /// Handles SIGUSR1 and SIGUSR2 from the start, so that they never kill the process.
+    pub(super) fn listen(&mut self, context: &mut Context<'_>) {
+        if self.is_wanted {
+            match Signals::listen(context.registry, Source::Signals.token(), &self.waker) {
+                Ok(signals) => self.signals = Some(signals),
+                Err(error) => context
+                    .journal
+                    .error(format_args!("agent: signals are not handled: {error}")),
+            }
+        }
+    }
+
+    /// Handles all signals from now on.
+    pub(super) fn handle_all(&self, journal: &mut Journal) {
+        if let Some(Err(error)) = self.signals.as_ref().map(Signals::listen_to_all) {
+            journal.error(format_args!("agent: signals are not handled: {error}"));
+        }
+    }
+
+    /// Returns the received signals, each once.
+    pub(super) fn take(&mut self) -> Vec<Signal> {
+        self.signals.iter_mut().flat_map(Signals::take).collect()
+    }
+}
+
+impl Daemon {
+    /// Handles a signal. During start-up and shutdown, only [`Signal::Measurements`] has an effect.
+    pub(crate) fn on_signal(&mut self, context: &mut Context<'_>, signal: Signal) {
+        if signal == Signal::Measurements {
+            return self.metrics.dump(context);
+        }
+        match context.stage() {
+            Stage::Running => {}
+            Stage::Leaving(_) => return context.stop(End::ABRUPT),
+            Stage::Finishing { end, .. } => return context.stop(end),
+            Stage::Starting | Stage::Stopping(_) => return,
+        }
+        context
+            .journal
+            .print(format_args!("==> Caught signal: {}", signal.name()));
+        let live = self.configuration.live();
+        let leaves = match signal {
+            Signal::Hangup => return self.configuration.reload(context.journal),
+            Signal::Measurements => return,
+            Signal::Interrupt => !live.skip_leave_on_interrupt,
+            Signal::Terminate => live.leave_on_terminate,
+        };
+        if !leaves {
+            return context.stop(End::ABRUPT);
+        }
+        context
+            .journal
+            .print(format_args!("==> Gracefully shutting down agent..."));
+        context.leave_and_stop(Asker::Part(Ticket::Signal));
+    }
+}
+
+/// Handles the result of a leave requested by a signal.
+pub(super) fn left(context: &mut Context<'_>, reply: &Reply) {
+    if let Reply::Failed(error) = reply {
+        context.journal.print(format_args!("==> Error: {error}"));
+        context.stop(End::ABRUPT);
+    }
+}

@@ -1,0 +1,236 @@
+//! The things that a part of the agent may use while the loop calls it.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::time::Duration;
+
+use mio::Registry;
+use villein_core::command::Command;
+use villein_core::io::RequestId;
+use villein_core::{Node, Request, Stimulus, Time};
+
+use crate::driver::options::{OnReply, OnUpdate};
+use crate::driver::parts::{Installed, Ticket};
+use crate::driver::{Driver, End, Stage};
+use crate::limits::HANDLERS_END_MAX;
+use crate::log::Journal;
+use crate::os::clock::Clock;
+
+/// Maximum duration of a leave before the agent stops.
+const LEAVE_MAX: Duration = Duration::from_secs(3);
+
+/// The things that a part may use during a call. The loop carries out its commands after the call.
+pub(crate) struct Context<'a> {
+    /// Time of the input that is being handled.
+    pub(crate) now: Time,
+    #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
+    pub(crate) node: &'a Node,
+    pub(crate) journal: &'a mut Journal,
+    #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
+    pub(crate) registry: &'a Registry,
+    /// A buffer for reading. It has no content between calls.
+    #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
+    pub(crate) buffer: &'a mut [u8],
+    pub(crate) clock: &'a Clock,
+    commands: &'a mut Commands,
+    stage: &'a mut Stage,
+}
+
+/// Commands for the core, and who gets their replies.
+#[derive(Default)]
+pub(crate) struct Commands {
+    askers: BTreeMap<RequestId, Asker>,
+    next: u64,
+    given: Vec<(RequestId, Given)>,
+    /// Set once a leave has been requested.
+    leaves: bool,
+}
+
+/// A command or a request for the core.
+enum Given {
+    Command(Command),
+    Request(Request),
+}
+
+/// The requester of a command, which gets the reply.
+pub(crate) enum Asker {
+    /// Another thread of the program.
+    Program(OnReply),
+    /// The same, for a run.
+    Run(OnUpdate),
+    /// The loop itself, which needs no reply.
+    Nobody,
+    /// A part of the agent.
+    #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
+    Part(Ticket),
+}
+
+impl Commands {
+    /// Gives a command. The reply goes to `asker`.
+    pub(crate) fn give(&mut self, asker: Asker, command: Command) {
+        self.push(asker, Given::Command(command));
+    }
+
+    fn push(&mut self, asker: Asker, given: Given) {
+        let id = RequestId(self.next);
+        self.next += 1;
+        if !matches!(asker, Asker::Nobody) {
+            self.askers.insert(id, asker);
+        }
+        self.given.push((id, given));
+    }
+
+    /// Returns the requester of a command until [`Self::expect_more`] is called.
+    pub(crate) fn asker(&mut self, id: RequestId) -> Option<Asker> {
+        self.askers.remove(&id)
+    }
+
+    /// Records that a command gets another reply.
+    pub(crate) fn expect_more(&mut self, id: RequestId, asker: Asker) {
+        self.askers.insert(id, asker);
+    }
+
+    #[cfg(test)]
+    pub(crate) fn unanswered(&self) -> usize {
+        self.askers.len()
+    }
+}
+
+impl Context<'_> {
+    /// Gives a command to the core. The reply comes with `ticket`, often in the same turn.
+    #[cfg(feature = "daemon")]
+    pub(crate) fn command(&mut self, ticket: Ticket, command: Command) {
+        self.commands.give(Asker::Part(ticket), command);
+    }
+
+    /// Gives a request to the core. Its reply, if it has one, goes to `asker`.
+    #[cfg(feature = "daemon")]
+    pub(crate) fn request(&mut self, asker: Asker, request: Request) {
+        self.commands.push(asker, Given::Request(request));
+    }
+
+    /// Returns the tickets of the commands that wait for a reply.
+    #[cfg(feature = "daemon")]
+    pub(crate) fn tickets(&self) -> impl Iterator<Item = (RequestId, &Ticket)> {
+        let askers = self.commands.askers.iter();
+        askers.filter_map(|(&id, asker)| match asker {
+            Asker::Part(ticket) => Some((id, ticket)),
+            Asker::Program(_) | Asker::Run(_) | Asker::Nobody => None,
+        })
+    }
+
+    /// Returns `true` if commands wait for the end of this call.
+    #[cfg(feature = "daemon")]
+    pub(crate) const fn has_commands(&self) -> bool {
+        !self.commands.given.is_empty()
+    }
+
+    /// Returns the commands with these tickets, which get no more replies.
+    #[cfg(feature = "daemon")]
+    pub(crate) fn forget(&mut self, is_gone: impl Fn(&Ticket) -> bool) -> Vec<RequestId> {
+        let gone = self.commands.askers.extract_if(
+            ..,
+            |_, asker| matches!(asker, Asker::Part(ticket) if is_gone(ticket)),
+        );
+        gone.map(|(id, _)| id).collect()
+    }
+
+    /// Ends a query before its timeout.
+    #[cfg(feature = "daemon")]
+    pub(crate) fn end_query(&mut self, id: RequestId) {
+        self.commands.give(Asker::Nobody, Command::EndQuery(id));
+    }
+
+    #[cfg(feature = "daemon")]
+    pub(crate) const fn stage(&self) -> Stage {
+        *self.stage
+    }
+
+    /// Ends the start-up. From now on, log lines are written.
+    pub(crate) fn open_gate(&mut self) {
+        *self.stage = Stage::Running;
+        self.journal.open_gate();
+    }
+
+    /// Returns `true` once a leave has been requested.
+    pub(crate) const fn leaves(&self) -> bool {
+        self.commands.leaves
+    }
+
+    /// Starts a graceful leave.
+    pub(crate) fn leave(&mut self, asker: Asker) {
+        self.commands.leaves = true;
+        self.journal
+            .info(format_args!("agent: requesting graceful leave from Serf"));
+        self.commands.give(asker, Command::Leave);
+    }
+
+    /// Leaves the cluster, then stops.
+    pub(crate) fn leave_and_stop(&mut self, asker: Asker) {
+        *self.stage = Stage::Leaving(self.now + LEAVE_MAX);
+        // If a leave has already been requested, wait for that one.
+        if !self.leaves() {
+            self.leave(asker);
+        }
+    }
+
+    /// Stops the agent once its parts have ended their work, because an event handler may have to
+    /// deregister this host.
+    pub(crate) fn finish(&mut self, end: End) {
+        if !matches!(self.stage, Stage::Finishing { .. } | Stage::Stopping(_)) {
+            let until = self.clock.now() + HANDLERS_END_MAX;
+            *self.stage = Stage::Finishing { until, end };
+        }
+    }
+
+    /// Stops the agent at once.
+    #[cfg(feature = "daemon")]
+    pub(crate) const fn stop(&mut self, end: End) {
+        *self.stage = Stage::Stopping(end);
+    }
+}
+
+impl Driver {
+    /// Calls the parts, and carries out the commands that they have given.
+    pub(crate) fn call<T>(
+        &mut self,
+        now: Time,
+        call: impl FnOnce(&mut Installed, &mut Context<'_>) -> T,
+    ) -> T {
+        let mut context = Context {
+            now,
+            node: &self.node,
+            journal: &mut self.journal,
+            registry: self.poll.registry(),
+            buffer: &mut self.buffer,
+            clock: &self.clock,
+            commands: &mut self.commands,
+            stage: &mut self.stage,
+        };
+        let result = call(&mut self.parts, &mut context);
+        self.carry_out_commands();
+        result
+    }
+
+    /// Gives a command to the core.
+    pub(crate) fn command(&mut self, asker: Asker, command: Command) {
+        self.commands.give(asker, command);
+        self.carry_out_commands();
+    }
+
+    /// Gives a request to the core.
+    pub(crate) fn request(&mut self, asker: Asker, request: Request) {
+        self.commands.push(asker, Given::Request(request));
+        self.carry_out_commands();
+    }
+
+    fn carry_out_commands(&mut self) {
+        for (id, given) in mem::take(&mut self.commands.given) {
+            let now = self.clock.now();
+            match given {
+                Given::Command(command) => self.feed(now, Stimulus::Command { id, command }),
+                Given::Request(request) => self.feed_request(now, id, request),
+            }
+        }
+    }
+}
