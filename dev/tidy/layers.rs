@@ -43,7 +43,7 @@ fn imports_only_point_down() {
 
 #[test]
 fn imports_inside_the_failure_detector_only_point_down() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../core/src/swim");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../core/src/swim");
     let layers = modules(&read(&folder.join("mod.rs")));
     assert!(layers.len() > 3, "swim/mod.rs has no modules");
     for (place, layer) in layers.iter().enumerate() {
@@ -117,7 +117,9 @@ fn used_modules(text: &str, depth: usize) -> BTreeSet<String> {
     let mut used = BTreeSet::new();
     for root in ["crate::", &climbing] {
         for (at, _) in code.match_indices(root) {
-            if code[..at].ends_with([':', '_']) || code[..at].ends_with(char::is_alphanumeric) {
+            // Exported macros have to use public paths, after `$crate`.
+            if code[..at].ends_with([':', '_', '$']) || code[..at].ends_with(char::is_alphanumeric)
+            {
                 continue;
             }
             let behind = &code[at + root.len()..];

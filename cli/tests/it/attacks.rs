@@ -1,4 +1,4 @@
-//! Attacks by someone who can reach the gossip ports (SECURITY.md). They run against our agents
+//! Attacks by someone who can reach the gossip ports (threat-model.md). They run against our agents
 //! alone, and against a cluster with one agent of HashiCorp's Serf. That agent has no defence
 //! against most attacks, so only our agents are checked.
 

@@ -92,7 +92,7 @@ fn a_wrong_setting_is_named_with_its_cure_after_one_member_was_asked() {
         (
             &["-encrypt", KEY],
             &["-encrypt", OTHER_KEY],
-            "has another key. Give the key",
+            "has another key. Pass the key",
         ),
         (
             &[],

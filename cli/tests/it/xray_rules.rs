@@ -138,7 +138,9 @@ fn disputes_old_incarnations_second_addresses_and_versions_are_named() {
     assert_eq!(findings(&reply), "disputed n1, late n2, twice n3, old n4");
     assert_eq!(reply["differ"]["n0"], json!({ "suspect@1": ["n1"] }));
     let text = serf(&["xray", &members.seed()]).stdout;
-    let text = text.replace(&members.addrs[0].ip().to_string(), "HOST");
+    let text = text
+        .replace(&members.addrs[3].to_string(), "ADDRESS3")
+        .replace(&members.addrs[5].to_string(), "ADDRESS5");
     insta::assert_snapshot!("xray_findings", text.split_once('\n').expect("a line").1);
 }
 

@@ -9,7 +9,7 @@ pub trait CompactSort<T> {
     /// Sorts by a comparison.
     fn compact_sort_by(&mut self, compare: impl FnMut(&T, &T) -> Ordering);
 
-    /// Sorts by a key.
+    /// Sorts by a key, which is computed for every comparison.
     fn compact_sort_by_key<K: Ord>(&mut self, mut key: impl FnMut(&T) -> K) {
         self.compact_sort_by(|one, other| key(one).cmp(&key(other)));
     }

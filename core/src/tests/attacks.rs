@@ -1,4 +1,4 @@
-//! Attacks by hosts that reach the gossip port, with and without the key (SECURITY.md).
+//! Attacks by hosts that reach the gossip port, with and without the key (threat-model.md).
 
 use core::net::Ipv6Addr;
 

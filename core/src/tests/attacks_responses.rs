@@ -1,4 +1,4 @@
-//! Attacks that repeat requests or use other members' names (SECURITY.md).
+//! Attacks that repeat requests or use other members' names (threat-model.md).
 
 use super::*;
 

@@ -50,6 +50,14 @@ fn status(agent: &Agent, name: &str) -> Option<Status> {
 }
 
 #[test]
+fn a_round_trip_is_estimated_once_a_member_has_been_probed() {
+    let [a, _b] = pair(|builder| builder);
+    wait_until(|| a.round_trip("b").is_some());
+    assert!(a.round_trip("b") < Some(Duration::from_secs(1)));
+    assert_eq!(a.round_trip("nobody"), None);
+}
+
+#[test]
 fn a_program_sees_members_come_change_and_go() {
     let [a, b] = pair(|builder| builder.tag("role", "web"));
     let mut events = a.events();

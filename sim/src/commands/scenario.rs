@@ -30,7 +30,9 @@ pub(crate) fn execute() -> ExitCode {
 /// The text is a copy, because a package has only its own files, and Windows no symbolic links.
 #[test]
 fn the_help_is_the_manual_of_scenarios() {
-    let manual = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/README.md");
+    let manual = std::path::Path::new(env!("CARGO_MANIFEST_DIR"))
+        .with_file_name("scenarios")
+        .join("README.md");
     let manual = std::fs::read_to_string(manual).expect("the manual");
     assert!(
         include_str!("scenario.txt") == manual,

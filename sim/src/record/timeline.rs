@@ -244,8 +244,21 @@ impl Timeline {
         let has_gap = tail.len() < self.left_out;
         let is_in_head = self.entries.last().is_none_or(|(last, _)| at < *last);
         let head = self.told().filter(|_| is_in_head || !has_gap);
-        let told = Vec::from_iter(head.chain(groups(&tail).filter(|_| !is_in_head || !has_gap)));
+        let mut told =
+            Vec::from_iter(head.chain(groups(&tail).filter(|_| !is_in_head || !has_gap)));
         let is_short = !has_gap && told.len() <= AROUND.0 + AROUND.1;
+        if !is_short {
+            // One member's join or failure takes many lines to spread, and would fill the excerpt.
+            told.dedup_by(|later, kept| {
+                let is_repeat = later.at <= at
+                    && matches!((&later.what, &kept.what),
+                    (What::Shared(Some(a), b), What::Shared(Some(c), d)) if (a, b) == (c, d));
+                if is_repeat {
+                    std::mem::swap(later, kept);
+                }
+                is_repeat
+            });
+        }
         let (before, after) = told.split_at(told.partition_point(|group| group.at <= at));
         let parts = match is_short {
             true => [before, after],

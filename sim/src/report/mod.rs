@@ -25,7 +25,10 @@ pub fn text(scenario: &Scenario, outcome: &Outcome) -> String {
         .min_by_key(|(at, _)| *at)
     {
         let ([before, after], is_all) = outcome.timeline.around(at, &names);
-        lines.extend((!is_all).then(|| "around the first failure".to_owned()));
+        lines.extend((!is_all).then(|| {
+            "around the first failure, with only the last line of a repeated member event"
+                .to_owned()
+        }));
         lines.extend(before);
         lines.push(format!("{:>9}  {finding}", ">>>"));
         lines.extend(after);

@@ -588,10 +588,7 @@ key = { nodes = ["b"], install = "second" }
             r#"tags = { a = { role = "db" } }"#,
             "to see the tags a: role=db; a sees a: role=web",
         ),
-        (
-            r#"keys = ["first"]"#,
-            "the keys first; a has first, another",
-        ),
+        (r#"keys = ["first"]"#, "the keys first; a has first, second"),
         (
             r#"keys = ["second", "first"]"#,
             "the keys second, first; a has first, second",

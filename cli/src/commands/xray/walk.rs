@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
-use villein_core::compact_sort::CompactSort as _;
 use villein_core::wire::{Alive, NodeState};
 use villein_core::{LamportTime, Name, SwimState};
 use villein_page::Belief;
@@ -143,7 +142,7 @@ impl<'a> Survey<'a> {
             // After an outage, any member may be the first one that returns.
             known.extend((0..self.members.len()).filter_map(|member| self.addr_of(member)));
             known.retain(|addr| is_host(addr) && !self.too_old.contains(addr));
-            known.compact_sort_by_key(|_| random::<4>());
+            known.sort_by_cached_key(|_| random::<4>());
         }
         self.answers.clear();
         (self.looks, self.bytes, self.estimate) = (self.looks + 1, 0, None);
@@ -186,7 +185,7 @@ impl<'a> Survey<'a> {
             } else {
                 usize::MAX
             };
-            named.compact_sort_by_key(|_| random::<4>());
+            named.sort_by_cached_key(|_| random::<4>());
             named.truncate((self.limits.bytes / cost).saturating_sub(1).clamp(1, most));
             named.extend(self.named(first, |cell| cell.belief != Belief::Alive));
         } else {

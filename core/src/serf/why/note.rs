@@ -182,7 +182,12 @@ impl Note {
         let bytes = Some(bytes).filter(|bytes| bytes.len() <= limits::NOTE_BYTES_MAX)?;
         let (mut note, rest): (Self, _) = postcard::take_from_bytes(bytes).ok()?;
         if let Body::Report(parts) = &mut note.body {
-            parts.extend(postcard::from_bytes::<Vec<Part>>(rest).unwrap_or_default());
+            // The parts are read one by one, because a later release may append unknown ones.
+            let mut rest = postcard::take_from_bytes::<usize>(rest).map_or(&[][..], |it| it.1);
+            while let Ok((part, after)) = postcard::take_from_bytes(rest) {
+                parts.push(part);
+                rest = after;
+            }
         }
         let is_too_long = matches!(&note.body, Body::Ask(call) | Body::Test(_, Some(call))
             if call.panel.named.len() > limits::PANEL_NAMED_MAX);
@@ -210,5 +215,27 @@ impl Note {
             ..*self
         };
         carrier(ctx, clock, NAME, &(note, later))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::vec;
+
+    use super::*;
+
+    #[test]
+    fn an_unknown_part_does_not_hide_those_before_it() {
+        let id = Id::of(&"a".into());
+        let note = Note {
+            from: id,
+            to: id,
+            is_forwarded: false,
+            body: Body::Report(Vec::new()),
+        };
+        let later = (2_usize, Part::AskerFailed(Duration::from_secs(3)), 99_u8);
+        let bytes = postcard::to_extend(&(note, later), vec![]).expect("encodes");
+        let read = Note::read(&bytes).expect("decodes").body;
+        assert!(matches!(read, Body::Report(parts) if matches!(parts[..], [Part::AskerFailed(_)])));
     }
 }
