@@ -240,7 +240,7 @@ mod tests {
             return;
         }
         fs::write(&path, text).expect("the repository can be written");
-        panic!("docs/reference/commands.md was out of date. It has been written anew; commit it");
+        panic!("docs/reference/commands.md was out of date. It has been rewritten; commit it");
     }
 
     #[test]

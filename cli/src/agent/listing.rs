@@ -144,7 +144,7 @@ that are marked with \"yes\". For the others, restart the agent. HashiCorp's Ser
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(&path, text).unwrap();
             panic!(
-                "docs/reference/configuration.md was out of date. It has been written anew; commit it"
+                "docs/reference/configuration.md was out of date. It has been rewritten; commit it"
             );
         }
     }

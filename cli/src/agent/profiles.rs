@@ -96,6 +96,6 @@ fn the_reference_has_the_times_of_every_profile() {
     let text = reference();
     if fs::read_to_string(&path).ok().as_deref() != Some(&text) {
         fs::write(&path, text).expect("the repository can be written");
-        panic!("docs/reference/profiles.md was out of date. It has been written anew; commit it");
+        panic!("docs/reference/profiles.md was out of date. It has been rewritten; commit it");
     }
 }

@@ -4,9 +4,8 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use std::thread;
 
-use rustix::process::{Signal, geteuid};
+use rustix::process::Signal;
 use villein_testing::{Folder, KEY};
 
 use crate::process::{Agent, Net, Process, Program};
@@ -51,15 +50,15 @@ fn an_agent_serves_its_user_at_a_socket_file_which_goes_with_it() {
     assert_eq!((run.code, run.stdout), (Some(1), refusal));
 }
 
-/// User ID of `nobody`.
-const STRANGER: u32 = 65534;
-
 #[cfg(target_os = "linux")] // Only there can a single thread change its user.
 #[test]
 fn a_command_sends_nothing_to_another_users_socket_file() {
     use std::io::Read as _;
     use std::os::unix::net::UnixListener;
-    if !geteuid().is_root() {
+    use std::thread;
+    /// User ID of `nobody`.
+    const STRANGER: u32 = 65534;
+    if !rustix::process::geteuid().is_root() {
         println!("skipped: only root can listen as another user");
         return;
     }

@@ -290,6 +290,8 @@ fn by_tcp(survey: &Survey, member: usize) -> Option<(Cause, String)> {
         Tcp::NoConnection => {
             let how = if was_stopped {
                 "Its agent was stopped, so the host was probably shut down."
+            } else if member == super::survey::ASKER {
+                "This is the agent that you asked: check that its host still has that address, and its firewall."
             } else {
                 "Its host is down, or cut off from this side."
             };

@@ -258,7 +258,7 @@ impl Cut<'_> {
             (true, Way::Both) => (
                 Cause::UdpBlocked,
                 format!(
-                    "No UDP passes {route}. TCP works: open UDP port {port} in both directions.{doubt}"
+                    "No UDP passes {route}. TCP works: open UDP port {port} in both directions. If it is open, look for a rate limit.{doubt}"
                 ),
             ),
             (true, _) => (

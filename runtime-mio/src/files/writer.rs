@@ -110,7 +110,7 @@ impl<D: Disk + Clone> Snapshot<D> {
     fn append(&mut self, disk: &D, lines: &[u8]) -> Result<(), PersistError> {
         if self.incomplete {
             return Err(PersistError(format!(
-                "{} must be written anew first",
+                "an earlier write to {} failed, and the file has not been replaced yet",
                 self.path.display()
             )));
         }

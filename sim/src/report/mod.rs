@@ -76,6 +76,12 @@ fn quoted(word: &str) -> String {
     };
     if word.bytes().all(is_plain) {
         word.to_owned()
+    } else if word
+        .split('\\')
+        .all(|part| !part.is_empty() && part.bytes().all(is_plain))
+    {
+        // A Windows path, which `cmd` and POSIX shells both read like this.
+        format!("\"{word}\"")
     } else {
         format!("'{}'", word.replace('\'', r"'\''"))
     }

@@ -105,11 +105,17 @@ impl EventScript {
             Some(words) => (words, false),
             None => (self.script.as_str(), true),
         };
-        let word = line
-            .split_whitespace()
-            .next()
-            .filter(|word| word.contains(std::path::is_separator))?;
-        let is_special = |char| INTERPRETED.contains(&char) && !std::path::is_separator(char);
+        let word = match line.strip_prefix('"').and_then(|rest| rest.split_once('"')) {
+            Some((quoted, rest)) if has_shell && (rest.is_empty() || rest.starts_with(' ')) => {
+                quoted
+            }
+            _ => line.split_whitespace().next()?,
+        };
+        let word = Some(word).filter(|word| word.contains(std::path::is_separator))?;
+        let is_special = |char| match char {
+            '%' | '^' => !crate::os::sys::HAS_POSIX_SHELL,
+            _ => INTERPRETED.contains(&char) && !std::path::is_separator(char),
+        };
         let is_open = has_shell && (word.contains(is_special) || line.contains("||"));
         (!is_open).then_some(word)
     }

@@ -39,6 +39,9 @@ pub(crate) use std::os::fd::AsFd as AsSocket;
 /// The directory of the files `hosts` and `services`.
 pub(crate) const ETC: &str = "/etc";
 
+/// Whether the shell follows POSIX. If not, it is `cmd`.
+pub const HAS_POSIX_SHELL: bool = true;
+
 /// The settings that this system cannot honour, each with the reason.
 pub const UNSUPPORTED: &[(&str, &str)] = &[];
 

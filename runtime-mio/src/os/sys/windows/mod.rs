@@ -25,6 +25,9 @@ pub(crate) use std::os::windows::io::AsSocket;
 
 pub(crate) const ETC: &str = r"C:\Windows\System32\drivers\etc";
 
+/// Whether the shell follows POSIX. If not, it is `cmd`.
+pub const HAS_POSIX_SHELL: bool = false;
+
 /// Whether services usually run under systemd.
 pub const HAS_SYSTEMD: bool = false;
 
