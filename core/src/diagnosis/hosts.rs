@@ -290,7 +290,7 @@ fn by_tcp(survey: &Survey, member: usize) -> Option<(Cause, String)> {
         Tcp::NoConnection => {
             let how = if was_stopped {
                 "Its agent was stopped, so the host was probably shut down."
-            } else if member == super::survey::ASKER {
+            } else if member == ASKER {
                 "This is the agent that you asked: check that its host still has that address, and its firewall."
             } else {
                 "Its host is down, or cut off from this side."

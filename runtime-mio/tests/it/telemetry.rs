@@ -2,11 +2,15 @@
 
 use std::io::{BufRead, BufReader};
 use std::net::{TcpListener, UdpSocket};
+use std::time::Instant;
 
 use villein::daemon::Signal;
 use villein_testing::{Output, PATIENCE, poll};
 
 use crate::support::Running;
+
+/// The gauges of the process come from /proc.
+const HAS_PROC: bool = cfg!(all(target_os = "linux", not(feature = "posix")));
 
 #[test]
 fn what_was_measured_is_written_once_its_interval_is_over() {
@@ -26,7 +30,11 @@ fn what_was_measured_is_written_once_its_interval_is_over() {
         "[C] 'serf-agent.agent.ipc.command': Count: ",
         "[C] 'serf-agent.serf.member.join': Count: 1 Sum: 1.000 LastUpdated: ",
         "[G] 'serf-agent.memberlist.health.score': 0.000\n",
-        "[G] 'serf-agent.runtime.num_goroutines': ",
+        if HAS_PROC {
+            "[G] 'serf-agent.runtime.num_goroutines': "
+        } else {
+            ""
+        },
         "[S] 'serf-agent.serf.queue.Intent': Count: 1 Sum: ",
     ];
     // An interval lasts ten seconds, and the expected values may be in two of them. Until an
@@ -69,14 +77,17 @@ fn servers_get_what_is_measured() {
             name == "serf-agent.serf.member.join" && value.ends_with(".000000|c"),
             name == "serf-agent.memberlist.tcp.connect" && value == "1.000000|c",
             name == "serf-agent.memberlist.udp.sent" && value.ends_with(".000000|c"),
-            name == format!("serf-agent.{host}.runtime.num_goroutines") && value.ends_with("|g"),
+            !HAS_PROC
+                || (name == format!("serf-agent.{host}.runtime.num_goroutines")
+                    && value.ends_with("|g")),
             name == "serf-agent.serf.queue.Event" && value == "0.000000|ms",
         ]
     };
     let complete = |lines: &mut dyn Iterator<Item = String>| {
         let mut seen = [false; 6];
+        let start = Instant::now();
         while seen.contains(&false) {
-            let Some(line) = lines.next() else {
+            let Some(line) = lines.next().filter(|_| start.elapsed() < PATIENCE) else {
                 panic!("not all came: {seen:?}")
             };
             for (seen, came) in seen.iter_mut().zip(wanted(&line)) {
