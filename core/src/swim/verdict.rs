@@ -392,7 +392,7 @@ impl Suspects {
         ctx.log(Log::SuspectAnswered(name));
         if again {
             // The suspect answers but does not refute the suspicion. It may have restarted and have
-            // no members remainingssip to.
+            // no members to gossip to.
             shared.streams.contact(ctx, ExchangeKind::Reconnect, to);
         }
     }

@@ -111,7 +111,7 @@ impl Queries {
             name,
             addr,
             is_live,
-        }) = read_testimony(payload).filter(|_| is_member)
+        }) = read_ballot(payload).filter(|_| is_member)
         else {
             return;
         };
@@ -240,7 +240,7 @@ struct Ballot {
 }
 
 /// Decodes a member record. Returns `None` if the response has none.
-fn read_testimony(payload: &[u8]) -> Option<Ballot> {
+fn read_ballot(payload: &[u8]) -> Option<Ballot> {
     let (&TESTIMONY, rest) = payload.split_first()? else {
         return None;
     };
