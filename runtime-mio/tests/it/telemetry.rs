@@ -2,7 +2,6 @@
 
 use std::io::{BufRead, BufReader};
 use std::net::{TcpListener, UdpSocket};
-use std::time::Instant;
 
 use villein::daemon::Signal;
 use villein_testing::{Output, PATIENCE, poll};
@@ -85,9 +84,9 @@ fn servers_get_what_is_measured() {
     };
     let complete = |lines: &mut dyn Iterator<Item = String>| {
         let mut seen = [false; 6];
-        let start = Instant::now();
+        let mut lines = lines.take(2_000); // Gauges never stop arriving.
         while seen.contains(&false) {
-            let Some(line) = lines.next().filter(|_| start.elapsed() < PATIENCE) else {
+            let Some(line) = lines.next() else {
                 panic!("not all came: {seen:?}")
             };
             for (seen, came) in seen.iter_mut().zip(wanted(&line)) {
