@@ -39,9 +39,11 @@ impl Server {
     }
 
     fn turn(&mut self) {
-        self.poll
-            .poll(&mut self.events, Some(Duration::from_millis(1)))
-            .expect("polls");
+        let timeout = Some(Duration::from_millis(1));
+        // Other tests in this process cause signals.
+        if let Err(error) = self.poll.poll(&mut self.events, timeout) {
+            assert_eq!(error.kind(), ErrorKind::Interrupted);
+        }
         for event in &self.events {
             match Source::of(event.token()) {
                 Some(Source::HttpListener) => self.http.listener_ready(),
