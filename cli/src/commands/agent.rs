@@ -178,8 +178,8 @@ fn show(
     if let Some(chosen) = chosen {
         warnings.extend(chosen.former.map(|former| {
             format!(
-                "'advertise': this agent will advertise {}, but Villein 0.1.0 advertised {former} on this host. If you upgrade \
-                 from 0.1.0 and other members reach only {former}, set 'advertise' to it",
+                "'advertise': this agent will advertise {}, but early builds of Villein 0.1.0 advertised {former} on this host. If you upgrade \
+                 from a build without 'serf why' and other members reach only {former}, set 'advertise' to it",
                 chosen.ip
             )
         }));

@@ -1,4 +1,4 @@
-//! The parts of the interface that later releases can extend. The types of 0.2.0 are closed, so new
+//! The parts of the interface that later releases can extend. The types of 0.1.0 are closed, so new
 //! settings, commands and notifications go here.
 
 use alloc::boxed::Box;

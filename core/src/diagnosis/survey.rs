@@ -100,7 +100,7 @@ pub(crate) struct Link {
     /// Time for which the target's name had been listed at the command, at least.
     pub(crate) known_seconds: u64,
     pub(crate) is_listed_failed: bool,
-    /// These travel separately, because 0.2.0 does not know them.
+    /// These travel separately, because 0.1.0 does not know them.
     #[serde(skip)]
     pub(crate) marks: Vec<Mark>,
 }

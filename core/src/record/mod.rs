@@ -386,14 +386,10 @@ pub struct OtherBuild {
 
 impl fmt::Display for OtherBuild {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // That release was numbered after it had been built.
-        let recorded = match self.recorded.as_str() {
-            "0.1.0+31" => "0.2.0 (build 0.1.0+31)",
-            other => other,
-        };
         write!(
             f,
-            "recorded by villein {recorded}, this is villein {}: reproducing its outputs needs the sim of the release that recorded it",
+            "recorded by villein {}, this is villein {}: reproducing its outputs needs the sim of the release that recorded it",
+            self.recorded,
             build()
         )
     }

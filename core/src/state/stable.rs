@@ -74,7 +74,7 @@ pub(crate) struct StableSeen<T> {
     pub(crate) items: Vec<(LamportTime, T)>,
 }
 
-/// The struct that follows [`StableState`]. Checkpoints of 0.2.0 lack it.
+/// The struct that follows [`StableState`]. Checkpoints of 0.1.0 lack it.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct StableDelivery {
     pub(crate) replay: bool,

@@ -110,7 +110,7 @@ fn the_snapshot_is_rewritten_with_members_and_clocks() {
 }
 
 #[test]
-fn checkpoints_before_release_0_2_0_are_refused() {
+fn checkpoints_of_early_builds_are_refused() {
     let restored = Node::restore(&[18, 1, 2], &[0; 32]);
     assert_eq!(restored.err(), Some(RestoreError::Version(18)));
 }

@@ -51,7 +51,7 @@ pub struct DefaultAddress {
     pub has_route: bool,
     /// Set if the default route is on another interface.
     pub is_doubtful: bool,
-    /// The address that release 0.1.0 chose on this host, if that is another one.
+    /// The address that early builds of 0.1.0 chose on this host, if that is another one.
     pub former: Option<IpAddr>,
 }
 
@@ -135,7 +135,7 @@ fn choose_by(
     })
 }
 
-/// Returns the choice of release 0.1.0: the first private IPv4 address, or else the first unique
+/// Returns the choice of commit 908f827: the first private IPv4 address, or else the first unique
 /// local IPv6 address.
 fn first_private(interfaces: &[Interface]) -> Option<IpAddr> {
     let ips = interfaces.iter().map(|found| found.ip);

@@ -25,7 +25,7 @@ fn the_inputs_of_a_stored_recording_are_listed() {
             (output.status.code(), out.unwrap(), err.unwrap())
         };
         let (code, listing, problem) = replay(&[]);
-        // The newest release replays its own recording until the node's state changes.
+        // A release replays its own recording until the node's state changes.
         if code == Some(0) && version == env!("CARGO_PKG_VERSION") {
             assert!(listing.contains("replays exactly"), "{listing}");
             continue;

@@ -108,8 +108,9 @@ fn the_start_and_the_check_tell_why_an_address_is_announced() {
 }
 
 #[test]
-fn the_check_warns_if_release_0_1_0_advertised_another_address() {
-    let warning = "will advertise 10.13.0.5, but Villein 0.1.0 advertised 192.168.122.1";
+fn the_check_warns_if_early_builds_advertised_another_address() {
+    let warning =
+        "will advertise 10.13.0.5, but early builds of Villein 0.1.0 advertised 192.168.122.1";
     let Some(host) = Host::new(HOSTS[0].0) else {
         return;
     };

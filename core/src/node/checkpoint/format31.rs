@@ -1,4 +1,4 @@
-//! Reads the checkpoints of release 0.2.0.
+//! Reads the checkpoints of release 0.1.0.
 //!
 //! Their format has no stable part: it is the postcard encoding of that release's whole `Node`.
 //! The constants below describe that encoding, under the names that its types had, so that the

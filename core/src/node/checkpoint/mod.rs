@@ -31,7 +31,8 @@ pub enum RestoreError {
     /// The bytes are not a checkpoint, or are truncated.
     #[error("the bytes are no checkpoint")]
     Malformed,
-    /// The checkpoint has a format that this build cannot read, such as that of release 0.1.0.
+    /// The checkpoint has a format that this build cannot read, such as that of an early build of
+    /// 0.1.0 (commit 908f827).
     #[error("the checkpoint has format {0}, this build reads {CHECKPOINT_VERSION}")]
     Version(u16),
     /// The configuration is invalid.
@@ -54,8 +55,8 @@ impl Node {
         encode(&(CHECKPOINT_VERSION, b"".as_slice(), self))
     }
 
-    /// Restores a node from a checkpoint of any release from 0.2.0 on, for example in a new
-    /// process. The times of its inputs continue from those before the checkpoint.
+    /// Restores a node from a checkpoint of any release, for example in a new process. The times of
+    /// its inputs continue from those before the checkpoint.
     ///
     /// `entropy` must be fresh bytes from the operating system. With only the random state of the
     /// checkpoint, the node would reuse nonces for new packets, which breaks AES-GCM.
@@ -68,7 +69,8 @@ impl Node {
     /// as complete. Network coordinates are measured again.
     ///
     /// # Errors
-    /// Returns an error if the bytes are not a checkpoint, or are one of release 0.1.0.
+    /// Returns an error if the bytes are not a checkpoint, or are one of an early build of 0.1.0
+    /// (before commit 939eb02).
     pub fn restore(bytes: &[u8], entropy: &[u8; 32]) -> Result<Self, RestoreError> {
         let (version, rest) = split_version(bytes)?;
         let state: Option<(StableState, &[u8])> = match version {

@@ -55,7 +55,7 @@ const QUERY_PROTOCOL: u8 = 4;
 const LATE_JOINERS_MAX: usize = 64;
 
 /// The bit of a query's id which says that its asker polls for lost responses and fetches large
-/// ones. HashiCorp's agents and Villein 0.2.0 draw ids without it.
+/// ones. HashiCorp's agents and Villein 0.1.0 draw ids without it.
 const RETRY_BIT: u32 = 1 << 31;
 
 const fn can_retry(key: QueryKey) -> bool {
@@ -453,7 +453,7 @@ impl Queries {
         }
         senders.insert(from.clone());
         if let Some(retry) = running.retry.as_mut().filter(|_| ack && payload.is_empty()) {
-            // It is HashiCorp's agent or Villein 0.2.0, which ignore polls.
+            // It is HashiCorp's agent or Villein 0.1.0, which ignore polls.
             retry.give_up(&from);
         }
         ctx.measure(if ack {

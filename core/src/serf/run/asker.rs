@@ -29,7 +29,7 @@ const TRANSFER_ATTEMPTS: u8 = 3;
 const OVER_LIMIT: &str = "error limit exceeded";
 const NO_PAYLOAD: &str = "the payload could not be sent over TCP";
 const NO_OUTPUT: &str = "it could not be fetched over TCP";
-const NO_PLAIN_ANSWER: &str = "no answer to a plain query (Serf or Villein 0.2.0): it has no handler, or that failed, \
+const NO_PLAIN_ANSWER: &str = "no answer to a plain query (Serf or Villein 0.1.0): it has no handler, or that failed, \
                                was slow, or printed nothing or too much";
 
 /// A run that this node has asked for.

@@ -20,7 +20,7 @@ use crate::state::evidence::{Restarts, Stranger};
 use crate::state::members::{Member, Table};
 use crate::wire::{Message, Query, Received, SerfMessage, memberlist};
 
-/// The name of the query. Every change of an encoded field needs a new one. [`Part`]s that 0.2.0 does
+/// The name of the query. Every change of an encoded field needs a new one. [`Part`]s that 0.1.0 does
 /// not know follow the note, where it does not read.
 const NAME: &[u8] = b"_serf_why1";
 

@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use villein::{Agent, Feed};
 use villein_core::{Config, Event, Node, Status};
 use villein_releases::{Cluster, config, describe, event};
-use villein_testing::{PATIENCE, releases, wait_until};
+use villein_testing::{Folder, PATIENCE, releases, wait_until};
 
 const IP: &str = "127.0.0.1";
 
@@ -151,7 +151,8 @@ fn has_left(event: &villein::Event) -> bool {
 #[test]
 fn examples_of_the_agent_join_answer_and_leave() {
     for (version, _) in releases() {
-        for (name, query) in [("tasks", "version"), ("threads", "load")] {
+        let of_threads = if version == "0.1.0" { "load" } else { "uptime" };
+        for (name, query) in [("tasks", "version"), ("threads", of_threads)] {
             let (agent, mut events, program) = beside_an_agent(name, &version);
             // The example may not listen for queries yet.
             wait_until(|| {
@@ -183,5 +184,47 @@ fn the_example_of_the_core_joins_sends_and_leaves() {
 fn failures_keep_their_variants() {
     for (version, _) in releases() {
         Program::start("errors", &version, &[IP]).succeeds();
+    }
+}
+
+/// `cargo add` writes a requirement that only versions 0.2.x meet.
+#[test]
+fn the_manifest_of_a_users_program_still_resolves() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..");
+    let clone = root.to_str().expect("text").replace('\\', "/");
+    // The upgrade notes ask users of 0.1.0 to edit their manifests.
+    let frozen = Vec::from_iter(
+        releases()
+            .into_iter()
+            .filter(|(version, _)| version != "0.1.0"),
+    );
+    assert!(!frozen.is_empty());
+    for (_, files) in frozen {
+        let manifest = fs::read_to_string(files.join("manifest.toml")).expect("a manifest");
+        let manifest = manifest.replace("path = \"villein/", &format!("path = \"{clone}/"));
+        let folder = Folder::new();
+        fs::create_dir(folder.path("src")).expect("a folder");
+        folder.write("src/main.rs", "fn main() {}");
+        // With our lock file, Cargo needs only the packages that this test was built with.
+        fs::copy(root.join("Cargo.lock"), folder.path("Cargo.lock")).expect("a lock file");
+        let mut cargo = Command::new(env!("CARGO"));
+        cargo.args(["tree", "--offline", "--depth=1", "--manifest-path"]);
+        let output = cargo.arg(folder.write("Cargo.toml", &manifest)).output();
+        let output = output.expect("cargo starts");
+        let [tree, errors] = [&output.stdout, &output.stderr].map(|it| String::from_utf8_lossy(it));
+        let wanted = concat!("villein v", env!("CARGO_PKG_VERSION"));
+        assert!(tree.contains(wanted), "{tree}{errors}");
+    }
+}
+
+#[test]
+fn a_release_has_the_name_that_its_build_recorded() {
+    for (version, files) in releases() {
+        let recording = fs::read(files.join("recording/00000000.villein")).expect("a recording");
+        let build = format!("{version}+");
+        assert!(
+            String::from_utf8_lossy(&recording).contains(&build),
+            "{version}"
+        );
     }
 }
