@@ -25,6 +25,7 @@ from phases.cluster import Cluster, Streams, now
 from villein import proc
 from villein.agent import Agent
 from villein.namespace import enter_network_namespace
+from villein.original import hashicorp_serf
 
 LOSS = (
     "table ip loss { chain in { type filter hook input priority 0; "
@@ -127,10 +128,11 @@ def main() -> None:
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--ours", required=True, help="Villein's serf binary")
-    parser.add_argument("--theirs", default="/usr/bin/serf", help="HashiCorp's serf binary")
+    parser.add_argument("--theirs", help="HashiCorp's serf binary (default: from the PATH)")
     parser.add_argument("--size", type=int, default=50, help="number of agents (default 50)")
     parser.add_argument("--cases", default="mixed,joined,loss,large", help="default: all")
     args = parser.parse_args()
+    args.theirs = args.theirs or hashicorp_serf()
     if not enter_network_namespace():
         raise SystemExit("cannot create a network namespace")
     ours, theirs = [args.ours] * args.size, [args.theirs] * args.size

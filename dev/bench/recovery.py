@@ -13,6 +13,7 @@ import time
 
 from villein import script
 from villein.agent import Agent, wait_until
+from villein.original import hashicorp_serf
 
 PATIENCE = 60
 
@@ -36,11 +37,11 @@ def show(what, times):
 def main():
     parser = script.parser(__doc__)
     parser.add_argument("--ours", type=int, default=5, help="number of agents that run it (default 5)")
-    parser.add_argument("--original", type=int, default=0, help="number of agents that run the `serf` on the PATH (default 0)")
+    parser.add_argument("--original", type=int, default=0, help="number of agents that run HashiCorp's `serf` from the PATH (default 0)")
     parser.add_argument("--rounds", type=int, default=8, help="number of rounds, about 50 s each (default 8)")
     options = parser.parse_args()
     folder, agents = tempfile.mkdtemp(prefix="recovery-"), []
-    original = shutil.which("serf")
+    original = hashicorp_serf() if options.original else None
     try:
         for number in range(options.ours + options.original):
             agents.append(agent(options.serf if number < options.ours else original, folder, number))

@@ -21,6 +21,7 @@ import tempfile
 from phases import cost
 from villein.agent import Agent, wait_until
 from villein.namespace import enter_network_namespace
+from villein.original import hashicorp_serf
 from villein.script import print_table
 
 ROOT = os.path.dirname(os.path.dirname(os.path.dirname(os.path.abspath(__file__))))
@@ -153,12 +154,14 @@ def commands(arguments):
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("what", choices=["core", "simulator", "large", "agents", "commands"], help="table to measure")
-    parser.add_argument("--serf", default="/usr/bin/serf", help="original program to compare with (default /usr/bin/serf)")
+    parser.add_argument("--serf", help="original program to compare with (default: HashiCorp's serf from the PATH)")
     parser.add_argument("--sizes", default="25,100", help="numbers of agents (default 25,100)")
     parser.add_argument("--rounds", type=int, default=5, help="rounds of `agents` (default 5)")
     parser.add_argument("--idle", type=int, default=180, help="seconds to measure idle agents, at least one push/pull (default 180)")
     parser.add_argument("--times", type=int, default=21, help="runs of each command (default 21)")
     arguments = parser.parse_args()
+    if arguments.what in ("agents", "commands"):
+        arguments.serf = arguments.serf or hashicorp_serf()
     {"core": core, "simulator": simulator, "large": large, "agents": lambda: agents(arguments),
      "commands": lambda: commands(arguments)}[arguments.what]()
 

@@ -16,6 +16,7 @@ import time
 
 from villein import script
 from villein.agent import Agent, wait_until
+from villein.original import hashicorp_serf
 
 PATIENCE = 60
 
@@ -71,7 +72,7 @@ def main():
     parser.add_argument("--kills", type=int, default=4, help="agents killed in each cluster (default 4)")
     parser.add_argument("--downtimes", default="4,5,6", help="seconds between stop and start (default 4,5,6)")
     options = parser.parse_args()
-    original = shutil.which("serf")
+    original = hashicorp_serf()
     kinds = {"ours": [options.serf] * options.size, "original": [original] * options.size,
              "mixed": [options.serf] * (options.size - options.size // 2) + [original] * (options.size // 2)}
     folder, clusters = tempfile.mkdtemp(prefix="restarts-"), []

@@ -171,7 +171,7 @@ fn a_terminal_is_told_which_members_did_not_answer() {
     one.wait_for_members("n1 alive, n2 alive");
     // Without a terminal, standard error stays empty.
     one.ask(&["query", "-timeout=1s", "deploy"]);
-    let Some(script) = installed("script", None) else {
+    let Some(script) = installed("script") else {
         return;
     };
     let text = |one: &Agent| on_terminal(&script, one, "query -timeout=3s deploy >/dev/null");
@@ -192,7 +192,7 @@ fn one_setting_allows_answers_of_one_mebibyte() {
 
 #[test]
 fn a_terminal_gets_no_escape_sequences_of_an_answer() {
-    let Some(script) = installed("script", None) else {
+    let Some(script) = installed("script") else {
         return;
     };
     let one = Agent::start(

@@ -2,14 +2,14 @@
 
 use std::fmt::Debug;
 use std::net::UdpSocket;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::{io, thread};
 
 use rustix::process::{Pid, Signal, kill_process};
-use villein_testing::{Client, Output, installed, poll, untimed};
+use villein_testing::{Client, Output, hashicorp_serf, poll, untimed};
 
 use crate::serf::{Run, command_of};
 
@@ -353,5 +353,20 @@ pub(crate) fn three_with(first: Program, net: Net, words: &[&str]) -> [Agent; 3]
 
 /// Returns HashiCorp's Serf, or `None` if it is not installed.
 pub(crate) fn original() -> Option<Program> {
-    installed("serf", Path::new(env!("CARGO_BIN_EXE_serf")).parent()).map(Program::Original)
+    hashicorp_serf().map(Program::Original)
+}
+
+#[test]
+fn an_installed_villein_is_not_taken_for_hashicorps_serf() {
+    let folders = [(); 3].map(|()| villein_testing::Folder::new());
+    let programs = [env!("CARGO_BIN_EXE_serf").into(), "/usr/bin/true".into()];
+    let original = hashicorp_serf();
+    for (folder, program) in folders.iter().zip(programs.iter().chain(&original)) {
+        std::os::unix::fs::symlink(program, folder.path("serf")).expect("a link");
+    }
+    let path = std::env::join_paths(folders.iter().map(|folder| folder.path("")));
+    assert_eq!(
+        villein_testing::hashicorp_serf_in(&path.expect("a PATH")),
+        original.map(|_| folders[2].path("serf").into())
+    );
 }

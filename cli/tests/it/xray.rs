@@ -159,7 +159,7 @@ fn watching_names_a_killed_and_a_frozen_member_and_the_end_of_the_freeze() {
 
 #[test]
 fn alertmanagers_are_shown_by_address_with_their_links_and_the_number_of_silences() {
-    let Some(program) = installed("prometheus-alertmanager", None) else {
+    let Some(program) = installed("prometheus-alertmanager") else {
         return;
     };
     let (folder, net) = (Folder::new(), net!());

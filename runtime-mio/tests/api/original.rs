@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use villein::{Agent, Event};
-use villein_testing::{KEY, installed, wait_until};
+use villein_testing::{KEY, hashicorp_serf, wait_until};
 
 /// An agent of HashiCorp's Serf, which is killed when this is dropped.
 struct Original<'a> {
@@ -83,8 +83,7 @@ async fn program(ip: &str, member: &str, key: Option<&str>) -> Result<Vec<String
 
 #[test]
 fn a_program_is_a_member_of_a_cluster_of_hashicorps_agents() {
-    let Some(serf) = installed("serf", None).filter(|_| villein_testing::has_loopback_aliases())
-    else {
+    let Some(serf) = hashicorp_serf().filter(|_| villein_testing::has_loopback_aliases()) else {
         return;
     };
     let play = |net: &str, key: Option<&str>| {

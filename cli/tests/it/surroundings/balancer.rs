@@ -9,7 +9,7 @@ use crate::process::{Program, UP};
 
 #[test]
 fn haproxy_keeps_a_healthy_agent_whatever_its_check_sends() {
-    let Some(program) = installed("haproxy", None) else {
+    let Some(program) = installed("haproxy") else {
         return;
     };
     let Some(host) = Host::new("true") else {
