@@ -399,7 +399,8 @@ impl Node {
             Stimulus::Stream { id, event } => self.on_stream(id, event, out),
             Stimulus::Resolved { id, result } => {
                 self.with(out, |ctx, swim, serf| {
-                    serf.contacts.on_resolved(ctx, swim, id, result)
+                    serf.contacts.on_resolved(ctx, swim, id, result);
+                    serf.delivery().after_join_step(ctx);
                 });
             }
             Stimulus::Stalled { activity } => self.timers.stall(activity),
@@ -593,9 +594,11 @@ impl Node {
                         ExchangeKind::Periodic => {
                             swim.on_periodic_end(ctx, outcome.exchange, &outcome.result)
                         }
-                        ExchangeKind::Join | ExchangeKind::RetryJoin => serf
-                            .contacts
-                            .on_join_exchange(ctx, swim, to, outcome.result),
+                        ExchangeKind::Join | ExchangeKind::RetryJoin => {
+                            serf.contacts
+                                .on_join_exchange(ctx, swim, to, outcome.result);
+                            serf.delivery().after_join_step(ctx);
+                        }
                         ExchangeKind::Reconnect => {
                             serf.contacts.on_reconnect_end(ctx, to, &outcome.result)
                         }

@@ -138,12 +138,22 @@ impl Delivery<'_> {
         targets: Vec<JoinTarget>,
         replay: Option<bool>,
     ) {
+        let is_first = !self.history.has_contact();
         let kind = JoinKind {
             replay: replay.unwrap_or_else(|| self.history.replays()),
             is_automatic: replay.is_none(),
-            is_first: !self.history.has_contact(),
+            is_first,
+            is_initial: is_first && replay.is_some(),
         };
         self.contacts.join(ctx, swim, id, targets, kind);
+    }
+
+    /// Delivers the deferred events if the first join attempt has ended without reaching another
+    /// member. Called after each input that can end a join.
+    pub(crate) fn after_join_step(&mut self, ctx: &mut Ctx<'_>) {
+        if !self.contacts.has_initial_join() {
+            self.events.deliver_deferred(ctx);
+        }
     }
 
     /// Continues after a first contact that an earlier process has made.
@@ -180,6 +190,14 @@ impl Delivery<'_> {
             queries: state.query_ltime,
         };
         self.witness_clocks(ctx, clocks, peer.is_joined());
+        if peer.is_joined() && peer.is_member {
+            match past {
+                Past::Replay => self.events.deliver_deferred(ctx),
+                Past::Deliver | Past::Skip | Past::SkipForNow | Past::Defer => {
+                    self.events.skip_deferred(ctx);
+                }
+            }
+        }
         self.events.apply(ctx, past, clocks.events);
         let is_first = peer.is_member && !self.history.has_contact();
         if is_first || past != Past::Deliver {

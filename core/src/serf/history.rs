@@ -1,12 +1,17 @@
 //! Decides which past user events and queries a process handles.
 //!
-//! The decision is made once, in the first push/pull with another member, whichever side starts it:
+//! Events are past if they were sent before the first push/pull with another member, whichever side
+//! starts it:
 //!
-//! | The process starts with | Events sent before that |
+//! | The process starts with | Past events |
 //! |---|---|
 //! | no snapshot, no replay | skipped, unless a member that did not know its name joins it |
-//! | a snapshot and a join, no replay | skipped |
-//! | a snapshot, or replay | delivered, if they are newer than the snapshot's clock |
+//! | a snapshot, no replay, and a first join attempt that reaches another member | skipped |
+//! | a snapshot otherwise, or replay | delivered, if they are newer than the snapshot's clock |
+//!
+//! A member from the snapshot often answers before the join target does. In Serf, the faster one
+//! decides. Here the events wait for the result of the attempt (`deferred.rs`), so that the outcome
+//! does not depend on timing.
 //!
 //! From then on only an operator's join without replay skips events, as in Serf.
 
@@ -54,6 +59,8 @@ pub(super) enum Past {
     Skip,
     /// They are delivered only if an operator joins with replay.
     SkipForNow,
+    /// They wait for the result of the first join attempt.
+    Defer,
 }
 
 /// The state of that decision.
@@ -87,9 +94,11 @@ impl History {
         self.replay
     }
 
-    /// Returns `true` if the first contact skips past events.
+    /// Returns `true` if past events may be skipped.
     fn skips(&self, ctx: &Ctx<'_>, contacts: &Contacts) -> bool {
-        let retry = ctx.config.serf.retry_join.as_ref();
+        // With a snapshot, only the first attempt of a retry-join counts.
+        let counts = !self.has_snapshot || contacts.has_initial_join();
+        let retry = ctx.config.serf.retry_join.as_ref().filter(|_| counts);
         let by_operator = contacts.join_kinds().find(|join| !join.is_automatic);
         let join = by_operator
             .map(|join| join.replay)
@@ -123,10 +132,11 @@ impl History {
     ) -> Past {
         let join = contacts.join_kinds().next().filter(|_| peer.is_joined());
         if let Some(join) = join.filter(|join| !join.is_automatic) {
-            return if join.replay {
-                Past::Replay
-            } else {
-                Past::Skip
+            return match (join.replay, peer.is_member) {
+                (true, _) => Past::Replay,
+                (false, true) => Past::Skip,
+                // A seed has joined itself.
+                (false, false) => Past::Deliver,
             };
         }
         // Agents that restart together may reach each other before a target that knows the events.
@@ -134,6 +144,7 @@ impl History {
         let is_ours = self.has_snapshot || peer.is_our_cluster();
         match is_first && peer.is_member && is_ours && self.skips(ctx, contacts) {
             true if peer.is_joined() => Past::Skip,
+            true if self.has_snapshot => Past::Defer,
             true => Past::SkipForNow,
             false => Past::Deliver,
         }

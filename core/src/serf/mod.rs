@@ -30,6 +30,7 @@ pub(crate) mod carrier;
 mod catch_up;
 mod coalesce;
 mod contacts;
+mod deferred;
 mod delivery;
 mod direct;
 mod history;
@@ -164,6 +165,8 @@ impl Serf {
     ) {
         if matches!(command, Command::Leave | Command::Stop) {
             self.delivery().with_runs(ctx, swim, Runs::stop_all);
+            // The process may exit before its first join attempt has a result.
+            self.events.deliver_deferred(ctx);
         }
         match command {
             Command::Join { targets, replay } => {

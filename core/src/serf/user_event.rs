@@ -22,6 +22,7 @@ use crate::base::types::{Name, Slot};
 use crate::formats::snapshot::Line;
 use crate::serf::carrier::Summary;
 use crate::serf::catch_up::CatchUp;
+use crate::serf::deferred::Deferred;
 use crate::serf::direct::Direct;
 use crate::serf::history::Past;
 use crate::serf::reply;
@@ -79,6 +80,8 @@ pub(crate) struct UserEvents {
     /// Total number of events in `coalesced`.
     coalesced_len: usize,
     catch_up: CatchUp,
+    /// Set from a first contact that overtook the first join attempt until that attempt has a result.
+    deferred: Option<Deferred>,
 }
 
 impl UserEvents {
@@ -88,6 +91,7 @@ impl UserEvents {
             coalesced: SortedMap::new(),
             coalesced_len: 0,
             catch_up: CatchUp::default(),
+            deferred: None,
         }
     }
 
@@ -140,14 +144,45 @@ impl UserEvents {
         if !self.seen.hear(ctx, event.ltime, EventKey(event), limits) {
             return false;
         }
-        ctx.note(&Line::EventClock(event.ltime));
         self.catch_up.on_news(ctx, &self.seen);
+        if !self.deferred.as_mut().is_some_and(|it| it.hold(event)) {
+            self.deliver(ctx, event);
+        } else if self.deferred.as_ref().is_some_and(Deferred::is_full) {
+            self.deliver_deferred(ctx);
+        }
+        true
+    }
+
+    /// Passes a new event to the program, through the coalescing window if it has the flag.
+    fn deliver(&mut self, ctx: &mut Ctx<'_>, event: &UserEvent) {
+        ctx.note(&Line::EventClock(event.ltime));
         if event.coalesce && ctx.config.serf.coalesce.is_some() {
             self.hold_back(ctx, event);
         } else {
             ctx.emit(Event::User(event.clone()));
         }
-        true
+    }
+
+    /// Delivers all deferred events, including those that were missed before this process started.
+    pub(super) fn deliver_deferred(&mut self, ctx: &mut Ctx<'_>) {
+        let deferred = self.deferred.take();
+        for event in deferred.map(Deferred::into_sorted).unwrap_or_default() {
+            self.deliver(ctx, &event);
+        }
+    }
+
+    /// Skips the deferred events that were sent before the first contact, and delivers the others.
+    pub(super) fn skip_deferred(&mut self, ctx: &mut Ctx<'_>) {
+        let Some(deferred) = self.deferred.take() else {
+            return;
+        };
+        let contact = deferred.contact;
+        self.apply(ctx, Past::Skip, contact);
+        for event in deferred.into_sorted() {
+            if event.ltime >= contact {
+                self.deliver(ctx, &event);
+            }
+        }
     }
 
     /// Handles a gossiped user event. A new one is rebroadcast.
@@ -176,6 +211,7 @@ impl UserEvents {
         match past {
             Past::Deliver => return,
             Past::Replay => return self.seen.unskip(),
+            Past::Defer => return self.deferred = Some(Deferred::new(min)),
             Past::Skip => self.seen.raise_min(min),
             Past::SkipForNow => self.seen.skip(min),
         }
@@ -296,9 +332,16 @@ impl UserEvents {
 impl UserEvents {
     /// Returns the seen events, and those that wait in the coalescing window.
     pub(super) fn save(&self) -> (StableSeen<StableEvent>, Vec<UserEvent>) {
-        let seen = self
+        let mut seen = self
             .seen
             .save(|fired| (fired.name.clone(), fired.payload.clone()));
+        // Another release takes deferred events for unseen, and gets them with a push/pull.
+        let deferred = self.deferred.as_ref().map_or(&[][..], Deferred::events);
+        seen.items.retain(|(ltime, (name, payload))| {
+            let is_it =
+                |it: &UserEvent| (it.ltime, &it.name, &it.payload) == (*ltime, name, payload);
+            !deferred.iter().any(is_it)
+        });
         (seen, self.coalesced.values().flatten().cloned().collect())
     }
 

@@ -24,11 +24,15 @@ fn state(count: u64, members: &[usize]) -> PushPull {
 
 /// Starts a process, which has a retry-join through a load balancer if `joins` is set.
 fn start(snapshot: Option<&str>, joins: bool, replay: bool) -> Lone {
+    start_with(snapshot, if joins { &["10.0.0.9"] } else { &[] }, replay)
+}
+
+fn start_with(snapshot: Option<&str>, targets: &[&str], replay: bool) -> Lone {
     let mut config = config(0, Profile::Lan);
     config.serf.snapshot = snapshot.map(|_| SnapshotConfig {
         rejoin_after_leave: false,
     });
-    let retry = retry_join(&["10.0.0.9"], SECOND, 0).filter(|_| joins);
+    let retry = retry_join(targets, SECOND, 0).filter(|_| !targets.is_empty());
     config.serf.retry_join = retry.map(|retry| RetryJoin { replay, ..retry });
     let saved = Saved {
         snapshot: snapshot.map(|text| text.as_bytes().into()),
@@ -48,18 +52,58 @@ fn start(snapshot: Option<&str>, joins: bool, replay: bool) -> Lone {
 fn answer(lone: &mut Lone, state: &PushPull) -> usize {
     let dials = lone.dials();
     for &(id, _) in &dials {
-        lone.stream(id, StreamEvent::Connected);
-        let message = StreamMessage::PushPull(state.clone());
-        let frame = native::seal_stream(&message, OPEN, [0; 12], false);
-        lone.stream(id, StreamEvent::Bytes(&frame));
+        answer_one(lone, id, state);
     }
     dials.len()
+}
+
+fn answer_one(lone: &mut Lone, id: StreamId, state: &PushPull) {
+    lone.stream(id, StreamEvent::Connected);
+    let message = StreamMessage::PushPull(state.clone());
+    let frame = native::seal_stream(&message, OPEN, [0; 12], false);
+    lone.stream(id, StreamEvent::Bytes(&frame));
+}
+
+/// Restarts a process with [`SNAPSHOT`] and a join. Returns it with its streams to the member in
+/// the snapshot and to the first join target.
+fn restart(targets: &[&str], is_retried: bool) -> (Lone, StreamId, StreamId) {
+    let mut lone = start_with(
+        Some(SNAPSHOT),
+        if is_retried { targets } else { &[] },
+        false,
+    );
+    if !is_retried {
+        lone.command(Command::Join {
+            targets: targets.iter().map(|&target| target.into()).collect(),
+            replay: false,
+        });
+    }
+    let [(member, _), (target, _)] = lone.dials()[..] else {
+        panic!("the snapshot and the join each open a stream");
+    };
+    (lone, member, target)
 }
 
 /// Takes the Lamport times of the user events that the node has delivered.
 fn handled(lone: &mut Lone) -> Vec<u64> {
     let ltime = |text: &String| text.strip_prefix("user ")?.split(' ').next()?.parse().ok();
     lone.events().iter().filter_map(ltime).collect()
+}
+
+/// Runs a process that started with [`SNAPSHOT`] for four seconds, and returns its snapshot file.
+fn written_snapshot(lone: &mut Lone) -> String {
+    let mut file = String::from(SNAPSHOT);
+    for _ in 0..4 {
+        lone.live(SECOND, |_| true);
+        for (id, record) in lone.persists() {
+            if let Persist::Snapshot { lines, replace } = record {
+                file.retain(|_| !replace);
+                file += &String::from_utf8_lossy(&lines);
+            }
+            lone.persisted(id, Ok(()));
+        }
+    }
+    file
 }
 
 #[test]
@@ -94,6 +138,113 @@ fn the_table_holds_whichever_side_makes_contact() {
             assert_eq!(times, [wanted, &[4]].concat(), "{row:?}");
         }
     }
+}
+
+#[test]
+fn missed_events_are_handled_if_no_join_target_is_another_member() {
+    type End = fn(&mut Lone, StreamId);
+    let ends: [(_, End); 3] = [
+        ("10.0.0.9", |lone, id| lone.refuse(id)),
+        ("10.0.0.9", |lone, _| lone.live(11 * SECOND, |_| true)),
+        ("10.0.0.0", |lone, id| answer_one(lone, id, &state(1, &[0]))),
+    ];
+    for (row, (target, end_join)) in ends.into_iter().enumerate() {
+        for (is_retried, ends_first) in [(true, true), (true, false), (false, true), (false, false)]
+        {
+            let (mut lone, member, join) = restart(&[target], is_retried);
+            if ends_first {
+                end_join(&mut lone, join);
+                lone.is_told(1, state(3, &[1, 0]));
+            } else {
+                answer_one(&mut lone, member, &state(3, &[1, 0]));
+            }
+            lone.hear(1, &[event(4, "deploy")]);
+            if !ends_first {
+                assert_eq!(handled(&mut lone), [0; 0]);
+                end_join(&mut lone, join);
+            }
+            let case = (row, is_retried, ends_first);
+            assert_eq!(handled(&mut lone), [2, 3, 4], "{case:?}");
+        }
+    }
+}
+
+#[test]
+fn missed_events_are_handled_if_the_join_target_does_not_resolve() {
+    let mut lone = start_with(Some(SNAPSHOT), &["seed"], false);
+    answer(&mut lone, &state(3, &[1, 0]));
+    assert_eq!(handled(&mut lone), [0; 0]);
+    let (id, result) = (ResolveId(1), Ok([].into()));
+    lone.give(Stimulus::Resolved { id, result });
+    assert_eq!(handled(&mut lone), [2, 3]);
+}
+
+#[test]
+fn a_slow_join_skips_only_the_events_before_the_first_contact() {
+    for is_retried in [true, false] {
+        let (mut lone, member, dead) = restart(&["10.0.0.8", "10.0.0.9"], is_retried);
+        answer_one(&mut lone, member, &state(3, &[1, 0]));
+        lone.hear(1, &[event(4, "deploy")]);
+        lone.refuse(dead);
+        assert_eq!(handled(&mut lone), [0; 0]);
+        assert_eq!(answer(&mut lone, &state(5, &[1, 0])), 1);
+        assert_eq!(handled(&mut lone), [4, 5]);
+    }
+}
+
+#[test]
+fn only_the_first_attempt_of_a_retry_join_skips_missed_events() {
+    let (mut lone, member, join) = restart(&["10.0.0.9"], true);
+    lone.refuse(member);
+    lone.refuse(join);
+    lone.wait(SECOND);
+    assert_eq!(answer(&mut lone, &state(3, &[1, 0])), 1);
+    assert_eq!(handled(&mut lone), [2, 3]);
+}
+
+#[test]
+fn new_events_do_not_wait_for_the_join_if_none_was_missed() {
+    let (mut lone, member, _) = restart(&["10.0.0.9"], true);
+    answer_one(&mut lone, member, &state(1, &[1, 0]));
+    lone.hear(1, &[event(2, "deploy")]);
+    assert_eq!(handled(&mut lone), [2]);
+}
+
+#[test]
+fn deferred_events_survive_a_stop_an_upgrade_and_a_flood() {
+    let deferring = || {
+        let (mut lone, member, _) = restart(&["10.0.0.9"], true);
+        answer_one(&mut lone, member, &state(3, &[1, 0]));
+        lone
+    };
+    for command in [Command::Stop, Command::Leave] {
+        let mut lone = deferring();
+        lone.command(command);
+        assert_eq!(handled(&mut lone), [2, 3]);
+    }
+
+    let before = deferring();
+    let mut lone = Lone::running(upgrade::upgraded(&before.node), before.now);
+    lone.is_told(1, state(3, &[1, 0]));
+    assert_eq!(handled(&mut lone), [2, 3]);
+
+    let (mut lone, last) = (deferring(), limits::DEFERRED_EVENTS_MAX as u64 + 1);
+    lone.hear_all((4..last).map(|ltime| event(ltime, "deploy")));
+    assert_eq!(handled(&mut lone), [0; 0]);
+    lone.hear(1, &[event(last, "deploy")]);
+    assert_eq!(handled(&mut lone), Vec::from_iter(2..=last));
+}
+
+#[test]
+fn deferred_events_still_count_as_missed_after_a_crash() {
+    let (mut lone, member, join) = restart(&["10.0.0.9"], true);
+    lone.stream(join, StreamEvent::Connected);
+    answer_one(&mut lone, member, &state(3, &[1, 0]));
+    lone.hear(1, &[event(4, "deploy")]);
+    let file = written_snapshot(&mut lone);
+    let mut next = start(Some(&file), false, false);
+    answer(&mut next, &state(4, &[1, 0]));
+    assert_eq!(handled(&mut next), [2, 3, 4], "{file}");
 }
 
 #[test]
@@ -148,17 +299,7 @@ fn unhandled_events_are_delivered_to_the_next_process() {
         };
         let outputs = lone.node.request(lone.now, RequestId(2), request);
         lone.out.extend(outputs);
-        let mut file = String::from(SNAPSHOT);
-        for _ in 0..4 {
-            lone.live(SECOND, |_| true);
-            for (id, record) in lone.persists() {
-                if let Persist::Snapshot { lines, replace } = record {
-                    file.retain(|_| !replace);
-                    file += &String::from_utf8_lossy(&lines);
-                }
-                lone.persisted(id, Ok(()));
-            }
-        }
+        let file = written_snapshot(&mut lone);
         let mut next = start(Some(&file), false, false);
         answer(&mut next, &state(4, &[1, 0]));
         assert_eq!(handled(&mut next), wanted, "{file}");

@@ -4,7 +4,7 @@ use super::*;
 use crate::node::{CHECKPOINT_VERSION, RestoreError};
 
 /// Restores a node as a release with other internal fields would.
-fn upgraded(node: &Node) -> Node {
+pub(super) fn upgraded(node: &Node) -> Node {
     let mut bytes = node.checkpoint();
     bytes[0] = u8::try_from(CHECKPOINT_VERSION + 1).expect("the version has one byte");
     Node::restore(&bytes, &[9; 32]).expect("a checkpoint")

@@ -154,6 +154,8 @@ impl Builder {
 
     /// Also receives the user events that were sent before the agent joined, as far as the cluster
     /// remembers them. With a [snapshot](Builder::snapshot), these are only the ones that it missed.
+    /// An agent with a snapshot gets those even without this call, unless its first attempt to
+    /// [join](Builder::join) reaches another member.
     pub const fn replay(mut self) -> Self {
         self.replay = true;
         self

@@ -35,6 +35,10 @@ struct Process {
     /// Set if its snapshot tells which events it has missed.
     has_snapshot: bool,
     has_contact: bool,
+    /// Its event clock at the start.
+    first_clock: u64,
+    /// Set once its first join attempt has ended.
+    has_tried_join: bool,
     /// Its event clock after the last input.
     clock: u64,
     /// It may skip the events below this Lamport time.
@@ -105,6 +109,7 @@ impl Deliveries {
             was_known: others.all(|it| it.member(state.name()).is_some()),
             started: scene.agenda.now(),
             has_snapshot,
+            first_clock: clock,
             clock,
             may_skip: clock,
             must_skip: clock,
@@ -142,6 +147,7 @@ impl Deliveries {
             Stimulus::Command { id, command } => match command {
                 Command::UserEvent { .. } => process.input = Input::OwnEvent,
                 Command::Join { replay, .. } => _ = process.joins.insert(*id, *replay),
+                Command::Leave | Command::Stop => process.allow_missed(),
                 Command::Query(question) if question.filters.is_empty() => {
                     let name = String::from_utf8_lossy(&question.name).into();
                     process.queries.insert(
@@ -183,8 +189,11 @@ impl Deliveries {
 
     fn on_log(&mut self, host: HostId, log: &Log) -> Option<String> {
         let process = self.processes.get_mut(&host)?;
-        if let Log::Joining(..) = log {
-            process.is_in_first_join = !process.has_contact;
+        match log {
+            Log::Joining(..) => process.is_in_first_join = !process.has_contact,
+            Log::Joined(_) => process.end_join(false),
+            Log::JoinFailed(_) => process.end_join(true),
+            _ => {}
         }
         None
     }
@@ -334,17 +343,40 @@ impl Deliveries {
 }
 
 impl Process {
+    /// Returns `true` if its snapshot lists another member or has an event clock.
+    const fn has_history(&self) -> bool {
+        self.has_snapshot || self.first_clock > 1
+    }
+
+    /// Lets a process with a snapshot handle the events that it missed before its start.
+    fn allow_missed(&mut self) {
+        if self.has_history() {
+            self.must_skip = self.must_skip.min(self.first_clock);
+        }
+    }
+
+    /// Handles the end of a join. One that has succeeded may have reached only this process, so
+    /// the missed events are required only after a first attempt that has failed.
+    fn end_join(&mut self, has_failed: bool) {
+        self.allow_missed();
+        let is_first = !std::mem::replace(&mut self.has_tried_join, true);
+        if is_first && has_failed && self.has_history() && self.joins.is_empty() {
+            self.may_skip = self.first_clock;
+        }
+    }
+
     /// Updates which events may and must be skipped, after bytes that may have ended a push/pull.
     /// With `has_gossip`, events that waited for it may have moved the clock beyond the peer's.
     fn after_stream(&mut self, node: &Node, replay: bool, has_gossip: bool) {
         let before = std::mem::replace(&mut self.clock, node.stats().event_time.0);
         let is_first = node.has_contact() && !std::mem::replace(&mut self.has_contact, true);
-        let retry = node.config().serf.retry_join.as_ref();
+        let counts = !(self.has_history() && self.has_tried_join);
+        let retry = node.config().serf.retry_join.as_ref().filter(|_| counts);
         let is_outbound = self.input == Input::Outbound;
         let operator = |replay| self.joins.values().any(|&it| it == replay);
         let skips = !replay
             && !retry.is_some_and(|retry| retry.replay)
-            && (!self.has_snapshot || retry.is_some() || operator(false));
+            && (!self.has_history() || retry.is_some() || operator(false));
         let is_blank = self.is_in_first_join && is_outbound && before <= 1;
         if (skips && (is_first || is_blank)) || (is_outbound && operator(false)) {
             self.may_skip = self.clock;

@@ -65,6 +65,9 @@ pub(in crate::serf) struct JoinKind {
     pub(in crate::serf) is_automatic: bool,
     /// Set if it began before this node's first contact with its cluster.
     pub(in crate::serf) is_first: bool,
+    /// Set if, in addition, it is an operator's join or the first attempt of the retry-join. Only
+    /// such a join makes a process with a snapshot skip the events that it has missed.
+    pub(in crate::serf) is_initial: bool,
 }
 
 impl Join {
@@ -176,6 +179,7 @@ impl Contacts {
             replay,
             is_automatic: true,
             is_first,
+            is_initial: is_first && !self.joins.standing && self.joins.retries == 0,
         };
         // After an upgrade the addresses of the seeds are unknown, and a join finds them.
         if self.joins.standing && !self.joins.seeds.is_empty() {
@@ -267,6 +271,11 @@ impl Contacts {
     /// its own exchanges (U-35).
     pub(in crate::serf) fn join_kinds(&self) -> impl Iterator<Item = JoinKind> {
         self.joins.queue.iter().map(|join| join.kind)
+    }
+
+    /// Returns `true` while a join with [`JoinKind::is_initial`] is pending.
+    pub(in crate::serf) fn has_initial_join(&self) -> bool {
+        self.join_kinds().any(|join| join.is_initial)
     }
 
     /// Handles a first contact that has overtaken the pending joins. It has decided about the past
