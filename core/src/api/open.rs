@@ -33,6 +33,10 @@ pub struct Options {
     /// default is `false`: a run then arrives as an [`Event::Query`](crate::Event::Query), and the
     /// response is its result.
     pub run_handlers: bool,
+    /// The port on which the driver listens, if it differs from the advertised one. A join target
+    /// without a port is tried there if no other member answers at the advertised port. The default
+    /// is `None`.
+    pub bind_port: Option<u16>,
 }
 
 impl Default for Options {
@@ -42,6 +46,7 @@ impl Default for Options {
             direct_send: true,
             accept_runs: true,
             run_handlers: false,
+            bind_port: None,
         }
     }
 }

@@ -122,7 +122,7 @@ impl Serf {
                 .unwrap_or_default(),
             history: History::new(options.replay, has_snapshot),
             direct: Direct::new(options.direct_send),
-            contacts: Contacts::new(ctx, snapshot),
+            contacts: Contacts::new(ctx, snapshot, options.bind_port),
             events: UserEvents::new(ctx.table.hash_key()),
             queries: Queries::new(ctx, has_snapshot),
             runs: Runs::new(options),

@@ -7,7 +7,7 @@ use crate::serf::contacts::Contacts;
 use crate::serf::seen::Seen;
 use crate::serf::snapshot::{SnapshotFile, note_clock};
 use crate::state::ctx::Ctx;
-use crate::state::stable::{StableDelivery, StableSerf};
+use crate::state::stable::{StableDelivery, StableJoins, StableSerf};
 
 /// Returns the state that survives an upgrade.
 pub(crate) fn save(serf: &Serf) -> StableSerf {
@@ -31,6 +31,13 @@ pub(crate) const fn save_delivery(serf: &Serf) -> StableDelivery {
         accept_runs: serf.runs.offers.accepts_runs,
         run_handlers: serf.runs.offers.has_handlers,
         has_contact: serf.history.has_contact(),
+    }
+}
+
+/// Returns the settings of joins that are not part of the configuration.
+pub(crate) const fn save_joins(serf: &Serf) -> StableJoins {
+    StableJoins {
+        bind_port: serf.contacts.bind_port(),
     }
 }
 

@@ -84,3 +84,9 @@ pub(crate) struct StableDelivery {
     /// Set after the first push/pull with another member.
     pub(crate) has_contact: bool,
 }
+
+/// The struct that follows [`StableDelivery`]. Checkpoints of 0.2.0 and earlier lack it.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct StableJoins {
+    pub(crate) bind_port: Option<u16>,
+}

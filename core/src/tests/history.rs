@@ -57,7 +57,7 @@ fn answer(lone: &mut Lone, state: &PushPull) -> usize {
     dials.len()
 }
 
-fn answer_one(lone: &mut Lone, id: StreamId, state: &PushPull) {
+pub(super) fn answer_one(lone: &mut Lone, id: StreamId, state: &PushPull) {
     lone.stream(id, StreamEvent::Connected);
     let message = StreamMessage::PushPull(state.clone());
     let frame = native::seal_stream(&message, OPEN, [0; 12], false);

@@ -53,6 +53,7 @@ mod events_queries;
 mod go_regex;
 mod harness;
 mod history;
+mod join_ports;
 mod junk;
 mod key_queries;
 mod keyring;

@@ -173,7 +173,10 @@ impl Driver {
             snapshot,
             ..Saved::default()
         };
-        let node = Node::with_options(config, &options.node, Seed::from_entropy(seed), now, saved)
+        let mut node_options = options.node;
+        // A port that the system has chosen says nothing about the ports of other agents.
+        node_options.bind_port = Some(bind.port()).filter(|&port| port != 0);
+        let node = Node::with_options(config, &node_options, Seed::from_entropy(seed), now, saved)
             .map_err(StartError::Config)?;
         #[cfg(feature = "record")]
         let recorder = options

@@ -11,12 +11,12 @@ use crate::base::rng::Seed;
 use crate::node::Node;
 use crate::state::ctx::{Ctx, Phase};
 use crate::state::members::Member;
-use crate::state::stable::{StableDelivery, StableMember, StableState};
+use crate::state::stable::{StableDelivery, StableJoins, StableMember, StableState};
 use crate::wire::SwimState;
 use crate::wire::keyring::Keyring;
 
 /// Returns the stable part of a node's state.
-pub(super) fn save(node: &Node) -> (StableState, StableDelivery) {
+pub(super) fn save(node: &Node) -> (StableState, StableDelivery, StableJoins) {
     let members = node.table.entries().filter(|_| node.started);
     let state = StableState {
         config: node.config.clone(),
@@ -28,7 +28,8 @@ pub(super) fn save(node: &Node) -> (StableState, StableDelivery) {
         members: members.map(|(_, member)| save_member(member)).collect(),
         serf: crate::serf::stable::save(&node.serf),
     };
-    (state, crate::serf::stable::save_delivery(&node.serf))
+    let delivery = crate::serf::stable::save_delivery(&node.serf);
+    (state, delivery, crate::serf::stable::save_joins(&node.serf))
 }
 
 fn save_member(member: &Member) -> StableMember {
@@ -53,10 +54,13 @@ pub(super) fn load(
 ) -> Result<Node, ConfigError> {
     let mut options = Options::default();
     let mut has_contact = state.members.len() > 1 || !state.serf.former.is_empty();
-    if let Ok(delivery) = postcard::from_bytes::<StableDelivery>(more) {
+    if let Ok((delivery, more)) = postcard::take_from_bytes::<StableDelivery>(more) {
         (options.replay, options.direct_send) = (delivery.replay, delivery.direct_send);
         (options.accept_runs, options.run_handlers) = (delivery.accept_runs, delivery.run_handlers);
         has_contact = delivery.has_contact;
+        if let Ok(joins) = postcard::from_bytes::<StableJoins>(more) {
+            options.bind_port = joins.bind_port;
+        }
     }
     let saved = Saved {
         incarnation: Some(state.incarnation),

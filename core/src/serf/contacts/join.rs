@@ -19,10 +19,11 @@ use crate::api::log::Log;
 use crate::api::why::Cause;
 use crate::base::limits;
 use crate::base::rng::Purpose;
-use crate::base::sorted::{SortedMap, SortedSet};
+use crate::base::sorted::SortedSet;
 use crate::base::time::{Time, nanos};
 use crate::base::types::{Addr, GossipAddr, JoinTarget, TargetAddr};
 use crate::serf::contacts::Contacts;
+use crate::serf::contacts::seeds::{Ports, Seeds};
 use crate::serf::intent::announce_join;
 use crate::serf::reply;
 use crate::state::ctx::Ctx;
@@ -38,9 +39,9 @@ pub(super) struct Joins {
     /// Set once a retry-join target has responded. From then on the targets are seeds: they are
     /// contacted again while none is alive.
     standing: bool,
-    /// The last known addresses of each retry-join target (U-48). The limits of a join bound their
-    /// number.
-    seeds: SortedMap<JoinTarget, SortedSet<Addr>>,
+    seeds: Seeds,
+    /// See [`Options::bind_port`](crate::Options::bind_port).
+    pub(super) bind_port: Option<u16>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -49,6 +50,8 @@ struct Join {
     targets: VecDeque<JoinTarget>,
     /// Addresses of the current target that remain to be contacted.
     addrs: VecDeque<Addr>,
+    /// The current target, if it has no port and there are two to try (U-138).
+    portless: Option<(JoinTarget, Ports)>,
     /// The pending DNS lookup: its id, the target, and the target's host name.
     resolving: Option<(ResolveId, JoinTarget, String)>,
     kind: JoinKind,
@@ -78,6 +81,10 @@ impl Join {
         self.errors.push(error);
     }
 
+    fn ports(&self) -> Option<Ports> {
+        self.portless.as_ref().map(|&(_, ports)| ports)
+    }
+
     fn unresolved(&mut self, ctx: &mut Ctx<'_>, target: &JoinTarget, reason: String) {
         let target = target.to_string();
         self.missed(ctx, JoinError::Resolve { target, reason });
@@ -93,13 +100,17 @@ enum Origin {
 }
 
 impl Joins {
-    /// Continues after a checkpoint, without the addresses of the seeds.
-    #[cfg(feature = "record")]
-    pub(super) fn resumed(has_joined: bool) -> Self {
+    pub(super) fn new(bind_port: Option<u16>) -> Self {
         Self {
-            standing: has_joined,
+            bind_port,
             ..Self::default()
         }
+    }
+
+    /// Continues after a checkpoint, without the addresses of the seeds.
+    #[cfg(feature = "record")]
+    pub(super) const fn resume(&mut self, has_joined: bool) {
+        self.standing = has_joined;
     }
 
     /// Returns `true` once a retry-join target has responded.
@@ -110,12 +121,7 @@ impl Joins {
 
     /// Returns the addresses of the retry-join targets, except this node's `own`.
     pub(super) fn target_addrs(&self, own: GossipAddr) -> SortedSet<Addr> {
-        let mut addrs: SortedSet<Addr> = self
-            .seeds
-            .values()
-            .flat_map(SortedSet::iter)
-            .copied()
-            .collect();
+        let mut addrs: SortedSet<Addr> = self.seeds.addrs().collect();
         addrs.remove(&Addr::from(own));
         addrs
     }
@@ -132,12 +138,6 @@ impl Joins {
             .front()
             .and_then(|join| join.begun)
             .is_some_and(|begun| now.since(begun) < patience)
-    }
-
-    fn has_names(&self, port: u16) -> bool {
-        self.seeds
-            .keys()
-            .any(|target| matches!(target.read(port), TargetAddr::Host(..)))
     }
 }
 
@@ -204,6 +204,7 @@ impl Contacts {
             origin,
             targets: targets.into(),
             addrs: VecDeque::new(),
+            portless: None,
             resolving: None,
             kind,
             begun: None,
@@ -241,15 +242,20 @@ impl Contacts {
                 }
                 continue;
             };
-            match target.read(ctx.config.advertise.port()) {
+            let advertised = ctx.config.advertise.port();
+            let parsed = target.read(advertised);
+            let bind_port = self.joins.bind_port;
+            join.portless = bind_port
+                .filter(|&bound| target.read(bound) != parsed)
+                .map(|bound| (target.clone(), Ports { advertised, bound }));
+            match parsed {
                 // A refresh only looks up names, so a plain address needs nothing.
                 TargetAddr::Addr(_) if join.origin == Origin::Refresh => (),
                 TargetAddr::Addr(addr) => {
                     join.addrs.push_back(Addr(addr));
                     if join.origin == Origin::Retry {
-                        self.joins
-                            .seeds
-                            .insert(target, [Addr(addr)].into_iter().collect());
+                        let addrs = join.addrs.iter().copied();
+                        self.joins.seeds.set(target, addrs, join.ports());
                     }
                 }
                 TargetAddr::Bad(reason) => join.unresolved(ctx, &target, reason),
@@ -325,9 +331,8 @@ impl Contacts {
                     ctx.dropped("addresses of one name", limits::RESOLVED_MAX, over as u64);
                 }
                 if matches!(join.origin, Origin::Retry | Origin::Refresh) {
-                    self.joins
-                        .seeds
-                        .insert(target, join.addrs.iter().copied().collect());
+                    let addrs = join.addrs.iter().copied();
+                    self.joins.seeds.set(target, addrs, join.ports());
                 }
                 if join.origin == Origin::Refresh {
                     join.addrs.clear();
@@ -337,13 +342,8 @@ impl Contacts {
                 // The name server may be unreachable together with the seeds, so use the last known
                 // addresses.
                 if join.origin == Origin::Retry {
-                    join.addrs.extend(
-                        self.joins
-                            .seeds
-                            .get(&target)
-                            .into_iter()
-                            .flat_map(SortedSet::iter),
-                    );
+                    let known = self.joins.seeds.last_lookup(&target, join.ports());
+                    join.addrs.extend(known);
                 }
                 join.unresolved(ctx, &target, reason);
             }
@@ -360,6 +360,17 @@ impl Contacts {
         result: Result<(), ExchangeError>,
     ) {
         if let Some(join) = self.joins.queue.front_mut() {
+            if let Some((target, ports)) = &join.portless {
+                let [first, second] = ports.at(Addr(to));
+                // Our own port says nothing about another agent on this host.
+                let is_us = Addr(to) == Addr::from(ctx.config.advertise);
+                if Addr(to) == first && (result.is_err() || is_us) {
+                    join.addrs.push_front(second);
+                }
+                if result.is_ok() {
+                    self.joins.seeds.confirm(target, Addr(to), *ports);
+                }
+            }
             match result {
                 Ok(()) => {
                     join.contacted = join.contacted.saturating_add(1);
@@ -423,17 +434,11 @@ impl Contacts {
     fn seed_lives(&self, ctx: &Ctx<'_>) -> bool {
         let me = Addr::from(ctx.config.advertise);
         let seeds = &self.joins.seeds;
-        if seeds
-            .values()
-            .flat_map(SortedSet::iter)
-            .all(|&seed| seed == me)
-        {
-            return ctx.table.has_live_others() || !self.joins.has_names(me.0.port());
+        if seeds.addrs().all(|seed| seed == me) {
+            return ctx.table.has_live_others() || !seeds.has_names();
         }
-        ctx.table.live_others().any(|member| {
-            let addr = Addr(member.socket_addr());
-            seeds.values().any(|addrs| addrs.contains(&addr))
-        })
+        let mut others = ctx.table.live_others();
+        others.any(|member| seeds.contains(Addr(member.socket_addr())))
     }
 
     /// Arms the timer for the next check of the retry-join targets, once one of them has responded
@@ -454,7 +459,7 @@ impl Contacts {
         }
         let spread = if !self.seed_lives(ctx) {
             interval
-        } else if self.joins.has_names(ctx.config.advertise.port()) {
+        } else if self.joins.seeds.has_names() {
             interval
                 .saturating_mul(u32::try_from(ctx.table.live().len()).unwrap_or(u32::MAX))
                 .saturating_mul(2)
@@ -477,9 +482,7 @@ impl Contacts {
     /// at once.
     pub(in crate::serf) fn on_gone(&self, ctx: &mut Ctx<'_>, addr: GossipAddr) {
         let addr = Addr(addr.socket_addr());
-        if self.joins.seeds.values().any(|addrs| addrs.contains(&addr))
-            || !ctx.table.has_live_others()
-        {
+        if self.joins.seeds.contains(addr) || !ctx.table.has_live_others() {
             self.arm_seeds(ctx);
         }
     }

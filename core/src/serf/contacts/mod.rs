@@ -16,6 +16,7 @@ mod entry_points;
 pub(super) mod former;
 mod join;
 mod reconnect;
+mod seeds;
 
 use departures::Departures;
 use entry_points::EntryPoints;
@@ -36,12 +37,16 @@ pub(crate) struct Contacts {
 }
 
 impl Contacts {
-    pub(super) fn new(ctx: &mut Ctx<'_>, snapshot: Option<&Parsed>) -> Self {
+    pub(super) fn new(
+        ctx: &mut Ctx<'_>,
+        snapshot: Option<&Parsed>,
+        bind_port: Option<u16>,
+    ) -> Self {
         if ctx.config.serf.retry_join.is_some() {
             ctx.arm(TimerKind::RetryJoin, ctx.now);
         }
         Self {
-            joins: Joins::default(),
+            joins: Joins::new(bind_port),
             entry_points: EntryPoints::default(),
             departures: Departures::default(),
             former: snapshot
@@ -152,6 +157,11 @@ impl Contacts {
         (self.joins.has_joined(), former.collect())
     }
 
+    /// Returns the option `bind_port`.
+    pub(super) const fn bind_port(&self) -> Option<u16> {
+        self.joins.bind_port
+    }
+
     /// Loads the result of [`Self::save`], and starts to look for the members that are missing.
     pub(super) fn load(
         &mut self,
@@ -159,7 +169,7 @@ impl Contacts {
         has_joined: bool,
         former: alloc::vec::Vec<(Name, GossipAddr, bool)>,
     ) {
-        self.joins = Joins::resumed(has_joined);
+        self.joins.resume(has_joined);
         self.former = FormerMembers::resumed(former);
         if !self.former.is_empty() {
             ctx.arm(TimerKind::SnapshotJoin, ctx.now);

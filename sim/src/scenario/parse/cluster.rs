@@ -13,6 +13,7 @@ use super::read::{Parsed, Source, Table, Value};
 use super::settings::with_table;
 use super::tunables::Preset;
 use super::{Names, expects, steps, tunables};
+use crate::scenario::addresses::PORT;
 use crate::scenario::link::links;
 use crate::scenario::{
     HandlerAnswer, HostId, Like, Link, LinkRule, Nat, NodeSpec, Scenario, Start, Stateful, addr,
@@ -214,6 +215,7 @@ fn settings(table: &Table<'_>, preset: Option<Preset>, node: &mut NodeSpec) -> P
     node.options.replay = table.flag("replay", node.options.replay)?;
     node.options.direct_send = table.flag("direct_send", node.options.direct_send)?;
     node.options.run_handlers = true;
+    node.options.bind_port = Some(PORT);
     if let Some(label) = table.take("label") {
         label.text()?.clone_into(&mut node.label);
     }

@@ -1,0 +1,89 @@
+//! The last known addresses of the retry-join targets (U-48). They show whether a seed is still
+//! alive, and replace a name server that is unreachable.
+//!
+//! A target without a port may be at the advertised or at the bound port. Both count as its
+//! addresses until one of them answers, and from then on only that one. Otherwise a live seed would
+//! look absent for ever.
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::sorted::{SortedMap, SortedSet};
+use crate::base::types::{Addr, JoinTarget, TargetAddr};
+
+/// The two ports at which a join target without a port is tried, in this order.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Ports {
+    pub(super) advertised: u16,
+    pub(super) bound: u16,
+}
+
+impl Ports {
+    /// Returns the same host at both ports.
+    pub(super) fn at(self, Addr(addr): Addr) -> [Addr; 2] {
+        [self.advertised, self.bound].map(|port| {
+            let mut addr = addr;
+            addr.set_port(port);
+            Addr(addr)
+        })
+    }
+}
+
+/// The addresses by target. The limits of a join bound their number.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Seeds(SortedMap<JoinTarget, SortedSet<Addr>>);
+
+impl Seeds {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the addresses of all targets.
+    pub(super) fn addrs(&self) -> impl Iterator<Item = Addr> {
+        self.0.values().flat_map(SortedSet::iter).copied()
+    }
+
+    pub(super) fn contains(&self, addr: Addr) -> bool {
+        self.0.values().any(|addrs| addrs.contains(&addr))
+    }
+
+    /// Returns `true` if a target is a host name.
+    pub(super) fn has_names(&self) -> bool {
+        let is_name = |target: &JoinTarget| matches!(target.read(0), TargetAddr::Host(..));
+        self.0.keys().any(is_name)
+    }
+
+    /// Returns what the last lookup of a target has returned.
+    pub(super) fn last_lookup(&self, target: &JoinTarget, ports: Option<Ports>) -> SortedSet<Addr> {
+        let addrs = self.0.get(target).into_iter().flat_map(SortedSet::iter);
+        addrs
+            .map(|&addr| ports.map_or(addr, |ports| ports.at(addr)[0]))
+            .collect()
+    }
+
+    /// Replaces the addresses of a target. A host keeps the port at which it has answered.
+    pub(super) fn set(
+        &mut self,
+        target: JoinTarget,
+        addrs: impl Iterator<Item = Addr>,
+        ports: Option<Ports>,
+    ) {
+        let before = self.0.remove(&target).unwrap_or_default();
+        let mut after = SortedSet::new();
+        for addr in addrs {
+            let both = ports.map_or([addr; 2], |ports| ports.at(addr));
+            let is_new = !both.iter().any(|addr| before.contains(addr));
+            after.extend(both.into_iter().filter(|it| is_new || before.contains(it)));
+        }
+        self.0.insert(target, after);
+    }
+
+    /// Records at which of the two ports a target has answered.
+    pub(super) fn confirm(&mut self, target: &JoinTarget, addr: Addr, ports: Ports) {
+        if let Some(addrs) = self.0.get_mut(target) {
+            for either in ports.at(addr) {
+                addrs.remove(&either);
+            }
+            addrs.insert(addr);
+        }
+    }
+}

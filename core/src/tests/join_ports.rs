@@ -1,0 +1,100 @@
+//! Join targets without a port, for a node that advertises another port than it binds.
+
+use super::*;
+
+const BOUND: u16 = 7946;
+const ADVERTISED: u16 = 17946;
+
+fn start(retried: &[&str]) -> Lone {
+    let mut config = config(0, Profile::Lan);
+    config.advertise = SocketAddr::new(addr(0).ip(), ADVERTISED).into();
+    config.serf.retry_join = retry_join(retried, SECOND, 0).filter(|_| !retried.is_empty());
+    let options = Options {
+        bind_port: Some(BOUND),
+        ..Options::default()
+    };
+    let (seed, saved) = (Seed::simulated(1), Saved::default());
+    let node = Node::with_options(config, &options, seed, Time::ZERO, saved);
+    let mut lone = Lone::running(node.expect("a valid configuration"), Time::ZERO);
+    lone.wait(MILLISECOND);
+    lone
+}
+
+/// Serves streams until the node opens no more: n1 answers at the `open` port of any host.
+/// Returns their addresses.
+fn serve(lone: &mut Lone, open: u16) -> Vec<String> {
+    let mut dialed = Vec::new();
+    while let Some(&(id, to)) = lone.dials().first() {
+        dialed.push(to.to_string());
+        if to.port() == open {
+            history::answer_one(lone, id, &view_of([1]));
+        } else {
+            lone.refuse(id);
+        }
+    }
+    dialed
+}
+
+fn resolve(lone: &mut Lone, id: u64, hosts: &[usize]) {
+    let at = |&host: &usize| SocketAddr::new(addr(host).ip(), ADVERTISED);
+    let (id, result) = (ResolveId(id), Ok(hosts.iter().map(at).collect()));
+    lone.give(Stimulus::Resolved { id, result });
+}
+
+#[test]
+fn the_bound_port_is_tried_if_no_other_member_has_the_advertised_one() {
+    let rows: [(_, _, &[&str]); 6] = [
+        ("10.0.0.1", ADVERTISED, &["10.0.0.1:17946"]),
+        ("10.0.0.1", BOUND, &["10.0.0.1:17946", "10.0.0.1:7946"]),
+        ("10.0.0.1", 0, &["10.0.0.1:17946", "10.0.0.1:7946"]),
+        ("n1/::1", BOUND, &["[::1]:17946", "[::1]:7946"]),
+        ("10.0.0.1:17946", BOUND, &["10.0.0.1:17946"]),
+        ("10.0.0.0", ADVERTISED, &["10.0.0.0:17946", "10.0.0.0:7946"]),
+    ];
+    for (target, open, wanted) in rows {
+        let before = start(&[]);
+        let upgraded = Lone::running(upgrade::upgraded(&before.node), before.now);
+        for mut lone in [before, upgraded] {
+            lone.command(join_through(target));
+            assert_eq!(serve(&mut lone, open), wanted, "{target}");
+        }
+    }
+}
+
+#[test]
+fn each_address_of_a_name_is_tried_at_both_ports_also_without_a_name_server() {
+    let mut lone = start(&["seeds"]);
+    let wanted = [
+        "10.0.0.1:17946",
+        "10.0.0.1:7946",
+        "10.0.0.2:17946",
+        "10.0.0.2:7946",
+    ];
+    resolve(&mut lone, 1, &[1, 2]);
+    assert_eq!(serve(&mut lone, 0), wanted);
+    lone.wait(SECOND);
+    resolve(&mut lone, 2, &[]);
+    assert_eq!(serve(&mut lone, 0), wanted);
+}
+
+#[test]
+fn a_seed_at_the_bound_port_counts_as_alive() {
+    let mut lone = start(&["seed"]);
+    resolve(&mut lone, 1, &[1]);
+    assert_eq!(serve(&mut lone, BOUND).len(), 2);
+    // The name is looked up again, but nothing is joined or pinged at the advertised port.
+    for id in 2..20 {
+        lone.live(6 * SECOND, |_| true);
+        resolve(&mut lone, id, &[1]);
+        let is_astray = |output: &Output| match output {
+            Output::Datagram { to, .. }
+            | Output::Stream {
+                action: StreamAction::Connect(to),
+                ..
+            } => to.port() == ADVERTISED,
+            _ => false,
+        };
+        assert!(!lone.out.iter().any(is_astray), "{:?}", lone.out);
+        assert!(!lone.logs().contains(&Log::SeedsGone));
+    }
+}
