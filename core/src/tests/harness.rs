@@ -758,6 +758,10 @@ pub(super) struct Cluster {
     cuts: BTreeSet<(usize, usize)>,
     /// Nodes that receive no datagrams.
     pub(super) deaf: BTreeSet<usize>,
+    /// Pairs of a sender and a receiver whose datagrams are lost.
+    pub(super) muted: BTreeSet<(usize, usize)>,
+    /// Datagrams above this size are lost, as on a path that drops IP fragments.
+    pub(super) mtu: usize,
     /// Nodes that receive datagrams only from gossip ports, as behind a stateful firewall.
     pub(super) filtered: BTreeSet<usize>,
     /// Nodes whose streams lose writes above 1,500 bytes.
@@ -792,6 +796,8 @@ impl Cluster {
             accepted: 0,
             cuts: BTreeSet::new(),
             deaf: BTreeSet::new(),
+            muted: BTreeSet::new(),
+            mtu: 65_507,
             filtered: BTreeSet::new(),
             narrow: BTreeSet::new(),
             requests: 0,
@@ -1096,7 +1102,8 @@ impl Cluster {
                 self.packets += 1;
                 if let Some(peer) = self
                     .reach(number, to)
-                    .filter(|peer| !self.deaf.contains(peer))
+                    .filter(|peer| !self.deaf.contains(peer) && bytes.len() <= self.mtu)
+                    .filter(|&peer| !self.muted.contains(&(number, peer)))
                 {
                     self.tape
                         .push((number, peer, Said::Datagram(bytes.clone())));

@@ -115,6 +115,44 @@ fn a_large_response_is_fetched() {
 }
 
 #[test]
+fn relays_rescue_a_large_response() {
+    let one_way: fn(&mut Cluster) = |cluster| cluster.muted.extend([(1, 0)]);
+    let both_ways: fn(&mut Cluster) = |cluster| cluster.muted.extend([(1, 0), (0, 1)]);
+    let without_tcp: fn(&mut Cluster) = |cluster| cluster.cut(&[0], &[1]);
+    let rows = [
+        (one_way, 65_507, 2_700),
+        (one_way, 1_500, 1_390),
+        (one_way, 1_500, 2_700),
+        (one_way, 1_500, 1 << 20),
+        (both_ways, 1_500, 1 << 20),
+        (without_tcp, 65_507, 60_000),
+    ];
+    for (row, (fault, mtu, bytes)) in rows.into_iter().enumerate() {
+        for relay_factor in [0, 2] {
+            let mut cluster = Cluster::joined(4, |config| {
+                large(config);
+                config.compress = false;
+            });
+            cluster.run(10 * SECOND);
+            fault(&mut cluster);
+            cluster.mtu = mtu;
+            let question = Question {
+                ack: false,
+                relay_factor,
+                ..question("load")
+            };
+            cluster.command(0, ask(question));
+            cluster.run(SECOND);
+            assert_eq!(respond(&mut cluster, &vec![7; bytes]).len(), 4);
+            cluster.run(SECOND);
+            let members = (0..4).filter(|&member| member != 1 || relay_factor > 0);
+            let wanted = Vec::from_iter(members.map(|member| format!("n{member}={bytes}")));
+            assert_eq!(results(&cluster), wanted.join(", "), "row {row}");
+        }
+    }
+}
+
+#[test]
 fn large_responses_wait_for_a_slow_reader() {
     let mut cluster = asked(&[], large);
     let (_, _, id, _) = *cluster.heard.last().expect("the query has started");

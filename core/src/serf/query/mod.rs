@@ -432,6 +432,10 @@ impl Queries {
         } = response;
         ctx.log(Log::Message("messageQueryResponseType", from.clone()));
         let key = QueryKey { ltime, id };
+        if ack && *payload == *responder::READY_MARK {
+            self.on_ready(ctx, key, from);
+            return;
+        }
         let Some(running) = self.running.get_mut(&key) else {
             return ctx.log(Log::StrayResponse(from, key));
         };

@@ -33,6 +33,8 @@ const MEMBERS_PER_RELAY: usize = 64;
 const STRANGER_RELAYS_MAX: u8 = 3;
 /// The payload of an ack whose sender answers polls. Other agents send none.
 const RETRY_MARK: &[u8] = &[1];
+/// The payload of an ack that stands for [`Control::Ready`]. Relays forward only acks and responses.
+pub(super) const READY_MARK: &[u8] = &[2];
 
 /// The state of this node as a responder.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -107,9 +109,12 @@ impl Responder {
         }
     }
 
-    /// Sends an ack or response to the asker, directly and through `relay_factor` members. A
-    /// response that is too large for a datagram is only announced, if the asker can fetch it.
-    /// `clock` is the time of the query clock.
+    /// Sends an ack or response to the asker, directly and through `relay_factor` members. `clock`
+    /// is the time of the query clock.
+    ///
+    /// A response that is too large for a packet is announced instead, if the asker can fetch it.
+    /// Relays still get the whole response if UDP can carry it, as in Serf, because the asker may
+    /// have no direct path to this node at all.
     pub(super) fn send(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -117,39 +122,54 @@ impl Responder {
         origin: &Origin,
         response: QueryResponse,
     ) {
-        let fits = || {
-            response.payload.len() <= ctx.config.swim.packet_bytes
-                && fits_datagram(ctx, memberlist::response(&response).len())
-        };
-        if can_retry(origin.key) && !response.ack && !fits() {
-            self.send_control(
-                ctx,
-                clock,
-                origin,
-                &Control::Ready(origin.key, response.payload.len()),
-            );
-            return;
-        }
+        let is_large = can_retry(origin.key)
+            && !response.ack
+            && !fits_packet(ctx, origin.key, &response.payload);
         if !self.may_send(ctx, (&origin.node, origin.addr)) {
             return;
         }
-        let is_proven = ctx.is_proven(&origin.node, origin.addr);
+        let is_relayed = self.relay(ctx, origin, &response);
+        let message = if is_large {
+            if !is_relayed {
+                self.relay_ready(ctx, origin);
+            }
+            Control::Ready(origin.key, response.payload.len()).message(ctx, clock)
+        } else {
+            SerfMessage::Response(response)
+        };
+        let to = ctx.to_named(&origin.node, origin.addr);
+        ctx.send(Activity::Serf, to, &[Message::Serf(message)]);
+    }
+
+    /// Sends an ack or response through the relays that the asker wants. Returns `false` if it wants
+    /// none, or if the response is too large for them.
+    fn relay(&mut self, ctx: &mut Ctx<'_>, origin: &Origin, response: &QueryResponse) -> bool {
+        let limit = limit(ctx, origin.key).min(limits::QUERY_BYTES_MAX);
+        if origin.relay_factor == 0 || response.payload.len() > limit {
+            return false;
+        }
         let relay = Relay {
             to: origin.addr,
             node: origin.node.clone(),
-            response,
+            response: response.clone(),
         };
-        if origin.relay_factor > 0 && memberlist::relay(&relay).len() <= limit(ctx, origin.key) {
-            let helpers = if is_proven {
-                origin.relay_factor
-            } else {
-                origin.relay_factor.min(STRANGER_RELAYS_MAX)
-            };
-            self.relay_response(ctx, usize::from(helpers), &relay, is_proven);
+        if memberlist::relay(&relay).len() > limit {
+            return false;
         }
-        let message = Message::Serf(SerfMessage::Response(relay.response));
-        let to = ctx.to_named(&origin.node, origin.addr);
-        ctx.send(Activity::Serf, to, &[message]);
+        let is_proven = ctx.is_proven(&origin.node, origin.addr);
+        let helpers = if is_proven {
+            origin.relay_factor
+        } else {
+            origin.relay_factor.min(STRANGER_RELAYS_MAX)
+        };
+        self.relay_response(ctx, usize::from(helpers), &relay, is_proven);
+        true
+    }
+
+    /// Tells the asker through relays that it can fetch a response.
+    fn relay_ready(&mut self, ctx: &mut Ctx<'_>, origin: &Origin) {
+        let ready = own_response(ctx, origin.key, true, READY_MARK.into());
+        self.relay(ctx, origin, &ready);
     }
 
     /// Sends a response through up to `wanted` other members, within the rate limit. If the asker
@@ -256,9 +276,13 @@ impl Responder {
             );
         }
         match self.cache.get(key) {
-            Some(payload) if payload.len() > ctx.config.swim.packet_bytes => {
-                let ready = Control::Ready(key, payload.len());
-                self.send_control(ctx, clock, &open.origin, &ready);
+            // The relayed copies are not repeated: they may be lost because of their size.
+            Some(payload) if !fits_packet(ctx, key, payload) => {
+                let (origin, ready) = (&open.origin, Control::Ready(key, payload.len()));
+                self.send_control(ctx, clock, origin, &ready);
+                if origin.relay_factor > 0 && self.may_send(ctx, (&origin.node, origin.addr)) {
+                    self.relay_ready(ctx, origin);
+                }
             }
             Some(payload) => {
                 let response = own_response(ctx, key, false, payload.into());
@@ -328,6 +352,12 @@ pub(super) fn own_response(
         ack,
         payload,
     }
+}
+
+/// Returns `true` if this node's response with this payload fits into a packet.
+fn fits_packet(ctx: &Ctx<'_>, key: QueryKey, payload: &[u8]) -> bool {
+    let encoded = || memberlist::response(&own_response(ctx, key, false, payload.into()));
+    payload.len() <= ctx.config.swim.packet_bytes && fits_datagram(ctx, encoded().len())
 }
 
 /// Returns the payload of this node's ack to a query.

@@ -172,18 +172,21 @@ impl Queries {
             }
             Control::Declined(key) => awaiting(&mut self.running, key, &from)?.give_up(&from),
             Control::Ready(key, bytes) if bytes <= limits::RESPONSE_BYTES_MAX => {
-                let running = self.running.get_mut(&key)?;
-                let is_new =
-                    ctx.table.named(&from)?.is_live() && !running.responses.contains(&from);
-                let retry = running.retry.as_mut().filter(|_| is_new)?;
-                if retry.settled.insert(from.clone()) {
-                    retry.ready.push_back(from);
-                    self.fetch_next(ctx, swim);
-                }
+                self.on_ready(ctx, key, from)?;
+                self.fetch_next(ctx, swim);
             }
             Control::Poll(..) | Control::Fetch(_) | Control::Ready(..) | Control::Summary(_) => (),
         }
         None
+    }
+
+    /// Queues the fetch of a member's large response. Returns `None` if there is nothing new to fetch.
+    pub(super) fn on_ready(&mut self, ctx: &Ctx<'_>, key: QueryKey, from: Name) -> Option<()> {
+        let running = self.running.get_mut(&key)?;
+        let is_new = ctx.table.named(&from)?.is_live() && !running.responses.contains(&from);
+        let retry = running.retry.as_mut().filter(|_| is_new)?;
+        let is_first = retry.settled.insert(from.clone());
+        is_first.then(|| retry.ready.push_back(from))
     }
 
     /// Repeats a query for a member that has not seen it, unless its process may be a successor of
@@ -283,11 +286,19 @@ fn awaiting<'a>(
 /// Takes the next member to fetch from.
 fn take_ready(running: &mut AllRunning) -> Option<(QueryKey, Name)> {
     let has_work = |retry: &Retry| !retry.is_paused && !retry.ready.is_empty();
-    let (&key, _) = running
-        .iter()
-        .find(|(_, it)| it.retry.as_deref().is_some_and(has_work))?;
-    let retry = running.get_mut(&key)?.retry.as_mut()?;
-    Some((key, retry.ready.pop_front()?))
+    loop {
+        let (&key, _) = running
+            .iter()
+            .find(|(_, it)| it.retry.as_deref().is_some_and(has_work))?;
+        let query = running.get_mut(&key)?;
+        let retry = query.retry.as_mut()?;
+        let member = retry.ready.pop_front()?;
+        if !query.responses.contains(&member) {
+            return Some((key, member));
+        }
+        // A relay has brought the response meanwhile. Its ack may still need a poll.
+        retry.settled.remove(&member);
+    }
 }
 
 /// Returns the slots of those members that are live.
