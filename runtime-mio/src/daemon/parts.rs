@@ -17,6 +17,7 @@ use villein_core::{Node, Note, Output, Request, RunUpdate, Time};
 
 use crate::daemon::discovery::Joiner;
 use crate::daemon::handlers::Cause;
+use crate::daemon::handlers::process::Tail;
 use crate::daemon::http::HttpServer;
 use crate::daemon::measure::Metrics;
 use crate::daemon::options::DaemonOptions;
@@ -63,8 +64,9 @@ pub(crate) enum Ticket {
     Signal,
     /// A configuration reload that sets the tags.
     Reload,
-    /// An event handler that responds to a query.
-    Handler(Cause),
+    /// An event handler that responds to a query, with a shorter response for the case that this
+    /// one is too long.
+    Handler(Cause, Option<Tail>),
     /// The mDNS discovery, which joins these agents.
     Discovery(Vec<SocketAddr>),
     /// An RPC client.
@@ -238,7 +240,10 @@ impl Parts for Daemon {
                 .joiner
                 .iter_mut()
                 .for_each(|joiner| joiner.joined(context, hosts, &reply)),
-            Ticket::Handler(cause) => self.scripts.answered(context, cause, &reply),
+            Ticket::Handler(cause, shorter) => {
+                self.scripts
+                    .answered(context, cause, shorter.as_ref(), &reply)
+            }
         }
     }
 

@@ -44,7 +44,7 @@ impl LeftOpen {
         self.output
             .read(reads, buffer, |bytes| self.tail.push(bytes));
         // A process that never pauses is not waited for once its first output would be lost.
-        let may_wait = self.complete_at.is_none() || self.tail.total <= self.tail.limit as u64;
+        let may_wait = self.complete_at.is_none() || !self.tail.is_truncated();
         if self.tail.total > before && may_wait {
             self.complete_at = Some(now + LATE_OUTPUT_MAX);
         }

@@ -383,8 +383,7 @@ impl Handlers {
         if current.run.is_some() {
             script.keep_output(RUN_OUTPUT_BYTES_MAX);
         } else if current.occurrence.query.is_some() {
-            // With one byte more, a response that is too long is refused instead of truncated.
-            script.keep_output(response_bytes + 1);
+            script.keep_output(response_bytes);
         }
         Ok(())
     }

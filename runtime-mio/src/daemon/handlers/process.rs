@@ -403,6 +403,7 @@ impl Output {
 }
 
 /// The last bytes of the output and the total length.
+#[derive(Clone, Debug)]
 pub(crate) struct Tail {
     pub(crate) bytes: VecDeque<u8>,
     pub(crate) total: u64,
@@ -425,6 +426,21 @@ impl Tail {
         let excess = |len: usize| len.saturating_sub(limit);
         self.bytes.extend(bytes.iter().skip(excess(bytes.len())));
         self.bytes.drain(..excess(self.bytes.len()));
+    }
+
+    /// Returns `true` if the start of the output was dropped.
+    pub(crate) const fn is_truncated(&self) -> bool {
+        self.total > self.limit as u64
+    }
+
+    /// Returns the part that Serf keeps: the last [`SCRIPT_OUTPUT_BYTES_MAX`] bytes.
+    pub(crate) fn shortened(&self) -> Self {
+        let start = self.bytes.len().saturating_sub(SCRIPT_OUTPUT_BYTES_MAX);
+        Self {
+            bytes: self.bytes.range(start..).copied().collect(),
+            total: self.total,
+            limit: SCRIPT_OUTPUT_BYTES_MAX,
+        }
     }
 }
 

@@ -204,7 +204,7 @@ impl Scripts {
             .handlers
             .progress(context.now, context.buffer, context.journal);
         for (cause, mut output) in late {
-            log_output(&cause, &mut output, context.journal);
+            trim_and_log(&cause, &mut output, context.journal);
             answer_query(cause, output, context);
         }
         let has_ended = !ended.is_empty();
@@ -220,9 +220,20 @@ impl Scripts {
         }
     }
 
-    /// Logs why the core rejected a script's response.
-    pub(super) fn answered(&mut self, context: &mut Context<'_>, cause: &Cause, reply: &Reply) {
+    /// Handles a response that the core has rejected: sends the `shorter` one if it was too long,
+    /// or else logs the reason.
+    pub(super) fn answered(
+        &mut self,
+        context: &mut Context<'_>,
+        cause: &Cause,
+        shorter: Option<&Tail>,
+        reply: &Reply,
+    ) {
         let Reply::Failed(error) = reply else { return };
+        if let (CommandError::ResponseTooLong { .. }, Some(shorter)) = (error, shorter) {
+            warn_if_truncated(cause, shorter, context.journal);
+            return answer_query(cause.clone(), shorter.clone(), context);
+        }
         // One log line is enough for a process that goes on writing.
         self.handlers.discard_output(cause);
         let (line, query) = (&cause.line, &cause.name);
@@ -265,7 +276,7 @@ fn conclude(cause: Cause, mut ended: Ended, context: &mut Context<'_>) {
     context.journal.debug(format_args!(
         "agent: Script '{line}' ended after {seconds:.3} s"
     ));
-    log_output(&cause, &mut ended.output, context.journal);
+    trim_and_log(&cause, &mut ended.output, context.journal);
     match ended.problem {
         Some(problem) => {
             let errors = ended.errors.filter(|errors| errors.total > 0);
@@ -280,27 +291,44 @@ fn conclude(cause: Cause, mut ended: Ended, context: &mut Context<'_>) {
     }
 }
 
-fn log_output(Cause { line, kind, .. }: &Cause, output: &mut Tail, journal: &mut Journal) {
+fn warn_if_truncated(Cause { line, .. }: &Cause, output: &Tail, journal: &mut Journal) {
     let (total, limit) = (output.total, output.limit);
-    if total > limit as u64 {
+    if output.is_truncated() {
         let problem = format_args!(
             "agent: Script '{line}' generated {total} bytes of output, truncated to {limit}"
         );
         journal.warn(problem);
     }
+}
+
+/// Logs a script's output. If it exceeds the limit of a query's response, it is first cut to the
+/// size that Serf keeps.
+fn trim_and_log(cause: &Cause, output: &mut Tail, journal: &mut Journal) {
+    if cause.query.is_some() && output.is_truncated() {
+        *output = output.shortened();
+    }
+    warn_if_truncated(cause, output, journal);
     let bytes = output.bytes.make_contiguous();
     let said =
         String::from_utf8_lossy(&bytes[bytes.len().saturating_sub(SCRIPT_OUTPUT_BYTES_MAX)..]);
     let said = said.strip_suffix('\n').unwrap_or(&said);
-    let said = format_args!("agent: Event '{}' script output: {said}", kind.as_str());
+    let said = format_args!(
+        "agent: Event '{}' script output: {said}",
+        cause.kind.as_str()
+    );
     journal.log_lines(Level::Debug, Breaks::None, said);
 }
 
 /// Sends output as the response, if the script was run for a query.
 fn answer_query(cause: Cause, output: Tail, context: &mut Context<'_>) {
     if let Some(query) = cause.query {
+        // Only the core knows whether it fits: the limit depends on the encoding and on the asker.
+        let shorter = (output.bytes.len() > SCRIPT_OUTPUT_BYTES_MAX).then(|| output.shortened());
         let payload = Vec::from(output.bytes).into();
-        context.command(Ticket::Handler(cause), Command::Respond { query, payload });
+        context.command(
+            Ticket::Handler(cause, shorter),
+            Command::Respond { query, payload },
+        );
     }
 }
 
