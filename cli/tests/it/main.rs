@@ -19,6 +19,7 @@ mod attacker;
 mod attacks;
 mod client;
 mod commands;
+mod compared;
 mod container;
 mod demo;
 mod discovery;

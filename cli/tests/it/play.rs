@@ -326,7 +326,7 @@ fn without_chance(line: &str) -> String {
     line.to_owned()
 }
 
-fn canonical_line(line: &str) -> String {
+pub(crate) fn canonical_line(line: &str) -> String {
     let line = line.trim_end();
     for (start, shown) in [
         ("Estimated n2 <-> n3 rtt: ", "Estimated n2 <-> n3 rtt: TIME"),

@@ -7,6 +7,12 @@ use villein_testing::Folder;
 
 use crate::process::{Agent, Net, Program, wait_for_members};
 
+/// Returns the binary that `packaging/test-upgrade` has built.
+pub(crate) fn earlier_release() -> Program {
+    let path = std::env::var_os("VILLEIN_BEFORE").expect("VILLEIN_BEFORE is set");
+    Program::Original(PathBuf::from(path))
+}
+
 /// Replaces the program of each host in turn, with the same flags and files, and checks that nobody
 /// notices more than a restart.
 fn replace_all(agents: &mut [Agent; 3], program: &Program, net: Net, folder: &Folder) {
@@ -59,9 +65,7 @@ fn start(program: &Program, net: Net, host: u8, name: &str, folder: &Folder) -> 
 #[test]
 #[ignore = "needs VILLEIN_BEFORE: the path of the program of an earlier release"]
 fn a_cluster_is_upgraded_and_downgraded_one_host_at_a_time() {
-    let before = Program::Original(PathBuf::from(
-        std::env::var_os("VILLEIN_BEFORE").expect("VILLEIN_BEFORE is set"),
-    ));
+    let before = earlier_release();
     let (net, folder) = (net!(), Folder::new());
     let mut agents = [(11, "n1"), (12, "n2"), (13, "n3")]
         .map(|(host, name)| start(&before, net, host, name, &folder));
