@@ -124,6 +124,7 @@ fn relays_rescue_a_large_response() {
         (one_way, 1_500, 1_390),
         (one_way, 1_500, 2_700),
         (one_way, 1_500, 1 << 20),
+        (both_ways, 1_500, 2_700),
         (both_ways, 1_500, 1 << 20),
         (without_tcp, 65_507, 60_000),
     ];

@@ -113,8 +113,8 @@ impl Responder {
     /// is the time of the query clock.
     ///
     /// A response that is too large for a packet is announced instead, if the asker can fetch it.
-    /// Relays still get the whole response if UDP can carry it, as in Serf, because the asker may
-    /// have no direct path to this node at all.
+    /// Relays get the announcement, because the network may drop IP fragments. They also get the
+    /// whole response if UDP can carry it, as in Serf, because the asker may have no TCP to this node.
     pub(super) fn send(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -128,11 +128,9 @@ impl Responder {
         if !self.may_send(ctx, (&origin.node, origin.addr)) {
             return;
         }
-        let is_relayed = self.relay(ctx, origin, &response);
+        self.relay(ctx, origin, &response);
         let message = if is_large {
-            if !is_relayed {
-                self.relay_ready(ctx, origin);
-            }
+            self.relay_ready(ctx, origin);
             Control::Ready(origin.key, response.payload.len()).message(ctx, clock)
         } else {
             SerfMessage::Response(response)
@@ -141,12 +139,11 @@ impl Responder {
         ctx.send(Activity::Serf, to, &[Message::Serf(message)]);
     }
 
-    /// Sends an ack or response through the relays that the asker wants. Returns `false` if it wants
-    /// none, or if the response is too large for them.
-    fn relay(&mut self, ctx: &mut Ctx<'_>, origin: &Origin, response: &QueryResponse) -> bool {
+    /// Sends an ack or response through the relays that the asker wants, unless it is too large.
+    fn relay(&mut self, ctx: &mut Ctx<'_>, origin: &Origin, response: &QueryResponse) {
         let limit = limit(ctx, origin.key).min(limits::QUERY_BYTES_MAX);
         if origin.relay_factor == 0 || response.payload.len() > limit {
-            return false;
+            return;
         }
         let relay = Relay {
             to: origin.addr,
@@ -154,7 +151,7 @@ impl Responder {
             response: response.clone(),
         };
         if memberlist::relay(&relay).len() > limit {
-            return false;
+            return;
         }
         let is_proven = ctx.is_proven(&origin.node, origin.addr);
         let helpers = if is_proven {
@@ -163,7 +160,6 @@ impl Responder {
             origin.relay_factor.min(STRANGER_RELAYS_MAX)
         };
         self.relay_response(ctx, usize::from(helpers), &relay, is_proven);
-        true
     }
 
     /// Tells the asker through relays that it can fetch a response.
