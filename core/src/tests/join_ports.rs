@@ -42,14 +42,14 @@ fn resolve(lone: &mut Lone, id: u64, hosts: &[usize]) {
 }
 
 #[test]
-fn the_bound_port_is_tried_if_no_other_member_has_the_advertised_one() {
+fn the_bound_port_is_tried_if_the_advertised_one_fails() {
     let rows: [(_, _, &[&str]); 6] = [
         ("10.0.0.1", ADVERTISED, &["10.0.0.1:17946"]),
         ("10.0.0.1", BOUND, &["10.0.0.1:17946", "10.0.0.1:7946"]),
         ("10.0.0.1", 0, &["10.0.0.1:17946", "10.0.0.1:7946"]),
         ("n1/::1", BOUND, &["[::1]:17946", "[::1]:7946"]),
         ("10.0.0.1:17946", BOUND, &["10.0.0.1:17946"]),
-        ("10.0.0.0", ADVERTISED, &["10.0.0.0:17946", "10.0.0.0:7946"]),
+        ("10.0.0.0", ADVERTISED, &["10.0.0.0:17946"]),
     ];
     for (target, open, wanted) in rows {
         let before = start(&[]);
@@ -97,4 +97,15 @@ fn a_seed_at_the_bound_port_counts_as_alive() {
         assert!(!lone.out.iter().any(is_astray), "{:?}", lone.out);
         assert!(!lone.logs().contains(&Log::SeedsGone));
     }
+}
+
+#[test]
+fn a_seed_that_reaches_itself_at_the_bound_port_joins_once() {
+    let mut lone = start(&["10.0.0.0"]);
+    let (advertised, _) = lone.dials()[0];
+    lone.refuse(advertised);
+    let (bound, _) = lone.dials()[0];
+    history::answer_one(&mut lone, bound, &view_of([]));
+    lone.wait(100 * SECOND);
+    assert_eq!(lone.dials(), []);
 }

@@ -362,13 +362,13 @@ impl Contacts {
         if let Some(join) = self.joins.queue.front_mut() {
             if let Some((target, ports)) = &join.portless {
                 let [first, second] = ports.at(Addr(to));
-                // Our own port says nothing about another agent on this host.
-                let is_us = Addr(to) == Addr::from(ctx.config.advertise);
-                if Addr(to) == first && (result.is_err() || is_us) {
-                    join.addrs.push_front(second);
-                }
                 if result.is_ok() {
-                    self.joins.seeds.confirm(target, Addr(to), *ports);
+                    // A seed that reaches itself at the bound port is listed at the advertised one.
+                    let is_us = first == Addr::from(ctx.config.advertise);
+                    let seed = if is_us { first } else { Addr(to) };
+                    self.joins.seeds.confirm(target, seed, *ports);
+                } else if Addr(to) == first {
+                    join.addrs.push_front(second);
                 }
             }
             match result {
