@@ -34,7 +34,7 @@ pub struct Options {
     /// response is its result.
     pub run_handlers: bool,
     /// The port on which the driver listens, if it differs from the advertised one. A join target
-    /// without a port is tried there if no other member answers at the advertised port. The default
+    /// without a port is tried there if the attempt at the advertised port fails. The default
     /// is `None`.
     pub bind_port: Option<u16>,
 }
@@ -118,6 +118,8 @@ pub enum Note {
     /// `serf why` tests for a stateful firewall. The driver may send this datagram from a new UDP
     /// socket, which it need not read, and then answers with [`Request::SentFromNewPort`].
     SendFromNewPort(#[serde(with = "socket_addr")] SocketAddr, Box<[u8]>),
+    /// This many user events were waiting for the result of the first join attempt at the shutdown.
+    Undecided(usize),
 }
 
 impl Note {
@@ -130,7 +132,7 @@ impl Note {
             | Self::RunWithdrawn(_)
             | Self::RunConfirmed(_)
             | Self::RunEnded(_) => Level::Info,
-            Self::Unhandled(..) => Level::Warn,
+            Self::Unhandled(..) | Self::Undecided(_) => Level::Warn,
         }
     }
 }
@@ -147,6 +149,10 @@ impl fmt::Display for Note {
                 f,
                 "serf: User event '{}' (LTime: {ltime}) was still waiting to be coalesced at shutdown",
                 Name::new(name)
+            ),
+            Self::Undecided(count) => write!(
+                f,
+                "serf: {count} user events were still waiting for the first join attempt at shutdown. The next start treats them as missed"
             ),
             Self::Run(_, update) => match &**update {
                 RunUpdate::Refused(error) => write!(f, "serf: Run refused: {error}"),

@@ -7,7 +7,7 @@
 //! - Newer events wait behind missed ones, so that a handler does not end on an older event. If
 //!   nothing was missed, nothing waits.
 //! - Waiting events are remembered and gossiped like any others. Only their delivery is delayed.
-//! - They do not advance the snapshot's clock, so after a crash they still count as missed.
+//! - They do not advance the snapshot's clock, so for the next process they count as missed.
 
 use alloc::vec::Vec;
 
@@ -47,7 +47,6 @@ impl Deferred {
     }
 
     /// Returns the waiting events in order of arrival.
-    #[cfg(feature = "record")]
     pub(super) fn events(&self) -> &[UserEvent] {
         &self.events
     }

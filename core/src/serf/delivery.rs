@@ -190,13 +190,10 @@ impl Delivery<'_> {
             queries: state.query_ltime,
         };
         self.witness_clocks(ctx, clocks, peer.is_joined());
-        if peer.is_joined() && peer.is_member {
-            match past {
-                Past::Replay => self.events.deliver_deferred(ctx),
-                Past::Deliver | Past::Skip | Past::SkipForNow | Past::Defer => {
-                    self.events.skip_deferred(ctx);
-                }
-            }
+        if past == Past::Replay {
+            self.events.deliver_deferred(ctx);
+        } else if peer.is_joined() && peer.is_member {
+            self.events.skip_deferred(ctx);
         }
         self.events.apply(ctx, past, clocks.events);
         let is_first = peer.is_member && !self.history.has_contact();

@@ -165,14 +165,16 @@ impl Serf {
     ) {
         if matches!(command, Command::Leave | Command::Stop) {
             self.delivery().with_runs(ctx, swim, Runs::stop_all);
-            // The process may exit before its first join attempt has a result.
-            self.events.deliver_deferred(ctx);
         }
         match command {
             Command::Join { targets, replay } => {
                 self.delivery().join(ctx, swim, id, targets, Some(replay))
             }
-            Command::Leave => self.begin_leave(ctx, swim, id),
+            Command::Leave => {
+                // A leave may clear the snapshot, so the next process would not get these events.
+                self.events.deliver_deferred(ctx);
+                self.begin_leave(ctx, swim, id);
+            }
             Command::Stop => {
                 // Members that know of the leave do not report a failure.
                 if ctx.is_member() {

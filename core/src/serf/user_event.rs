@@ -272,6 +272,10 @@ impl UserEvents {
         let held = || self.coalesced.values().flatten();
         let notes = held().map(|event| Note::Unhandled(event.name.clone(), event.ltime));
         ctx.notes.extend(notes);
+        let deferred = self.deferred.as_ref().map_or(0, |it| it.events().len());
+        if deferred > 0 {
+            ctx.notes.push(Note::Undecided(deferred));
+        }
         let times = waiting.iter().copied().chain(held().map(|it| it.ltime));
         if let Some(first) = times.filter(|&ltime| ltime > started).min()
             && ctx.config.serf.snapshot.is_some()

@@ -211,17 +211,15 @@ fn new_events_do_not_wait_for_the_join_if_none_was_missed() {
 }
 
 #[test]
-fn deferred_events_survive_a_stop_an_upgrade_and_a_flood() {
+fn deferred_events_survive_a_leave_an_upgrade_and_a_flood() {
     let deferring = || {
         let (mut lone, member, _) = restart(&["10.0.0.9"], true);
         answer_one(&mut lone, member, &state(3, &[1, 0]));
         lone
     };
-    for command in [Command::Stop, Command::Leave] {
-        let mut lone = deferring();
-        lone.command(command);
-        assert_eq!(handled(&mut lone), [2, 3]);
-    }
+    let mut lone = deferring();
+    lone.command(Command::Leave);
+    assert_eq!(handled(&mut lone), [2, 3]);
 
     let before = deferring();
     let mut lone = Lone::running(upgrade::upgraded(&before.node), before.now);
@@ -236,11 +234,18 @@ fn deferred_events_survive_a_stop_an_upgrade_and_a_flood() {
 }
 
 #[test]
-fn deferred_events_still_count_as_missed_after_a_crash() {
+fn deferred_events_still_count_as_missed_after_a_stop() {
     let (mut lone, member, join) = restart(&["10.0.0.9"], true);
     lone.stream(join, StreamEvent::Connected);
     answer_one(&mut lone, member, &state(3, &[1, 0]));
     lone.hear(1, &[event(4, "deploy")]);
+    // Only the handler of the oldest event could start now, and the host would end on that one.
+    lone.command(Command::Stop);
+    assert_eq!(handled(&mut lone), [0; 0]);
+    let (started, waiting) = (LamportTime(0), Vec::new());
+    let request = Request::RecordUnhandled { started, waiting };
+    lone.node.request(lone.now, RequestId(2), request);
+    assert_eq!(lone.node.notes(), [Note::Undecided(3)]);
     let file = written_snapshot(&mut lone);
     let mut next = start(Some(&file), false, false);
     answer(&mut next, &state(4, &[1, 0]));

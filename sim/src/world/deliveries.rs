@@ -147,7 +147,7 @@ impl Deliveries {
             Stimulus::Command { id, command } => match command {
                 Command::UserEvent { .. } => process.input = Input::OwnEvent,
                 Command::Join { replay, .. } => _ = process.joins.insert(*id, *replay),
-                Command::Leave | Command::Stop => process.allow_missed(),
+                Command::Leave => process.allow_missed(),
                 Command::Query(question) if question.filters.is_empty() => {
                     let name = String::from_utf8_lossy(&question.name).into();
                     process.queries.insert(
