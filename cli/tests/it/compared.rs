@@ -145,46 +145,51 @@ fn commands(agents: &Program, client: &Program, net: Net) -> Vec<(String, String
     let cluster = [(11, "n1"), (12, "n2"), (13, "n3")]
         .map(|(host, name)| Agent::start_program(agents.clone(), net, host, name, &flags.concat()));
     wait_for_members(&cluster, "n1 alive, n2 alive, n3 alive");
+    // As in a shell, `!` marks a command that must fail.
     let lines = [
         "members",
         "members -detailed -tag role=w.*",
         "members -format=json -name=n[12]",
-        "members -status=(",
+        "! members -status=(",
         "join SECOND",
-        "join DEAD",
+        "! join DEAD",
         "join DEAD SECOND",
         "event deploy v1",
         "event -coalesce=false deploy 4KB",
-        "event deploy 4KB4KB4KB",
+        "! event deploy 4KB4KB4KB",
         "query -timeout=10s echo hello",
         "query -timeout=10s -format=json -node=n2 echo hello",
         "query -timeout=10s echo 4KB",
         "query -timeout=10s -no-ack -relay-factor=2 echo 4KB",
-        "query echo 4KB4KB4KB",
+        "! query echo 4KB4KB4KB",
         "query -timeout=3s fail",
         "query -timeout=1s -tag role=db echo hello",
         "run echo hello",
-        "run -batch=1 -max-errors=0 fail",
+        "! run -batch=1 -max-errors=0 fail",
         "run -dry-run -node=n[2-3] echo",
-        "run nothing",
+        "! run nothing",
         "keys -list",
         "keys -install=OTHER_KEY",
         "keys -use=OTHER_KEY",
-        "keys -remove=OTHER_KEY",
+        "! keys -remove=OTHER_KEY",
         "tags -set zone=a -delete role",
-        "tags -set big=4KB",
+        "! tags -set big=4KB",
         "members -name=n1",
-        "rtt nobody",
+        "! rtt nobody",
         "force-leave nobody",
         "leave",
     ];
     let observe = |line: &str| {
+        let (line, must_fail) = line
+            .strip_prefix("! ")
+            .map_or((line, false), |it| (it, true));
         let filled = line
             .replace("4KB", &"x".repeat(4_000))
             .replace("SECOND", &net.ip(12))
             .replace("DEAD", &dead)
             .replace("OTHER_KEY", OTHER_KEY);
         let run = client.client(&cluster[0].rpc_addr, &Vec::from_iter(filled.split(' ')));
+        assert_eq!(run.code != Some(0), must_fail, "{line}: {}", run.stdout);
         let text = net
             .normalised(&run.stdout)
             .replace(&"x".repeat(4_000), "4KB");

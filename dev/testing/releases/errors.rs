@@ -23,16 +23,25 @@ fn main() -> Result<(), Error> {
     let taken = agent.addr().to_string();
 
     fails!(builder().bind(taken).start(), Error::AddressInUse(_));
-    fails!(builder().bind(format!("{ip}:99999")).start(), Error::Start(_));
+    fails!(
+        builder().bind(format!("{ip}:99999")).start(),
+        Error::Start(_)
+    );
     fails!(builder().key("too short").start(), Error::Start(_));
     fails!(builder().tag("a", vec![b'x'; 600]).start(), Error::Start(_));
     fails!(builder().label("x".repeat(300)).start(), Error::Start(_));
-    fails!(builder().join([format!("{ip}:port")]).start(), Error::Start(_));
+    fails!(
+        builder().join([format!("{ip}:port")]).start(),
+        Error::Start(_)
+    );
     fails!(Agent::builder("").bind(&any_port).start(), Error::Start(_));
 
     fails!(agent.event("big", vec![0; 600]).wait(), Error::TooLong(_));
     fails!(agent.event("big", vec![0; 500]).wait(), Error::TooLong(_));
-    fails!(agent.set_tag("a", vec![b'x'; 600]).wait(), Error::TooLong(_));
+    fails!(
+        agent.set_tag("a", vec![b'x'; 600]).wait(),
+        Error::TooLong(_)
+    );
     let question = Question::new("big").payload(vec![0; 2000]);
     fails!(agent.query(question).wait(), Error::TooLong(_));
 
