@@ -105,7 +105,9 @@ fn a_seed_that_reaches_itself_at_the_bound_port_joins_once() {
     let (advertised, _) = lone.dials()[0];
     lone.refuse(advertised);
     let (bound, _) = lone.dials()[0];
-    history::answer_one(&mut lone, bound, &view_of([]));
+    let mut own = view_of([0]);
+    own.nodes[0].alive = lone.node.alive();
+    history::answer_one(&mut lone, bound, &own);
     lone.wait(100 * SECOND);
     assert_eq!(lone.dials(), []);
 }
