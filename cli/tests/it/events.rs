@@ -204,3 +204,21 @@ fn a_terminal_gets_no_escape_sequences_of_an_answer() {
     let text = on_terminal(&script, &one, "query clear");
     assert!(text.contains(r"'n1': \x1b[2J"), "{text:?}");
 }
+
+#[test]
+fn a_failed_start_up_join_leaves_missed_events_to_the_next_start() {
+    let (net, folder) = (net!(), Folder::new());
+    let n2 = Agent::start(net, 12, "n2", &[]);
+    for version in ["v1", "v2"] {
+        n2.ask(&["event", "-coalesce=false", "deploy", version]);
+    }
+    let snapshot = folder.write("snapshot", &format!("alive: n2 {}:7946\n", n2.ip));
+    let handler = format!("-event-handler=user=cat >>{}", folder.write("handled", ""));
+    // This target never answers, so the rejoin through the snapshot is faster.
+    let _silent = std::net::TcpListener::bind((net.ip(13), 7946)).expect("a free port");
+    let flags = ["-snapshot", &snapshot, &handler, "-join", &net.ip(13)];
+    assert_eq!(Agent::refused(net, 11, "n1", &flags).0, Some(1));
+    assert_eq!(folder.read("handled"), "");
+    let _n1 = Agent::start(net, 11, "n1", &flags[..3]);
+    villein_testing::wait_until(|| folder.read("handled") == "v1\nv2\n");
+}

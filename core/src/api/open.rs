@@ -152,7 +152,7 @@ impl fmt::Display for Note {
             ),
             Self::Undecided(count) => write!(
                 f,
-                "serf: {count} user events were still waiting for the first join attempt at shutdown. The next start treats them as missed"
+                "serf: {count} user events were still waiting for the first join attempt at shutdown. The next start skips them if a join target answers, unless -replay is set"
             ),
             Self::Run(_, update) => match &**update {
                 RunUpdate::Refused(error) => write!(f, "serf: Run refused: {error}"),

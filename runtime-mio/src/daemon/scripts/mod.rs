@@ -66,14 +66,17 @@ impl Scripts {
     }
 
     /// Queues an event for its handlers and starts the scripts that can run now. An agent that
-    /// waits for its last handlers starts no more.
+    /// waits for its last handlers, or is about to exit, starts no more.
     pub(super) fn on_event(
         &mut self,
         context: &mut Context<'_>,
         live: &LiveOptions,
         event: &Event,
     ) {
-        if matches!(context.stage(), Stage::Finishing { .. }) {
+        if matches!(
+            context.stage(),
+            Stage::Finishing { .. } | Stage::Stopping(_)
+        ) {
             return self.handlers.add_late(event, &live.event_handlers);
         }
         self.handlers
