@@ -114,7 +114,7 @@ mod os;
 mod limits;
 
 pub use agent::{
-    Agent, Answer, Builder, Error, Event, Feed, Iter, KeyReport, Keys, LogLevel, Member, Pending,
-    Profile, Query, Question, Run, RunResult, Status, UserEvent, WeakAgent, new_key,
+    Agent, Answer, Builder, Error, Event, Feed, Iter, KeyReport, Keys, LogLevel, Member, Missed,
+    Pending, Profile, Query, Question, Run, RunResult, Status, UserEvent, WeakAgent, new_key,
 };
 pub use villein_core::{Amount, RunStatus};

@@ -23,12 +23,17 @@ pub(crate) const CONTROLS_MAX: usize = 1_024;
 /// Events that wait for one reader of the program. After that, events are only counted until it has
 /// read the others.
 pub(crate) const EVENTS_UNREAD_MAX: usize = 4_096;
+/// Time after which a reader of events that takes nothing no longer holds up a repair. It is below
+/// the core's limit for a pause, so that the other readers are still waited for.
+pub(crate) const READER_STALL_MAX: Duration = Duration::from_secs(10);
 
 /// Total time that a shutdown waits for the disk, the clients and the readers of the output.
 pub(crate) const SHUTDOWN_MAX: Duration = Duration::from_secs(5);
 /// Time for the last event handlers before the shutdown. Container runtimes kill an agent after 10
 /// seconds.
 pub(crate) const HANDLERS_END_MAX: Duration = Duration::from_secs(5);
+/// Time for sending the last user events before the shutdown.
+pub(crate) const EVENTS_END_MAX: Duration = Duration::from_secs(2);
 /// Part of [`SHUTDOWN_MAX`] for the disk. The rest is reserved for clients and output.
 pub(crate) const DISK_END_MAX: Duration = SHUTDOWN_MAX
     .saturating_sub(CLIENT_GOODBYE_MAX)

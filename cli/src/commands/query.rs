@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::io::{self, IsTerminal as _};
+use std::sync::mpsc;
+use std::thread;
 
 use clap::Parser;
 use serde_json::{Value, json};
@@ -20,6 +22,9 @@ use crate::go::number::parse_int;
 use crate::output::{self, Form, Output, OutputArgs, lossy, shown};
 use crate::rpc::{Client, RpcArgs, Word};
 use crate::ui;
+
+/// Maximum acks and responses that wait to be printed. Beyond it the agent pauses its fetches.
+const WORDS_WAITING_MAX: usize = 4_096;
 
 /// Sends a query to all members, or to those that match the filters. Prints acknowledgements and
 /// responses until the timeout. The regular expression of a tag may match any part of its value.
@@ -87,9 +92,20 @@ impl ClientCommand for Query {
             no_ack: self.no_ack,
             ..Outcome::default()
         };
-        while let Some(word) = client.next_word() {
-            outcome.take(word, form);
-        }
+        // The query's timeout goes on while the reader of our output pauses. So responses wait in
+        // memory for another thread, instead of holding up their transfers.
+        let (sender, received) = mpsc::sync_channel(WORDS_WAITING_MAX);
+        thread::scope(|scope| {
+            scope.spawn(|| {
+                received
+                    .into_iter()
+                    .for_each(|word| outcome.take(word, form))
+            });
+            let sender = sender;
+            while let Some(word) = client.next_word()
+                && sender.send(word).is_ok()
+            {}
+        });
         output::show(&outcome, form)?;
         outcome.missing(&asked).into_iter().for_each(ui::complain);
         nodes.retain(|node| !outcome.acks.contains(node) && !outcome.responses.contains_key(node));

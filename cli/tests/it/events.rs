@@ -107,6 +107,43 @@ fn an_event_that_waits_at_shutdown_runs_after_the_restart() {
 }
 
 #[test]
+fn a_stop_sends_the_large_events_that_wait_for_their_batch() {
+    let (net, folder) = (net!(), Folder::new());
+    let config = folder.write("serf.json", r#"{"user_event_size_limit": 9000}"#);
+    let one = Agent::start(net, 11, "n1", &["-config-file", &config]);
+    // This agent gets them in batches, like HashiCorp's.
+    let two = Agent::start(
+        net,
+        12,
+        "n2",
+        &[&deploy_handler(&folder), "-wire=memberlist"],
+    );
+    one.ask(&["join", &two.ip]);
+    let payloads = ["a", "b", "c"].map(|it| it.repeat(2_000));
+    payloads.iter().for_each(|it| send(&one, "deploy", it));
+    one.process.end_by(Signal::TERM, 1);
+    assert_eq!(seen_until(&two, &folder, &payloads[2]).lines().count(), 3);
+}
+
+#[test]
+fn a_repair_brings_more_events_than_the_handler_queue_holds() {
+    let (net, folder) = (net!(), Folder::new());
+    let one = Agent::start(net, 11, "n1", &[]);
+    let mut client = one.client();
+    (1..=1_300).for_each(|number| client.event("deploy", &number.to_string()));
+    let snapshot = folder.write("snapshot", &format!("alive: n1 {}:7946\n", one.ip));
+    let two = Agent::start(
+        net,
+        12,
+        "n2",
+        &[&deploy_handler(&folder), "-snapshot", &snapshot],
+    );
+    let wanted: String = (1..=1_300).map(|number| format!("{number}\n")).collect();
+    assert!(seen_until(&two, &folder, "1300") == wanted);
+    assert!(!two.run(&["health"]).stdout.contains("missed"));
+}
+
+#[test]
 fn a_full_queue_keeps_member_events_and_fails_the_health_check() {
     let (net, folder) = (net!(), Folder::new());
     folder.write("seen", "");
@@ -131,10 +168,14 @@ fn a_full_queue_keeps_member_events_and_fails_the_health_check() {
         "{}",
         health.stdout
     );
+    let report = "Missed user events (count: 1, LTime: 2126 to 2126): the queue of the event";
+    one.process.output.wait_for(report);
     two.ask(&["leave"]);
     one.wait_for_members("n1 alive, n2 left");
     std::fs::remove_file(folder.path("blocked")).expect("it exists");
     seen_until(&one, &folder, "n2");
+    let health = one.run(&["health"]).stdout;
+    assert!(health.contains("has missed user events"), "{health}");
 }
 
 #[test]

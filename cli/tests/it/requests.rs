@@ -449,3 +449,24 @@ fn round_trips_are_estimated_between_two_members_or_from_the_agent() {
         format!("One or two node names must be specified\n\n{help}")
     );
 }
+
+#[test]
+fn a_query_takes_its_responses_while_nobody_reads_its_output() {
+    // More than the buffers of the socket and the pipe hold.
+    let (payload, names) = (
+        "#".repeat(60_000),
+        Vec::from_iter((0..400).map(|n| format!("n{n}"))),
+    );
+    let responses = names.iter().map(|name| ("response", &**name, &*payload));
+    let records = Vec::from_iter(responses.chain([("done", "", "")]));
+    let agent = FakeAgent::start(vec![Step::ok("handshake"), query(2, &records)]);
+    let mut command = command(&["query", "dump"]);
+    command.env("SERF_RPC_ADDR", &agent.address);
+    let child = command.stdout(Stdio::piped()).spawn().expect("it starts");
+    agent.wait_for("query");
+    let output = child.wait_with_output().expect("it ends").stdout;
+    assert_eq!(
+        String::from_utf8_lossy(&output).matches('#').count(),
+        400 * 60_000
+    );
+}

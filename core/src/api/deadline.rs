@@ -164,6 +164,8 @@ impl TimerKind {
     pub(crate) const CATCH_UP: Self = Self::BroadcastWait(u64::MAX - 3);
     /// The next step of a run is due.
     pub(crate) const RUNS: Self = Self::BroadcastWait(u64::MAX - 4);
+    /// Waiting user events are delivered, expired ones dropped, or missed ones reported.
+    pub(crate) const EVENTS: Self = Self::BroadcastWait(u64::MAX - 5);
 
     /// Returns `true` if there can be many timers of this kind, each with its own number.
     pub(crate) const fn is_numbered(self) -> bool {

@@ -92,6 +92,59 @@ pub enum Request {
     Trouble(Cause, Option<String>),
     /// Says that the datagram of a [`Note::SendFromNewPort`] was sent to this address.
     SentFromNewPort(#[serde(with = "socket_addr")] SocketAddr),
+    /// Pauses the delivery of user events that wait behind a repair, because a reader is behind.
+    /// Pauses are ignored if the backlog hardly shrinks for
+    /// [`EVENTS_PAUSE_MAX`](crate::limits::EVENTS_PAUSE_MAX).
+    PauseEvents,
+    /// Ends that pause.
+    ResumeEvents,
+    /// Says that the program has dropped the user event with this Lamport time. A [`Note::Missed`]
+    /// follows.
+    EventDropped(LamportTime, Loss),
+    /// Sends the accepted user events without pauses and refuses all further ones, because the
+    /// program is about to stop. [`Node::is_sending_events`](crate::Node::is_sending_events) tells
+    /// when they are sent.
+    DrainEvents,
+}
+
+/// User events that this node has missed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Missed {
+    /// The Lamport time of the oldest one.
+    pub first: LamportTime,
+    /// The Lamport time of the newest one. Some of the events in between may have been handled.
+    pub last: LamportTime,
+    /// Their number. If they never arrived, it is a lower bound, because events of several senders
+    /// can share a Lamport time.
+    pub count: u64,
+    /// How they were lost.
+    pub loss: Loss,
+}
+
+/// The way in which user events were lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Loss {
+    /// They never arrived, and the other members no longer remember them.
+    Forgotten,
+    /// The queue of the event handlers was full.
+    HandlerQueue,
+    /// The queue of an RPC client was full.
+    RpcStream,
+    /// No member has supplied them for 10 minutes. Recent ones are still handled if they arrive.
+    Unavailable,
+}
+
+impl fmt::Display for Loss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Forgotten => "the other members no longer remember them",
+            Self::Unavailable => "no member has supplied them for 10 minutes",
+            Self::HandlerQueue => "the queue of the event handlers was full",
+            Self::RpcStream => "an RPC client did not read its stream fast enough",
+        })
+    }
 }
 
 /// A notification. A driver that uses neither [`Request::Run`] nor [`Options::run_handlers`] only
@@ -120,6 +173,14 @@ pub enum Note {
     SendFromNewPort(#[serde(with = "socket_addr")] SocketAddr, Box<[u8]>),
     /// This many user events were waiting for the result of the first join attempt at the shutdown.
     Undecided(usize),
+    /// This many user events were waiting behind a repair at the shutdown.
+    Undelivered(usize),
+    /// User events that this node had accepted were still being sent at the shutdown.
+    Unsent,
+    /// No member has confirmed the user events that this node sent just before its leave.
+    Unconfirmed,
+    /// User events were lost. There is at most one such note per second and kind of loss.
+    Missed(Missed),
 }
 
 impl Note {
@@ -132,7 +193,12 @@ impl Note {
             | Self::RunWithdrawn(_)
             | Self::RunConfirmed(_)
             | Self::RunEnded(_) => Level::Info,
-            Self::Unhandled(..) | Self::Undecided(_) => Level::Warn,
+            Self::Unhandled(..)
+            | Self::Undecided(_)
+            | Self::Undelivered(_)
+            | Self::Unsent
+            | Self::Unconfirmed
+            | Self::Missed(_) => Level::Warn,
         }
     }
 }
@@ -153,6 +219,25 @@ impl fmt::Display for Note {
             Self::Undecided(count) => write!(
                 f,
                 "serf: {count} user events were still waiting for the first join attempt at shutdown. The next start skips them if a join target answers, unless -replay is set"
+            ),
+            Self::Undelivered(count) => write!(
+                f,
+                "serf: Shutdown while catching up on user events: {count} were received but not handled"
+            ),
+            Self::Unsent => f.write_str(
+                "serf: Shutdown while sending user events: the last ones may not reach all members",
+            ),
+            Self::Unconfirmed => f.write_str(
+                "serf: No member confirmed the last user events before the leave: they may not have arrived",
+            ),
+            Self::Missed(Missed {
+                first,
+                last,
+                count,
+                loss,
+            }) => write!(
+                f,
+                "serf: Missed user events (count: {count}, LTime: {first} to {last}): {loss}"
             ),
             Self::Run(_, update) => match &**update {
                 RunUpdate::Refused(error) => write!(f, "serf: Run refused: {error}"),

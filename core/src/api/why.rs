@@ -129,6 +129,8 @@ causes! {
     EventFlood => "event-flood",
     /// The member stopped, moved or was silent for a moment, so its links are not judged.
     Undecided => "undecided",
+    /// The agent has missed user events. Only the agent itself reports this.
+    EventsMissed => "events-missed",
 }
 
 impl Cause {

@@ -14,6 +14,21 @@ use crate::base::time::{Time, nanos};
 )]
 pub struct LamportTime(pub u64);
 
+impl LamportTime {
+    pub(crate) const fn next(self) -> Self {
+        Self(self.0.saturating_add(1))
+    }
+
+    /// Returns the oldest of the [`limits::SEEN_TIMES`] times before this one.
+    pub(crate) const fn window_start(self) -> Self {
+        Self(self.0.saturating_sub(limits::SEEN_TIMES))
+    }
+
+    pub(crate) const fn previous(self) -> Self {
+        Self(self.0.saturating_sub(1))
+    }
+}
+
 impl fmt::Display for LamportTime {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
@@ -51,6 +66,11 @@ impl LamportClock {
     /// Returns the timestamp of the next message.
     pub(crate) const fn time(&self) -> LamportTime {
         self.time
+    }
+
+    /// Returns the oldest of the last [`limits::SEEN_TIMES`] times.
+    pub(crate) const fn window_start(&self) -> LamportTime {
+        self.time.window_start()
     }
 
     /// Advances the clock by one. Saturates.

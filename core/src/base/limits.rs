@@ -62,6 +62,11 @@ pub const STREAM_PIECE_BYTES: usize = 64 << 10;
 pub const STREAM_HEAD_BYTES: usize = LABEL_BYTES_MAX + 16;
 /// Maximum bytes that all streams of a node may hold together.
 pub const STREAMS_BYTES_MAX: usize = 64 << 20;
+/// Bytes of a request on a stream for which it gets another stream timeout, so that it can cross a
+/// slow link.
+pub const STREAM_PROGRESS_BYTES: usize = 8 << 10;
+/// Bytes of a request from which it gets no more time.
+pub const STREAM_SLOW_BYTES_MAX: usize = 128 << 10;
 /// Maximum concurrent inbound streams (protocol.md 1.2).
 pub const STREAMS_IN_MAX: usize = 128;
 /// Maximum concurrent outbound streams. A node usually has one join, one push/pull, one reconnect
@@ -127,11 +132,29 @@ pub const USER_EVENT_BYTES_MAX: usize = 9_216;
 /// Number of Lamport times of user events and of queries that are remembered to detect duplicates
 /// (protocol.md 2.15).
 pub const SEEN_TIMES: u64 = 512;
-/// Maximum remembered user events. Beyond it the oldest Lamport time is dropped, and older events
+/// Maximum user events of those Lamport times. Beyond it the oldest time is dropped, and older events
 /// are no longer accepted.
 pub const EVENTS_SEEN_MAX: usize = 8_192;
-/// Maximum bytes of the remembered user events.
+/// Maximum bytes of their names and payloads.
 pub const EVENTS_SEEN_BYTES_MAX: usize = 4 << 20;
+/// Time for which older user events are kept for members that were away.
+pub const EVENTS_KEPT_FOR: Duration = Duration::from_secs(600);
+/// Memory of all user events from which the older ones are dropped earlier.
+pub const EVENTS_KEPT_BYTES_MAX: usize = 4 << 20;
+/// Memory that a user event counts for besides its name and payload.
+pub const EVENT_OVERHEAD_BYTES: usize = 128;
+/// Maximum members from which a node fetches user events at a time.
+pub const EVENT_FETCHES_MAX: usize = 4;
+/// Maximum digests in the request of such a fetch.
+pub const FETCH_RANGES_MAX: usize = 256;
+/// Memory of the events in an answer from which the rest is left for the next one.
+pub const FETCH_PAGE_BYTES: usize = 256 << 10;
+/// The same for all answers of one second. An attacker can replay a request.
+pub const FETCHED_BYTES_PER_SECOND_MAX: u32 = 8 << 20;
+/// User events per millisecond that a repair delivers.
+pub const EVENTS_RELEASED_PER_STEP: usize = 32;
+/// Time after which the program's pauses of a repair are ignored if its backlog hardly shrinks.
+pub const EVENTS_PAUSE_MAX: Duration = Duration::from_secs(15);
 /// Maximum queries that are remembered to detect duplicates. Beyond it the oldest Lamport time is
 /// dropped.
 pub const QUERIES_SEEN_MAX: usize = 8_192;
@@ -240,8 +263,19 @@ pub const RESPONSE_BYTES_MAX: usize = 1 << 20;
 pub const RESPONSES_CACHED_BYTES_MAX: usize = 16 << 20;
 /// Maximum times that one cached response is fetched. An attacker can replay the request.
 pub const FETCHES_PER_RESPONSE_MAX: u8 = 8;
-/// Maximum large responses that a node fetches at a time.
-pub const FETCHES_MAX: usize = 4;
+/// Large responses of the maximum size that a node fetches at a time.
+pub const FETCHES_MAX: usize = TRANSFER_BYTES_MAX / RESPONSE_BYTES_MAX;
+/// Streams that carry large events, queries and responses, and the payloads and output of runs, from
+/// which only [`TRANSFERS_RESERVED`] more are opened.
+pub const TRANSFERS_MAX: usize = 24;
+/// Streams beyond that limit and the next one, for events, queries and runs that have few. The other
+/// streams of [`STREAMS_FOR_CHECKS_MAX`] remain for a diagnosis.
+pub const TRANSFERS_RESERVED: usize = 6;
+/// Expected bytes on those streams from which no more fetches start.
+pub const TRANSFER_BYTES_MAX: usize = 4 << 20;
+/// Maximum transfers of large events that wait for slow members. Beyond it the oldest are dropped,
+/// and those members have to catch up.
+pub const TRANSFERS_BEHIND_MAX: usize = 1_024;
 /// Maximum bytes of the name of a run.
 pub const RUN_NAME_BYTES_MAX: usize = 255;
 /// Maximum bytes of the payload of a run.
@@ -257,19 +291,30 @@ pub const RUNS_ACCEPTED_MAX: usize = 64;
 /// Maximum bytes of output that a member keeps for its askers. Beyond it the oldest is dropped.
 pub const RUN_OUTPUTS_KEPT_BYTES_MAX: usize = 16 << 20;
 /// Maximum streams with which one run sends payloads and fetches output at a time.
-pub const RUN_TRANSFERS_MAX: usize = 16;
+pub const RUN_TRANSFERS_MAX: usize = TRANSFERS_MAX;
 /// Bytes of output on those streams from which no more are opened.
-pub const RUN_FETCHED_BYTES_MAX: usize = 4 << 20;
-/// Retries of queries, summaries of events and messages of runs that a node reacts to per second. An
-/// attacker can replay them.
+pub const RUN_FETCHED_BYTES_MAX: usize = TRANSFER_BYTES_MAX;
+/// Retries of queries that a node reacts to per second, because an attacker can replay them.
+/// Summaries of events and messages of runs each have a budget of the same size.
 pub const CONTROLS_PER_SECOND_MAX: u32 = 256;
 /// Direct datagrams per millisecond. Each can cause an ack and a response, and a driver reads 64
 /// datagrams per turn.
 pub const DIRECT_PER_STEP: usize = 32;
 /// Maximum bytes of events and queries that go to one member in a row.
 pub const DIRECT_BATCH_BYTES_MAX: usize = 16 << 10;
-/// Maximum bytes of messages that wait to be sent directly. Beyond it only gossip carries them.
+/// Bytes of user events that may wait to be sent directly. Beyond it their commands wait.
 pub const DIRECT_WAITING_BYTES_MAX: usize = 256 << 10;
+/// Maximum user events that wait to be sent directly. Beyond it their commands wait.
+pub const DIRECT_EVENTS_MAX: usize = 256;
+/// Maximum datagrams with waiting user events that are sent at once when a node stops.
+pub const DIRECT_AT_STOP_MAX: usize = 4_096;
+/// Maximum user events that a node takes during its leave, for example from a handler. A steady
+/// stream would keep the leave from ending.
+pub const EVENTS_DURING_LEAVE_MAX: usize = 64;
+/// Maximum commands that wait to send a user event. Further ones are refused.
+pub const EVENT_COMMANDS_MAX: usize = 8_192;
+/// Maximum bytes of their names and payloads.
+pub const EVENT_COMMANDS_BYTES_MAX: usize = 4 << 20;
 /// Direct datagrams per second to one host on which no member has proved its address.
 pub const DIRECT_UNPROVEN_PER_HOST_MAX: usize = 32;
 /// The same for all such hosts together. A node that has just joined has proven few members.

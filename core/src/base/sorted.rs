@@ -463,11 +463,6 @@ impl<T: Ord + Clone> SortedSet<T> {
     {
         self.0.remove(value).is_some()
     }
-
-    /// Returns the values in a range.
-    pub(crate) fn range(&self, range: impl RangeBounds<T>) -> impl Iterator<Item = &T> {
-        self.0.range(range).map(|(value, ())| value)
-    }
 }
 
 impl<T> Default for SortedSet<T> {

@@ -35,7 +35,7 @@ pub use crate::node::checkpoint::RestoreError;
 use crate::node::push_pull::{answer_state, merge, prove, send_state};
 pub use crate::node::reach::Reach;
 pub use crate::node::views::{MemberView, Stats, Violation};
-use crate::serf::Serf;
+use crate::serf::{DIRECT_MARK, Serf};
 use crate::state::ctx::{Ctx, Phase, To};
 use crate::state::evidence::Evidence;
 use crate::state::junk::{Sources, network};
@@ -48,7 +48,8 @@ use crate::swim::push_pull::speaker;
 use crate::swim::{ExchangeKind, StreamStep, Swim, phase};
 use crate::wire::keyring::Keyring;
 use crate::wire::{
-    Budget, Encoding, Envelope, Incoming, Message, StreamMessage, WireError, memberlist,
+    Budget, Encoding, Envelope, Incoming, Message, SerfMessage, StreamMessage, WireError,
+    memberlist,
 };
 
 /// A cluster member as a pure state machine.
@@ -73,8 +74,8 @@ use crate::wire::{
 ///    their probes.
 /// 5. Give accepted streams odd ids that were not used before. After [`StreamAction::Abort`] of a
 ///    stream that is still connecting, close the connection as soon as it is established.
-/// 6. Limit the time for the remaining data after [`StreamAction::Finish`], for example to
-///    [`SwimConfig::stream_timeout`]. The node has all other timeouts of streams.
+/// 6. After [`StreamAction::Finish`], close a stream whose peer takes none of the remaining data,
+///    for example for [`SwimConfig::stream_timeout`]. The node has all other timeouts of streams.
 /// 7. Pass in all received bytes of a stream before [`StreamEvent::Closed`]. The node ignores
 ///    events of streams that it has finished or aborted.
 /// 8. Answer each [`Output::Persist`] with [`Stimulus::Persisted`] and each [`Output::Resolve`]
@@ -360,7 +361,7 @@ impl Node {
         self.settle(out);
         // Timers of a resumed activity may have come due meanwhile.
         self.run_due_timers(out);
-        self.with(out, |ctx, _, serf| serf.record(ctx));
+        self.with(out, |ctx, swim, serf| serf.end_input(ctx, swim));
         if let Some(place) = self.table.defects.end_input() {
             out.push(Output::Log(Box::new(Log::Defect(place))));
         }
@@ -449,7 +450,8 @@ impl Node {
                     .on_packet(ctx, serf.queries.seen().time(), from, &mut messages)
             });
         }
-        for received in messages.drain(..) {
+        let is_direct = messages.first().is_some_and(|it| it.message == DIRECT_MARK);
+        for received in messages.drain(..).skip(is_direct.into()) {
             let original = incoming.original(&received);
             let message = received.message;
             if let Message::Serf(_) = message {
@@ -457,6 +459,9 @@ impl Node {
                     .push(Measurement::SerfReceived(received.len as usize));
             }
             self.with(out, |ctx, swim, serf| match message {
+                Message::Serf(SerfMessage::Event(event)) => {
+                    serf.on_event(ctx, event, original, is_direct)
+                }
                 Message::Serf(message) => serf.on_message(ctx, swim, source, message, original),
                 Message::Ping(_)
                 | Message::IndirectPing(_)
@@ -520,6 +525,7 @@ impl Node {
                     swim.streams().send(ctx, id, &StreamMessage::Digest(digest));
                 }
                 StreamStep::Begin(id, exchange) => send_state(ctx, swim, serf, id, exchange),
+                StreamStep::Transfer(id) => serf.delivery().on_transfer_connected(ctx, swim, id),
                 StreamStep::AnswerDigest(id, theirs) => {
                     serf.delivery().witness_clocks(ctx, theirs.clocks, false);
                     let digest = serf.digest(ctx, theirs.events_since);

@@ -31,8 +31,13 @@ pub(super) fn send_state(
 ) {
     let addr = GossipAddr::from(exchange.to);
     let join = exchange.kind != ExchangeKind::Periodic;
-    let state = local_state(ctx, serf, join, |member| member.identity.addr.is_same(addr));
-    swim.streams().send(ctx, id, &state);
+    let mut state = local_state(ctx, serf, join, |member| member.identity.addr.is_same(addr));
+    state
+        .serf
+        .events
+        .retain(|at| at.ltime >= exchange.events_since);
+    swim.streams()
+        .send(ctx, id, &StreamMessage::PushPull(state));
 }
 
 /// Returns this node's full state, with the forgotten members that `mention` selects.
@@ -41,14 +46,14 @@ fn local_state(
     serf: &Serf,
     join: bool,
     mention: impl Fn(&Member) -> bool,
-) -> StreamMessage {
+) -> PushPull {
     let nodes = local_nodes(ctx, mention);
-    StreamMessage::PushPull(PushPull {
+    PushPull {
         join,
         serf: serf.local_state(ctx, &nodes),
         nodes,
         unreadable: 0,
-    })
+    }
 }
 
 /// Merges a peer's state, then responds with ours. After the merge, the response can refute claims
@@ -88,7 +93,8 @@ pub(super) fn answer_state(
         swim.shared.ask_unproven(ctx, slot);
     }
     let answer = local_state(ctx, serf, join, |member| stale.contains(member.name()));
-    swim.streams().answer(ctx, id, &answer);
+    swim.streams()
+        .answer(ctx, id, &StreamMessage::PushPull(answer));
 }
 
 /// Records a member that knows only itself, unless it had announced its end.
@@ -152,7 +158,7 @@ pub(super) fn merge(
     }
     serf.merge_statuses(ctx, &state.serf, &returned);
     serf.delivery()
-        .merge_events(ctx, meeting, state.serf.events);
+        .merge_events(ctx, meeting, speaker.map(|it| &it.node), state.serf.events);
     Ok(())
 }
 

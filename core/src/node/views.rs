@@ -114,6 +114,17 @@ impl Node {
         Some(self.evidence.pauses(self.now, within)?.longest)
     }
 
+    /// Returns the number of user events that were received but wait for their delivery.
+    pub const fn waiting_events(&self) -> usize {
+        self.serf.events.log().waiting()
+    }
+
+    /// Returns `true` until the user events that this node has accepted are sent. A leave waits for
+    /// that, for 30 seconds at most.
+    pub fn is_sending_events(&self) -> bool {
+        self.serf.is_sending_events()
+    }
+
     /// Returns the faults that this node has noticed by itself or was told by its driver.
     pub fn troubles(&self) -> Vec<Trouble> {
         self.evidence.troubles(self.now, &self.table, &self.queues)
@@ -173,7 +184,7 @@ impl Node {
                 0
             },
             member_time: self.clock.time(),
-            event_time: self.serf.events.seen().time(),
+            event_time: self.serf.events.log().time(),
             query_time: self.serf.queries.seen().time(),
             intent_queue: self.queues.intents.len(),
             event_queue: self.queues.events.len(),

@@ -5,16 +5,19 @@
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::ops::Range;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::api::event::QueryKey;
+use crate::api::io::Activity;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
-use crate::base::types::{Name, QueryId};
+use crate::base::types::{Name, QueryId, Slot};
+use crate::serf::events::{Page, Wanted};
 use crate::state::ctx::Ctx;
-use crate::wire::{Filter, Query, SerfMessage};
+use crate::wire::{Filter, Message, Query, SerfMessage, memberlist};
 
 /// The name of the query that carries a [`Control`]. Agents ignore variants that they do not know,
 /// but a change of a field needs a new name.
@@ -60,6 +63,14 @@ pub(crate) enum Control {
     Fetch(QueryKey),
     /// The user events that the sender has.
     Summary(Summary),
+    /// The request for the user events that the sender lacks, on a stream.
+    Wanted(Wanted),
+    /// The answer to it.
+    Page(Page),
+    /// Asks a member to confirm the sender's user events in this range, which have this digest.
+    Check(Range<LamportTime>, u64),
+    /// The answer: it has those below this time.
+    Reached(LamportTime),
 }
 
 /// The digest of the user events in a range of Lamport times.
@@ -69,7 +80,7 @@ pub(crate) struct Summary {
     pub(crate) until: LamportTime,
     #[serde(with = "postcard::fixint::le")]
     pub(crate) digest: u64,
-    /// Set if it answers a summary that began too early for its receiver.
+    /// Set if it gets no answer, because it is one.
     pub(crate) is_reply: bool,
 }
 
@@ -79,9 +90,22 @@ impl Control {
         SerfMessage::Query(Box::new(self.query(ctx, clock)))
     }
 
+    /// Sends it to a member in a datagram.
+    pub(super) fn send(&self, ctx: &mut Ctx<'_>, slot: Slot, clock: LamportTime) {
+        if let Some(to) = ctx.to_slot(slot) {
+            let message = Message::Serf(self.message(ctx, clock));
+            ctx.send(Activity::Serf, to, &[message]);
+        }
+    }
+
     /// Returns the query inside that message.
     pub(super) fn query(&self, ctx: &Ctx<'_>, clock: LamportTime) -> Query {
         carrier(ctx, clock, NAME, &(&ctx.config.name, self))
+    }
+
+    /// Returns it as a stream carries it.
+    pub(super) fn encoded(&self, ctx: &Ctx<'_>, clock: LamportTime) -> Box<[u8]> {
+        memberlist::query(&self.query(ctx, clock)).into()
     }
 
     /// Returns `true` if a query is a carrier of such a message.

@@ -7,18 +7,19 @@ use core::net::SocketAddr;
 
 use crate::api::command::Reply;
 use crate::api::event::QueryKey;
-use crate::api::io::RequestId;
-use crate::api::open::Request;
+use crate::api::io::{RequestId, StreamId};
+use crate::api::open::{Note, Request};
 use crate::base::lamport::LamportTime;
-use crate::base::types::JoinTarget;
+use crate::base::types::{JoinTarget, Name};
 use crate::serf::carrier::Control;
 use crate::serf::contacts::{Contacts, JoinKind};
 use crate::serf::direct::Direct;
+use crate::serf::events::UserEvents;
 use crate::serf::history::{History, Past, Peer};
-use crate::serf::query::Queries;
+use crate::serf::query::{Queries, Reaction};
 use crate::serf::reply;
 use crate::serf::run::{Runs, Transport};
-use crate::serf::user_event::UserEvents;
+use crate::serf::transfers::{Job, Need, Transfer, Transfers};
 use crate::serf::why::Why;
 use crate::state::ctx::Ctx;
 use crate::state::evidence::TROUBLE_KEPT;
@@ -31,6 +32,8 @@ pub(crate) struct Meeting {
     early: Vec<UserEvent>,
     /// Set if new events are ones that were missed, and not the history of a cluster just joined.
     is_repair: bool,
+    /// Set if the peer's event clock was ahead of ours.
+    is_behind: bool,
 }
 
 /// The parts of the Serf layer that deliver user events and queries.
@@ -60,6 +63,8 @@ impl Delivery<'_> {
             Request::ResumeResponses(query) => self.pause(ctx, swim, query, false),
             Request::RecordUnhandled { started, waiting } => {
                 self.events.record_unhandled(ctx, started, &waiting);
+                ctx.notes
+                    .extend(self.events.has_unsent(self.direct).then_some(Note::Unsent));
             }
             Request::Run(run) => {
                 self.with_runs(ctx, swim, |runs, ctx, _| runs.start(ctx, id, *run))
@@ -80,6 +85,10 @@ impl Delivery<'_> {
             }),
             Request::Trouble(cause, Some(text)) => ctx.trouble(cause, &text, TROUBLE_KEPT),
             Request::Trouble(cause, None) => ctx.evidence.end_trouble(cause),
+            Request::PauseEvents => self.events.pause(true),
+            Request::ResumeEvents => self.events.pause(false),
+            Request::DrainEvents => self.events.drain(ctx, self.direct),
+            Request::EventDropped(ltime, loss) => self.events.on_dropped(ltime, loss),
             Request::SentFromNewPort(to) => self.why.on_sent_from_new_port(to),
         }
     }
@@ -97,9 +106,78 @@ impl Delivery<'_> {
         result
     }
 
+    /// Sends what the parts have queued. A transfer that starts can make room for the next event,
+    /// and an event that leaves for the next command.
+    pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
+        loop {
+            if self.events.is_stirred() {
+                let transfers = for_fetches(self.history, self.direct);
+                self.events
+                    .advance(ctx, self.queries.seen().time(), transfers);
+                self.events.accept_commands(ctx, self.direct);
+            }
+            self.advance_transfers(ctx, swim);
+            let before = self.direct.queued_events();
+            self.direct.advance(ctx, swim, self.events.log());
+            if self.direct.queued_events() != before {
+                self.events.accept_commands(ctx, self.direct);
+            } else if !self.events.is_stirred() {
+                return;
+            }
+        }
+    }
+
+    fn advance_transfers(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
+        let need = |Transfer { job, member, .. }: &Transfer| match *job {
+            Job::Event(_) | Job::Repair => Need::Now,
+            Job::Query(key, _) | Job::Fetch(key) => self.queries.need(key, *job, member),
+            Job::Run(id) => self.runs.need(id, member),
+        };
+        let transfers = &mut self.direct.transfers;
+        let mut ended = transfers.take_ended(ctx, swim.streams(), need);
+        ended.append(&mut transfers.start(ctx, swim.streams(), need));
+        for Transfer { job, member, .. } in ended {
+            match job {
+                Job::Fetch(key) => self.queries.on_fetch_end(key, &member),
+                Job::Run(id) => self.runs.on_transfer_end(id, &member),
+                Job::Repair => {
+                    let ways = (swim.streams(), &mut self.direct.transfers);
+                    self.events.on_stream_end(ctx, ways, &member);
+                }
+                Job::Event(_) | Job::Query(..) => (),
+            }
+        }
+    }
+
+    /// Sends the request of a transfer whose stream has connected.
+    pub(crate) fn on_transfer_connected(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
+        stream: StreamId,
+    ) {
+        let transfer = self.direct.transfers.on_stream(stream).cloned();
+        let request = transfer.and_then(|Transfer { job, member, .. }| match job {
+            Job::Event(ltime) => self.events.encode_own(ltime),
+            Job::Repair => {
+                let request = Control::Wanted(self.events.request(ctx.now, &member)?);
+                Some(request.encoded(ctx, self.queries.seen().time()))
+            }
+            Job::Query(key, process) => self.queries.encode_own(ctx, key, process),
+            Job::Fetch(key) => Some(self.queries.encode_fetch(ctx, key)),
+            Job::Run(id) => self.with_runs(ctx, swim, |runs, ctx, net| {
+                runs.request(ctx, net, id, &member)
+            }),
+        });
+        match request {
+            Some(request) => swim.streams().send_request(ctx, stream, request),
+            None => swim.streams().abort(ctx, stream),
+        }
+    }
+
     /// Pauses or resumes the query or the run with this id.
     fn pause(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, id: RequestId, is_paused: bool) {
-        self.queries.pause(ctx, swim, id, is_paused);
+        self.queries.pause(id, is_paused);
         self.with_runs(ctx, swim, |runs, _, _| {
             if let Some(run) = runs.asked(id) {
                 run.is_paused = is_paused;
@@ -168,7 +246,7 @@ impl Delivery<'_> {
     pub(crate) fn witness_clocks(&mut self, ctx: &mut Ctx<'_>, clocks: Clocks, is_join: bool) {
         for (clock, remote) in [
             (&mut *ctx.clock, clocks.members),
-            (self.events.seen_mut().clock(), clocks.events),
+            (self.events.log_mut().clock(), clocks.events),
             (self.queries.seen_mut().clock(), clocks.queries),
         ] {
             if is_join {
@@ -182,7 +260,7 @@ impl Delivery<'_> {
     /// Begins to merge a peer's push/pull: follows its clocks, and decides about its past events and
     /// queries. That comes before its members, so that a snapshot with members has the decision too.
     pub(crate) fn meet(&mut self, ctx: &mut Ctx<'_>, peer: Peer, state: &SerfState) -> Meeting {
-        let before = self.events.seen().time();
+        let before = self.events.log().time();
         let past = self.history.decide(ctx, self.contacts, peer, before);
         let clocks = Clocks {
             members: state.ltime,
@@ -190,6 +268,9 @@ impl Delivery<'_> {
             queries: state.query_ltime,
         };
         self.witness_clocks(ctx, clocks, peer.is_joined());
+        if !self.history.has_snapshot() && self.history.is_first(self.contacts, peer, before) {
+            self.events.begin(ctx.now);
+        }
         if past == Past::Replay {
             self.events.deliver_deferred(ctx);
         } else if peer.is_joined() && peer.is_member {
@@ -212,15 +293,32 @@ impl Delivery<'_> {
         Meeting {
             early,
             is_repair: !is_first && past == Past::Deliver,
+            is_behind: before < self.events.log().time(),
         }
     }
 
     /// Ends that merge with the peer's user events.
-    pub(crate) fn merge_events(&mut self, ctx: &mut Ctx<'_>, met: Meeting, events: Vec<EventsAt>) {
-        self.events.replay(ctx, events, met.is_repair);
-        for event in met.early {
-            self.events.on_gossip(ctx, event, &[]);
+    pub(crate) fn merge_events(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        met: Meeting,
+        peer: Option<&Name>,
+        events: Vec<EventsAt>,
+    ) {
+        self.events.merge(ctx, events, peer, met.is_repair);
+        if met.is_behind {
+            self.events.look_for_missed(ctx);
         }
+        for event in met.early {
+            self.events.on_message(ctx, event, &[], false);
+        }
+    }
+
+    /// Ends a round of catching up.
+    pub(super) fn on_round(&mut self, ctx: &mut Ctx<'_>) {
+        let transfers = for_fetches(self.history, self.direct);
+        self.events
+            .on_round(ctx, self.queries.seen().time(), transfers);
     }
 
     /// Handles the control message in a carrier. Returns the encoded answer for a stream.
@@ -232,23 +330,48 @@ impl Delivery<'_> {
         carrier: &Query,
     ) -> Option<Box<[u8]>> {
         let (from, control) = Control::read(carrier)?;
-        let Control::Summary(summary) = control else {
-            let sender = (from, carrier.origin, is_stream);
-            let answer = self
-                .queries
-                .on_control(ctx, swim, self.direct, sender, control);
-            self.direct.start(ctx, swim.streams());
-            return answer;
-        };
-        let (slot, member) = ctx.table.named_at(&from, carrier.origin)?;
-        // Nobody may aim our push/pull at a third party.
-        let is_there = member.is_proven || member.socket_addr() == source;
-        if is_there && member.is_live() && ctx.is_member() && self.queries.responder.may_react(ctx)
-        {
-            let clock = self.queries.seen().time();
-            self.events
-                .on_summary(ctx, swim.streams(), clock, (slot, summary));
+        let clock = self.queries.seen().time();
+        match control {
+            Control::Wanted(wanted) if is_stream => {
+                return Some(Control::Page(self.events.serve(ctx, &wanted)).encoded(ctx, clock));
+            }
+            Control::Page(page) if is_stream => self.events.on_page(ctx, &from, &page),
+            Control::Summary(_) | Control::Check(..) | Control::Reached(_) => {
+                let (slot, member) = ctx.table.named_at(&from, carrier.origin)?;
+                // Nobody may aim our streams at a third party.
+                let is_there = member.is_proven || member.socket_addr() == source;
+                let is_answer = matches!(control, Control::Reached(_));
+                if is_there
+                    && member.is_live()
+                    && (ctx.is_member() || !matches!(control, Control::Summary(_)))
+                    && (is_answer || self.queries.responder.may_react(ctx, Reaction::Summary))
+                {
+                    let transfers = for_fetches(self.history, self.direct);
+                    self.events.on_control(
+                        ctx,
+                        (swim.streams(), transfers),
+                        clock,
+                        (slot, control),
+                    );
+                }
+            }
+            Control::Wanted(_) | Control::Page(_) => (),
+            Control::Poll(..)
+            | Control::Unseen(..)
+            | Control::Repeat(..)
+            | Control::Declined(_)
+            | Control::Ready(..)
+            | Control::Fetch(_) => {
+                let sender = (from, carrier.origin, is_stream);
+                return self.queries.on_control(ctx, self.direct, sender, control);
+            }
         }
         None
     }
+}
+
+/// Returns the queue for fetches of user events. Before the first contact there are none, because
+/// that decides which past events this process handles.
+fn for_fetches<'a>(history: &History, direct: &'a mut Direct) -> Option<&'a mut Transfers> {
+    history.has_contact().then_some(&mut direct.transfers)
 }

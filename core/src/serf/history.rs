@@ -10,7 +10,7 @@
 //! | a snapshot otherwise, or replay | delivered, if they are newer than the snapshot's clock |
 //!
 //! A member from the snapshot often answers before the join target does. In Serf, the faster one
-//! decides. Here the events wait for the result of the attempt (`deferred.rs`), so that the outcome
+//! decides. Here the events wait for the result of the attempt (`events/mod.rs`), so that the outcome
 //! does not depend on timing.
 //!
 //! From then on only an operator's join without replay skips events, as in Serf.
@@ -139,15 +139,26 @@ impl History {
                 (false, false) => Past::Deliver,
             };
         }
-        // Agents that restart together may reach each other before a target that knows the events.
-        let is_first = !self.has_contact || (join.is_some_and(|it| it.is_first) && clock.0 <= 1);
         let is_ours = self.has_snapshot || peer.is_our_cluster();
-        match is_first && peer.is_member && is_ours && self.skips(ctx, contacts) {
+        match self.is_first(contacts, peer, clock) && is_ours && self.skips(ctx, contacts) {
             true if peer.is_joined() => Past::Skip,
             true if self.has_snapshot => Past::Defer,
             true => Past::SkipForNow,
             false => Past::Deliver,
         }
+    }
+
+    /// Returns `true` if a push/pull counts as the first contact. `clock` is as for [`Self::decide`].
+    pub(super) fn is_first(&self, contacts: &Contacts, peer: Peer, clock: LamportTime) -> bool {
+        let join = contacts.join_kinds().next().filter(|_| peer.is_joined());
+        // Agents that restart together may reach each other before a target that knows the events.
+        let is_first = !self.has_contact || (join.is_some_and(|it| it.is_first) && clock.0 <= 1);
+        is_first && peer.is_member
+    }
+
+    /// Returns `true` if a snapshot tells which events this process has missed.
+    pub(super) const fn has_snapshot(&self) -> bool {
+        self.has_snapshot
     }
 
     /// Records the first contact. Returns the events that have waited for it.

@@ -14,6 +14,7 @@ use crate::base::time::Time;
 use crate::base::types::{Name, Slot};
 use crate::formats::snapshot::Line;
 use crate::serf::Serf;
+use crate::serf::events::END;
 use crate::state::ctx::Ctx;
 use crate::state::members::{Member, OrderedLookup};
 use crate::wire::{Clocks, Digest, Intent, NodeState, SerfMessage, SerfState};
@@ -212,14 +213,14 @@ impl Serf {
                 .filter(|member| member.status == Status::Left)
                 .map(|member| member.name().clone())
                 .collect(),
-            events: self.events.remembered(),
+            events: self.events.log().window(),
         }
     }
 
     fn clocks(&self, ctx: &Ctx<'_>) -> Clocks {
         Clocks {
             members: ctx.clock.time(),
-            events: self.events.seen().time(),
+            events: self.events.log().time(),
             queries: self.queries.seen().time(),
         }
     }
@@ -227,14 +228,14 @@ impl Serf {
     /// Returns the digest of this node's state. It covers the user events since `since` that are
     /// still in this node's own window.
     pub(crate) fn digest(&self, ctx: &mut Ctx<'_>, since: LamportTime) -> Digest {
-        let seen = self.events.seen();
-        let events_since = since.max(seen.oldest());
+        let log = self.events.log();
+        let events_since = since.max(log.window_floor());
         Digest {
             clocks: self.clocks(ctx),
             // Equal digests would skip the exchange that a first contact needs.
             members: ctx.table.digest() ^ u64::from(!self.history.has_contact()),
             events_since,
-            events: seen.digest(events_since..LamportTime(u64::MAX)),
+            events: log.digest(events_since..END),
         }
     }
 

@@ -1,5 +1,7 @@
 //! Graceful leave, and force-leave of other members (protocol.md 2.3, 2.4).
 
+use core::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use crate::api::command::{CommandError, Reply};
@@ -8,13 +10,19 @@ use crate::api::event::Status;
 use crate::api::io::RequestId;
 use crate::api::log::Log;
 use crate::base::limits;
+use crate::base::time::Time;
 use crate::base::types::Name;
 use crate::serf::contacts::Contacts;
+use crate::serf::intent::leaving_patience;
 use crate::serf::{Serf, reply};
 use crate::state::broadcasts::Waiter;
 use crate::state::ctx::{Ctx, Phase};
 use crate::swim::Swim;
 use crate::wire::{Intent, SerfMessage};
+
+/// Maximum time for which a leave waits for user events to be sent. A member that takes no large
+/// ones would hold it up for ever.
+const DRAIN_MAX: Duration = Duration::from_secs(30);
 
 /// A graceful leave in progress.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -22,16 +30,23 @@ pub(super) struct LeaveRun {
     step: Step,
     /// The command to answer at the end.
     request: RequestId,
+    began: Time,
+    /// The number of user events that the program has tried to send since then.
+    events: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Step {
     /// The leave intent is being broadcast.
     Intent,
+    /// Members are fetching the node's last user events, which they do only while it is live.
+    Confirm,
     /// The node's own dead message is being broadcast.
     Dead,
     /// Both are sent. The node still answers probes for `leave_propagate_delay`.
     Linger,
+    /// User events that the node has accepted are still being sent.
+    Drain,
 }
 
 impl Serf {
@@ -57,6 +72,8 @@ impl Serf {
         self.leave = Some(LeaveRun {
             step: Step::Intent,
             request: id,
+            began: ctx.now,
+            events: 0,
         });
         if ctx.table.has_live_others() {
             let intent = SerfMessage::Leave(Intent {
@@ -71,9 +88,26 @@ impl Serf {
         }
     }
 
+    fn end_intent(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
+        if !self.events.holds_leave() {
+            return self.announce_leave(ctx, swim);
+        }
+        // After their patience, the members take the leave for cancelled.
+        let patience = leaving_patience(ctx).saturating_sub(ctx.config.serf.broadcast_timeout);
+        self.wait_for_events(ctx, Step::Confirm, DRAIN_MAX.min(patience));
+    }
+
+    /// Begins a step that ends at most `limit` after the start of the leave.
+    fn wait_for_events(&mut self, ctx: &mut Ctx<'_>, step: Step, limit: Duration) {
+        let Some(run) = &mut self.leave else { return };
+        run.step = step;
+        ctx.arm(TimerKind::Leave, (run.began + limit).max(ctx.now.next()));
+    }
+
     fn announce_leave(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
         let Some(run) = &mut self.leave else { return };
         run.step = Step::Dead;
+        self.events.on_leave_announced(ctx);
         let somebody_hears = ctx.table.has_live_others();
         ctx.arm_in(TimerKind::Leave, ctx.config.serf.broadcast_timeout);
         swim.leave(ctx);
@@ -91,9 +125,12 @@ impl Serf {
     /// Starts the next step of the leave after a broadcast has been sent often enough.
     pub(super) fn on_leave_step(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, waiter: Waiter) {
         match (self.leave.as_ref().map(|run| run.step), waiter) {
-            (Some(Step::Intent), Waiter::LeaveIntent) => self.announce_leave(ctx, swim),
+            (Some(Step::Intent), Waiter::LeaveIntent) => self.end_intent(ctx, swim),
             (Some(Step::Dead), Waiter::LeaveDead) => self.linger(ctx),
-            (Some(Step::Intent | Step::Dead | Step::Linger) | None, _) => (),
+            (
+                Some(Step::Intent | Step::Confirm | Step::Dead | Step::Linger | Step::Drain) | None,
+                _,
+            ) => (),
         }
     }
 
@@ -104,24 +141,71 @@ impl Serf {
         match self.leave.as_ref().map(|run| run.step) {
             Some(Step::Intent) if !ctx.table.has_live_others() => self.announce_leave(ctx, swim),
             Some(Step::Dead) if !ctx.table.has_live_others() => self.linger(ctx),
-            Some(Step::Intent | Step::Dead | Step::Linger) | None => (),
+            Some(Step::Intent | Step::Confirm | Step::Dead | Step::Linger | Step::Drain) | None => {
+            }
         }
     }
 
     /// Starts the next step of the leave after the current one has timed out.
     pub(super) fn on_leave_timer(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
         match self.leave.as_ref().map(|run| run.step) {
-            Some(Step::Intent) => self.announce_leave(ctx, swim),
+            Some(Step::Intent) => self.end_intent(ctx, swim),
+            Some(Step::Confirm) => self.announce_leave(ctx, swim),
             Some(Step::Dead) => {
                 ctx.log(Log::LeaveTimedOut);
                 self.linger(ctx);
             }
-            Some(Step::Linger) => {
-                *ctx.phase = Phase::Left;
-                self.end_leave(ctx);
+            Some(Step::Linger) if self.events.has_unsent(&self.direct) => {
+                self.events.drain(ctx, &mut self.direct);
+                self.wait_for_events(ctx, Step::Drain, DRAIN_MAX);
+            }
+            Some(step @ (Step::Linger | Step::Drain)) => {
+                if step == Step::Drain {
+                    let seconds = usize::try_from(DRAIN_MAX.as_secs()).unwrap_or(usize::MAX);
+                    ctx.dropped("time in s to send user events during a leave", seconds, 1);
+                }
+                self.become_left(ctx);
             }
             None => (),
         }
+    }
+
+    /// Returns `true` until the user events that this node has accepted are sent, and during a leave
+    /// until they are confirmed.
+    pub(crate) fn is_sending_events(&self) -> bool {
+        self.events.has_unsent(&self.direct) || self.events.holds_leave()
+    }
+
+    /// Counts a command for a user event. Returns `false` if a leave or stop takes no more.
+    pub(super) const fn admit_event(&mut self) -> bool {
+        if let Some(run) = &mut self.leave {
+            run.events = run.events.saturating_add(1);
+            if run.events > limits::EVENTS_DURING_LEAVE_MAX {
+                return false;
+            }
+        }
+        !self.direct.is_draining
+    }
+
+    /// Continues a leave that has waited for user events.
+    pub(super) fn resume_leave(&mut self, ctx: &mut Ctx<'_>) {
+        match self.leave.as_ref().map(|run| run.step) {
+            // The next input announces the leave, because this one has handled its events already.
+            Some(Step::Confirm) if !self.events.holds_leave() => {
+                ctx.arm(TimerKind::Leave, ctx.now.next())
+            }
+            Some(Step::Drain) if !self.events.has_unsent(&self.direct) => {
+                ctx.timers.disarm(TimerKind::Leave);
+                self.become_left(ctx);
+            }
+            Some(_) | None => (),
+        }
+    }
+
+    fn become_left(&mut self, ctx: &mut Ctx<'_>) {
+        self.direct.is_draining = false;
+        *ctx.phase = Phase::Left;
+        self.end_leave(ctx);
     }
 
     /// Answers the leave command once the node has left and no snapshot record of the leave is

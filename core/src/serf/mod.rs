@@ -24,15 +24,14 @@ use crate::state::members::Member;
 use crate::state::snapshot_lines::SnapshotLines;
 use crate::state::timers::Timers;
 use crate::swim::{Swim, SwimEvent};
-use crate::wire::SerfMessage;
+use crate::wire::{SerfMessage, UserEvent};
 
 pub(crate) mod carrier;
-mod catch_up;
 mod coalesce;
 mod contacts;
-mod deferred;
 mod delivery;
 mod direct;
+mod events;
 mod history;
 mod intent;
 mod leave;
@@ -40,15 +39,15 @@ mod prune;
 mod query;
 mod reap;
 mod run;
-mod seen;
 mod snapshot;
 #[cfg(feature = "record")]
 pub(crate) mod stable;
 mod tags;
-mod user_event;
+mod transfers;
 mod waits;
 mod why;
 
+pub(crate) use direct::DIRECT_MARK;
 pub(crate) use history::Peer;
 
 use carrier::Control;
@@ -56,6 +55,7 @@ use coalesce::Coalescer;
 use contacts::Contacts;
 use delivery::Delivery;
 use direct::Direct;
+use events::UserEvents;
 use history::History;
 use intent::{BufferedIntent, announce_join, leaving_patience};
 use leave::LeaveRun;
@@ -64,7 +64,6 @@ use query::Queries;
 use run::Runs;
 use snapshot::SnapshotFile;
 use tags::{TagChange, TagChanges};
-use user_event::UserEvents;
 use waits::Waits;
 use why::Why;
 
@@ -123,7 +122,7 @@ impl Serf {
             history: History::new(options.replay, has_snapshot),
             direct: Direct::new(options.direct_send),
             contacts: Contacts::new(ctx, snapshot, options.bind_port),
-            events: UserEvents::new(ctx.table.hash_key()),
+            events: UserEvents::new(),
             queries: Queries::new(ctx, has_snapshot),
             runs: Runs::new(options),
             why: Why::new(),
@@ -135,7 +134,7 @@ impl Serf {
             ctx.clock.witness(numbers.clock);
             // An event that arrived during a leave does not make the cleared snapshot count again.
             if has_snapshot {
-                layer.events.seen_mut().recall(numbers.event_clock);
+                layer.events.log_mut().recall(numbers.event_clock);
             }
             layer.queries.seen_mut().recall(numbers.query_clock);
         }
@@ -165,14 +164,14 @@ impl Serf {
     ) {
         if matches!(command, Command::Leave | Command::Stop) {
             self.delivery().with_runs(ctx, swim, Runs::stop_all);
+            self.direct.hurry(ctx);
         }
         match command {
             Command::Join { targets, replay } => {
                 self.delivery().join(ctx, swim, id, targets, Some(replay))
             }
             Command::Leave => {
-                // A leave may clear the snapshot, so the next process would not get these events.
-                self.events.deliver_deferred(ctx);
+                self.events.on_leave(ctx);
                 self.begin_leave(ctx, swim, id);
             }
             Command::Stop => {
@@ -184,13 +183,22 @@ impl Serf {
             }
             Command::Rejoin => self.rejoin(ctx, swim, id),
             Command::ForceLeave { node, prune } => self.force_leave(ctx, id, node, prune),
+            Command::UserEvent { .. } if !self.admit_event() => {
+                reply(ctx, id, Reply::Failed(CommandError::LeaveInProgress));
+            }
             Command::UserEvent {
                 name,
                 payload,
                 coalesce,
-            } => self
-                .events
-                .send(ctx, &mut self.direct, id, name, payload, coalesce),
+            } => {
+                let event = UserEvent {
+                    ltime: self.events.log().time(),
+                    name,
+                    payload,
+                    coalesce,
+                };
+                self.events.send(ctx, &mut self.direct, id, event);
+            }
             Command::Query(question) => self.queries.send(ctx, &mut self.direct, id, *question),
             Command::Respond { query, payload } => {
                 self.delivery().respond(ctx, swim, id, query, payload)
@@ -207,7 +215,6 @@ impl Serf {
             Command::EndQuery(query) => self.queries.end_early(ctx, id, query),
             Command::Why(focus) => self.why.on_command(ctx, &self.contacts, id, focus),
         }
-        self.direct.start(ctx, swim.streams());
     }
 
     /// Handles a Serf message from `source`. A new message is rebroadcast, as its `original` bytes
@@ -231,11 +238,7 @@ impl Serf {
                     ctx.broadcast_intent(intent.node.clone(), message, original, None);
                 }
             }
-            SerfMessage::Event(event) => {
-                if let Some(event) = self.history.admit(ctx, &self.contacts, event) {
-                    self.events.on_gossip(ctx, event, original);
-                }
-            }
+            SerfMessage::Event(event) => self.on_event(ctx, event, original, false),
             SerfMessage::Query(query) if Control::is_in(&query) => {
                 self.delivery()
                     .on_control(ctx, swim, (source, false), &query);
@@ -258,10 +261,17 @@ impl Serf {
                     runs.on_response(ctx, net, response);
                 });
             }
-            SerfMessage::Response(response) => {
-                self.queries.on_response(ctx, source, response);
-                self.queries.fetch_next(ctx, swim);
+            SerfMessage::Response(response) if query::is_announcement(&response) => {
+                let key = QueryKey {
+                    ltime: response.ltime,
+                    id: response.id,
+                };
+                // The announcement does not give the size.
+                let most = limits::RESPONSE_BYTES_MAX;
+                self.queries
+                    .on_ready(ctx, &mut self.direct, key, response.from, most);
             }
+            SerfMessage::Response(response) => self.queries.on_response(ctx, source, response),
             SerfMessage::Relay(relay) => {
                 self.queries.responder.forward(
                     ctx,
@@ -277,6 +287,19 @@ impl Serf {
                     SerfMessage::Query(ping.query.into()),
                 );
             }
+        }
+    }
+
+    /// Handles a user event. `is_direct` is set if its sender has sent it to all members.
+    pub(crate) fn on_event(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        event: UserEvent,
+        original: &[u8],
+        is_direct: bool,
+    ) {
+        if let Some(event) = self.history.admit(ctx, &self.contacts, event) {
+            self.events.on_message(ctx, event, original, is_direct);
         }
     }
 
@@ -338,10 +361,12 @@ impl Serf {
             }
             SerfTimer::Leave => self.on_leave_timer(ctx, swim),
             SerfTimer::BroadcastWait(number) => match TimerKind::BroadcastWait(number) {
-                TimerKind::DIRECT_SEND => self.direct.step(ctx, swim.streams()),
-                TimerKind::QUERY_RETRY => self.queries.on_retry(ctx, swim, &mut self.direct),
+                // The end of the input sends what is due.
+                TimerKind::DIRECT_SEND => (),
+                TimerKind::QUERY_RETRY => self.queries.on_retry(ctx, &mut self.direct),
                 TimerKind::RESPONSES_END => self.queries.responder.expire_responses(ctx),
-                TimerKind::CATCH_UP => self.events.send_summary(ctx, self.queries.seen().time()),
+                TimerKind::CATCH_UP => self.delivery().on_round(ctx),
+                TimerKind::EVENTS => self.events.stir(),
                 TimerKind::RUNS => self.delivery().with_runs(ctx, swim, |_, _, _| ()),
                 _ => self.waits.end(ctx, number, true),
             },
@@ -525,15 +550,18 @@ impl Serf {
         reply(ctx, id, Reply::Rejoined);
     }
 
-    /// Writes the snapshot file's pending lines. Called at the end of every input.
-    pub(crate) fn record(&mut self, ctx: &mut Ctx<'_>) {
+    /// Sends what is queued, and writes the snapshot file's pending lines.
+    pub(crate) fn end_input(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
+        if !self.direct.is_idle() || self.events.is_stirred() {
+            self.delivery().advance(ctx, swim);
+            self.resume_leave(ctx);
+        }
         self.snapshot.write(ctx, self.contacts.former());
     }
 
     /// Checks the invariants between the parts of the Serf layer (protocol.md 3.1).
     pub(crate) fn check(&self, timers: &Timers) -> Result<(), alloc::string::String> {
-        let events = self.events.seen();
-        events.check(events.time())?;
+        self.events.log().check()?;
         self.queries.check(timers)
     }
 }

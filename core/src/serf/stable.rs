@@ -4,7 +4,6 @@ use crate::api::event::Status;
 use crate::formats::snapshot::Line;
 use crate::serf::Serf;
 use crate::serf::contacts::Contacts;
-use crate::serf::seen::Seen;
 use crate::serf::snapshot::{SnapshotFile, note_clock};
 use crate::state::ctx::Ctx;
 use crate::state::stable::{StableDelivery, StableJoins, StableSerf};
@@ -19,7 +18,7 @@ pub(crate) fn save(serf: &Serf) -> StableSerf {
         former,
         events,
         held_events,
-        queries: serf.queries.seen().save(|&id| id),
+        queries: serf.queries.seen().save(),
     }
 }
 
@@ -56,7 +55,7 @@ pub(crate) fn load(serf: &mut Serf, ctx: &mut Ctx<'_>, saved: StableSerf, has_co
     serf.coalescer.load(ctx, saved.held_members);
     serf.contacts.load(ctx, saved.has_joined, saved.former);
     serf.events.load(ctx, saved.events, saved.held_events);
-    serf.queries.seen_mut().load(saved.queries, Seen::insert);
+    serf.queries.seen_mut().load(saved.queries);
     if !ctx.is_member() {
         Contacts::pause(ctx);
         ctx.note(&Line::Leave);
@@ -64,6 +63,6 @@ pub(crate) fn load(serf: &mut Serf, ctx: &mut Ctx<'_>, saved: StableSerf, has_co
     // The length of the snapshot file is unknown, so the next input rewrites it.
     serf.snapshot = SnapshotFile::stale();
     note_clock(ctx);
-    ctx.note(&Line::EventClock(serf.events.seen().last()));
+    ctx.note(&Line::EventClock(serf.events.log().last()));
     ctx.note(&Line::QueryClock(serf.queries.seen().last()));
 }

@@ -72,6 +72,11 @@ fn of_member(member: &Member) -> u64 {
         .finish()
 }
 
+/// Hashes the name of a user event.
+pub(crate) fn of_name(name: &[u8]) -> u64 {
+    Digester::new().bytes(name).finish()
+}
+
 /// Hashes a user event. The digest of several is the wrapping sum, so their order does not matter.
 pub(crate) fn of_event(ltime: LamportTime, Fired { name, payload }: &Fired) -> u64 {
     Digester::new()

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::command::ExchangeError;
 use crate::api::io::StreamId;
+use crate::base::lamport::LamportTime;
 use crate::base::time::Time;
 use crate::base::types::SeqNo;
 use crate::wire::{Digest, Encoding, Ping, PushPull};
@@ -19,9 +20,26 @@ pub(crate) struct Exchange {
     pub(crate) to: SocketAddr,
     pub(crate) encoding: Encoding,
     pub(crate) started: Time,
+    /// User events before this Lamport time are left out.
+    pub(crate) events_since: LamportTime,
 }
 
 impl Exchange {
+    pub(super) const fn new(
+        kind: ExchangeKind,
+        to: SocketAddr,
+        encoding: Encoding,
+        started: Time,
+    ) -> Self {
+        Self {
+            kind,
+            to,
+            encoding,
+            started,
+            events_since: LamportTime(0),
+        }
+    }
+
     /// Returns `true` if digests are compared first. Only members that exchange regularly are
     /// likely to have equal tables.
     pub(crate) fn compares(&self) -> bool {
@@ -66,6 +84,8 @@ pub(crate) enum StreamStep {
     Rejected(SeqNo),
     /// The stream is connected and waits for this node's digest or state.
     Begin(StreamId, Exchange),
+    /// The stream of a transfer is connected and waits for its request.
+    Transfer(StreamId),
     /// A peer sent its digest and waits for this node's digest.
     AnswerDigest(StreamId, Digest),
     /// The peer answered with its digest. If the digests differ, it waits for this node's state.

@@ -13,6 +13,7 @@ use crate::api::config::Wire;
 use crate::api::deadline::TimerKind;
 use crate::api::io::{Activity, Output, StreamAction, StreamError, StreamEvent, StreamId};
 use crate::api::log::Log;
+use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::sorted::SortedMap;
 use crate::base::time::Time;
@@ -27,7 +28,7 @@ use crate::wire::{
     Encoding, Pieces, Ping, StreamMessage, WireError, open_stream, seal_stream, stream_encoding,
 };
 
-/// Timeout of a stream of a diagnosis. It allows for one lost segment.
+/// Timeout of a stream of a diagnosis, and for connecting that of a transfer. It allows for one lost segment.
 const CHECK_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// All open streams of a node.
@@ -83,8 +84,11 @@ enum Role {
     Ping(Ping),
     /// A push/pull that this node started.
     Exchange(Exchange),
-    /// A stream that this node opened for a diagnosis or a large message.
+    /// A stream that this node opened for a diagnosis.
     Check(Check),
+    /// A stream that this node opened for a large message. Once it is connected, its timeout starts
+    /// again whenever bytes arrive.
+    Transfer,
 }
 
 /// The message on such a stream.
@@ -110,16 +114,25 @@ impl Streams {
         self.open(ctx, to, Role::Ping(ping), deadline)
     }
 
-    /// Opens a stream for a diagnosis or a large message. Returns `None` if many streams are open.
+    /// Opens a stream for a diagnosis. Returns `None` if many streams are open.
     pub(crate) fn open_check(
         &mut self,
         ctx: &mut Ctx<'_>,
         to: SocketAddr,
         check: Check,
     ) -> Option<StreamId> {
+        self.open_spare(ctx, to, Role::Check(check))
+    }
+
+    /// Opens a stream for a large message. [`StreamStep::Transfer`] follows if it connects.
+    pub(crate) fn open_transfer(&mut self, ctx: &mut Ctx<'_>, to: SocketAddr) -> Option<StreamId> {
+        self.open_spare(ctx, to, Role::Transfer)
+    }
+
+    fn open_spare(&mut self, ctx: &mut Ctx<'_>, to: SocketAddr, role: Role) -> Option<StreamId> {
         let deadline = ctx.now + CHECK_TIMEOUT.max(ctx.config.swim.probe_timeout);
         self.has_spare()
-            .then(|| self.open(ctx, to, Role::Check(check), deadline))?
+            .then(|| self.open(ctx, to, role, deadline))?
     }
 
     /// Returns `true` if a stream can be opened without using those reserved for joins and probes.
@@ -147,6 +160,18 @@ impl Streams {
         self.open_exchange(ctx, kind, to, ctx.opening());
     }
 
+    /// Same as [`Self::contact`], but sends only the user events from this Lamport time on.
+    pub(crate) fn push_events(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        to: SocketAddr,
+        since: LamportTime,
+    ) -> Option<StreamId> {
+        let mut exchange = Exchange::new(ExchangeKind::Reconnect, to, ctx.opening(), ctx.now);
+        exchange.events_since = since;
+        self.begin(ctx, exchange)
+    }
+
     /// Starts a push/pull. Its [`Outcome`] follows. The connection timeout is
     /// `min(connect_intervals * probe_interval, stream_timeout)`.
     pub(super) fn open_exchange(
@@ -156,20 +181,24 @@ impl Streams {
         to: SocketAddr,
         encoding: Encoding,
     ) {
-        let exchange = Exchange {
-            kind,
-            to,
-            encoding,
-            started: ctx.now,
-        };
+        self.begin(ctx, Exchange::new(kind, to, encoding, ctx.now));
+    }
+
+    fn begin(&mut self, ctx: &mut Ctx<'_>, exchange: Exchange) -> Option<StreamId> {
         let mut timeout = ctx.config.swim.stream_timeout;
-        if let Some(count) = kind.connect_intervals() {
+        if let Some(count) = exchange.kind.connect_intervals() {
             timeout = timeout.min(ctx.config.swim.probe_interval.saturating_mul(count));
         }
-        let opened = self.open(ctx, to, Role::Exchange(exchange), ctx.now + timeout);
+        let opened = self.open(
+            ctx,
+            exchange.to,
+            Role::Exchange(exchange),
+            ctx.now + timeout,
+        );
         if opened.is_none() {
             self.record_outcome(exchange, Err(ExchangeError::Busy));
         }
+        opened
     }
 
     fn open(
@@ -188,7 +217,7 @@ impl Streams {
         let activity = role.activity();
         let encoding = match &role {
             Role::Exchange(exchange) => exchange.encoding,
-            Role::Inbound | Role::Ping(_) | Role::Check(_) => ctx.opening(),
+            Role::Inbound | Role::Ping(_) | Role::Check(_) | Role::Transfer => ctx.opening(),
         };
         self.open.insert(id, Stream::new(to, role, encoding));
         ctx.arm(TimerKind::Stream(id), deadline);
@@ -272,6 +301,7 @@ impl Streams {
         stream.connected = true;
         match &stream.role {
             Role::Inbound => StreamStep::Done,
+            Role::Transfer => StreamStep::Transfer(id),
             Role::Exchange(exchange) => {
                 if exchange.kind.connect_intervals().is_some() {
                     ctx.arm_in(TimerKind::Stream(id), ctx.config.swim.stream_timeout);
@@ -303,6 +333,12 @@ impl Streams {
             };
             self.reject(ctx, id, error);
             return StreamStep::Done;
+        }
+        let before = stream.received.len();
+        let is_uploading = matches!(stream.role, Role::Inbound)
+            && timeouts_for(before) < timeouts_for(before.saturating_add(bytes.len()));
+        if is_uploading || matches!(stream.role, Role::Transfer) {
+            ctx.arm_in(TimerKind::Stream(id), ctx.config.swim.stream_timeout);
         }
         stream.received.push(bytes);
         self.held = self.held.saturating_add(bytes.len());
@@ -379,9 +415,10 @@ impl Streams {
                 stream.compared = true;
                 StreamStep::Compare(id, exchange, digest)
             }
-            (Role::Inbound | Role::Check(Check::Request(_)), StreamMessage::User(message)) => {
-                StreamStep::User(id, peer, message)
-            }
+            (
+                Role::Inbound | Role::Check(Check::Request(_)) | Role::Transfer,
+                StreamMessage::User(message),
+            ) => StreamStep::User(id, peer, message),
             (Role::Check(Check::Ping(ping)), StreamMessage::Ack(seq)) if ping.seq == seq => {
                 self.abort(ctx, id);
                 self.checked.push((id, Tcp::Answered));
@@ -396,12 +433,12 @@ impl Streams {
                 self.close(ctx, id, StreamAction::Finish);
                 StreamStep::State(exchange, state)
             }
-            (Role::Exchange(_) | Role::Check(_), StreamMessage::Error(text)) => {
+            (Role::Exchange(_) | Role::Check(_) | Role::Transfer, StreamMessage::Error(text)) => {
                 self.fail(ctx, id, ExchangeError::Remote(text));
                 StreamStep::Done
             }
             (
-                Role::Inbound | Role::Ping(_) | Role::Exchange(_) | Role::Check(_),
+                Role::Inbound | Role::Ping(_) | Role::Exchange(_) | Role::Check(_) | Role::Transfer,
                 StreamMessage::Ping(_)
                 | StreamMessage::Ack(_)
                 | StreamMessage::PushPull(_)
@@ -420,6 +457,17 @@ impl Streams {
         if let Some(stream) = self.open.get(&id) {
             write(ctx, stream.role.activity(), id, stream.encoding, message);
         }
+    }
+
+    /// Sends the request of a transfer. Only the peer sees its progress, and closes the stream if
+    /// there is none.
+    pub(crate) fn send_request(&mut self, ctx: &mut Ctx<'_>, id: StreamId, request: Box<[u8]>) {
+        let timeout = ctx.config.swim.stream_timeout;
+        ctx.arm_in(
+            TimerKind::Stream(id),
+            timeout.saturating_mul(timeouts_for(request.len())),
+        );
+        self.send(ctx, id, &StreamMessage::User(request));
     }
 
     /// Sends the final answer on an inbound stream and closes it.
@@ -525,7 +573,10 @@ impl Streams {
             Some(Role::Check(Check::Ping(_) | Check::Padding(_))) => {
                 self.checked.push((id, check_result(&error)))
             }
-            Some(Role::Inbound | Role::Ping(_) | Role::Check(Check::Request(_))) | None => (),
+            Some(
+                Role::Inbound | Role::Ping(_) | Role::Check(Check::Request(_)) | Role::Transfer,
+            )
+            | None => (),
         }
     }
 
@@ -615,6 +666,12 @@ impl Streams {
     }
 }
 
+/// Returns the number of stream timeouts that a request of this size may take.
+fn timeouts_for(bytes: usize) -> u32 {
+    let steps = bytes.min(limits::STREAM_SLOW_BYTES_MAX) / limits::STREAM_PROGRESS_BYTES;
+    u32::try_from(steps).unwrap_or_default().saturating_add(1)
+}
+
 /// Returns what the error of a ping shows about its target.
 fn check_result(error: &ExchangeError) -> Tcp {
     if *error == ExchangeError::TimedOut {
@@ -672,7 +729,7 @@ impl Role {
         match self {
             Self::Inbound => Activity::Stream,
             Self::Ping(_) => Activity::Probe,
-            Self::Check(_) => Activity::Serf,
+            Self::Check(_) | Self::Transfer => Activity::Serf,
             Self::Exchange(exchange) => match exchange.kind {
                 ExchangeKind::Periodic => Activity::PushPull,
                 ExchangeKind::Join

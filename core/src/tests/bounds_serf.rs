@@ -89,13 +89,13 @@ fn one_more_byte_of_user_events_than_can_be_remembered_costs_the_oldest_time() {
         (lone.events().len(), lone.drops("user event memory")),
         (512, 0)
     );
-    let before = lone.node.stats().dropped;
     lone.hear(1, &[event(512, 22, 0)]);
     assert_eq!(
         (lone.events().len(), lone.drops("user event memory")),
-        (1, 1)
+        (1, 0),
+        "no event is lost, so there is no warning"
     );
-    assert_eq!(lone.node.stats().dropped - before, 1);
+    lone.hear(1, &[event(1, 2, 0)]);
     lone.hear(1, &[event(1, 1, size - 2), event(2, 1, size - 2)]);
     assert_eq!(lone.events(), [""; 0]);
     lone.works_on();

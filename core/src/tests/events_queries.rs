@@ -119,8 +119,8 @@ fn an_event_is_a_duplicate_by_time_name_and_payload_alone() {
 }
 
 #[test]
-fn an_event_older_than_the_window_is_dropped() {
-    let mut lone = Lone::with_peers(1, |_| ());
+fn an_event_older_than_the_window_is_handled_but_not_gossiped() {
+    let mut lone = Lone::with_peers(1, |config| config.swim.push_pull_interval = Duration::ZERO);
     lone.hear(
         1,
         &[
@@ -129,7 +129,8 @@ fn an_event_older_than_the_window_is_dropped() {
             event(489, "just in"),
         ],
     );
-    assert_eq!(lone.events(), ["user 1000 new ", "user 489 just in "]);
+    assert_eq!(history::handled(&mut lone), [1_000, 488, 489]);
+    assert_eq!(lone.node.stats().event_queue, 2);
     assert_eq!(lone.node.stats().event_time, LamportTime(1_001));
 }
 

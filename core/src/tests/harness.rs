@@ -85,11 +85,11 @@ fn pack(messages: &[Message], envelope: Envelope<'_>) -> Box<[u8]> {
 
 /// Returns the messages of an unencrypted packet.
 pub(super) fn unpack(bytes: &[u8]) -> Vec<Message> {
-    let mut messages = Vec::new();
-    let bad = native::open_packet_with(bytes, OPEN, &mut Vec::new(), &mut messages)
-        .expect("a packet of our own");
+    let mut incoming = crate::wire::Incoming::default();
+    let read = incoming.open(bytes, OPEN, &mut crate::wire::Budget::datagram(bytes.len()));
+    let bad = read.expect("a packet of our own");
     assert_eq!(bad, 0, "a part of our own packet cannot be read");
-    messages
+    incoming.messages.into_iter().map(|it| it.message).collect()
 }
 
 /// Returns an alive message of node `number`.
@@ -764,6 +764,8 @@ pub(super) struct Cluster {
     pub(super) mtu: usize,
     /// Nodes that receive datagrams only from gossip ports, as behind a stateful firewall.
     pub(super) filtered: BTreeSet<usize>,
+    /// Nodes whose firewall drops new TCP connections.
+    pub(super) closed: BTreeSet<usize>,
     /// Nodes whose streams lose writes above 1,500 bytes.
     pub(super) narrow: BTreeSet<usize>,
     requests: u64,
@@ -799,6 +801,7 @@ impl Cluster {
             muted: BTreeSet::new(),
             mtu: 65_507,
             filtered: BTreeSet::new(),
+            closed: BTreeSet::new(),
             narrow: BTreeSet::new(),
             requests: 0,
             change,
@@ -967,8 +970,8 @@ impl Cluster {
         );
     }
 
-    /// Sends the last recorded stream to a node again, `times` times. Returns the number of answers.
-    pub(super) fn replay_stream(&mut self, at: usize, times: u64) -> usize {
+    /// Sends the last recorded stream to a node again, `times` times. Returns the sizes of the answers.
+    pub(super) fn replay_stream(&mut self, at: usize, times: u64) -> Vec<usize> {
         let frame = self.tape.iter().rev().find_map(|(_, to, said)| match said {
             Said::Stream(frame) if *to == at => Some(frame.clone()),
             _ => None,
@@ -987,16 +990,14 @@ impl Cluster {
                 node.handle_into(Input { at, stimulus }, &mut outputs);
             }
         }
-        let is_answer = |it: &&Output| {
-            matches!(
-                it,
-                Output::Stream {
-                    action: StreamAction::Write(_),
-                    ..
-                }
-            )
+        let size = |output: &Output| match output {
+            Output::Stream {
+                action: StreamAction::Write(frame),
+                ..
+            } => Some(frame.len()),
+            _ => None,
         };
-        outputs.iter().filter(is_answer).count()
+        outputs.iter().filter_map(size).collect()
     }
 
     /// Events of one node as text, in order.
@@ -1138,6 +1139,7 @@ impl Cluster {
     fn stream(&mut self, number: usize, id: StreamId, action: StreamAction) {
         match action {
             StreamAction::Connect(to) => match self.reach(number, to) {
+                Some(peer) if self.closed.contains(&peer) => (),
                 Some(peer) if self.nodes[peer].is_some() => {
                     self.accepted += 1;
                     let other = StreamId(self.accepted * 2 + 1);

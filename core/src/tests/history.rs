@@ -7,7 +7,7 @@ use crate::wire::{EventsAt, Fired, native};
 const SNAPSHOT: &str = "alive: n1 10.0.0.1:7946\nevent-clock: 1\n";
 
 /// Returns the push/pull of node 1, which has `count` events and lists these members.
-fn state(count: u64, members: &[usize]) -> PushPull {
+pub(super) fn state(count: u64, members: &[usize]) -> PushPull {
     let deploy = || Fired {
         name: b"deploy"[..].into(),
         payload: [].into(),
@@ -85,7 +85,7 @@ fn restart(targets: &[&str], is_retried: bool) -> (Lone, StreamId, StreamId) {
 }
 
 /// Takes the Lamport times of the user events that the node has delivered.
-fn handled(lone: &mut Lone) -> Vec<u64> {
+pub(super) fn handled(lone: &mut Lone) -> Vec<u64> {
     let ltime = |text: &String| text.strip_prefix("user ")?.split(' ').next()?.parse().ok();
     lone.events().iter().filter_map(ltime).collect()
 }

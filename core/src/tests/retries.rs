@@ -19,7 +19,7 @@ fn asked(deaf: &[usize], change: fn(&mut Config)) -> Cluster {
 }
 
 /// Lets each node respond to the queries that it has got since the last call. Returns those nodes.
-fn respond(cluster: &mut Cluster, payload: &[u8]) -> Vec<usize> {
+pub(super) fn respond(cluster: &mut Cluster, payload: &[u8]) -> Vec<usize> {
     let queries = core::mem::take(&mut cluster.queries);
     for &(number, query) in &queries {
         let payload = payload.into();
@@ -29,7 +29,7 @@ fn respond(cluster: &mut Cluster, payload: &[u8]) -> Vec<usize> {
 }
 
 /// Returns the sorted acks, and the responses with their lengths.
-fn results(cluster: &Cluster) -> String {
+pub(super) fn results(cluster: &Cluster) -> String {
     let line = |(.., reply): &(Time, usize, u64, Reply)| match reply {
         Reply::QueryAck { from } => Some(format!("ack {from}")),
         Reply::QueryResponse { from, payload } => Some(format!("{from}={}", payload.len())),
@@ -40,7 +40,7 @@ fn results(cluster: &Cluster) -> String {
     lines.join(", ")
 }
 
-fn large(config: &mut Config) {
+pub(super) fn large(config: &mut Config) {
     config.serf.query_response_bytes = limits::RESPONSE_BYTES_MAX;
 }
 
@@ -228,7 +228,7 @@ fn a_replayed_fetch_gets_a_response_only_a_few_times() {
     respond(&mut cluster, &[7; 5_000]);
     cluster.run(10 * MILLISECOND);
     assert_eq!(
-        cluster.replay_stream(1, 20) + 1,
+        cluster.replay_stream(1, 20).len() + 1,
         usize::from(limits::FETCHES_PER_RESPONSE_MAX)
     );
 }

@@ -4,7 +4,7 @@ use super::*;
 use crate::api::run::{Amount, Run, RunError, RunId, RunOffer, RunResult, RunStatus, RunUpdate};
 
 /// Returns a cluster whose drivers have handlers.
-fn cluster(size: usize) -> Cluster {
+pub(super) fn cluster(size: usize) -> Cluster {
     let mut cluster = Cluster::new(size, |_| ());
     cluster.options.run_handlers = true;
     (0..size).for_each(|number| cluster.start(number, 1));
@@ -14,7 +14,11 @@ fn cluster(size: usize) -> Cluster {
 }
 
 /// Lets node 0 start a run on these members.
-fn start(cluster: &mut Cluster, members: &[usize], change: impl FnOnce(&mut Run)) -> RequestId {
+pub(super) fn start(
+    cluster: &mut Cluster,
+    members: &[usize],
+    change: impl FnOnce(&mut Run),
+) -> RequestId {
     let mut run = Run::new("deploy");
     run.nodes = Some(members.iter().map(|&number| name(number)).collect());
     change(&mut run);
@@ -46,7 +50,7 @@ fn started(cluster: &Cluster) -> Vec<(usize, RunOffer)> {
 }
 
 /// Lets all offers so far reach the heads of their queues.
-fn ready(cluster: &mut Cluster) {
+pub(super) fn ready(cluster: &mut Cluster) {
     for (number, id) in offered(cluster) {
         if cluster.nodes[number].is_some() {
             cluster.request(number, Request::RunReady(id));
@@ -56,7 +60,7 @@ fn ready(cluster: &mut Cluster) {
 }
 
 /// Ends the handlers of a member.
-fn end(cluster: &mut Cluster, member: usize, status: RunStatus, output: usize) {
+pub(super) fn end(cluster: &mut Cluster, member: usize, status: RunStatus, output: usize) {
     for (_, offer) in started(cluster).into_iter().filter(|it| it.0 == member) {
         let mut result = RunResult::new(status, "");
         result.stdout = vec![7; output];
@@ -73,7 +77,7 @@ fn updates(cluster: &Cluster) -> impl Iterator<Item = &RunUpdate> {
 }
 
 /// Returns the results so far, with the lengths of their outputs.
-fn results(cluster: &Cluster) -> String {
+pub(super) fn results(cluster: &Cluster) -> String {
     let lines = updates(cluster).filter_map(|update| match update {
         RunUpdate::Result(name, result) if result.stdout.is_empty() => {
             Some(format!("{name} {result}"))
@@ -309,7 +313,7 @@ fn a_replayed_fetch_gets_the_output_only_a_few_times() {
     cluster.deaf.insert(1);
     end(&mut cluster, 1, RunStatus::Ok, 5_000);
     assert_eq!(
-        cluster.replay_stream(1, 20) + 1,
+        cluster.replay_stream(1, 20).len() + 1,
         usize::from(limits::FETCHES_PER_RESPONSE_MAX)
     );
 }

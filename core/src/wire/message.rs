@@ -342,13 +342,13 @@ pub struct RelayedPing {
 pub struct EventsAt {
     /// The Lamport time on the event clock.
     pub ltime: LamportTime,
-    /// The events in order of arrival.
+    /// The events, in no particular order.
     pub events: Vec<Fired>,
 }
 
 /// The parts that distinguish user events with the same Lamport time. The coalesce flag does not
 /// count.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Fired {
     /// The event's name.
     #[serde(with = "fields::bytes")]

@@ -212,6 +212,7 @@ impl Builder {
             Some(sink) => (Level::Debug, sink),
             None => (Level::Err, Box::new(io::sink()) as Sink),
         };
+        options.feeds = Some(Box::new(readers.clone()));
         let published = readers.clone();
         options.on_event = Some(Box::new(move |event, controls| {
             published.publish(event, controls)

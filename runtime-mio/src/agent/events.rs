@@ -14,7 +14,7 @@ use villein_core::node::MemberView;
 
 use crate::agent::feed::{Bound, Feed, Pending, Sender, feed};
 use crate::agent::request::{done, request};
-use crate::driver::options::Controls;
+use crate::driver::options::{Controls, Feeds};
 use crate::limits::EVENTS_UNREAD_MAX;
 
 /// An event of the cluster.
@@ -44,6 +44,21 @@ pub enum Event {
     /// This number of events was dropped, because too many were waiting.
     /// [`Agent::members`](crate::Agent::members) has the current state.
     Lost(u64),
+    /// User events never reached this agent, and it could not fetch them. The other members
+    /// keep the events of the last 10 minutes, up to 4 MiB.
+    Missed(Missed),
+}
+
+/// User events that this agent has missed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Missed {
+    /// Their number. It can be higher if several members have sent events at the same time.
+    pub count: u64,
+    /// The Lamport time of the oldest one, as the log of an agent shows it.
+    pub first: u64,
+    /// The Lamport time of the newest one.
+    pub last: u64,
 }
 
 /// A member of the cluster.
@@ -219,6 +234,21 @@ impl Readers {
             })),
             CoreEvent::Shutdown(_) => send(Event::NameTaken),
         }
+    }
+}
+
+impl Feeds for Readers {
+    fn on_missed(&self, missed: &villein_core::Missed) {
+        let (count, first, last) = (missed.count, missed.first.0, missed.last.0);
+        for reader in self.lock().iter() {
+            reader.send(Event::Missed(Missed { count, first, last }));
+        }
+    }
+
+    fn is_behind(&self, now: villein_core::Time) -> bool {
+        self.lock()
+            .iter()
+            .any(|it| it.is_read() && it.is_behind(now))
     }
 }
 

@@ -9,8 +9,10 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use futures_core::Stream;
+use villein_core::Time;
 
 use crate::agent::request::Error;
+use crate::limits::READER_STALL_MAX;
 use crate::os::threads::Watched;
 
 /// Events or answers, in their order. A thread iterates over them or calls [`Feed::wait`]. A task
@@ -25,6 +27,8 @@ struct State<T> {
     bound: Option<Bound<T>>,
     /// Number of dropped items. Nothing is added before the reader has received it.
     lost: u64,
+    /// When the feed was first found to be behind after the last read.
+    unread_since: Option<Time>,
     task: Option<Waker>,
     is_over: bool,
 }
@@ -41,6 +45,7 @@ pub(super) fn feed<T>(bound: Option<Bound<T>>) -> (Sender<T>, Feed<T>) {
         items: VecDeque::new(),
         bound,
         lost: 0,
+        unread_since: None,
         task: None,
         is_over: false,
     };
@@ -50,6 +55,7 @@ pub(super) fn feed<T>(bound: Option<Bound<T>>) -> (Sender<T>, Feed<T>) {
 
 impl<T> State<T> {
     fn take(&mut self) -> Option<T> {
+        self.unread_since = None;
         self.items.pop_front().or_else(|| {
             let lost = self.bound.as_ref().filter(|_| self.lost > 0)?.lost;
             Some(lost(mem::take(&mut self.lost)))
@@ -66,6 +72,14 @@ impl<T> Sender<T> {
     /// Returns `false` if nobody reads the feed any more.
     pub(super) fn is_read(&self) -> bool {
         Arc::strong_count(&self.0) > 1
+    }
+
+    /// Returns `true` if half of the feed's size is in use, and its reader has not stalled.
+    pub(super) fn is_behind(&self, now: Time) -> bool {
+        let mut state = self.0.lock();
+        let is_behind = |bound: &Bound<T>| state.lost > 0 || state.items.len() >= bound.items / 2;
+        state.bound.as_ref().is_some_and(is_behind)
+            && now.since(*state.unread_since.get_or_insert(now)) < READER_STALL_MAX
     }
 
     fn change(&self, change: impl FnOnce(&mut State<T>)) {
@@ -226,6 +240,19 @@ mod tests {
         drop(sender);
         assert!(!feed.is_over());
         assert_eq!(feed.into_iter().collect::<Vec<_>>(), [7]);
+    }
+
+    #[test]
+    fn a_reader_that_has_stalled_is_not_waited_for() {
+        let (items, lost) = (4, |_| 0);
+        let (sender, mut feed) = feed(Some(Bound { items, lost }));
+        let later = Time::ZERO + READER_STALL_MAX;
+        sender.send(1);
+        assert!(!sender.is_behind(Time::ZERO));
+        (2..=3).for_each(|item| sender.send(item));
+        assert!(sender.is_behind(Time::ZERO) && !sender.is_behind(later));
+        feed.wait();
+        assert!(sender.is_behind(later));
     }
 
     #[test]

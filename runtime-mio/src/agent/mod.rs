@@ -20,7 +20,7 @@ use villein_core::command::{Command, Reply};
 use villein_core::types::{JoinTarget, Name};
 
 pub use builder::{Builder, LogLevel, Profile};
-pub use events::{Event, Member, Query, Status, UserEvent};
+pub use events::{Event, Member, Missed, Query, Status, UserEvent};
 pub use feed::{Feed, Iter, Pending};
 pub use keys::{KeyReport, Keys, new_key};
 pub use query::{Answer, Question};

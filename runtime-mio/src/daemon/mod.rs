@@ -26,7 +26,7 @@ pub use crate::daemon::metrics::TelemetryOptions;
 pub use crate::daemon::options::{DaemonOptions, LiveOptions, Reload, Reloader};
 pub use crate::daemon::rpc::views::member_json;
 pub use crate::driver::options::{
-    Control, Controls, Exit, Listener, OnReply, OnUpdate, Options, StartError,
+    Control, Controls, Exit, Feeds, Listener, OnReply, OnUpdate, Options, StartError,
 };
 pub use crate::driver::{Driver, advertised};
 pub use crate::files::durable::written_file;

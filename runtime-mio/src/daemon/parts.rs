@@ -13,7 +13,7 @@ use villein_core::command::{Command, JoinErrors, Reply};
 use villein_core::event::Event;
 use villein_core::io::PersistId;
 use villein_core::types::JoinTarget;
-use villein_core::{Node, Note, Output, Request, RunUpdate, Time};
+use villein_core::{Loss, Node, Note, Output, Request, RunUpdate, Time};
 
 use crate::daemon::discovery::Joiner;
 use crate::daemon::handlers::Cause;
@@ -32,6 +32,7 @@ use crate::driver::context::{Asker, Context};
 use crate::driver::options::StartError;
 use crate::driver::parts::{Parts, Polled};
 use crate::gossip::Arrival;
+use crate::limits::READER_STALL_MAX;
 use crate::log::Journal;
 use crate::log::text::{Breaks, LogText};
 use crate::os::clock::Clock;
@@ -53,6 +54,9 @@ pub(crate) struct Daemon {
     /// Set if systemd expects messages from this process.
     supervisor: Option<Supervisor>,
     pub(super) metrics: Metrics,
+    /// Reports of dropped user events. A request in the middle of the core's outputs could make it
+    /// deliver newer events before the rest of them.
+    dropped: Vec<Request>,
 }
 
 /// The purpose of a command, which decides who gets the reply.
@@ -126,6 +130,7 @@ impl Daemon {
             http,
             supervisor: options.signals.then(Supervisor::find).flatten(),
             metrics: Metrics::new(&options.telemetry, options.dump, waker),
+            dropped: Vec::new(),
         })
     }
 
@@ -172,6 +177,14 @@ impl Daemon {
             for query in finished {
                 context.request(Asker::Nobody, Request::Decline(query));
             }
+        }
+    }
+
+    fn report_dropped(&mut self, context: &mut Context<'_>) {
+        let of_handlers = self.scripts.take_dropped().into_iter();
+        let of_handlers = of_handlers.map(|it| Request::EventDropped(it, Loss::HandlerQueue));
+        for request in mem::take(&mut self.dropped).into_iter().chain(of_handlers) {
+            context.request(Asker::Nobody, request);
         }
     }
 
@@ -222,7 +235,11 @@ impl Parts for Daemon {
 
     fn on_event(&mut self, context: &mut Context<'_>, event: &Event) {
         self.metrics.on_event(event, context.now);
-        self.clients.publish(context, event);
+        let is_dropped = self.clients.publish(context, event);
+        if let (true, Event::User(event)) = (is_dropped, event) {
+            self.dropped
+                .push(Request::EventDropped(event.ltime, Loss::RpcStream));
+        }
         self.scripts
             .on_event(context, self.configuration.live(), event);
     }
@@ -254,6 +271,10 @@ impl Parts for Daemon {
     }
 
     fn on_note(&mut self, context: &mut Context<'_>, note: &Note) {
+        if let Note::Missed(missed) = note {
+            self.metrics
+                .count(context.now, "serf.missed_events", missed.count);
+        }
         self.scripts
             .on_note(context, self.configuration.live(), note);
     }
@@ -279,6 +300,7 @@ impl Parts for Daemon {
                 self.scripts
                     .poll(context, self.configuration.live(), &mut self.metrics);
                 self.decline_queries(context);
+                self.report_dropped(context);
                 "event handlers"
             }
             2 => return Some(self.serve_clients(context)),
@@ -323,12 +345,18 @@ impl Parts for Daemon {
         deadlines.into_iter().flatten().min()
     }
 
+    fn is_behind(&self, now: Time) -> bool {
+        let is_running = || self.scripts.load(now).blocked < READER_STALL_MAX;
+        (self.scripts.handlers().is_behind() && is_running()) || self.clients.is_stream_behind(now)
+    }
+
     fn is_busy(&self) -> bool {
         self.scripts.handlers().is_busy()
     }
 
     fn log_undone(&mut self, context: &mut Context<'_>) {
         self.scripts.handlers().log_unhandled(context.journal);
+        self.report_dropped(context);
         context.request(Asker::Nobody, self.scripts.handlers().unhandled());
         self.clients.log_missed(context.journal);
     }

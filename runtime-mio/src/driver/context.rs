@@ -16,8 +16,8 @@ use crate::limits::HANDLERS_END_MAX;
 use crate::log::Journal;
 use crate::os::clock::Clock;
 
-/// Maximum duration of a leave before the agent stops.
-const LEAVE_MAX: Duration = Duration::from_secs(3);
+/// Maximum duration of a leave before the agent stops, from when its user events are sent.
+pub(super) const LEAVE_MAX: Duration = Duration::from_secs(3);
 
 /// The things that a part may use during a call. The loop carries out its commands after the call.
 pub(crate) struct Context<'a> {

@@ -13,6 +13,7 @@ use std::io::{self, ErrorKind};
 use std::mem;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 
@@ -25,7 +26,7 @@ use villein_core::types::GossipAddr;
 use villein_core::{Input, Node, Note, Output, Request, RequestId, Saved, Seed, Stimulus, Time};
 
 use crate::driver::context::{Asker, Commands};
-use crate::driver::options::{Control, Controls, Exit, Listener, Options, StartError};
+use crate::driver::options::{Control, Controls, Exit, Feeds, Listener, Options, StartError};
 use crate::driver::own_address::OwnAddress;
 use crate::driver::parts::{Installed, Parts as _, Polled};
 #[cfg(feature = "record")]
@@ -50,6 +51,9 @@ use crate::os::{address, interfaces};
 const ENTROPY_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Interval at which the stack is wiped if the node has keys.
 const STACK_WIPED_EVERY: Duration = Duration::from_secs(1);
+/// Interval for checking a reader that holds up events, and events that hold up a leave. Neither
+/// causes housekeeping when it is done.
+const EVENTS_CHECKED_EVERY: Duration = Duration::from_millis(10);
 /// Smallest change of the suspended time that counts as a suspend.
 const SUSPENDED_MIN: Duration = Duration::from_secs(1);
 /// Size of the read buffer in bytes. A datagram needs one third of it, but the allocator maps a
@@ -80,9 +84,14 @@ pub struct Driver {
     suspended: Duration,
     pauses: PauseDetector,
     on_event: Option<Listener>,
+    feeds: Option<Box<dyn Feeds>>,
+    /// Set while the core has been told that a reader of events is behind.
+    is_behind: bool,
     controls: Controls,
     control: Receiver<Control>,
     pub(crate) stage: Stage,
+    /// The time until which a stop waits for user events to be sent.
+    drain_until: Option<Time>,
     /// Set if the agent has chosen the announced address itself.
     own_address: Option<OwnAddress>,
     /// Next time to wipe key material from the stack.
@@ -225,10 +234,17 @@ impl Driver {
             suspended: clock.suspended(now),
             pauses: PauseDetector::default(),
             on_event: options.on_event,
+            feeds: options.feeds,
+            is_behind: false,
             own_address: chosen.map(|chosen| OwnAddress::new(chosen.ip, now, Arc::clone(&waker))),
-            controls: Controls { sender, waker },
+            controls: Controls {
+                sender,
+                waker,
+                refused: Arc::default(),
+            },
             control,
             stage: Stage::Starting,
+            drain_until: None,
             wipe_at: Time::ZERO,
             stirred: true,
             look_at: now,
@@ -280,7 +296,9 @@ impl Driver {
             if self.journal.is_broken() {
                 return Exit::BrokenPipe;
             }
-            if let Stage::Stopping(end) = self.stage {
+            if let Stage::Stopping(end) = self.stage
+                && !self.drains_events()
+            {
                 return self.shut_down(end);
             }
             if let Err(exit) = self.turn(&mut events) {
@@ -359,7 +377,8 @@ impl Driver {
             self.parts.measure_persisted(id, now);
             self.feed(now, Stimulus::Persisted { id, result });
         }
-        self.network.expire(now);
+        self.network
+            .expire(now, now + self.node.config().swim.stream_timeout);
         if let Some(own_address) = &mut self.own_address {
             own_address.poll(now, &mut self.journal);
         }
@@ -367,10 +386,22 @@ impl Driver {
         self.take_controls(now)?;
         self.lap("requests of the program");
         self.poll_parts(now);
+        self.pace_events(now);
         self.poll_leave(now);
         self.journal.release(false);
         self.lap("the log");
         Ok(())
+    }
+
+    /// Lets the core deliver a backlog of events only as fast as they are read.
+    fn pace_events(&mut self, now: Time) {
+        let is_behind = self.parts.is_behind(now) || self.feeds.iter().any(|it| it.is_behind(now));
+        let request = match (mem::replace(&mut self.is_behind, is_behind), is_behind) {
+            (false, true) => Request::PauseEvents,
+            (true, false) => Request::ResumeEvents,
+            _ => return,
+        };
+        self.request(Asker::Nobody, request);
     }
 
     /// Lets each part work, in a fixed order.
@@ -407,11 +438,14 @@ impl Driver {
     /// Returns the time of the next housekeeping if nothing happens before.
     fn next_look(&mut self, now: Time) -> Time {
         let leave = match self.stage {
+            Stage::Leaving(_) if self.node.is_sending_events() => Some(now + EVENTS_CHECKED_EVERY),
             Stage::Leaving(until) | Stage::Finishing { until, .. } => Some(until),
-            Stage::Starting | Stage::Running | Stage::Stopping(_) => None,
+            Stage::Stopping(_) => self.drain_until,
+            Stage::Starting | Stage::Running => None,
         };
         let deadlines = [
             leave,
+            (self.is_behind && self.node.waiting_events() > 0).then(|| now + EVENTS_CHECKED_EVERY),
             self.network.deadline(now),
             self.own_address.as_ref().map(OwnAddress::deadline),
             self.call(now, |parts, context| parts.deadline(context)),
@@ -558,7 +592,17 @@ impl Driver {
 
     /// Executes the control messages. Returns `Err` if the agent must exit without a shutdown.
     fn take_controls(&mut self, now: Time) -> Result<(), Exit> {
-        while let Ok(control) = self.control.try_recv() {
+        let refused = self.controls.refused.swap(0, Ordering::Relaxed);
+        if refused > 0 {
+            self.journal.warn(format_args!(
+                "agent: Refused {refused} requests of the program, because {CONTROLS_MAX} were waiting. Wait for their results"
+            ));
+        }
+        // A busy program must not keep the loop from the network. Later messages wake it again.
+        for _ in 0..CONTROLS_MAX {
+            let Ok(control) = self.control.try_recv() else {
+                break;
+            };
             match control {
                 Control::Command(command, on_reply) => {
                     self.command(Asker::Program(on_reply), *command)

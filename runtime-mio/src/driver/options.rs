@@ -4,6 +4,7 @@ use std::fmt;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{SyncSender, TrySendError};
 
 use mio::Waker;
@@ -46,6 +47,8 @@ pub struct Options {
     /// Function that is called with each event of the cluster, in the driver's thread. It must not
     /// block.
     pub on_event: Option<Listener>,
+    /// The feeds of a program that embeds the agent.
+    pub feeds: Option<Box<dyn Feeds>>,
     /// Options of the parts that only the program `serf` needs.
     #[cfg(feature = "daemon")]
     pub daemon: DaemonOptions,
@@ -53,6 +56,15 @@ pub struct Options {
 
 /// A function that is called with each event of the cluster, and with a handle of the driver.
 pub type Listener = Box<dyn FnMut(&Event, &Controls) + Send>;
+
+/// The readers of events in other threads. None of these functions may wait.
+pub trait Feeds: Send {
+    /// Tells them that user events were lost.
+    fn on_missed(&self, missed: &villein_core::Missed);
+
+    /// Returns `true` if half of a reader's queue is in use, and it has not stalled.
+    fn is_behind(&self, now: villein_core::Time) -> bool;
+}
 
 impl Options {
     /// Returns the options of an agent without files. It logs to standard output.
@@ -69,6 +81,7 @@ impl Options {
             #[cfg(feature = "record")]
             record: None,
             on_event: None,
+            feeds: None,
             #[cfg(feature = "daemon")]
             daemon: DaemonOptions::default(),
         }
@@ -197,6 +210,8 @@ pub type OnUpdate = Box<dyn FnMut(RunUpdate) -> bool + Send>;
 pub struct Controls {
     pub(crate) sender: SyncSender<Control>,
     pub(crate) waker: Arc<Waker>,
+    /// The number of refused messages that the driver has not logged yet.
+    pub(crate) refused: Arc<AtomicUsize>,
 }
 
 impl Controls {
@@ -206,7 +221,10 @@ impl Controls {
     /// Returns the message if too many are waiting already.
     pub fn send(&self, control: Control) -> Result<(), Control> {
         match self.sender.try_send(control) {
-            Err(TrySendError::Full(control)) => Err(control),
+            Err(TrySendError::Full(control)) => {
+                self.refused.fetch_add(1, Ordering::Relaxed);
+                Err(control)
+            }
             Ok(()) | Err(TrySendError::Disconnected(_)) => {
                 // Waking fails only if the agent has ended.
                 let _ = self.waker.wake();
@@ -238,7 +256,11 @@ mod tests {
         let poll = Poll::new().expect("a poll");
         let waker = Arc::new(Waker::new(poll.registry(), Token(0)).expect("a waker"));
         let (sender, control) = sync_channel(CONTROLS_MAX);
-        let controls = Controls { sender, waker };
+        let controls = Controls {
+            sender,
+            waker,
+            refused: Arc::default(),
+        };
         assert!((0..CONTROLS_MAX).all(|_| controls.send(Control::Leave).is_ok()));
         assert!(matches!(controls.send(Control::Kill), Err(Control::Kill)));
         let heard: Vec<_> = control.try_iter().collect();

@@ -53,6 +53,9 @@ impl Driver {
             }
             return;
         }
+        if let (Note::Missed(missed), Some(feeds)) = (&note, &self.feeds) {
+            feeds.on_missed(missed);
+        }
         self.journal.log(note.level(), format_args!("{note}"));
         self.call(self.last, |parts, context| parts.on_note(context, &note));
     }

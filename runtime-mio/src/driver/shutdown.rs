@@ -1,28 +1,45 @@
 //! The end of an agent (cli.md 3.6).
 
 use mio::Events;
-use villein_core::Time;
 use villein_core::command::Command;
 use villein_core::go_text::GoDuration;
+use villein_core::{Request, Time};
 
-use crate::driver::context::Asker;
+use crate::driver::context::{Asker, LEAVE_MAX};
 use crate::driver::options::Exit;
 use crate::driver::parts::Parts as _;
 use crate::driver::{Driver, End, Stage};
-use crate::limits::{CLIENT_GOODBYE_MAX, DISK_END_MAX, EVENTS_PER_TURN, OUTPUT_END_MAX};
+use crate::limits::{
+    CLIENT_GOODBYE_MAX, DISK_END_MAX, EVENTS_END_MAX, EVENTS_PER_TURN, OUTPUT_END_MAX,
+};
 
 impl Driver {
     /// Stops the agent if a leave takes too long, or if its last event handlers have ended or take
     /// too long.
     pub(crate) fn poll_leave(&mut self, now: Time) {
-        if matches!(self.stage, Stage::Leaving(until) if until <= now) {
-            self.call(now, |_, context| context.finish(End::ABRUPT));
+        if let Stage::Leaving(until) = &mut self.stage {
+            // The core limits the time for sending the events that it has accepted.
+            if self.node.is_sending_events() {
+                *until = now + LEAVE_MAX;
+            } else if *until <= now {
+                self.call(now, |_, context| context.finish(End::ABRUPT));
+            }
         }
         if let Stage::Finishing { until, end } = self.stage
             && (until <= now || !self.parts.is_busy())
         {
             self.stage = Stage::Stopping(end);
         }
+    }
+
+    /// Returns `true` while a stop has to wait for the user events that the agent has accepted.
+    pub(crate) fn drains_events(&mut self) -> bool {
+        if self.drain_until.is_none() && self.node.is_sending_events() {
+            self.drain_until = Some(self.now() + EVENTS_END_MAX);
+            self.look_at = Time::ZERO;
+            self.request(Asker::Nobody, Request::DrainEvents);
+        }
+        self.node.is_sending_events() && Some(self.now()) < self.drain_until
     }
 
     /// Finishes writing to disk, sends clients their remaining data and closes everything.

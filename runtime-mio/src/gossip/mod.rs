@@ -257,9 +257,9 @@ impl Network {
         })
     }
 
-    /// Closes finished streams whose peers have not read the remaining data in time.
-    pub(crate) fn expire(&mut self, now: Time) {
-        self.streams.expire(now);
+    /// Closes finished streams whose peers have stopped reading. Others get the deadline `next`.
+    pub(crate) fn expire(&mut self, now: Time, next: Time) {
+        self.streams.expire(now, next);
     }
 }
 

@@ -41,8 +41,10 @@ struct Stream {
     readable: bool,
     read_closed: bool,
     /// Set once the core has finished the stream. It is closed when all frames are written, or at
-    /// this time.
+    /// this time unless it has made progress.
     finish_by: Option<Time>,
+    /// Set if the socket has taken bytes since `finish_by` was set.
+    has_written: bool,
 }
 
 impl Streams {
@@ -146,10 +148,10 @@ impl Streams {
         holders.into_values().max().map(|(_, newest)| newest)
     }
 
-    /// Closes a stream once its frames are written, or at `by`.
+    /// Closes a stream once its frames are written, or at `by` if its peer reads nothing until then.
     pub(crate) fn finish(&mut self, id: StreamId, by: Time) {
         if let Some(stream) = self.open.get_mut(&id) {
-            stream.finish_by = Some(by);
+            (stream.finish_by, stream.has_written) = (Some(by), false);
             self.close_if_done(id);
             self.shed();
         }
@@ -168,10 +170,22 @@ impl Streams {
             .min()
     }
 
-    /// Closes finished streams whose peers have not read the remaining data in time.
-    pub(crate) fn expire(&mut self, now: Time) {
-        self.open
-            .retain(|_, stream| stream.finish_by.is_none_or(|by| now < by));
+    /// Closes finished streams whose peers have read nothing until their deadline. Those that have
+    /// made progress get the deadline `next`, because a large answer on a slow link takes long.
+    pub(crate) fn expire(&mut self, now: Time, next: Time) {
+        self.open.retain(|_, stream| {
+            if stream.finish_by.is_none_or(|by| now < by) {
+                return true;
+            }
+            // The system reports a socket as writable only when much of its buffer is free.
+            let is_sound = stream.flush().is_ok();
+            if stream.frames.is_empty() {
+                stream.close();
+                return false;
+            }
+            stream.finish_by = Some(next);
+            is_sound && std::mem::take(&mut stream.has_written)
+        });
     }
 
     /// Returns `true` if a stream may have data to read.
@@ -267,6 +281,7 @@ impl Stream {
             readable: false,
             read_closed: false,
             finish_by: None,
+            has_written: false,
         }
     }
 
@@ -296,6 +311,7 @@ impl Stream {
                 break;
             };
             self.written += len;
+            self.has_written = true;
             if self.written >= frame.len() {
                 self.queued -= frame.len();
                 self.written = 0;
@@ -497,11 +513,35 @@ mod tests {
         let by = Time::from_millis(5);
         streams.finish(id, by);
         assert_eq!(streams.deadline(), Some(by));
-        streams.expire(by.previous());
-        assert_eq!(streams.open.len(), 1);
-        streams.expire(by);
+        streams.expire(by.previous(), FAR);
+        assert_eq!(streams.deadline(), Some(by));
+        // The buffers of the system may still grow a few times.
+        (0..20).for_each(|_| streams.expire(by, by));
         assert!(streams.open.is_empty());
         drop(peer);
+    }
+
+    #[test]
+    fn a_peer_that_reads_slowly_gets_more_time() {
+        let Pair {
+            mut poll,
+            mut streams,
+            mut peer,
+            id,
+        } = pair();
+        streams
+            .write(id, vec![7; 16 << 20].into())
+            .expect("is queued");
+        let (by, next) = (Time::from_millis(5), Time::from_millis(10));
+        streams.finish(id, by);
+        let before = streams.open[&id].written;
+        peer.read_exact(&mut vec![0; before]).expect("arrives");
+        wait(&mut poll, |_| {
+            streams.writable(id);
+            (streams.open[&id].written > before).then_some(())
+        });
+        streams.expire(by, next);
+        assert_eq!(streams.deadline(), Some(next));
     }
 
     /// Streams that never finish connecting, so that all written data stays queued. Their ids are

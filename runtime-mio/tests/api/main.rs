@@ -371,3 +371,41 @@ fn a_program_gets_the_log_line_by_line() {
         Some(&(LogLevel::Info, "agent: shutdown complete".to_owned()))
     );
 }
+
+#[test]
+fn a_program_gets_the_events_that_members_remember_and_learns_of_the_rest() {
+    let a = agent("a").start().expect("starts");
+    let total = 9_000;
+    for number in 1..=total {
+        a.event("load", format!("{number:<400}"))
+            .wait()
+            .expect("is sent");
+    }
+    let folder = villein_testing::Folder::new();
+    let snapshot = folder.write("snapshot", "event-clock: 1\n");
+    let b = agent("b")
+        .snapshot(snapshot)
+        .replay()
+        .start()
+        .expect("starts");
+    let mut events = b.events();
+    b.join([a.addr().to_string()]).wait().expect("a answers");
+    // The first event is in the snapshot. A few after it may still come by gossip.
+    let (mut numbers, mut missed) = (Vec::<u64>::new(), 0);
+    while 1 + numbers.len() as u64 + missed < total {
+        match events
+            .wait_for(Duration::from_secs(20))
+            .expect("more events")
+        {
+            Event::User(event) => numbers.push(event.text().trim().parse().expect("a number")),
+            Event::Missed(it) => missed += it.count,
+            Event::Lost(count) => panic!("the feed has dropped {count} events"),
+            _ => {}
+        }
+    }
+    // The feed holds fewer events than this.
+    let remembered = (4 << 20) / (404 + 128);
+    assert!(numbers.ends_with(&Vec::from_iter(total + 1 - remembered..=total)));
+    assert_eq!(1 + numbers.len() as u64 + missed, total);
+    assert!(missed > 1_000, "{missed}");
+}

@@ -17,6 +17,8 @@ use crate::wire::Filter;
 pub(super) const PREFIX: &[u8] = b"_serf_";
 /// Asks for an ack only.
 pub(super) const PING: &[u8] = b"_serf_ping";
+/// Only advances the query clock. Its filter selects nobody.
+pub(super) const CLOCK: &[u8] = b"_serf_clock";
 /// Asks which member has a name.
 pub(super) const CONFLICT: &[u8] = b"_serf_conflict";
 /// Adds a key.

@@ -19,6 +19,7 @@ mod open;
 mod respond;
 mod responder;
 mod retry;
+mod seen;
 
 use crate::api::command::{CommandError, Question, Reply};
 use crate::api::deadline::TimerKind;
@@ -34,9 +35,10 @@ use crate::base::sorted::{SortedMap, SortedSet};
 use crate::base::token_bucket::TokenBucket;
 use crate::base::types::{GossipAddr, Name, QueryId};
 use crate::formats::snapshot::Line;
-use crate::serf::direct::Direct;
+use crate::serf::carrier::carrier;
+use crate::serf::direct::{Direct, fits_datagram};
+use crate::serf::query::seen::Seen;
 use crate::serf::reply;
-use crate::serf::seen::{Seen, Weight};
 use crate::state::ctx::Ctx;
 use crate::state::timers::Timers;
 use crate::swim::Swim;
@@ -44,9 +46,10 @@ use crate::wire::{Query, QueryResponse, SerfMessage, memberlist};
 use conflict::Vote;
 use keys::KeyRun;
 use responder::Responder;
-use retry::{Fetches, Retry};
+use retry::Retry;
 
 pub(super) use filter::Filters;
+pub(super) use responder::{Reaction, is_announcement};
 
 /// Oldest Serf protocol version with queries (gossip-wire.md 5.3).
 const QUERY_PROTOCOL: u8 = 4;
@@ -62,16 +65,10 @@ const fn can_retry(key: QueryKey) -> bool {
     key.id.0 & RETRY_BIT != 0
 }
 
-impl Weight for QueryId {
-    fn bytes(&self) -> usize {
-        size_of::<Self>()
-    }
-}
-
 /// State of all queries at this node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Queries {
-    seen: Seen<QueryId>,
+    seen: Seen,
     pub(super) responder: Responder,
     /// Our own queries that wait for acks and responses.
     running: SortedMap<QueryKey, Running>,
@@ -86,7 +83,6 @@ pub(crate) struct Queries {
     /// Gossiped queries of applications are run from this Lamport time on. It is unknown before the
     /// first contact of a process without a snapshot, whose predecessor may have run them.
     first_run: Option<LamportTime>,
-    fetches: Fetches,
 }
 
 /// The destination of acks and responses to a query.
@@ -128,7 +124,7 @@ enum Asker {
 impl Queries {
     pub(super) fn new(ctx: &mut Ctx<'_>, has_snapshot: bool) -> Self {
         Self {
-            seen: Seen::new(ctx.table.hash_key(), limits::QUERIES_SEEN_MAX, usize::MAX),
+            seen: Seen::default(),
             responder: Responder::new(ctx),
             running: SortedMap::new(),
             begun: 0,
@@ -137,16 +133,15 @@ impl Queries {
             unsaved: SortedMap::new(),
             vote: Vote::default(),
             first_run: has_snapshot.then_some(LamportTime(0)),
-            fetches: Fetches::default(),
         }
     }
 
     /// Returns the Lamport times of this node's and all other queries.
-    pub(crate) const fn seen(&self) -> &Seen<QueryId> {
+    pub(crate) const fn seen(&self) -> &Seen {
         &self.seen
     }
 
-    pub(super) const fn seen_mut(&mut self) -> &mut Seen<QueryId> {
+    pub(super) const fn seen_mut(&mut self) -> &mut Seen {
         &mut self.seen
     }
 
@@ -245,7 +240,8 @@ impl Queries {
             payload: question.payload,
         };
         let limit = ctx.config.serf.query_bytes;
-        if memberlist::query(&query).len() > limit {
+        let length = memberlist::query(&query).len();
+        if length > limit {
             return Err(CommandError::QueryTooLong { limit });
         }
         self.seen.clock().increment();
@@ -255,9 +251,29 @@ impl Queries {
         self.begin(ctx, key, asker, &query);
         let is_sent = direct.is_some_and(|direct| self.begin_retries(ctx, direct, &query));
         self.on_query(ctx, &query);
-        ctx.broadcast_unique(SerfMessage::Query(Box::new(query)), &[], is_sent);
+        if !is_sent {
+            ctx.broadcast_unique(SerfMessage::Query(Box::new(query)), &[], false);
+        }
+        if !fits_datagram(ctx, length.saturating_add(1)) {
+            self.gossip_clock(ctx, key.ltime);
+        }
         self.end_if_complete(ctx, key);
         Ok(())
+    }
+
+    /// Gossips a query that selects nobody, for a Lamport time whose real query goes only to some
+    /// members. Otherwise the others would fall behind, and their queries be rejected as too old.
+    pub(super) fn gossip_clock(&mut self, ctx: &mut Ctx<'_>, ltime: LamportTime) {
+        let query = Query {
+            ltime,
+            // HashiCorp's agents have seen id 0 at this time if they got another carrier.
+            id: QueryId(1),
+            no_broadcast: false,
+            ..carrier(ctx, ltime, internal::CLOCK, &())
+        };
+        if self.on_query(ctx, &query) {
+            ctx.broadcast_unique(SerfMessage::Query(Box::new(query)), &[], false);
+        }
     }
 
     fn begin(&mut self, ctx: &mut Ctx<'_>, key: QueryKey, asker: Asker, query: &Query) {
@@ -330,7 +346,7 @@ impl Queries {
             return;
         };
         ctx.timers.disarm(TimerKind::QueryEnd(running.number));
-        self.end_retries(ctx, key, &running);
+        self.end_retries(ctx, &running);
         match running.asker {
             Asker::Command(id) => reply(ctx, id, Reply::QueryDone),
             Asker::Keys => self.end_key_query(ctx),
@@ -362,8 +378,7 @@ impl Queries {
 
     /// Processes a query. Returns `true` if it is new.
     fn on_query(&mut self, ctx: &mut Ctx<'_>, query: &Query) -> bool {
-        let limits = ["Lamport time of a query", "query memory"];
-        if !self.seen.hear(ctx, query.ltime, query.id, limits) {
+        if !self.seen.hear(ctx, query.ltime, query.id) {
             return false;
         }
         ctx.note(&Line::QueryClock(query.ltime));
@@ -432,10 +447,6 @@ impl Queries {
         } = response;
         ctx.log(Log::Message("messageQueryResponseType", from.clone()));
         let key = QueryKey { ltime, id };
-        if ack && *payload == *responder::READY_MARK {
-            self.on_ready(ctx, key, from);
-            return;
-        }
         let Some(running) = self.running.get_mut(&key) else {
             return ctx.log(Log::StrayResponse(from, key));
         };
@@ -488,8 +499,7 @@ impl Queries {
                 return Err(alloc::format!("query {key:?} has no end"));
             }
         }
-        self.responder.check()?;
-        self.seen.check(self.seen.time())
+        self.responder.check()
     }
 }
 

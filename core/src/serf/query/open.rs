@@ -24,6 +24,8 @@ pub(super) struct OpenQueries {
     queries: SortedMap<QueryKey, Open>,
     /// Deadline and key of each query, earliest first.
     ends: SortedSet<(Time, QueryKey)>,
+    /// The queries that were answered or declined, oldest first. They only serve polls.
+    finished: SortedSet<QueryKey>,
 }
 
 impl OpenQueries {
@@ -35,6 +37,7 @@ impl OpenQueries {
     pub(super) fn set_answered(&mut self, key: QueryKey) {
         if let Some(open) = self.queries.get_mut(&key) {
             open.answered = true;
+            self.finished.insert(key);
         }
     }
 
@@ -42,11 +45,12 @@ impl OpenQueries {
     pub(super) fn set_declined(&mut self, key: QueryKey) {
         if let Some(open) = self.queries.get_mut(&key) {
             open.is_declined = true;
+            self.finished.insert(key);
         }
     }
 
-    /// Adds a query. A full table evicts expired queries, then the one with the latest deadline,
-    /// because the asker picks the deadline. Returns `false` if a live query was evicted.
+    /// Adds a query. A full table evicts expired queries, then the oldest finished one, and then the
+    /// one with the latest deadline, because the asker picks the deadline. Returns `false` if a live query was evicted.
     pub(super) fn insert(&mut self, now: Time, key: QueryKey, origin: Origin, until: Time) -> bool {
         let mut fits = true;
         if self.queries.len() >= limits::QUERIES_OPEN_MAX {
@@ -55,20 +59,21 @@ impl OpenQueries {
             }
         }
         while self.queries.len() >= limits::QUERIES_OPEN_MAX {
-            self.forget_end(true);
-            fits = false;
+            if let Some(&oldest) = self.finished.first() {
+                self.forget(oldest);
+            } else {
+                self.forget_end(true);
+                fits = false;
+            }
         }
-        if let Some(before) = self.queries.insert(
-            key,
-            Open {
-                origin,
-                until,
-                answered: false,
-                is_declined: false,
-            },
-        ) {
-            self.ends.remove(&(before.until, key));
-        }
+        self.forget(key);
+        let open = Open {
+            origin,
+            until,
+            answered: false,
+            is_declined: false,
+        };
+        self.queries.insert(key, open);
         self.ends.insert((until, key));
         fits
     }
@@ -89,7 +94,14 @@ impl OpenQueries {
             self.ends.pop_first()
         };
         if let Some((_, key)) = end {
-            self.queries.remove(&key);
+            self.forget(key);
+        }
+    }
+
+    fn forget(&mut self, key: QueryKey) {
+        self.finished.remove(&key);
+        if let Some(open) = self.queries.remove(&key) {
+            self.ends.remove(&(open.until, key));
         }
     }
 

@@ -17,10 +17,10 @@ use crate::base::limits;
 use crate::base::rng::Purpose;
 use crate::base::time::Time;
 use crate::base::token_bucket::TokenBucket;
-use crate::base::types::{GossipAddr, Name, QueryId};
+use crate::base::types::{GossipAddr, Name};
 use crate::serf::carrier::Control;
 use crate::serf::direct::fits_datagram;
-use crate::serf::seen::Seen;
+use crate::serf::query::seen::Seen;
 use crate::state::ctx::Ctx;
 use crate::swim::Swim;
 use crate::wire::{Message, QueryResponse, Relay, SerfMessage, memberlist};
@@ -34,7 +34,15 @@ const STRANGER_RELAYS_MAX: u8 = 3;
 /// The payload of an ack whose sender answers polls. Other agents send none.
 const RETRY_MARK: &[u8] = &[1];
 /// The payload of an ack that stands for [`Control::Ready`]. Relays forward only acks and responses.
-pub(super) const READY_MARK: &[u8] = &[2];
+const READY_MARK: &[u8] = &[2];
+
+/// The kinds of control messages. Each has its own budget, so that load on one does not fail another.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::serf) enum Reaction {
+    Retry,
+    Summary,
+    Run,
+}
 
 /// The state of this node as a responder.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -53,8 +61,8 @@ pub(in crate::serf) struct Responder {
     /// A random id of this process, and when it started.
     process: u64,
     started: Time,
-    /// Rate limit for reactions to control messages, which an attacker can replay.
-    controls: TokenBucket,
+    /// Rate limits for each kind of [`Reaction`], because an attacker can replay the messages.
+    controls: [TokenBucket; 3],
     pub(super) cache: Cache,
 }
 
@@ -68,7 +76,7 @@ impl Responder {
             nameless: TokenBucket::new(limits::NAMELESS_RELAYS_PER_SECOND_MAX),
             process: ctx.rng.next_u64(Purpose::QueryId),
             started: ctx.now,
-            controls: TokenBucket::new(limits::CONTROLS_PER_SECOND_MAX),
+            controls: [limits::CONTROLS_PER_SECOND_MAX; 3].map(TokenBucket::new),
             cache: Cache::default(),
         }
     }
@@ -84,11 +92,13 @@ impl Responder {
     }
 
     /// Takes one reaction to a control message from the budget.
-    pub(in crate::serf) fn may_react(&mut self, ctx: &mut Ctx<'_>) -> bool {
-        ctx.take_one(
-            &mut self.controls,
-            "retries of queries, summaries of events and messages of runs",
-        )
+    pub(in crate::serf) fn may_react(&mut self, ctx: &mut Ctx<'_>, kind: Reaction) -> bool {
+        let [retries, summaries, runs] = &mut self.controls;
+        match kind {
+            Reaction::Retry => ctx.take_one(retries, "retries of queries"),
+            Reaction::Summary => ctx.take_one(summaries, "summaries of events"),
+            Reaction::Run => ctx.take_one(runs, "messages of runs"),
+        }
     }
 
     /// Pings an asker that no probe has reached yet, before a series of its queries uses up the
@@ -250,13 +260,21 @@ impl Responder {
     pub(super) fn on_poll(
         &mut self,
         ctx: &mut Ctx<'_>,
-        seen: &Seen<QueryId>,
+        seen: &Seen,
         asker: &Origin,
         wants_ack: bool,
     ) {
         let (key, clock) = (asker.key, seen.time());
-        let Some(open) = self.open.get(key).filter(|it| ctx.now <= it.until).cloned() else {
-            let control = if seen.is_new(key.ltime, &key.id) {
+        let open = self.open.get(key).filter(|it| ctx.now <= it.until).cloned();
+        // While a handler runs, a poll gets no answer and costs nothing.
+        let is_pending = open
+            .as_ref()
+            .is_some_and(|it| !it.answered && !it.is_declined);
+        if (is_pending && !wants_ack) || !self.may_react(ctx, Reaction::Retry) {
+            return;
+        }
+        let Some(open) = open else {
+            let control = if seen.is_new(key.ltime, key.id) {
                 Control::Unseen(key, self.process, ctx.now.since(self.started))
             } else {
                 Control::Declined(key)
@@ -285,7 +303,7 @@ impl Responder {
                 self.send(ctx, clock, &open.origin, response);
             }
             // This ends the polls, so it waits until the ack has arrived.
-            None if (open.answered || open.is_declined) && !wants_ack => {
+            None if !wants_ack => {
                 self.send_control(ctx, clock, &open.origin, &Control::Declined(key));
             }
             None => (),
@@ -354,6 +372,11 @@ pub(super) fn own_response(
 fn fits_packet(ctx: &Ctx<'_>, key: QueryKey, payload: &[u8]) -> bool {
     let encoded = || memberlist::response(&own_response(ctx, key, false, payload.into()));
     payload.len() <= ctx.config.swim.packet_bytes && fits_datagram(ctx, encoded().len())
+}
+
+/// Returns `true` if an ack announces a large response.
+pub(in crate::serf) fn is_announcement(response: &QueryResponse) -> bool {
+    response.ack && *response.payload == *READY_MARK
 }
 
 /// Returns the payload of this node's ack to a query.

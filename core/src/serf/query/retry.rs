@@ -6,24 +6,23 @@
 //! than the query, and only that process runs it.
 
 use alloc::boxed::Box;
-use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Asker, Origin, Queries, Running};
+use super::{Asker, Origin, Queries, Reaction, Running};
 use crate::api::deadline::TimerKind;
 use crate::api::event::QueryKey;
-use crate::api::io::{RequestId, StreamId};
+use crate::api::io::RequestId;
 use crate::base::limits;
 use crate::base::sorted::{SortedMap, SortedSet};
 use crate::base::time::Time;
 use crate::base::types::{GossipAddr, Name, Slot};
 use crate::serf::carrier::Control;
-use crate::serf::direct::{Direct, round_time};
+use crate::serf::direct::{Direct, GOSSIP_QUEUE_LONG, round_time};
+use crate::serf::transfers::{Job, Need};
 use crate::state::ctx::Ctx;
-use crate::swim::{Check, Swim};
 use crate::wire::{Query, SerfMessage, memberlist};
 
 /// The pause between two polls grows to this part of the query's timeout. If 20 percent of all
@@ -39,24 +38,21 @@ pub(super) struct Retry {
     timeout: Duration,
     next: Time,
     pause: Duration,
-    /// Members that are not polled: they will not respond, or their response waits to be fetched.
-    settled: SortedSet<Name>,
-    /// Members whose large response waits to be fetched.
-    ready: VecDeque<Name>,
+    /// Members that will not respond, or ignore polls.
+    given_up: SortedSet<Name>,
+    /// Members whose large response is queued for a transfer. They are not polled meanwhile.
+    fetching: SortedSet<Name>,
     is_paused: bool,
 }
 
 impl Retry {
     /// Stops polling a member.
     pub(super) fn give_up(&mut self, member: &Name) {
-        self.settled.insert(member.clone());
+        self.given_up.insert(member.clone());
     }
 }
 
 type AllRunning = SortedMap<QueryKey, Running>;
-
-/// The large responses that are being fetched.
-pub(super) type Fetches = Vec<(StreamId, QueryKey, Name)>;
 
 impl Queries {
     /// Sends one of our queries directly, and schedules its first poll. Returns `false` if only
@@ -67,15 +63,23 @@ impl Queries {
         direct: &mut Direct,
         query: &Query,
     ) -> bool {
-        let (ltime, id) = (query.ltime, query.id);
-        let Some(running) = self.running.get_mut(&QueryKey { ltime, id }) else {
+        let key = QueryKey {
+            ltime: query.ltime,
+            id: query.id,
+        };
+        let Some(running) = self.running.get_mut(&key) else {
             return false;
         };
         let awaited = running.awaited.as_ref();
-        let targets = awaited.filter(|_| !query.filters.is_empty());
+        // Under load, gossip tells the other members of the query clock too late, and their own
+        // queries would be rejected as too old. So some filtered queries go to all of them.
+        let is_loaded = ctx.queues.queries.len() >= GOSSIP_QUEUE_LONG || direct.is_backed_up();
+        let shares_clock = is_loaded && query.ltime.0.is_multiple_of(limits::SEEN_TIMES / 4);
+        let targets = awaited.filter(|_| !query.filters.is_empty() && !shares_clock);
         let targets = targets.map(|names| live_slots(ctx, names.iter()));
         let message = SerfMessage::Query(Box::new(query.clone()));
-        let is_sent = direct.is_enabled() && direct.add(message, targets);
+        let is_sent =
+            direct.is_enabled() && direct.add_query(ctx, Job::Query(key, None), message, targets);
         let members = awaited.map_or(0, SortedSet::len);
         let pause = (ctx.config.swim.gossip_interval / 2).saturating_add(round_time(members));
         // Gossip needs several rounds to reach all members.
@@ -86,8 +90,8 @@ impl Queries {
             timeout: query.timeout,
             next,
             pause,
-            settled: SortedSet::new(),
-            ready: VecDeque::new(),
+            given_up: SortedSet::new(),
+            fetching: SortedSet::new(),
             is_paused: false,
         }));
         arm_retry(ctx, &self.running);
@@ -95,10 +99,11 @@ impl Queries {
     }
 
     /// Handles the end of one of our queries.
-    pub(super) fn end_retries(&self, ctx: &mut Ctx<'_>, key: QueryKey, running: &Running) {
+    pub(super) fn end_retries(&self, ctx: &mut Ctx<'_>, running: &Running) {
         let Some(retry) = &running.retry else { return };
-        let fetching = self.fetches.iter().filter(|(_, of, _)| *of == key);
-        let unfetched = (fetching.map(|(.., name)| name).chain(&retry.ready))
+        let unfetched = retry
+            .fetching
+            .iter()
             .filter(|name| !running.responses.contains(name));
         let count = unfetched.count() as u64;
         if count > 0 {
@@ -109,13 +114,7 @@ impl Queries {
     }
 
     /// Polls the members whose acks or responses are missing.
-    pub(in crate::serf) fn on_retry(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        swim: &mut Swim,
-        direct: &mut Direct,
-    ) {
-        self.fetch_next(ctx, swim);
+    pub(in crate::serf) fn on_retry(&mut self, ctx: &mut Ctx<'_>, direct: &mut Direct) {
         let (clock, is_backed_up) = (self.seen.time(), direct.is_backed_up());
         let due = |(&key, running): (&QueryKey, &Running)| {
             (running.retry.as_ref()?.next <= ctx.now).then_some(key)
@@ -133,16 +132,22 @@ impl Queries {
             }
             let longer = retry.pause.saturating_add(retry.pause / 2);
             retry.pause = longer.min(retry.timeout / POLLS).max(retry.pause);
+            // A member whose large query still waits in our queue would only say that it lacks it.
+            let unsent: SortedSet<&Name> =
+                direct.transfers.waiting(Job::Query(key, None)).collect();
             let awaited = running.awaited.iter().flat_map(SortedSet::iter);
             let (unacked, acked): (Vec<&Name>, Vec<&Name>) = awaited
-                .filter(|name| !retry.settled.contains(name))
+                .filter(|name| {
+                    !retry.given_up.contains(name)
+                        && !retry.fetching.contains(name)
+                        && !unsent.contains(name)
+                })
                 .partition(|name| running.acks_wanted && !running.acks.contains(name));
             for (names, wants_ack) in [(unacked, true), (acked, false)] {
                 let poll = Control::Poll(key, wants_ack).message(ctx, clock);
-                direct.add(poll, Some(live_slots(ctx, names.into_iter())));
+                direct.add_poll(poll, live_slots(ctx, names.into_iter()));
             }
         }
-        direct.start(ctx, swim.streams());
         arm_retry(ctx, &self.running);
     }
 
@@ -150,13 +155,12 @@ impl Queries {
     pub(in crate::serf) fn on_control(
         &mut self,
         ctx: &mut Ctx<'_>,
-        swim: &mut Swim,
         direct: &mut Direct,
         (from, addr, is_stream): (Name, GossipAddr, bool),
         control: Control,
     ) -> Option<Box<[u8]>> {
         match control {
-            Control::Poll(key, wants_ack) if self.responder.may_react(ctx) => {
+            Control::Poll(key, wants_ack) => {
                 let asker = Origin {
                     key,
                     addr,
@@ -172,21 +176,33 @@ impl Queries {
             }
             Control::Declined(key) => awaiting(&mut self.running, key, &from)?.give_up(&from),
             Control::Ready(key, bytes) if bytes <= limits::RESPONSE_BYTES_MAX => {
-                self.on_ready(ctx, key, from)?;
-                self.fetch_next(ctx, swim);
+                self.on_ready(ctx, direct, key, from, bytes);
             }
-            Control::Poll(..) | Control::Fetch(_) | Control::Ready(..) | Control::Summary(_) => (),
+            Control::Fetch(_)
+            | Control::Ready(..)
+            | Control::Summary(_)
+            | Control::Check(..)
+            | Control::Reached(_)
+            | Control::Wanted(_)
+            | Control::Page(_) => (),
         }
         None
     }
 
     /// Queues the fetch of a member's large response. Returns `None` if there is nothing new to fetch.
-    pub(super) fn on_ready(&mut self, ctx: &Ctx<'_>, key: QueryKey, from: Name) -> Option<()> {
+    pub(in crate::serf) fn on_ready(
+        &mut self,
+        ctx: &Ctx<'_>,
+        direct: &mut Direct,
+        key: QueryKey,
+        from: Name,
+        bytes: usize,
+    ) -> Option<()> {
         let running = self.running.get_mut(&key)?;
         let is_new = ctx.table.named(&from)?.is_live() && !running.responses.contains(&from);
         let retry = running.retry.as_mut().filter(|_| is_new)?;
-        let is_first = retry.settled.insert(from.clone());
-        is_first.then(|| retry.ready.push_back(from))
+        let is_first = retry.fetching.insert(from.clone());
+        is_first.then(|| direct.transfers.add(Job::Fetch(key), from, bytes))
     }
 
     /// Repeats a query for a member that has not seen it, unless its process may be a successor of
@@ -199,7 +215,6 @@ impl Queries {
         process: u64,
         uptime: Duration,
     ) -> Option<()> {
-        let clock = self.seen.time();
         let retry = awaiting(&mut self.running, key, from)?;
         let age = ctx.now.since(retry.started);
         // The two clocks may differ in speed.
@@ -207,59 +222,73 @@ impl Queries {
             retry.give_up(from);
             return None;
         }
+        let job = Job::Query(key, Some(process));
+        if direct.transfers.has(job, from) || !self.responder.may_react(ctx, Reaction::Retry) {
+            return None;
+        }
+        let repeat = SerfMessage::Query(self.own_query(ctx, key, Some(process))?);
+        direct.add_query(ctx, job, repeat, Some(live_slots(ctx, [from].into_iter())));
+        Some(())
+    }
+
+    /// Returns one of our queries for a single member, with the time that remains. With the id of a
+    /// process, it is wrapped in a repeat for that process.
+    fn own_query(&self, ctx: &Ctx<'_>, key: QueryKey, process: Option<u64>) -> Option<Box<Query>> {
+        let retry = self.running.get(&key)?.retry.as_ref()?;
         let SerfMessage::Query(mut query) = memberlist::decode_serf(&retry.query).ok()? else {
             return None;
         };
-        query.timeout = retry.timeout.saturating_sub(age);
+        query.timeout = retry.timeout.saturating_sub(ctx.now.since(retry.started));
+        // HashiCorp's agent would keep a query that fits no packet in its gossip queue for ever.
+        query.no_broadcast = true;
+        let Some(process) = process else {
+            return Some(query);
+        };
         let repeat = Control::Repeat(process, memberlist::query(&query).into());
-        let targets = live_slots(ctx, [from].into_iter());
-        self.responder
-            .may_react(ctx)
-            .then(|| _ = direct.add(repeat.message(ctx, clock), Some(targets)))
+        Some(Box::new(repeat.query(ctx, self.seen.time())))
+    }
+
+    /// Returns the request of a [`Job::Query`].
+    pub(in crate::serf) fn encode_own(
+        &self,
+        ctx: &Ctx<'_>,
+        key: QueryKey,
+        process: Option<u64>,
+    ) -> Option<Box<[u8]>> {
+        Some(memberlist::query(&*self.own_query(ctx, key, process)?).into())
+    }
+
+    /// Returns the request of a [`Job::Fetch`].
+    pub(in crate::serf) fn encode_fetch(&self, ctx: &Ctx<'_>, key: QueryKey) -> Box<[u8]> {
+        Control::Fetch(key).encoded(ctx, self.seen.time())
+    }
+
+    /// Returns whether a transfer of the query with this key is still needed.
+    pub(in crate::serf) fn need(&self, key: QueryKey, job: Job, member: &Name) -> Need {
+        let running = self
+            .running
+            .get(&key)
+            .filter(|it| !it.responses.contains(member));
+        match running.and_then(|it| it.retry.as_ref()) {
+            None => Need::Never,
+            Some(retry) if retry.is_paused && job == Job::Fetch(key) => Need::Later,
+            Some(_) => Need::Now,
+        }
+    }
+
+    /// Handles the end of a fetch. If it has failed, the member is polled again.
+    pub(in crate::serf) fn on_fetch_end(&mut self, key: QueryKey, member: &Name) {
+        if let Some(retry) = self.running.get_mut(&key).and_then(|it| it.retry.as_mut()) {
+            retry.fetching.remove(member);
+        }
     }
 
     /// Pauses or resumes the fetching of large responses to an operator's query.
-    pub(in crate::serf) fn pause(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        swim: &mut Swim,
-        id: RequestId,
-        is_paused: bool,
-    ) {
+    pub(in crate::serf) fn pause(&mut self, id: RequestId, is_paused: bool) {
         if let Some(key) = self.find(|running| running.asker == Asker::Command(id))
             && let Some(retry) = self.running.get_mut(&key).and_then(|it| it.retry.as_mut())
         {
             retry.is_paused = is_paused;
-            self.fetch_next(ctx, swim);
-        }
-    }
-
-    /// Forgets the fetches that have ended, and starts the next ones. After a failed fetch the
-    /// member is polled again.
-    pub(in crate::serf) fn fetch_next(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
-        let streams = swim.streams();
-        self.fetches.retain(|(id, key, name)| {
-            let running = self.running.get_mut(key);
-            let has_arrived = running
-                .as_ref()
-                .is_some_and(|it| it.responses.contains(name));
-            let goes_on = streams.is_open(*id) && !has_arrived;
-            if !goes_on && let Some(retry) = running.and_then(|it| it.retry.as_mut()) {
-                retry.settled.remove(name);
-            }
-            goes_on
-        });
-        while self.fetches.len() < limits::FETCHES_MAX
-            && streams.has_spare()
-            && let Some((key, name)) = take_ready(&mut self.running)
-        {
-            let request = memberlist::query(&Control::Fetch(key).query(ctx, self.seen.time()));
-            if let Some(to) = ctx.table.named(&name).map(|member| member.socket_addr())
-                && let Some(id) = streams.open_check(ctx, to, Check::Request(request.into()))
-            {
-                ctx.arm_in(TimerKind::Stream(id), ctx.config.swim.stream_timeout);
-                self.fetches.push((id, key, name));
-            }
         }
     }
 }
@@ -281,24 +310,6 @@ fn awaiting<'a>(
     let running = running.get_mut(&key)?;
     let is_awaited = running.awaited.as_ref()?.contains(member);
     running.retry.as_deref_mut().filter(|_| is_awaited)
-}
-
-/// Takes the next member to fetch from.
-fn take_ready(running: &mut AllRunning) -> Option<(QueryKey, Name)> {
-    let has_work = |retry: &Retry| !retry.is_paused && !retry.ready.is_empty();
-    loop {
-        let (&key, _) = running
-            .iter()
-            .find(|(_, it)| it.retry.as_deref().is_some_and(has_work))?;
-        let query = running.get_mut(&key)?;
-        let retry = query.retry.as_mut()?;
-        let member = retry.ready.pop_front()?;
-        if !query.responses.contains(&member) {
-            return Some((key, member));
-        }
-        // A relay has brought the response meanwhile. Its ack may still need a poll.
-        retry.settled.remove(&member);
-    }
 }
 
 /// Returns the slots of those members that are live.

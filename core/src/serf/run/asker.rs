@@ -8,15 +8,17 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::message::{Message, Tag};
-use super::transport::{Pace, STREAM_WAIT, Transport, fits};
+use super::transport::{Transport, fits};
 use super::{patience, update};
-use crate::api::event::Status;
-use crate::api::io::{RequestId, StreamId};
+use crate::api::event::{QueryKey, Status};
+use crate::api::io::RequestId;
 use crate::api::run::{Run, RunId, RunResult, RunStatus, RunUpdate};
+use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::sorted::{SortedMap, SortedSet};
 use crate::base::time::Time;
-use crate::base::types::Name;
+use crate::base::types::{Name, QueryId};
+use crate::serf::direct::Pace;
 use crate::state::ctx::Ctx;
 use crate::wire::{Query, QueryResponse};
 
@@ -28,6 +30,7 @@ const TRANSFER_ATTEMPTS: u8 = 3;
 
 const OVER_LIMIT: &str = "error limit exceeded";
 const NO_PAYLOAD: &str = "the payload could not be sent over TCP";
+const NO_CONNECTION: &str = "it could not be reached over TCP";
 const NO_OUTPUT: &str = "it could not be fetched over TCP";
 const NO_PLAIN_ANSWER: &str = "no answer to a plain query (Serf or Villein 0.1.0): it has no handler, or that failed, \
                                was slow, or printed nothing or too much";
@@ -50,9 +53,9 @@ pub(crate) struct Asking {
     held: Vec<Time>,
     /// Number of active members whose handlers have ended, which have given up their place.
     fetching: usize,
-    /// The members that need a stream, and the streams with the bytes that they will bring.
-    to_transfer: VecDeque<Name>,
-    transfers: Vec<(StreamId, Name, usize)>,
+    /// The newest Lamport time that an agent without runs has acked. All members share it, because
+    /// every new one advances the query clock of the whole cluster.
+    ltime: Option<LamportTime>,
     /// Set while the reader of the results is behind.
     pub(in crate::serf) is_paused: bool,
 }
@@ -82,8 +85,8 @@ enum Phase {
     Queried,
     /// The start was confirmed with this nonce.
     Confirmed(u64),
-    /// The result has arrived without this many bytes of output.
-    Fetching(u64, RunResult, usize),
+    /// The result has arrived without its output.
+    Fetching(u64, RunResult),
 }
 
 impl Phase {
@@ -126,8 +129,7 @@ impl Asking {
             due: SortedSet::new(),
             held: Vec::new(),
             fetching: 0,
-            to_transfer: VecDeque::new(),
-            transfers: Vec::new(),
+            ltime: None,
             is_paused: false,
         }
     }
@@ -225,7 +227,7 @@ impl Asking {
             }
             Message::Queued if is_offered => target.phase = Phase::Queued,
             Message::NeedsPayload if is_offered => {
-                if !target.request_transfer(from, &mut self.to_transfer) {
+                if !target.request_transfer(net, self.id, from, 0) {
                     return self.finish(
                         ctx,
                         net,
@@ -287,12 +289,12 @@ impl Asking {
         let Some(target) = self.active.get_mut(from).filter(|_| missing > 0) else {
             return self.finish(ctx, net, from, result);
         };
-        if !target.request_transfer(from, &mut self.to_transfer) {
+        if !target.request_transfer(net, self.id, from, missing) {
             result.lose_output(NO_OUTPUT);
             return self.finish(ctx, net, from, result);
         }
         if let Phase::Confirmed(_) = target.phase {
-            target.phase = Phase::Fetching(nonce, result.summary(), missing);
+            target.phase = Phase::Fetching(nonce, result.summary());
             self.fetching = self.fetching.saturating_add(1);
             self.count(ctx, net, result.status);
         }
@@ -310,9 +312,10 @@ impl Asking {
             return;
         };
         if response.ack && matches!(target.phase, Phase::Offered | Phase::Queued) {
-            net.witness(response.ltime);
+            self.ltime = self.ltime.max(Some(response.ltime.min(net.clock())));
+            net.witness(ctx, response.ltime);
             target.phase = Phase::Plain;
-            target.request_transfer(from, &mut self.to_transfer);
+            target.request_transfer(net, self.id, from, 0);
         } else if !response.ack && target.phase == Phase::Queried {
             let mut result = RunResult::new(RunStatus::Ok, "");
             result.stdout = response.payload.into();
@@ -344,25 +347,22 @@ impl Asking {
         self.due.insert((target.due, name.clone()));
     }
 
-    /// Polls the members that are due, fills the batch, and opens streams.
+    /// Polls the members that are due, and fills the batch.
     pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>, pace: &mut Pace) {
         while let Some((_, name)) = self.due.first().filter(|(at, _)| *at <= ctx.now).cloned()
-            && net.has_room()
-            && pace.take(ctx.now)
+            && pace.take(ctx.now, 1)
         {
             self.poll(ctx, net, &name);
         }
         self.held.retain(|&until| until > ctx.now);
         while self.has_place()
-            && net.has_room()
-            && pace.take(ctx.now)
+            && pace.take(ctx.now, 1)
             && let Some(name) = self.waiting.pop_front()
         {
             self.active
                 .insert(name.clone(), Target::new(ctx.now + self.run.timeout));
             self.poll(ctx, net, &name);
         }
-        self.transfer(ctx, net);
     }
 
     /// Returns `true` if the next member can get its offer.
@@ -378,7 +378,6 @@ impl Asking {
             self.due.first().map(|&(at, _)| at),
             self.held.iter().min().copied(),
             self.has_place().then_some(now),
-            (!self.to_transfer.is_empty() && !self.is_paused).then(|| now + STREAM_WAIT),
         ];
         times.into_iter().flatten().min()
     }
@@ -398,73 +397,80 @@ impl Asking {
             }
             Phase::Offered | Phase::Queued => {
                 target.offers = target.offers.wrapping_add(1);
-                let to = (name, Tag::of(self.id).offer(target.offers));
+                // An agent that has just restarted ignores the shared time, so repeats take a new one.
+                let shared = self.ltime.filter(|_| target.offers == 1);
+                let to = (
+                    name,
+                    key(net, shared, Tag::of(self.id).offer(target.offers)),
+                );
                 let carrier =
                     |whole| net.offer(ctx, to, self.id, offer(&self.run, net, remaining, whole));
                 let is_small = self.run.payload.len() <= ctx.config.swim.packet_bytes;
                 let whole = is_small.then(|| carrier(true)).filter(|it| fits(ctx, it));
                 let carrier = whole.unwrap_or_else(|| carrier(false));
-                net.queue(ctx, name, carrier);
+                net.send(ctx, name, carrier);
             }
             Phase::Confirmed(nonce) | Phase::Fetching(nonce, ..) => {
                 net.ask(ctx, name, self.id, Message::Confirm(nonce, remaining));
             }
-            Phase::Plain | Phase::Queried => (),
+            Phase::Plain => {
+                if !target.request_transfer(net, self.id, name, 0) {
+                    let result = RunResult::new(RunStatus::Unreachable, NO_CONNECTION);
+                    return self.finish(ctx, net, name, result);
+                }
+            }
+            Phase::Queried => (),
         }
         self.schedule(ctx, name, ctx.config.swim.probe_interval / POLLS, false);
     }
 
-    /// Forgets the streams that have ended, and opens the next ones.
-    fn transfer(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>) {
-        self.transfers.retain(|(stream, name, _)| {
-            let Some(target) = self.active.get_mut(name) else {
-                return false;
-            };
-            target.is_in_transfer = net.is_open(*stream);
-            target.is_in_transfer
-        });
-        while !self.is_paused && self.has_transfer_room() && net.has_stream() {
-            let Some(name) = self.to_transfer.pop_front() else {
-                return;
-            };
-            let Some(target) = self.active.get_mut(&name) else {
-                continue;
-            };
-            let (remaining, tag) = (target.deadline.since(ctx.now), Tag::of(self.id));
-            let (query, bytes) = match target.phase {
-                Phase::Offered | Phase::Queued => {
-                    let offer = offer(&self.run, net, remaining, true);
-                    (net.offer(ctx, (&name, tag.offer(0)), self.id, offer), 0)
-                }
-                // A stream delivers it once. Repeated datagrams could reach two processes.
-                Phase::Plain => {
-                    let carrier = net.offer(ctx, (&name, tag.query()), self.id, Message::Release);
-                    (plain_query(ctx, &self.run, remaining, carrier), 0)
-                }
-                Phase::Fetching(nonce, _, bytes) => {
-                    (net.carrier(ctx, self.id, Message::Fetch(nonce)), bytes)
-                }
-                Phase::Queried | Phase::Confirmed(_) => {
-                    target.is_in_transfer = false;
-                    continue;
-                }
-            };
-            let stream = net.open(ctx, &name, &query);
-            target.is_in_transfer = stream.is_some();
-            if stream.is_some() && target.phase == Phase::Plain {
-                target.phase = Phase::Queried;
-                net.witness(query.ltime);
-                update(ctx, self.request, RunUpdate::Started(name.clone()));
+    /// Returns the message for a stream to this member that has just connected.
+    pub(super) fn transfer_request(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        net: &mut Transport<'_>,
+        name: &Name,
+    ) -> Option<Query> {
+        let target = self.active.get_mut(name)?;
+        let (remaining, tag) = (target.deadline.since(ctx.now), Tag::of(self.id));
+        match target.phase {
+            Phase::Offered | Phase::Queued => {
+                let offer = offer(&self.run, net, remaining, true);
+                Some(net.offer(
+                    ctx,
+                    (name, key(net, self.ltime, tag.offer(0))),
+                    self.id,
+                    offer,
+                ))
             }
-            self.transfers.extend(stream.map(|id| (id, name, bytes)));
+            // A stream delivers it once. Repeated datagrams could reach two processes.
+            Phase::Plain => {
+                target.phase = Phase::Queried;
+                let key = key(net, self.ltime, tag.query());
+                self.ltime = Some(key.ltime);
+                net.witness(ctx, key.ltime);
+                update(ctx, self.request, RunUpdate::Started(name.clone()));
+                let carrier = net.offer(ctx, (name, key), self.id, Message::Release);
+                Some(plain_query(ctx, &self.run, remaining, carrier))
+            }
+            Phase::Fetching(nonce, ..) => Some(net.carrier(ctx, self.id, Message::Fetch(nonce))),
+            Phase::Queried | Phase::Confirmed(_) => None,
         }
     }
 
-    fn has_transfer_room(&self) -> bool {
-        let bytes = self.transfers.iter().map(|&(.., bytes)| bytes);
-        self.transfers.len() < limits::RUN_TRANSFERS_MAX
-            && bytes.fold(0, usize::saturating_add) < limits::RUN_FETCHED_BYTES_MAX
+    pub(super) fn on_transfer_end(&mut self, name: &Name) {
+        if let Some(target) = self.active.get_mut(name) {
+            target.is_in_transfer = false;
+        }
     }
+}
+
+/// Returns the key of a query for an agent without runs: with the `shared` Lamport time of the run,
+/// unless that is missing or will soon be rejected as too old.
+fn key(net: &Transport<'_>, shared: Option<LamportTime>, id: QueryId) -> QueryKey {
+    let is_recent = |it: &LamportTime| net.clock().0.saturating_sub(it.0) < limits::SEEN_TIMES / 2;
+    let ltime = shared.filter(is_recent).unwrap_or_else(|| net.clock());
+    QueryKey { ltime, id }
 }
 
 impl Target {
@@ -481,11 +487,17 @@ impl Target {
     }
 
     /// Queues the member for a stream, unless it has one. Returns `false` after too many attempts.
-    fn request_transfer(&mut self, name: &Name, queue: &mut VecDeque<Name>) -> bool {
+    fn request_transfer(
+        &mut self,
+        net: &mut Transport<'_>,
+        run: RunId,
+        name: &Name,
+        bytes: usize,
+    ) -> bool {
         if !self.is_in_transfer {
             self.is_in_transfer = true;
             self.transfers = self.transfers.saturating_add(1);
-            queue.push_back(name.clone());
+            net.transfer(name, run, bytes);
         }
         self.transfers <= TRANSFER_ATTEMPTS
     }
@@ -522,7 +534,7 @@ impl Target {
 
     /// Returns the result of a member that has started and will say no more.
     fn lost(&self, why: &str) -> RunResult {
-        let Phase::Fetching(_, result, _) = &self.phase else {
+        let Phase::Fetching(_, result) = &self.phase else {
             return RunResult::new(RunStatus::Unknown, why);
         };
         let mut result = result.clone();

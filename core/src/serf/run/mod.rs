@@ -35,12 +35,14 @@ use crate::api::open::{Note, Options};
 use crate::api::run::{Run, RunError, RunId, RunUpdate};
 use crate::base::limits;
 use crate::base::rng::Purpose;
+use crate::base::types::Name;
+use crate::serf::direct::Pace;
+use crate::serf::transfers::Need;
 use crate::state::ctx::Ctx;
-use crate::wire::{Query, QueryResponse};
+use crate::wire::{Query, QueryResponse, memberlist};
 use asker::Asking;
 use member::Offers;
 use message::{Envelope, Message, Tag};
-use transport::Pace;
 
 pub(super) use message::is_in;
 pub(super) use transport::Transport;
@@ -180,6 +182,38 @@ impl Runs {
         }
     }
 
+    /// Returns whether a run still needs a transfer with this member.
+    pub(super) fn need(&self, id: RunId, member: &Name) -> Need {
+        match self
+            .asked
+            .iter()
+            .find(|run| run.id == id && run.awaits(member))
+        {
+            None => Need::Never,
+            Some(run) if run.is_paused => Need::Later,
+            Some(_) => Need::Now,
+        }
+    }
+
+    /// Returns the request of a transfer that has connected, unless it has no purpose any more.
+    pub(super) fn request(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        net: &mut Transport<'_>,
+        id: RunId,
+        member: &Name,
+    ) -> Option<Box<[u8]>> {
+        let run = self.asked.iter_mut().find(|run| run.id == id)?;
+        Some(memberlist::query(&run.transfer_request(ctx, net, member)?).into())
+    }
+
+    /// Handles the end of a transfer. If it has failed, the next poll leads to another.
+    pub(super) fn on_transfer_end(&mut self, id: RunId, member: &Name) {
+        if let Some(run) = self.asked.iter_mut().find(|run| run.id == id) {
+            run.on_transfer_end(member);
+        }
+    }
+
     /// Does the work that is due, and arms the timer for the rest.
     pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>) {
         loop {
@@ -197,7 +231,6 @@ impl Runs {
         for run in self.asked.extract_if(.., |run| run.is_over()) {
             update(ctx, run.request, RunUpdate::Done);
         }
-        net.flush(ctx);
         let asked = self.asked.iter().filter_map(|run| run.next_due(ctx.now));
         let asked = asked.min().map(|at| self.pace.delay(ctx.now, at));
         match asked.into_iter().chain(self.offers.next_due()).min() {

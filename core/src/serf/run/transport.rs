@@ -2,23 +2,18 @@
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
-use core::time::Duration;
-
-use serde::{Deserialize, Serialize};
 
 use super::message::{Envelope, Message, NAME};
-use crate::api::deadline::TimerKind;
-use crate::api::io::StreamId;
+use crate::api::event::QueryKey;
 use crate::api::run::RunId;
 use crate::base::lamport::LamportTime;
-use crate::base::limits;
-use crate::base::time::Time;
-use crate::base::types::{Name, QueryId};
+use crate::base::types::Name;
 use crate::serf::carrier::carrier;
-use crate::serf::direct::{Direct, STEP, fits_datagram};
-use crate::serf::query::Queries;
+use crate::serf::direct::{Direct, fits_datagram};
+use crate::serf::query::{Queries, Reaction};
+use crate::serf::transfers::Job;
 use crate::state::ctx::Ctx;
-use crate::swim::{Check, Swim};
+use crate::swim::Swim;
 use crate::wire::{Filter, Query, SerfMessage, memberlist};
 
 /// The parts that send, lent for one input.
@@ -51,14 +46,15 @@ impl<'a> Transport<'a> {
 
     /// Follows the clock of an agent that has taken our message for a query. After a restart, it
     /// rejects queries with the same time.
-    pub(super) fn witness(&mut self, ltime: LamportTime) {
-        let ltime = ltime.min(self.clock());
-        self.queries.seen_mut().clock().witness(ltime);
+    pub(super) fn witness(&mut self, ctx: &mut Ctx<'_>, ltime: LamportTime) {
+        if ltime >= self.clock() {
+            self.queries.gossip_clock(ctx, self.clock());
+        }
     }
 
     /// Takes one reaction to a message from the budget, because an attacker can replay it.
     pub(super) fn may_react(&mut self, ctx: &mut Ctx<'_>) -> bool {
-        self.queries.responder.may_react(ctx)
+        self.queries.responder.may_react(ctx, Reaction::Run)
     }
 
     /// Returns the carrier of a message.
@@ -71,13 +67,13 @@ impl<'a> Transport<'a> {
     pub(super) fn offer(
         &self,
         ctx: &Ctx<'_>,
-        (to, query): (&Name, QueryId),
+        (to, key): (&Name, QueryKey),
         id: RunId,
         offer: Message,
     ) -> Query {
         Query {
-            ltime: self.clock(),
-            id: query,
+            ltime: key.ltime,
+            id: key.id,
             filters: [Filter::Nodes([to.clone()].into())].into(),
             ack: true,
             ..self.carrier(ctx, id, offer)
@@ -89,33 +85,30 @@ impl<'a> Transport<'a> {
         memberlist::query(&self.carrier(ctx, id, message)).into()
     }
 
-    /// Returns `true` if the asker may queue another datagram.
-    pub(super) fn has_room(&self) -> bool {
-        !self.direct.is_backed_up()
-    }
-
     /// Passes a message to this node itself.
     pub(super) fn loop_back(&mut self, ctx: &Ctx<'_>, id: RunId, message: Message) {
         self.local.push_back(envelope(ctx, id, message));
     }
 
-    /// Queues a message of the asker.
-    pub(super) fn ask(&mut self, ctx: &Ctx<'_>, to: &Name, id: RunId, message: Message) {
+    /// Sends a message of the asker.
+    pub(super) fn ask(&mut self, ctx: &mut Ctx<'_>, to: &Name, id: RunId, message: Message) {
         if *to == ctx.config.name {
             self.loop_back(ctx, id, message);
         } else {
-            self.queue(ctx, to, self.carrier(ctx, id, message));
+            self.send(ctx, to, self.carrier(ctx, id, message));
         }
     }
 
-    /// Queues a carrier of the asker.
-    pub(super) fn queue(&mut self, ctx: &Ctx<'_>, to: &Name, carrier: Query) {
-        let slot = ctx.table.slot(to);
-        let message = SerfMessage::Query(Box::new(carrier));
-        self.direct.add(message, Some(slot.into_iter().collect()));
+    /// Sends a carrier of the asker. It is never queued, because that delay would count as the
+    /// member's silence.
+    pub(super) fn send(&mut self, ctx: &mut Ctx<'_>, to: &Name, carrier: Query) {
+        if let Some(slot) = ctx.table.slot(to) {
+            self.direct
+                .send_now(ctx, slot, SerfMessage::Query(Box::new(carrier)));
+        }
     }
 
-    /// Sends a message at once, within the budget for responses to unproven addresses.
+    /// Sends a message of a member, within the budget for responses to unproven addresses.
     pub(super) fn answer(&mut self, ctx: &mut Ctx<'_>, to: &Name, id: RunId, message: Message) {
         if *to == ctx.config.name {
             return self.loop_back(ctx, id, message);
@@ -128,22 +121,9 @@ impl<'a> Transport<'a> {
         }
     }
 
-    /// Returns `true` if a stream can be opened.
-    pub(super) fn has_stream(&mut self) -> bool {
-        self.swim.streams().has_spare()
-    }
-
-    /// Sends a query on a new stream. Returns `None` if the member is not live.
-    pub(super) fn open(&mut self, ctx: &mut Ctx<'_>, to: &Name, query: &Query) -> Option<StreamId> {
-        let to = ctx.table.named(to).filter(|it| it.is_live())?.socket_addr();
-        let request = Check::Request(memberlist::query(query).into());
-        let id = self.swim.streams().open_check(ctx, to, request)?;
-        ctx.arm_in(TimerKind::Stream(id), ctx.config.swim.stream_timeout);
-        Some(id)
-    }
-
-    pub(super) fn is_open(&mut self, id: StreamId) -> bool {
-        self.swim.streams().is_open(id)
+    /// Queues a stream to a member, whose answer will have about this many bytes.
+    pub(super) fn transfer(&mut self, to: &Name, id: RunId, bytes: usize) {
+        self.direct.transfers.add(Job::Run(id), to.clone(), bytes);
     }
 
     pub(super) fn take_local(&mut self) -> Option<Envelope> {
@@ -152,11 +132,6 @@ impl<'a> Transport<'a> {
 
     pub(super) fn has_local(&self) -> bool {
         !self.local.is_empty()
-    }
-
-    /// Sends the queued datagrams.
-    pub(super) fn flush(&mut self, ctx: &mut Ctx<'_>) {
-        self.direct.start(ctx, self.swim.streams());
     }
 }
 
@@ -169,36 +144,3 @@ fn envelope(ctx: &Ctx<'_>, id: RunId, message: Message) -> Envelope {
 pub(super) fn fits(ctx: &Ctx<'_>, carrier: &Query) -> bool {
     fits_datagram(ctx, memberlist::query(carrier).len().saturating_add(1))
 }
-
-/// Limits the offers and polls of all runs per step, so that their answers do not arrive all at
-/// once.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Pace {
-    until: Time,
-    sent: usize,
-}
-
-impl Pace {
-    /// Takes one datagram from the budget of this step.
-    pub(super) fn take(&mut self, now: Time) -> bool {
-        if now >= self.until {
-            (self.until, self.sent) = (now + STEP, 0);
-        }
-        self.sent = self.sent.saturating_add(1);
-        self.sent <= limits::DIRECT_PER_STEP
-    }
-
-    /// Returns when to do work that is due `at`. Overdue work has found no room, and waits a step.
-    pub(super) fn delay(&self, now: Time, at: Time) -> Time {
-        if at > now {
-            at
-        } else if self.until > now {
-            self.until
-        } else {
-            now + STEP
-        }
-    }
-}
-
-/// The time after which a transfer that found no free stream is tried again.
-pub(super) const STREAM_WAIT: Duration = Duration::from_millis(10);

@@ -17,7 +17,7 @@ use crate::api::command::{CommandError, Reply};
 use crate::api::deadline::TimerKind;
 use crate::api::event::Status;
 use crate::api::io::{Activity, RequestId};
-use crate::api::why::Reason;
+use crate::api::why::{Cause, Reason};
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::token_bucket::TokenBucket;
@@ -385,7 +385,9 @@ impl Why {
 /// Returns this node's troubles, and what it has seen of other processes.
 fn observations(ctx: &Ctx<'_>, exam: &Exam, asker: Id) -> Vec<Part> {
     let (now, evidence) = (ctx.now, &*ctx.evidence);
-    let troubles = evidence.troubles(now, ctx.table, ctx.queues);
+    let mut troubles = evidence.troubles(now, ctx.table, ctx.queues);
+    // This one is no fault of the cluster now, and 0.2.0 could not decode the report.
+    troubles.retain(|it| it.cause != Cause::EventsMissed);
     let restarts = exam.names().filter_map(|name| {
         let restarts = evidence.restarts(now, name, RECENT);
         Some(Part::Restarts(

@@ -60,6 +60,7 @@ pub(crate) struct Handlers {
     finished: Vec<QueryKey>,
     /// The news about runs for the core.
     requests: Vec<Request>,
+    dropped_times: Vec<LamportTime>,
 }
 
 /// Figures for the metrics. The counters run from the start of the agent.
@@ -107,6 +108,7 @@ impl Handlers {
             late: Vec::new(),
             finished: Vec::new(),
             requests: Vec::new(),
+            dropped_times: Vec::new(),
         }
     }
 
@@ -160,7 +162,6 @@ impl Handlers {
     /// Queues an occurrence. In a full queue, a member event takes the place of the newest user
     /// events, queries and runs, because a missed failure leaves lasting damage.
     fn enqueue(&mut self, occurrence: Occurrence, scripts: &[EventScript], journal: &mut Journal) {
-        const FULL: &str = "its queue of handlers is full";
         if !scripts.iter().any(|script| occurrence.matches(script)) {
             self.give_up(&occurrence, RunStatus::NoHandler, "");
             log_received(&occurrence, journal);
@@ -174,13 +175,35 @@ impl Handlers {
             let victim = is_member(&occurrence)
                 .then(|| self.waiting.iter().rposition(|event| !is_member(event)));
             let Some(victim) = victim.flatten().and_then(|at| self.waiting.remove(at)) else {
-                return self.give_up(&occurrence, RunStatus::Unreachable, FULL);
+                return self.drop_event(&occurrence);
             };
             self.waiting_bytes -= victim.bytes();
-            self.give_up(&victim, RunStatus::Unreachable, FULL);
+            self.drop_event(&victim);
         }
         self.waiting_bytes += occurrence.bytes();
         self.waiting.push_back(occurrence);
+    }
+
+    fn drop_event(&mut self, event: &Occurrence) {
+        self.give_up(
+            event,
+            RunStatus::Unreachable,
+            "its queue of handlers is full",
+        );
+        if event.kind == EventKind::User {
+            self.dropped_times.push(LamportTime(event.ltime));
+        }
+    }
+
+    /// Takes the Lamport times of the user events that did not fit into the queue.
+    pub(crate) fn take_dropped(&mut self) -> Vec<LamportTime> {
+        std::mem::take(&mut self.dropped_times)
+    }
+
+    /// Returns `true` if half of the queue is in use.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.waiting.len() >= EVENTS_WAITING_MAX / 2
+            || self.waiting_bytes >= EVENTS_WAITING_BYTES_MAX / 2
     }
 
     fn count_dropped(&mut self, journal: &mut Journal) {

@@ -347,11 +347,12 @@ impl Telemetry {
 
 /// Counters that Prometheus sees from the start. It does not notice the first event of a counter
 /// that appears with it.
-const FROM_THE_START: [&str; 5] = [
+const FROM_THE_START: [&str; 6] = [
     "serf.member.join",
     "serf.member.left",
     "serf.member.failed",
     "serf.member.flap",
+    "serf.missed_events",
     "memberlist.degraded.probe",
 ];
 

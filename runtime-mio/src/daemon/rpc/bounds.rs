@@ -225,6 +225,7 @@ mod tests {
                     },
                 ],
             );
+            server.rpc.client(id).expect("is connected").writable = false;
         }
         let event = StreamEvent::Members {
             kind: "member-join",

@@ -19,6 +19,7 @@ use crate::daemon::limits::{
 };
 use crate::daemon::rpc::search::Work;
 use crate::daemon::rpc::socket::{Connection, Peer, RpcListener};
+use crate::limits::READER_STALL_MAX;
 use crate::log::Journal;
 use crate::os::errors::attempt;
 use crate::os::tokens::Source;
@@ -272,21 +273,28 @@ impl RpcServer {
         self.clients.get_mut(&id)
     }
 
-    /// Sends an event to every subscribed client. `query` is set if the event is a query.
+    /// Sends an event to every subscribed client. `query` is set if the event is a query. Returns
+    /// `true` if a client had no room for it.
     pub(crate) fn publish(
         &mut self,
         event: &StreamEvent,
         query: Option<QueryKey>,
         journal: &mut Journal,
-    ) {
-        let mut next = 0;
+    ) -> bool {
+        let (mut next, mut is_dropped) = (0, false);
         while let Some((&id, client)) = self.clients.range_mut(next..).next() {
             next = id + 1;
             if !client.session.is_subscribed() {
                 continue;
             }
             let before = client.session.query_ids();
-            client.missed += client.session.publish(event) as u64;
+            // One turn can bring more events than a stream holds. The next flush finds an error again.
+            if client.session.is_stream_behind() {
+                let _ = client.flush();
+            }
+            let missed = client.session.publish(event) as u64;
+            client.missed += missed;
+            is_dropped |= missed > 0;
             client
                 .queries
                 .extend((before + 1..=client.session.query_ids()).zip(query.into_iter().cycle()));
@@ -297,6 +305,18 @@ impl RpcServer {
             self.settle(id, journal);
         }
         self.tell_missed(journal);
+        is_dropped
+    }
+
+    /// Returns `true` if half of the queue of some client's stream is in use, and it still reads.
+    pub(crate) fn is_stream_behind(&self, now: Time) -> bool {
+        let reads = |it: &Client| {
+            it.stalled
+                .is_none_or(|(at, _)| now.since(at) < READER_STALL_MAX)
+        };
+        self.clients
+            .values()
+            .any(|it| it.session.is_stream_behind() && reads(it))
     }
 
     /// Queues a record of the query `seq` for a client.
@@ -362,6 +382,9 @@ impl RpcServer {
     pub(crate) fn flush(&mut self, now: Time, journal: &mut Journal) {
         let mut ended = Vec::new();
         for (&id, client) in &mut self.clients {
+            // The system reports a socket as writable only when much of its buffer is free, which
+            // would make a slow reader look stalled.
+            client.writable |= client.session.is_stream_behind();
             let has_failed = client.flush().is_err();
             client.note_stall(now);
             let is_late = client.patience().is_some_and(|by| by <= now);

@@ -119,6 +119,24 @@ mod tests {
     }
 
     #[test]
+    fn a_client_that_has_stalled_does_not_hold_up_events() {
+        use villein_core::Time;
+        let mut server = Server::new();
+        let _peers = subscribers(&mut server, 1);
+        while !server
+            .rpc
+            .publish(&event(10_000), None, &mut server.journal)
+        {}
+        server.rpc.flush(Time::ZERO, &mut server.journal);
+        assert!(server.rpc.is_stream_behind(Time::ZERO));
+        assert!(
+            !server
+                .rpc
+                .is_stream_behind(Time::ZERO + crate::limits::READER_STALL_MAX)
+        );
+    }
+
+    #[test]
     fn of_clients_that_do_not_read_those_that_are_owed_most_lose_records() {
         let mut server = Server::new();
         let _peers = subscribers(&mut server, 12);

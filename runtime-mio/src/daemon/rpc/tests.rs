@@ -292,8 +292,14 @@ fn a_slow_stream_loses_the_newest_events_and_each_is_said() {
         kind: "member-join",
         members: Vec::new(),
     };
-    for _ in 0..rpc::RECORDS_MAX + 2 {
-        server.rpc.publish(&event, None, &mut server.journal);
+    // While its socket has room, a burst loses nothing.
+    for is_writable in [true, false] {
+        let client = server.rpc.client(0).expect("is connected");
+        client.flush().expect("writes");
+        client.writable = is_writable;
+        for _ in 0..rpc::RECORDS_MAX + 2 {
+            server.rpc.publish(&event, None, &mut server.journal);
+        }
     }
     assert_eq!(server.lines("Dropping event to ipc.client: 127.0.0.1:"), 2);
 }

@@ -10,7 +10,7 @@ use villein_core::command::{Command, CommandError, Reply};
 use villein_core::event::{Event, QueryKey};
 use villein_core::log::Level;
 use villein_core::time::About;
-use villein_core::{Note, Request, RunStatus, Time};
+use villein_core::{LamportTime, Note, Request, RunStatus, Time};
 
 use crate::daemon::handlers::check::HandlerCheck;
 use crate::daemon::handlers::process::{Ended, Tail};
@@ -87,7 +87,12 @@ impl Scripts {
     /// Queues, starts or removes a run.
     pub(super) fn on_note(&mut self, context: &mut Context<'_>, live: &LiveOptions, note: &Note) {
         match note {
-            Note::RunOffered(run) if matches!(context.stage(), Stage::Finishing { .. }) => {
+            Note::RunOffered(run)
+                if matches!(
+                    context.stage(),
+                    Stage::Finishing { .. } | Stage::Stopping(_)
+                ) =>
+            {
                 let request = decline(run.id, RunStatus::Unreachable, "the agent is stopping");
                 context.request(Asker::Nobody, request);
             }
@@ -103,6 +108,9 @@ impl Scripts {
     }
 
     fn start_scripts(&mut self, context: &mut Context<'_>, live: &LiveOptions) {
+        if matches!(context.stage(), Stage::Stopping(_)) {
+            return;
+        }
         while let Some((at, line)) = self.handlers.next_line(
             &live.event_handlers,
             live.handler_concurrency,
@@ -191,6 +199,11 @@ impl Scripts {
     /// Takes the queries that no script will respond to any more.
     pub(super) fn take_finished(&mut self) -> Vec<QueryKey> {
         self.handlers.take_finished()
+    }
+
+    /// Takes the Lamport times of the user events that did not fit into the queue.
+    pub(super) fn take_dropped(&mut self) -> Vec<LamportTime> {
+        self.handlers.take_dropped()
     }
 
     /// Transfers data to and from running scripts, and handles those that have ended.

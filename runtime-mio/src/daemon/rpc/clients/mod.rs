@@ -142,6 +142,11 @@ impl Clients {
         self.rpc.is_subscribed()
     }
 
+    /// Returns `true` if half of the queue of some client's stream is in use, and it still reads.
+    pub(crate) fn is_stream_behind(&self, now: Time) -> bool {
+        self.rpc.is_stream_behind(now)
+    }
+
     /// Lets the core fetch large responses only as fast as their clients read them.
     fn pace_queries(&mut self, context: &mut Context<'_>) {
         if self.paused.is_empty() && !self.rpc.is_owed() {

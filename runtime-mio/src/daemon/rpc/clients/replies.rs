@@ -123,17 +123,16 @@ impl Clients {
     }
 
     /// Sends an event to the subscribed clients.
-    pub(in crate::daemon) fn publish(&mut self, context: &mut Context<'_>, event: &Event) {
+    /// Returns `true` if a client had no room for it.
+    pub(in crate::daemon) fn publish(&mut self, context: &mut Context<'_>, event: &Event) -> bool {
         if !self.rpc.is_subscribed() {
-            return;
+            return false;
         }
         let key = match event {
             Event::Query(query) => Some(query.key),
             Event::Members { .. } | Event::User(_) | Event::Shutdown(_) => None,
         };
-        if let Some(event) = views::stream_event(event) {
-            self.rpc.publish(&event, key, context.journal);
-        }
+        views::stream_event(event).is_some_and(|it| self.rpc.publish(&it, key, context.journal))
     }
 }
 

@@ -69,6 +69,10 @@ pub(in crate::daemon) fn sections(node: &Node, scripts: &[EventScript], load: &L
             pairs([("longest_in_last_minute", About(pause).to_string())]),
         ));
     }
+    if node.waiting_events() > 0 {
+        let count = [("events_undelivered", node.waiting_events().to_string())];
+        sections.push(("catching_up".into(), pairs(count)));
+    }
     let troubles = node.troubles();
     if !troubles.is_empty() {
         let entry = |it: &Trouble| (it.cause.name(), format!("{}: {}", it.member, it.text));

@@ -485,6 +485,11 @@ impl Session {
         dropped
     }
 
+    /// Returns `true` if a stream has half as many records queued as it may.
+    pub fn is_stream_behind(&self) -> bool {
+        self.streams.values().any(|it| it.queued >= RECORDS_MAX / 2)
+    }
+
     /// Returns the number of query ids used so far. All streams of the connection share them, and
     /// they count up from 1. A published query gets the ids from the number before plus 1 to the
     /// number after.

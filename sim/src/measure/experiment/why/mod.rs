@@ -188,7 +188,8 @@ mod tests {
     #[test]
     fn each_cause_has_its_incidents_or_needs_real_agents() {
         use Cause::{
-            CannotAccept, DuplicateName, EventFlood, HandlerStuck, JoinFailing, RpcRefused,
+            CannotAccept, DuplicateName, EventFlood, EventsMissed, HandlerStuck, JoinFailing,
+            RpcRefused,
         };
         let real = [
             CannotAccept,
@@ -197,6 +198,7 @@ mod tests {
             JoinFailing,
             DuplicateName,
             EventFlood,
+            EventsMissed,
         ];
         let mut causes = Vec::from_iter(
             KINDS

@@ -1,0 +1,85 @@
+//! Passes user events to the program, and coalesces those that have the flag.
+//!
+//! A coalescing event stands for a state, such as the version to deploy. So it is never handled
+//! after a newer event of its name, whichever way the two have arrived.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+use crate::api::deadline::TimerKind;
+use crate::api::event::Event;
+use crate::api::open::Note;
+use crate::base::compact_sort::CompactSort as _;
+use crate::base::lamport::LamportTime;
+use crate::base::limits;
+use crate::base::sorted::SortedMap;
+use crate::formats::snapshot::Line;
+use crate::serf::events::log::{EventLog, Logged};
+use crate::state::ctx::Ctx;
+use crate::wire::UserEvent;
+
+/// The open coalescing window. It has the same durations as that of member events.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Coalescer {
+    /// The events by name. Only those with the highest Lamport time are kept.
+    held: SortedMap<Box<[u8]>, Vec<UserEvent>>,
+    len: usize,
+}
+
+impl Coalescer {
+    /// Passes an event to the program, through the window if it has the flag.
+    pub(super) fn deliver(&mut self, ctx: &mut Ctx<'_>, log: &EventLog, event: Logged) {
+        ctx.note(&Line::EventClock(event.ltime));
+        let Some(windows) = ctx.config.serf.coalesce else {
+            return ctx.emit(Event::User(event.into()));
+        };
+        let is_outdated = log.is_outdated(&event);
+        let event = UserEvent::from(event);
+        if event.coalesce {
+            ctx.arm_if_idle(TimerKind::UserCoalescePeriod, ctx.now + windows.period);
+            ctx.arm_in(TimerKind::UserCoalesceQuiet, windows.quiet);
+        }
+        if is_outdated {
+            return ctx.notes.push(Note::Coalesced(event.name, event.ltime));
+        }
+        self.skip_older(ctx, &event.name, event.ltime);
+        if !event.coalesce {
+            return ctx.emit(Event::User(event));
+        }
+        let latest = self.held.get_or_insert_with(event.name.clone(), Vec::new);
+        latest.push(event);
+        self.len = self.len.saturating_add(1);
+        if self.len >= limits::COALESCED_EVENTS_MAX {
+            self.flush(ctx);
+        }
+    }
+
+    /// Drops the events of this name from the window if they are older than `ltime`.
+    fn skip_older(&mut self, ctx: &mut Ctx<'_>, name: &[u8], ltime: LamportTime) {
+        let held = self.held.get(name).and_then(|held| held.first());
+        if held.is_some_and(|it| it.ltime < ltime) {
+            for old in self.held.remove(name).unwrap_or_default() {
+                self.len = self.len.saturating_sub(1);
+                ctx.notes.push(Note::Coalesced(old.name, old.ltime));
+            }
+        }
+    }
+
+    /// Returns the events in the window.
+    pub(super) fn held(&self) -> impl Iterator<Item = &UserEvent> {
+        self.held.values().flatten()
+    }
+
+    /// Closes the window and emits its events, sorted by Lamport time and then by name.
+    pub(super) fn flush(&mut self, ctx: &mut Ctx<'_>) {
+        ctx.timers.disarm(TimerKind::UserCoalescePeriod);
+        ctx.timers.disarm(TimerKind::UserCoalesceQuiet);
+        let mut events = Vec::from_iter(core::mem::take(self).held.into_values().flatten());
+        events.compact_sort_by_key(|event| event.ltime);
+        for event in events {
+            ctx.emit(Event::User(event));
+        }
+    }
+}
