@@ -13,7 +13,7 @@ pub(crate) struct Script {
 
 impl Script {
     /// Adds a step at this time in milliseconds.
-    fn step(&mut self, at: u64, verb: &str) {
+    pub(crate) fn step(&mut self, at: u64, verb: &str) {
         let _ = write!(self.steps, "\n[[step]]\nat = \"{at}ms\"\n{verb}\n");
     }
 

@@ -4,18 +4,17 @@
 //! are checked, and none if an attacker has the key, because forged clocks can hide any event.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use villein_core::limits::SEEN_TIMES;
-use villein_core::{Command, Event, Log, Name, Node, Output, Reply, RequestId, Status};
-use villein_core::{CommandError, MemberEventKind, Stimulus, StreamEvent, snapshot};
+use villein_core::{Command, Event, Log, Name, Node, Note, Output, Reply, RequestId, Status};
+use villein_core::{CommandError, MemberEventKind, Stimulus, StreamEvent, Wire, snapshot};
 
 use crate::scenario::{Expectation, HostId, Scenario, Verb};
 use crate::units::{Seconds, join};
+use crate::world::losses::{EventId, Sent, id_of};
 use crate::world::scene::Scene;
-
-/// Lamport time, name and payload of a user event.
-type EventId = (u64, Box<[u8]>, Box<[u8]>);
 
 /// The deliveries of a run.
 #[derive(Default)]
@@ -24,6 +23,7 @@ pub(crate) struct Deliveries {
     processes: BTreeMap<HostId, Process>,
     /// The names of events that may be coalesced.
     coalesced: BTreeSet<Box<[u8]>>,
+    sent: Sent,
     /// The first event that was handled although it had to be skipped, or the first incomplete query.
     mistake: Option<String>,
 }
@@ -43,6 +43,9 @@ struct Process {
     clock: u64,
     /// It may skip the events below this Lamport time.
     may_skip: u64,
+    /// The highest event clock of any process at its first contact, if it has no snapshot. Even a
+    /// replay goes back only one window from there.
+    past: u64,
     /// It must skip the events of others below this one.
     must_skip: u64,
     /// Set if all other processes listed its name at its start, and none has forgotten it.
@@ -53,6 +56,10 @@ struct Process {
     is_in_first_join: bool,
     input: Input,
     handled: BTreeSet<EventId>,
+    /// The highest Lamport time that it has handled of each name that may be coalesced.
+    newest: BTreeMap<Box<[u8]>, u64>,
+    /// The Lamport times that it has reported as missed.
+    reported: Vec<RangeInclusive<u64>>,
     /// Its running queries to all members.
     queries: BTreeMap<RequestId, Asked>,
 }
@@ -82,6 +89,7 @@ impl Deliveries {
         Self {
             is_on: expects.any(|expect| matches!(expect.what, Expectation::Delivered))
                 && !verbs.any(|verb| matches!(verb, Verb::Forge { key: true, .. })),
+            sent: Sent::new(scenario),
             ..Self::default()
         }
     }
@@ -174,7 +182,14 @@ impl Deliveries {
             let is_gossip =
                 |it: &Output| matches!(it, Output::Log(log) if matches!(**log, Log::Message(..)));
             let replay = scene.scenario.nodes[host.index()].options.replay;
+            let had_contact = process.has_contact;
             process.after_stream(node, replay, outputs.iter().any(is_gossip));
+            if process.has_contact && !had_contact && !process.has_history() {
+                let nodes = scene.hosts.iter().filter_map(|it| it.core());
+                let clock = nodes.map(|it| it.stats().event_time.0).max();
+                // A clock that jumps makes later events look older than this contact.
+                process.past = clock.filter(|_| !self.sent.has_jumps).unwrap_or(u64::MAX);
+            }
         }
         for output in outputs {
             let mistake = match output {
@@ -185,6 +200,24 @@ impl Deliveries {
             };
             self.mistake = self.mistake.take().or(mistake);
         }
+        for note in node.notes() {
+            let mistake = self.on_note(scene, host, note);
+            self.mistake = self.mistake.take().or(mistake);
+        }
+    }
+
+    fn on_note(&mut self, scene: Scene<'_>, host: HostId, note: &Note) -> Option<String> {
+        let (process, Note::Missed(missed)) = (self.processes.get_mut(&host)?, note) else {
+            return None;
+        };
+        let (first, last) = (missed.first.0, missed.last.0);
+        process.reported.push(first..=last);
+        let handled = process.handled.iter().map(|id| id.0);
+        let wrong = self.sent.check(scene.agenda.now(), missed, handled)?;
+        let (name, at) = (scene.scenario.name(host), Seconds(scene.agenda.time()));
+        Some(format!(
+            "at {at} {name} reported the events {first} to {last} as missed, {wrong}"
+        ))
     }
 
     fn on_log(&mut self, host: HostId, log: &Log) -> Option<String> {
@@ -213,10 +246,19 @@ impl Deliveries {
         let (process, Event::User(event)) = (self.processes.get_mut(&host)?, event) else {
             return None;
         };
-        let id = (event.ltime.0, event.name.clone(), event.payload.clone());
+        let id = id_of(event);
+        self.sent.add(&id, scene.agenda.now());
         process.clock = process.clock.max(id.0 + 1);
         let is_foreign = process.input != Input::OwnEvent && !self.coalesced.contains(&id.1);
-        let mistake = (is_foreign && id.0 < process.must_skip).then(|| {
+        let mut is_outdated = false;
+        if self.coalesced.contains(&id.1)
+            && scene.hosts[host].core()?.config().serf.coalesce.is_some()
+        {
+            let newest = process.newest.entry(id.1.clone()).or_default();
+            is_outdated = event.coalesce && id.0 < *newest;
+            *newest = id.0.max(*newest);
+        }
+        let mistake = (is_outdated || (is_foreign && id.0 < process.must_skip)).then(|| {
             let (name, at) = (scene.scenario.name(host), Seconds(scene.agenda.time()));
             format!(
                 "at {at} {name} handled {}, which it had to skip",
@@ -260,10 +302,13 @@ impl Deliveries {
     }
 
     /// Returns the members that an asker lists, unless its query clock was behind theirs before this
-    /// query advanced it. They may reject the query as old then.
+    /// query advanced it. They may reject the query as old then. A process that has only
+    /// memberlist's encoding may be unable to read the query until it has told the others so.
     fn responders(&self, scene: Scene<'_>, asker: HostId) -> BTreeMap<Name, HostId> {
         let clock = |host: HostId| scene.hosts[host].core().map(|it| it.stats().query_time);
+        let can_read = |it: &Node| it.has_contact() || it.config().wire != Wire::Memberlist;
         let hosts = self.processes.keys().copied();
+        let hosts = hosts.filter(|&host| scene.hosts[host].core().is_some_and(can_read));
         hosts
             .filter(|&host| host != asker && scene.lists(asker, host) && clock(host) < clock(asker))
             .map(|host| (scene.hosts[host].name().clone(), host))
@@ -310,24 +355,24 @@ impl Deliveries {
                     .is_some_and(|it| it.status(state.name()) == Status::Alive)
         };
         let members = Vec::from_iter(self.processes.iter().filter(|(host, _)| is_member(**host)));
-        let newest = members
-            .iter()
-            .map(|(_, it)| it.clock)
-            .max()
-            .unwrap_or_default();
         let events = BTreeSet::from_iter(members.iter().flat_map(|(_, it)| &it.handled));
-        let is_due = |id: &&EventId| id.0 + SEEN_TIMES > newest && !self.coalesced.contains(&id.1);
+        let is_due = |id: &&EventId| !self.coalesced.contains(&id.1);
+        let kept_since = self.sent.kept_since(scene.agenda.now());
         let missed = |id: &EventId| {
             let (holders, others): (Vec<_>, Vec<_>) = members
                 .iter()
                 .copied()
                 .partition(|(_, it)| it.handled.contains(id));
             let (skipping, mut missing): (Vec<_>, Vec<_>) =
-                others.into_iter().partition(|(_, it)| id.0 < it.may_skip);
+                others.into_iter().partition(|(_, it)| it.may_skip(id.0));
+            if id.0 < kept_since {
+                missing.retain(|(_, it)| !it.knows_of_loss(id.0));
+            }
             // Members that skip an event do not pass it on, so a few holders may take long to meet.
             missing.retain(|&(&host, _)| {
-                let is_connected = |&(&holder, _): &(&HostId, _)| {
-                    scene.lists(host, holder) && scene.lists(holder, host)
+                // Nor does a holder that an operator has joined since.
+                let is_connected = |&(&holder, it): &(&HostId, &Process)| {
+                    !it.may_skip(id.0) && scene.lists(host, holder) && scene.lists(holder, host)
                 };
                 skipping.len() <= holders.len() && holders.iter().any(is_connected)
             });
@@ -343,6 +388,19 @@ impl Deliveries {
 }
 
 impl Process {
+    fn may_skip(&self, ltime: u64) -> bool {
+        ltime < self.may_skip || ltime + SEEN_TIMES < self.past.min(self.clock)
+    }
+
+    /// Returns `true` if it has reported this Lamport time as missed, or cannot know of a loss there.
+    fn knows_of_loss(&self, ltime: u64) -> bool {
+        let next = self
+            .handled
+            .range((ltime, Box::default(), Box::default())..)
+            .next();
+        next.is_some_and(|id| id.0 == ltime) || self.reported.iter().any(|it| it.contains(&ltime))
+    }
+
     /// Returns `true` if its snapshot lists another member or has an event clock.
     const fn has_history(&self) -> bool {
         self.has_snapshot || self.first_clock > 1
@@ -381,6 +439,9 @@ impl Process {
         if (skips && (is_first || is_blank)) || (is_outbound && operator(false)) {
             self.may_skip = self.clock;
         }
+        if is_blank && !self.has_history() {
+            self.past = self.past.max(self.clock);
+        }
         let is_ours = is_outbound || self.was_known;
         // A snapshot that lists nobody may still have a clock.
         let is_sure = self.may_skip == self.clock && (self.must_skip <= 1 || retry.is_some());
@@ -393,7 +454,8 @@ impl Process {
 }
 
 fn describe((ltime, name, payload): &EventId) -> String {
-    let [name, payload] = [name, payload].map(|bytes| String::from_utf8_lossy(bytes));
+    let [name, payload] =
+        [name, payload].map(|it| String::from_utf8_lossy(&it[..it.len().min(40)]));
     format!(
         "the {} (time {ltime})",
         crate::record::words::event(&name, &payload)

@@ -9,6 +9,7 @@ mod agenda;
 mod deliveries;
 mod effects;
 pub(crate) mod hosts;
+mod losses;
 mod meter;
 pub(crate) mod network;
 mod observer;

@@ -50,6 +50,10 @@ fn seeds_that_once_failed_stay_green() {
             "a host that crashes before its supervisor restarts it stays down, because another has its name",
         ),
         (
+            &[59_000_058, 59_000_874, 59_005_978],
+            "agents without snapshots that meet each other first get only the last 512 past events",
+        ),
+        (
             &[9_180_670],
             "members that lost the cluster join one that knows it, not one that was just started",
         ),

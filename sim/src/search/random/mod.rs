@@ -1,5 +1,5 @@
-//! Random scenarios, drawn from a seed. Half of them are incidents (`incident.rs`). Each of the
-//! others has a phase of faults and then a calm phase, in which every fault has ended and the
+//! Random scenarios, drawn from a seed. Half of them are incidents (`incident.rs`) or load
+//! (`load.rs`). Each of the others has a phase of faults and then a calm phase, in which every fault has ended and the
 //! cluster must converge.
 //!
 //! The result is the text of a scenario file, so a failing seed can be replayed, read and shrunk.
@@ -11,6 +11,7 @@ mod calm;
 mod faults;
 mod head;
 mod incident;
+mod load;
 mod traffic;
 
 /// Time of the first fault, in milliseconds.
@@ -123,9 +124,12 @@ struct RandomScenario {
     script: Script,
 }
 
-/// Returns the text of the scenario for `seed`. Odd seeds draw an incident, even ones any
+/// Returns the text of the scenario for `seed`. Odd seeds draw an incident or load, even ones any
 /// combination of faults.
 pub fn scenario(seed: u64) -> String {
+    if seed % 16 == 7 {
+        return load::scenario(seed);
+    }
     if !seed.is_multiple_of(2) {
         return incident::scenario(seed);
     }
@@ -146,6 +150,9 @@ pub fn scenario(seed: u64) -> String {
             random.fault(at)
         }
         random.traffic_around(at, number);
+        if seed % 16 == 10 && number < 2 {
+            random.load_around(at, number);
+        }
     }
     // A fault that starts last can still last this long.
     let end = random.long_cut(BEGIN + length + LASTS);

@@ -1,11 +1,20 @@
 //! The events, queries and runs of a random scenario, which are sent just before and after its faults.
 
-use super::RandomScenario;
+use super::{RandomScenario, load};
 
 /// The address of the load balancer.
 pub(super) const BALANCER: &str = "10.9.9.9";
 
 impl RandomScenario {
+    /// Starts a stream or a burst of events just before the fault with this number.
+    pub(super) fn load_around(&mut self, at: u64, fault: usize) {
+        let sender = self.traffic.one_of(&self.names);
+        let from = (at - self.traffic.below(2_000), sender.as_str());
+        let kind = (&*format!("load{fault}"), self.traffic.chance(15));
+        let size = self.traffic.one_of(&[(1_200, 10), (600, 300)]);
+        load::stream((&mut self.traffic, &mut self.script), from, kind, size);
+    }
+
     /// Sends events, queries and runs around the fault with this number. Some come from a host whose
     /// process is down or cut off at that time.
     pub(super) fn traffic_around(&mut self, at: u64, fault: usize) {

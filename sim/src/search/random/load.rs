@@ -1,0 +1,249 @@
+//! Random load: streams and bursts of events from several senders, with queries and runs beside
+//! them. At most one thing interrupts it, so the expectations can be strict.
+
+use std::fmt::Write as _;
+
+use super::others;
+use crate::draw::{Draw, Purpose};
+use crate::scenario::script::Script;
+
+/// Time of the first event, in milliseconds.
+const BEGIN: u64 = 5_000;
+
+/// Longest duration of a stream, in milliseconds.
+const LASTS: u64 = 10_000;
+
+/// Time for the members to catch up, in milliseconds.
+const SETTLES: u64 = 50_000;
+
+/// Adds a stream or a burst of about `most` events with this name at most. Returns their number.
+pub(super) fn stream(
+    (draw, script): (&mut Draw, &mut Script),
+    (at, sender): (u64, &str),
+    (name, coalesce): (&str, bool),
+    (most, bytes): (u64, usize),
+) -> u64 {
+    let times = draw.one_of(&[1, 1, 10, 100, 300]).min(most);
+    let count = 1 + draw.below(most / times);
+    let every = 1 + draw.below(LASTS / times);
+    let payload = format!("{{}} {}", "x".repeat(bytes));
+    let keys = format!("name = {name:?}, count = {count}, coalesce = {coalesce}");
+    let event = format!("event = {{ nodes = [{sender:?}], {keys}, payload = {payload:?} }}");
+    script.step(
+        at,
+        &format!("every = \"{every}ms\"\ntimes = {times}\n{event}"),
+    );
+    times * count
+}
+
+/// A scenario with load while it is being drawn.
+struct Load {
+    draw: Draw,
+    names: Vec<String>,
+    script: Script,
+    /// The name and the number of the events of each stream that is not coalesced.
+    streams: Vec<(String, u64)>,
+}
+
+/// Returns the text of the scenario for `seed`.
+pub(super) fn scenario(seed: u64) -> String {
+    let mut draw = Draw::new(seed, Purpose::RandomScenario);
+    let count = draw.one_of(&[3, 3, 4, 4, 5, 6, 8, 12]);
+    let mut load = Load {
+        draw,
+        names: (1..=count).map(|number| format!("n{number}")).collect(),
+        script: Script::default(),
+        streams: Vec::new(),
+    };
+    let (title, has_loss, until) = match load.draw.below(20) {
+        0..5 => ("load beside queries and runs", true, load.beside_others()),
+        5..11 => ("a member is away under load", true, load.away()),
+        11..14 => ("a partition under load", true, load.partition()),
+        14..17 => ("a repair in order", false, load.in_order()),
+        17..19 => ("a sender leaves under load", false, load.sender_leaves()),
+        _ => ("more load than members remember", false, load.overflow()),
+    };
+    let head = load.head(has_loss);
+    load.script.expect("delivered = true");
+    format!(
+        "# Drawn by `sim sweep`, seed {seed}.\n[run]\ntitle = {title:?}\nseed = {seed}\nuntil = \"{until}ms\"\n\n\
+        [cluster]\nnodes = {:?}\nstart = \"joined\"\n{head}{}",
+        load.names, load.script
+    )
+}
+
+impl Load {
+    fn head(&mut self, has_loss: bool) -> String {
+        let wire = self.draw.one_of(&["native", "auto", "auto"]);
+        let mut text = format!("wire = {wire:?}\nsnapshot = true\n");
+        let _ = writeln!(text, "encrypt = {}", self.draw.chance(30));
+        text += "answers = { load = \"1\", restart = { payload = \"ok\", after = \"1ms..3s\" } }\n";
+        text += "config = { user_event_bytes = 9216, coalesce = true }\n";
+        let delay = self
+            .draw
+            .one_of(&["0.2ms", "1ms..5ms", "5ms..50ms", "80ms"]);
+        let loss = if has_loss {
+            self.draw.one_of(&[0, 1, 1, 5])
+        } else {
+            0
+        };
+        let _ = write!(text, "\n[link]\ndelay = {delay:?}\nloss = \"{loss}%\"\n");
+        text
+    }
+
+    /// Adds a stream whose events take at most a quarter of the members' memory.
+    fn send(&mut self, at: u64, sender: &str, coalesce: bool) {
+        let size = self
+            .draw
+            .one_of(&[(1_500, 10), (1_500, 100), (800, 400), (40, 3_000)]);
+        let name = format!(
+            "{}{}",
+            if coalesce { "state" } else { "load" },
+            self.streams.len()
+        );
+        let ways = (&mut self.draw, &mut self.script);
+        let count = stream(ways, (at, sender), (&name, coalesce), size);
+        self.streams.extend((!coalesce).then_some((name, count)));
+    }
+
+    /// Adds one to three streams from these members.
+    fn send_some(&mut self, senders: &[String]) {
+        for _ in 0..=self.draw.below(3) {
+            let (at, sender) = (BEGIN + self.draw.below(3_000), self.draw.one_of(senders));
+            let coalesce = self.draw.chance(15);
+            self.send(at, &sender, coalesce);
+        }
+    }
+
+    /// Expects that these members handle each event of each stream.
+    fn expect_all(&mut self, members: &[String]) {
+        for (name, count) in &self.streams {
+            let events = format!("{{ kind = \"user\", name = {name:?}, count = {count} }}");
+            self.script
+                .expect(&format!("at = {members:?}\nevents = {events}"));
+        }
+    }
+
+    /// Returns one member and the others.
+    fn one(&mut self) -> (Vec<String>, Vec<String>) {
+        let one = vec![self.draw.one_of(&self.names)];
+        let others = others(&self.names, &one);
+        (one, others)
+    }
+
+    /// Events fail neither probes, nor queries, nor a run.
+    fn beside_others(&mut self) -> u64 {
+        let names = self.names.clone();
+        self.send_some(&names);
+        for _ in 0..self.draw.below(20) {
+            let (at, asker) = (BEGIN + self.draw.below(LASTS), self.draw.one_of(&names));
+            self.script.with(at, "query", [asker], "name = \"load\"");
+        }
+        let (at, asker) = (BEGIN + self.draw.below(LASTS), [self.draw.one_of(&names)]);
+        self.script
+            .with(at, "run", &asker, "name = \"restart\", batch = \"50%\"");
+        let reply = format!("at = {asker:?}\nreplies = \": {} ok\"", names.len());
+        self.script.expect(&reply);
+        self.script.expect("never_events = [\"member-failed\"]");
+        self.expect_all(&names);
+        BEGIN + 2 * LASTS + 10_000
+    }
+
+    /// A member that sends nothing is frozen, cut off or restarted.
+    fn away(&mut self) -> u64 {
+        let (one, others) = self.one();
+        self.send_some(&others);
+        let at = BEGIN - 1_000 + self.draw.below(LASTS);
+        let longest = self.draw.one_of(&[1_000, 10_000, 60_000]);
+        let back = at + 1 + self.draw.below(longest);
+        let mut complete = self.names.clone();
+        match self.draw.below(3) {
+            0 => {
+                self.script.on(at, "pause", &one);
+                self.script.on(back, "resume", &one);
+            }
+            1 => {
+                self.script.on(at, "cut", [&one, &others]);
+                self.script.on(back, "heal", "all");
+            }
+            _ => {
+                self.script.on(at, "crash", &one);
+                self.script.with(back, "restart", &one, "join = []");
+                complete = others;
+            }
+        }
+        self.expect_all(&complete);
+        back.max(BEGIN + 2 * LASTS) + SETTLES
+    }
+
+    /// Both sides of a partition send, so their events share Lamport times.
+    fn partition(&mut self) -> u64 {
+        let names = self.names.clone();
+        let (one, other) = names.split_at(1 + self.draw.index(names.len() - 1));
+        let at = BEGIN - 1_000 + self.draw.below(LASTS);
+        let heals = at + self.draw.below(60_000);
+        self.script.on(at, "cut", [one, other]);
+        self.script.on(heals, "heal", "all");
+        self.send(BEGIN, &one[0], false);
+        self.send_some(other);
+        self.expect_all(&names);
+        heals.max(BEGIN + 2 * LASTS) + SETTLES
+    }
+
+    /// Members get the events that they have missed in order.
+    fn in_order(&mut self) -> u64 {
+        let names = self.names.clone();
+        let (one, other) = names.split_at(1 + self.draw.index(names.len() - 1));
+        self.script.on(BEGIN - 1_000, "cut", [one, other]);
+        self.send(BEGIN, &one[0], false);
+        // Events of the other side make them share Lamport times.
+        if self.draw.chance(50) {
+            self.send(BEGIN, &other[0], false);
+        }
+        // By then the gossip has ended.
+        let heals = BEGIN + LASTS + 50_000;
+        self.script.on(heals, "heal", "all");
+        if self.streams[0].1 > 1 {
+            let in_order = format!("at = {other:?}\nin_order = true");
+            self.script.expect_from(heals, &in_order);
+        }
+        self.expect_all(&names);
+        heals + SETTLES
+    }
+
+    /// A member leaves right after a burst.
+    fn sender_leaves(&mut self) -> u64 {
+        let (one, others) = self.one();
+        let (count, bytes) = self.draw.one_of(&[(3_000, 10), (1_000, 400), (20, 3_000)]);
+        let payload = "x".repeat(bytes);
+        let keys = format!("name = \"last\", count = {count}, payload = {payload:?}");
+        self.script.with(BEGIN, "event", &one, &keys);
+        self.script.on(BEGIN + self.draw.below(20), "leave", &one);
+        self.streams.push(("last".to_owned(), count));
+        self.expect_all(&others);
+        BEGIN + SETTLES
+    }
+
+    /// A member is cut off while the others get more events than they remember. It reports that.
+    fn overflow(&mut self) -> u64 {
+        self.names.truncate(3);
+        let (one, others) = self.one();
+        let (count, bytes) = self.draw.one_of(&[(400, 1_100), (100, 4_500), (55, 9_000)]);
+        let payload = "x".repeat(bytes);
+        let keys = format!("name = \"load\", count = {count}, payload = {payload:?}");
+        let event = format!("event = {{ nodes = [{:?}], {keys} }}", others[0]);
+        self.script.on(BEGIN, "cut", [&one, &others]);
+        self.script.step(
+            BEGIN + 30_000,
+            &format!("every = \"30s\"\ntimes = 10\n{event}"),
+        );
+        // Each large event takes two round trips.
+        let heals = BEGIN + 30_000 + 450_000;
+        self.script.on(heals, "heal", "all");
+        self.streams.push(("load".to_owned(), 10 * count));
+        self.expect_all(&others);
+        self.script
+            .expect(&format!("at = {one:?}\nlogs = \"Missed user events\""));
+        heals + SETTLES
+    }
+}
