@@ -25,6 +25,10 @@ groups:
         expr: min_over_time(serf_agent_memberlist_health_score[5m]) > 0 and serf_agent_serf_members_alive > 1
         annotations:
           summary: "{{ $labels.instance }} is slow, or its network loses packets"
+      - alert: SerfEventsMissed
+        expr: increase(serf_agent_serf_missed_events_total[10m]) > 0
+        annotations:
+          summary: "{{ $labels.instance }} has missed user events: its log has the reason"
       - alert: SerfKeyWorn
         expr: serf_agent_serf_key_budget > 50
         annotations:
