@@ -36,7 +36,7 @@ const RECORDS_WAITING_MAX: usize = 4_096;
 const RECORDS_WAITING_BYTES_MAX: usize = 4 << 20;
 
 /// The flags for the connection to the agent.
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 pub(crate) struct RpcArgs {
     /// RPC address of the agent, HOST:PORT or unix:PATH (default $SERF_RPC_ADDR, else
     /// 127.0.0.1:7373)
@@ -300,21 +300,33 @@ impl Client {
         Ok((seq, selection))
     }
 
-    /// Tells the agent to start no more members of a run, without waiting for its reply.
-    pub(crate) fn stop_run(&mut self, seq: u64) -> Result<(), RpcError> {
-        self.send(&Request::StopRun { seq }).map(drop)
+    /// Sends a request without waiting for its reply. If the connection is lost, the next read
+    /// notices that.
+    pub(crate) fn post(&mut self, request: &Request) {
+        _ = self.send(request);
+    }
+
+    /// Returns the number of requests that have no reply yet.
+    pub(crate) fn unanswered(&self) -> usize {
+        self.protocol.unanswered()
+    }
+
+    /// Returns `true` if anything has arrived since the last request or call.
+    pub(crate) fn take_heard(&mut self) -> bool {
+        std::mem::take(&mut self.came) > 0
     }
 
     /// Returns the next record of a run, or `None` if none has arrived within `wait`.
     pub(crate) fn next_run_record(
         &mut self,
+        run: u64,
         wait: Duration,
     ) -> Result<Option<RunRecord>, RpcError> {
         let timeout = self.agent.set_read_timeout(Some(wait));
         timeout.map_err(|_| RpcError::Closed)?;
         match self.incoming() {
-            Ok(Incoming::Record { value, .. }) => Ok(RunRecord::read(&value)),
-            Ok(Incoming::Reply { .. }) | Err(RpcError::Silent(_)) => Ok(None),
+            Ok(Incoming::Record { seq, value }) if seq == run => Ok(RunRecord::read(&value)),
+            Ok(_) | Err(RpcError::Silent(_)) => Ok(None),
             Err(error) => Err(error),
         }
     }

@@ -127,7 +127,14 @@ impl AgentConfig {
             event_handlers,
             handler_limit: Some(duration(settings.event_handler_timeout))
                 .filter(|limit| !limit.is_zero()),
-            handler_concurrency: handler_concurrency(settings.event_handler_concurrency)
+            handler_concurrency: concurrency(
+                "event_handler_concurrency",
+                settings.event_handler_concurrency,
+                1,
+            )
+            .map_err(explain)?
+            .unwrap_or(NonZeroUsize::MIN),
+            run_concurrency: concurrency("run_concurrency", settings.run_concurrency, 0)
                 .map_err(explain)?,
         };
         if settings
@@ -244,18 +251,13 @@ fn check_interfaces(set: &Settings) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Returns the number of events to handle at the same time.
-fn handler_concurrency(set: i64) -> Result<NonZeroUsize, Refusal> {
-    let most = usize::try_from(set)
-        .ok()
-        .filter(|most| *most <= HANDLER_CONCURRENCY_MAX)
-        .and_then(NonZeroUsize::new);
-    most.ok_or_else(|| {
-        let range = format!("Must be in range: [1, {HANDLER_CONCURRENCY_MAX}]");
-        Refusal::of(
-            "event_handler_concurrency",
-            format!("Invalid event_handler_concurrency: {set}. {range}"),
-        )
+/// Checks a number of events or runs to handle at the same time.
+fn concurrency(key: &'static str, set: i64, least: usize) -> Result<Option<NonZeroUsize>, Refusal> {
+    let most = usize::try_from(set).ok();
+    let most = most.filter(|most| (least..=HANDLER_CONCURRENCY_MAX).contains(most));
+    most.map(NonZeroUsize::new).ok_or_else(|| {
+        let range = format!("Must be in range: [{least}, {HANDLER_CONCURRENCY_MAX}]");
+        Refusal::of(key, format!("Invalid {key}: {set}. {range}"))
     })
 }
 

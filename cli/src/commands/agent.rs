@@ -551,7 +551,7 @@ mod tests {
 
     #[test]
     fn every_setting_of_handlers_reaches_the_agent() {
-        let file = r#"{"event_handlers": ["user=x"], "event_handler_timeout": "30s", "event_handler_concurrency": 3,
+        let file = r#"{"event_handlers": ["user=x"], "event_handler_timeout": "30s", "event_handler_concurrency": 3, "run_concurrency": 2,
                        "leave_on_terminate": true, "skip_leave_on_interrupt": true}"#;
         let wanted = LiveOptions {
             leave_on_terminate: true,
@@ -559,6 +559,7 @@ mod tests {
             event_handlers: EventScript::parse("user=x").unwrap(),
             handler_limit: Some(Duration::from_secs(30)),
             handler_concurrency: 3.try_into().unwrap(),
+            run_concurrency: 2.try_into().ok(),
         };
         assert_eq!(load(file, "").live, wanted);
         assert_eq!(load("{}", "").live, LiveOptions::default());

@@ -5,7 +5,11 @@ use villein::daemon::is_hidden;
 
 /// Renders a value with an indent of two spaces, without a final newline.
 pub(crate) fn render<T: Serialize>(value: &T) -> Result<Vec<u8>, serde_json::Error> {
-    let json = serde_json::to_string_pretty(value)?;
+    Ok(escape(&serde_json::to_string_pretty(value)?).into_bytes())
+}
+
+/// Changes the escapes in a JSON text to those of Go.
+pub(crate) fn escape(json: &str) -> String {
     let mut text = String::with_capacity(json.len());
     let mut chars = json.chars();
     // All characters that are changed here occur only inside strings.
@@ -26,7 +30,7 @@ pub(crate) fn render<T: Serialize>(value: &T) -> Result<Vec<u8>, serde_json::Err
             _ => text.push(c),
         }
     }
-    Ok(text.into_bytes())
+    text
 }
 
 /// Returns `true` for characters that are written as `\u....`.

@@ -14,7 +14,8 @@ use crate::process::{Agent, Net, Process, Program, side_by_side, wait_for_member
 use crate::upgrade::earlier_release;
 
 /// Observations that differ on purpose from those of a release. The changelog has the reasons.
-const CHANGED: [(&str, &str); 7] = [
+const CHANGED: [(&str, &str); 8] = [
+    ("0.2.0", "serf run nothing"),
     ("0.2.0", "missed events, seed down"),
     ("0.2.0", "missed events, seed is itself"),
     ("0.2.0", "output of 16380 bytes"),

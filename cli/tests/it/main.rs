@@ -48,6 +48,7 @@ mod program;
 mod recorded;
 mod releases;
 mod requests;
+mod rollouts;
 mod rotation;
 mod rpc_access;
 mod runs;

@@ -11,16 +11,16 @@ use crate::process::{Agent, Process, original, three, three_with};
 use crate::serf::{command, serf};
 
 /// Starts a command in the background.
-fn spawn(agent: &Agent, words: &[&str]) -> Process {
+pub(crate) fn spawn(agent: &Agent, words: &[&str]) -> Process {
     Process::spawn(command(words).env("SERF_RPC_ADDR", &agent.rpc_addr))
 }
 
 /// Returns the exit code and the report of a run, without its duration.
-fn run(agent: &Agent, words: &[&str]) -> (i32, String) {
+pub(crate) fn run(agent: &Agent, words: &[&str]) -> (i32, String) {
     report(spawn(agent, &[&["run"], words].concat()))
 }
 
-fn report(process: Process) -> (i32, String) {
+pub(crate) fn report(process: Process) -> (i32, String) {
     let (code, text) = process.end();
     let lines = text.lines().map(|line| match line.rsplit_once(" (") {
         Some((counts, _)) if line.ends_with("s)") => counts,
@@ -32,25 +32,25 @@ fn report(process: Process) -> (i32, String) {
     )
 }
 
-fn json(agent: &Agent, words: &[&str]) -> Value {
+pub(crate) fn json(agent: &Agent, words: &[&str]) -> Value {
     let (_, text) = run(agent, &[&["-format=json"], words].concat());
     serde_json::from_str(&text).expect("one document")
 }
 
 /// Returns a handler for `deploy` that appends its member's name to the file `started`, and then
 /// runs for as long as the file `blocked` exists.
-fn deploy(folder: &Folder) -> String {
+pub(crate) fn deploy(folder: &Folder) -> String {
     let (started, blocked) = (folder.write("started", ""), folder.path("blocked"));
     format!(
         "-event-handler=query:deploy=echo $SERF_SELF_NAME >>{started}; while [ -e {blocked} ]; do sleep 0.05; done"
     )
 }
 
-fn wait_for_start(folder: &Folder, names: &str) {
+pub(crate) fn wait_for_start(folder: &Folder, names: &str) {
     wait_until(|| folder.read("started") == names);
 }
 
-fn unblock(folder: &Folder) {
+pub(crate) fn unblock(folder: &Folder) {
     fs::remove_file(folder.path("blocked")).expect("it exists");
 }
 
@@ -114,7 +114,10 @@ fn only_handlers_with_the_name_run_until_the_first_failure() {
     assert!(code == 2 && text.starts_with(wanted), "{text}");
     let (code, text) = run(&one, &["-node=n1", "typo"]);
     assert!(
-        code == 2 && text.starts_with("== n1: no-handler\n"),
+        code == 2
+            && text.starts_with("== n1: no-handler\n")
+            && !text.contains("Retry")
+            && text.contains("no member has a handler query:typo"),
         "{text}"
     );
 }
@@ -212,7 +215,9 @@ fn a_run_behind_a_slow_handler_does_not_start_after_its_timeout() {
     one.ask(&["event", "-coalesce=false", "slow"]);
     let (code, text) = run(&one, &["-timeout=1s", "deploy"]);
     assert!(
-        code == 3 && text.starts_with("== n1: unreachable, still waiting"),
+        code == 3
+            && text.starts_with("== n1: unreachable, still waiting")
+            && text.contains("behind 'user:slow=while"),
         "{text}"
     );
     fs::remove_file(blocked).expect("it exists");
@@ -225,7 +230,10 @@ fn an_agent_that_is_killed_during_its_handler_is_unknown() {
     let folder = Folder::new();
     folder.write("blocked", "");
     let [one, two, _three] = three(net!(), &[&deploy(&folder)]);
-    let command = spawn(&one, &["run", "-node=n2", "deploy"]);
+    let command = spawn(
+        &one,
+        &["run", "-node=n2", "-batch=1", "-timeout=5s", "deploy"],
+    );
     wait_for_start(&folder, "n2\n");
     drop(two);
     let wanted = "== n2: unknown, contact was lost\n1 member: 1 unknown\n\
@@ -302,12 +310,14 @@ fn a_dry_run_and_an_empty_selection_send_nothing() {
     three.ask(&["leave"]);
     one.wait_for_members("n1 alive, n2 alive, n3 left");
     assert_eq!(
-        one.ask(&["run", "-dry-run", "-tag", "role=w.*", "deploy"]),
+        one.run(&["run", "-dry-run", "-tag", "role=w.*", "deploy"])
+            .stdout,
         "n1\nn2\n"
     );
     for (flag, reason) in [
         ("-tag=role=we", "no member matches"),
-        ("-node=n3", "no member matches"),
+        ("-exclude=n[1-2]", "no member matches"),
+        ("-exclude=n4", "no member is named 'n4'"),
         ("-node=n[1-4]", "no member is named 'n4'"),
         ("-tag=role=(", "invalid regular expression"),
     ] {
@@ -315,12 +325,22 @@ fn a_dry_run_and_an_empty_selection_send_nothing() {
         assert_eq!((refused.code, &*refused.stdout), (Some(1), ""));
         assert!(refused.stderr.contains(reason), "{refused}");
     }
-    let named = one.run(&["run", "-node=n[2-3]", "deploy"]);
-    assert_eq!(
-        (named.code, &*named.stderr),
-        (Some(0), "Not selected, because they have left: n3\n")
+    assert_eq!(folder.read("started"), "");
+}
+
+#[test]
+fn a_member_that_has_left_is_listed_and_is_unreachable_if_named() {
+    let [one, _two, three] = three(net!(), &["-event-handler=query:x=true"]);
+    three.ask(&["leave"]);
+    one.wait_for_members("n1 alive, n2 alive, n3 left");
+    let wanted = "== n2: ok\nNot selected, because they have left: n3\n1 member: 1 ok";
+    assert_eq!(run(&one, &["-exclude=n1", "x"]), (0, wanted.into()));
+    assert_eq!(json(&one, &["x"])["left"].to_string(), r#"["n3"]"#);
+    let (code, text) = run(&one, &["-node=n[2-3]", "-batch=1", "x"]);
+    assert!(
+        code == 3 && text.starts_with("== n2: ok\n== n3: unreachable, it has left"),
+        "{text}"
     );
-    assert_eq!(folder.read("started"), "n2\n");
 }
 
 #[test]
@@ -338,7 +358,11 @@ fn bad_input_is_refused_before_connecting() {
         (&["-max-errors=1", "x"], "needs -batch"),
         (&["-timeout=0", "x"], "must be positive"),
         (&["-timeout=5", "x"], "missing unit"),
-        (&["-format=yaml", "x"], "text or json"),
+        (&["-format=yaml", "x"], "text, json or jsonl"),
+        (&["-pause=1s", "x"], "needs -batch"),
+        (&["-batch=1", "-pause=-1s", "x"], "between zero and a year"),
+        (&["-wait-for-restart=0", "x"], "must be positive"),
+        (&["-exclude=", "x"], "invalid -exclude"),
         (&["_serf_ping"], "must not start with _serf_"),
         (&["x", "-dry-run"], "put -dry-run before the name"),
         (&["x", "-v"], "connecting to Serf agent"),
@@ -369,6 +393,11 @@ fn hashicorps_agent_gets_one_plain_query() {
         "{text}"
     );
     wait_for_start(&folder, "n1\n");
+    let (code, text) = run(&agents[1], &["-node=n1", "-wait-for-restart=1m", "deploy"]);
+    assert!(
+        code == 3 && text.contains("too old for -wait-for-restart"),
+        "{text}"
+    );
     let refused = agents[0].run(&["run", "hello"]);
     assert!(
         refused.code == Some(1) && refused.stderr.contains("ask another member"),

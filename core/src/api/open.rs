@@ -105,6 +105,8 @@ pub enum Request {
     /// program is about to stop. [`Node::is_sending_events`](crate::Node::is_sending_events) tells
     /// when they are sent.
     DrainEvents,
+    /// Names the handler that keeps the offered runs waiting, for the reason in their results.
+    RunsWaitFor(String),
 }
 
 /// User events that this node has missed.
@@ -181,6 +183,9 @@ pub enum Note {
     Unconfirmed,
     /// User events were lost. There is at most one such note per second and kind of loss.
     Missed(Missed),
+    /// A run of this node has the result of a member, also after [`Request::EndRun`]. It is for the
+    /// log, and has no output.
+    RunReported(Box<(RunId, Name, RunResult)>),
 }
 
 impl Note {
@@ -192,6 +197,7 @@ impl Note {
             Self::Coalesced(..)
             | Self::RunWithdrawn(_)
             | Self::RunConfirmed(_)
+            | Self::RunReported(_)
             | Self::RunEnded(_) => Level::Info,
             Self::Unhandled(..)
             | Self::Undecided(_)
@@ -247,7 +253,14 @@ impl fmt::Display for Note {
                 RunUpdate::Started(name) => write!(f, "serf: Run confirmed for '{name}'"),
                 RunUpdate::Result(name, result) => write!(f, "serf: Run on '{name}': {result}"),
                 RunUpdate::Done => f.write_str("serf: Run is over"),
+                RunUpdate::Left(name) => write!(f, "serf: Run omits '{name}', which has left"),
+                RunUpdate::Restarting(name, _) => write!(f, "serf: Run waits for the restart of '{name}'"),
+                RunUpdate::AskerIsNext => f.write_str("serf: Run starts on this node next"),
             },
+            Self::RunReported(reported) => {
+                let (id, name, result) = &**reported;
+                write!(f, "serf: Run {id} on '{name}': {result}")
+            }
             Self::SendFromNewPort(to, _) => write!(f, "serf: Testing {to} from a new port"),
             Self::RunOffered(offer) => write!(f, "serf: {offer} offered"),
             Self::RunWithdrawn(offer) => write!(f, "serf: {offer} withdrawn before its start"),

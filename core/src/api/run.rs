@@ -7,7 +7,7 @@ use core::fmt;
 use core::str::FromStr;
 use core::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
@@ -82,10 +82,32 @@ pub struct Run {
     pub batch: Option<Amount>,
     /// With a batch, no more members start after more errors than this.
     pub max_errors: Amount,
-    /// The time limit for each member, including the wait behind its other handlers.
+    /// The time limit for the handlers of each member. The wait behind its other handlers has the
+    /// same limit again.
     pub timeout: Duration,
     /// Whether the members are only selected, and nothing is sent.
     pub dry_run: bool,
+    /// Removes the members with these names from the selection.
+    #[serde(default, deserialize_with = "appended")]
+    pub exclude: Vec<Name>,
+    /// How long a member keeps its place in the batch after it has finished. A restarted agent must
+    /// stay up for this long.
+    #[serde(default, deserialize_with = "appended")]
+    pub pause: Duration,
+    /// Set if the handlers restart their agent or host. A member is then `ok` once a new process is
+    /// alive, and `timeout` if that takes longer than this. This node starts last.
+    #[serde(default, deserialize_with = "appended")]
+    pub wait_for_restart: Option<Duration>,
+}
+
+/// Reads a field that 0.2.0 lacks. In its recordings, the entry ends before the field.
+fn appended<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
+    from: D,
+) -> Result<T, D::Error> {
+    if from.is_human_readable() {
+        return T::deserialize(from);
+    }
+    Ok(T::deserialize(from).unwrap_or_default())
 }
 
 impl Run {
@@ -103,6 +125,9 @@ impl Run {
             max_errors: Amount::Count(0),
             timeout: Self::TIMEOUT,
             dry_run: false,
+            exclude: Vec::new(),
+            pause: Duration::ZERO,
+            wait_for_restart: None,
         }
     }
 
@@ -111,14 +136,19 @@ impl Run {
     /// # Errors
     /// Returns the first invalid one.
     pub fn check(&self) -> Result<(), RunError> {
+        let is_invalid = |limit: Duration| limit.is_zero() || limit > limits::DURATION_MAX;
         Err(if !is_run_name(&self.name) {
             RunError::Name
         } else if self.payload.len() > limits::RUN_PAYLOAD_BYTES_MAX {
             RunError::PayloadTooLong
         } else if self.batch.is_some_and(|batch| batch.of(100) == 0) {
             RunError::EmptyBatch
-        } else if self.timeout.is_zero() || self.timeout > limits::DURATION_MAX {
+        } else if is_invalid(self.timeout) {
             RunError::Timeout
+        } else if self.wait_for_restart.is_some_and(is_invalid) {
+            RunError::WaitForRestart
+        } else if self.pause > limits::DURATION_MAX {
+            RunError::Pause
         } else {
             return Ok(());
         })
@@ -164,7 +194,7 @@ pub enum RunError {
     #[error("no member is named {}", some_names(.0))]
     UnknownMembers(Vec<Name>),
     /// The selection is empty.
-    #[error("no member matches. Members that have left are never selected")]
+    #[error("no member matches, apart from any that have left or are excluded")]
     NoMatch,
     /// This node has too many runs in progress.
     #[error("this agent has {} runs in progress already", limits::RUNS_ASKED_MAX)]
@@ -172,6 +202,12 @@ pub enum RunError {
     /// This node is leaving or has left.
     #[error("this agent is leaving the cluster, or has left")]
     NotMember,
+    /// The wait for a restart is zero or too long.
+    #[error("the wait for a restart must be positive, and at most a year")]
+    WaitForRestart,
+    /// The pause is too long.
+    #[error("the pause must be between zero and a year")]
+    Pause,
 }
 
 /// Lists the first few names.
@@ -192,7 +228,7 @@ pub enum RunStatus {
     Ok,
     /// A handler exited with another code, or was ended by a signal.
     Failed,
-    /// A handler ran too long, and was ended.
+    /// A handler ran too long and was ended, or the member did not restart in time.
     Timeout,
     /// The member has no handler for the name, or refuses runs.
     NoHandler,
@@ -295,6 +331,10 @@ impl RunResult {
             let excess = output.len().saturating_sub(limits::RUN_OUTPUT_BYTES_MAX);
             self.truncated |= excess > 0;
             output.drain(..excess);
+            // The driver, or a member that runs 0.2.0, may have made the cut.
+            if self.truncated && output.len() == limits::RUN_OUTPUT_BYTES_MAX {
+                output.drain(..partial_character(output));
+            }
         }
         let end = self
             .reason
@@ -309,6 +349,19 @@ impl RunResult {
         let comma = if self.reason.is_empty() { "" } else { ", " };
         self.reason.extend([comma, "output lost: ", why]);
     }
+}
+
+/// Returns how many bytes at the start of a text are the rest of a character. Binary data has none.
+fn partial_character(output: &[u8]) -> usize {
+    let rest = output
+        .iter()
+        .take(3)
+        .take_while(|&byte| byte & 0xc0 == 0x80)
+        .count();
+    let is_text = output
+        .get(rest..)
+        .is_some_and(|it| str::from_utf8(it).is_ok());
+    if is_text { rest } else { 0 }
 }
 
 impl fmt::Display for RunResult {
@@ -332,8 +385,10 @@ pub enum RunUpdate {
         id: RunId,
         /// The members, in the order in which they start.
         members: Vec<Name>,
-        /// Members that were selected by name, but have left.
+        /// Members that match, but have left. Those in [`Run::nodes`] are `unreachable` instead.
         left: Vec<Name>,
+        /// The random id of this node's process, by which a client can tell that it has restarted.
+        process: u64,
     },
     /// This member was told to start.
     Started(Name),
@@ -341,6 +396,14 @@ pub enum RunUpdate {
     Result(Name, RunResult),
     /// The run is over. No other update follows.
     Done,
+    /// This member is not in [`Run::nodes`], and has left before its start. Its `unreachable`
+    /// result follows, and is no error.
+    Left(Name),
+    /// The handlers of this member have ended with this result, and its restart is awaited.
+    Restarting(Name, RunResult),
+    /// All other members have their results, and this node starts in two seconds. Its restart ends
+    /// the run without further updates.
+    AskerIsNext,
 }
 
 impl RunUpdate {
@@ -364,7 +427,7 @@ pub struct RunOffer {
     pub name: Box<[u8]>,
     /// The input of the handlers.
     pub payload: Box<[u8]>,
-    /// The time by which the handlers must have ended.
+    /// The time by which the handlers must have ended. It is final only once the run is confirmed.
     pub until: Time,
 }
 

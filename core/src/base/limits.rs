@@ -284,11 +284,17 @@ pub const RUN_PAYLOAD_BYTES_MAX: usize = 64 << 10;
 pub const RUN_OUTPUT_BYTES_MAX: usize = 1 << 20;
 /// Maximum bytes of the reason in a member's result.
 pub const RUN_REASON_BYTES_MAX: usize = 256;
+/// Time for which a started member that has fallen silent is still asked for its result.
+pub const RUN_SILENCE_MAX: Duration = Duration::from_secs(30);
+/// Time for a handler to clean up after its timeout, before it is killed. An asker that runs 0.2.0
+/// waits for 5 seconds.
+pub const HANDLER_KILL_DELAY: Duration = Duration::from_secs(3);
 /// Maximum runs that a node has asked for at a time.
 pub const RUNS_ASKED_MAX: usize = 16;
 /// Maximum runs that wait or are running on a member, or whose results it keeps.
 pub const RUNS_ACCEPTED_MAX: usize = 64;
 /// Maximum bytes of output that a member keeps for its askers. Beyond it the oldest is dropped.
+/// A run keeps as much for the members that have yet to restart.
 pub const RUN_OUTPUTS_KEPT_BYTES_MAX: usize = 16 << 20;
 /// Maximum streams with which one run sends payloads and fetches output at a time.
 pub const RUN_TRANSFERS_MAX: usize = TRANSFERS_MAX;

@@ -67,14 +67,19 @@ impl Delivery<'_> {
                     .extend(self.events.has_unsent(self.direct).then_some(Note::Unsent));
             }
             Request::Run(run) => {
-                self.with_runs(ctx, swim, |runs, ctx, _| runs.start(ctx, id, *run))
+                self.with_runs(ctx, swim, |runs, ctx, net| runs.start(ctx, net, id, *run))
             }
             Request::StopRun(run) => self.with_runs(ctx, swim, |runs, ctx, net| {
                 if let Some(run) = runs.asked(run) {
                     run.stop(ctx, net, "interrupted");
                 }
             }),
-            Request::EndRun(run) => self.with_runs(ctx, swim, |runs, _, _| runs.abandon(run)),
+            Request::EndRun(run) => self.with_runs(ctx, swim, |runs, ctx, net| {
+                if let Some(run) = runs.asked(run) {
+                    run.abandon(ctx, net);
+                }
+            }),
+            Request::RunsWaitFor(handler) => self.runs.offers.set_blocker(handler),
             Request::RunReady(run) => {
                 self.with_runs(ctx, swim, |runs, ctx, net| {
                     runs.offers.on_ready(ctx, net, run)
@@ -180,7 +185,7 @@ impl Delivery<'_> {
         self.queries.pause(id, is_paused);
         self.with_runs(ctx, swim, |runs, _, _| {
             if let Some(run) = runs.asked(id) {
-                run.is_paused = is_paused;
+                run.shared.is_paused = is_paused;
             }
         });
     }
@@ -354,6 +359,11 @@ impl Delivery<'_> {
                         (slot, control),
                     );
                 }
+            }
+            Control::Unseen(key, process, _) if self.runs.polling_for(key).is_some() => {
+                self.with_runs(ctx, swim, |runs, ctx, net| {
+                    runs.on_process(ctx, net, key, &from, process);
+                });
             }
             Control::Wanted(_) | Control::Page(_) => (),
             Control::Poll(..)

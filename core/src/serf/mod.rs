@@ -163,7 +163,12 @@ impl Serf {
         command: Command,
     ) {
         if matches!(command, Command::Leave | Command::Stop) {
-            self.delivery().with_runs(ctx, swim, Runs::stop_all);
+            let stop = if matches!(command, Command::Leave) {
+                Runs::on_leave
+            } else {
+                Runs::stop_all
+            };
+            self.delivery().with_runs(ctx, swim, stop);
             self.direct.hurry(ctx);
         }
         match command {

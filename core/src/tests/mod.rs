@@ -74,6 +74,7 @@ mod record;
 mod relays;
 mod replayed;
 mod retries;
+mod rollouts;
 mod rules_alive;
 mod rules_suspect_dead;
 mod runs;

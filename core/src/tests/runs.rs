@@ -27,7 +27,7 @@ pub(super) fn start(
     id
 }
 
-fn offered(cluster: &Cluster) -> Vec<(usize, RunId)> {
+pub(super) fn offered(cluster: &Cluster) -> Vec<(usize, RunId)> {
     let offers = cluster
         .notes
         .iter()
@@ -38,7 +38,7 @@ fn offered(cluster: &Cluster) -> Vec<(usize, RunId)> {
     offers.collect()
 }
 
-fn started(cluster: &Cluster) -> Vec<(usize, RunOffer)> {
+pub(super) fn started(cluster: &Cluster) -> Vec<(usize, RunOffer)> {
     let starts = cluster
         .notes
         .iter()
@@ -85,7 +85,9 @@ pub(super) fn results(cluster: &Cluster) -> String {
         RunUpdate::Result(name, result) => Some(format!("{name} {result} {}", result.stdout.len())),
         RunUpdate::Refused(error) => Some(error.to_string()),
         RunUpdate::Done => Some("done".into()),
-        RunUpdate::Selected { .. } | RunUpdate::Started(_) => None,
+        RunUpdate::Left(name) => Some(format!("{name} excused")),
+        RunUpdate::AskerIsNext => Some("own turn".into()),
+        RunUpdate::Selected { .. } | RunUpdate::Started(_) | RunUpdate::Restarting(..) => None,
     });
     Vec::from_iter(lines).join("; ")
 }
@@ -173,11 +175,12 @@ fn unreachable_is_final_after_five_seconds_of_silence() {
 fn a_run_that_is_still_queued_at_the_timeout_never_starts() {
     let mut cluster = cluster(2);
     start(&mut cluster, &[1], |run| run.timeout = 3 * SECOND);
+    cluster.request(1, Request::RunsWaitFor("query:backup".into()));
     cluster.run(3 * SECOND);
     ready(&mut cluster);
     assert_eq!(
         results(&cluster),
-        "n1 unreachable, still waiting for other handlers at the timeout; done"
+        "n1 unreachable, still waiting for other handlers at the timeout, behind 'query:backup'; done"
     );
     assert_eq!(started(&cluster), []);
 }
@@ -191,11 +194,9 @@ fn an_unknown_member_counts_and_keeps_its_place_until_the_timeout() {
     ready(&mut cluster);
     cluster.crash(1);
     cluster.run(59 * SECOND);
-    assert_eq!(
-        (results(&cluster), offered(&cluster).len()),
-        ("n1 unknown, contact was lost".into(), 1)
-    );
-    cluster.run(SECOND);
+    assert_eq!((&*results(&cluster), offered(&cluster).len()), ("", 1));
+    cluster.run(5 * SECOND);
+    assert_eq!(results(&cluster), "n1 unknown, contact was lost");
     ready(&mut cluster);
     end(&mut cluster, 2, RunStatus::Failed, 0);
     assert!(results(&cluster).ends_with("n2 failed; n3 skipped, error limit exceeded; done"));
@@ -275,7 +276,7 @@ fn large_payloads_and_outputs_use_streams_and_wait_for_a_slow_reader() {
     assert_eq!(results(&cluster), "");
     cluster.crash(2);
     cluster.request(0, Request::ResumeResponses(id));
-    cluster.run(6 * SECOND);
+    cluster.run(31 * SECOND);
     assert_eq!(
         results(&cluster),
         "n1 ok 1048576; n2 failed, output lost: contact was lost; done"
@@ -326,11 +327,13 @@ fn a_member_keeps_a_limited_amount_of_output() {
         let (mut run, asker) = (Run::new("dump"), number % 2);
         run.nodes = Some(vec![name(2)]);
         let id = cluster.request(asker, Request::Run(Box::new(run)));
-        cluster.request(asker, Request::PauseResponses(id));
         paused.push((asker, id));
         cluster.run(10 * MILLISECOND);
     }
     ready(&mut cluster);
+    for &(asker, id) in &paused {
+        cluster.request(asker, Request::PauseResponses(id));
+    }
     end(&mut cluster, 2, RunStatus::Ok, limits::RUN_OUTPUT_BYTES_MAX);
     for (asker, id) in paused {
         cluster.request(asker, Request::ResumeResponses(id));
@@ -351,6 +354,7 @@ fn askers_and_members_limit_their_runs() {
     let mut cluster = cluster(2);
     for _ in 0..=limits::RUNS_ACCEPTED_MAX {
         let id = start(&mut cluster, &[1], |_| ());
+        ready(&mut cluster);
         cluster.request(0, Request::EndRun(id));
     }
     assert_eq!(
@@ -418,4 +422,46 @@ fn selection_matches_whole_tags_in_natural_order() {
     );
     assert_eq!(select(Some(vec![]), "db"), Err(RunError::NoMatch));
     assert!(matches!(select(None, "a)|(b"), Err(RunError::Pattern(_))));
+}
+
+#[test]
+fn a_literal_tag_costs_nothing_however_many_values_there_are() {
+    let mut lone = Lone::with_peers(0, |_| ());
+    let image = |number| format!("registry.example/{}:{number}", "9f86d081".repeat(40));
+    lone.hear_all((1..=400).map(|number| {
+        let meta = signed(&tags(&[("image", &image(number))]));
+        Message::Alive(Alive {
+            meta,
+            ..alive(number, 1)
+        })
+    }));
+    let mut run = Run::new("deploy");
+    (run.tags, run.dry_run) = (vec![("image".into(), image(400).into())], true);
+    _ = lone
+        .node
+        .request(lone.now, RequestId(1), Request::Run(Box::new(run)));
+    let note = lone.node.notes()[0].to_string();
+    assert!(note.ends_with("selected 1 members"), "{note}");
+}
+
+#[test]
+fn text_is_cut_between_characters_and_binary_data_exactly() {
+    let most = limits::RUN_OUTPUT_BYTES_MAX;
+    let mut result = RunResult::new(RunStatus::Ok, "");
+    (result.stdout, result.stderr) = ("€".repeat(most / 2).into(), vec![0x80; most + 1]);
+    result.limit();
+    assert!(result.stdout == "€".repeat(most / 3).as_bytes());
+    assert_eq!(result.stderr.len(), most);
+}
+
+#[test]
+fn a_run_in_a_recording_of_0_2_0_is_read() {
+    let recorded = [1, b'x', 0, 0, 0, 0, 0, 0, 60, 0, 0];
+    assert_eq!(postcard::from_bytes(&recorded), Ok(Run::new("x")));
+    let mut run = Run::new("x");
+    (run.exclude, run.pause, run.wait_for_restart) = (vec![name(1)], SECOND, Some(SECOND));
+    assert_eq!(
+        postcard::from_bytes(&postcard::to_allocvec(&run).unwrap()),
+        Ok(run)
+    );
 }

@@ -9,8 +9,8 @@ use crate::agent::feed::{Feed, Pending, feed, pending};
 use crate::agent::request::Error;
 use crate::driver::options::{Control, Controls};
 
-/// A run on all members, or on some of them. Failed members are selected too, and members that have
-/// left are not.
+/// A run on all members, or on some of them. Failed members are selected too. Members that have
+/// left are selected only if [`Run::to`] names them.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct Run(CoreRun);
@@ -40,6 +40,31 @@ impl Run {
         self
     }
 
+    /// Removes the members with these names from the selection. An unknown name is an error.
+    pub fn exclude<T: AsRef<str>>(mut self, names: impl IntoIterator<Item = T>) -> Self {
+        self.0
+            .exclude
+            .extend(names.into_iter().map(|name| name.as_ref().into()));
+        self
+    }
+
+    /// Keeps a member's place in the batch for this long after it has finished. A restarted agent
+    /// must stay up for this long.
+    pub const fn pause(mut self, pause: Duration) -> Self {
+        self.0.pause = pause;
+        self
+    }
+
+    /// Says that the handlers restart their agent or host. A member keeps its place in the batch
+    /// until a new process is alive, and times out if that takes longer than `limit`.
+    ///
+    /// If this agent is selected, it starts two seconds after the last other result. Its restart
+    /// ends the feed without a result for it.
+    pub const fn wait_for_restart(mut self, limit: Duration) -> Self {
+        self.0.wait_for_restart = Some(limit);
+        self
+    }
+
     /// Runs on at most this many members at once. After an error no more members start, unless
     /// [`Run::max_errors`] allows it.
     pub const fn batch(mut self, batch: Amount) -> Self {
@@ -53,8 +78,8 @@ impl Run {
         self
     }
 
-    /// Sets the time limit for each member, including the wait behind its other handlers. The
-    /// default is one minute.
+    /// Sets the time limit for the handlers of each member. The wait behind its other handlers has
+    /// the same limit again. The default is one minute.
     pub const fn timeout(mut self, timeout: Duration) -> Self {
         self.0.timeout = timeout;
         self
@@ -87,6 +112,9 @@ pub struct RunResult {
     pub truncated: bool,
     /// The time that the handlers took.
     pub duration: Duration,
+    /// Whether the member is unreachable because it left before its turn, which is no error. It is
+    /// never set for a member that [`Run::to`] names.
+    pub has_left: bool,
 }
 
 /// Starts a run.
@@ -95,10 +123,12 @@ pub(super) fn start(controls: &Controls, run: Run) -> Pending<Feed<RunResult>> {
     let (results, feed) = feed(None);
     // Dropping the sender frees the feed if the program has dropped the pending result.
     let mut start = Some((started, feed));
+    let mut left = None;
     let on_update = Box::new(move |update| {
         match (update, start.take()) {
             (RunUpdate::Refused(error), Some((started, _))) => started.send(Err(refusal(&error))),
             (_, Some((started, feed))) => started.send(Ok(feed)),
+            (RunUpdate::Left(member), None) => left = Some(member),
             (RunUpdate::Result(member, result), None) => results.send(RunResult {
                 member: text(member.as_bytes()),
                 status: result.status,
@@ -108,6 +138,7 @@ pub(super) fn start(controls: &Controls, run: Run) -> Pending<Feed<RunResult>> {
                 stderr: result.stderr,
                 truncated: result.truncated,
                 duration: result.duration,
+                has_left: left.take() == Some(member),
             }),
             (_, None) => {}
         }

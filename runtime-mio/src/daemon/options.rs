@@ -92,6 +92,8 @@ pub struct LiveOptions {
     /// Number of events handled at the same time, at most
     /// [`crate::daemon::HANDLER_CONCURRENCY_MAX`]. Upstream handles one.
     pub handler_concurrency: NonZeroUsize,
+    /// Number of runs handled at the same time, in their own queue. `None` queues them as events.
+    pub run_concurrency: Option<NonZeroUsize>,
 }
 
 impl Default for LiveOptions {
@@ -102,6 +104,7 @@ impl Default for LiveOptions {
             event_handlers: Vec::new(),
             handler_limit: None,
             handler_concurrency: NonZeroUsize::MIN,
+            run_concurrency: None,
         }
     }
 }

@@ -359,6 +359,7 @@ impl Parts for Daemon {
         self.report_dropped(context);
         context.request(Asker::Nobody, self.scripts.handlers().unhandled());
         self.clients.log_missed(context.journal);
+        self.scripts.hand_over(context.journal);
     }
 
     fn flush(&mut self, context: &mut Context<'_>) -> bool {

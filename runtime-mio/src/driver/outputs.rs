@@ -43,7 +43,7 @@ impl Driver {
     /// Logs a note of the core, and passes it on.
     pub(crate) fn noted(&mut self, note: Note) {
         self.stirred = true;
-        // A large run has thousands of updates, which would push other lines out of the log.
+        // Of the updates only results are logged, which have their own note.
         if let Note::Run(id, update) = note {
             return self.updated(id, *update);
         }

@@ -209,6 +209,18 @@ fn a_run_has_a_result_for_each_program() {
 }
 
 #[test]
+fn a_run_can_exclude_members_and_wait_for_a_restart() {
+    let [a, b] = pair(|builder| builder);
+    b.on_query("reboot", |_| "soon").expect("a thread");
+    let run = Run::new("reboot")
+        .exclude(["a"])
+        .wait_for_restart(Duration::from_secs(1));
+    let results = a.run(run).wait().expect("it starts").into_iter();
+    let results = Vec::from_iter(results.map(|it| format!("{}: {}", it.member, it.reason)));
+    assert_eq!(results, ["b: it did not restart within 1s"]);
+}
+
+#[test]
 fn only_a_program_with_replay_gets_the_events_before_its_join() {
     let a = agent("a").start().expect("starts");
     a.event("old", "").wait().expect("is sent");

@@ -76,6 +76,7 @@ fn a_reload_takes_over_all_settings_of_handlers_and_signals() {
         skip_leave_on_interrupt: false,
         event_handlers: EventScript::parse(&script).expect("reads"),
         handler_limit: Some(Duration::from_secs(6)),
+        run_concurrency: None,
         handler_concurrency: NonZeroUsize::MIN.saturating_add(1),
     };
     let one = Running::start("t1", |options| {

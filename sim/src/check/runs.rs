@@ -1,11 +1,16 @@
 //! The guarantees of a run: at most one start per member, none on a member that was reported as not
-//! started, the size of the batch, and one result for each member.
+//! started or after the error limit, the size of the batch, a restart before `ok` where one is
+//! awaited, and one result for each member. Times are those of the asker.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use villein_core::{Name, RunId, RunStatus};
+use villein_core::{Name, Run, RunId, RunResult, RunStatus, Time};
 
 use super::Broken;
+
+/// Smaller outputs arrive together with the status.
+const FETCHED_BYTES_MIN: usize = 256;
 
 /// The histories of all runs.
 #[derive(Default)]
@@ -16,6 +21,15 @@ pub(crate) struct RunRules {
 #[derive(Default)]
 struct History {
     batch: usize,
+    pause: Duration,
+    awaits_restart: bool,
+    began: Option<Time>,
+    /// `None` once the error limit is exceeded.
+    errors_left: Option<usize>,
+    /// When the slots of finished members become free.
+    pausing: Vec<Time>,
+    /// The members whose process has ended since the run began, and since their start if they had one.
+    ended: BTreeSet<Name>,
     /// The selected members, with their results.
     members: BTreeMap<Name, Option<RunStatus>>,
     /// The members that were confirmed and have no result yet.
@@ -48,21 +62,37 @@ impl History {
 }
 
 impl RunRules {
-    pub(crate) fn selected(&mut self, id: RunId, members: &[Name], batch: usize) {
+    pub(crate) fn selected(&mut self, id: RunId, members: &[Name], run: &Run, now: Time) {
         let history = self.runs.entry(id).or_default();
-        history.batch = batch;
+        let all = members.len();
+        history.batch = run.batch_size(all).unwrap_or(all);
+        history.errors_left = Some(run.batch.map_or(all, |_| run.max_errors.of(all)));
+        (history.pause, history.began) = (run.pause, Some(now));
+        history.awaits_restart = run.wait_for_restart.is_some();
         history
             .members
             .extend(members.iter().map(|name| (name.clone(), None)));
     }
 
     /// Records that the asker has confirmed a member.
-    pub(crate) fn confirmed(&mut self, id: RunId, name: &Name) -> Result<(), Broken> {
-        let History { running, batch, .. } = self.runs.entry(id).or_default();
-        running.insert(name.clone());
-        check(running.len() <= *batch, "a run keeps to its batch", || {
-            format!("{} members run in a batch of {batch}", running.len())
+    pub(crate) fn confirmed(&mut self, id: RunId, name: &Name, now: Time) -> Result<(), Broken> {
+        let history = self.runs.entry(id).or_default();
+        let rule = "a run confirms no member after its error limit";
+        check(history.errors_left.is_some(), rule, || {
+            format!("{name} is confirmed")
+        })?;
+        history.running.insert(name.clone());
+        history.pausing.retain(|&until| until > now);
+        let (taken, batch) = (history.running.len() + history.pausing.len(), history.batch);
+        check(taken <= batch, "a run keeps to its batch", || {
+            format!("{taken} members hold a slot in a batch of {batch}")
         })
+    }
+
+    pub(crate) fn process_ended(&mut self, name: &Name) {
+        for history in self.runs.values_mut().filter(|it| it.awaits_restart) {
+            history.ended.insert(name.clone());
+        }
     }
 
     /// Records that a member starts its handler.
@@ -71,6 +101,7 @@ impl RunRules {
         let rule = "a run starts at most once on a member, and only on a selected one";
         let is_due = history.members.contains_key(name) && history.started.insert(name.clone());
         check(is_due, rule, || format!("{name} starts run {id}"))?;
+        history.ended.remove(name);
         history.agrees(name)
     }
 
@@ -78,10 +109,30 @@ impl RunRules {
         &mut self,
         id: RunId,
         name: &Name,
-        status: RunStatus,
+        result: &RunResult,
+        now: Time,
     ) -> Result<(), Broken> {
         let history = self.runs.entry(id).or_default();
-        history.running.remove(name);
+        let status = result.status;
+        let has_restarted = history.awaits_restart && status == RunStatus::Ok;
+        let rule = "a member that has to restart is ok only with a new process";
+        check(!has_restarted || history.ended.contains(name), rule, || {
+            format!("{name} still has its old one")
+        })?;
+        // The pause comes before the result of a restart, and overlaps with fetching an output.
+        let was_fetched = result.truncated || result.stdout.len() > FETCHED_BYTES_MIN;
+        if history.running.remove(name)
+            && !has_restarted
+            && !was_fetched
+            && status != RunStatus::Unreachable
+        {
+            history.pausing.push(now + history.pause);
+        }
+        let was_absent = status == RunStatus::Unreachable
+            && (history.began == Some(now) || result.reason == "it has left");
+        if status != RunStatus::Ok && !was_absent {
+            history.errors_left = history.errors_left.and_then(|left| left.checked_sub(1));
+        }
         let is_first = history.members.insert(name.clone(), Some(status)) == Some(None);
         check(is_first, ONE_RESULT, || format!("{name} has another one"))?;
         history.agrees(name)
@@ -108,15 +159,24 @@ mod tests {
 
     const ID: RunId = RunId(1);
 
-    fn two_members() -> (RunRules, Name, Name) {
+    impl RunRules {
+        fn end(&mut self, name: &Name, status: RunStatus) -> Result<(), Broken> {
+            self.result(ID, name, &RunResult::new(status, ""), Time::ZERO)
+        }
+    }
+
+    fn two_members(change: fn(&mut Run)) -> (RunRules, Name, Name) {
         let (mut rules, a, b) = (RunRules::default(), Name::from("a"), Name::from("b"));
-        rules.selected(ID, &[a.clone(), b.clone()], 1);
+        let mut run = Run::new("deploy");
+        run.batch = Some(villein_core::Amount::Count(1));
+        change(&mut run);
+        rules.selected(ID, &[a.clone(), b.clone()], &run, Time::ZERO);
         (rules, a, b)
     }
 
     #[test]
     fn second_and_unselected_starts_are_found() {
-        let (mut rules, a, _) = two_members();
+        let (mut rules, a, _) = two_members(|_| ());
         assert!(rules.started(ID, &a).is_ok());
         assert!(rules.started(ID, &a).is_err());
         assert!(rules.started(ID, &"c".into()).is_err());
@@ -124,20 +184,45 @@ mod tests {
 
     #[test]
     fn a_start_on_an_unreachable_member_is_found_in_either_order() {
-        let (mut rules, a, b) = two_members();
-        assert!(rules.result(ID, &a, RunStatus::Unreachable).is_ok());
+        let (mut rules, a, b) = two_members(|_| ());
+        assert!(rules.end(&a, RunStatus::Unreachable).is_ok());
         assert!(rules.started(ID, &a).is_err());
         assert!(rules.started(ID, &b).is_ok());
-        assert!(rules.result(ID, &b, RunStatus::Skipped).is_err());
+        assert!(rules.end(&b, RunStatus::Skipped).is_err());
     }
 
     #[test]
     fn a_large_batch_and_a_wrong_number_of_results_are_found() {
-        let (mut rules, a, b) = two_members();
-        assert!(rules.confirmed(ID, &a).is_ok());
-        assert!(rules.confirmed(ID, &b).is_err());
-        assert!(rules.result(ID, &a, RunStatus::Ok).is_ok());
+        let (mut rules, a, b) = two_members(|_| ());
+        assert!(rules.confirmed(ID, &a, Time::ZERO).is_ok());
+        assert!(rules.confirmed(ID, &b, Time::ZERO).is_err());
+        assert!(rules.end(&a, RunStatus::Ok).is_ok());
         assert!(rules.done(ID).is_err());
-        assert!(rules.result(ID, &a, RunStatus::Ok).is_err());
+        assert!(rules.end(&a, RunStatus::Ok).is_err());
+    }
+
+    #[test]
+    fn a_start_in_a_pause_or_after_the_error_limit_is_found() {
+        for (status, wait, is_allowed) in [
+            (RunStatus::Ok, 59, false),
+            (RunStatus::Ok, 60, true),
+            (RunStatus::Failed, 60, false),
+        ] {
+            let (mut rules, a, b) = two_members(|run| run.pause = Duration::from_secs(60));
+            assert!(rules.confirmed(ID, &a, Time::ZERO).is_ok());
+            assert!(rules.end(&a, status).is_ok());
+            let later = Time::ZERO + Duration::from_secs(wait);
+            assert_eq!(rules.confirmed(ID, &b, later).is_ok(), is_allowed);
+        }
+    }
+
+    #[test]
+    fn only_a_restart_after_the_start_counts() {
+        let (mut rules, a, _) = two_members(|run| run.wait_for_restart = Some(Run::TIMEOUT));
+        rules.process_ended(&a);
+        assert!(rules.started(ID, &a).is_ok());
+        assert!(rules.end(&a, RunStatus::Ok).is_err());
+        rules.process_ended(&a);
+        assert!(rules.end(&a, RunStatus::Ok).is_ok());
     }
 }

@@ -180,6 +180,8 @@ pub struct HandlerAnswer {
     pub after: Delay,
     /// Its exit code. A handler that fails does not respond to a query.
     pub exit: i32,
+    /// If set, a run that succeeds ends the process, and a new one starts after this time.
+    pub restart: Option<Delay>,
 }
 
 /// Returns the number of the line that contains an offset, starting with 1.

@@ -55,6 +55,8 @@ pub(crate) enum ProcessEvent {
     Revive,
     /// The process exits. If `revives` is set, a supervisor restarts it.
     Stop { revives: bool },
+    /// A handler ends the process, and a new one starts after this time.
+    Restart { down: u64 },
 }
 
 const _: () = assert!(

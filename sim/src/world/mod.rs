@@ -272,6 +272,11 @@ impl<'a> World<'a> {
             }
             ProcessEvent::Drain => self.drain(host),
             ProcessEvent::Revive => self.restart(host, true, None),
+            ProcessEvent::Restart { down } => {
+                self.observer.note_change();
+                self.stop(host, Down::Process);
+                self.agenda.push_for(host, down, ProcessEvent::Revive);
+            }
             ProcessEvent::Stop { revives } => {
                 self.stop(host, Down::Process);
                 if revives {

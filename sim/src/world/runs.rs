@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use villein_core::limits::RUN_SILENCE_MAX;
 use villein_core::time::nanos;
 use villein_core::{
-    Note, Request, RequestId, Run, RunId, RunOffer, RunResult, RunStatus, RunUpdate,
+    Name, Note, Request, RequestId, Run, RunId, RunOffer, RunResult, RunStatus, RunUpdate, Time,
 };
 
 use crate::check::Broken;
@@ -12,7 +13,7 @@ use crate::check::runs::{ONE_RESULT, RunRules};
 use crate::record::words;
 use crate::scenario::{HandlerAnswer, HostId, Scenario};
 use crate::units::join;
-use crate::world::agenda::Agenda;
+use crate::world::agenda::{Agenda, ProcessEvent};
 use crate::world::hosts::{Hosts, Inbound};
 
 /// The runs that steps have started.
@@ -43,7 +44,8 @@ impl<'a> Runs<'a> {
     }
 
     /// Forgets the runs of a process that has ended.
-    pub(super) fn forget(&mut self, host: HostId) {
+    pub(super) fn forget(&mut self, host: HostId, name: &Name) {
+        self.rules.process_ended(name);
         self.asked.retain(|(whose, _), _| *whose != host);
     }
 
@@ -69,9 +71,10 @@ impl<'a> Runs<'a> {
         let node = hosts[host]
             .core()
             .ok_or_else(|| reply(run, "no Villein process runs"))?;
-        // One member after the other may use its timeout, and then fall silent.
-        let each = run.timeout + node.config().swim.probe_interval * 20;
-        let rounds = run.batch.map_or(1, |_| self.scenario.nodes.len() as u64);
+        // One member after the other may use each of its limits, and then fall silent.
+        let limits = (run.timeout + run.wait_for_restart.unwrap_or_default() + run.pause) * 2;
+        let each = limits + RUN_SILENCE_MAX + node.config().swim.probe_interval * 20;
+        let rounds = run.batch.map_or(2, |_| self.scenario.nodes.len() as u64);
         let asked = Asked {
             run: run.clone(),
             id: RunId(0),
@@ -100,7 +103,10 @@ impl<'a> Runs<'a> {
             self.scenario.nodes[host.index()].answers.get(&*name)
         };
         let (after, request) = match note {
-            Note::Run(request, update) => return self.on_update(host, request, *update),
+            Note::Run(request, update) => {
+                let now = hosts[host].local(agenda.now());
+                return self.on_update(host, request, *update, now);
+            }
             Note::RunOffered(offer) if handler(&offer).is_some() => {
                 (0, Request::RunReady(offer.id))
             }
@@ -118,6 +124,10 @@ impl<'a> Runs<'a> {
                 } else {
                     RunResult::new(RunStatus::Timeout, "")
                 };
+                if let Some(down) = handler.restart.filter(|_| result.status == RunStatus::Ok) {
+                    let down = down.draw(hosts.schedule());
+                    agenda.push_for(host, takes + 1, ProcessEvent::Restart { down });
+                }
                 (
                     takes.min(allowed),
                     Request::RunEnded(offer.id, Box::new(result)),
@@ -138,6 +148,7 @@ impl<'a> Runs<'a> {
         host: HostId,
         request: RequestId,
         update: RunUpdate,
+        now: Time,
     ) -> Result<Option<String>, Broken> {
         let Some(Asked { run, id, .. }) = self.asked.get_mut(&(host, request)) else {
             return Ok(None);
@@ -147,16 +158,17 @@ impl<'a> Runs<'a> {
                 id: drawn, members, ..
             } => {
                 *id = drawn;
-                let batch = run.batch_size(members.len()).unwrap_or(members.len());
-                self.rules.selected(drawn, &members, batch);
+                self.rules.selected(drawn, &members, run, now);
                 return Ok(None);
             }
-            RunUpdate::Started(name) => return self.rules.confirmed(*id, &name).map(|()| None),
+            RunUpdate::Started(name) => {
+                return self.rules.confirmed(*id, &name, now).map(|()| None);
+            }
             RunUpdate::Result(name, result) => {
-                return self.rules.result(*id, &name, result.status).map(|()| None);
+                return self.rules.result(*id, &name, &result, now).map(|()| None);
             }
             RunUpdate::Refused(error) => format!("error: {error}"),
-            _ => {
+            RunUpdate::Done => {
                 let groups = self.rules.done(*id)?.into_iter();
                 join(
                     groups.map(|(status, names)| {
@@ -165,6 +177,7 @@ impl<'a> Runs<'a> {
                     ", ",
                 )
             }
+            _ => return Ok(None),
         };
         Ok(self
             .asked

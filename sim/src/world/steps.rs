@@ -176,7 +176,7 @@ impl World<'_> {
                 .close_streams(host, down == Down::Power, agenda);
             self.hosts.stop(host, down, agenda);
             self.script.forget(host);
-            self.runs.forget(host);
+            self.runs.forget(host, self.hosts[host].name());
             self.observe(|observer, scene| observer.stopped(scene, host));
         } else if down == Down::Power {
             self.hosts[host].power_off();

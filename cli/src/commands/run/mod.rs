@@ -1,30 +1,33 @@
 //! The `serf run` command.
 
+mod follow;
+mod json;
 mod node_set;
+mod own_restart;
+mod printer;
 mod report;
 mod results;
 mod shell;
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal as _, Read as _, Write as _};
+use std::io::{self, Read as _};
 use std::process::ExitCode;
-use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 
 use clap::{CommandFactory as _, Parser};
-use serde_json::json;
-use villein::daemon::Signal;
 use villein::daemon::escape_line;
-use villein::daemon::rpc::protocol::{RunRecord, RunSelection};
+use villein::daemon::rpc::protocol::{self as rpc, RunSelection};
 use villein_core::limits::RUN_PAYLOAD_BYTES_MAX;
-use villein_core::{Amount, Name, Run};
+use villein_core::time::nanos;
+use villein_core::{Amount, Name, Run, RunError, RunResult, RunStatus};
 
+use self::follow::{Follower, HEARTBEAT_LIMIT};
+use self::printer::{Format, Printer};
 use self::report::Report;
 use self::results::Results;
 use super::stopwatch;
 use crate::agent::tag_pair;
 use crate::go::duration;
-use crate::output::{self, Form, Output, OutputArgs, lossy};
 use crate::rpc::{Client, RpcArgs, RpcError, newer_command};
 use crate::{args, ui};
 
@@ -33,7 +36,8 @@ use crate::{args, ui};
 /// reads it from standard input. The first Ctrl-C starts no more members, the second one exits.
 ///
 /// The exit code is 0 if all members are ok, 1 if nothing was sent, 2 if some failed, timed out,
-/// have no handler or were skipped, 3 if some are unreachable or unknown, and 130 after Ctrl-C.
+/// have no handler or were skipped, 3 if some are unreachable or unknown, 4 if the report could not
+/// be written, and 130 after Ctrl-C.
 #[derive(Debug, Parser)]
 #[command(
     about = "Run a handler on many members, with a result for each",
@@ -42,14 +46,19 @@ use crate::{args, ui};
 #[command(override_usage = "serf run [options] name [payload]")]
 #[command(
     after_help = "serf run uptime\nserf run -node='web[01-30],db1' reload\n\
-                        serf run -tag role=web -batch=10% -max-errors=1 deploy v42"
+                        serf run -tag role=web -batch=10% -max-errors=1 deploy v42\n\
+                        serf run -batch=1 -wait-for-restart=10m -pause=30s reboot"
 )]
 pub(crate) struct RunArgs {
-    #[command(flatten)]
-    output: OutputArgs,
+    /// Output format: text, json, or jsonl for one line per result as it arrives
+    #[arg(long, value_name = "FORMAT", default_value = "text")]
+    format: String,
     #[arg(long, value_name = "SET")]
     #[arg(help = "Select only these members: names or ranges, such as web[01-30],db1")]
     node: Vec<OsString>,
+    /// Remove these members from the selection
+    #[arg(long, value_name = "SET")]
+    exclude: Vec<OsString>,
     /// Select only members with a tag whose whole value matches
     #[arg(long, value_name = "KEY=REGEXP")]
     tag: Vec<OsString>,
@@ -59,9 +68,18 @@ pub(crate) struct RunArgs {
     /// With -batch, start no more members after more errors than this, such as 1 or 5% (default 0)
     #[arg(long, value_name = "NUMBER")]
     max_errors: Option<Amount>,
-    /// Time limit for each member, including the wait behind its other handlers
+    /// Time limit for the handler on each member, and separately for its wait behind other handlers
     #[arg(long, value_name = "DURATION", value_parser = duration::parse, default_value = "60s")]
     timeout: i64,
+    /// The handler restarts the agent or its host: wait up to this long for each member to return
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    wait_for_restart: Option<i64>,
+    /// Wait this long after each member before its slot is reused. A restarted agent must stay up
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    pause: Option<i64>,
+    /// Print a line to standard error when a member starts and when it ends
+    #[arg(long)]
+    verbose: bool,
     /// List the selected members, and run nothing
     #[arg(long)]
     dry_run: bool,
@@ -71,9 +89,6 @@ pub(crate) struct RunArgs {
 
 /// The payload operand that stands for standard input.
 const STDIN: &[u8] = b"-";
-/// Interval at which the command looks for Ctrl-C and updates its progress.
-const TICK: Duration = Duration::from_millis(50);
-const INTERRUPTED: u8 = 130;
 
 /// Runs the command. Errors go to standard error, so that standard output is only the report.
 pub(crate) fn run(words: &[OsString]) -> ExitCode {
@@ -91,21 +106,26 @@ fn execute(words: &[OsString]) -> Result<u8, String> {
         reject_late_flags(&operands).map_err(usage)?;
     }
     let operands = Vec::from_iter(operands.into_iter().map(OsString::into_encoded_bytes));
-    let form = args
-        .output
-        .form()
-        .map_err(|_| usage("-format must be text or json".into()))?;
+    let format = Format::parse(&args.format).map_err(usage)?;
     let run = args.request(&operands).map_err(usage)?;
     let mut client = Client::connect(&args.rpc)?;
-    let (sender, interrupts) = sync_channel(2);
-    super::on_signal(&[Signal::Interrupt], move || _ = sender.try_send(()))?;
+    check_support(&mut client, &run)?;
+    if run.dry_run {
+        let mut selection = select(&mut client, &run)?;
+        adopt_named(&mut selection);
+        return printer::dry_run(format, &run, &selection).map(|()| 0);
+    }
+    let signals = follow::listen()?;
     let began = stopwatch();
-    let (seq, selection) = match client.run((&run).into()) {
+    let request = rpc::Run {
+        heartbeat: nanos(HEARTBEAT_LIMIT),
+        ..(&run).into()
+    };
+    let (seq, mut selection) = match client.run(request) {
         Ok(started) => started,
         Err(error @ RpcError::Refused(_)) => {
             return Err(format!("Error: {}", newer_command(&error)));
         }
-        Err(error) if run.dry_run => return Err(format!("Error: {error}")),
         // The agent may have read the request, so exit code 1 would promise too much.
         Err(error) => {
             ui::complain(format!(
@@ -114,40 +134,57 @@ fn execute(words: &[OsString]) -> Result<u8, String> {
             return Ok(3);
         }
     };
-    if !selection.left.is_empty() {
-        let names = node_set::fold(selection.left.iter().map(Vec::as_slice));
-        ui::complain(
-            [
-                b"Not selected, because they have left: ",
-                &escape_line(&names)[..],
-            ]
-            .concat(),
-        );
-    }
-    if run.dry_run {
-        return output::show(&DryRun(&run, selection), form).map(|()| 0);
-    }
-    let mut results = Results::new(selection.members);
-    let is_interrupted = follow((&mut client, seq), &interrupts, &mut results);
-    // A closed connection also stops the run, and printing may block.
-    drop(client);
+    let adopted = adopt_named(&mut selection);
     let report = Report {
         id: &selection.id,
         run: &run,
         operands: &operands,
         rpc_addr: args.rpc.rpc_addr.as_deref(),
-        results: &results,
-        took: began.elapsed(),
+        results: Results::new(selection.members, selection.left),
+        took: Duration::ZERO,
     };
-    match form {
-        Form::Text => report.lines(|line| ui::print(line)),
-        Form::Json => output::show_json(&report.json())?,
+    let mut printer = Printer::new(report, format, args.verbose, began);
+    for name in adopted {
+        printer.on_result(&name, RunResult::new(RunStatus::Unreachable, "it has left"));
     }
-    Ok(if is_interrupted {
-        INTERRUPTED
-    } else {
-        results.exit_code()
-    })
+    let follower = Follower::new(printer, signals);
+    Ok(follower.follow(client, seq, &args.rpc, selection.process))
+}
+
+/// Returns the members that a run would select.
+fn select(client: &mut Client, run: &Run) -> Result<RunSelection, String> {
+    let reply = client.run(rpc::Run {
+        dry_run: true,
+        ..run.into()
+    });
+    let (_, selection) = reply.map_err(|error| format!("Error: {}", newer_command(&error)))?;
+    Ok(selection)
+}
+
+/// Fails if the agent would ignore a flag, as 0.2.0 does with fields that it does not know.
+fn check_support(client: &mut Client, run: &Run) -> Result<(), String> {
+    let flags = [
+        ("-wait-for-restart", run.wait_for_restart.is_some()),
+        ("-pause", !run.pause.is_zero()),
+        ("-exclude", !run.exclude.is_empty()),
+    ];
+    match flags.into_iter().find(|(_, is_set)| *is_set) {
+        Some((flag, _)) if select(client, run)?.process.is_empty() => Err(format!(
+            "Error: the asking agent runs Villein 0.2.0, which is too old for {flag}. Upgrade and \
+             restart it first, or ask a newer one with -rpc-addr. Nothing was started"
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Adds the named members that an agent of 0.2.0 has omitted because they have left, and returns
+/// them.
+fn adopt_named(selection: &mut RunSelection) -> Vec<Vec<u8>> {
+    if !selection.process.is_empty() {
+        return Vec::new();
+    }
+    selection.members.extend_from_slice(&selection.left);
+    std::mem::take(&mut selection.left)
 }
 
 /// Flags end at the first operand, so `serf run deploy -dry-run` would deploy with that payload.
@@ -187,18 +224,24 @@ impl RunArgs {
                 "-max-errors needs -batch, because otherwise all members start at once".into(),
             );
         }
-        let mut run = Run::new(name);
-        if !self.node.is_empty() {
-            let names = node_set::expand(self.node.iter().map(|set| set.as_encoded_bytes()))?;
-            run.nodes = Some(names.iter().map(Name::new).collect());
+        if self.pause.is_some() && self.batch.is_none() && self.wait_for_restart.is_none() {
+            return Err("-pause needs -batch, because otherwise all members start at once".into());
         }
+        let mut run = Run::new(name);
+        run.nodes = Some(names("-node", &self.node)?).filter(|it| !it.is_empty());
+        run.exclude = names("-exclude", &self.exclude)?;
         let tags = self.tag.iter().map(|tag| tag_pair(tag.as_encoded_bytes()));
         run.tags = tags
             .collect::<Result<_, _>>()
             .map_err(|error| format!("{error}: expected KEY=REGEXP"))?;
         (run.batch, run.dry_run) = (self.batch, self.dry_run);
         run.max_errors = self.max_errors.unwrap_or(run.max_errors);
-        run.timeout = Duration::from_nanos(self.timeout.try_into().unwrap_or(0));
+        let duration = |nanos: i64| nanos.try_into().ok().map(Duration::from_nanos);
+        run.timeout = duration(self.timeout).unwrap_or_default();
+        run.wait_for_restart = self
+            .wait_for_restart
+            .map(|it| duration(it).unwrap_or_default());
+        run.pause = duration(self.pause.unwrap_or(0)).ok_or_else(|| RunError::Pause.to_string())?;
         run.check().map_err(|error| error.to_string())?;
         run.payload = if payload == STDIN {
             read_payload()?
@@ -208,6 +251,11 @@ impl RunArgs {
         run.check().map_err(|error| error.to_string())?;
         Ok(run)
     }
+}
+
+fn names(flag: &str, sets: &[OsString]) -> Result<Vec<Name>, String> {
+    let names = node_set::expand(flag, sets.iter().map(|set| set.as_encoded_bytes()))?;
+    Ok(names.iter().map(Name::new).collect())
 }
 
 /// Reads standard input, up to one byte beyond the limit.
@@ -221,93 +269,4 @@ fn read_payload() -> Result<Box<[u8]>, String> {
         return Err("standard input is empty: pipe the payload in, or leave out '-'".into());
     }
     Ok(payload.into())
-}
-
-/// Collects the results until each member has one. Returns `true` after Ctrl-C.
-fn follow(
-    (client, seq): (&mut Client, u64),
-    interrupts: &Receiver<()>,
-    results: &mut Results,
-) -> bool {
-    const LOST: &str = "the connection to the asking agent was lost";
-    let mut progress = Progress::new();
-    let mut is_interrupted = false;
-    let (started, others) = loop {
-        if interrupts.try_recv().is_ok() {
-            if std::mem::replace(&mut is_interrupted, true) {
-                break ("still running", "the asking agent did not report it");
-            }
-            progress.clear();
-            ui::complain(
-                "Starting no more members. Press Ctrl-C again to stop waiting for the running ones.",
-            );
-            // If the connection is lost, the next read notices that.
-            _ = client.stop_run(seq);
-        }
-        match client.next_run_record(TICK) {
-            Ok(Some(RunRecord::Started(name))) => results.start(name.as_bytes()),
-            Ok(Some(RunRecord::Result(name, result))) => results.add(name.as_bytes(), result),
-            Ok(Some(RunRecord::Done)) => break (LOST, LOST),
-            Ok(None) => {}
-            Err(_) => {
-                break (
-                    "it started, and then the connection to the asking agent was lost",
-                    LOST,
-                );
-            }
-        }
-        progress.show(results);
-    };
-    progress.clear();
-    results.give_up(started, others);
-    is_interrupted
-}
-
-/// A line on standard error that is rewritten as results arrive, if that is a terminal.
-struct Progress {
-    is_terminal: bool,
-    updated: std::time::Instant,
-    is_shown: bool,
-}
-
-impl Progress {
-    fn new() -> Self {
-        Self {
-            is_terminal: io::stderr().is_terminal(),
-            updated: stopwatch(),
-            is_shown: false,
-        }
-    }
-
-    fn show(&mut self, results: &Results) {
-        if self.is_terminal && self.updated.elapsed() >= 2 * TICK {
-            (self.updated, self.is_shown) = (stopwatch(), true);
-            _ = write!(io::stderr(), "\r{}\x1b[K", results.progress());
-        }
-    }
-
-    fn clear(&mut self) {
-        if std::mem::take(&mut self.is_shown) {
-            _ = write!(io::stderr(), "\r\x1b[K");
-        }
-    }
-}
-
-/// The members that a run would select.
-struct DryRun<'a>(&'a Run, RunSelection);
-
-impl Output for DryRun<'_> {
-    fn text(&self) -> Vec<u8> {
-        let names = Vec::from_iter(self.1.members.iter().map(|name| escape_line(name)));
-        names.join(&b'\n')
-    }
-
-    fn json(&self) -> serde_json::Value {
-        let members = self.1.members.iter();
-        json!({
-            "name": lossy(&self.0.name),
-            "summary": { "selected": members.len() },
-            "members": Vec::from_iter(members.map(|name| json!({ "name": lossy(name) }))),
-        })
-    }
 }

@@ -1,4 +1,5 @@
 //! Sets of member names, such as `web[01-30,35],db1`. A backslash makes the next character literal.
+//! A set may be the content of a file, with one item per line, comments and a byte order mark.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,12 +10,16 @@ const NAMES_MAX: usize = 50_000;
 const BYTES_MAX: usize = 700 << 10;
 /// Maximum digits of a number in a range.
 const DIGITS_MAX: usize = 18;
+const BOM: &[u8] = "\u{feff}".as_bytes();
 
-/// Returns the names in these sets.
-pub(super) fn expand<'a>(sets: impl Iterator<Item = &'a [u8]>) -> Result<Vec<Vec<u8>>, String> {
+/// Returns the names in the values of a flag.
+pub(super) fn expand<'a>(
+    flag: &str,
+    sets: impl Iterator<Item = &'a [u8]>,
+) -> Result<Vec<Vec<u8>>, String> {
     let mut names = Vec::new();
     for set in sets {
-        let invalid = |why| format!("invalid -node '{:.80}': {why}", lossy(set));
+        let invalid = |why| format!("invalid {flag} '{:.80}': {why}", lossy(set));
         let before = names.len();
         expand_one(set, &mut names).map_err(invalid)?;
         // An unset shell variable must not select all members.
@@ -38,7 +43,10 @@ fn too_many() -> String {
 fn expand_one(mut set: &[u8], names: &mut Vec<Vec<u8>>) -> Result<(), String> {
     // The names of the current item, as far as it has been read. They grow in step.
     let mut item = vec![Vec::new()];
+    let mut is_line_start = true;
     loop {
+        set = skip_filler(set, item[0].is_empty(), is_line_start);
+        is_line_start = matches!(set, [b'\n' | b'\r', ..]);
         let (literal, rest) = match set {
             // Names have no control characters, so a list can have one per line.
             [] | [b',' | b'\n' | b'\r', ..] => {
@@ -74,11 +82,28 @@ fn expand_one(mut set: &[u8], names: &mut Vec<Vec<u8>>) -> Result<(), String> {
     }
 }
 
+/// Skips a byte order mark, blanks around an item, and a comment.
+fn skip_filler(mut set: &[u8], is_item_start: bool, is_line_start: bool) -> &[u8] {
+    if is_item_start {
+        set = set.strip_prefix(BOM).unwrap_or(set);
+    }
+    let blanks = set.iter().take_while(|byte| b" \t".contains(byte)).count();
+    match &set[blanks..] {
+        rest @ [b'#', ..] if is_line_start || blanks > 0 => {
+            let end = rest.iter().position(|byte| b"\r\n".contains(byte));
+            &rest[end.unwrap_or(rest.len())..]
+        }
+        rest @ ([] | [b',' | b'\n' | b'\r', ..]) => rest,
+        rest if is_item_start => rest,
+        _ => set,
+    }
+}
+
 /// Expands the text between brackets to at most `most` numbers. Those of a range have at least the
 /// digits of its first one.
 fn numbers(text: &str, most: usize) -> Result<Vec<String>, String> {
     let mut numbers = Vec::new();
-    for range in text.split(',') {
+    for range in text.split(',').map(str::trim) {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
         let (Some(low), Some(high)) = (number(first.as_bytes()), number(last.as_bytes())) else {
             return Err(format!(
@@ -197,7 +222,7 @@ fn ranges(numbers: &BTreeSet<(usize, u64)>) -> String {
 
 fn escape(text: &[u8]) -> Vec<u8> {
     let escaped = |&byte: &u8| {
-        br",[]\"
+        br",[]\# "
             .contains(&byte)
             .then_some(b'\\')
             .into_iter()
@@ -211,7 +236,7 @@ mod tests {
     use super::*;
 
     fn expanded(set: &str) -> Result<String, String> {
-        let names = expand([set.as_bytes()].into_iter())?;
+        let names = expand("-node", [set.as_bytes()].into_iter())?;
         Ok(lossy(&names.join(&b' ')))
     }
 
@@ -226,6 +251,23 @@ mod tests {
         ] {
             assert_eq!(expanded(set).as_deref(), Ok(names));
         }
+    }
+
+    #[test]
+    fn lists_are_read_as_people_save_them() {
+        for (set, names) in [
+            (
+                "\u{feff}# front, [old]\r\na\r\n\r\n\u{feff}b # rack 3",
+                &["a", "b"][..],
+            ),
+            (" a \n\tb,  c[1, 2]\t\n  # d", &["a", "b", "c1", "c2"]),
+            ("db#2,#3,my host", &["db#2", "#3", "my host"]),
+            (r"\#a,b\ #c,d\ ", &["#a", "b #c", "d "]),
+        ] {
+            let found = expand("-node", [set.as_bytes()].into_iter()).unwrap();
+            assert_eq!(Vec::from_iter(found.iter().map(|it| lossy(it))), names);
+        }
+        assert!(expanded("# nobody\n").unwrap_err().contains("no name"));
     }
 
     #[test]
@@ -271,6 +313,8 @@ mod tests {
             "[",
             "\\",
             "-",
+            "#",
+            " ",
             "1234567890123456789",
         ];
         let all = parts.map(|one| parts.map(|two| parts.map(|three| [one, two, three].concat())));
@@ -279,7 +323,7 @@ mod tests {
             let names = BTreeSet::from_iter(all.iter().skip(1).step_by(step).cloned());
             let set = fold(names.iter().map(Vec::as_slice));
             assert_eq!(
-                BTreeSet::from_iter(expand([&set[..]].into_iter()).unwrap()),
+                BTreeSet::from_iter(expand("-node", [&set[..]].into_iter()).unwrap()),
                 names
             );
         }

@@ -1,75 +1,94 @@
-//! The report of a run, as text or JSON.
+//! The report of a run, as text.
 
-use std::collections::BTreeMap;
+use std::io::{self, Write};
 use std::time::Duration;
 
-use serde_json::{Map, Value, json};
 use villein::daemon::escape_lines;
 use villein_core::compact_sort::CompactSort as _;
 use villein_core::go_text::GoDuration;
-use villein_core::keyring::encode_base64;
-use villein_core::{Run, RunResult, RunStatus};
+use villein_core::{Name, Run, RunResult, RunStatus};
 
-use super::results::{Members, Results};
+use super::results::Results;
 use super::{STDIN, node_set, shell};
-use crate::output::{lossy, shown};
+use crate::output::shown;
 
 /// The beginnings of the lines that a member's output must not imitate.
 const RESERVED: [&[u8]; 2] = [b"==", b"Retry:"];
 
-/// A run that is over.
+/// A run with its results so far.
 pub(super) struct Report<'a> {
     pub(super) id: &'a [u8],
     pub(super) run: &'a Run,
     /// The name and the payload as they were typed.
     pub(super) operands: &'a [Vec<u8>],
     pub(super) rpc_addr: Option<&'a str>,
-    pub(super) results: &'a Results,
+    pub(super) results: Results,
     pub(super) took: Duration,
 }
 
 /// Members with equal results.
-type Group<'a> = (&'a RunResult, &'a Members);
+type Group<'a> = (&'a RunResult, Vec<usize>);
 
 impl Report<'_> {
-    /// Passes each line of the text to `print`. Problems come last.
-    pub(super) fn lines(&self, mut print: impl FnMut(&[u8])) {
-        let mut groups = Vec::from_iter(&self.results.groups);
-        groups.compact_sort_by_key(|(result, members)| (result.status, members.keys().next()));
+    /// Writes the results of the members from this index on. Problems come last.
+    pub(super) fn write_results(&self, first: usize, out: &mut dyn Write) -> io::Result<()> {
+        let mut print = |line: &[u8]| out.write_all(line).and_then(|()| out.write_all(b"\n"));
+        let mut groups = Vec::from_iter(self.results.groups.iter().map(|(result, members)| {
+            (
+                result,
+                Vec::from_iter(members.range(first..).map(|(&index, _)| index)),
+            )
+        }));
+        groups.retain(|(_, members)| !members.is_empty());
+        groups.compact_sort_by_key(|(result, members)| (result.status, members[0]));
         let ok = groups.partition_point(|(result, _)| result.status == RunStatus::Ok);
         let is_table = ok > 1 && groups[..ok].iter().all(is_one_line);
         for (result, members) in groups {
-            let names = self.names(members.keys());
+            let names = self.names(members.iter());
             if is_table && result.status == RunStatus::Ok {
                 let line = result.stdout.trim_ascii_end();
-                print(&guarded(&[&names, &b": "[..], line].concat()));
+                print(&guarded(&[&names, &b": "[..], line].concat()))?;
                 continue;
             }
             let count = Some(members.len()).filter(|&count| count > 1);
             let count = count.map(|count| format!(" ({count})")).unwrap_or_default();
             let status = shown(result.to_string().as_bytes());
-            print(format!("== {}{count}: {status}", shown(&names)).as_bytes());
+            print(format!("== {}{count}: {status}", shown(&names)).as_bytes())?;
             if result.truncated && !(result.stdout.is_empty() && result.stderr.is_empty()) {
-                print(b"[truncated: only the last 1 MiB of each output is shown]");
+                print(b"[truncated: only the last 1 MiB of each output is shown]")?;
             }
-            lines_of(&result.stdout).for_each(|line| print(&guarded(line)));
+            lines_of(&result.stdout).try_for_each(|line| print(&guarded(line)))?;
             lines_of(&result.stderr)
-                .for_each(|line| print(&guarded(&[b"stderr: ", line].concat())));
+                .try_for_each(|line| print(&guarded(&[b"stderr: ", line].concat())))?;
         }
-        print(self.summary().as_bytes());
-        if let Some(command) = self.retry() {
-            print(format!("Retry: {command}").as_bytes());
-        }
-        let unknown = self.with_status(|status| status == RunStatus::Unknown);
+        Ok(())
+    }
+
+    /// Returns the lines after the results: the summary, and what to do next.
+    pub(super) fn footer(&self) -> String {
+        let mut lines = Vec::from_iter(left_line(&self.results.left));
+        lines.push(self.summary());
+        lines.extend(
+            self.missing_handler()
+                .or_else(|| Some(format!("Retry: {}", self.retry()?))),
+        );
+        let unknown = shown(&self.with_status(|status| status == RunStatus::Unknown));
         if !unknown.is_empty() {
-            print(
-                format!(
-                    "Check before a retry, because the handler may have run: {}",
-                    shown(&unknown)
-                )
-                .as_bytes(),
-            );
+            lines.push(format!(
+                "Check before a retry, because the handler may have run: {unknown}"
+            ));
         }
+        lines.join("\n")
+    }
+
+    /// Returns a hint if all results are `no-handler`, because a retry would not help.
+    fn missing_handler(&self) -> Option<String> {
+        let has_reason = self.results.groups.keys().any(|it| !it.reason.is_empty());
+        let disabled = if has_reason { " and accepts runs" } else { "" };
+        let name = shown(&self.run.name);
+        self.results.counts.keys().eq([&RunStatus::NoHandler]).then(|| {
+            format!("Of those selected, no member has a handler query:{name}{disabled}. `serf info` lists an agent's handlers.")
+        })
     }
 
     fn names<'i>(&self, indexes: impl Iterator<Item = &'i usize>) -> Vec<u8> {
@@ -85,10 +104,11 @@ impl Report<'_> {
     fn summary(&self) -> String {
         let counts = self.results.counts.iter();
         let counts = Vec::from_iter(counts.map(|(status, count)| format!("{count} {status}")));
-        let (all, seconds) = (self.results.names.len(), self.took.as_secs_f64());
+        let (all, seconds) = (self.results.selected(), self.took.as_secs_f64());
         let (plural, decimals) = (if all == 1 { "" } else { "s" }, usize::from(seconds < 10.0));
+        let colon = if counts.is_empty() { "" } else { ": " };
         format!(
-            "{all} member{plural}: {} ({seconds:.decimals$}s)",
+            "{all} member{plural}{colon}{} ({seconds:.decimals$}s)",
             counts.join(", ")
         )
     }
@@ -103,6 +123,10 @@ impl Report<'_> {
         }
         let selected = self.results.names.len();
         let mut words = vec![format!("serf run -node={}", shell::quote(&names))];
+        if !self.run.exclude.is_empty() {
+            let excluded = node_set::fold(self.run.exclude.iter().map(Name::as_bytes));
+            words.push(format!("-exclude={}", shell::quote(&excluded)));
+        }
         if let Some(batch) = self.run.batch_size(selected) {
             words.push(format!("-batch={batch}"));
             let max_errors = self.run.max_errors.of(selected);
@@ -110,6 +134,12 @@ impl Report<'_> {
         }
         if self.run.timeout != Run::TIMEOUT {
             words.push(format!("-timeout={}", GoDuration(self.run.timeout)));
+        }
+        if let Some(wait) = self.run.wait_for_restart {
+            words.push(format!("-wait-for-restart={}", GoDuration(wait)));
+        }
+        if !self.run.pause.is_zero() {
+            words.push(format!("-pause={}", GoDuration(self.run.pause)));
         }
         let rpc_addr = self.rpc_addr.map(|addr| shell::quote(addr.as_bytes()));
         words.extend(rpc_addr.map(|addr| format!("-rpc-addr={addr}")));
@@ -123,54 +153,12 @@ impl Report<'_> {
         words.extend(self.operands.iter().map(|operand| shell::quote(operand)));
         Some(words.join(" "))
     }
-
-    pub(super) fn json(&self) -> Value {
-        let mut summary = Map::from_iter([("selected".into(), self.results.names.len().into())]);
-        let counts = self.results.counts.iter();
-        summary.extend(counts.map(|(status, &count)| (status.to_string(), count.into())));
-        let mut members = BTreeMap::new();
-        for (result, group) in &self.results.groups {
-            for (&index, &details) in group {
-                members.insert(
-                    index,
-                    member_json(&self.results.names[index], result, details),
-                );
-            }
-        }
-        json!({
-            "id": lossy(self.id),
-            "name": lossy(&self.run.name),
-            "summary": summary,
-            "members": Value::from_iter(members.into_values()),
-        })
-    }
 }
 
-fn member_json(
-    name: &[u8],
-    result: &RunResult,
-    (duration, exit_code): (Duration, Option<i32>),
-) -> Value {
-    let mut member = json!({
-        "name": lossy(name),
-        "status": result.status.as_str(),
-        "reason": result.reason,
-        "exit_code": exit_code,
-        "stdout": lossy(&result.stdout),
-        "stderr": lossy(&result.stderr),
-        "truncated": result.truncated,
-        "duration_ms": u64::try_from(duration.as_millis()).unwrap_or(u64::MAX),
-    });
-    for (key, bytes) in [
-        ("name", name),
-        ("stdout", &result.stdout),
-        ("stderr", &result.stderr),
-    ] {
-        if str::from_utf8(bytes).is_err() {
-            member[format!("{key}_base64")] = encode_base64(bytes).into();
-        }
-    }
-    member
+/// Returns the line about the members that match but have left, if there are any.
+pub(super) fn left_line(left: &[Vec<u8>]) -> Option<String> {
+    let names = shown(&node_set::fold(left.iter().map(Vec::as_slice)));
+    (!left.is_empty()).then(|| format!("Not selected, because they have left: {names}"))
 }
 
 /// Returns `true` for a single member with one line of output and nothing else to show.
@@ -220,6 +208,7 @@ mod tests {
                 .iter()
                 .map(|(name, _)| name.clone().into())
                 .collect(),
+            Vec::new(),
         );
         for (name, result) in members.into_iter().rev() {
             results.add(name.as_bytes(), result);
@@ -229,12 +218,12 @@ mod tests {
             run,
             operands: &Vec::from_iter(operands.iter().map(|it| it.as_bytes().to_vec())),
             rpc_addr: None,
-            results: &results,
+            results,
             took: Duration::from_secs(41),
         };
-        let mut text = String::new();
-        report.lines(|line| text += &(lossy(line) + "\n"));
-        text
+        let mut text = Vec::new();
+        report.write_results(0, &mut text).unwrap();
+        String::from_utf8(text).unwrap() + &report.footer() + "\n"
     }
 
     #[test]
@@ -263,6 +252,18 @@ mod tests {
         Retry: serf run -node='web[017,088-089,119-300]' -batch=30 -max-errors=1 deploy v42
         Check before a retry, because the handler may have run: web020
         ");
+    }
+
+    #[test]
+    fn the_retry_line_keeps_the_flags_of_a_rollout() {
+        let mut run = Run::new("reboot");
+        (run.batch, run.exclude) = (Some(Amount::Count(1)), vec!["canary".into()]);
+        (run.wait_for_restart, run.pause) = (Some(Run::TIMEOUT), Duration::from_secs(5));
+        let members = vec![("db #2".into(), result(RunStatus::Timeout, "", "", ""))];
+        assert_eq!(
+            text(&run, &["reboot"], members).lines().last().unwrap(),
+            r"Retry: serf run -node='db\ \#2' -exclude=canary -batch=1 -wait-for-restart=1m0s -pause=5s reboot"
+        );
     }
 
     #[test]

@@ -1,13 +1,17 @@
 //! The results of a run. Equal ones are kept once.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
+use villein_core::compact_sort::CompactSort as _;
 use villein_core::{RunResult, RunStatus};
+
+use crate::commands::stopwatch;
+use crate::output::shown;
 
 /// The duration and the exit code of members, by their indexes. The text shows neither, so they
 /// must not split a group.
-pub(super) type Members = BTreeMap<usize, (Duration, Option<i32>)>;
+type Members = BTreeMap<usize, (Duration, Option<i32>)>;
 
 /// The results of the selected members.
 pub(super) struct Results {
@@ -15,26 +19,74 @@ pub(super) struct Results {
     pub(super) names: Vec<Vec<u8>>,
     /// The members without a result, with their indexes.
     open: BTreeMap<Vec<u8>, usize>,
-    running: BTreeSet<usize>,
+    running: BTreeMap<usize, Running>,
+    /// The members that match, but have left before or during the run. They get no result.
+    pub(super) left: Vec<Vec<u8>>,
     /// The members with their details, by the rest of their result.
     pub(super) groups: BTreeMap<RunResult, Members>,
     /// The number of members with each status.
     pub(super) counts: BTreeMap<RunStatus, usize>,
 }
 
+/// A member that has started.
+struct Running {
+    since: Instant,
+    /// The result of its handlers, while its restart is awaited.
+    handlers: Option<RunResult>,
+}
+
 impl Results {
-    pub(super) fn new(names: Vec<Vec<u8>>) -> Self {
+    pub(super) fn new(names: Vec<Vec<u8>>, left: Vec<Vec<u8>>) -> Self {
         Self {
             open: names.iter().cloned().zip(0..).collect(),
             names,
-            running: BTreeSet::new(),
+            left,
+            running: BTreeMap::new(),
             groups: BTreeMap::new(),
             counts: BTreeMap::new(),
         }
     }
 
     pub(super) fn start(&mut self, name: &[u8]) {
-        self.running.extend(self.open.get(name));
+        let running = Running {
+            since: stopwatch(),
+            handlers: None,
+        };
+        self.running
+            .extend(self.open.get(name).map(|&index| (index, running)));
+    }
+
+    pub(super) fn await_restart(&mut self, name: &[u8], handlers: RunResult) {
+        if let Some(running) = self.open.get(name).and_then(|it| self.running.get_mut(it)) {
+            running.handlers = Some(handlers);
+        }
+    }
+
+    pub(super) fn leave(&mut self, name: &[u8]) {
+        if let Some((name, index)) = self.open.remove_entry(name) {
+            self.running.remove(&index);
+            self.left.push(name);
+        }
+    }
+
+    pub(super) fn is_open(&self, name: &[u8]) -> bool {
+        self.open.contains_key(name)
+    }
+
+    pub(super) fn is_running(&self, name: &[u8]) -> bool {
+        self.open
+            .get(name)
+            .is_some_and(|it| self.running.contains_key(it))
+    }
+
+    /// Returns the result of a member's handlers, if only its restart is missing.
+    pub(super) fn handlers(&self, name: &[u8]) -> Option<&RunResult> {
+        self.running.get(self.open.get(name)?)?.handlers.as_ref()
+    }
+
+    /// Returns the number of members that have a result or will get one.
+    pub(super) fn selected(&self) -> usize {
+        self.counts.values().sum::<usize>() + self.open.len()
     }
 
     pub(super) fn add(&mut self, name: &[u8], mut result: RunResult) {
@@ -53,25 +105,24 @@ impl Results {
             .insert(index, details);
     }
 
-    /// Makes all members without a result `unknown`, with one reason for those that have `started`
-    /// and one for the `others`.
-    pub(super) fn give_up(&mut self, started: &str, others: &str) {
-        for (name, index) in self.open.clone() {
-            let reason = if self.running.contains(&index) {
-                started
-            } else {
-                others
-            };
-            self.add(&name, RunResult::new(RunStatus::Unknown, reason));
-        }
-    }
-
-    /// Returns a short line about a run in progress.
+    /// Returns a line about a run in progress, with the members that have been running longest.
     pub(super) fn progress(&self) -> String {
-        let (all, running) = (self.names.len(), self.running.len());
+        let (all, running) = (self.selected(), self.running.len());
         let done = all - self.open.len();
         let problems = done - self.counts.get(&RunStatus::Ok).unwrap_or(&0);
-        format!("{done}/{all} done, {running} running, {problems} not ok")
+        let mut line = format!("{done}/{all} done, {problems} not ok, {running} running");
+        let mut oldest = Vec::from_iter(&self.running);
+        oldest.compact_sort_by_key(|&(&index, it)| (it.since, index));
+        for (separator, (&index, it)) in [": ", ", ", ", "].into_iter().zip(oldest) {
+            let (name, seconds) = (shown(&self.names[index]), it.since.elapsed().as_secs());
+            let state = if it.handlers.is_some() {
+                "restarting, "
+            } else {
+                ""
+            };
+            line += &format!("{separator}{name} ({state}{seconds}s)");
+        }
+        line
     }
 
     pub(super) fn exit_code(&self) -> u8 {
@@ -81,5 +132,26 @@ impl Results {
             _ => 3,
         };
         self.counts.keys().map(code).max().unwrap_or(0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_names_the_longest_running_members() {
+        let mut results = Results::new((b'a'..=b'f').map(|it| vec![it]).collect(), Vec::new());
+        for (index, name) in (b'a'..=b'e').enumerate() {
+            results.start(&[name]);
+            results.running.get_mut(&index).unwrap().since -= Duration::from_secs(index as u64);
+        }
+        results.add(b"e", RunResult::new(RunStatus::Failed, ""));
+        let line = results.progress();
+        assert!(
+            line.starts_with("1/6 done, 1 not ok, 4 running: d ("),
+            "{line}"
+        );
+        assert!(line.contains(", b (") && !line.contains(" a ("), "{line}");
     }
 }

@@ -20,6 +20,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::deadline::TimerKind;
+use crate::api::io::Activity;
 use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::{Name, SeqNo, Slot};
@@ -189,8 +190,15 @@ impl Direct {
         self.polls.messages.max(self.queries.messages) >= limits::DIRECT_PER_STEP
     }
 
-    /// Sends a small message to one member without queueing it.
+    /// Sends a small message to one member without queueing it. One that is listed as failed gets
+    /// it too, because a link can be back long before the membership has recovered.
     pub(super) fn send_now(&mut self, ctx: &mut Ctx<'_>, slot: Slot, message: SerfMessage) {
+        if ctx.table.find(slot).is_some_and(|it| !it.is_live())
+            && let Some(to) = ctx.to_slot(slot)
+            && self.unproven.take(ctx, to, 1).is_some()
+        {
+            return ctx.send(Activity::Serf, to, &[Message::Serf(message)]);
+        }
         let mut round = Round::new(encode(message), Some([slot].into()));
         round.send(ctx, &mut self.unproven, &mut Pace::default());
     }

@@ -70,7 +70,7 @@ impl Unproven {
 
     /// Takes `count` datagrams to an unproven member from the budgets. Returns how many its host has
     /// had before. A used-up budget is not logged, because a repair or the next poll follows.
-    fn take(&mut self, ctx: &Ctx<'_>, to: To, count: usize) -> Option<usize> {
+    pub(super) fn take(&mut self, ctx: &Ctx<'_>, to: To, count: usize) -> Option<usize> {
         if ctx.now.since(self.since) >= Duration::from_secs(1) {
             *self = Self {
                 since: ctx.now,

@@ -18,9 +18,9 @@ enum Ready<'a> {
 }
 
 /// A filter pattern that cannot be compiled or exceeds its budget. It matches no node.
-pub(in crate::serf) struct BadPattern {
+pub(super) struct BadPattern {
     pub(super) pattern: Box<[u8]>,
-    pub(in crate::serf) error: GoRegexError,
+    pub(super) error: GoRegexError,
 }
 
 impl<'a> Ready<'a> {
@@ -100,10 +100,10 @@ fn too_costly(filter: &Filter) -> BadPattern {
 }
 
 /// The compiled filters of one of our own queries, to be matched against many members.
-pub(in crate::serf) struct Filters<'a>(Vec<Ready<'a>>);
+pub(super) struct Filters<'a>(Vec<Ready<'a>>);
 
 impl<'a> Filters<'a> {
-    pub(in crate::serf) fn new(filters: &'a [Filter]) -> Result<Self, BadPattern> {
+    pub(super) fn new(filters: &'a [Filter]) -> Result<Self, BadPattern> {
         let mut bytes = limits::FILTERS_PROGRAM_BYTES_MAX as usize;
         filters
             .iter()
@@ -113,12 +113,7 @@ impl<'a> Filters<'a> {
     }
 
     /// Returns whether all filters match. Costs and `None` are as in [`Ready::matches`].
-    pub(in crate::serf) fn match_node(
-        &self,
-        name: &Name,
-        tags: &Tags,
-        bytes: &mut usize,
-    ) -> Option<bool> {
+    pub(super) fn match_node(&self, name: &Name, tags: &Tags, bytes: &mut usize) -> Option<bool> {
         for filter in &self.0 {
             if !filter.matches(name, tags, bytes)? {
                 return Some(false);

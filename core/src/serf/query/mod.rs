@@ -48,7 +48,7 @@ use keys::KeyRun;
 use responder::Responder;
 use retry::Retry;
 
-pub(super) use filter::Filters;
+use filter::Filters;
 pub(super) use responder::{Reaction, is_announcement};
 
 /// Oldest Serf protocol version with queries (gossip-wire.md 5.3).

@@ -77,7 +77,7 @@ impl Queries {
 
     /// Runs a query that the asker repeats for this process, if it is still new.
     pub(super) fn on_repeat(&mut self, ctx: &mut Ctx<'_>, process: u64, bytes: &[u8]) {
-        if self.responder.is_process(process)
+        if self.responder.process() == process
             && let Ok(SerfMessage::Query(query)) = memberlist::decode_serf(bytes)
             && !query.name.starts_with(super::internal::PREFIX)
         {

@@ -81,9 +81,9 @@ impl Responder {
         }
     }
 
-    /// Returns `true` if `id` is that of this process.
-    pub(super) const fn is_process(&self, id: u64) -> bool {
-        self.process == id
+    /// Returns the id of this process.
+    pub(in crate::serf) const fn process(&self) -> u64 {
+        self.process
     }
 
     pub(super) fn check(&self) -> Result<(), String> {

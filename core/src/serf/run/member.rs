@@ -1,12 +1,13 @@
 //! The member's side of a run: the offers that it has accepted, until their results have arrived.
 
 use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::message::{Message, Tag};
+use super::message::{Message, Tag, leaving};
 use super::patience;
 use super::transport::{Transport, fits};
 use crate::api::command::CommandError;
@@ -25,6 +26,8 @@ pub(crate) struct Offers {
     pub(in crate::serf) accepts_runs: bool,
     /// Without handlers, a run is a query to the program.
     pub(in crate::serf) has_handlers: bool,
+    /// The handler that queued runs wait for, if the driver has named one.
+    blocker: Option<String>,
     accepted: Vec<Accepted>,
 }
 
@@ -48,7 +51,7 @@ enum State {
     Ended(RunResult, u8),
 }
 
-/// Returns until when a run is kept without news from its asker, whose probe interval may be longer
+/// Returns until when a queued run is kept without news from its asker, whose probe interval may be longer
 /// than ours.
 fn keep_until(ctx: &Ctx<'_>) -> Time {
     ctx.now + patience(ctx).saturating_mul(3)
@@ -59,6 +62,7 @@ impl Offers {
         Self {
             accepts_runs: options.accept_runs,
             has_handlers: options.run_handlers,
+            blocker: None,
             accepted: Vec::new(),
         }
     }
@@ -97,7 +101,17 @@ impl Offers {
                 }
             }
             (_, Message::Confirm(nonce, _)) => net.answer(ctx, &from, id, Message::Lost(nonce)),
-            (Some(run), Message::Offer { .. }) => run.on_poll(ctx, net),
+            (_, Message::Offer { .. }) if !ctx.is_member() => {
+                net.answer(ctx, &from, id, Message::Declined(leaving()));
+            }
+            (Some(run), Message::Offer { .. }) => {
+                run.on_poll(ctx, net);
+                if matches!(run.state, State::Queued)
+                    && let Some(handler) = self.blocker.clone()
+                {
+                    net.answer(ctx, &from, id, Message::Behind(handler));
+                }
+            }
             (None, Message::Offer { .. }) if !accepts_runs => {
                 let result = RunResult::new(RunStatus::NoHandler, "runs are disabled");
                 net.answer(ctx, &from, id, Message::Declined(result));
@@ -154,6 +168,29 @@ impl Offers {
         }
     }
 
+    pub(in crate::serf) fn set_blocker(&mut self, mut handler: String) {
+        handler.truncate(handler.floor_char_boundary(limits::RUN_REASON_BYTES_MAX));
+        self.blocker = Some(handler);
+    }
+
+    /// Declines the runs that have not started. Their nonces are kept, so that a confirmation in
+    /// flight gets a definite answer.
+    pub(super) fn on_leave(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>) {
+        for run in self.accepted.iter_mut().filter(|it| it.is_waiting()) {
+            (run.state, run.expires) = (State::Ended(leaving(), 0), Some(keep_until(ctx)));
+            net.answer(
+                ctx,
+                &run.offer.from,
+                run.offer.id,
+                Message::Declined(leaving()),
+            );
+            if self.has_handlers {
+                ctx.notes
+                    .push(Note::RunWithdrawn(Box::new(run.offer.clone())));
+            }
+        }
+    }
+
     /// Asks for the confirmation of a run that has reached the head of the queue.
     pub(in crate::serf) fn on_ready(
         &mut self,
@@ -194,8 +231,8 @@ impl Offers {
         result.duration = ctx.now.since(started);
         let ended = (run.offer.clone(), result.summary());
         ctx.notes.push(Note::RunEnded(Box::new(ended)));
-        (run.state, run.expires) = (State::Ended(result, 0), Some(keep_until(ctx)));
-        run.report(ctx, net);
+        run.state = State::Ended(result, 0);
+        run.on_poll(ctx, net);
     }
 
     /// Drops the oldest outputs until `bytes` more fit.
@@ -277,7 +314,7 @@ impl Offers {
 
     fn drop_where(&mut self, ctx: &mut Ctx<'_>, is_dropped: impl Fn(&Accepted) -> bool) {
         for run in self.accepted.extract_if(.., |it| is_dropped(it)) {
-            if self.has_handlers && matches!(run.state, State::Queued | State::Ready) {
+            if self.has_handlers && run.is_waiting() {
                 ctx.notes.push(Note::RunWithdrawn(Box::new(run.offer)));
             }
         }
@@ -289,6 +326,10 @@ impl Offers {
 }
 
 impl Accepted {
+    const fn is_waiting(&self) -> bool {
+        matches!(self.state, State::Queued | State::Ready)
+    }
+
     const fn is_running(&self) -> bool {
         matches!(self.state, State::Running(_))
     }
@@ -319,7 +360,11 @@ impl Accepted {
     fn on_poll(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>) {
         match self.state {
             State::Queued => self.expires = Some(keep_until(ctx).min(self.offer.until)),
-            State::Ended(..) => self.expires = Some(keep_until(ctx)),
+            // An asker that is cut off asks until the timeout, or for `RUN_SILENCE_MAX`.
+            State::Ended(..) => {
+                self.expires =
+                    Some(keep_until(ctx).max(self.offer.until) + limits::RUN_SILENCE_MAX);
+            }
             State::Ready | State::Running(_) => (),
         }
         self.report(ctx, net);

@@ -1,11 +1,12 @@
 //! The messages of a run. They travel in carriers, which other agents ignore.
 
 use alloc::boxed::Box;
+use alloc::string::String;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::run::{RunId, RunResult};
+use crate::api::run::{RunId, RunResult, RunStatus};
 use crate::base::lamport::LamportTime;
 use crate::base::types::{Name, QueryId};
 use crate::wire::{Filter, Query};
@@ -32,7 +33,7 @@ pub(super) enum Message {
         payload: Option<Box<[u8]>>,
         remaining: Duration,
     },
-    /// The asker lets the member start, and says how much time remains.
+    /// The asker lets the member start, and says how long its handlers may take.
     Confirm(u64, Duration),
     /// The asker requests the whole result, on a stream.
     Fetch(u64),
@@ -52,6 +53,13 @@ pub(super) enum Message {
     Lost(u64),
     /// The result, and the bytes of output that it lacks because they need a stream.
     Ended(u64, RunResult, usize),
+    /// The handler that the run waits for. It follows `Queued`, because 0.2.0 knows only that.
+    Behind(String),
+}
+
+/// Returns the result with which a leaving member says that it will never start a run.
+pub(super) fn leaving() -> RunResult {
+    RunResult::new(RunStatus::Unreachable, "it is leaving")
 }
 
 impl Message {

@@ -20,7 +20,9 @@
 mod asker;
 mod member;
 mod message;
+mod restart;
 mod select;
+mod target;
 mod transport;
 
 use alloc::boxed::Box;
@@ -30,6 +32,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::deadline::TimerKind;
+use crate::api::event::QueryKey;
 use crate::api::io::RequestId;
 use crate::api::open::{Note, Options};
 use crate::api::run::{Run, RunError, RunId, RunUpdate};
@@ -43,6 +46,7 @@ use crate::wire::{Query, QueryResponse, memberlist};
 use asker::Asking;
 use member::Offers;
 use message::{Envelope, Message, Tag};
+use target::Step;
 
 pub(super) use message::is_in;
 pub(super) use transport::Transport;
@@ -55,7 +59,7 @@ pub(crate) struct Runs {
     pub(super) offers: Offers,
 }
 
-/// Returns the silence after which one side gives up on the other.
+/// Returns the silence after which one side gives up on the other, before the start.
 fn patience(ctx: &Ctx<'_>) -> Duration {
     ctx.config.swim.probe_interval.saturating_mul(5)
 }
@@ -82,10 +86,18 @@ impl Runs {
     }
 
     /// Selects the members of a run, and starts it.
-    pub(super) fn start(&mut self, ctx: &mut Ctx<'_>, request: RequestId, run: Run) {
+    pub(super) fn start(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        net: &Transport<'_>,
+        request: RequestId,
+        run: Run,
+    ) {
+        let is_full = self.asked.len() >= limits::RUNS_ASKED_MAX;
+        let abandoned = self.asked.iter().position(|it| it.shared.request.is_none());
         let selection = if !ctx.is_member() {
             Err(RunError::NotMember)
-        } else if self.asked.len() >= limits::RUNS_ASKED_MAX {
+        } else if is_full && abandoned.is_none() {
             Err(RunError::Busy)
         } else {
             run.check().and_then(|()| select::select(ctx, &run))
@@ -99,22 +111,23 @@ impl Runs {
             id,
             members: members.clone(),
             left,
+            process: net.process(),
         };
         update(ctx, request, selected);
         if run.dry_run {
             return update(ctx, request, RunUpdate::Done);
+        }
+        if let Some(oldest) = abandoned.filter(|_| is_full) {
+            self.asked.remove(oldest);
         }
         self.asked.push(Asking::new(ctx, request, id, run, members));
     }
 
     /// Returns the run of a request if it is in progress.
     pub(super) fn asked(&mut self, request: RequestId) -> Option<&mut Asking> {
-        self.asked.iter_mut().find(|run| run.request == request)
-    }
-
-    /// Drops a run. Members that have not started never will.
-    pub(super) fn abandon(&mut self, request: RequestId) {
-        self.asked.retain(|run| run.request != request);
+        self.asked
+            .iter_mut()
+            .find(|run| run.shared.request == Some(request))
     }
 
     /// Starts no more members of any run, because this node stops.
@@ -122,6 +135,12 @@ impl Runs {
         for run in &mut self.asked {
             run.stop(ctx, net, "the asking agent is stopping");
         }
+    }
+
+    /// Stops our own runs, and declines those of others.
+    pub(super) fn on_leave(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>) {
+        self.stop_all(ctx, net);
+        self.offers.on_leave(ctx, net);
     }
 
     /// Handles the message in a carrier. Returns the encoded answer if it came on a stream.
@@ -151,9 +170,9 @@ impl Runs {
         if !message.is_for_asker() {
             return self.offers.on_message(ctx, net, id, from, message);
         }
-        let run = self.asked.iter_mut().find(|run| run.id == id);
+        let run = self.asked.iter_mut().find(|run| run.shared.id == id);
         match run.filter(|run| run.awaits(&from)) {
-            Some(run) => run.on_message(ctx, net, &from, message),
+            Some(run) => run.step(ctx, net, &from, |it, env| it.on_message(env, message)),
             // The member would keep its other handlers waiting.
             None if matches!(message, Message::Ready(_)) && net.may_react(ctx) => {
                 net.answer(ctx, &from, id, Message::Release);
@@ -166,7 +185,7 @@ impl Runs {
     pub(super) fn expects(&self, response: &QueryResponse) -> bool {
         self.asked
             .iter()
-            .any(|run| Tag::of(run.id).is_in(response.id))
+            .any(|run| Tag::of(run.shared.id).is_in(response.id))
     }
 
     /// Handles such an ack or response.
@@ -177,8 +196,30 @@ impl Runs {
         response: QueryResponse,
     ) {
         let mut runs = self.asked.iter_mut();
-        if let Some(run) = runs.find(|run| Tag::of(run.id).is_in(response.id)) {
-            run.on_response(ctx, net, response);
+        if let Some(run) = runs.find(|run| Tag::of(run.shared.id).is_in(response.id)) {
+            let from = response.from.clone();
+            run.step(ctx, net, &from, |it, env| it.on_response(env, response));
+        }
+    }
+
+    /// Returns the run that polls for this query to learn the ids of processes.
+    pub(super) fn polling_for(&mut self, key: QueryKey) -> Option<&mut Asking> {
+        self.asked
+            .iter_mut()
+            .find(|run| restart::poll_key(run.shared.id) == key)
+    }
+
+    /// Handles the answer to such a poll.
+    pub(super) fn on_process(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        net: &mut Transport<'_>,
+        key: QueryKey,
+        from: &Name,
+        process: u64,
+    ) {
+        if let Some(run) = self.polling_for(key) {
+            run.step(ctx, net, from, |it, env| it.on_process(env, process));
         }
     }
 
@@ -187,10 +228,10 @@ impl Runs {
         match self
             .asked
             .iter()
-            .find(|run| run.id == id && run.awaits(member))
+            .find(|run| run.shared.id == id && run.awaits(member))
         {
             None => Need::Never,
-            Some(run) if run.is_paused => Need::Later,
+            Some(run) if run.shared.is_paused => Need::Later,
             Some(_) => Need::Now,
         }
     }
@@ -203,14 +244,20 @@ impl Runs {
         id: RunId,
         member: &Name,
     ) -> Option<Box<[u8]>> {
-        let run = self.asked.iter_mut().find(|run| run.id == id)?;
-        Some(memberlist::query(&run.transfer_request(ctx, net, member)?).into())
+        let run = self.asked.iter_mut().find(|run| run.shared.id == id)?;
+        let mut request = None;
+        run.step(ctx, net, member, |it, env| {
+            request = it.transfer_request(env);
+            Step::Continue
+        });
+        Some(memberlist::query(&request?).into())
     }
 
     /// Handles the end of a transfer. If it has failed, the next poll leads to another.
     pub(super) fn on_transfer_end(&mut self, id: RunId, member: &Name) {
-        if let Some(run) = self.asked.iter_mut().find(|run| run.id == id) {
-            run.on_transfer_end(member);
+        let run = self.asked.iter_mut().find(|run| run.shared.id == id);
+        if let Some(target) = run.and_then(|run| run.target(member)) {
+            target.is_in_transfer = false;
         }
     }
 
@@ -229,7 +276,7 @@ impl Runs {
             }
         }
         for run in self.asked.extract_if(.., |run| run.is_over()) {
-            update(ctx, run.request, RunUpdate::Done);
+            run.shared.update(ctx, RunUpdate::Done);
         }
         let asked = self.asked.iter().filter_map(|run| run.next_due(ctx.now));
         let asked = asked.min().map(|at| self.pace.delay(ctx.now, at));

@@ -1,49 +1,65 @@
 //! Selects the members of a run.
 
-use alloc::string::ToString;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use crate::api::event::Status;
 use crate::api::run::{Run, RunError};
 use crate::base::compact_sort::CompactSort as _;
 use crate::base::limits;
+use crate::base::sorted::SortedMap;
 use crate::base::types::Name;
 use crate::formats::go_regex::GoRegex;
-use crate::serf::query::Filters;
 use crate::state::ctx::Ctx;
 use crate::state::members::Member;
-use crate::wire::Filter;
 
-/// Returns the selected members in the order in which they start, and the named ones that have
-/// left.
+/// The reason in the result of a member that has left.
+pub(super) const LEFT: &str = "it has left";
+
+/// Returns the selected members in the order in which they start, and those that match but have
+/// left. A member that the run names is selected even then.
 pub(super) fn select(ctx: &Ctx<'_>, run: &Run) -> Result<(Vec<Name>, Vec<Name>), RunError> {
-    let candidates = match &run.nodes {
+    let mut candidates = match &run.nodes {
         Some(names) => named(ctx, names)?,
         None => ctx.table.listed().collect(),
     };
-    let patterns = whole_patterns(run)?;
-    let filters = Filters::new(&patterns).map_err(|bad| pattern_error(&bad.error))?;
-    let mut budget = limits::FILTERS_AWAITED_BYTES_MAX;
-    let (mut members, mut left) = (Vec::new(), Vec::new());
-    for member in candidates {
-        let matches = patterns.is_empty()
-            || filters
-                .match_node(member.name(), &member.info().tags(), &mut budget)
-                .ok_or_else(|| pattern_error(&"it takes too long to match"))?;
-        if matches && member.status != Status::Left {
-            members.push(member.name().clone());
-        } else if matches && run.nodes.is_some() {
-            left.push(member.name().clone());
-        }
-    }
-    for names in [&mut members, &mut left] {
-        names.compact_sort_by(|one, other| natural(one).cmp(&natural(other)));
-        names.dedup();
-    }
+    let mut excluded = Vec::from_iter(named(ctx, &run.exclude)?.into_iter().map(Member::name));
+    excluded.compact_sort();
+    candidates.retain(|member| excluded.binary_search(&member.name()).is_err());
+    let matching = with_tags(candidates, &run.tags)?;
+    let mut names = Vec::from_iter(matching.iter().map(|member| member.name().clone()));
+    // The restart of this node ends the run.
+    let is_last = |name: &Name| run.wait_for_restart.is_some() && *name == ctx.config.name;
+    names.compact_sort_by(|one, other| {
+        (is_last(one), natural(one)).cmp(&(is_last(other), natural(other)))
+    });
+    names.dedup();
+    let is_selected = |name: &Name| run.nodes.is_some() || !has_left(ctx, name);
+    let (members, left): (Vec<_>, _) = names.into_iter().partition(is_selected);
     if members.is_empty() {
         return Err(RunError::NoMatch);
     }
     Ok((members, left))
+}
+
+/// Returns `true` if a member has left or is leaving.
+pub(super) fn has_left(ctx: &Ctx<'_>, name: &Name) -> bool {
+    let member = ctx.table.named(name);
+    member.is_some_and(|it| matches!(it.status, Status::Leaving | Status::Left))
+}
+
+/// Describes a member that is not listed as alive.
+pub(super) fn absence(ctx: &Ctx<'_>, name: &Name) -> Option<String> {
+    let member = ctx.table.named(name);
+    let (status, since) = member.map_or((Status::None, ctx.now), |it| (it.status, it.status_since));
+    Some(match (status, ctx.now.since(since).as_secs()) {
+        (Status::Alive, _) => return None,
+        (Status::Leaving | Status::Left, _) => LEFT.into(),
+        (Status::None, _) => "it is no longer a member".into(),
+        (Status::Failed, seconds @ ..120) => alloc::format!("failed for {seconds}s"),
+        (Status::Failed, seconds @ ..7_200) => alloc::format!("failed for {}m", seconds / 60),
+        (Status::Failed, seconds) => alloc::format!("failed for {}h", seconds / 3_600),
+    })
 }
 
 fn named<'a>(ctx: &'a Ctx<'_>, names: &[Name]) -> Result<Vec<&'a Member>, RunError> {
@@ -55,21 +71,44 @@ fn named<'a>(ctx: &'a Ctx<'_>, names: &[Name]) -> Result<Vec<&'a Member>, RunErr
     Ok(names.iter().filter_map(find).collect())
 }
 
-/// Returns filters that match whole values, so that `web|db` does not select `web-canary`.
-fn whole_patterns(run: &Run) -> Result<Vec<Filter>, RunError> {
-    let mut budget = limits::FILTERS_PROGRAM_BYTES_MAX as usize;
-    let filter = |(key, pattern): &(Vec<u8>, Vec<u8>)| {
-        // A pattern such as `a)|(b` must not become valid through the parentheses around it.
-        GoRegex::within(pattern, &mut budget).map_err(|error| pattern_error(&error))?;
-        Ok(Filter::Tag {
-            key: key.as_slice().into(),
-            pattern: [b"^(?:", &pattern[..], b")$"].concat().into(),
-        })
-    };
-    if run.tags.len() > limits::FILTERS_MAX {
+/// Returns the members whose tags match all patterns. Each distinct value is matched once.
+fn with_tags<'a>(
+    mut members: Vec<&'a Member>,
+    patterns: &[(Vec<u8>, Vec<u8>)],
+) -> Result<Vec<&'a Member>, RunError> {
+    if patterns.len() > limits::FILTERS_MAX {
         return Err(pattern_error(&"there are too many"));
     }
-    run.tags.iter().map(filter).collect()
+    let mut programs = limits::FILTERS_PROGRAM_BYTES_MAX as usize;
+    let mut budget = limits::FILTERS_AWAITED_BYTES_MAX;
+    for (key, pattern) in patterns {
+        let regex = whole(pattern, &mut programs)?;
+        // Without a choice, an anchored pattern takes one step per character.
+        let has_choice = pattern.iter().any(|byte| b"*+?{|".contains(byte));
+        let cost_per_byte = if has_choice { regex.memory() } else { 0 };
+        let mut verdicts = SortedMap::new();
+        for member in core::mem::take(&mut members) {
+            let value = member.info().tags().remove(key).unwrap_or_default();
+            if !verdicts.contains_key(&value) {
+                let cost = cost_per_byte.saturating_mul(value.len()) / limits::FILTER_TEXT_BYTES;
+                let left = budget.checked_sub(cost);
+                budget = left.ok_or_else(|| pattern_error(&"it takes too long to match"))?;
+                verdicts.insert(value.clone(), regex.is_match(&value));
+            }
+            if verdicts.get(&value) == Some(&true) {
+                members.push(member);
+            }
+        }
+    }
+    Ok(members)
+}
+
+/// Compiles a pattern for whole values, so that `web|db` does not select `web-canary`.
+fn whole(pattern: &[u8], budget: &mut usize) -> Result<GoRegex, RunError> {
+    // A pattern such as `a)|(b` must not become valid through the parentheses around it.
+    GoRegex::within(pattern, &mut budget.clone())
+        .and_then(|_| GoRegex::within(&[b"^(?:", pattern, b")$"].concat(), budget))
+        .map_err(|error| pattern_error(&error))
 }
 
 fn pattern_error(error: &dyn ToString) -> RunError {

@@ -4,11 +4,12 @@ use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 
 use super::message::{Envelope, Message, NAME};
+use super::restart::poll_key;
 use crate::api::event::QueryKey;
 use crate::api::run::RunId;
 use crate::base::lamport::LamportTime;
 use crate::base::types::Name;
-use crate::serf::carrier::carrier;
+use crate::serf::carrier::{Control, carrier};
 use crate::serf::direct::{Direct, fits_datagram};
 use crate::serf::query::{Queries, Reaction};
 use crate::serf::transfers::Job;
@@ -86,7 +87,7 @@ impl<'a> Transport<'a> {
     }
 
     /// Passes a message to this node itself.
-    pub(super) fn loop_back(&mut self, ctx: &Ctx<'_>, id: RunId, message: Message) {
+    fn loop_back(&mut self, ctx: &Ctx<'_>, id: RunId, message: Message) {
         self.local.push_back(envelope(ctx, id, message));
     }
 
@@ -97,6 +98,17 @@ impl<'a> Transport<'a> {
         } else {
             self.send(ctx, to, self.carrier(ctx, id, message));
         }
+    }
+
+    /// Returns the id of this process.
+    pub(super) const fn process(&self) -> u64 {
+        self.queries.responder.process()
+    }
+
+    /// Asks a member for the id of its process.
+    pub(super) fn ask_process(&mut self, ctx: &mut Ctx<'_>, to: &Name, id: RunId) {
+        let poll = Control::Poll(poll_key(id), false).query(ctx, self.clock());
+        self.send(ctx, to, poll);
     }
 
     /// Sends a carrier of the asker. It is never queued, because that delay would count as the

@@ -14,6 +14,9 @@ use crate::daemon::handlers::event_script::{EventKind, EventScript};
 /// Names and values of environment variables.
 type Environment = Vec<(OsString, OsString)>;
 
+/// The variables that only the scripts of a run get.
+pub(super) const RUN_VARIABLES: [&str; 2] = ["SERF_RUN_ID", "SERF_RUN_FROM"];
+
 /// An event in the form that scripts receive.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Occurrence {
@@ -26,8 +29,8 @@ pub(crate) struct Occurrence {
     pub(crate) input: Box<[u8]>,
     /// Key of the query, for the response.
     pub(crate) query: Option<QueryKey>,
-    /// Set for a run, which scripts see as a query.
-    pub(crate) run: Option<RunId>,
+    /// Set for a run, which scripts see as a query: its id, and the member that asks.
+    pub(crate) run: Option<(RunId, Name)>,
 }
 
 /// The name of the event in log lines, worded as in upstream's log.
@@ -82,8 +85,12 @@ impl Occurrence {
             ltime: offer.ltime.0,
             input: line_of(&offer.payload),
             query: None,
-            run: Some(offer.id),
+            run: Some((offer.id, offer.from.clone())),
         }
+    }
+
+    pub(crate) fn run_id(&self) -> Option<RunId> {
+        self.run.as_ref().map(|(id, _)| *id)
     }
 
     /// Returns `true` if the script handles this event. A run starts no catch-all handler, because a
@@ -134,6 +141,11 @@ impl Occurrence {
         };
         set(name, &self.name);
         set(ltime, self.ltime.to_string().as_bytes());
+        if let Some((id, from)) = &self.run {
+            let [id_variable, from_variable] = RUN_VARIABLES;
+            set(id_variable, id.to_string().as_bytes());
+            set(from_variable, from.as_bytes());
+        }
         variables
     }
 }

@@ -10,7 +10,7 @@ use crate::daemon::limits::LATE_OUTPUT_MAX;
 
 /// An output pipe that processes of an ended script still have open.
 pub(crate) struct LeftOpen {
-    output: Output,
+    pub(super) output: Output,
     /// The query that the output may answer. `None` if the output is discarded.
     cause: Option<Cause>,
     tail: Tail,

@@ -4,6 +4,8 @@
 //! scripts for one event run one after another, in the order of the configuration. A script is a
 //! process whose pipes are served by the poll loop, so nothing here blocks. Other events do not
 //! wait for processes that a script leaves running.
+//!
+//! Runs wait among the events, unless `run_concurrency` gives them their own queue and limit.
 
 pub(crate) mod check;
 pub(crate) mod event_script;
@@ -12,6 +14,8 @@ mod left_open;
 pub(crate) mod process;
 pub(crate) mod run;
 mod script_file;
+#[cfg(test)]
+mod tests;
 
 use std::collections::VecDeque;
 use std::io;
@@ -42,6 +46,11 @@ pub(crate) struct Handlers {
     waker: Arc<Waker>,
     waiting: VecDeque<Occurrence>,
     waiting_bytes: usize,
+    /// The separate queue of runs. The core limits its length.
+    runs: VecDeque<Occurrence>,
+    run_concurrency: Option<NonZeroUsize>,
+    /// The handler that the core was last told keeps runs waiting.
+    blocker: Option<String>,
     /// Events dropped since the last log line about dropped events.
     dropped: u64,
     /// Events being handled, in the order in which they started.
@@ -98,6 +107,9 @@ impl Handlers {
             waker,
             waiting: VecDeque::new(),
             waiting_bytes: 0,
+            runs: VecDeque::new(),
+            run_concurrency: None,
+            blocker: None,
             dropped: 0,
             current: Vec::new(),
             left_open: VecDeque::new(),
@@ -112,9 +124,40 @@ impl Handlers {
         }
     }
 
-    /// Returns `true` if one more event may be handled now.
-    fn has_room(&self, most: NonZeroUsize) -> bool {
-        self.current.len() < most.get().min(HANDLER_CONCURRENCY_MAX)
+    /// Applies the setting, and moves the waiting runs to the right queue.
+    pub(crate) fn set_run_concurrency(&mut self, most: Option<NonZeroUsize>) {
+        if std::mem::replace(&mut self.run_concurrency, most) == most {
+            return;
+        }
+        let all = self.waiting.drain(..).chain(self.runs.drain(..));
+        (self.runs, self.waiting) = all.partition(|it| it.run.is_some() && most.is_some());
+        self.waiting_bytes = self.waiting.iter().map(Occurrence::bytes).sum();
+    }
+
+    const fn is_separate(&self, occurrence: &Occurrence) -> bool {
+        occurrence.run.is_some() && self.run_concurrency.is_some()
+    }
+
+    /// Returns what occupies the separate queue of runs, or else the queue of events.
+    fn occupants(&self, separate: bool) -> impl Iterator<Item = &Current> {
+        let all = self.current.iter();
+        all.filter(move |it| self.is_separate(&it.occurrence) == separate)
+    }
+
+    /// Takes the next run or event that may be handled now.
+    fn pop(&mut self, most: NonZeroUsize) -> Option<Occurrence> {
+        let has_room = |separate, most: NonZeroUsize| {
+            self.occupants(separate).count() < most.get().min(HANDLER_CONCURRENCY_MAX)
+        };
+        if !self.runs.is_empty() && has_room(true, self.run_concurrency?) {
+            return self.runs.pop_front();
+        }
+        if !has_room(false, most) {
+            return None;
+        }
+        let occurrence = self.waiting.pop_front()?;
+        self.waiting_bytes -= occurrence.bytes();
+        Some(occurrence)
     }
 
     /// Queues an event if a script matches it.
@@ -140,8 +183,12 @@ impl Handlers {
     /// Removes a run that has not started.
     pub(crate) fn withdraw(&mut self, id: RunId) {
         self.current
-            .retain(|event| event.occurrence.run != Some(id));
-        let at = self.waiting.iter().position(|event| event.run == Some(id));
+            .retain(|event| event.occurrence.run_id() != Some(id));
+        self.runs.retain(|run| run.run_id() != Some(id));
+        let at = self
+            .waiting
+            .iter()
+            .position(|event| event.run_id() == Some(id));
         if let Some(run) = at.and_then(|at| self.waiting.remove(at)) {
             self.waiting_bytes -= run.bytes();
         }
@@ -149,14 +196,35 @@ impl Handlers {
 
     /// Takes the news about runs.
     pub(crate) fn take_requests(&mut self) -> Vec<Request> {
+        let blocker = self.find_blocker();
+        if blocker != self.blocker {
+            self.requests
+                .extend(blocker.clone().map(Request::RunsWaitFor));
+            self.blocker = blocker;
+        }
         std::mem::take(&mut self.requests)
+    }
+
+    /// Describes the oldest handler that keeps a run waiting, in the syntax of the configuration.
+    fn find_blocker(&self) -> Option<String> {
+        let run = self
+            .runs
+            .iter()
+            .chain(&self.waiting)
+            .find(|it| it.run.is_some())?;
+        self.occupants(self.is_separate(run)).find_map(|it| {
+            let name = String::from_utf8_lossy(&it.occurrence.name);
+            let colon = if name.is_empty() { "" } else { ":" };
+            let (kind, line) = (it.occurrence.kind.as_str(), &it.script.as_ref()?.line);
+            Some(format!("{kind}{colon}{name:.60}={line:.80}"))
+        })
     }
 
     /// Records that no script will start for an event.
     fn give_up(&mut self, event: &Occurrence, status: RunStatus, reason: &str) {
         self.finished.extend(event.query);
         self.requests
-            .extend(event.run.map(|id| decline(id, status, reason)));
+            .extend(event.run_id().map(|id| decline(id, status, reason)));
     }
 
     /// Queues an occurrence. In a full queue, a member event takes the place of the newest user
@@ -166,6 +234,9 @@ impl Handlers {
             self.give_up(&occurrence, RunStatus::NoHandler, "");
             log_received(&occurrence, journal);
             return log_unmatched(&occurrence, scripts, journal);
+        }
+        if self.is_separate(&occurrence) {
+            return self.runs.push_back(occurrence);
         }
         let is_member = |event: &Occurrence| matches!(event.kind, EventKind::Members(_));
         while self.waiting.len() >= EVENTS_WAITING_MAX
@@ -241,9 +312,10 @@ impl Handlers {
         self.has_overflowed || self.waiting.len() >= EVENTS_WAITING_MAX
     }
 
-    /// Returns when the longest-running script has started.
+    /// Returns when the oldest script that can keep events waiting has started.
     pub(crate) fn oldest_start(&self) -> Option<Time> {
-        self.running().map(|script| script.started).min()
+        let scripts = self.occupants(false).flat_map(|event| &event.script);
+        scripts.map(|script| script.started).min()
     }
 
     /// Takes the queries that no script and no background process will respond to any more.
@@ -281,18 +353,15 @@ impl Handlers {
                 let done = self.current.remove(at);
                 self.finished.extend(done.occurrence.query);
                 self.requests.extend(done.run.map(ActiveRun::end));
-            } else if self.has_room(most) {
-                self.take_up(scripts, journal)?;
             } else {
-                return None;
+                let next = self.pop(most)?;
+                self.take_up(next, scripts, journal);
             }
         }
     }
 
-    /// Starts handling the oldest queued event. Returns `None` if the queue is empty.
-    fn take_up(&mut self, scripts: &[EventScript], journal: &mut Journal) -> Option<()> {
-        let occurrence = self.waiting.pop_front()?;
-        self.waiting_bytes -= occurrence.bytes();
+    /// Starts handling an event that has left its queue.
+    fn take_up(&mut self, occurrence: Occurrence, scripts: &[EventScript], journal: &mut Journal) {
         self.has_overflowed &= self.waiting.len() > EVENTS_WAITING_MAX / 2
             || self.waiting_bytes > EVENTS_WAITING_BYTES_MAX / 2;
         if occurrence.kind == EventKind::User {
@@ -305,16 +374,16 @@ impl Handlers {
         if lines.is_empty() {
             log_unmatched(&occurrence, scripts, journal);
             self.give_up(&occurrence, RunStatus::NoHandler, "");
-            return Some(());
+            return;
         }
-        self.requests.extend(occurrence.run.map(Request::RunReady));
+        self.requests
+            .extend(occurrence.run_id().map(Request::RunReady));
         self.current.push(Current {
-            run: occurrence.run.map(ActiveRun::new),
+            run: occurrence.run_id().map(ActiveRun::new),
             occurrence,
             lines,
             script: None,
         });
-        Some(())
     }
 
     /// Logs how many events were dropped. If the log's rate limit forbids it now, the count is kept
@@ -365,6 +434,21 @@ impl Handlers {
             }));
             let names = names.join(", ");
             journal.warn(format_args!("agent: Not handled at shutdown: {names}"));
+        }
+    }
+
+    /// Lets running scripts, and the services that scripts have started, outlive the agent.
+    pub(crate) fn hand_over(&mut self, journal: &mut Journal) {
+        let scripts = self.current.drain(..).filter_map(|event| event.script);
+        let services = self.left_open.drain(..).map(|it| it.output.hand_over());
+        for error in scripts
+            .map(Script::hand_over)
+            .chain(services)
+            .filter_map(Result::err)
+        {
+            journal.warn(format_args!(
+                "agent: Failed to keep the output of a script open after shutdown: {error}"
+            ));
         }
     }
 
@@ -566,257 +650,5 @@ fn log_unmatched(event: &Occurrence, scripts: &[EventScript], journal: &mut Jour
         ));
     } else if !scripts.is_empty() {
         journal.debug(format_args!("agent: No handler for {event}"));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use mio::{Poll, Token};
-    use villein_core::event::UserEvent;
-    use villein_core::lamport::LamportTime;
-
-    fn user(name: &str, payload: usize) -> Event {
-        let payload = vec![b'\n'; payload].into();
-        Event::User(UserEvent {
-            ltime: LamportTime(1),
-            name: name.as_bytes().into(),
-            payload,
-            coalesce: false,
-        })
-    }
-
-    fn make() -> (Handlers, Journal, Vec<EventScript>) {
-        let poll = Poll::new().expect("a poll");
-        let waker = Arc::new(Waker::new(poll.registry(), Token(0)).expect("a waker"));
-        let journal = Journal::new(Box::new(io::sink()), Level::Err);
-        (
-            Handlers::new(waker),
-            journal,
-            EventScript::parse("user:a=x").expect("reads"),
-        )
-    }
-
-    fn lines(journal: &Journal, part: &str) -> usize {
-        journal
-            .since(0)
-            .filter(|line| line.text.contains(part))
-            .count()
-    }
-
-    #[test]
-    fn an_event_without_a_handler_takes_no_place() {
-        let (mut handlers, mut journal, scripts) = make();
-        handlers.add(&user("b", 0), &scripts, &mut journal);
-        assert!(handlers.waiting.is_empty());
-        handlers.add(&user("a", 0), &scripts, &mut journal);
-        handlers.add(&user("b", 0), &scripts, &mut journal);
-        assert_eq!(handlers.waiting.len(), 1);
-    }
-
-    #[test]
-    fn a_filter_that_differs_in_case_is_named() {
-        let (mut handlers, mut journal, scripts) = make();
-        handlers.add(&user("A", 0), &scripts, &mut journal);
-        handlers.add(&user("b", 0), &scripts, &mut journal);
-        let near =
-            "[WARN] agent: No handler for user-event: A: the filter 'user:a' differs in case";
-        assert_eq!(
-            (
-                lines(&journal, near),
-                lines(&journal, "[DEBUG] agent: No handler for user-event: b")
-            ),
-            (1, 1)
-        );
-    }
-
-    #[test]
-    fn beyond_the_bound_the_newest_events_are_dropped_and_that_is_said() {
-        let (mut handlers, mut journal, scripts) = make();
-        for _ in 0..EVENTS_WAITING_MAX {
-            handlers.add(&user("a", 0), &scripts, &mut journal);
-        }
-        assert_eq!(
-            (handlers.waiting.len(), lines(&journal, "lag behind")),
-            (EVENTS_WAITING_MAX, 0)
-        );
-        for _ in 0..3 {
-            handlers.add(&user("a", 0), &scripts, &mut journal);
-        }
-        assert_eq!(
-            (
-                handlers.waiting.len(),
-                lines(&journal, "lag behind: 1024 events wait")
-            ),
-            (EVENTS_WAITING_MAX, 1)
-        );
-        assert_eq!(
-            handlers.next_line(&scripts, NonZeroUsize::MIN, &mut journal),
-            Some((0, "x".to_owned()))
-        );
-        assert_eq!(lines(&journal, "agent: 3 events were dropped"), 1);
-        // While the rate limit forbids the log line, the count is kept.
-        let mut said = 0;
-        for round in 1..=100 {
-            handlers.dropped += round;
-            let before = lines(&journal, "events were dropped");
-            handlers.say_dropped(&mut journal);
-            let is_said = lines(&journal, "events were dropped") > before;
-            assert_eq!(is_said, handlers.dropped == 0, "{round}");
-            said += usize::from(is_said);
-        }
-        assert!((9..=11).contains(&said), "{said}");
-    }
-
-    #[test]
-    fn as_many_events_run_as_are_allowed_and_the_next_begins_when_one_is_done() {
-        let (mut handlers, mut journal, mut scripts) = make();
-        scripts.extend(EventScript::parse("user:a=y").expect("reads"));
-        let poll = Poll::new().expect("a poll");
-        let two = NonZeroUsize::new(2).expect("is not zero");
-        for _ in 0..3 {
-            handlers.add(&user("a", 0), &scripts, &mut journal);
-        }
-        // This line starts no shell and fails at once. The result does not matter here.
-        let start = |handlers: &mut Handlers, at| {
-            let line = (at, "argv:/nonexistent".to_owned());
-            let now = Time::ZERO;
-            handlers
-                .start(
-                    line,
-                    (&"n1".into(), &Tags::new()),
-                    poll.registry(),
-                    (now, None),
-                    0,
-                )
-                .expect("starts");
-        };
-        for at in [0, 1] {
-            assert_eq!(
-                handlers.next_line(&scripts, two, &mut journal),
-                Some((at, "x".to_owned()))
-            );
-            start(&mut handlers, at);
-        }
-        assert_eq!(
-            (
-                handlers.next_line(&scripts, two, &mut journal),
-                handlers.waiting.len()
-            ),
-            (None, 1)
-        );
-        // The first script of the second event has ended. Its second script runs before the queued
-        // event.
-        handlers.current[1].script = None;
-        assert_eq!(
-            handlers.next_line(&scripts, two, &mut journal),
-            Some((1, "y".to_owned()))
-        );
-        start(&mut handlers, 1);
-        assert_eq!(handlers.next_line(&scripts, two, &mut journal), None);
-        handlers.current[0].script = None;
-        handlers.current[0].lines.clear();
-        assert_eq!(
-            handlers.next_line(&scripts, two, &mut journal),
-            Some((1, "x".to_owned()))
-        );
-        assert_eq!(
-            (
-                handlers.current.len(),
-                handlers.waiting.len(),
-                handlers.waiting_bytes
-            ),
-            (2, 0, 0)
-        );
-    }
-
-    #[test]
-    fn no_configuration_handles_more_events_at_the_same_time_than_there_may_be() {
-        let (mut handlers, mut journal, _) = make();
-        let scripts = EventScript::parse("user:a=argv:/nonexistent").expect("reads");
-        let poll = Poll::new().expect("a poll");
-        for _ in 0..=HANDLER_CONCURRENCY_MAX {
-            handlers.add(&user("a", 0), &scripts, &mut journal);
-        }
-        while let Some(line) = handlers.next_line(&scripts, NonZeroUsize::MAX, &mut journal) {
-            let limit = (Time::ZERO, None);
-            handlers
-                .start(
-                    line,
-                    (&"n1".into(), &Tags::new()),
-                    poll.registry(),
-                    limit,
-                    0,
-                )
-                .expect("starts");
-        }
-        assert_eq!(
-            (handlers.current.len(), handlers.waiting.len()),
-            (HANDLER_CONCURRENCY_MAX, 1)
-        );
-    }
-
-    #[test]
-    fn outputs_that_are_left_open_are_bounded_and_the_oldest_is_closed() {
-        let (mut handlers, mut journal, _) = make();
-        let poll = Poll::new().expect("a poll");
-        let mut writers = Vec::new();
-        let mut leave = |handlers: &mut Handlers, journal: &mut Journal| {
-            let (reader, writer) = crate::os::sys::process::pipe_from_child().expect("a pipe");
-            let output =
-                Output::new(writers.len() as u64, reader, poll.registry()).expect("registers");
-            writers.push(writer);
-            let ended = Ended {
-                took: Duration::ZERO,
-                problem: None,
-                cause: None,
-                output: Tail::new(0),
-                code: Some(0),
-                is_timeout: false,
-                errors: None,
-                left_open: Vec::new(),
-            };
-            let cause = Cause {
-                line: "x".to_owned(),
-                kind: EventKind::User,
-                name: String::new(),
-                query: None,
-                is_late: false,
-            };
-            handlers.leave_open(output, &cause, &ended, journal);
-        };
-        for _ in 0..OUTPUTS_LEFT_OPEN_MAX {
-            leave(&mut handlers, &mut journal);
-        }
-        assert_eq!(
-            (handlers.left_open.len(), lines(&journal, "outputs open")),
-            (OUTPUTS_LEFT_OPEN_MAX, 0)
-        );
-        leave(&mut handlers, &mut journal);
-        assert_eq!(
-            (handlers.left_open.len(), lines(&journal, "outputs open")),
-            (OUTPUTS_LEFT_OPEN_MAX, 1)
-        );
-        let is_open = |handlers: &mut Handlers, pipe| {
-            handlers.ready(pipe);
-            handlers.deadline(Time::ZERO).is_some()
-        };
-        assert_eq!(
-            [0, 1].map(|pipe| is_open(&mut handlers, pipe)),
-            [false, true],
-            "the first is gone"
-        );
-    }
-
-    #[test]
-    fn events_that_wait_are_bounded_in_bytes_too() {
-        let (mut handlers, mut journal, scripts) = make();
-        handlers.add(
-            &user("a", EVENTS_WAITING_BYTES_MAX - 1),
-            &scripts,
-            &mut journal,
-        );
-        handlers.add(&user("a", 0), &scripts, &mut journal);
-        assert_eq!((handlers.waiting.len(), handlers.dropped), (1, 1));
     }
 }

@@ -11,7 +11,9 @@ use std::time::Duration;
 use mio::{Interest, Registry, Waker};
 use villein_core::Time;
 use villein_core::go_text::GoDuration;
+use villein_core::limits::HANDLER_KILL_DELAY;
 
+use crate::daemon::handlers::invocation::RUN_VARIABLES;
 use crate::daemon::handlers::script_file;
 use crate::daemon::limits::{LATE_OUTPUT_MAX, SCRIPT_OUTPUT_BYTES_MAX};
 use crate::os::errors::{attempt, os_error};
@@ -49,9 +51,9 @@ pub(crate) struct Script {
     killer: Arc<Killer>,
     /// Maximum running time; `None` for no limit.
     limit: Option<Duration>,
-    /// When the process must be killed; `None` if there is no limit or it has passed.
+    /// When the process gets its next signal: SIGTERM at the limit, and then SIGKILL.
     kill_at: Option<Time>,
-    /// `true` if the process was killed because of the limit.
+    /// `true` if the process was signalled because of the limit.
     killed: bool,
     /// The end of the process; `None` while it runs.
     end: Option<(ProcessEnd, Time)>,
@@ -85,7 +87,7 @@ pub(crate) struct Ended {
 
 impl Script {
     /// Runs `line`. A thread starts the process, waits for it and wakes the poll loop when it ends.
-    /// With a `limit`, the process gets its own process group, which is killed when the limit
+    /// With a `limit`, the process gets its own process group, which is ended when the limit
     /// passes. With the id of a third pipe, standard error is kept apart.
     ///
     /// # Errors
@@ -101,6 +103,10 @@ impl Script {
         let (writer, stdin) = process::pipe_to_child()?;
         let (reader, stdout) = process::pipe_from_child()?;
         let mut command = command_of(&line)?;
+        // An agent that a run has restarted may have inherited them.
+        for name in RUN_VARIABLES {
+            command.env_remove(name);
+        }
         command.envs(environment);
         SUPERVISOR_VARIABLES
             .iter()
@@ -223,9 +229,25 @@ impl Script {
         if self.kill_at.is_none_or(|at| now < at) {
             return;
         }
-        let killed = self.killer.kill();
-        self.kill_at = killed.is_none().then(|| now + KILL_AGAIN);
-        self.killed = killed == Some(true);
+        if self.killed {
+            self.kill_at = None;
+            return self.killer.kill();
+        }
+        (self.killed, self.kill_at) = match self.killer.terminate() {
+            Some(true) => (true, Some(now + HANDLER_KILL_DELAY)),
+            Some(false) => (false, None),
+            None => (false, Some(now + KILL_AGAIN)),
+        };
+    }
+
+    /// Lets the script continue after the agent's exit.
+    pub(crate) fn hand_over(self) -> io::Result<()> {
+        if let Some(mut input) = self.input {
+            (input.pipe, input.writable) = (process::feed_after_exit(input.pipe)?, true);
+            input.write();
+        }
+        self.output.hand_over()?;
+        self.errors.map_or(Ok(()), |(pipe, _)| pipe.hand_over())
     }
 
     /// Returns the result of the process once it has ended.
@@ -245,11 +267,11 @@ impl Script {
         let program = program_of(&self.line);
         let code = end.status.as_ref().ok().and_then(ExitStatus::code);
         let problem = match (end.status, self.limit.map(GoDuration)) {
-            (Ok(status), _) if status.success() => None,
             (Ok(status), Some(limit)) if self.killed => Some(format!(
                 "{}: it ran longer than {limit}",
                 status_text(status)
             )),
+            (Ok(status), _) if status.success() => None,
             (Ok(status), _) => Some(status_text(status)),
             (Err(error), _) => Some(format!("fork/exec {program}: {}", os_error(&error))),
         };
@@ -257,10 +279,10 @@ impl Script {
         let pipes = std::iter::once(self.output).chain(pipe);
         Ended {
             took: at.since(self.started),
-            is_timeout: self.killed && problem.is_some(),
+            is_timeout: self.killed,
             problem,
             cause: end.cause,
-            code,
+            code: code.filter(|_| !self.killed),
             output: self.tail,
             errors,
             left_open: pipes.filter(|pipe| !pipe.ended).collect(),
@@ -385,6 +407,14 @@ impl Output {
     /// Returns `true` if all writers have closed the pipe.
     pub(crate) const fn has_ended(&self) -> bool {
         self.ended
+    }
+
+    /// Keeps the pipe open for its writers after the agent's exit.
+    pub(crate) fn hand_over(self) -> io::Result<()> {
+        if self.ended {
+            return Ok(());
+        }
+        process::drain_after_exit(self.pipe)
     }
 
     /// Reads what has arrived, with at most `reads` reads.

@@ -65,6 +65,8 @@ pub(crate) struct Client {
     peer: Peer,
     socket: Box<dyn Connection>,
     since: Time,
+    /// When the client last sent something.
+    heard: Time,
     /// Queries that were sent to the client's streams, by the ids used there.
     queries: BTreeMap<u64, QueryKey>,
     readable: bool,
@@ -418,6 +420,7 @@ impl Client {
             peer,
             socket,
             since: now,
+            heard: now,
             queries: BTreeMap::new(),
             readable: true,
             writable: true,

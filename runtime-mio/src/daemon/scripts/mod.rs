@@ -97,6 +97,7 @@ impl Scripts {
                 context.request(Asker::Nobody, request);
             }
             Note::RunOffered(run) => {
+                self.handlers.set_run_concurrency(live.run_concurrency);
                 self.handlers
                     .offer(run, &live.event_handlers, context.journal)
             }
@@ -111,6 +112,7 @@ impl Scripts {
         if matches!(context.stage(), Stage::Stopping(_)) {
             return;
         }
+        self.handlers.set_run_concurrency(live.run_concurrency);
         while let Some((at, line)) = self.handlers.next_line(
             &live.event_handlers,
             live.handler_concurrency,
@@ -272,6 +274,10 @@ impl Scripts {
             "agent: Failed to respond to query 'query: {query}': failed to respond to key query: {error}{remedy}"
         );
         context.journal.warn(problem);
+    }
+
+    pub(super) fn hand_over(&mut self, journal: &mut Journal) {
+        self.handlers.hand_over(journal);
     }
 
     /// Records that a pipe of a script is ready.

@@ -102,6 +102,8 @@ settings! {
     event_handlers: List, "-event-handler=script" [Reloaded];
     /// Number of events to handle at the same time, 1 to 64
     event_handler_concurrency: Integer = 1 [Reloaded, Own];
+    /// Number of runs to handle at the same time in a separate queue, up to 64. With 0, runs share the queue of events
+    run_concurrency: Integer [Reloaded, Own];
     /// Leave the cluster on SIGTERM
     leave_on_terminate: Switch [Reloaded];
     /// Stop without leaving the cluster on SIGINT

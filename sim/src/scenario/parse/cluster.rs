@@ -325,20 +325,22 @@ fn files(table: &Table<'_>, serf: &mut SerfConfig) -> Parsed<()> {
 
 /// Parses the answer to a query: a payload, or a table with the payload and the handler's delay.
 fn answer(value: &Value<'_>) -> Parsed<HandlerAnswer> {
-    let (after, payload, exit) = match value.text() {
-        Ok(payload) => (None, payload, None),
+    let (after, payload, exit, restart) = match value.text() {
+        Ok(payload) => (None, payload, None, None),
         Err(_) => value.whole(|table| {
             let after = table.read("after", |value| value.parsed(Delay::read))?;
             Ok((
                 after,
                 table.need("payload")?.text()?,
                 table.number("exit", 0, 255)?,
+                table.read("restart", |value| value.parsed(Delay::read))?,
             ))
         })?,
     };
     Ok(HandlerAnswer {
         payload: payload.to_owned(),
         exit: exit.unwrap_or(0),
+        restart,
         after: after.unwrap_or(Delay::Uniform(1_000_000, 5_000_000)),
     })
 }

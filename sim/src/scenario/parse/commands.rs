@@ -75,14 +75,16 @@ pub(super) fn run(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
     };
     let mut run = Run::new(table.need("name")?.text()?);
     run.payload = table.text("payload")?.unwrap_or_default().as_bytes().into();
-    if let Some(value) = table.take("for") {
-        let hosts = names.list(&value, "for")?.into_iter();
-        run.nodes = Some(
-            hosts
+    let members = |key| {
+        table.read(key, |value| {
+            let hosts = names.list(&value, key)?.into_iter();
+            Ok(hosts
                 .map(|host| names.0[host.index()].name.as_str().into())
-                .collect(),
-        );
-    }
+                .collect())
+        })
+    };
+    run.nodes = members("for")?;
+    run.exclude = members("exclude")?.unwrap_or_default();
     run.tags.extend(
         table
             .read("tags", |value| tags(&value))?
@@ -93,6 +95,8 @@ pub(super) fn run(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
     run.timeout = table
         .time("timeout")?
         .map_or(run.timeout, Duration::from_nanos);
+    run.pause = Duration::from_nanos(table.time("pause")?.unwrap_or(0));
+    run.wait_for_restart = table.time("wait_for_restart")?.map(Duration::from_nanos);
     run.check()
         .map_err(|error| table.error(format!("run: {error}")))?;
     let (nodes, run) = (names.nodes(table)?, Box::new(run));

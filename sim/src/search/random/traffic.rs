@@ -24,8 +24,11 @@ impl RandomScenario {
             let sender = [self.traffic.one_of(&self.names)];
             if self.traffic.chance(20) {
                 let batch = self.traffic.one_of(&["100%", "50%", "1"]);
+                // No handler restarts here, so only a fault can make such a member `ok`.
+                let more =
+                    ["", ", pause = \"1s\"", ", wait_for_restart = \"8s\""][(at % 3) as usize];
                 let keys = format!(
-                    "name = \"restart\", batch = {batch:?}, max_errors = 2, timeout = \"8s\""
+                    "name = \"restart\", batch = {batch:?}, max_errors = 2, timeout = \"8s\"{more}"
                 );
                 self.script.with(at, "run", sender, &keys);
             } else if self.traffic.chance(70) {

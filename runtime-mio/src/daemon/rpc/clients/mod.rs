@@ -40,8 +40,10 @@ pub(crate) struct Clients {
     round: VecDeque<u64>,
     /// Number of requests that the first of them has had.
     actions: usize,
-    /// The queries and runs that are paused, because their client is behind.
+    /// The queries and runs that are paused, because their client is behind or silent.
     paused: BTreeSet<RequestId>,
+    /// When the next client of a run counts as silent.
+    heartbeat_due: Option<Time>,
 }
 
 /// A client's pending request.
@@ -57,6 +59,14 @@ impl Pending {
     const fn has_records(&self) -> bool {
         matches!(self.request, Request::Query(_) | Request::Run(_))
     }
+
+    /// Returns the silence of its client that pauses a run.
+    const fn heartbeat(&self) -> Option<Duration> {
+        match &self.request {
+            Request::Run(run) if run.heartbeat > 0 => Some(Duration::from_nanos(run.heartbeat)),
+            _ => None,
+        }
+    }
 }
 
 impl Clients {
@@ -68,6 +78,7 @@ impl Clients {
             round: VecDeque::new(),
             actions: 0,
             paused: BTreeSet::new(),
+            heartbeat_due: None,
         })
     }
 
@@ -84,7 +95,11 @@ impl Clients {
     }
 
     pub(crate) fn deadline(&self, now: Time) -> Option<Time> {
-        self.rpc.deadline(now)
+        self.rpc
+            .deadline(now)
+            .into_iter()
+            .chain(self.heartbeat_due)
+            .min()
     }
 
     /// Accepts new clients, executes requests and sends queued data. Returns `true` if it has given
@@ -147,18 +162,28 @@ impl Clients {
         self.rpc.is_stream_behind(now)
     }
 
-    /// Lets the core fetch large responses only as fast as their clients read them.
+    /// Lets the core fetch large responses only as fast as their clients read them, and start the
+    /// members of a run only while its client's heartbeats arrive.
     fn pace_queries(&mut self, context: &mut Context<'_>) {
-        if self.paused.is_empty() && !self.rpc.is_owed() {
+        if self.heartbeat_due.take().is_none() && self.paused.is_empty() && !self.rpc.is_owed() {
             return;
         }
-        let is_behind = |(id, ticket): (RequestId, &Ticket)| match ticket {
-            Ticket::Client(pending) if pending.has_records() => {
-                self.rpc.is_behind(pending.client).then_some(id)
+        let mut paused = BTreeSet::new();
+        for (id, ticket) in context.tickets() {
+            let Ticket::Client(pending) = ticket else {
+                continue;
+            };
+            let heard = self.rpc.client(pending.client).map(|client| client.heard);
+            let due = heard
+                .zip(pending.heartbeat())
+                .map(|(heard, limit)| heard + limit);
+            let is_behind = pending.has_records() && self.rpc.is_behind(pending.client);
+            if is_behind || due.is_some_and(|due| due <= context.now) {
+                paused.insert(id);
+            } else {
+                self.heartbeat_due = self.heartbeat_due.into_iter().chain(due).min();
             }
-            _ => None,
-        };
-        let paused: BTreeSet<RequestId> = context.tickets().filter_map(is_behind).collect();
+        }
         for &id in paused.difference(&self.paused) {
             context.request(Asker::Nobody, villein_core::Request::PauseResponses(id));
         }
@@ -208,6 +233,7 @@ impl Clients {
         match client.read(context.buffer) {
             Input::Bytes(len) => {
                 let bytes = context.buffer.get_mut(..len).unwrap_or_default();
+                client.heard = context.now;
                 client.receive(bytes);
                 // Wipe the buffer, because the bytes may contain a key or a token.
                 bytes.fill(0);
@@ -315,6 +341,8 @@ impl Clients {
             Request::Join { existing, .. } if existing.is_empty() => Body::Joined(0),
             Request::Run(run) => match villein_core::Run::try_from(run.clone()) {
                 Ok(run) => {
+                    // `pace_queries` sets the real time at the end of this turn.
+                    self.heartbeat_due = Some(context.now);
                     let asker = Asker::Part(ticket(id, client, request));
                     return context.request(asker, villein_core::Request::Run(Box::new(run)));
                 }

@@ -96,7 +96,11 @@ impl Clients {
                 session.reply(&rpc::Reply::error(&pending.request, error.to_string()))
             }
             RunUpdate::Selected {
-                id, members, left, ..
+                id,
+                members,
+                left,
+                process,
+                ..
             } => {
                 if !run.dry_run {
                     let (name, count) = (Name::new(&run.name), members.len());
@@ -110,9 +114,22 @@ impl Clients {
                     id: id.to_string().into(),
                     members: bytes(members),
                     left: bytes(left),
+                    process: format!("{process:016x}").into(),
                 })));
             }
-            RunUpdate::Started(name) => session.run_record(seq, &RunRecord::Started(name)),
+            RunUpdate::Started(name) => {
+                let is_own = name == context.node.config().name;
+                session.run_record(seq, &RunRecord::Started(name));
+                // The handler may kill this agent at once. The next flush finds an error again.
+                if is_own {
+                    let _ = client.flush();
+                }
+            }
+            RunUpdate::Left(name) => session.run_record(seq, &RunRecord::Left(name)),
+            RunUpdate::Restarting(name, result) => {
+                session.run_record(seq, &RunRecord::Restarting(name, result))
+            }
+            RunUpdate::AskerIsNext => session.run_record(seq, &RunRecord::AskerIsNext),
             RunUpdate::Result(name, result) => {
                 session.run_record(seq, &RunRecord::Result(name, result))
             }

@@ -75,6 +75,11 @@ impl Client {
         (self.sent, write_request(self.sent, request))
     }
 
+    /// Returns the number of requests that have no reply yet.
+    pub fn unanswered(&self) -> usize {
+        self.waiting.len()
+    }
+
     /// Adds bytes received from the agent.
     pub fn receive(&mut self, bytes: &[u8]) {
         self.input.extend_from_slice(bytes);

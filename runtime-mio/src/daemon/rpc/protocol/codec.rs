@@ -199,12 +199,16 @@ structure! {
     Run {
         0 b"Batch" batch: text,
         1 b"DryRun" dry_run: Reader::boolean,
+        8 b"Exclude" exclude: Reader::list(text),
         2 b"FilterNodes" filter_nodes: unless_nil(|names| names.list(text)),
         3 b"FilterTags" filter_tags: map(text) => nil_if_empty,
+        9 b"Heartbeat" heartbeat: Reader::uint,
         4 b"MaxErrors" max_errors: text,
         5 b"Name" name: text,
+        10 b"Pause" pause: Reader::uint,
         6 b"Payload" payload: bytes => blob,
         7 b"Timeout" timeout: Reader::uint,
+        11 b"WaitForRestart" wait_for_restart: Reader::uint,
     }
 }
 
@@ -213,6 +217,7 @@ structure! {
         0 b"ID" id: text,
         1 b"Left" left: Reader::list(text),
         2 b"Members" members: Reader::list(text),
+        3 b"Process" process: text,
     }
 }
 

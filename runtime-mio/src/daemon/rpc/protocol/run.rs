@@ -28,6 +28,14 @@ pub struct Run {
     pub timeout: u64,
     /// Set if the members are only selected.
     pub dry_run: bool,
+    /// Names that are removed from the selection.
+    pub exclude: Vec<Vec<u8>>,
+    /// The pause after each member, in nanoseconds.
+    pub pause: u64,
+    /// The wait for a restart in nanoseconds; 0 if none is expected.
+    pub wait_for_restart: u64,
+    /// No member starts while the client has sent nothing for this many nanoseconds; 0 for no limit.
+    pub heartbeat: u64,
 }
 
 impl From<&villein_core::Run> for Run {
@@ -46,6 +54,10 @@ impl From<&villein_core::Run> for Run {
             max_errors: run.max_errors.to_string().into(),
             timeout: nanos(run.timeout),
             dry_run: run.dry_run,
+            exclude: names(&run.exclude),
+            pause: nanos(run.pause),
+            wait_for_restart: run.wait_for_restart.map_or(0, nanos),
+            heartbeat: 0,
         }
     }
 }
@@ -70,6 +82,10 @@ impl TryFrom<Run> for villein_core::Run {
         run.batch = amount("Batch", &request.batch)?;
         run.max_errors = amount("MaxErrors", &request.max_errors)?.unwrap_or(run.max_errors);
         run.dry_run = request.dry_run;
+        run.exclude = request.exclude.iter().map(Name::new).collect();
+        run.pause = Duration::from_nanos(request.pause);
+        run.wait_for_restart =
+            Some(Duration::from_nanos(request.wait_for_restart)).filter(|it| !it.is_zero());
         if request.timeout > 0 {
             run.timeout = Duration::from_nanos(request.timeout);
         }
@@ -84,8 +100,10 @@ pub struct RunSelection {
     pub id: Vec<u8>,
     /// The selected members, in the order in which they start.
     pub members: Vec<Vec<u8>>,
-    /// Members that were selected by name, but have left.
+    /// Members that match, but have left. An agent that runs 0.2.0 lists the named ones instead.
     pub left: Vec<Vec<u8>>,
+    /// The id of the agent's process. It is empty in 0.2.0.
+    pub process: Vec<u8>,
 }
 
 /// A record of a run, for the client that has started it.
@@ -95,6 +113,12 @@ pub enum RunRecord {
     Started(Name),
     /// The result of a member.
     Result(Name, RunResult),
+    /// This member has left before its start. Its result follows, and is no error.
+    Left(Name),
+    /// The handlers of this member have ended, and its restart is awaited.
+    Restarting(Name, RunResult),
+    /// Only the asking agent has yet to start.
+    AskerIsNext,
     /// The run is over.
     Done,
 }
@@ -107,7 +131,12 @@ impl RunRecord {
             Self::Started(name) => record
                 .field(b"From", name.as_bytes())
                 .field(b"Type", "started"),
-            Self::Result(name, result) => {
+            Self::Left(name) => record
+                .field(b"From", name.as_bytes())
+                .field(b"Type", "left"),
+            Self::AskerIsNext => record.field(b"Type", "self-next"),
+            Self::Result(name, result) | Self::Restarting(name, result) => {
+                let is_final = matches!(self, Self::Result(..));
                 let code = |code: i32| WrittenBy(move |w| _ = w.int(code.into()));
                 record
                     .field(b"Duration", nanos(result.duration))
@@ -118,7 +147,7 @@ impl RunRecord {
                     .field(b"Stderr", blob(&result.stderr))
                     .field(b"Stdout", blob(&result.stdout))
                     .field(b"Truncated", result.truncated)
-                    .field(b"Type", "result")
+                    .field(b"Type", if is_final { "result" } else { "restarting" })
             }
             Self::Done => record.field(b"Type", "done"),
         };
@@ -136,20 +165,23 @@ impl RunRecord {
             Some(&Value::Uint(number)) => number.try_into().ok(),
             _ => None,
         };
+        let result = || {
+            let status = RunStatus::from_name(bytes("Status")).unwrap_or(RunStatus::Unknown);
+            let mut result = RunResult::new(status, String::from_utf8_lossy(bytes("Reason")));
+            result.exit_code = number("ExitCode").and_then(|code| code.try_into().ok());
+            result.stdout = bytes("Stdout").into();
+            result.stderr = bytes("Stderr").into();
+            result.truncated = record.get("Truncated") == Some(&Value::Bool(true));
+            result.duration = Duration::from_nanos(number("Duration").map_or(0, i64::unsigned_abs));
+            result
+        };
         let from = Name::new(bytes("From"));
         match bytes("Type") {
             b"started" => Some(Self::Started(from)),
-            b"result" => {
-                let status = RunStatus::from_name(bytes("Status")).unwrap_or(RunStatus::Unknown);
-                let mut result = RunResult::new(status, String::from_utf8_lossy(bytes("Reason")));
-                result.exit_code = number("ExitCode").and_then(|code| code.try_into().ok());
-                result.stdout = bytes("Stdout").into();
-                result.stderr = bytes("Stderr").into();
-                result.truncated = record.get("Truncated") == Some(&Value::Bool(true));
-                result.duration =
-                    Duration::from_nanos(number("Duration").map_or(0, i64::unsigned_abs));
-                Some(Self::Result(from, result))
-            }
+            b"result" => Some(Self::Result(from, result())),
+            b"restarting" => Some(Self::Restarting(from, result())),
+            b"left" => Some(Self::Left(from)),
+            b"self-next" => Some(Self::AskerIsNext),
             b"done" => Some(Self::Done),
             _ => None,
         }

@@ -33,7 +33,7 @@ pub(crate) use kernel::{bind_multicast, linux_errno, time_with_sleep, wall_secon
 #[cfg(feature = "daemon")]
 pub use process::{detach, shell_assignment, shell_variable};
 #[cfg(feature = "daemon")]
-pub use signals::{die_of_broken_pipe, on_signal};
+pub use signals::{die_of_broken_pipe, ignores_hangup, on_signal};
 pub(crate) use std::os::fd::AsFd as AsSocket;
 
 /// The directory of the files `hosts` and `services`.

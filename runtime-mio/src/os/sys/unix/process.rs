@@ -4,12 +4,14 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
-use std::process::{Command, ExitStatus};
+use std::process::{Command, ExitStatus, Stdio};
+use std::time::Duration;
 
 pub(crate) use mio::unix::pipe::{Receiver as Reader, Sender as Writer};
 use rustix::io::Errno;
 use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, kill_process, kill_process_group, waitid,
+    Pid, Signal, WaitId, WaitIdOptions, getpgid, kill_process, kill_process_group,
+    test_kill_process_group, waitid,
 };
 use signal_hook::consts::{
     SIGABRT, SIGALRM, SIGBUS, SIGFPE, SIGHUP, SIGILL, SIGINT, SIGKILL, SIGPIPE, SIGQUIT, SIGSEGV,
@@ -60,21 +62,80 @@ pub(crate) fn pipe_from_child() -> io::Result<(Reader, File)> {
     Ok((ours, OwnedFd::from(theirs).into()))
 }
 
-/// Lets another thread kill a process while [`run`] waits for it. It has the process id only until
-/// the process is reaped, because the system may reuse the id then.
+/// Discards the rest of a child's output in a process that outlives this one. Otherwise the child
+/// would die of SIGPIPE.
+pub(crate) fn drain_after_exit(output: Reader) -> io::Result<()> {
+    output.set_nonblocking(false)?;
+    spawn_cat(OwnedFd::from(output).into(), Stdio::null())
+}
+
+/// Returns a pipe whose content such a process copies to a child's input.
+pub(crate) fn feed_after_exit(input: Writer) -> io::Result<Writer> {
+    input.set_nonblocking(false)?;
+    let (ours, theirs) = pipe_to_child()?;
+    spawn_cat(theirs.into(), OwnedFd::from(input).into())?;
+    Ok(ours)
+}
+
+#[expect(clippy::disallowed_methods, reason = "runs only at the end")]
+fn spawn_cat(from: Stdio, to: Stdio) -> io::Result<()> {
+    let mut cat = shell("exec cat");
+    cat.stdin(from).stdout(to).stderr(Stdio::null());
+    detach(cat.current_dir("/")).spawn().map(drop)
+}
+
+/// Lets another thread end a process and its group while [`run`] waits for them.
 #[derive(Default)]
-pub(crate) struct Killer(Watched<Option<Pid>>);
+pub(crate) struct Killer(Watched<Victim>);
+
+#[derive(Default)]
+struct Victim {
+    /// Set only until the process is reaped, because the system may reuse the id then.
+    process: Option<Pid>,
+    is_terminated: bool,
+    is_killed: bool,
+}
 
 impl Killer {
-    /// Kills the process and its group. Returns whether that worked, or `None` if it does not run.
-    pub(crate) fn kill(&self) -> Option<bool> {
-        let guard = self.0.lock();
-        let process = (*guard)?;
-        // The process may have left its group, so both are killed. Neither works if it runs with
-        // other privileges.
-        let group = kill_process_group(process, Signal::KILL).is_ok();
-        Some(kill_process(process, Signal::KILL).is_ok() || group)
+    /// Sends SIGTERM. Returns whether that worked, or `None` if the process does not run.
+    pub(crate) fn terminate(&self) -> Option<bool> {
+        let mut victim = self.0.lock();
+        let process = victim.process?;
+        victim.is_terminated = signal(process, Signal::TERM);
+        // A stopped process could not clean up.
+        signal(process, Signal::CONT);
+        Some(victim.is_terminated)
     }
+
+    /// Kills what [`Self::terminate`] has left running.
+    pub(crate) fn kill(&self) {
+        let mut victim = self.0.lock();
+        victim.is_killed = true;
+        if let Some(process) = victim.process {
+            signal(process, Signal::KILL);
+        }
+    }
+
+    /// Waits for the rest of a terminated group, because `sh -c` dies at once while the script that
+    /// it has started may be cleaning up. The id of a group is not reused while it has members.
+    #[expect(clippy::disallowed_methods, reason = "runs in the thread of a script")]
+    fn wait_for_group(&self, group: Pid) {
+        while self.0.lock().is_terminated && test_kill_process_group(group).is_ok() {
+            if self.0.lock().is_killed {
+                let _ = kill_process_group(group, Signal::KILL);
+                return;
+            }
+            std::thread::sleep(Duration::from_millis(20));
+        }
+    }
+}
+
+/// Signals a process's group, and the process if it has left that. Neither works if they run with
+/// other privileges.
+fn signal(process: Pid, signal: Signal) -> bool {
+    let has_left = getpgid(Some(process)) != Ok(process);
+    let group = kill_process_group(process, signal).is_ok();
+    (has_left && kill_process(process, signal).is_ok()) || group
 }
 
 /// Starts a process with this input and waits for its end. With a `killer`, it gets its own process
@@ -93,15 +154,18 @@ pub(crate) fn run(
     // Closes our copies of the child's pipe ends. Otherwise its output would never end.
     drop(command);
     let mut child = child?;
-    if let Some(Killer(process)) = killer {
-        let pid = Pid::from_child(&child);
-        *process.lock() = Some(pid);
-        // `NOWAIT` leaves the process unreaped, so its id stays valid.
-        let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
-        while let Err(Errno::INTR) = waitid(WaitId::Pid(pid), options) {}
-        *process.lock() = None;
-    }
-    child.wait()
+    let Some(killer) = killer else {
+        return child.wait();
+    };
+    let pid = Pid::from_child(&child);
+    killer.0.lock().process = Some(pid);
+    // `NOWAIT` leaves the process unreaped, so its id stays valid.
+    let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+    while let Err(Errno::INTR) = waitid(WaitId::Pid(pid), options) {}
+    killer.0.lock().process = None;
+    let status = child.wait();
+    killer.wait_for_group(pid);
+    status
 }
 
 /// Returns the exit status worded as in Go.

@@ -71,6 +71,23 @@ pub fn on_signal(
     std::thread::Builder::new().spawn(wait).map(drop)
 }
 
+/// Returns `true` if this process was started with SIGHUP ignored, as by `nohup`.
+#[expect(clippy::disallowed_methods, reason = "only commands call it")]
+pub fn ignores_hangup() -> bool {
+    let mask = super::read_proc("self/status").and_then(|status| {
+        let mask = status
+            .lines()
+            .find_map(|line| line.strip_prefix("SigIgn:"))?;
+        u128::from_str_radix(mask.trim(), 16).ok()
+    });
+    if let Some(mask) = mask {
+        return mask & (1 << (SIGHUP - 1)) != 0;
+    }
+    // `sigaction` needs unsafe code, but a child inherits the disposition.
+    let child = super::process::shell("kill -HUP $$").status();
+    child.is_ok_and(|status| status.success())
+}
+
 /// Ends the process with SIGPIPE, like any program that writes to a closed pipe. A shell shows this
 /// as exit code 141.
 ///

@@ -20,7 +20,7 @@ use crate::os::clock::Clock;
 #[cfg(feature = "daemon")]
 pub use process::{detach, shell_assignment, shell_variable};
 #[cfg(feature = "daemon")]
-pub use signals::{die_of_broken_pipe, on_signal};
+pub use signals::{die_of_broken_pipe, ignores_hangup, on_signal};
 pub(crate) use std::os::windows::io::AsSocket;
 
 pub(crate) const ETC: &str = r"C:\Windows\System32\drivers\etc";

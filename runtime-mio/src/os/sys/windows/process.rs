@@ -51,13 +51,27 @@ pub(crate) fn pipe_from_child() -> io::Result<(Reader, File)> {
     Ok((ours, theirs))
 }
 
+/// Does nothing: the pipes of handlers close with the agent.
+pub(crate) fn drain_after_exit(_: Reader) -> io::Result<()> {
+    Ok(())
+}
+
+pub(crate) const fn feed_after_exit(input: Writer) -> io::Result<Writer> {
+    Ok(input)
+}
+
 /// Holds the job with the process and its children. Closing the job ends them.
 #[derive(Default)]
 pub(crate) struct Killer(Watched<Option<Job>>);
 
 impl Killer {
-    pub(crate) fn kill(&self) -> Option<bool> {
+    /// Ends the job at once, because there is no SIGTERM.
+    pub(crate) fn terminate(&self) -> Option<bool> {
         self.0.lock().take().map(|_| true)
+    }
+
+    pub(crate) fn kill(&self) {
+        self.terminate();
     }
 }
 

@@ -51,6 +51,11 @@ pub fn on_signal(
     ctrlc::set_handler(move || act(Signal::Interrupt)).map_err(io::Error::other)
 }
 
+/// Returns `false`, because there is no SIGHUP.
+pub const fn ignores_hangup() -> bool {
+    false
+}
+
 /// Ends the process with the exit code that SIGPIPE gives on Unix.
 pub fn die_of_broken_pipe() {
     std::process::exit(141)

@@ -1,0 +1,230 @@
+//! Follows a run until it is over, a signal arrives or the agent is lost. Each ends with a report.
+//!
+//! TCP takes minutes to notice a cut connection, and never notices a frozen process. So the command
+//! sends heartbeats: the agent starts no member while they are missing, and the command warns while
+//! their replies are.
+
+use std::sync::mpsc::{Receiver, sync_channel};
+use std::time::{Duration, Instant};
+
+use villein::daemon::rpc::protocol::{Request, RunRecord};
+use villein::daemon::{Signal, sys};
+use villein_core::RunStatus;
+use villein_core::go_text::GoDuration;
+
+use super::own_restart::OwnRestart;
+use super::printer::Printer;
+use crate::commands::stopwatch;
+use crate::rpc::{Client, RpcArgs};
+
+/// Interval at which the command looks for signals and updates its progress.
+const TICK: Duration = Duration::from_millis(50);
+/// The silence after which the agent pauses the run. A needless pause does no harm.
+pub(super) const HEARTBEAT_LIMIT: Duration = Duration::from_secs(1);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
+/// A request without effect that every agent answers.
+const HEARTBEAT: Request = Request::Stop { seq: 0 };
+/// Maximum heartbeats without a reply, so that writing to a frozen agent never blocks.
+const UNANSWERED_MAX: usize = 16;
+const WARN_AFTER: Duration = Duration::from_secs(15);
+/// Time for the agent to report the skipped members when the command has to end.
+const STOP_WAIT: Duration = Duration::from_millis(500);
+/// Time for the report after SIGTERM or SIGHUP. A reader that blocks must not keep the process.
+const EXIT_WAIT: Duration = Duration::from_secs(30);
+
+/// Handles the signals that would end the process without a report.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the thread for signals is a watchdog"
+)]
+pub(super) fn listen() -> Result<Receiver<Signal>, String> {
+    let mut wanted = vec![Signal::Interrupt, Signal::Terminate];
+    wanted.extend((!sys::ignores_hangup()).then_some(Signal::Hangup));
+    let (sender, signals) = sync_channel(4);
+    let installed = sys::on_signal(&wanted, move |signal| {
+        _ = sender.try_send(signal);
+        if signal != Signal::Interrupt {
+            std::thread::sleep(EXIT_WAIT);
+            std::process::exit(exit_code(signal).into());
+        }
+    });
+    installed.map_err(|error| format!("Error handling interrupts: {error}"))?;
+    Ok(signals)
+}
+
+/// Returns the exit code that a shell shows after this signal.
+const fn exit_code(signal: Signal) -> u8 {
+    match signal {
+        Signal::Hangup => 129,
+        Signal::Terminate => 143,
+        Signal::Interrupt | Signal::Measurements => 130,
+    }
+}
+
+pub(super) struct Follower<'a> {
+    printer: Printer<'a>,
+    signals: Receiver<Signal>,
+    /// The last signal.
+    signal: Option<Signal>,
+    /// When a signal has asked the command to end.
+    ending: Option<Instant>,
+    /// The asking member, once only its restart remains.
+    own: Option<Vec<u8>>,
+    /// For how long the agent has sent nothing.
+    silence: Duration,
+}
+
+impl<'a> Follower<'a> {
+    pub(super) const fn new(printer: Printer<'a>, signals: Receiver<Signal>) -> Self {
+        Self {
+            printer,
+            signals,
+            signal: None,
+            ending: None,
+            own: None,
+            silence: Duration::ZERO,
+        }
+    }
+
+    /// Follows the run with this number in the agent's `process`. Returns the exit code.
+    pub(super) fn follow(
+        mut self,
+        client: Client,
+        seq: u64,
+        rpc: &RpcArgs,
+        process: Vec<u8>,
+    ) -> u8 {
+        let loss = self.collect(client, seq);
+        if let Some(own) = self.own.take()
+            && self.printer.report.results.is_running(&own)
+        {
+            self.await_own_restart(&own, rpc, process);
+        }
+        for name in self.printer.report.results.names.clone() {
+            let results = &self.printer.report.results;
+            let reason = match (self.ending.is_some(), results.is_running(&name)) {
+                _ if results.handlers(&name).is_some() => {
+                    "the handler has ended, but the restart was not confirmed"
+                }
+                (true, true) => "still running",
+                (true, false) => "the asking agent did not report it",
+                (false, true) => &format!("it started, and then {loss}"),
+                (false, false) => loss,
+            };
+            self.printer.conclude(&name, RunStatus::Unknown, reason);
+        }
+        let code = self.printer.finish();
+        self.signal.map_or(code, exit_code)
+    }
+
+    /// Reads records for as long as there is a point, and then closes the connection, which also
+    /// stops the run. Returns why results may be missing.
+    fn collect(&mut self, mut client: Client, seq: u64) -> &'static str {
+        let mut beat = stopwatch();
+        loop {
+            if self.take_signal() {
+                client.post(&Request::StopRun { seq });
+                // Its reply comes after the results of the skipped members.
+                client.post(&HEARTBEAT);
+            } else if beat.elapsed() >= HEARTBEAT_INTERVAL && client.unanswered() < UNANSWERED_MAX {
+                beat = stopwatch();
+                client.post(&HEARTBEAT);
+            }
+            if self
+                .ending
+                .is_some_and(|at| client.unanswered() == 0 || at.elapsed() >= STOP_WAIT)
+            {
+                break;
+            }
+            let before = stopwatch();
+            match client.next_run_record(seq, TICK) {
+                Ok(Some(RunRecord::Done)) | Err(_) => break,
+                Ok(Some(record)) => self.on_record(record),
+                Ok(None) => (),
+            }
+            if client.take_heard() {
+                self.on_heard();
+            } else if self.gives_up_after(before.elapsed()) {
+                return "the asking agent stopped answering";
+            }
+            self.printer.show_progress();
+        }
+        "the connection to the asking agent was lost"
+    }
+
+    fn on_record(&mut self, record: RunRecord) {
+        let printer = &mut self.printer;
+        match record {
+            RunRecord::Started(name) => printer.on_start(name.as_bytes()),
+            RunRecord::Restarting(name, result) => printer.on_restarting(name.as_bytes(), result),
+            RunRecord::Left(name) => printer.on_left(name.as_bytes()),
+            RunRecord::Result(name, result) => printer.on_result(name.as_bytes(), result),
+            RunRecord::AskerIsNext => {
+                self.own = printer.report.results.names.last().cloned();
+                self.own.iter().for_each(|own| printer.on_own_turn(own));
+            }
+            RunRecord::Done => (),
+        }
+    }
+
+    /// Returns `true` if a signal has arrived.
+    fn take_signal(&mut self) -> bool {
+        let Ok(signal) = self.signals.try_recv() else {
+            return false;
+        };
+        if self.signal.replace(signal).is_none() && signal == Signal::Interrupt {
+            self.printer.say("Starting no more members. Press Ctrl-C again to stop waiting for the running ones.");
+        } else {
+            self.ending.get_or_insert_with(stopwatch);
+        }
+        true
+    }
+
+    fn on_heard(&mut self) {
+        if std::mem::take(&mut self.silence) >= WARN_AFTER {
+            self.printer.say("The asking agent answers again.");
+        }
+    }
+
+    /// Adds to the agent's silence. Returns `true` if that has lasted too long.
+    fn gives_up_after(&mut self, waited: Duration) -> bool {
+        let (before, limit) = (
+            self.silence,
+            self.printer.report.run.timeout.max(WARN_AFTER),
+        );
+        // After a longer wait, it is this process that was suspended or blocked.
+        self.silence += waited.min(2 * TICK);
+        if before < WARN_AFTER && self.silence >= WARN_AFTER {
+            self.printer.say(&format!(
+                "Warning: no answer from the asking agent for {}. Giving up after {}.",
+                GoDuration(WARN_AFTER),
+                GoDuration(limit)
+            ));
+        }
+        self.silence >= limit
+    }
+
+    fn await_own_restart(&mut self, own: &[u8], rpc: &RpcArgs, old: Vec<u8>) {
+        let (run, results) = (self.printer.report.run, &self.printer.report.results);
+        let restart = OwnRestart {
+            rpc: rpc.clone(),
+            old,
+            wait: run.wait_for_restart.unwrap_or_default(),
+            pause: run.pause,
+            has_peers: results.counts.contains_key(&RunStatus::Ok),
+            has_finished: results
+                .handlers(own)
+                .is_some_and(|it| it.status == RunStatus::Ok),
+        };
+        // Connecting can block, and a signal must not wait for that.
+        let (sender, outcome) = sync_channel(1);
+        std::thread::spawn(move || sender.send(restart.watch()));
+        while self.ending.is_none() {
+            if let Ok((status, reason)) = outcome.recv_timeout(TICK) {
+                return self.printer.conclude(own, status, &reason);
+            }
+            self.take_signal();
+            self.printer.show_progress();
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! The report of a run as one JSON document, or as JSON lines.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::time::Duration;
+
+use serde_json::{Map, Value, json};
+use villein::daemon::rpc::protocol::RunSelection;
+use villein_core::keyring::encode_base64;
+use villein_core::{Run, RunResult};
+
+use super::report::Report;
+use super::results::Results;
+use crate::go::json::escape;
+use crate::output::lossy;
+
+/// Writes the document one member at a time, because equal outputs are in memory only once.
+pub(super) fn write_document(report: &Report<'_>, out: &mut dyn Write) -> io::Result<()> {
+    let results = &report.results;
+    writeln!(out, "{{")?;
+    for (key, value) in [
+        ("id", lossy(report.id).into()),
+        ("name", lossy(&report.run.name).into()),
+        ("summary", counts(results)),
+        ("left", names(&results.left)),
+    ] {
+        writeln!(
+            out,
+            "  \"{key}\": {},",
+            pretty(&value).replace('\n', "\n  ")
+        )?;
+    }
+    let mut members = BTreeMap::new();
+    for (result, group) in &results.groups {
+        members.extend(
+            group
+                .iter()
+                .map(|(&index, &details)| (index, (result, details))),
+        );
+    }
+    write!(out, "  \"members\": [")?;
+    let mut comma = "";
+    for (index, (result, (duration, exit_code))) in members {
+        let member = pretty(&member(&results.names[index], result, duration, exit_code));
+        write!(out, "{comma}\n    {}", member.replace('\n', "\n    "))?;
+        comma = ",";
+    }
+    writeln!(out, "\n  ]\n}}")
+}
+
+/// Returns the document of a dry run.
+pub(super) fn dry_run(run: &Run, selection: &RunSelection) -> String {
+    let members = selection.members.iter();
+    pretty(&json!({
+        "name": lossy(&run.name),
+        "summary": { "selected": members.len() },
+        "left": names(&selection.left),
+        "members": Vec::from_iter(members.map(|name| json!({ "name": lossy(name) }))),
+    }))
+}
+
+/// Returns the first line. A dry run has no id.
+pub(super) fn selection_line(
+    id: Option<&[u8]>,
+    run: &Run,
+    members: &[Vec<u8>],
+    left: &[Vec<u8>],
+) -> String {
+    let (id, name) = (id.map(lossy), lossy(&run.name));
+    line(
+        "selection",
+        json!({ "id": id, "name": name, "members": names(members), "left": names(left) }),
+    )
+}
+
+pub(super) fn result_line(name: &[u8], result: &RunResult) -> String {
+    line(
+        "result",
+        member(name, result, result.duration, result.exit_code),
+    )
+}
+
+pub(super) fn summary_line(Report { id, results, .. }: &Report<'_>) -> String {
+    line(
+        "summary",
+        json!({ "id": lossy(id), "summary": counts(results), "left": names(&results.left) }),
+    )
+}
+
+fn line(kind: &str, mut fields: Value) -> String {
+    if let Some(fields) = fields.as_object_mut() {
+        fields.shift_insert(0, "type".into(), kind.into());
+    }
+    escape(&fields.to_string())
+}
+
+fn pretty(value: &Value) -> String {
+    escape(&format!("{value:#}"))
+}
+
+fn names(names: &[Vec<u8>]) -> Value {
+    names.iter().map(|name| lossy(name)).collect()
+}
+
+fn counts(results: &Results) -> Value {
+    let mut summary = Map::from_iter([("selected".into(), results.selected().into())]);
+    let counts = results.counts.iter();
+    summary.extend(counts.map(|(status, &count)| (status.to_string(), count.into())));
+    summary.into()
+}
+
+fn member(name: &[u8], result: &RunResult, duration: Duration, exit_code: Option<i32>) -> Value {
+    let mut member = json!({
+        "name": lossy(name),
+        "status": result.status.as_str(),
+        "reason": result.reason,
+        "exit_code": exit_code,
+        "stdout": lossy(&result.stdout),
+        "stderr": lossy(&result.stderr),
+        "truncated": result.truncated,
+        "duration_ms": u64::try_from(duration.as_millis()).unwrap_or(u64::MAX),
+    });
+    for (key, bytes) in [
+        ("name", name),
+        ("stdout", &result.stdout),
+        ("stderr", &result.stderr),
+    ] {
+        if str::from_utf8(bytes).is_err() {
+            member[format!("{key}_base64")] = encode_base64(bytes).into();
+        }
+    }
+    member
+}

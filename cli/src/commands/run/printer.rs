@@ -1,0 +1,270 @@
+//! Everything that a run prints: its progress, and the report in each format.
+//!
+//! The report may be the only record of which hosts were changed. So a failed write never ends the
+//! process, unlike in `ui.rs`, and what standard output refuses goes to standard error.
+
+use std::io::{self, BufWriter, ErrorKind, IsTerminal as _, Write};
+use std::time::{Duration, Instant};
+
+use villein::daemon::os_error;
+use villein::daemon::rpc::protocol::RunSelection;
+use villein_core::{Run, RunResult, RunStatus};
+
+use super::json;
+use super::report::{Report, left_line};
+use crate::commands::stopwatch;
+use crate::output::shown;
+
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+/// The usual size of a pipe. A smaller report is written before `head` can close it.
+const BUFFER_BYTES: usize = 64 << 10;
+const NOT_WRITTEN: u8 = 4;
+/// The exit code that SIGPIPE gives.
+const BROKEN_PIPE: u8 = 141;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Format {
+    Text,
+    Json,
+    JsonLines,
+}
+
+impl Format {
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
+        match text {
+            "text" => Ok(Self::Text),
+            "json" => Ok(Self::Json),
+            "jsonl" => Ok(Self::JsonLines),
+            _ => Err("-format must be text, json or jsonl".into()),
+        }
+    }
+}
+
+/// Prints the members that a run would select.
+pub(super) fn dry_run(format: Format, run: &Run, selection: &RunSelection) -> Result<(), String> {
+    let RunSelection { members, left, .. } = selection;
+    left_line(left).into_iter().for_each(crate::ui::complain);
+    let text = match format {
+        Format::Text => Vec::from_iter(members.iter().map(|name| shown(name))).join("\n"),
+        Format::Json => json::dry_run(run, selection),
+        Format::JsonLines => json::selection_line(None, run, members, left),
+    };
+    buffered(io::stdout(), |out| writeln!(out, "{text}")).map_err(|error| {
+        if error.kind() == ErrorKind::BrokenPipe {
+            villein::daemon::sys::die_of_broken_pipe();
+        }
+        write_error(&error)
+    })
+}
+
+fn buffered(out: impl Write, write: impl Fn(&mut dyn Write) -> io::Result<()>) -> io::Result<()> {
+    let mut out = BufWriter::with_capacity(BUFFER_BYTES, out);
+    write(&mut out).and_then(|()| out.flush())
+}
+
+fn write_error(error: &io::Error) -> String {
+    format!(
+        "Error: cannot write to standard output: {}",
+        os_error(error)
+    )
+}
+
+/// Collects the results of a run, and prints them.
+pub(super) struct Printer<'a> {
+    pub(super) report: Report<'a>,
+    format: Format,
+    is_verbose: bool,
+    began: Instant,
+    /// The members before this index are in a text report already.
+    printed: usize,
+    /// The exit code, once standard output has failed.
+    failure: Option<u8>,
+    /// When the progress line was last due, if standard error is a terminal.
+    updated: Option<Instant>,
+    shows_progress: bool,
+}
+
+impl<'a> Printer<'a> {
+    pub(super) fn new(
+        report: Report<'a>,
+        format: Format,
+        is_verbose: bool,
+        began: Instant,
+    ) -> Self {
+        let mut printer = Self {
+            report,
+            format,
+            is_verbose,
+            began,
+            printed: 0,
+            failure: None,
+            updated: io::stderr().is_terminal().then(stopwatch),
+            shows_progress: false,
+        };
+        if format == Format::JsonLines {
+            let Report {
+                id, run, results, ..
+            } = &printer.report;
+            printer.print_line(&json::selection_line(
+                Some(id),
+                run,
+                &results.names,
+                &results.left,
+            ));
+        }
+        printer
+    }
+
+    pub(super) fn on_start(&mut self, name: &[u8]) {
+        self.report.results.start(name);
+        self.trace(name, "started");
+    }
+
+    pub(super) fn on_restarting(&mut self, name: &[u8], handlers: RunResult) {
+        self.report.results.await_restart(name, handlers);
+        self.trace(name, "waiting for the restart");
+    }
+
+    pub(super) fn on_left(&mut self, name: &[u8]) {
+        self.report.results.leave(name);
+        self.trace(name, "has left");
+    }
+
+    pub(super) fn on_result(&mut self, name: &[u8], mut result: RunResult) {
+        if !self.report.results.is_open(name) {
+            return;
+        }
+        self.trace(name, &result.to_string());
+        if self.format == Format::JsonLines {
+            self.print_line(&json::result_line(name, &result));
+            result = RunResult::new(result.status, "");
+        }
+        self.report.results.add(name, result);
+    }
+
+    /// Adds a result that the agent has not reported, with the output of the handlers if that is
+    /// known.
+    pub(super) fn conclude(&mut self, name: &[u8], status: RunStatus, reason: &str) {
+        let handlers = self.report.results.handlers(name).cloned();
+        let mut result = handlers.unwrap_or_else(|| RunResult::new(status, ""));
+        (result.status, result.reason) = (status, reason.into());
+        self.on_result(name, result);
+    }
+
+    /// Prints the report so far, because only the asking member is left and its reboot ends this
+    /// process. Standard output must stay one JSON document, and have one summary.
+    pub(super) fn on_own_turn(&mut self, own: &[u8]) {
+        self.report.took = self.began.elapsed();
+        self.clear_progress();
+        match self.format {
+            _ if self.report.results.counts.is_empty() => return,
+            Format::Text => {
+                self.print(|report, out| report.write_results(0, out));
+                self.printed = self.report.results.names.len() - 1;
+                self.say(&format!("So far:\n{}", self.report.footer()));
+            }
+            Format::Json => {
+                _ = buffered(io::stderr(), |out| json::write_document(&self.report, out))
+            }
+            Format::JsonLines => (),
+        }
+        self.say(&format!(
+            "Only {} remains, which is the asking agent. If this host reboots, the command ends without its result.",
+            shown(own)
+        ));
+    }
+
+    /// Prints the report, and returns the exit code.
+    pub(super) fn finish(mut self) -> u8 {
+        self.report.took = self.began.elapsed();
+        let first = self.printed;
+        match self.format {
+            Format::Text => self.print(|report, out| {
+                report.write_results(first, out)?;
+                writeln!(out, "{}", report.footer())
+            }),
+            Format::Json => self.print(json::write_document),
+            Format::JsonLines => self.print_line(&json::summary_line(&self.report)),
+        }
+        self.failure
+            .unwrap_or_else(|| self.report.results.exit_code())
+    }
+
+    fn print_line(&mut self, line: &str) {
+        self.print(|_, out| writeln!(out, "{line}"));
+    }
+
+    fn print(&mut self, write: impl Fn(&Report<'_>, &mut dyn Write) -> io::Result<()>) {
+        self.clear_progress();
+        if self.failure.is_none() {
+            let mut stdout = Stdout { has_written: false };
+            let Err(error) = buffered(&mut stdout, |out| write(&self.report, out)) else {
+                return;
+            };
+            let is_closed = error.kind() == ErrorKind::BrokenPipe;
+            self.failure = Some(if is_closed { BROKEN_PIPE } else { NOT_WRITTEN });
+            // A reader such as `head` or `less` has seen enough.
+            if is_closed && stdout.has_written && self.format != Format::JsonLines {
+                return;
+            }
+            self.say(&format!(
+                "{}. The report follows here.",
+                write_error(&error)
+            ));
+        }
+        _ = buffered(io::stderr(), |out| write(&self.report, out));
+    }
+
+    fn trace(&mut self, name: &[u8], news: &str) {
+        if self.is_verbose {
+            let seconds = self.began.elapsed().as_secs_f64();
+            self.say(&format!(
+                "[{seconds:.1}s] {}: {}",
+                shown(name),
+                shown(news.as_bytes())
+            ));
+        }
+    }
+
+    /// Prints a line to standard error.
+    pub(super) fn say(&mut self, line: &str) {
+        self.clear_progress();
+        _ = io::stderr().write_all(format!("{line}\n").as_bytes());
+    }
+
+    pub(super) fn show_progress(&mut self) {
+        if self
+            .updated
+            .is_some_and(|at| at.elapsed() >= PROGRESS_INTERVAL)
+        {
+            (self.updated, self.shows_progress) = (Some(stopwatch()), true);
+            // Wrapping is off meanwhile, because only the last row of a line can be rewritten.
+            let line = format!("\r\x1b[?7l{}\x1b[K\x1b[?7h", self.report.results.progress());
+            _ = io::stderr().write_all(line.as_bytes());
+        }
+    }
+
+    fn clear_progress(&mut self) {
+        if std::mem::take(&mut self.shows_progress) {
+            _ = write!(io::stderr(), "\r\x1b[K");
+        }
+    }
+}
+
+/// Standard output, and whether it has accepted anything.
+struct Stdout {
+    has_written: bool,
+}
+
+impl Write for Stdout {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = io::stdout().write(bytes)?;
+        self.flush()?;
+        self.has_written = true;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        io::stdout().flush()
+    }
+}

@@ -1,0 +1,248 @@
+//! The queue of event handlers, and its limits.
+
+use super::*;
+use mio::{Poll, Token};
+use villein_core::event::UserEvent;
+use villein_core::lamport::LamportTime;
+
+fn user(name: &str, payload: usize) -> Event {
+    let payload = vec![b'\n'; payload].into();
+    Event::User(UserEvent {
+        ltime: LamportTime(1),
+        name: name.as_bytes().into(),
+        payload,
+        coalesce: false,
+    })
+}
+
+fn make() -> (Handlers, Journal, Vec<EventScript>) {
+    let poll = Poll::new().expect("a poll");
+    let waker = Arc::new(Waker::new(poll.registry(), Token(0)).expect("a waker"));
+    let journal = Journal::new(Box::new(io::sink()), Level::Err);
+    (
+        Handlers::new(waker),
+        journal,
+        EventScript::parse("user:a=x").expect("reads"),
+    )
+}
+
+fn lines(journal: &Journal, part: &str) -> usize {
+    journal
+        .since(0)
+        .filter(|line| line.text.contains(part))
+        .count()
+}
+
+#[test]
+fn an_event_without_a_handler_takes_no_place() {
+    let (mut handlers, mut journal, scripts) = make();
+    handlers.add(&user("b", 0), &scripts, &mut journal);
+    assert!(handlers.waiting.is_empty());
+    handlers.add(&user("a", 0), &scripts, &mut journal);
+    handlers.add(&user("b", 0), &scripts, &mut journal);
+    assert_eq!(handlers.waiting.len(), 1);
+}
+
+#[test]
+fn a_filter_that_differs_in_case_is_named() {
+    let (mut handlers, mut journal, scripts) = make();
+    handlers.add(&user("A", 0), &scripts, &mut journal);
+    handlers.add(&user("b", 0), &scripts, &mut journal);
+    let near = "[WARN] agent: No handler for user-event: A: the filter 'user:a' differs in case";
+    assert_eq!(
+        (
+            lines(&journal, near),
+            lines(&journal, "[DEBUG] agent: No handler for user-event: b")
+        ),
+        (1, 1)
+    );
+}
+
+#[test]
+fn beyond_the_bound_the_newest_events_are_dropped_and_that_is_said() {
+    let (mut handlers, mut journal, scripts) = make();
+    for _ in 0..EVENTS_WAITING_MAX {
+        handlers.add(&user("a", 0), &scripts, &mut journal);
+    }
+    assert_eq!(
+        (handlers.waiting.len(), lines(&journal, "lag behind")),
+        (EVENTS_WAITING_MAX, 0)
+    );
+    for _ in 0..3 {
+        handlers.add(&user("a", 0), &scripts, &mut journal);
+    }
+    assert_eq!(
+        (
+            handlers.waiting.len(),
+            lines(&journal, "lag behind: 1024 events wait")
+        ),
+        (EVENTS_WAITING_MAX, 1)
+    );
+    assert_eq!(
+        handlers.next_line(&scripts, NonZeroUsize::MIN, &mut journal),
+        Some((0, "x".to_owned()))
+    );
+    assert_eq!(lines(&journal, "agent: 3 events were dropped"), 1);
+    // While the rate limit forbids the log line, the count is kept.
+    let mut said = 0;
+    for round in 1..=100 {
+        handlers.dropped += round;
+        let before = lines(&journal, "events were dropped");
+        handlers.say_dropped(&mut journal);
+        let is_said = lines(&journal, "events were dropped") > before;
+        assert_eq!(is_said, handlers.dropped == 0, "{round}");
+        said += usize::from(is_said);
+    }
+    assert!((9..=11).contains(&said), "{said}");
+}
+
+#[test]
+fn as_many_events_run_as_are_allowed_and_the_next_begins_when_one_is_done() {
+    let (mut handlers, mut journal, mut scripts) = make();
+    scripts.extend(EventScript::parse("user:a=y").expect("reads"));
+    let poll = Poll::new().expect("a poll");
+    let two = NonZeroUsize::new(2).expect("is not zero");
+    for _ in 0..3 {
+        handlers.add(&user("a", 0), &scripts, &mut journal);
+    }
+    // This line starts no shell and fails at once. The result does not matter here.
+    let start = |handlers: &mut Handlers, at| {
+        let line = (at, "argv:/nonexistent".to_owned());
+        let now = Time::ZERO;
+        handlers
+            .start(
+                line,
+                (&"n1".into(), &Tags::new()),
+                poll.registry(),
+                (now, None),
+                0,
+            )
+            .expect("starts");
+    };
+    for at in [0, 1] {
+        assert_eq!(
+            handlers.next_line(&scripts, two, &mut journal),
+            Some((at, "x".to_owned()))
+        );
+        start(&mut handlers, at);
+    }
+    assert_eq!(
+        (
+            handlers.next_line(&scripts, two, &mut journal),
+            handlers.waiting.len()
+        ),
+        (None, 1)
+    );
+    // The first script of the second event has ended. Its second script runs before the queued
+    // event.
+    handlers.current[1].script = None;
+    assert_eq!(
+        handlers.next_line(&scripts, two, &mut journal),
+        Some((1, "y".to_owned()))
+    );
+    start(&mut handlers, 1);
+    assert_eq!(handlers.next_line(&scripts, two, &mut journal), None);
+    handlers.current[0].script = None;
+    handlers.current[0].lines.clear();
+    assert_eq!(
+        handlers.next_line(&scripts, two, &mut journal),
+        Some((1, "x".to_owned()))
+    );
+    assert_eq!(
+        (
+            handlers.current.len(),
+            handlers.waiting.len(),
+            handlers.waiting_bytes
+        ),
+        (2, 0, 0)
+    );
+}
+
+#[test]
+fn no_configuration_handles_more_events_at_the_same_time_than_there_may_be() {
+    let (mut handlers, mut journal, _) = make();
+    let scripts = EventScript::parse("user:a=argv:/nonexistent").expect("reads");
+    let poll = Poll::new().expect("a poll");
+    for _ in 0..=HANDLER_CONCURRENCY_MAX {
+        handlers.add(&user("a", 0), &scripts, &mut journal);
+    }
+    while let Some(line) = handlers.next_line(&scripts, NonZeroUsize::MAX, &mut journal) {
+        let limit = (Time::ZERO, None);
+        handlers
+            .start(
+                line,
+                (&"n1".into(), &Tags::new()),
+                poll.registry(),
+                limit,
+                0,
+            )
+            .expect("starts");
+    }
+    assert_eq!(
+        (handlers.current.len(), handlers.waiting.len()),
+        (HANDLER_CONCURRENCY_MAX, 1)
+    );
+}
+
+#[test]
+fn outputs_that_are_left_open_are_bounded_and_the_oldest_is_closed() {
+    let (mut handlers, mut journal, _) = make();
+    let poll = Poll::new().expect("a poll");
+    let mut writers = Vec::new();
+    let mut leave = |handlers: &mut Handlers, journal: &mut Journal| {
+        let (reader, writer) = crate::os::sys::process::pipe_from_child().expect("a pipe");
+        let output = Output::new(writers.len() as u64, reader, poll.registry()).expect("registers");
+        writers.push(writer);
+        let ended = Ended {
+            took: Duration::ZERO,
+            problem: None,
+            cause: None,
+            output: Tail::new(0),
+            code: Some(0),
+            is_timeout: false,
+            errors: None,
+            left_open: Vec::new(),
+        };
+        let cause = Cause {
+            line: "x".to_owned(),
+            kind: EventKind::User,
+            name: String::new(),
+            query: None,
+            is_late: false,
+        };
+        handlers.leave_open(output, &cause, &ended, journal);
+    };
+    for _ in 0..OUTPUTS_LEFT_OPEN_MAX {
+        leave(&mut handlers, &mut journal);
+    }
+    assert_eq!(
+        (handlers.left_open.len(), lines(&journal, "outputs open")),
+        (OUTPUTS_LEFT_OPEN_MAX, 0)
+    );
+    leave(&mut handlers, &mut journal);
+    assert_eq!(
+        (handlers.left_open.len(), lines(&journal, "outputs open")),
+        (OUTPUTS_LEFT_OPEN_MAX, 1)
+    );
+    let is_open = |handlers: &mut Handlers, pipe| {
+        handlers.ready(pipe);
+        handlers.deadline(Time::ZERO).is_some()
+    };
+    assert_eq!(
+        [0, 1].map(|pipe| is_open(&mut handlers, pipe)),
+        [false, true],
+        "the first is gone"
+    );
+}
+
+#[test]
+fn events_that_wait_are_bounded_in_bytes_too() {
+    let (mut handlers, mut journal, scripts) = make();
+    handlers.add(
+        &user("a", EVENTS_WAITING_BYTES_MAX - 1),
+        &scripts,
+        &mut journal,
+    );
+    handlers.add(&user("a", 0), &scripts, &mut journal);
+    assert_eq!((handlers.waiting.len(), handlers.dropped), (1, 1));
+}
