@@ -287,3 +287,33 @@ fn runs_in_their_own_queue_delay_only_each_other() {
         format!("run {id} from n1\n")
     );
 }
+
+#[test]
+fn an_asking_agent_that_returns_alone_is_not_ok() {
+    let (net, folder) = (net!(), Folder::new());
+    let [one, two, three] = three(net, &[&deploy(&folder)]);
+    let command = spawn(&one, &["run", "-node=n1", "-wait-for-restart=5s", "deploy"]);
+    wait_for_start(&folder, "n1\n");
+    drop((one, two, three));
+    let _alone = Agent::start(net, 11, "n1", &[]);
+    assert!(
+        command
+            .end_with(2)
+            .starts_with("== n1: timeout, it did not")
+    );
+}
+
+#[test]
+fn a_stop_kills_a_handler_that_has_timed_out() {
+    let folder = Folder::new();
+    let pid = folder.write("pid", "");
+    let handler = format!(
+        "-event-handler=query:x=trap 'echo $$ >{pid}' TERM; while [ -e {pid} ]; do sleep 1; done"
+    );
+    let agent = Agent::start(net!(), 11, "n1", &[&handler]);
+    let _command = spawn(&agent, &["run", "-timeout=2s", "x"]);
+    wait_until(|| folder.read("pid").ends_with('\n'));
+    agent.process.end_by(Signal::TERM, 1);
+    let stat = format!("/proc/{}/stat", folder.read("pid").trim());
+    wait_until(|| fs::read_to_string(&stat).map_or(true, |it| it.contains(") Z")));
+}

@@ -255,6 +255,7 @@ impl fmt::Display for Note {
                 RunUpdate::Done => f.write_str("serf: Run is over"),
                 RunUpdate::Left(name) => write!(f, "serf: Run omits '{name}', which has left"),
                 RunUpdate::Restarting(name, _) => write!(f, "serf: Run waits for the restart of '{name}'"),
+                RunUpdate::Fetching(name, _) => write!(f, "serf: Run fetches the output of '{name}'"),
                 RunUpdate::AskerIsNext => f.write_str("serf: Run starts on this node next"),
             },
             Self::RunReported(reported) => {

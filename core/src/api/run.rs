@@ -404,6 +404,8 @@ pub enum RunUpdate {
     /// All other members have their results, and this node starts in two seconds. Its restart ends
     /// the run without further updates.
     AskerIsNext,
+    /// The result of this member without its output, which is still being fetched.
+    Fetching(Name, RunResult),
 }
 
 impl RunUpdate {

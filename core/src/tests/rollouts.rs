@@ -125,6 +125,30 @@ fn a_restarted_agent_must_survive_the_pause() {
 }
 
 #[test]
+fn a_leave_during_the_pause_fails_at_once() {
+    let mut cluster = rebooting();
+    restart(&mut cluster, 2);
+    cluster.command(1, Command::Leave);
+    cluster.run(2 * SECOND);
+    assert_stopped_by(&cluster, "failed, it went down again during the pause");
+}
+
+#[test]
+fn a_short_wait_for_a_restart_does_not_cut_off_a_silent_handler() {
+    let mut cluster = cluster(2);
+    start(&mut cluster, &[1], |run| {
+        one_by_one(run);
+        run.wait_for_restart = Some(SECOND);
+    });
+    ready(&mut cluster);
+    cluster.cut(&[0], &[1]);
+    cluster.run(50 * SECOND);
+    cluster.heal();
+    fail(&mut cluster, "exit 3");
+    assert_eq!(results(&cluster), "n1 failed, exit 3; done");
+}
+
+#[test]
 fn a_pause_keeps_the_slot_but_not_the_result() {
     let mut cluster = cluster(3);
     start(&mut cluster, &[1, 2], |run| {

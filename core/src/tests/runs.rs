@@ -87,7 +87,10 @@ pub(super) fn results(cluster: &Cluster) -> String {
         RunUpdate::Done => Some("done".into()),
         RunUpdate::Left(name) => Some(format!("{name} excused")),
         RunUpdate::AskerIsNext => Some("own turn".into()),
-        RunUpdate::Selected { .. } | RunUpdate::Started(_) | RunUpdate::Restarting(..) => None,
+        RunUpdate::Selected { .. }
+        | RunUpdate::Started(_)
+        | RunUpdate::Restarting(..)
+        | RunUpdate::Fetching(..) => None,
     });
     Vec::from_iter(lines).join("; ")
 }

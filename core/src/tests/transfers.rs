@@ -310,7 +310,7 @@ fn hashicorps_agent_that_refuses_tcp_has_not_started_the_run() {
         lone.give(Stimulus::Tick);
         updates.extend(lone.node.notes().iter().cloned());
     }
-    let Note::Run(_, update) = &updates[0] else {
+    let Note::Run(_, update) = &updates[1] else {
         panic!("{updates:?}");
     };
     assert!(matches!(&**update, RunUpdate::Result(_, it) if it.status == RunStatus::Unreachable));

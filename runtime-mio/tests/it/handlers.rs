@@ -408,7 +408,7 @@ fn a_script_that_runs_too_long_is_killed_with_all_that_it_has_started() {
     let child = pid_in(&child);
     client.event("next", "");
     one.output.wait_for(&format!(
-        "[ERR] agent: Error invoking script '{line}': signal: killed: it ran longer than 2s\n"
+        "[ERR] agent: Error invoking script '{line}': signal: terminated: it ran longer than 2s\n"
     ));
     wait_until(|| !is_running(&child));
     one.output
@@ -467,7 +467,7 @@ fn a_script_that_has_left_its_process_group_is_killed_too() {
     client.event("slow", "");
     client.event("next", "");
     one.output.wait_for(&format!(
-        "[ERR] agent: Error invoking script '{line}': signal: killed: it ran longer than 1s\n"
+        "[ERR] agent: Error invoking script '{line}': signal: terminated: it ran longer than 1s\n"
     ));
     one.output
         .wait_for("[DEBUG] agent: Event 'user' script output: next\n");
@@ -605,7 +605,8 @@ fn the_time_limit_ends_only_the_script_that_it_is_over_for() {
     client.event("slow", "");
     let child = pid_in(&child);
     client.event("next", "");
-    let killed = format!("Error invoking script '{slow}': signal: killed: it ran longer than 2s\n");
+    let killed =
+        format!("Error invoking script '{slow}': signal: terminated: it ran longer than 2s\n");
     one.output.wait_for(&killed);
     let text = one.output.text();
     assert!(

@@ -91,7 +91,8 @@ fn a_reload_takes_over_all_settings_of_handlers_and_signals() {
     }
     one.output.wait_for("script output: saw both: a\n");
     one.output.wait_for("script output: saw both: b\n");
-    one.output.wait_for("signal: killed: it ran longer than 6s");
+    one.output
+        .wait_for("signal: terminated: it ran longer than 6s");
     one.signal(Signal::Terminate);
     assert_eq!(one.wait().0, Exit::Graceful);
 }

@@ -365,7 +365,7 @@ impl<'a> World<'a> {
         for note in notes.into_iter().flatten() {
             match self
                 .runs
-                .on_note(host, note, &mut self.hosts, &mut self.agenda)
+                .on_note(host, at, note, &mut self.hosts, &mut self.agenda)
             {
                 Ok(Some(text)) => self.observer.answered(&self.agenda, host, text, true),
                 Ok(None) => {}

@@ -94,6 +94,7 @@ impl<'a> Runs<'a> {
     pub(super) fn on_note(
         &mut self,
         host: HostId,
+        now: Time,
         note: Note,
         hosts: &mut Hosts<'_>,
         agenda: &mut Agenda,
@@ -104,7 +105,6 @@ impl<'a> Runs<'a> {
         };
         let (after, request) = match note {
             Note::Run(request, update) => {
-                let now = hosts[host].local(agenda.now());
                 return self.on_update(host, request, *update, now);
             }
             Note::RunOffered(offer) if handler(&offer).is_some() => {

@@ -4,18 +4,19 @@
 //! sends heartbeats: the agent starts no member while they are missing, and the command warns while
 //! their replies are.
 
+use std::collections::BTreeMap;
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::{Duration, Instant};
 
 use villein::daemon::rpc::protocol::{Request, RunRecord};
 use villein::daemon::{Signal, sys};
-use villein_core::RunStatus;
 use villein_core::go_text::GoDuration;
+use villein_core::{Name, RunResult, RunStatus};
 
 use super::own_restart::OwnRestart;
 use super::printer::Printer;
 use crate::commands::stopwatch;
-use crate::rpc::{Client, RpcArgs};
+use crate::rpc::Client;
 
 /// Interval at which the command looks for signals and updates its progress.
 const TICK: Duration = Duration::from_millis(50);
@@ -44,6 +45,13 @@ pub(super) fn listen() -> Result<Receiver<Signal>, String> {
     let installed = sys::on_signal(&wanted, move |signal| {
         _ = sender.try_send(signal);
         if signal != Signal::Interrupt {
+            // Standard error may be blocked too.
+            std::thread::spawn(|| {
+                std::thread::sleep(EXIT_WAIT / 10);
+                crate::ui::complain(
+                    "Warning: the report is still being written. The asking agent's log also has the results.",
+                );
+            });
             std::thread::sleep(EXIT_WAIT);
             std::process::exit(exit_code(signal).into());
         }
@@ -70,6 +78,8 @@ pub(super) struct Follower<'a> {
     ending: Option<Instant>,
     /// The asking member, once only its restart remains.
     own: Option<Vec<u8>>,
+    /// The results whose output has yet to arrive.
+    fetching: BTreeMap<Name, RunResult>,
     /// For how long the agent has sent nothing.
     silence: Duration,
 }
@@ -82,23 +92,26 @@ impl<'a> Follower<'a> {
             signal: None,
             ending: None,
             own: None,
+            fetching: BTreeMap::new(),
             silence: Duration::ZERO,
         }
     }
 
-    /// Follows the run with this number in the agent's `process`. Returns the exit code.
-    pub(super) fn follow(
-        mut self,
-        client: Client,
-        seq: u64,
-        rpc: &RpcArgs,
-        process: Vec<u8>,
-    ) -> u8 {
+    /// Follows the run with this number. Returns the exit code.
+    pub(super) fn follow(mut self, client: Client, seq: u64, restart: OwnRestart) -> u8 {
         let loss = self.collect(client, seq);
         if let Some(own) = self.own.take()
             && self.printer.report.results.is_running(&own)
         {
-            self.await_own_restart(&own, rpc, process);
+            self.await_own_restart(&own, restart);
+        }
+        for (name, mut result) in self.fetching {
+            let comma = if result.reason.is_empty() { "" } else { ", " };
+            result
+                .reason
+                .extend([comma, "output lost: the run was interrupted"]);
+            result.truncated = true;
+            self.printer.on_result(name.as_bytes(), result);
         }
         for name in self.printer.report.results.names.clone() {
             let results = &self.printer.report.results;
@@ -158,7 +171,11 @@ impl<'a> Follower<'a> {
             RunRecord::Started(name) => printer.on_start(name.as_bytes()),
             RunRecord::Restarting(name, result) => printer.on_restarting(name.as_bytes(), result),
             RunRecord::Left(name) => printer.on_left(name.as_bytes()),
-            RunRecord::Result(name, result) => printer.on_result(name.as_bytes(), result),
+            RunRecord::Fetching(name, result) => _ = self.fetching.insert(name, result),
+            RunRecord::Result(name, result) => {
+                self.fetching.remove(&name);
+                printer.on_result(name.as_bytes(), result);
+            }
             RunRecord::AskerIsNext => {
                 self.own = printer.report.results.names.last().cloned();
                 self.own.iter().for_each(|own| printer.on_own_turn(own));
@@ -204,21 +221,12 @@ impl<'a> Follower<'a> {
         self.silence >= limit
     }
 
-    fn await_own_restart(&mut self, own: &[u8], rpc: &RpcArgs, old: Vec<u8>) {
-        let (run, results) = (self.printer.report.run, &self.printer.report.results);
-        let restart = OwnRestart {
-            rpc: rpc.clone(),
-            old,
-            wait: run.wait_for_restart.unwrap_or_default(),
-            pause: run.pause,
-            has_peers: results.counts.contains_key(&RunStatus::Ok),
-            has_finished: results
-                .handlers(own)
-                .is_some_and(|it| it.status == RunStatus::Ok),
-        };
+    fn await_own_restart(&mut self, own: &[u8], restart: OwnRestart) {
+        let handlers = self.printer.report.results.handlers(own);
+        let has_finished = handlers.is_some_and(|it| it.status == RunStatus::Ok);
         // Connecting can block, and a signal must not wait for that.
         let (sender, outcome) = sync_channel(1);
-        std::thread::spawn(move || sender.send(restart.watch()));
+        std::thread::spawn(move || sender.send(restart.watch(has_finished)));
         while self.ending.is_none() {
             if let Ok((status, reason)) = outcome.recv_timeout(TICK) {
                 return self.printer.conclude(own, status, &reason);

@@ -22,6 +22,7 @@ use villein_core::time::nanos;
 use villein_core::{Amount, Name, Run, RunError, RunResult, RunStatus};
 
 use self::follow::{Follower, HEARTBEAT_LIMIT};
+use self::own_restart::{OwnRestart, has_peers};
 use self::printer::{Format, Printer};
 use self::report::Report;
 use self::results::Results;
@@ -115,6 +116,7 @@ fn execute(words: &[OsString]) -> Result<u8, String> {
         adopt_named(&mut selection);
         return printer::dry_run(format, &run, &selection).map(|()| 0);
     }
+    let had_peers = run.wait_for_restart.is_some() && has_peers(&mut client);
     let signals = follow::listen()?;
     let began = stopwatch();
     let request = rpc::Run {
@@ -147,8 +149,14 @@ fn execute(words: &[OsString]) -> Result<u8, String> {
     for name in adopted {
         printer.on_result(&name, RunResult::new(RunStatus::Unreachable, "it has left"));
     }
-    let follower = Follower::new(printer, signals);
-    Ok(follower.follow(client, seq, &args.rpc, selection.process))
+    let restart = OwnRestart {
+        rpc: args.rpc.clone(),
+        old: selection.process,
+        wait: run.wait_for_restart.unwrap_or_default(),
+        pause: run.pause,
+        had_peers,
+    };
+    Ok(Follower::new(printer, signals).follow(client, seq, restart))
 }
 
 /// Returns the members that a run would select.

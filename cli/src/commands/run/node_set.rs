@@ -22,8 +22,8 @@ pub(super) fn expand<'a>(
         let invalid = |why| format!("invalid {flag} '{:.80}': {why}", lossy(set));
         let before = names.len();
         expand_one(set, &mut names).map_err(invalid)?;
-        // An unset shell variable must not select all members.
-        if names.len() == before {
+        // An unset shell variable must not select all members. A list of exceptions may be all comments.
+        if set.is_empty() || (names.len() == before && flag == "-node") {
             return Err(invalid("it has no name".into()));
         }
     }
@@ -267,6 +267,10 @@ mod tests {
             let found = expand("-node", [set.as_bytes()].into_iter()).unwrap();
             assert_eq!(Vec::from_iter(found.iter().map(|it| lossy(it))), names);
         }
+        assert_eq!(
+            expand("-exclude", [&b"# nobody"[..]].into_iter()),
+            Ok(vec![])
+        );
         assert!(expanded("# nobody\n").unwrap_err().contains("no name"));
     }
 

@@ -17,10 +17,14 @@ pub(super) struct OwnRestart {
     pub(super) old: Vec<u8>,
     pub(super) wait: Duration,
     pub(super) pause: Duration,
-    /// Set if other members are known to be alive, so that the new process has to find one.
-    pub(super) has_peers: bool,
-    /// Set if the handler has reported success.
-    pub(super) has_finished: bool,
+    /// Set if other members were alive before the run, so that the new process has to find one.
+    pub(super) had_peers: bool,
+}
+
+/// Returns `true` if the agent lists another member as alive.
+pub(super) fn has_peers(client: &mut Client) -> bool {
+    let members = client.members().unwrap_or_default();
+    members.iter().filter(|it| it.status == b"alive").count() > 1
 }
 
 /// An agent that answers and is not leaving.
@@ -30,12 +34,12 @@ struct Agent {
 }
 
 impl OwnRestart {
-    /// Returns the member's status and reason.
+    /// Returns the member's status and reason. `has_finished` says that its handler has succeeded.
     #[expect(
         clippy::disallowed_methods,
         reason = "an agent that is down can only be polled"
     )]
-    pub(super) fn watch(&self) -> (RunStatus, String) {
+    pub(super) fn watch(&self, has_finished: bool) -> (RunStatus, String) {
         let began = stopwatch();
         let new = loop {
             let is_late = began.elapsed() >= self.wait;
@@ -59,7 +63,7 @@ impl OwnRestart {
             Some(agent) if agent.process != new => {
                 (RunStatus::Failed, "it restarted again during the pause")
             }
-            Some(_) if self.has_finished => (RunStatus::Ok, ""),
+            Some(_) if has_finished => (RunStatus::Ok, ""),
             Some(_) => (RunStatus::Ok, "restarted before the handler finished"),
         };
         (status, reason.into())
@@ -70,7 +74,7 @@ impl OwnRestart {
         let all = super::select(&mut client, &Run::new("any")).ok()?;
         Some(Agent {
             process: all.process,
-            has_joined: all.members.len() > 1 || !self.has_peers,
+            has_joined: !self.had_peers || has_peers(&mut client),
         })
     }
 }

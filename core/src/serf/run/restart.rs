@@ -19,10 +19,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::event::QueryKey;
 use crate::api::run::{RunId, RunResult, RunStatus};
+use crate::base::go_text::GoDuration;
 use crate::base::lamport::LamportTime;
 use crate::base::time::Time;
 use crate::base::types::QueryId;
-use crate::go_text::GoDuration;
 
 /// An agent that is still alive this long after its handler was killed was not shutting down.
 const SHUTDOWN_DELAY_MAX: Duration = Duration::from_secs(5);
@@ -113,15 +113,19 @@ impl Restart {
     pub(super) fn at_deadline(&self, wait: Duration, is_down: bool) -> Option<RunResult> {
         match (self.new, is_down) {
             (Some(_), false) => None,
-            (Some(_), true) => {
-                Some(self.result(RunStatus::Failed, "it went down again during the pause"))
-            }
+            (Some(_), true) => self.relapse(),
             (None, true) => Some(self.result(RunStatus::Timeout, not_back(wait).reason)),
             (None, false) => Some(self.failure().cloned().unwrap_or_else(|| {
                 let reason = format!("it did not restart within {}", GoDuration(wait));
                 self.result(RunStatus::Timeout, reason)
             })),
         }
+    }
+
+    /// Returns the result of a member that is down, if it had already returned.
+    pub(super) fn relapse(&self) -> Option<RunResult> {
+        self.new
+            .map(|_| self.result(RunStatus::Failed, "it went down again during the pause"))
     }
 
     fn failure(&self) -> Option<&RunResult> {

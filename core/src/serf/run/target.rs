@@ -284,6 +284,8 @@ impl Target {
         let step = self.heard(env.ctx);
         let keeps_slot = self.process.is_some() && restart::may_follow(&result);
         if is_first && !keeps_slot {
+            let update = RunUpdate::Fetching(env.name.clone(), result.summary());
+            env.shared.update(env.ctx, update);
             return Step::Settle(result.status);
         }
         step
@@ -424,6 +426,8 @@ impl Target {
         // The first attempt may still wait in our own queue.
         let has_tried = self.transfers > 1;
         let is_gone = is_silent && self.silence >= limits::RUN_SILENCE_MAX;
+        let is_over = now >= self.deadline + limits::HANDLER_KILL_DELAY;
+        let has_left_to_restart = self.process.is_some() && has_left(env.ctx, env.name);
         let absence = || absence(env.ctx, env.name);
         let no_answer = || unreachable(absence().unwrap_or_else(|| "no answer".into()));
         match &self.phase {
@@ -448,14 +452,11 @@ impl Target {
             }
             Phase::Queried(_) => (is_gone && run.batch.is_none()).then(|| unknown(NO_CONTACT)),
             Phase::Confirmed(_) if !is_silent => None,
-            Phase::Confirmed(_) => match (run.wait_for_restart, run.batch) {
-                (Some(wait), _) => {
-                    (self.silence >= wait).then(|| Step::Finish(restart::not_back(wait)))
-                }
-                (None, Some(_)) => {
-                    (now >= self.deadline + limits::HANDLER_KILL_DELAY).then(|| unknown(NO_CONTACT))
-                }
-                (None, None) => is_gone.then(|| unknown(NO_CONTACT)),
+            // It holds its slot anyway while its handler may be running.
+            Phase::Confirmed(_) if run.batch.is_some() && !is_over && !has_left_to_restart => None,
+            Phase::Confirmed(_) => match run.wait_for_restart {
+                Some(wait) => (self.silence >= wait).then(|| Step::Finish(restart::not_back(wait))),
+                None => (is_gone || run.batch.is_some()).then(|| unknown(NO_CONTACT)),
             },
             Phase::Fetching(..) if is_late && has_tried => Some(self.lose(env, NO_OUTPUT)),
             Phase::Fetching(..) => is_gone.then(|| self.lose(env, NO_CONTACT)),
@@ -465,7 +466,10 @@ impl Target {
                     .at_deadline(run.wait_for_restart?, is_down)
                     .map(Step::Finish)
             }
-            Phase::Restarting(_) => None,
+            Phase::Restarting(restart) => {
+                let is_down = has_left_to_restart || (is_silent && absence().is_some());
+                is_down.then(|| restart.relapse())?.map(Step::Finish)
+            }
         }
     }
 

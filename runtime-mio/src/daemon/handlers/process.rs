@@ -240,8 +240,11 @@ impl Script {
         };
     }
 
-    /// Lets the script continue after the agent's exit.
+    /// Lets the script continue after the agent's exit, unless it has timed out.
     pub(crate) fn hand_over(self) -> io::Result<()> {
+        if self.killed {
+            self.killer.kill();
+        }
         if let Some(mut input) = self.input {
             (input.pipe, input.writable) = (process::feed_after_exit(input.pipe)?, true);
             input.write();

@@ -125,9 +125,14 @@ impl Clients {
                     let _ = client.flush();
                 }
             }
+            // Clients of 0.2.0 may not expect other types of records.
+            RunUpdate::Left(_) | RunUpdate::Fetching(..) if run.heartbeat == 0 => {}
             RunUpdate::Left(name) => session.run_record(seq, &RunRecord::Left(name)),
             RunUpdate::Restarting(name, result) => {
                 session.run_record(seq, &RunRecord::Restarting(name, result))
+            }
+            RunUpdate::Fetching(name, result) => {
+                session.run_record(seq, &RunRecord::Fetching(name, result))
             }
             RunUpdate::AskerIsNext => session.run_record(seq, &RunRecord::AskerIsNext),
             RunUpdate::Result(name, result) => {

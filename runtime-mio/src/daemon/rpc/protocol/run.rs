@@ -117,6 +117,8 @@ pub enum RunRecord {
     Left(Name),
     /// The handlers of this member have ended, and its restart is awaited.
     Restarting(Name, RunResult),
+    /// The result of a member, whose output is still being fetched.
+    Fetching(Name, RunResult),
     /// Only the asking agent has yet to start.
     AskerIsNext,
     /// The run is over.
@@ -135,8 +137,14 @@ impl RunRecord {
                 .field(b"From", name.as_bytes())
                 .field(b"Type", "left"),
             Self::AskerIsNext => record.field(b"Type", "self-next"),
-            Self::Result(name, result) | Self::Restarting(name, result) => {
-                let is_final = matches!(self, Self::Result(..));
+            Self::Result(name, result)
+            | Self::Restarting(name, result)
+            | Self::Fetching(name, result) => {
+                let kind = match self {
+                    Self::Restarting(..) => "restarting",
+                    Self::Fetching(..) => "fetching",
+                    _ => "result",
+                };
                 let code = |code: i32| WrittenBy(move |w| _ = w.int(code.into()));
                 record
                     .field(b"Duration", nanos(result.duration))
@@ -147,7 +155,7 @@ impl RunRecord {
                     .field(b"Stderr", blob(&result.stderr))
                     .field(b"Stdout", blob(&result.stdout))
                     .field(b"Truncated", result.truncated)
-                    .field(b"Type", if is_final { "result" } else { "restarting" })
+                    .field(b"Type", kind)
             }
             Self::Done => record.field(b"Type", "done"),
         };
@@ -180,6 +188,7 @@ impl RunRecord {
             b"started" => Some(Self::Started(from)),
             b"result" => Some(Self::Result(from, result())),
             b"restarting" => Some(Self::Restarting(from, result())),
+            b"fetching" => Some(Self::Fetching(from, result())),
             b"left" => Some(Self::Left(from)),
             b"self-next" => Some(Self::AskerIsNext),
             b"done" => Some(Self::Done),

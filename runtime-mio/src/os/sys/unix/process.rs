@@ -92,8 +92,8 @@ pub(crate) struct Killer(Watched<Victim>);
 struct Victim {
     /// Set only until the process is reaped, because the system may reuse the id then.
     process: Option<Pid>,
-    is_terminated: bool,
-    is_killed: bool,
+    /// The group, from SIGTERM until it is empty or killed.
+    terminated: Option<Pid>,
 }
 
 impl Killer {
@@ -101,32 +101,37 @@ impl Killer {
     pub(crate) fn terminate(&self) -> Option<bool> {
         let mut victim = self.0.lock();
         let process = victim.process?;
-        victim.is_terminated = signal(process, Signal::TERM);
+        // It may have ended in time while this process was frozen.
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
+        if let Ok(Some(_)) = waitid(WaitId::Pid(process), options) {
+            return None;
+        }
+        victim.terminated = signal(process, Signal::TERM).then_some(process);
         // A stopped process could not clean up.
         signal(process, Signal::CONT);
-        Some(victim.is_terminated)
+        Some(victim.terminated.is_some())
     }
 
     /// Kills what [`Self::terminate`] has left running.
     pub(crate) fn kill(&self) {
         let mut victim = self.0.lock();
-        victim.is_killed = true;
+        if let Some(group) = victim.terminated.take() {
+            let _ = kill_process_group(group, Signal::KILL);
+        }
         if let Some(process) = victim.process {
-            signal(process, Signal::KILL);
+            let _ = kill_process(process, Signal::KILL);
         }
     }
 
     /// Waits for the rest of a terminated group, because `sh -c` dies at once while the script that
     /// it has started may be cleaning up. The id of a group is not reused while it has members.
     #[expect(clippy::disallowed_methods, reason = "runs in the thread of a script")]
-    fn wait_for_group(&self, group: Pid) {
-        while self.0.lock().is_terminated && test_kill_process_group(group).is_ok() {
-            if self.0.lock().is_killed {
-                let _ = kill_process_group(group, Signal::KILL);
-                return;
-            }
+    fn wait_for_group(&self) {
+        let has_members = |group| test_kill_process_group(group).is_ok();
+        while self.0.lock().terminated.is_some_and(has_members) {
             std::thread::sleep(Duration::from_millis(20));
         }
+        self.0.lock().terminated = None;
     }
 }
 
@@ -164,7 +169,7 @@ pub(crate) fn run(
     while let Err(Errno::INTR) = waitid(WaitId::Pid(pid), options) {}
     killer.0.lock().process = None;
     let status = child.wait();
-    killer.wait_for_group(pid);
+    killer.wait_for_group();
     status
 }
 
@@ -206,6 +211,20 @@ const SIGNALS: [(i32, &str); 15] = [
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    #[expect(clippy::disallowed_methods, reason = "a test may wait")]
+    fn a_process_that_has_ended_is_not_terminated() {
+        let mut child = detach(&mut shell("true")).spawn().expect("it starts");
+        let (killer, pid) = (Killer::default(), Pid::from_child(&child));
+        killer.0.lock().process = Some(pid);
+        while let Err(Errno::INTR) = waitid(
+            WaitId::Pid(pid),
+            WaitIdOptions::EXITED | WaitIdOptions::NOWAIT,
+        ) {}
+        assert_eq!(killer.terminate(), None);
+        assert!(child.wait().expect("it has ended").success());
+    }
 
     #[test]
     fn an_end_is_told_in_gos_words() {
