@@ -26,8 +26,8 @@ pub const NONCE_BYTES: usize = 12;
 /// that, two messages share a nonce with a probability of more than 2^-32, which would reveal the
 /// authentication key (NIST SP 800-38D, 8.3).
 pub const SEALED_MAX: u64 = 1 << 32;
-/// Upper bound for the stack that the key expansion uses, in bytes.
-const SCHEDULE_STACK: usize = 16 << 10;
+/// Upper bound for the stack that one key expansion, encryption or decryption uses, in bytes.
+const CIPHER_STACK: usize = 16 << 10;
 /// Upper bound for the stack that operations with keys use below the driver's loop, in bytes.
 const DRIVER_STACK: usize = 64 << 10;
 /// Bytes of the authentication tag after each ciphertext.
@@ -234,24 +234,31 @@ struct Ready {
 }
 
 impl Ready {
-    /// Must not be inlined, because [`wipe_below`] only overwrites the stack below the caller's
-    /// frame.
-    #[inline(never)]
     fn new(key: Key) -> Arc<Self> {
         let cipher = Cipher::new(&key);
         Arc::new(Self { key, cipher })
     }
 }
 
-/// Overwrites what the caller's last call left on the stack. The expanded key is moved to the heap
-/// from there, and its first part is the key itself.
+/// Runs an operation of a cipher, and overwrites the round keys that it has left on the stack. That
+/// cannot wait, because the padding of a later value could carry them to the heap.
+fn without_traces<T>(operation: impl FnOnce() -> T) -> T {
+    #[inline(never)]
+    fn in_own_frame<T>(operation: impl FnOnce() -> T) -> T {
+        operation()
+    }
+    let result = in_own_frame(operation);
+    wipe_below::<CIPHER_STACK>();
+    result
+}
+
+/// Overwrites the stack below the caller's frame.
 #[inline(never)]
 fn wipe_below<const BYTES: usize>() {
     core::hint::black_box(&mut [0_u8; BYTES]);
 }
 
-/// Overwrites what earlier calls left on the stack. Encryption and decryption keep parts of the
-/// expanded key there, and messages about keys pass through it.
+/// Overwrites what earlier calls left on the stack. Messages about keys pass through it.
 ///
 /// A driver with keys calls this regularly from its loop, where the stack is shallow. Otherwise
 /// traces of a removed key would stay until another call reaches the same depth.
@@ -322,8 +329,7 @@ impl Keyring {
         if self.0.len() >= limits::KEYS_MAX {
             return Err(KeyError::Full);
         }
-        let ready = Ready::new(key);
-        wipe_below::<SCHEDULE_STACK>();
+        let ready = without_traces(|| Ready::new(key));
         self.0.push(KeyEntry {
             ready,
             wear: Wear::default(),
@@ -490,11 +496,11 @@ impl Cipher {
     ) -> [u8; TAG_BYTES] {
         let nonce = nonce.into();
         let buffer = buffer.into();
-        let tag = match &self.0 {
+        let tag = without_traces(|| match &self.0 {
             Algorithm::Aes128(cipher) => cipher.encrypt_inout_detached(nonce, aad, buffer),
             Algorithm::Aes192(cipher) => cipher.encrypt_inout_detached(nonce, aad, buffer),
             Algorithm::Aes256(cipher) => cipher.encrypt_inout_detached(nonce, aad, buffer),
-        };
+        });
         tag.expect("a message is shorter than 64 GiB").into()
     }
 
@@ -510,11 +516,11 @@ impl Cipher {
         let nonce = nonce.into();
         let tag = tag.into();
         let buffer = buffer.into();
-        match &self.0 {
+        without_traces(|| match &self.0 {
             Algorithm::Aes128(cipher) => cipher.decrypt_inout_detached(nonce, aad, buffer, tag),
             Algorithm::Aes192(cipher) => cipher.decrypt_inout_detached(nonce, aad, buffer, tag),
             Algorithm::Aes256(cipher) => cipher.decrypt_inout_detached(nonce, aad, buffer, tag),
-        }
+        })
         .is_ok()
     }
 }
