@@ -116,7 +116,7 @@ fn execute(words: &[OsString]) -> Result<u8, String> {
         adopt_named(&mut selection);
         return printer::dry_run(format, &run, &selection).map(|()| 0);
     }
-    let had_peers = run.wait_for_restart.is_some() && has_peers(&mut client);
+    let had_peers = run.wait_for_restart.is_some() && has_peers(&mut client)?;
     let signals = follow::listen()?;
     let began = stopwatch();
     let request = rpc::Run {

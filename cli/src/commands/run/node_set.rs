@@ -23,7 +23,7 @@ pub(super) fn expand<'a>(
         let before = names.len();
         expand_one(set, &mut names).map_err(invalid)?;
         // An unset shell variable must not select all members. A list of exceptions may be all comments.
-        if set.is_empty() || (names.len() == before && flag == "-node") {
+        if names.len() == before && !(flag == "-exclude" && set.contains(&b'#')) {
             return Err(invalid("it has no name".into()));
         }
     }
@@ -271,6 +271,7 @@ mod tests {
             expand("-exclude", [&b"# nobody"[..]].into_iter()),
             Ok(vec![])
         );
+        assert!(expand("-exclude", [&b", \n"[..]].into_iter()).is_err());
         assert!(expanded("# nobody\n").unwrap_err().contains("no name"));
     }
 

@@ -22,9 +22,11 @@ pub(super) struct OwnRestart {
 }
 
 /// Returns `true` if the agent lists another member as alive.
-pub(super) fn has_peers(client: &mut Client) -> bool {
-    let members = client.members().unwrap_or_default();
-    members.iter().filter(|it| it.status == b"alive").count() > 1
+pub(super) fn has_peers(client: &mut Client) -> Result<bool, String> {
+    let members = client
+        .members()
+        .map_err(|error| format!("Error: {error}"))?;
+    Ok(members.iter().filter(|it| it.status == b"alive").count() > 1)
 }
 
 /// An agent that answers and is not leaving.
@@ -74,7 +76,7 @@ impl OwnRestart {
         let all = super::select(&mut client, &Run::new("any")).ok()?;
         Some(Agent {
             process: all.process,
-            has_joined: !self.had_peers || has_peers(&mut client),
+            has_joined: !self.had_peers || has_peers(&mut client).ok()?,
         })
     }
 }
