@@ -342,8 +342,8 @@ impl RunResult {
         self.reason.truncate(end);
     }
 
-    /// Marks the output as lost.
-    pub(crate) fn lose_output(&mut self, why: &str) {
+    /// Drops the output, and adds why to the reason.
+    pub fn lose_output(&mut self, why: &str) {
         *self = self.summary();
         self.truncated = true;
         let comma = if self.reason.is_empty() { "" } else { ", " };

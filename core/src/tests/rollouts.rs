@@ -1,8 +1,8 @@
 //! Runs whose members restart, leave or fall silent.
 
-use super::runs::{cluster, end, offered, ready, results, start, started};
+use super::runs::{cluster, end, offered, ready, results, start, started, updates};
 use super::*;
-use crate::api::run::{Amount, Run, RunResult, RunStatus};
+use crate::api::run::{Amount, Run, RunResult, RunStatus, RunUpdate};
 
 fn one_by_one(run: &mut Run) {
     run.batch = Some(Amount::Count(1));
@@ -261,4 +261,22 @@ fn a_paused_run_confirms_nobody_and_then_resumes() {
     ready(&mut cluster);
     end(&mut cluster, 1, RunStatus::Ok, 0);
     assert_eq!(results(&cluster), "n1 ok; done");
+}
+
+#[test]
+fn the_output_of_restarting_members_is_bounded() {
+    let (mut cluster, members) = (cluster(19), Vec::from_iter(1..19));
+    start(&mut cluster, &members, |run| {
+        run.wait_for_restart = Some(100 * SECOND)
+    });
+    ready(&mut cluster);
+    for member in members {
+        end(&mut cluster, member, RunStatus::Ok, 1 << 20);
+        cluster.run(SECOND);
+    }
+    let sizes = Vec::from_iter(updates(&cluster).filter_map(|update| match update {
+        RunUpdate::Restarting(_, result) => Some(result.stdout.len()),
+        _ => None,
+    }));
+    assert_eq!((sizes.len(), sizes.iter().sum()), (18, 16_usize << 20));
 }

@@ -69,7 +69,7 @@ pub(super) fn end(cluster: &mut Cluster, member: usize, status: RunStatus, outpu
     cluster.run(10 * MILLISECOND);
 }
 
-fn updates(cluster: &Cluster) -> impl Iterator<Item = &RunUpdate> {
+pub(super) fn updates(cluster: &Cluster) -> impl Iterator<Item = &RunUpdate> {
     cluster.notes.iter().filter_map(|(_, note)| match note {
         Note::Run(_, update) => Some(&**update),
         _ => None,

@@ -178,6 +178,7 @@ impl Offers {
     pub(super) fn on_leave(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>) {
         for run in self.accepted.iter_mut().filter(|it| it.is_waiting()) {
             (run.state, run.expires) = (State::Ended(leaving(), 0), Some(keep_until(ctx)));
+            run.offer.until = ctx.now;
             net.answer(
                 ctx,
                 &run.offer.from,

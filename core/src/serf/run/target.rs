@@ -320,12 +320,13 @@ impl Target {
         let (process, wait) = self.process.zip(env.shared.run.wait_for_restart)?;
         let mut kept = result.cloned();
         if let Some(result) = &mut kept {
-            let update = RunUpdate::Restarting(env.name.clone(), result.clone());
-            env.shared.update(env.ctx, update);
             match env.shared.kept_bytes.saturating_add(result.bytes()) {
                 bytes @ ..=limits::RUN_OUTPUTS_KEPT_BYTES_MAX => env.shared.kept_bytes = bytes,
                 _ => result.lose_output("too many members were restarting"),
             }
+            // The program keeps this copy too, so the limit applies to it.
+            let update = RunUpdate::Restarting(env.name.clone(), result.clone());
+            env.shared.update(env.ctx, update);
         }
         self.deadline = env.ctx.now + wait;
         let restart = Restart::new(env.ctx.now, process, kept);
@@ -421,15 +422,14 @@ impl Target {
 
     /// Returns the next step if there is no point in waiting longer.
     fn give_up(&mut self, env: &mut Env<'_, '_, '_>) -> Option<Step> {
-        let (now, run) = (env.ctx.now, &env.shared.run);
-        let (is_late, is_silent) = (now >= self.deadline, self.silence >= patience(env.ctx));
+        let is_late = env.ctx.now >= self.deadline;
+        let is_silent = self.silence >= patience(env.ctx);
+        let is_gone = is_silent && self.silence >= limits::RUN_SILENCE_MAX;
         // The first attempt may still wait in our own queue.
         let has_tried = self.transfers > 1;
-        let is_gone = is_silent && self.silence >= limits::RUN_SILENCE_MAX;
-        let is_over = now >= self.deadline + limits::HANDLER_KILL_DELAY;
-        let has_left_to_restart = self.process.is_some() && has_left(env.ctx, env.name);
         let absence = || absence(env.ctx, env.name);
         let no_answer = || unreachable(absence().unwrap_or_else(|| "no answer".into()));
+        let run = &env.shared.run;
         match &self.phase {
             Phase::Offered | Phase::Queued | Phase::Identifying(_) if is_silent => {
                 Some(no_answer())
@@ -438,7 +438,6 @@ impl Target {
                 (is_late && has_tried).then(|| unreachable(NO_PAYLOAD))
             }
             Phase::Offered => is_late.then(no_answer),
-            Phase::Identifying(_) => None,
             Phase::Queued => is_late.then(|| unreachable(still_queued(self.blocker.as_deref()))),
             Phase::Plain if is_late && has_tried => {
                 Some(unreachable("no connection before the timeout"))
@@ -451,25 +450,40 @@ impl Target {
                 None
             }
             Phase::Queried(_) => (is_gone && run.batch.is_none()).then(|| unknown(NO_CONTACT)),
-            Phase::Confirmed(_) if !is_silent => None,
-            // It holds its slot anyway while its handler may be running.
-            Phase::Confirmed(_) if run.batch.is_some() && !is_over && !has_left_to_restart => None,
-            Phase::Confirmed(_) => match run.wait_for_restart {
-                Some(wait) => (self.silence >= wait).then(|| Step::Finish(restart::not_back(wait))),
-                None => (is_gone || run.batch.is_some()).then(|| unknown(NO_CONTACT)),
-            },
+            Phase::Confirmed(_) if is_silent => self.give_up_on_handler(env),
+            Phase::Identifying(_) | Phase::Confirmed(_) => None,
             Phase::Fetching(..) if is_late && has_tried => Some(self.lose(env, NO_OUTPUT)),
             Phase::Fetching(..) => is_gone.then(|| self.lose(env, NO_CONTACT)),
-            Phase::Restarting(restart) if is_late => {
-                let is_down = is_silent || absence().is_some();
-                restart
-                    .at_deadline(run.wait_for_restart?, is_down)
-                    .map(Step::Finish)
-            }
-            Phase::Restarting(restart) => {
-                let is_down = has_left_to_restart || (is_silent && absence().is_some());
-                is_down.then(|| restart.relapse())?.map(Step::Finish)
-            }
+            Phase::Restarting(restart) => self.give_up_on_restart(env, restart).map(Step::Finish),
+        }
+    }
+
+    /// Decides about a member that has fallen silent after its confirmation.
+    fn give_up_on_handler(&self, env: &Env<'_, '_, '_>) -> Option<Step> {
+        let run = &env.shared.run;
+        let may_still_run = env.ctx.now < self.deadline + limits::HANDLER_KILL_DELAY;
+        let has_left_to_restart = self.process.is_some() && has_left(env.ctx, env.name);
+        // It holds its slot anyway while its handler may be running.
+        if run.batch.is_some() && may_still_run && !has_left_to_restart {
+            return None;
+        }
+        if let Some(wait) = run.wait_for_restart {
+            return (self.silence >= wait).then(|| Step::Finish(restart::not_back(wait)));
+        }
+        (run.batch.is_some() || self.silence >= limits::RUN_SILENCE_MAX)
+            .then(|| unknown(NO_CONTACT))
+    }
+
+    /// Decides about a member whose new process is awaited, or has to survive the pause.
+    fn give_up_on_restart(&self, env: &Env<'_, '_, '_>, restart: &Restart) -> Option<RunResult> {
+        let is_silent = self.silence >= patience(env.ctx);
+        let is_absent = absence(env.ctx, env.name).is_some();
+        if env.ctx.now >= self.deadline {
+            restart.at_deadline(env.shared.run.wait_for_restart?, is_silent || is_absent)
+        } else if has_left(env.ctx, env.name) || (is_silent && is_absent) {
+            restart.relapse()
+        } else {
+            None
         }
     }
 
