@@ -3,10 +3,11 @@
 use std::fs::{self, File};
 use std::process::Stdio;
 
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use villein_testing::{Folder, wait_until};
+use villein_testing::{Folder, Value as Packed, map, text, wait_until};
 
+use crate::fake_agent::{Answer, FakeAgent, Step, header};
 use crate::process::{Agent, Process, three};
 use crate::runs::{deploy, json, report, run, spawn, unblock, wait_for_start};
 use crate::serf::{command, command_of};
@@ -113,7 +114,8 @@ fn a_report_that_cannot_be_written_goes_to_standard_error() {
             .write(true)
             .open("/dev/full")
             .map(|file| (file.into(), 4));
-        for (stdout, code) in [closed].into_iter().chain(full) {
+        let read_only = (File::open("/dev/null").expect("it exists").into(), 4);
+        for (stdout, code) in [closed, read_only].into_iter().chain(full) {
             let mut line = command(&["run", "-rpc-addr", &agent.rpc_addr, format, "x"]);
             let ended = crate::serf::Run::of(&[], line.stdout(stdout).output().expect("it starts"));
             assert!(
@@ -316,4 +318,89 @@ fn a_stop_kills_a_handler_that_has_timed_out() {
     agent.process.end_by(Signal::TERM, 1);
     let stat = format!("/proc/{}/stat", folder.read("pid").trim());
     wait_until(|| fs::read_to_string(&stat).map_or(true, |it| it.contains(") Z")));
+}
+
+#[test]
+fn an_asking_agent_whose_peers_have_left_may_return_alone() {
+    let (net, folder) = (net!(), blocked());
+    let handler = deploy(&folder);
+    let one = Agent::start(net, 11, "n1", &[&handler]);
+    let two = Agent::start(net, 12, "n2", &[&handler, "-join", &one.ip]);
+    one.wait_for_members("n1 alive, n2 alive");
+    let _in_the_way = spawn(&one, &["run", "-node=n2", "deploy"]);
+    wait_for_start(&folder, "n2\n");
+    let command = spawn(
+        &one,
+        &["run", "-format=jsonl", "-wait-for-restart=20s", "deploy"],
+    );
+    command.output.wait_for("selection");
+    two.process.signal(Signal::INT);
+    wait_for_start(&folder, "n2\nn1\n");
+    drop((one, two));
+    let _alone = Agent::start(net, 11, "n1", &[]);
+    command.end_with(0);
+}
+
+#[test]
+fn sigterm_gets_past_a_reader_that_is_blocked() {
+    let agent = Agent::start(net!(), 11, "n1", &["-event-handler=query:x=seq 99999"]);
+    for format in ["-format=text", "-format=jsonl"] {
+        let mut line = command(&["run", "-rpc-addr", &agent.rpc_addr, format, "x"]);
+        let mut child = line
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .expect("it starts");
+        let mut reader = child.stdout.take().expect("a pipe");
+        std::io::Read::read_exact(&mut reader, &mut [0; 1_000]).expect("it prints");
+        kill_process(Pid::from_child(&child), Signal::TERM).expect("it runs");
+        let ended = crate::serf::Run::of(&[], child.wait_with_output().expect("it ends"));
+        assert_eq!(
+            (ended.code, ended.stderr.contains("99999")),
+            (Some(143), true)
+        );
+    }
+}
+
+/// Runs the command against an agent that selects n1 as 0.2.0 does, sends these records, and exits.
+fn with_fake_agent(flag: &str, records: Vec<Packed>) -> (crate::serf::Run, Packed) {
+    let mut then = vec![map([("Members", Packed::Array(vec![text("n1")]))])];
+    then.extend(
+        records
+            .into_iter()
+            .flat_map(|record| [header("", 2), record]),
+    );
+    let reply = Step::with("run", Answer::Reply { error: "", then });
+    let agent = FakeAgent::start(vec![Step::ok("handshake"), reply]);
+    let output = command(&["run", "-rpc-addr", &agent.address, "-batch=1", flag, "x"]).output();
+    (
+        crate::serf::Run::of(&[], output.expect("it starts")),
+        agent.bodies().remove(1),
+    )
+}
+
+#[test]
+fn an_asking_agent_that_is_too_old_for_a_flag_starts_nothing() {
+    for flag in ["-wait-for-restart", "-pause", "-exclude"] {
+        let (ended, request) = with_fake_agent(&format!("{flag}=1s"), Vec::new());
+        assert!(
+            ended.code == Some(1) && ended.stderr.contains(&format!("too old for {flag}")),
+            "{ended}"
+        );
+        assert_eq!(*request.field("DryRun"), Packed::Bool(true));
+    }
+}
+
+#[test]
+fn a_status_survives_the_loss_of_the_agent_while_the_output_is_fetched() {
+    let record = map([
+        ("From", text("n1")),
+        ("Status", text("failed")),
+        ("Type", text("fetching")),
+    ]);
+    let (ended, _) = with_fake_agent("-format=text", vec![record]);
+    assert!(
+        ended.code == Some(2) && ended.stdout.starts_with("== n1: failed, output lost"),
+        "{ended}"
+    );
 }

@@ -336,6 +336,8 @@ fn a_member_that_has_left_is_listed_and_is_unreachable_if_named() {
     let wanted = "== n2: ok\nNot selected, because they have left: n3\n1 member: 1 ok";
     assert_eq!(run(&one, &["-exclude=n1", "x"]), (0, wanted.into()));
     assert_eq!(json(&one, &["x"])["left"].to_string(), r#"["n3"]"#);
+    let error = one.run(&["run", "-exclude=n[1-2]", "x"]).stderr;
+    assert!(error.ends_with("because they have left: n3\n"), "{error}");
     let (code, text) = run(&one, &["-node=n[2-3]", "-batch=1", "x"]);
     assert!(
         code == 3 && text.starts_with("== n2: ok\n== n3: unreachable, it has left"),

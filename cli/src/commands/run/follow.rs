@@ -5,6 +5,8 @@
 //! their replies are.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::{Duration, Instant};
 
@@ -30,28 +32,24 @@ const UNANSWERED_MAX: usize = 16;
 const WARN_AFTER: Duration = Duration::from_secs(15);
 /// Time for the agent to report the skipped members when the command has to end.
 const STOP_WAIT: Duration = Duration::from_millis(500);
-/// Time for the report after SIGTERM or SIGHUP. A reader that blocks must not keep the process.
+/// Time for the report after a signal, in case standard error is blocked too.
 const EXIT_WAIT: Duration = Duration::from_secs(30);
 
-/// Handles the signals that would end the process without a report.
+/// Handles the signals that would end the process without a report. All but the first Ctrl-C set
+/// `must_exit`.
 #[expect(
     clippy::disallowed_methods,
     reason = "the thread for signals is a watchdog"
 )]
-pub(super) fn listen() -> Result<Receiver<Signal>, String> {
+pub(super) fn listen(must_exit: Arc<AtomicBool>) -> Result<Receiver<Signal>, String> {
     let mut wanted = vec![Signal::Interrupt, Signal::Terminate];
     wanted.extend((!sys::ignores_hangup()).then_some(Signal::Hangup));
     let (sender, signals) = sync_channel(4);
+    let interrupted = AtomicBool::new(false);
     let installed = sys::on_signal(&wanted, move |signal| {
         _ = sender.try_send(signal);
-        if signal != Signal::Interrupt {
-            // Standard error may be blocked too.
-            std::thread::spawn(|| {
-                std::thread::sleep(EXIT_WAIT / 10);
-                crate::ui::complain(
-                    "Warning: the report is still being written. The asking agent's log also has the results.",
-                );
-            });
+        if signal != Signal::Interrupt || interrupted.swap(true, Ordering::Relaxed) {
+            must_exit.store(true, Ordering::Relaxed);
             std::thread::sleep(EXIT_WAIT);
             std::process::exit(exit_code(signal).into());
         }
@@ -106,11 +104,7 @@ impl<'a> Follower<'a> {
             self.await_own_restart(&own, restart);
         }
         for (name, mut result) in self.fetching {
-            let comma = if result.reason.is_empty() { "" } else { ", " };
-            result
-                .reason
-                .extend([comma, "output lost: the run was interrupted"]);
-            result.truncated = true;
+            result.lose_output("the run was interrupted");
             self.printer.on_result(name.as_bytes(), result);
         }
         for name in self.printer.report.results.names.clone() {
@@ -127,7 +121,9 @@ impl<'a> Follower<'a> {
             self.printer.conclude(&name, RunStatus::Unknown, reason);
         }
         let code = self.printer.finish();
-        self.signal.map_or(code, exit_code)
+        // A signal may have arrived during the report.
+        let signal = self.signals.try_iter().last().or(self.signal);
+        signal.map_or(code, exit_code)
     }
 
     /// Reads records for as long as there is a point, and then closes the connection, which also
@@ -221,7 +217,9 @@ impl<'a> Follower<'a> {
         self.silence >= limit
     }
 
-    fn await_own_restart(&mut self, own: &[u8], restart: OwnRestart) {
+    fn await_own_restart(&mut self, own: &[u8], mut restart: OwnRestart) {
+        let gone = self.printer.report.results.gone();
+        restart.alive.retain(|name| !gone.contains(name));
         let handlers = self.printer.report.results.handlers(own);
         let has_finished = handlers.is_some_and(|it| it.status == RunStatus::Ok);
         // Connecting can block, and a signal must not wait for that.

@@ -8,10 +8,12 @@ mod printer;
 mod report;
 mod results;
 mod shell;
+mod stdout;
 
 use std::ffi::OsString;
 use std::io::{self, Read as _};
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{CommandFactory as _, Parser};
@@ -22,10 +24,11 @@ use villein_core::time::nanos;
 use villein_core::{Amount, Name, Run, RunError, RunResult, RunStatus};
 
 use self::follow::{Follower, HEARTBEAT_LIMIT};
-use self::own_restart::{OwnRestart, has_peers};
+use self::own_restart::{OwnRestart, alive_members};
 use self::printer::{Format, Printer};
-use self::report::Report;
+use self::report::{Report, left_line};
 use self::results::Results;
+use self::stdout::Stdout;
 use super::stopwatch;
 use crate::agent::tag_pair;
 use crate::go::duration;
@@ -116,8 +119,13 @@ fn execute(words: &[OsString]) -> Result<u8, String> {
         adopt_named(&mut selection);
         return printer::dry_run(format, &run, &selection).map(|()| 0);
     }
-    let had_peers = run.wait_for_restart.is_some() && has_peers(&mut client)?;
-    let signals = follow::listen()?;
+    let alive = match run.wait_for_restart {
+        Some(_) => alive_members(&mut client)?,
+        None => Vec::new(),
+    };
+    let must_exit = Arc::default();
+    let signals = follow::listen(Arc::clone(&must_exit))?;
+    let stdout = Stdout::open(must_exit).map_err(|error| printer::write_error(&error))?;
     let began = stopwatch();
     let request = rpc::Run {
         heartbeat: nanos(HEARTBEAT_LIMIT),
@@ -126,7 +134,7 @@ fn execute(words: &[OsString]) -> Result<u8, String> {
     let (seq, mut selection) = match client.run(request) {
         Ok(started) => started,
         Err(error @ RpcError::Refused(_)) => {
-            return Err(format!("Error: {}", newer_command(&error)));
+            return Err(refusal(&mut client, &run, &error));
         }
         // The agent may have read the request, so exit code 1 would promise too much.
         Err(error) => {
@@ -145,7 +153,7 @@ fn execute(words: &[OsString]) -> Result<u8, String> {
         results: Results::new(selection.members, selection.left),
         took: Duration::ZERO,
     };
-    let mut printer = Printer::new(report, format, args.verbose, began);
+    let mut printer = Printer::new(report, stdout, format, args.verbose, began);
     for name in adopted {
         printer.on_result(&name, RunResult::new(RunStatus::Unreachable, "it has left"));
     }
@@ -154,19 +162,43 @@ fn execute(words: &[OsString]) -> Result<u8, String> {
         old: selection.process,
         wait: run.wait_for_restart.unwrap_or_default(),
         pause: run.pause,
-        had_peers,
+        alive,
     };
     Ok(Follower::new(printer, signals).follow(client, seq, restart))
 }
 
 /// Returns the members that a run would select.
 fn select(client: &mut Client, run: &Run) -> Result<RunSelection, String> {
-    let reply = client.run(rpc::Run {
+    dry_run(client, run).map_err(|error| refusal(client, run, &error))
+}
+
+fn dry_run(client: &mut Client, run: &Run) -> Result<RunSelection, RpcError> {
+    let request = rpc::Run {
         dry_run: true,
         ..run.into()
-    });
-    let (_, selection) = reply.map_err(|error| format!("Error: {}", newer_command(&error)))?;
-    Ok(selection)
+    };
+    client.run(request).map(|(_, selection)| selection)
+}
+
+/// Describes why a run has not started. If all matching members have left, it names them.
+fn refusal(client: &mut Client, run: &Run, error: &RpcError) -> String {
+    let mut text = format!("Error: {}", newer_command(error));
+    if *error == RpcError::Refused(RunError::NoMatch.to_string().into()) && run.nodes.is_none() {
+        // A member that has left is selected if it is named.
+        let members = client.members().unwrap_or_default();
+        let left = members
+            .iter()
+            .filter(|it| matches!(&*it.status, b"left" | b"leaving"));
+        let mut named = run.clone();
+        named.nodes = Some(left.map(|it| Name::new(&it.name)).collect());
+        if let Some(line) = dry_run(client, &named)
+            .ok()
+            .and_then(|it| left_line(&it.members))
+        {
+            text.extend([". ", &line]);
+        }
+    }
+    text
 }
 
 /// Fails if the agent would ignore a flag, as 0.2.0 does with fields that it does not know.

@@ -17,16 +17,18 @@ pub(super) struct OwnRestart {
     pub(super) old: Vec<u8>,
     pub(super) wait: Duration,
     pub(super) pause: Duration,
-    /// Set if other members were alive before the run, so that the new process has to find one.
-    pub(super) had_peers: bool,
+    /// The members that should be alive, this one included. If there are others, the new process
+    /// has to find one.
+    pub(super) alive: Vec<Vec<u8>>,
 }
 
-/// Returns `true` if the agent lists another member as alive.
-pub(super) fn has_peers(client: &mut Client) -> Result<bool, String> {
+/// Returns the names of the members that the agent lists as alive.
+pub(super) fn alive_members(client: &mut Client) -> Result<Vec<Vec<u8>>, String> {
     let members = client
         .members()
         .map_err(|error| format!("Error: {error}"))?;
-    Ok(members.iter().filter(|it| it.status == b"alive").count() > 1)
+    let alive = members.into_iter().filter(|it| it.status == b"alive");
+    Ok(alive.map(|it| it.name).collect())
 }
 
 /// An agent that answers and is not leaving.
@@ -73,10 +75,10 @@ impl OwnRestart {
 
     fn look(&self) -> Option<Agent> {
         let mut client = Client::connect(&self.rpc).ok()?;
-        let all = super::select(&mut client, &Run::new("any")).ok()?;
+        let all = super::dry_run(&mut client, &Run::new("any")).ok()?;
         Some(Agent {
             process: all.process,
-            has_joined: !self.had_peers || has_peers(&mut client).ok()?,
+            has_joined: self.alive.len() <= 1 || alive_members(&mut client).ok()?.len() > 1,
         })
     }
 }

@@ -6,18 +6,17 @@
 use std::io::{self, BufWriter, ErrorKind, IsTerminal as _, Write};
 use std::time::{Duration, Instant};
 
-use villein::daemon::os_error;
 use villein::daemon::rpc::protocol::RunSelection;
+use villein::daemon::{os_error, sys};
 use villein_core::{Run, RunResult, RunStatus};
 
 use super::json;
 use super::report::{Report, left_line};
+use super::stdout::{BUFFER_BYTES, Stdout};
 use crate::commands::stopwatch;
 use crate::output::shown;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
-/// The usual size of a pipe. A smaller report is written before `head` can close it.
-const BUFFER_BYTES: usize = 64 << 10;
 const NOT_WRITTEN: u8 = 4;
 /// The exit code that SIGPIPE gives.
 const BROKEN_PIPE: u8 = 141;
@@ -49,9 +48,10 @@ pub(super) fn dry_run(format: Format, run: &Run, selection: &RunSelection) -> Re
         Format::Json => json::dry_run(run, selection),
         Format::JsonLines => json::selection_line(None, run, members, left),
     };
-    buffered(io::stdout(), |out| writeln!(out, "{text}")).map_err(|error| {
+    let written = sys::stdout().and_then(|out| buffered(out, |out| writeln!(out, "{text}")));
+    written.map_err(|error| {
         if error.kind() == ErrorKind::BrokenPipe {
-            villein::daemon::sys::die_of_broken_pipe();
+            sys::die_of_broken_pipe();
         }
         write_error(&error)
     })
@@ -59,10 +59,13 @@ pub(super) fn dry_run(format: Format, run: &Run, selection: &RunSelection) -> Re
 
 fn buffered(out: impl Write, write: impl Fn(&mut dyn Write) -> io::Result<()>) -> io::Result<()> {
     let mut out = BufWriter::with_capacity(BUFFER_BYTES, out);
-    write(&mut out).and_then(|()| out.flush())
+    let result = write(&mut out).and_then(|()| out.flush());
+    // Dropping the buffer would repeat a write that has failed.
+    drop(out.into_parts());
+    result
 }
 
-fn write_error(error: &io::Error) -> String {
+pub(super) fn write_error(error: &io::Error) -> String {
     format!(
         "Error: cannot write to standard output: {}",
         os_error(error)
@@ -72,6 +75,7 @@ fn write_error(error: &io::Error) -> String {
 /// Collects the results of a run, and prints them.
 pub(super) struct Printer<'a> {
     pub(super) report: Report<'a>,
+    stdout: Stdout,
     format: Format,
     is_verbose: bool,
     began: Instant,
@@ -87,12 +91,14 @@ pub(super) struct Printer<'a> {
 impl<'a> Printer<'a> {
     pub(super) fn new(
         report: Report<'a>,
+        stdout: Stdout,
         format: Format,
         is_verbose: bool,
         began: Instant,
     ) -> Self {
         let mut printer = Self {
             report,
+            stdout,
             format,
             is_verbose,
             began,
@@ -161,7 +167,7 @@ impl<'a> Printer<'a> {
             Format::Text => {
                 self.print(|report, out| report.write_results(0, out));
                 self.printed = self.report.results.names.len() - 1;
-                self.say(&format!("So far:\n{}", self.report.footer()));
+                self.say(&format!("Summary so far:\n{}", self.report.footer()));
             }
             Format::Json => {
                 _ = buffered(io::stderr(), |out| json::write_document(&self.report, out))
@@ -197,14 +203,14 @@ impl<'a> Printer<'a> {
     fn print(&mut self, write: impl Fn(&Report<'_>, &mut dyn Write) -> io::Result<()>) {
         self.clear_progress();
         if self.failure.is_none() {
-            let mut stdout = Stdout { has_written: false };
-            let Err(error) = buffered(&mut stdout, |out| write(&self.report, out)) else {
+            self.stdout.has_written = false;
+            let Err(error) = buffered(&mut self.stdout, |out| write(&self.report, out)) else {
                 return;
             };
             let is_closed = error.kind() == ErrorKind::BrokenPipe;
             self.failure = Some(if is_closed { BROKEN_PIPE } else { NOT_WRITTEN });
             // A reader such as `head` or `less` has seen enough.
-            if is_closed && stdout.has_written && self.format != Format::JsonLines {
+            if is_closed && self.stdout.has_written && self.format != Format::JsonLines {
                 return;
             }
             self.say(&format!(
@@ -248,23 +254,5 @@ impl<'a> Printer<'a> {
         if std::mem::take(&mut self.shows_progress) {
             _ = write!(io::stderr(), "\r\x1b[K");
         }
-    }
-}
-
-/// Standard output, and whether it has accepted anything.
-struct Stdout {
-    has_written: bool,
-}
-
-impl Write for Stdout {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let written = io::stdout().write(bytes)?;
-        self.flush()?;
-        self.has_written = true;
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        io::stdout().flush()
     }
 }

@@ -78,6 +78,13 @@ impl Report<'_> {
                 "Check before a retry, because the handler may have run: {unknown}"
             ));
         }
+        let broken = self.with_status(|it| matches!(it, RunStatus::Failed | RunStatus::Timeout));
+        if self.run.wait_for_restart.is_some() && self.run.batch.is_some() && !broken.is_empty() {
+            lines.push(format!(
+                "Check before a retry, because a member that is still down does not stop it: {}",
+                shown(&broken)
+            ));
+        }
         lines.join("\n")
     }
 
@@ -261,8 +268,11 @@ mod tests {
         (run.wait_for_restart, run.pause) = (Some(Run::TIMEOUT), Duration::from_secs(5));
         let members = vec![("db #2".into(), result(RunStatus::Timeout, "", "", ""))];
         assert_eq!(
-            text(&run, &["reboot"], members).lines().last().unwrap(),
-            r"Retry: serf run -node='db\ \#2' -exclude=canary -batch=1 -wait-for-restart=1m0s -pause=5s reboot"
+            Vec::from_iter(text(&run, &["reboot"], members).lines().skip(2)),
+            [
+                r"Retry: serf run -node='db\ \#2' -exclude=canary -batch=1 -wait-for-restart=1m0s -pause=5s reboot",
+                r"Check before a retry, because a member that is still down does not stop it: db\ \#2"
+            ]
         );
     }
 

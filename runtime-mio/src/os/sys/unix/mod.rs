@@ -76,6 +76,18 @@ pub fn is_output_to_journal() -> bool {
         .is_ok_and(|stat| stream == format!("{}:{}", stat.st_dev, stat.st_ino))
 }
 
+/// Returns a writer for standard output. [`io::stdout`] reports success if it is not writable.
+///
+/// # Errors
+/// Fails if the process has too many open files.
+#[cfg(feature = "daemon")]
+pub fn stdout() -> io::Result<impl io::Write + Send> {
+    io::stdout()
+        .as_fd()
+        .try_clone_to_owned()
+        .map(std::fs::File::from)
+}
+
 /// Lets a listener take a port whose earlier connections are still closing.
 pub(crate) fn reuse_address(socket: &Socket) -> io::Result<()> {
     socket.set_reuse_address(true)

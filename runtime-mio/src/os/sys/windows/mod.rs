@@ -142,3 +142,12 @@ pub(crate) fn lacks_ipv6(error: &io::Error) -> bool {
 pub(crate) fn is_too_large(error: &io::Error) -> bool {
     error.raw_os_error() == Some(WSAEMSGSIZE)
 }
+
+/// Returns a writer for standard output.
+///
+/// # Errors
+/// Never fails on Windows.
+#[cfg(feature = "daemon")]
+pub fn stdout() -> io::Result<impl io::Write + Send> {
+    Ok(io::stdout())
+}
