@@ -342,9 +342,14 @@ fn an_asking_agent_whose_peers_have_left_may_return_alone() {
 }
 
 #[test]
-fn sigterm_gets_past_a_reader_that_is_blocked() {
+#[expect(clippy::disallowed_methods, reason = "the reader is slow on purpose")]
+fn sigterm_gets_past_a_blocked_or_slow_reader() {
     let agent = Agent::start(net!(), 11, "n1", &["-event-handler=query:x=seq 99999"]);
-    for format in ["-format=text", "-format=jsonl"] {
+    for (format, reads) in [
+        ("-format=text", 0),
+        ("-format=jsonl", 0),
+        ("-format=text", 100),
+    ] {
         let mut line = command(&["run", "-rpc-addr", &agent.rpc_addr, format, "x"]);
         let mut child = line
             .stdout(Stdio::piped())
@@ -354,6 +359,13 @@ fn sigterm_gets_past_a_reader_that_is_blocked() {
         let mut reader = child.stdout.take().expect("a pipe");
         std::io::Read::read_exact(&mut reader, &mut [0; 1_000]).expect("it prints");
         kill_process(Pid::from_child(&child), Signal::TERM).expect("it runs");
+        let _open = std::thread::spawn(move || {
+            for _ in 0..reads {
+                _ = std::io::Read::read_exact(&mut reader, &mut [0; 8_192]);
+                std::thread::sleep(std::time::Duration::from_millis(100));
+            }
+            reader
+        });
         let ended = crate::serf::Run::of(&[], child.wait_with_output().expect("it ends"));
         assert_eq!(
             (ended.code, ended.stderr.contains("99999")),

@@ -342,14 +342,25 @@ impl RunResult {
         self.reason.truncate(end);
     }
 
+    /// Replaces the status and the reason, except for the part that says why the output is lost.
+    pub fn conclude(&mut self, status: RunStatus, reason: impl Into<String>) {
+        self.status = status;
+        let old = core::mem::replace(&mut self.reason, reason.into());
+        if let Some((_, why)) = old.split_once(OUTPUT_LOST) {
+            self.lose_output(why);
+        }
+    }
+
     /// Drops the output, and adds why to the reason.
     pub fn lose_output(&mut self, why: &str) {
         *self = self.summary();
         self.truncated = true;
         let comma = if self.reason.is_empty() { "" } else { ", " };
-        self.reason.extend([comma, "output lost: ", why]);
+        self.reason.extend([comma, OUTPUT_LOST, why]);
     }
 }
+
+const OUTPUT_LOST: &str = "output lost: ";
 
 /// Returns how many bytes at the start of a text are the rest of a character. Binary data has none.
 fn partial_character(output: &[u8]) -> usize {

@@ -279,4 +279,6 @@ fn the_output_of_restarting_members_is_bounded() {
         _ => None,
     }));
     assert_eq!((sizes.len(), sizes.iter().sum()), (18, 16_usize << 20));
+    cluster.run(110 * SECOND);
+    assert_eq!(results(&cluster).matches("1m40s, output lost").count(), 2);
 }

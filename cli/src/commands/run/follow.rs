@@ -218,8 +218,8 @@ impl<'a> Follower<'a> {
     }
 
     fn await_own_restart(&mut self, own: &[u8], mut restart: OwnRestart) {
-        let gone = self.printer.report.results.gone();
-        restart.alive.retain(|name| !gone.contains(name));
+        let left = &self.printer.report.results.left;
+        restart.alive.retain(|name| !left.contains(name));
         let handlers = self.printer.report.results.handlers(own);
         let has_finished = handlers.is_some_and(|it| it.status == RunStatus::Ok);
         // Connecting can block, and a signal must not wait for that.

@@ -153,7 +153,7 @@ impl<'a> Printer<'a> {
     pub(super) fn conclude(&mut self, name: &[u8], status: RunStatus, reason: &str) {
         let handlers = self.report.results.handlers(name).cloned();
         let mut result = handlers.unwrap_or_else(|| RunResult::new(status, ""));
-        (result.status, result.reason) = (status, reason.into());
+        result.conclude(status, reason);
         self.on_result(name, result);
     }
 

@@ -1,6 +1,6 @@
 //! The results of a run. Equal ones are kept once.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use villein_core::compact_sort::CompactSort as _;
@@ -67,16 +67,6 @@ impl Results {
             self.running.remove(&index);
             self.left.push(name);
         }
-    }
-
-    /// Returns the members that have left or were unreachable.
-    pub(super) fn gone(&self) -> BTreeSet<&Vec<u8>> {
-        self.groups
-            .iter()
-            .filter(|(result, _)| result.status == RunStatus::Unreachable)
-            .flat_map(|(_, members)| members.keys().map(|&index| &self.names[index]))
-            .chain(&self.left)
-            .collect()
     }
 
     pub(super) fn is_open(&self, name: &[u8]) -> bool {

@@ -3,7 +3,7 @@
 //! A cancelled CI job may stop reading before it sends SIGTERM, and a blocked write cannot be
 //! interrupted. So a thread writes, and the command stops waiting for it once it has to exit.
 
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
@@ -11,9 +11,11 @@ use std::time::Duration;
 
 use villein::daemon::sys;
 
+use crate::commands::stopwatch;
+
 /// The usual size of a pipe. A smaller report is written before `head` can close it.
 pub(super) const BUFFER_BYTES: usize = 64 << 10;
-/// How long one write may block when the command has to exit.
+/// How long all writes together may block when the command has to exit.
 const BLOCKED_MAX: Duration = Duration::from_secs(2);
 
 /// Must not be used after an error, because the thread may still be in that write.
@@ -21,6 +23,8 @@ pub(super) struct Stdout {
     chunks: SyncSender<Vec<u8>>,
     results: Receiver<io::Result<usize>>,
     must_exit: Arc<AtomicBool>,
+    /// The rest of [`BLOCKED_MAX`].
+    patience: Duration,
     /// Set when the reader has accepted something.
     pub(super) has_written: bool,
 }
@@ -40,6 +44,7 @@ impl Stdout {
             chunks,
             results,
             must_exit,
+            patience: BLOCKED_MAX,
             has_written: false,
         })
     }
@@ -49,15 +54,18 @@ impl Write for Stdout {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let chunk = bytes[..bytes.len().min(BUFFER_BYTES)].to_vec();
         self.chunks.send(chunk).map_err(io::Error::other)?;
-        loop {
-            if let Ok(result) = self.results.recv_timeout(BLOCKED_MAX) {
+        while !self.patience.is_zero() {
+            let began = stopwatch();
+            let received = self.results.recv_timeout(self.patience);
+            if self.must_exit.load(Ordering::Relaxed) {
+                self.patience = self.patience.saturating_sub(began.elapsed());
+            }
+            if let Ok(result) = received {
                 self.has_written |= result.is_ok();
                 return result;
             }
-            if self.must_exit.load(Ordering::Relaxed) {
-                return Err(io::Error::new(ErrorKind::TimedOut, "nobody reads it"));
-            }
         }
+        Err(io::Error::other("its reader is blocked or too slow"))
     }
 
     fn flush(&mut self) -> io::Result<()> {

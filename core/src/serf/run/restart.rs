@@ -137,10 +137,8 @@ impl Restart {
     /// Returns a result with the output of the handlers.
     fn result(&self, status: RunStatus, reason: impl Into<String>) -> RunResult {
         let handlers = self.handlers.clone();
-        RunResult {
-            status,
-            reason: reason.into(),
-            ..handlers.unwrap_or_else(|| RunResult::new(status, ""))
-        }
+        let mut result = handlers.unwrap_or_else(|| RunResult::new(status, ""));
+        result.conclude(status, reason);
+        result
     }
 }
