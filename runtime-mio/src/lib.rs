@@ -23,6 +23,29 @@
 //! # }
 //! ```
 //!
+//! # Test your service
+//!
+//! With the feature `testing`, your tests get ordinary agents on a simulated network and clock. They
+//! can cut it, crash hosts and lose packets, and a seed repeats the run. The module
+//! [`testing`](testing/index.html) has the guide.
+//!
+//! ```test_harness
+//! # use {std::time::Duration, tokio::time::sleep, villein::Agent};
+//! #[tokio::test(start_paused = true)]
+//! async fn a_partition_is_noticed() -> Result<(), villein::Error> {
+//!     let cluster = villein::testing::Cluster::new(7);
+//!     tokio::spawn(cluster.clone().drive(sleep));
+//!     let a = cluster.start(Agent::builder("a"))?;
+//!     let b = cluster.start(Agent::builder("b").join(["a"]))?;
+//!     b.joined(Duration::from_secs(5)).await?;
+//!
+//!     cluster.cut(&["a"], &["b"]);
+//!     sleep(Duration::from_secs(60)).await;
+//!     assert!(!a.members()[1].is_alive());
+//!     Ok(())
+//! }
+//! ```
+//!
 //! # Tasks and threads
 //!
 //! The agent runs in a thread of its own and needs no runtime. Requests return a [`Pending`]
@@ -40,8 +63,19 @@
 //! # }
 //! ```
 //!
-//! The agent answers other members even while your program is busy. If 4,096 events are waiting,
-//! the next ones are dropped, and [`Event::Lost`] tells how many.
+//! The agent answers other members even while your program is busy. If 4,096 events of one kind are
+//! waiting, the next ones are dropped, and [`Event::Lost`] tells how many.
+//!
+//! # Which calls block
+//!
+//! | Calls | How long they block their thread |
+//! |---|---|
+//! | `wait`, `wait_for`, iterating over a [`Feed`] | Until there is a result |
+//! | [`Agent::members`], [`Agent::events`], [`Agent::on_query`], [`Agent::stats`], [`Agent::health`], [`Agent::round_trip`] | Until the agent has taken the earlier requests, which is brief except after a burst |
+//! | [`Builder::start`] | While it resolves its own addresses and reads the snapshot |
+//! | Dropping the last clone of an [`Agent`] | Until it has left |
+//!
+//! No other call blocks. In a task, prefer [`Agent::watch_members`] and [`Agent::shutdown`].
 //!
 //! # Queries
 //!
@@ -68,8 +102,8 @@
 //! # The end
 //!
 //! When the last clone of an [`Agent`] is dropped, it leaves the cluster, and the others see
-//! [`Event::Left`]. That blocks for about two seconds. In a task, await [`Agent::leave`] first, and
-//! the drop takes no time. [`Agent::stop`] ends an agent with several clones, and all its feeds.
+//! [`Event::Left`]. That blocks for about two seconds. In a task, await [`Agent::shutdown`] first,
+//! and the drop takes no time. [`Agent::stop`] ends an agent with several clones, and all its feeds.
 //! Call it before you wait for a thread that reads one.
 //!
 //! A program that ends without a leave is a failure for the others. They usually see
@@ -84,6 +118,7 @@
 //!
 //! # Features
 //!
+//! - `testing`: a simulated cluster for your tests.
 //! - `record`: recordings for the simulator, with [`Builder::record`](Builder).
 //! - `daemon`: parts that only the program `serf` needs.
 
@@ -94,6 +129,9 @@
 #![cfg_attr(not(feature = "daemon"), allow(unreachable_pub))]
 
 // The modules stand in layers: each imports only from those that follow it. A test checks that.
+
+#[cfg(feature = "testing")]
+pub mod testing;
 
 mod agent;
 
@@ -111,10 +149,15 @@ mod log;
 
 mod os;
 
+// The library alone needs only a part of the table.
+#[cfg_attr(not(feature = "daemon"), expect(dead_code, unused_macros))]
+mod settings;
+
 mod limits;
 
 pub use agent::{
     Agent, Answer, Builder, Error, Event, Feed, Iter, KeyReport, Keys, LogLevel, Member, Missed,
-    Pending, Profile, Query, Question, Run, RunResult, Status, UserEvent, WeakAgent, new_key,
+    Pending, Profile, Query, Question, Run, RunResult, Stats, Status, UserEvent, WeakAgent,
+    new_key,
 };
 pub use villein_core::{Amount, RunStatus};

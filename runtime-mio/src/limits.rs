@@ -20,8 +20,8 @@ pub(crate) const STREAM_BYTES_PER_TURN: usize = 1 << 20;
 pub(crate) const EVENTS_PER_TURN: usize = 64;
 /// Queued control messages from other threads.
 pub(crate) const CONTROLS_MAX: usize = 1_024;
-/// Events that wait for one reader of the program. After that, events are only counted until it has
-/// read the others.
+/// Events of one kind (user events, queries, all others) that wait for one reader of the program.
+/// Further ones are only counted until it has read these.
 pub(crate) const EVENTS_UNREAD_MAX: usize = 4_096;
 /// Time after which a reader of events that takes nothing no longer holds up a repair. It is below
 /// the core's limit for a pause, so that the other readers are still waited for.

@@ -27,6 +27,7 @@ fn main() -> Result<(), Error> {
         builder().bind(format!("{ip}:99999")).start(),
         Error::Start(_)
     );
+    fails!(builder().setting("nonsense", 1).start(), Error::Start(_));
     fails!(builder().key("too short").start(), Error::Start(_));
     fails!(builder().tag("a", vec![b'x'; 600]).start(), Error::Start(_));
     fails!(builder().label("x".repeat(300)).start(), Error::Start(_));

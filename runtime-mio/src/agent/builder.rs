@@ -1,27 +1,29 @@
 //! Settings and start of an agent.
 
 use std::fmt;
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::thread;
+use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use villein_core::Config;
 use villein_core::config::{Profile as CoreProfile, RetryJoin, SnapshotConfig};
 use villein_core::keyring::Key;
 use villein_core::log::Level;
 use villein_core::types::JoinTarget;
+use villein_core::{Config, Options as NodeOptions};
 
-use crate::agent::events::{EndFeeds, Readers};
-use crate::agent::{Agent, Error, Running};
+use crate::agent::log::{LogLevel, LogLines};
+use crate::agent::readers::{EndFeeds, Readers};
+use crate::agent::{Agent, Error, Running, setting};
 use crate::driver::Driver;
-use crate::driver::options::{Options, StartError};
+use crate::driver::controls::{Control, Controls};
+use crate::driver::options::{Exit, Options, StartError};
 #[cfg(feature = "record")]
 use crate::files::recorder::RecordOptions;
 use crate::log::outlet::Sink;
-use crate::os::address;
+use crate::os::address::{self, GOSSIP_PORT};
 
 /// Time between two attempts to reach the addresses of [`Builder::join`].
 const JOIN_INTERVAL: Duration = Duration::from_secs(5);
@@ -33,21 +35,26 @@ const RECORD_BYTES: u64 = 1 << 30;
 /// agent.
 #[must_use]
 pub struct Builder {
-    name: String,
-    bind: String,
-    advertise: Option<String>,
+    pub(crate) name: String,
+    pub(crate) bind: String,
+    pub(crate) advertise: Option<String>,
     join: Vec<JoinTarget>,
     tags: Vec<(Vec<u8>, Vec<u8>)>,
     keys: Vec<String>,
     label: String,
     profile: Profile,
-    snapshot: Option<PathBuf>,
+    settings: Vec<Setting>,
+    pub(crate) snapshot: Option<PathBuf>,
     #[cfg(feature = "record")]
-    record: Option<PathBuf>,
-    log: Option<Sink>,
+    pub(crate) record: Option<PathBuf>,
+    pub(crate) log: Option<OnLog>,
     crashes_on_drop: bool,
     replay: bool,
 }
+
+/// A function, so that only programs with settings contain the table of them.
+type Setting = Box<dyn Fn(&mut Config, &mut NodeOptions) -> Result<(), String> + Send>;
+type OnLog = Box<dyn FnMut(LogLevel, &str) + Send>;
 
 /// The distances between the members. All members of a cluster need the same.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -62,20 +69,6 @@ pub enum Profile {
     Local,
 }
 
-/// The importance of a log line.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
-pub enum LogLevel {
-    /// Details.
-    Debug,
-    /// Normal events.
-    Info,
-    /// A possible problem.
-    Warn,
-    /// A failure.
-    Error,
-}
-
 impl Builder {
     pub(super) fn new(name: String) -> Self {
         Self {
@@ -87,6 +80,7 @@ impl Builder {
             keys: Vec::new(),
             label: String::new(),
             profile: Profile::default(),
+            settings: Vec::new(),
             snapshot: None,
             #[cfg(feature = "record")]
             record: None,
@@ -105,6 +99,9 @@ impl Builder {
     }
 
     /// Sets the address that other members use, if it is another one, for example because of NAT.
+    ///
+    /// Without a port it is 7946, as in Serf, and the log has a warning if another one is bound. If
+    /// [`Builder::bind`] has port 0, it is the port that the system has chosen.
     pub fn advertise(mut self, addr: impl Into<String>) -> Self {
         self.advertise = Some(addr.into());
         self
@@ -145,6 +142,34 @@ impl Builder {
         self
     }
 
+    /// Sets a protocol parameter or size limit by its key in the configuration of `serf agent`. It
+    /// overrides the profile. [`Builder::start`] fails if the name or the value is invalid.
+    ///
+    /// ```
+    /// let builder = villein::Agent::builder("web-7")
+    ///     .setting("probe_interval", "2s")
+    ///     .setting("suspicion_mult", 6)
+    ///     .setting("query_response_size_limit", 65_536);
+    /// ```
+    ///
+    /// | Type | Names |
+    /// |---|---|
+    /// | Bytes | `user_event_size_limit`, `query_size_limit`, `query_response_size_limit` |
+    /// | Number | `indirect_checks`, `suspicion_mult`, `suspicion_max_mult`, `gossip_nodes`, `retransmit_mult` |
+    /// | Duration | `probe_interval`, `probe_timeout`, `gossip_interval`, `gossip_to_dead`, `push_pull_interval`, `dead_reclaim`, `reconnect_interval`, `reconnect_timeout`, `tombstone_timeout`, `retry_interval`, `broadcast_timeout`, `refused_grace` |
+    /// | Boolean | `disable_coordinates`, `disable_key_queries`, `disable_direct_send`, `disable_runs`, `disable_name_resolution`, `validate_node_names` |
+    ///
+    /// `docs/reference/configuration.md` in the repository describes them. The prefix `gossip.` that
+    /// some have there is optional, and `retry_interval` is 5 s by default. Zero is refused, because it
+    /// means "not set" in those files. A negative duration turns off what can be turned off.
+    pub fn setting(mut self, name: impl Into<String>, value: impl fmt::Display) -> Self {
+        let (name, value) = (name.into(), value.to_string());
+        self.settings.push(Box::new(move |config, options| {
+            setting::apply(&name, &value, config, options)
+        }));
+        self
+    }
+
     /// Sets a file in which the agent remembers the members, so that it finds them again after a
     /// restart without [`Builder::join`]. This also works after it has left.
     pub fn snapshot(mut self, path: impl Into<PathBuf>) -> Self {
@@ -171,7 +196,7 @@ impl Builder {
 
     /// Sets a function for log lines. It is called in a thread of its own.
     pub fn log(mut self, line: impl FnMut(LogLevel, &str) + Send + 'static) -> Self {
-        self.log = Some(Box::new(LogLines(line)));
+        self.log = Some(Box::new(line));
         self
     }
 
@@ -187,36 +212,31 @@ impl Builder {
     /// # Errors
     /// Fails if an address is in use or not local, or if a setting is invalid.
     #[expect(clippy::disallowed_methods, reason = "runs in the program's threads")]
-    pub fn start(self) -> Result<Agent, Error> {
+    pub fn start(mut self) -> Result<Agent, Error> {
         let bind = address::resolve(&self.bind)
             .map_err(|error| Error::Start(format!("bind address: {error}")))?;
         let advertise = self.advertise.as_deref().map(address::resolve).transpose();
         let advertise =
             advertise.map_err(|error| Error::Start(format!("advertised address: {error}")))?;
         let readers = Readers::default();
-        if let Some(error) = self.join.iter().find_map(|target| target.problem()) {
-            return Err(Error::Start(format!("address to join: {error}")));
-        }
-        let mut options = Options::new(self.config(bind)?, bind);
+        let (config, node_options) = self.config(bind)?;
+        let mut options = Options::new(config, bind);
+        options.node = node_options;
         options.advertise = advertise;
-        options.node.replay = self.replay;
-        options.files.snapshot = self.snapshot;
+        options.advertises_bound_port = self.advertises_no_port() && bind.port() == 0;
+        options.files.snapshot = self.snapshot.take();
         #[cfg(feature = "record")]
         {
-            options.record = self.record.map(|directory| RecordOptions {
+            options.record = self.record.take().map(|directory| RecordOptions {
                 directory,
                 limit: RECORD_BYTES,
             });
         }
-        (options.log_level, options.sink) = match self.log {
-            Some(sink) => (Level::Debug, sink),
+        (options.log_level, options.sink) = match self.log.take() {
+            Some(line) => (Level::Debug, Box::new(LogLines(line)) as Sink),
             None => (Level::Err, Box::new(io::sink()) as Sink),
         };
         options.feeds = Some(Box::new(readers.clone()));
-        let published = readers.clone();
-        options.on_event = Some(Box::new(move |event, controls| {
-            published.publish(event, controls)
-        }));
         let driver = Driver::start(options).map_err(failure)?;
         let (addr, controls) = (driver.gossip_addr(), driver.controls());
         let feeds = EndFeeds(readers.clone());
@@ -227,20 +247,45 @@ impl Builder {
                 driver.run()
             });
         let thread = Some(thread.map_err(|error| Error::Start(error.to_string()))?);
-        Ok(Agent(Arc::new(Running {
+        Ok(self.into_agent(bind.port(), addr, controls, readers, thread))
+    }
+
+    /// Returns the handle of an agent whose driver has started.
+    pub(crate) fn into_agent(
+        self,
+        bind_port: u16,
+        addr: SocketAddr,
+        controls: Controls,
+        readers: Readers,
+        thread: Option<JoinHandle<Exit>>,
+    ) -> Agent {
+        if self.advertises_no_port() && ![0, GOSSIP_PORT].contains(&bind_port) {
+            controls.notify(Control::Warn(format!(
+                "agent: Advertising {addr}, but listening on port {bind_port}. Unless that port is forwarded, add ':{bind_port}' to the advertised address"
+            )));
+        }
+        Agent(Arc::new(Running {
             name: self.name,
             addr,
+            _simulation: controls.simulation().and_then(|it| it.upgrade()),
             controls,
             readers,
             join: self.join,
             crashes_on_drop: self.crashes_on_drop,
             replay: self.replay,
             thread,
-        })))
+        }))
+    }
+
+    pub(crate) fn advertises_no_port(&self) -> bool {
+        self.advertise.as_deref().is_some_and(address::lacks_port)
     }
 
     /// Returns the configuration of the node. The driver sets the advertised address.
-    fn config(&self, bind: SocketAddr) -> Result<Config, Error> {
+    pub(crate) fn config(&self, bind: SocketAddr) -> Result<(Config, NodeOptions), Error> {
+        if let Some(error) = self.join.iter().find_map(|target| target.problem()) {
+            return Err(Error::Start(format!("address to join: {error}")));
+        }
         let profile = match self.profile {
             Profile::Lan => CoreProfile::Lan,
             Profile::Wan => CoreProfile::Wan,
@@ -266,10 +311,15 @@ impl Builder {
         }
         // A program that stops leaves the cluster, and its next start must find the others
         // nevertheless.
-        config.serf.snapshot = Some(SnapshotConfig {
+        config.serf.snapshot = self.snapshot.is_some().then_some(SnapshotConfig {
             rejoin_after_leave: true,
         });
-        Ok(config)
+        let mut options = NodeOptions::default();
+        options.replay = self.replay;
+        for setting in &self.settings {
+            setting(&mut config, &mut options).map_err(Error::Start)?;
+        }
+        Ok((config, options))
     }
 }
 
@@ -287,50 +337,5 @@ fn failure(error: StartError) -> Error {
     match error {
         StartError::Address(ErrorKind::AddrInUse, problem) => Error::AddressInUse(problem),
         other => Error::Start(other.problem()),
-    }
-}
-
-/// Passes the records of the log to a function, each as one line without its time.
-struct LogLines<F>(F);
-
-/// Returns the level and the text of a line that begins a record.
-fn first_line(line: &str) -> Option<(LogLevel, &str)> {
-    let levels = [
-        (" [DEBUG] ", LogLevel::Debug),
-        (" [INFO] ", LogLevel::Info),
-        (" [WARN] ", LogLevel::Warn),
-        (" [ERR] ", LogLevel::Error),
-    ];
-    levels.into_iter().find_map(|(word, level)| {
-        let (time, text) = line.split_once(word)?;
-        // A text that contains such a word is not mistaken for the beginning, because that has only
-        // the time.
-        (time.trim_start().len() == "2026/11/23 06:07:53".len()).then_some((level, text))
-    })
-}
-
-impl<F: FnMut(LogLevel, &str)> Write for LogLines<F> {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let text = String::from_utf8_lossy(bytes);
-        let mut records: Vec<(LogLevel, String)> = Vec::new();
-        // With the feature `daemon`, the output also has messages for a terminal.
-        for line in text
-            .lines()
-            .filter(|line| !line.trim().is_empty() && !line.starts_with("==>"))
-        {
-            match (first_line(line), records.last_mut()) {
-                (Some((level, text)), _) => records.push((level, text.to_owned())),
-                (None, Some((_, record))) => record.extend([" ", line.trim()]),
-                (None, None) => {}
-            }
-        }
-        records
-            .iter()
-            .for_each(|(level, record)| (self.0)(*level, record));
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
     }
 }

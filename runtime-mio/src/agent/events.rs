@@ -1,21 +1,16 @@
-//! Events of the cluster and their readers.
+//! Events of the cluster.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use villein_core::command::Command;
-use villein_core::event::{
-    Event as CoreEvent, MemberEventKind, MemberInfo, QueryKey, Status as CoreStatus,
-};
-use villein_core::node::MemberView;
+use villein_core::event::{MemberInfo, QueryEvent, QueryKey, Status as CoreStatus};
 
-use crate::agent::feed::{Bound, Feed, Pending, Sender, feed};
-use crate::agent::request::{done, request};
-use crate::driver::options::{Controls, Feeds};
-use crate::limits::EVENTS_UNREAD_MAX;
+use crate::agent::feed::Pending;
+use crate::agent::request::request_or_warn;
+use crate::driver::controls::Controls;
 
 /// An event of the cluster.
 #[derive(Clone, Debug)]
@@ -41,7 +36,8 @@ pub enum Event {
     /// some seconds after it has joined. Later requests fail with
     /// [`Error::Ended`](crate::Error::Ended).
     NameTaken,
-    /// This number of events was dropped, because too many were waiting.
+    /// This number of events was dropped, because too many were waiting. User events, queries and
+    /// member events each have room for 4,096, so a flood of one kind does not displace the others.
     /// [`Agent::members`](crate::Agent::members) has the current state.
     Lost(u64),
     /// User events never reached this agent, and it could not fetch them. The other members
@@ -131,13 +127,23 @@ impl UserEvent {
 }
 
 impl Query {
+    pub(super) fn of(query: &QueryEvent, controls: &Controls) -> Self {
+        Self {
+            from: text(query.from.as_bytes()),
+            name: text(&query.name),
+            payload: query.payload.to_vec(),
+            key: query.key,
+            controls: controls.clone(),
+        }
+    }
+
     /// Returns the content as text. Invalid UTF-8 is replaced.
     pub fn text(&self) -> Cow<'_, str> {
         String::from_utf8_lossy(&self.payload)
     }
 
-    /// Sends an answer. An answer that is too late or too long is dropped. [`Query::try_answer`]
-    /// reports that.
+    /// Sends an answer. One that is too late is dropped, and one that is too long is dropped with a
+    /// warning in the log. [`Query::try_answer`] reports both.
     pub fn answer(&self, payload: impl AsRef<[u8]>) {
         drop(self.try_answer(payload));
     }
@@ -146,7 +152,13 @@ impl Query {
     /// first one.
     pub fn try_answer(&self, payload: impl AsRef<[u8]>) -> Pending<()> {
         let (query, payload) = (self.key, payload.as_ref().into());
-        request(&self.controls, Command::Respond { query, payload }, done)
+        let command = Command::Respond { query, payload };
+        request_or_warn(
+            &self.controls,
+            command,
+            "the answer to query",
+            self.name.clone(),
+        )
     }
 }
 
@@ -178,93 +190,4 @@ impl Member {
             },
         }
     }
-}
-
-/// The feeds of events.
-#[derive(Clone, Default)]
-pub(super) struct Readers(Arc<Mutex<Vec<Sender<Event>>>>);
-
-impl Readers {
-    #[expect(clippy::disallowed_methods, reason = "held only for a moment")]
-    fn lock(&self) -> MutexGuard<'_, Vec<Sender<Event>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Adds a reader. Its first events are the live members.
-    pub(super) fn add(&self, reader: Sender<Event>, members: &[MemberView]) {
-        for member in members
-            .iter()
-            .filter(|member| member.info.status == CoreStatus::Alive)
-        {
-            reader.send(Event::Joined(Member::of(&member.info)));
-        }
-        self.lock().push(reader);
-    }
-
-    /// Sends an event of the core to all readers.
-    pub(super) fn publish(&self, event: &CoreEvent, controls: &Controls) {
-        let mut readers = self.lock();
-        readers.retain(Sender::is_read);
-        let send = |event: Event| readers.iter().for_each(|reader| reader.send(event.clone()));
-        match event {
-            CoreEvent::Members { kind, members } => {
-                let event = match kind {
-                    MemberEventKind::Join => Event::Joined,
-                    MemberEventKind::Leave => Event::Left,
-                    MemberEventKind::Failed => Event::Failed,
-                    MemberEventKind::Update => Event::Updated,
-                    MemberEventKind::Reap => Event::Forgotten,
-                };
-                members
-                    .iter()
-                    .for_each(|member| send(event(Member::of(member))));
-            }
-            CoreEvent::User(event) => {
-                send(Event::User(UserEvent {
-                    name: text(&event.name),
-                    payload: event.payload.to_vec(),
-                }));
-            }
-            CoreEvent::Query(query) => send(Event::Query(Query {
-                from: text(query.from.as_bytes()),
-                name: text(&query.name),
-                payload: query.payload.to_vec(),
-                key: query.key,
-                controls: controls.clone(),
-            })),
-            CoreEvent::Shutdown(_) => send(Event::NameTaken),
-        }
-    }
-}
-
-impl Feeds for Readers {
-    fn on_missed(&self, missed: &villein_core::Missed) {
-        let (count, first, last) = (missed.count, missed.first.0, missed.last.0);
-        for reader in self.lock().iter() {
-            reader.send(Event::Missed(Missed { count, first, last }));
-        }
-    }
-
-    fn is_behind(&self, now: villein_core::Time) -> bool {
-        self.lock()
-            .iter()
-            .any(|it| it.is_read() && it.is_behind(now))
-    }
-}
-
-/// Ends all feeds when the agent ends, even if it panics.
-pub(super) struct EndFeeds(pub(super) Readers);
-
-impl Drop for EndFeeds {
-    fn drop(&mut self) {
-        self.0.lock().clear();
-    }
-}
-
-/// Creates a feed of events.
-pub(super) fn event_feed() -> (Sender<Event>, Feed<Event>) {
-    feed(Some(Bound {
-        items: EVENTS_UNREAD_MAX,
-        lost: Event::Lost,
-    }))
 }

@@ -2,16 +2,19 @@
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::io;
 use std::mem;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
+use std::thread;
 use std::time::Duration;
 
 use futures_core::Stream;
 use villein_core::Time;
 
 use crate::agent::request::Error;
+use crate::driver::controls::{Simulation, Task};
 use crate::limits::READER_STALL_MAX;
 use crate::os::threads::Watched;
 
@@ -20,31 +23,53 @@ use crate::os::threads::Watched;
 pub struct Feed<T>(Arc<Watched<State<T>>>);
 
 /// The other end of a [`Feed`], which ends when this is dropped.
-pub(super) struct Sender<T>(Arc<Watched<State<T>>>);
+pub(crate) struct Sender<T>(Arc<Watched<State<T>>>);
 
 struct State<T> {
-    items: VecDeque<T>,
+    /// `None` marks the place where a lane began to drop items.
+    items: VecDeque<(Lane, Option<T>)>,
     bound: Option<Bound<T>>,
-    /// Number of dropped items. Nothing is added before the reader has received it.
-    lost: u64,
+    lanes: [Usage; 3],
+    /// A blocking read has to advance the simulation, because no thread does.
+    simulation: Option<Weak<dyn Simulation>>,
     /// When the feed was first found to be behind after the last read.
     unread_since: Option<Time>,
     task: Option<Waker>,
     is_over: bool,
 }
 
-/// The size of a feed, and the item that stands for lost ones.
-pub(super) struct Bound<T> {
+/// A kind of item with a bound of its own. Items of all lanes are read in one order.
+#[derive(Clone, Copy)]
+pub(super) enum Lane {
+    UserEvents,
+    Queries,
+    Other,
+}
+
+#[derive(Default)]
+struct Usage {
+    queued: usize,
+    /// Number of dropped items. The lane takes nothing until the reader has received it, so that a
+    /// reader that resynchronizes then gets only newer items.
+    lost: u64,
+}
+
+/// The size of each lane, and the item that stands for lost ones.
+pub(crate) struct Bound<T> {
     pub(super) items: usize,
     pub(super) lost: fn(u64) -> T,
 }
 
 /// Creates a feed. Without a bound, the sender itself must limit the number of items.
-pub(super) fn feed<T>(bound: Option<Bound<T>>) -> (Sender<T>, Feed<T>) {
+pub(crate) fn feed<T>(
+    simulation: Option<Weak<dyn Simulation>>,
+    bound: Option<Bound<T>>,
+) -> (Sender<T>, Feed<T>) {
     let state = State {
         items: VecDeque::new(),
         bound,
-        lost: 0,
+        lanes: Default::default(),
+        simulation,
         unread_since: None,
         task: None,
         is_over: false,
@@ -56,15 +81,27 @@ pub(super) fn feed<T>(bound: Option<Bound<T>>) -> (Sender<T>, Feed<T>) {
 impl<T> State<T> {
     fn take(&mut self) -> Option<T> {
         self.unread_since = None;
-        self.items.pop_front().or_else(|| {
-            let lost = self.bound.as_ref().filter(|_| self.lost > 0)?.lost;
-            Some(lost(mem::take(&mut self.lost)))
-        })
+        let (lane, item) = self.items.pop_front()?;
+        let usage = &mut self.lanes[lane as usize];
+        if item.is_none() {
+            return Some((self.bound.as_ref()?.lost)(mem::take(&mut usage.lost)));
+        }
+        usage.queued -= 1;
+        item
     }
 
-    /// Returns `true` if there is nothing to read, not even the number of lost items.
-    fn is_empty(&self) -> bool {
-        self.items.is_empty() && self.lost == 0
+    fn push(&mut self, lane: Lane, item: T) -> bool {
+        let usage = &mut self.lanes[lane as usize];
+        if usage.lost == 0 && self.bound.as_ref().is_none_or(|it| usage.queued < it.items) {
+            usage.queued += 1;
+            self.items.push_back((lane, Some(item)));
+            return true;
+        }
+        if usage.lost == 0 {
+            self.items.push_back((lane, None));
+        }
+        usage.lost += 1;
+        false
     }
 }
 
@@ -74,27 +111,43 @@ impl<T> Sender<T> {
         Arc::strong_count(&self.0) > 1
     }
 
-    /// Returns `true` if half of the feed's size is in use, and its reader has not stalled.
+    /// Returns `true` if half of the room for user events is in use, and the reader has not stalled.
     pub(super) fn is_behind(&self, now: Time) -> bool {
         let mut state = self.0.lock();
-        let is_behind = |bound: &Bound<T>| state.lost > 0 || state.items.len() >= bound.items / 2;
+        let usage = &state.lanes[Lane::UserEvents as usize];
+        let is_behind = |bound: &Bound<T>| usage.lost > 0 || usage.queued >= bound.items / 2;
         state.bound.as_ref().is_some_and(is_behind)
             && now.since(*state.unread_since.get_or_insert(now)) < READER_STALL_MAX
     }
 
-    fn change(&self, change: impl FnOnce(&mut State<T>)) {
+    pub(super) fn len(&self) -> usize {
+        self.0.lock().lanes.iter().map(|it| it.queued).sum()
+    }
+
+    fn change<R>(&self, change: impl FnOnce(&mut State<T>) -> R) -> R {
         let mut state = self.0.lock();
-        change(&mut state);
+        let result = change(&mut state);
         let task = state.task.take();
         drop(state);
         self.0.notify();
         task.into_iter().for_each(Waker::wake);
+        result
     }
 
-    pub(super) fn send(&self, item: T) {
-        self.change(|state| match &state.bound {
-            Some(bound) if state.lost > 0 || state.items.len() >= bound.items => state.lost += 1,
-            _ => state.items.push_back(item),
+    pub(crate) fn send(&self, item: T) {
+        self.send_in(Lane::Other, item);
+    }
+
+    /// Returns `false` if the item was dropped.
+    pub(super) fn send_in(&self, lane: Lane, item: T) -> bool {
+        self.change(|state| state.push(lane, item))
+    }
+
+    /// Sends an item in place of the unread one.
+    pub(super) fn replace(&self, item: T) {
+        self.change(|state| {
+            state.take();
+            state.push(Lane::Other, item);
         });
     }
 }
@@ -121,14 +174,29 @@ impl<T> Feed<T> {
     /// [`Feed::is_over`] tells the two apart.
     #[expect(clippy::disallowed_methods, reason = "runs in the program's threads")]
     pub fn wait_for(&mut self, timeout: Duration) -> Option<T> {
-        let is_ready = |state: &State<T>| state.is_over || !state.is_empty();
-        self.0.wait(timeout, is_ready).take()
+        let is_ready = |state: &State<T>| state.is_over || !state.items.is_empty();
+        let Some(simulation) = self.simulation() else {
+            return self.0.wait(timeout, is_ready).take();
+        };
+        // The feeds of a simulation that was dropped have ended.
+        if let Some(simulation) = simulation.upgrade() {
+            simulation.wait(timeout, &|| is_ready(&self.0.lock()));
+        }
+        self.try_take()
+    }
+
+    fn try_take(&self) -> Option<T> {
+        self.0.lock().take()
+    }
+
+    fn simulation(&self) -> Option<Weak<dyn Simulation>> {
+        self.0.lock().simulation.clone()
     }
 
     /// Returns `true` if the feed has ended and all its items were read.
     pub fn is_over(&self) -> bool {
         let state = self.0.lock();
-        state.is_over && state.is_empty()
+        state.is_over && state.items.is_empty()
     }
 
     fn poll(&self, context: &Context<'_>) -> Poll<Option<T>> {
@@ -140,6 +208,29 @@ impl<T> Feed<T> {
             }
             item => Poll::Ready(item),
         }
+    }
+}
+
+impl<T: Send + 'static> Feed<T> {
+    /// Passes all items to a function in a new thread, or in a task of the simulation.
+    pub(super) fn consume(
+        self,
+        name: String,
+        read: impl FnMut(T) + Send + 'static,
+    ) -> io::Result<()> {
+        if let Some(simulation) = self.simulation().and_then(|it| it.upgrade()) {
+            simulation.spawn(self.into_task(read));
+            return Ok(());
+        }
+        let thread = thread::Builder::new().name(name);
+        thread.spawn(|| self.into_iter().for_each(read)).map(drop)
+    }
+
+    pub(crate) fn into_task(self, mut read: impl FnMut(T) + Send + 'static) -> Task {
+        Box::new(move || {
+            std::iter::from_fn(|| self.try_take()).for_each(&mut read);
+            !self.is_over()
+        })
     }
 }
 
@@ -185,15 +276,17 @@ impl<T> Iterator for Iter<T> {
 pub struct Pending<T>(Feed<Result<T, Error>>);
 
 /// Creates a pending result and its sender.
-pub(super) fn pending<T>() -> (Sender<Result<T, Error>>, Pending<T>) {
-    let (sender, feed) = feed(None);
+pub(super) fn pending<T>(
+    simulation: Option<Weak<dyn Simulation>>,
+) -> (Sender<Result<T, Error>>, Pending<T>) {
+    let (sender, feed) = feed(simulation, None);
     (sender, Pending(feed))
 }
 
 impl<T> Pending<T> {
     /// Returns a result without a request.
     pub(super) fn done(result: Result<T, Error>) -> Self {
-        let (sender, pending) = pending();
+        let (sender, pending) = pending(None);
         sender.send(result);
         pending
     }
@@ -223,10 +316,13 @@ mod tests {
 
     #[test]
     fn a_reader_that_is_too_slow_learns_how_much_it_has_missed() {
-        let (sender, mut feed) = feed(Some(Bound {
-            items: 3,
-            lost: |count| -i64::try_from(count).expect("a few"),
-        }));
+        let (sender, mut feed) = feed(
+            None,
+            Some(Bound {
+                items: 3,
+                lost: |count| -i64::try_from(count).expect("a few"),
+            }),
+        );
         (1..=5).for_each(|item| sender.send(item));
         assert_eq!(feed.wait(), Some(1));
         sender.send(6);
@@ -245,11 +341,11 @@ mod tests {
     #[test]
     fn a_reader_that_has_stalled_is_not_waited_for() {
         let (items, lost) = (4, |_| 0);
-        let (sender, mut feed) = feed(Some(Bound { items, lost }));
+        let (sender, mut feed) = feed(None, Some(Bound { items, lost }));
         let later = Time::ZERO + READER_STALL_MAX;
-        sender.send(1);
+        sender.send_in(Lane::UserEvents, 1);
         assert!(!sender.is_behind(Time::ZERO));
-        (2..=3).for_each(|item| sender.send(item));
+        assert!((2..=3).all(|item| sender.send_in(Lane::UserEvents, item)));
         assert!(sender.is_behind(Time::ZERO) && !sender.is_behind(later));
         feed.wait();
         assert!(sender.is_behind(later));
@@ -257,10 +353,10 @@ mod tests {
 
     #[test]
     fn a_thread_and_a_task_wait_for_an_item_and_for_the_end() {
-        let (sender, mut feed) = feed(None);
+        let (sender, mut feed) = feed(None, None);
         let mut context = Context::from_waker(Waker::noop());
         assert!(Pin::new(&mut feed).poll_next(&mut context).is_pending());
-        let thread = std::thread::spawn(move || (feed.wait(), feed.wait()));
+        let thread = thread::spawn(move || (feed.wait(), feed.wait()));
         sender.send('x');
         assert!(sender.is_read());
         drop(sender);
@@ -269,7 +365,7 @@ mod tests {
 
     #[test]
     fn a_result_that_will_never_come_is_an_error() {
-        let (sender, result) = pending::<()>();
+        let (sender, result) = pending::<()>(None);
         drop(sender);
         assert_eq!(result.wait(), Err(Error::Ended));
     }

@@ -8,7 +8,7 @@ use villein_core::keyring::{Key, decode_base64};
 
 use crate::agent::feed::Pending;
 use crate::agent::request::{Error, refusal, request};
-use crate::driver::options::Controls;
+use crate::driver::controls::Controls;
 
 /// Makes a key for [`Builder::key`](crate::Builder::key): 32 random bytes in base64.
 ///

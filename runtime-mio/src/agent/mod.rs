@@ -1,36 +1,43 @@
 //! An agent as a part of a program.
 
-mod builder;
+pub(crate) mod builder;
 mod events;
-mod feed;
+pub(crate) mod feed;
 mod keys;
+mod log;
+mod members;
 mod query;
+pub(crate) mod readers;
 mod request;
 mod run;
+mod setting;
+mod stats;
 
 use std::fmt;
-use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use villein_core::Time;
-use villein_core::command::{Command, Reply};
+use villein_core::Node;
+use villein_core::command::Command;
 use villein_core::types::{JoinTarget, Name};
 
-pub use builder::{Builder, LogLevel, Profile};
+pub use builder::{Builder, Profile};
 pub use events::{Event, Member, Missed, Query, Status, UserEvent};
 pub use feed::{Feed, Iter, Pending};
 pub use keys::{KeyReport, Keys, new_key};
+pub use log::LogLevel;
 pub use query::{Answer, Question};
 pub use request::Error;
 pub use run::{Run, RunResult};
+pub use stats::Stats;
 
-use crate::agent::events::{Readers, event_feed};
-use crate::agent::request::{done, refusal, request};
-use crate::driver::options::{Control, Controls, Exit};
-use crate::os::clock::Clock;
+use crate::agent::events::text;
+use crate::agent::readers::{Reader, Readers};
+use crate::agent::request::{done, request, request_or_warn};
+use crate::driver::controls::{Control, Controls, Counters, Simulation};
+use crate::driver::options::Exit;
 
 /// This program's member of a cluster.
 ///
@@ -67,6 +74,8 @@ struct Running {
     crashes_on_drop: bool,
     replay: bool,
     thread: Option<JoinHandle<Exit>>,
+    /// Keeps a simulated cluster running after the test has dropped its own handle.
+    _simulation: Option<Arc<dyn Simulation>>,
 }
 
 impl fmt::Debug for Agent {
@@ -103,24 +112,39 @@ impl Agent {
     /// member that is alive, also for this one. When an event arrives, [`Agent::members`] already
     /// includes the change. The feed ends when the agent ends: after the last clone was dropped, or
     /// after [`Event::NameTaken`]. It does not end with [`Agent::leave`].
+    ///
+    /// This call [blocks briefly](crate#which-calls-block).
     pub fn events(&self) -> Feed<Event> {
-        let (sender, feed) = event_feed();
-        let readers = self.0.readers.clone();
-        // This waits, because an event that is sent right after the call must not pass the feed.
-        self.look(move |node| readers.add(sender, &node.members()));
-        feed
+        self.subscribe(None)
     }
 
     /// Returns all members that the cluster knows, sorted by name, also those that have failed or
     /// left. Returns none if the agent has ended.
+    ///
+    /// This call [blocks briefly](crate#which-calls-block), unlike [`Agent::watch_members`].
     pub fn members(&self) -> Vec<Member> {
-        self.look(|node| {
+        self.look(|node, _| {
             node.members()
                 .iter()
                 .map(|member| Member::of(&member.info))
                 .collect()
         })
         .unwrap_or_default()
+    }
+
+    /// Returns a feed with the list of [`Agent::members`] now, and again whenever it changes. A new
+    /// list replaces an unread one, so a slow reader skips to the latest. This call never blocks.
+    ///
+    /// ```no_run
+    /// # async fn run(me: villein::Agent) {
+    /// let mut watch = me.watch_members();
+    /// while let Some(members) = watch.next().await {
+    ///     println!("{} alive", members.iter().filter(|it| it.is_alive()).count());
+    /// }
+    /// # }
+    /// ```
+    pub fn watch_members(&self) -> Feed<Vec<Member>> {
+        members::watch(&self.0.controls)
     }
 
     /// Waits until this agent knows another member that is alive, for `timeout` at most. It then
@@ -131,37 +155,8 @@ impl Agent {
     /// not started yet or are out of reach. A program that must not decide alone waits until
     /// [`Agent::members`] has a majority of the members that it expects.
     pub fn joined(&self, timeout: Duration) -> Pending<()> {
-        let (sender, pending) = feed::pending();
-        let (mut events, clock) = (self.events(), Clock::start());
-        let (name, controls) = (self.0.name.clone(), self.0.controls.clone());
-        let targets = (self.0.join.clone(), self.0.replay);
-        let thread = thread::Builder::new()
-            .name("joined".to_owned())
-            .spawn(move || {
-                let is_other =
-                    |event| matches!(event, Event::Joined(member) if member.name != name);
-                while let Some(event) =
-                    events.wait_for(timeout.saturating_sub(clock.now().since(Time::ZERO)))
-                {
-                    if is_other(event) {
-                        return sender.send(Ok(()));
-                    }
-                }
-                // Another attempt has the reason.
-                let reason = join(&controls, targets, |_, problems| {
-                    let alone = "no other member has been found";
-                    Err(Error::Join(if problems.is_empty() {
-                        alone.to_owned()
-                    } else {
-                        problems
-                    }))
-                });
-                sender.send(reason.wait().map(drop));
-            });
-        match thread {
-            Ok(_) => pending,
-            Err(error) => Pending::done(Err(no_thread(&error))),
-        }
+        let (targets, replay) = (self.0.join.clone(), self.0.replay);
+        members::joined(&self.0.controls, timeout, Command::Join { targets, replay })
     }
 
     /// Joins the cluster of these addresses. The result is how many of them have answered. It is an
@@ -172,28 +167,19 @@ impl Agent {
     /// until one answers.
     pub fn join<T: AsRef<str>>(&self, addrs: impl IntoIterator<Item = T>) -> Pending<u32> {
         let targets = addrs.into_iter().map(|addr| addr.as_ref().into()).collect();
-        join(
-            &self.0.controls,
-            (targets, self.0.replay),
-            |contacted, problems| {
-                if contacted == 0 && !problems.is_empty() {
-                    Err(Error::Join(problems))
-                } else {
-                    Ok(contacted)
-                }
-            },
-        )
+        members::join(&self.0.controls, targets, self.0.replay)
     }
 
     /// Sends an event to all members, also to this one. The result arrives when the event is on its
-    /// way. Name and payload can have about 480 bytes together.
+    /// way. Name and payload can have about 480 bytes together, unless [`Builder::setting`] raises
+    /// the limit.
     pub fn event(&self, name: impl AsRef<[u8]>, payload: impl AsRef<[u8]>) -> Pending<()> {
-        let (name, payload) = (name.as_ref().into(), payload.as_ref().into());
-        self.request(Command::UserEvent {
-            name,
-            payload,
+        let command = Command::UserEvent {
+            name: name.as_ref().into(),
+            payload: payload.as_ref().into(),
             coalesce: false,
-        })
+        };
+        request_or_warn(&self.0.controls, command, "event", text(name.as_ref()))
     }
 
     /// Sends a query to all members, or to those that the [`Question`] selects. The result is a
@@ -252,25 +238,25 @@ impl Agent {
         name: impl Into<String>,
         mut answer: impl FnMut(&Query) -> T + Send + 'static,
     ) -> Result<(), Error> {
-        let (name, events) = (name.into(), self.events());
-        let thread = thread::Builder::new().name(name.clone()).spawn(move || {
-            for event in events {
-                if let Event::Query(query) = event
-                    && query.name == name
-                {
-                    query.answer(answer(&query));
-                }
+        let name = name.into();
+        let queries = self.subscribe(Some(name.clone()));
+        let started = queries.consume(name, move |event| {
+            if let Event::Query(query) = event {
+                query.answer(answer(&query));
             }
         });
-        thread.map(drop).map_err(|error| no_thread(&error))
+        started.map_err(|error| Error::Refused(format!("the system starts no thread: {error}")))
     }
 
     /// Sets a tag of this member. The result arrives after the change has been sent to the others.
     pub fn set_tag(&self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Pending<()> {
-        self.request(Command::SetTags {
-            set: [(key.into(), value.into())].into(),
+        let key = key.into();
+        let name = text(&key);
+        let command = Command::SetTags {
+            set: [(key, value.into())].into(),
             delete: Vec::new(),
-        })
+        };
+        request_or_warn(&self.0.controls, command, "the change of tag", name)
     }
 
     /// Removes a tag of this member.
@@ -303,10 +289,18 @@ impl Agent {
     }
 
     /// Leaves the cluster and ends the agent, also if there are other clones. All feeds end when it
-    /// has left, and later requests fail.
-    #[expect(clippy::disallowed_methods, reason = "runs in the program's threads")]
+    /// has left, and later requests fail. To wait for that, use [`Agent::shutdown`].
     pub fn stop(&self) {
-        self.0.controls.send_waiting(Control::Leave);
+        self.0.controls.notify(Control::Leave);
+    }
+
+    /// Same as [`Agent::stop`], with a result that arrives when the agent has ended. Its port is then
+    /// free, and dropping it takes no time. The result is always `Ok`.
+    pub fn shutdown(&self) -> Pending<()> {
+        let (sender, pending) = feed::pending(self.0.controls.simulation());
+        self.0.readers.await_end(sender);
+        self.stop();
+        pending
     }
 
     /// Joins the cluster again after [`Agent::leave`]. The others see it soon after the result has
@@ -319,7 +313,7 @@ impl Agent {
     /// `None` if one of the two members has none yet.
     pub fn round_trip(&self, name: &str) -> Option<Duration> {
         let name = Name::from(name);
-        self.look(move |node| {
+        self.look(move |node, _| {
             let own = node.coordinate(&node.config().name)?;
             Some(own.distance(&node.coordinate(&name)?))
         })?
@@ -328,8 +322,25 @@ impl Agent {
     /// Returns the health score of this member: 0 is healthy. Up to 8 means that its process is
     /// slow, or that its network loses packets.
     pub fn health(&self) -> u8 {
-        self.look(|node| node.stats().health_score)
+        self.look(|node, _| node.stats().health_score)
             .unwrap_or_default()
+    }
+
+    /// Returns counters and queue lengths, which are all zero if the agent has ended.
+    ///
+    /// This call [blocks briefly](crate#which-calls-block).
+    pub fn stats(&self) -> Stats {
+        let readers = self.0.readers.clone();
+        self.look(move |node, counters| Stats::new(node, counters, &readers))
+            .unwrap_or_default()
+    }
+
+    fn subscribe(&self, only_query: Option<String>) -> Feed<Event> {
+        let (reader, feed) = Reader::new(&self.0.controls, only_query);
+        let readers = self.0.readers.clone();
+        // This waits, because an event that is sent right after the call must not pass the feed.
+        self.look(move |node, _| readers.add(reader, &node.members()));
+        feed
     }
 
     fn request(&self, command: Command) -> Pending<()> {
@@ -337,43 +348,21 @@ impl Agent {
     }
 
     /// Returns what a function reads from the node. Returns `None` if the agent has ended.
-    #[expect(clippy::disallowed_methods, reason = "runs in the program's threads")]
     fn look<T: Send + 'static>(
         &self,
-        read: impl FnOnce(&villein_core::Node) -> T + Send + 'static,
+        read: impl FnOnce(&Node, Counters) -> T + Send + 'static,
     ) -> Option<T> {
-        let (sender, mut feed) = feed::feed(None);
-        self.0
-            .controls
-            .send_waiting(Control::Look(Box::new(move |node| sender.send(read(node)))));
+        let (sender, mut feed) = feed::feed(self.0.controls.simulation(), None);
+        let look = move |node: &Node, counters| sender.send(read(node, counters));
+        self.0.controls.notify(Control::Look(Box::new(look)));
         feed.wait()
     }
-}
-
-/// Joins members. `read` gets the number of them that have answered, and the problems with the
-/// others.
-fn join(
-    controls: &Controls,
-    (targets, replay): (Vec<JoinTarget>, bool),
-    read: fn(u32, String) -> Result<u32, Error>,
-) -> Pending<u32> {
-    request(controls, Command::Join { targets, replay }, move |reply| {
-        let Reply::Joined { contacted, errors } = reply else {
-            return Some(Err(refusal(reply)));
-        };
-        let problems: Vec<_> = errors.iter().map(ToString::to_string).collect();
-        Some(read(contacted, problems.join("; ")))
-    })
-}
-
-fn no_thread(error: &io::Error) -> Error {
-    Error::Refused(format!("the system starts no thread: {error}"))
 }
 
 impl Drop for Running {
     #[expect(clippy::disallowed_methods, reason = "runs in the program's threads")]
     fn drop(&mut self) {
-        self.controls.send_waiting(if self.crashes_on_drop {
+        self.controls.notify(if self.crashes_on_drop {
             Control::Kill
         } else {
             Control::Leave

@@ -10,7 +10,7 @@ use villein_core::wire::Filter;
 use crate::agent::events::text;
 use crate::agent::feed::{Feed, Pending, feed};
 use crate::agent::request::{Error, refusal, request};
-use crate::driver::options::Controls;
+use crate::driver::controls::Controls;
 
 /// A query to all members, or to some of them.
 #[derive(Clone, Debug)]
@@ -97,7 +97,7 @@ pub(super) fn ask(controls: &Controls, question: Question) -> Pending<Feed<Answe
         }
     }
     // There is at most one answer for each member.
-    let (answers, feed) = feed(None);
+    let (answers, feed) = feed(controls.simulation(), None);
     let mut feed = Some(feed);
     let command = Command::Query(Box::new(question.0));
     request(controls, command, move |reply| match reply {

@@ -1,11 +1,11 @@
-//! Sends commands to the driver's thread.
+//! Sends commands to the driver.
 
 use std::fmt;
 
 use villein_core::command::{Command, CommandError, Reply};
 
-use crate::agent::feed::{Pending, pending};
-use crate::driver::options::{Control, Controls};
+use crate::agent::feed::{Pending, Sender, pending};
+use crate::driver::controls::{Control, Controls};
 
 /// The reason why an agent cannot start, or why a request has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -49,9 +49,20 @@ impl std::error::Error for Error {}
 pub(super) fn request<T: Send + 'static>(
     controls: &Controls,
     command: Command,
-    mut read: impl FnMut(Reply) -> Option<Result<T, Error>> + Send + 'static,
+    read: impl FnMut(Reply) -> Option<Result<T, Error>> + Send + 'static,
 ) -> Pending<T> {
-    let (sender, pending) = pending();
+    let (sender, pending) = pending(controls.simulation());
+    request_into(controls, command, sender, read);
+    pending
+}
+
+/// Same as [`request`], for a pending result that exists already.
+pub(super) fn request_into<T: Send + 'static>(
+    controls: &Controls,
+    command: Command,
+    sender: Sender<Result<T, Error>>,
+    mut read: impl FnMut(Reply) -> Option<Result<T, Error>> + Send + 'static,
+) {
     let on_reply = Box::new(move |reply| {
         if let Some(result) = read(reply) {
             sender.send(result);
@@ -62,7 +73,30 @@ pub(super) fn request<T: Send + 'static>(
     {
         on_reply(Reply::Failed(CommandError::Busy));
     }
-    pending
+}
+
+/// Sends a command whose result programs often ignore, and logs a warning if it is too long. `what`
+/// and `name` describe it there.
+pub(super) fn request_or_warn(
+    controls: &Controls,
+    command: Command,
+    what: &'static str,
+    name: String,
+) -> Pending<()> {
+    let remedy = match command {
+        Command::Respond { .. } => "Send less, or raise query_response_size_limit",
+        Command::UserEvent { .. } => "Send less, or raise user_event_size_limit",
+        _ => "Use shorter values",
+    };
+    let log = controls.clone();
+    request(controls, command, move |reply| {
+        let result = done(reply)?;
+        if let Err(Error::TooLong(problem)) = &result {
+            let warning = format!("agent: Dropped {what} '{name}': {problem}. {remedy}");
+            log.notify(Control::Warn(warning));
+        }
+        Some(result)
+    })
 }
 
 /// Returns the result of a command that only succeeds or fails.

@@ -7,7 +7,7 @@ use villein_core::{Amount, Run as CoreRun, RunError, RunStatus, RunUpdate};
 use crate::agent::events::text;
 use crate::agent::feed::{Feed, Pending, feed, pending};
 use crate::agent::request::Error;
-use crate::driver::options::{Control, Controls};
+use crate::driver::controls::{Control, Controls};
 
 /// A run on all members, or on some of them. Failed members are selected too. Members that have
 /// left are selected only if [`Run::to`] names them.
@@ -119,8 +119,8 @@ pub struct RunResult {
 
 /// Starts a run.
 pub(super) fn start(controls: &Controls, run: Run) -> Pending<Feed<RunResult>> {
-    let (started, pending) = pending();
-    let (results, feed) = feed(None);
+    let (started, pending) = pending(controls.simulation());
+    let (results, feed) = feed(controls.simulation(), None);
     // Dropping the sender frees the feed if the program has dropped the pending result.
     let mut start = Some((started, feed));
     let mut left = None;

@@ -25,9 +25,9 @@ pub use crate::daemon::mdns::MdnsOptions;
 pub use crate::daemon::metrics::TelemetryOptions;
 pub use crate::daemon::options::{DaemonOptions, LiveOptions, Reload, Reloader};
 pub use crate::daemon::rpc::views::member_json;
-pub use crate::driver::options::{
-    Control, Controls, Exit, Feeds, Listener, OnReply, OnUpdate, Options, StartError,
-};
+pub use crate::driver::controls::{Control, Controls, Counters, OnReply, OnUpdate};
+pub use crate::driver::options::{Exit, Options, StartError};
+pub use crate::driver::program::Feeds;
 pub use crate::driver::{Driver, advertised};
 pub use crate::files::durable::written_file;
 pub use crate::files::recorder::RecordOptions;

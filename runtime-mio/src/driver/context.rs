@@ -9,7 +9,6 @@ use villein_core::command::Command;
 use villein_core::io::RequestId;
 use villein_core::{Node, Request, Stimulus, Time};
 
-use crate::driver::options::{OnReply, OnUpdate};
 use crate::driver::parts::{Installed, Ticket};
 use crate::driver::{Driver, End, Stage};
 use crate::limits::HANDLERS_END_MAX;
@@ -17,7 +16,7 @@ use crate::log::Journal;
 use crate::os::clock::Clock;
 
 /// Maximum duration of a leave before the agent stops, from when its user events are sent.
-pub(super) const LEAVE_MAX: Duration = Duration::from_secs(3);
+pub(crate) const LEAVE_MAX: Duration = Duration::from_secs(3);
 
 /// The things that a part may use during a call. The loop carries out its commands after the call.
 pub(crate) struct Context<'a> {
@@ -54,10 +53,6 @@ enum Given {
 
 /// The requester of a command, which gets the reply.
 pub(crate) enum Asker {
-    /// Another thread of the program.
-    Program(OnReply),
-    /// The same, for a run.
-    Run(OnUpdate),
     /// The loop itself, which needs no reply.
     Nobody,
     /// A part of the agent.
@@ -115,7 +110,7 @@ impl Context<'_> {
         let askers = self.commands.askers.iter();
         askers.filter_map(|(&id, asker)| match asker {
             Asker::Part(ticket) => Some((id, ticket)),
-            Asker::Program(_) | Asker::Run(_) | Asker::Nobody => None,
+            Asker::Nobody => None,
         })
     }
 

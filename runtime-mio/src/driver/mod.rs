@@ -2,10 +2,12 @@
 //! `serf`.
 
 pub(crate) mod context;
+pub(crate) mod controls;
 pub(crate) mod options;
-mod outputs;
+pub(crate) mod outputs;
 mod own_address;
 pub(crate) mod parts;
+pub(crate) mod program;
 mod shutdown;
 
 use std::collections::VecDeque;
@@ -13,8 +15,6 @@ use std::io::{self, ErrorKind};
 use std::mem;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
-use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::Duration;
 
 use mio::event::Event as Readiness;
@@ -26,17 +26,17 @@ use villein_core::types::GossipAddr;
 use villein_core::{Input, Node, Note, Output, Request, RequestId, Saved, Seed, Stimulus, Time};
 
 use crate::driver::context::{Asker, Commands};
-use crate::driver::options::{Control, Controls, Exit, Feeds, Listener, Options, StartError};
+use crate::driver::controls::{Backend, Controls};
+use crate::driver::options::{Exit, Options, StartError};
 use crate::driver::own_address::OwnAddress;
 use crate::driver::parts::{Installed, Parts as _, Polled};
+use crate::driver::program::{Action, Program};
 #[cfg(feature = "record")]
 use crate::files::recorder::Recorder;
 use crate::files::{Files, KeptFile};
 use crate::gossip::resolver::Resolver;
 use crate::gossip::{Arrival, Network};
-use crate::limits::{
-    CONTROLS_MAX, EVENTS_PER_TURN, INPUTS_PER_TURN, LOG_WAIT_MAX, STREAM_BYTES_PER_TURN,
-};
+use crate::limits::{EVENTS_PER_TURN, INPUTS_PER_TURN, LOG_WAIT_MAX, STREAM_BYTES_PER_TURN};
 use crate::log::Journal;
 use crate::os::clock::Clock;
 use crate::os::interfaces::DefaultAddress;
@@ -83,12 +83,7 @@ pub struct Driver {
     entropy_at: Time,
     suspended: Duration,
     pauses: PauseDetector,
-    on_event: Option<Listener>,
-    feeds: Option<Box<dyn Feeds>>,
-    /// Set while the core has been told that a reader of events is behind.
-    is_behind: bool,
-    controls: Controls,
-    control: Receiver<Control>,
+    program: Program,
     pub(crate) stage: Stage,
     /// The time until which a stop waits for user events to be sent.
     drain_until: Option<Time>,
@@ -169,7 +164,11 @@ impl Driver {
             Files::open(options.files, Arc::clone(&waker)).map_err(StartError::Snapshot)?;
         let gossip =
             Gossip::open(bind).map_err(|(kind, problem)| StartError::Address(kind, problem))?;
-        let (advertise, chosen) = advertised(bind, options.advertise, gossip.port)?;
+        let mut advertise = options.advertise;
+        if let Some(addr) = advertise.as_mut().filter(|_| options.advertises_bound_port) {
+            addr.set_port(gossip.port);
+        }
+        let (advertise, chosen) = advertised(bind, advertise, gossip.port)?;
         config.advertise = advertise;
         config.sends_from_advertise =
             bind.ip() == config.advertise.ip() && gossip.port == config.advertise.port();
@@ -215,7 +214,6 @@ impl Driver {
         let parts = Installed::start(daemon, &node, poll.registry(), &waker, &mut journal)?;
         #[cfg(not(feature = "daemon"))]
         let parts = Installed;
-        let (sender, control) = sync_channel(CONTROLS_MAX);
         let mut driver = Self {
             node,
             #[cfg(feature = "record")]
@@ -233,16 +231,8 @@ impl Driver {
             entropy_at: now,
             suspended: clock.suspended(now),
             pauses: PauseDetector::default(),
-            on_event: options.on_event,
-            feeds: options.feeds,
-            is_behind: false,
             own_address: chosen.map(|chosen| OwnAddress::new(chosen.ip, now, Arc::clone(&waker))),
-            controls: Controls {
-                sender,
-                waker,
-                refused: Arc::default(),
-            },
-            control,
+            program: Program::new(Backend::Thread(waker), options.feeds),
             stage: Stage::Starting,
             drain_until: None,
             wipe_at: Time::ZERO,
@@ -283,7 +273,7 @@ impl Driver {
 
     /// Returns a handle that controls the agent from another thread.
     pub fn controls(&self) -> Controls {
-        self.controls.clone()
+        self.program.controls().clone()
     }
 
     /// Runs the agent until it is stopped.
@@ -350,6 +340,7 @@ impl Driver {
         if now >= self.entropy_at || suspended.is_some() {
             self.mix_entropy(now);
         }
+        self.stirred |= self.program.observe(&self.node, now);
         // Most turns of an idle agent handle one packet. Skipping housekeeping keeps its data out
         // of the processor caches.
         if self.stirred || self.look_at <= now || self.parts.is_due(now) {
@@ -386,22 +377,14 @@ impl Driver {
         self.take_controls(now)?;
         self.lap("requests of the program");
         self.poll_parts(now);
-        self.pace_events(now);
+        self.program.observe(&self.node, now);
+        if let Some(request) = self.program.pace_events(self.parts.is_behind(now), now) {
+            self.request(Asker::Nobody, request);
+        }
         self.poll_leave(now);
         self.journal.release(false);
         self.lap("the log");
         Ok(())
-    }
-
-    /// Lets the core deliver a backlog of events only as fast as they are read.
-    fn pace_events(&mut self, now: Time) {
-        let is_behind = self.parts.is_behind(now) || self.feeds.iter().any(|it| it.is_behind(now));
-        let request = match (mem::replace(&mut self.is_behind, is_behind), is_behind) {
-            (false, true) => Request::PauseEvents,
-            (true, false) => Request::ResumeEvents,
-            _ => return,
-        };
-        self.request(Asker::Nobody, request);
     }
 
     /// Lets each part work, in a fixed order.
@@ -445,7 +428,7 @@ impl Driver {
         };
         let deadlines = [
             leave,
-            (self.is_behind && self.node.waiting_events() > 0).then(|| now + EVENTS_CHECKED_EVERY),
+            Some(self.program.deadline(&self.node, now)),
             self.network.deadline(now),
             self.own_address.as_ref().map(OwnAddress::deadline),
             self.call(now, |parts, context| parts.deadline(context)),
@@ -537,6 +520,7 @@ impl Driver {
     /// first, so that the recording contains an input that causes a panic. If the recording cannot
     /// be written, it pauses and the agent continues.
     fn handle(&mut self, stimulus: Stimulus<'_>, outputs: &mut Vec<Output>) {
+        self.program.count_input(&stimulus);
         let input = Input {
             at: self.last,
             stimulus,
@@ -592,31 +576,27 @@ impl Driver {
 
     /// Executes the control messages. Returns `Err` if the agent must exit without a shutdown.
     fn take_controls(&mut self, now: Time) -> Result<(), Exit> {
-        let refused = self.controls.refused.swap(0, Ordering::Relaxed);
-        if refused > 0 {
-            self.journal.warn(format_args!(
-                "agent: Refused {refused} requests of the program, because {CONTROLS_MAX} were waiting. Wait for their results"
-            ));
-        }
         // A busy program must not keep the loop from the network. Later messages wake it again.
-        for _ in 0..CONTROLS_MAX {
-            let Ok(control) = self.control.try_recv() else {
-                break;
-            };
-            match control {
-                Control::Command(command, on_reply) => {
-                    self.command(Asker::Program(on_reply), *command)
+        let waiting = self.program.controls().len();
+        if let Some(warning) = self.program.refusals() {
+            self.journal.warn(format_args!("{warning}"));
+        }
+        for _ in 0..waiting {
+            let control = self.program.controls().take(|_| true);
+            match control.and_then(|it| self.program.on_control(it, &self.node)) {
+                None => {}
+                Some(Action::Command(id, command)) => {
+                    let command = *command;
+                    self.feed(self.now(), Stimulus::Command { id, command });
                 }
-                Control::Run(run, on_update) => {
-                    self.request(Asker::Run(on_update), Request::Run(run))
-                }
-                Control::Look(look) => look(&self.node),
-                Control::Leave => {
+                Some(Action::Request(id, request)) => self.feed_request(self.now(), id, request),
+                Some(Action::Warn(warning)) => self.journal.warn(format_args!("{warning}")),
+                Some(Action::Leave) => {
                     self.call(now, |_, context| context.leave_and_stop(Asker::Nobody));
                 }
-                Control::Kill => return Err(Exit::Abrupt),
+                Some(Action::Kill) => return Err(Exit::Abrupt),
                 #[cfg(feature = "daemon")]
-                Control::Signal(signal) => {
+                Some(Action::Signal(signal)) => {
                     // During start-up, a real signal kills the process.
                     if self.stage == Stage::Starting && signal != Signal::Measurements {
                         return Err(Exit::Abrupt);

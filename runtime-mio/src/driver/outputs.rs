@@ -3,16 +3,17 @@
 use villein_core::command::Reply;
 use villein_core::event::{Event, ShutdownReason};
 use villein_core::io::RequestId;
-use villein_core::{Log, Note, Output, Request, RunUpdate, Stimulus};
+use villein_core::{Log, Node, Note, Output, Request, RunUpdate, Stimulus};
 
 use crate::driver::context::Asker;
 use crate::driver::parts::Parts as _;
-use crate::driver::{Driver, End, Stage};
+use crate::driver::{Driver, End, Stage, program};
 
 impl Driver {
     /// Performs one output of the core.
     pub(crate) fn perform(&mut self, output: Output) {
         self.parts.measure_output(&output, self.last);
+        self.program.count_output(&output);
         self.stirred |= !matches!(output, Output::Datagram { .. });
         let answer = match output {
             Output::Datagram {
@@ -35,7 +36,11 @@ impl Driver {
             }
             Output::Event(event) => return self.happened(&event),
             Output::Reply { id, reply } => return self.replied(id, *reply),
-            Output::Log(log) => return self.log(&log),
+            Output::Log(log) => {
+                return self
+                    .journal
+                    .log_record(&log, failure_reason(&self.node, &log));
+            }
         };
         self.answers.extend(answer);
     }
@@ -53,49 +58,33 @@ impl Driver {
             }
             return;
         }
-        if let (Note::Missed(missed), Some(feeds)) = (&note, &self.feeds) {
-            feeds.on_missed(missed);
+        if let Note::Missed(missed) = &note {
+            self.program.on_missed(missed);
         }
         self.journal.log(note.level(), format_args!("{note}"));
         self.call(self.last, |parts, context| parts.on_note(context, &note));
     }
 
     fn updated(&mut self, id: RequestId, update: RunUpdate) {
-        let Some(mut asker) = self.commands.asker(id) else {
+        let Some(asker) = self.commands.asker(id) else {
+            if let Some(request) = self.program.on_update(id, update) {
+                self.request(Asker::Nobody, request);
+            }
             return;
         };
         let is_last = update.is_last();
-        match &mut asker {
-            Asker::Run(on_update) => {
-                if !on_update(update) {
-                    return self.request(Asker::Nobody, Request::EndRun(id));
-                }
-            }
-            Asker::Part(ticket) => {
-                self.call(self.last, |parts, context| {
-                    parts.on_update(context, ticket, update)
-                });
-            }
-            Asker::Program(_) | Asker::Nobody => {}
+        if let Asker::Part(ticket) = &asker {
+            self.call(self.last, |parts, context| {
+                parts.on_update(context, ticket, update)
+            });
         }
         if !is_last {
             self.commands.expect_more(id, asker);
         }
     }
 
-    fn log(&mut self, log: &Log) {
-        let failed = log
-            .member()
-            .filter(|_| matches!(log, Log::MemberFailed(..)));
-        let failure = failed.and_then(|name| self.node.failure(name));
-        self.journal
-            .log_record(log, failure.map(|failure| failure.summary()));
-    }
-
     fn happened(&mut self, event: &Event) {
-        if let Some(on_event) = &mut self.on_event {
-            on_event(event, &self.controls);
-        }
+        self.program.on_event(event);
         if let Event::Shutdown(reason) = event {
             return self.must_stop(*reason);
         }
@@ -128,25 +117,25 @@ impl Driver {
             Reply::TagsSet => self.call(self.last, |parts, context| parts.on_tags(context)),
             _ => {}
         }
-        let Some(mut asker) = self.commands.asker(id) else {
-            return;
+        let Some(asker) = self.commands.asker(id) else {
+            return self.program.on_reply(id, reply);
         };
-        // Only a query gets more than one reply.
-        let goes_on = matches!(
-            reply,
-            Reply::QueryStarted | Reply::QueryAck { .. } | Reply::QueryResponse { .. }
-        );
-        match &mut asker {
-            Asker::Program(on_reply) => on_reply(reply),
-            Asker::Run(_) | Asker::Nobody => {}
-            Asker::Part(ticket) => {
-                self.call(self.last, |parts, context| {
-                    parts.on_reply(context, ticket, reply)
-                });
-            }
+        let is_last = program::is_last(&reply);
+        if let Asker::Part(ticket) = &asker {
+            self.call(self.last, |parts, context| {
+                parts.on_reply(context, ticket, reply)
+            });
         }
-        if goes_on {
+        if !is_last {
             self.commands.expect_more(id, asker);
         }
     }
+}
+
+/// Returns why a member has failed, if that is what the record reports.
+pub(crate) fn failure_reason(node: &Node, log: &Log) -> Option<String> {
+    let failed = log
+        .member()
+        .filter(|_| matches!(log, Log::MemberFailed(..)))?;
+    Some(node.failure(failed)?.summary())
 }

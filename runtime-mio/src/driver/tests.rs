@@ -42,6 +42,13 @@ fn agent_with(encrypt_key: Option<Vec<u8>>, dump: Sink) -> Driver {
 }
 
 impl Driver {
+    fn waker(&self) -> Arc<Waker> {
+        match self.controls().backend {
+            Backend::Thread(waker) => waker,
+            Backend::Simulated(_) => unreachable!("this driver is real"),
+        }
+    }
+
     /// Waits until something is ready and records it.
     pub(crate) fn wake(&mut self) {
         let mut events = Events::with_capacity(EVENTS_PER_TURN);
@@ -59,9 +66,7 @@ impl Driver {
             snapshot: Some(snapshot.to_owned()),
             ..FileOptions::default()
         };
-        self.files = Files::open(options, Arc::clone(&self.controls.waker))
-            .expect("opens")
-            .0;
+        self.files = Files::open(options, self.waker()).expect("opens").0;
         let disk = self.files.hang();
         let record = Persist::Snapshot {
             lines: b"a\n".as_slice().into(),
@@ -221,7 +226,7 @@ fn while_there_are_keys_what_they_left_on_the_stack_is_wiped_every_second() {
     let mut turn_at = |agent: &mut Driver, wipe_at| {
         agent.wipe_at = wipe_at;
         // The waker is already set, so the turn does not sleep.
-        agent.controls.waker.wake().expect("wakes");
+        agent.waker().wake().expect("wakes");
         leave(word);
         agent.turn(&mut events).expect("goes on");
         left(word)

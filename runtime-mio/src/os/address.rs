@@ -11,7 +11,7 @@ pub use crate::os::names::TargetNames;
 pub use crate::os::names::look_up;
 
 /// Default gossip port.
-const GOSSIP_PORT: u16 = 7946;
+pub(crate) const GOSSIP_PORT: u16 = 7946;
 
 const MISSING_PORT: &str = "missing port in address";
 
@@ -28,6 +28,11 @@ pub fn resolve(address: &str) -> Result<SocketAddr, String> {
         }
         resolved => resolved,
     }
+}
+
+/// Returns `true` if an address is only a host.
+pub(crate) fn lacks_port(address: &str) -> bool {
+    split_host_port(address) == Err(MISSING_PORT)
 }
 
 /// Parses and resolves `host:port`. Prefers IPv4 addresses, as Go does. Blocks during name
@@ -58,7 +63,7 @@ pub fn split(address: &str) -> Result<(&str, u16), String> {
 }
 
 /// Splits an address like Go's `net.SplitHostPort`.
-fn split_host_port(address: &str) -> Result<(&str, &str), &'static str> {
+pub(crate) fn split_host_port(address: &str) -> Result<(&str, &str), &'static str> {
     const TOO_MANY_COLONS: &str = "too many colons in address";
     let (mut host, port) = address.rsplit_once(':').ok_or(MISSING_PORT)?;
     let mut behind_host = address;

@@ -14,8 +14,8 @@ use serde_json::{Map, Number, Value};
 
 use super::hints;
 use super::json_file::JsonFile;
-use super::table::{Mark, OBJECTS, Setting};
 use super::values::{Settings, Slot, duration, replace};
+use super::{Mark, OBJECTS, Setting};
 use crate::daemon::go;
 use crate::os::sys::files;
 use villein_core::compact_sort::CompactSort as _;

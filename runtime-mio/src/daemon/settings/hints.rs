@@ -6,8 +6,8 @@ use serde_json::Value;
 
 use super::json_file::{Entry, JsonFile};
 use super::nearest::nearest;
-use super::table::{Mark, OBJECTS, Setting};
 use super::values::{Settings, Slot, duration};
+use super::{Mark, OBJECTS, Setting};
 use crate::daemon::go::number::parse_bool;
 
 /// Returns a line for each unknown key and each invalid value. Each starts with a line break.

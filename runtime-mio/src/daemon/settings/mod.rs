@@ -4,9 +4,8 @@ pub mod config_file;
 pub mod hints;
 pub mod json_file;
 mod nearest;
-mod table;
 mod values;
 
+pub use crate::settings::table::{Mark, OBJECTS, Setting};
 pub use nearest::nearest;
-pub use table::{Mark, OBJECTS, Setting};
 pub use values::{Settings, Slot, tag_pair};

@@ -1,4 +1,4 @@
-//! The values of an agent's settings. Their table is in `table.rs`.
+//! The values of an agent's settings. Their table is in `src/settings/table.rs`.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -8,9 +8,9 @@ use serde_json::Value;
 use villein_core::settings::{self, Tunable};
 use villein_core::{Config, ConfigError, Profile};
 
-use super::table::{Setting, with_agent_settings};
 use crate::daemon::go;
 use crate::daemon::go::number::{parse_bool, parse_int};
+use crate::settings::table::{Setting, with_agent_settings};
 
 /// Declares the struct `Settings` with a field for each row of the table.
 macro_rules! declare {

@@ -161,7 +161,9 @@ settings! {
     record_limit: Positive = 128, "-record-limit=n" [Own];
 }
 
-pub(super) use with_agent_settings;
+#[cfg(feature = "daemon")]
+#[allow(clippy::single_component_path_imports, reason = "it exports the macro")]
+pub(crate) use with_agent_settings;
 
 /// The objects in configuration files.
 pub const OBJECTS: [&str; 2] = ["mdns", "gossip"];

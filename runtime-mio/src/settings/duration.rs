@@ -26,7 +26,12 @@ pub enum DurationError {
     /// A number without a unit.
     MissingUnit(String),
     /// An unknown unit.
-    UnknownUnit { unit: String, text: String },
+    UnknownUnit {
+        /// The unit.
+        unit: String,
+        /// The whole duration.
+        text: String,
+    },
 }
 
 impl fmt::Display for DurationError {

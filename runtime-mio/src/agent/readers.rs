@@ -1,0 +1,145 @@
+//! Distributes the events of an agent to the program's feeds, and ends these with the agent.
+
+use std::sync::Arc;
+
+use villein_core::{Event as CoreEvent, MemberEventKind, MemberView, Status as CoreStatus, Time};
+
+use crate::agent::events::{Event, Member, Missed, Query, UserEvent, text};
+use crate::agent::feed::{Bound, Feed, Lane, Sender, feed};
+use crate::agent::request::Error;
+use crate::driver::controls::Controls;
+use crate::driver::program::Feeds;
+use crate::limits::EVENTS_UNREAD_MAX;
+use crate::os::threads::Watched;
+
+/// The feeds of events.
+#[derive(Clone, Default)]
+pub(crate) struct Readers(Arc<Watched<State>>);
+
+#[derive(Default)]
+struct State {
+    readers: Vec<Reader>,
+    lost: u64,
+    /// The callers of `Agent::shutdown`.
+    end_waiters: Vec<Sender<Result<(), Error>>>,
+    has_ended: bool,
+}
+
+pub(super) struct Reader {
+    sender: Sender<Event>,
+    /// If set, the reader gets only the queries with this name.
+    only_query: Option<String>,
+}
+
+impl Reader {
+    pub(super) fn new(controls: &Controls, only_query: Option<String>) -> (Self, Feed<Event>) {
+        let bound = Bound {
+            items: EVENTS_UNREAD_MAX,
+            lost: Event::Lost,
+        };
+        let (sender, feed) = feed(controls.simulation(), Some(bound));
+        (Self { sender, only_query }, feed)
+    }
+
+    /// Passes on an event if it is wanted. Returns the number of lost events, 0 or 1.
+    fn offer(&self, event: &Event) -> u64 {
+        let lane = match (event, &self.only_query) {
+            (Event::Query(query), Some(name)) if query.name == *name => Lane::Queries,
+            (_, Some(_)) => return 0,
+            (Event::Query(_), None) => Lane::Queries,
+            (Event::User(_), None) => Lane::UserEvents,
+            (_, None) => Lane::Other,
+        };
+        (!self.sender.send_in(lane, event.clone())).into()
+    }
+}
+
+impl Readers {
+    /// Adds a reader. Its first events are the live members.
+    pub(super) fn add(&self, reader: Reader, members: &[MemberView]) {
+        let mut state = self.0.lock();
+        for member in members {
+            if member.info.status == CoreStatus::Alive {
+                state.lost += reader.offer(&Event::Joined(Member::of(&member.info)));
+            }
+        }
+        state.readers.push(reader);
+    }
+
+    /// Sends `Ok` once the agent has ended.
+    pub(super) fn await_end(&self, waiter: Sender<Result<(), Error>>) {
+        let mut state = self.0.lock();
+        if state.has_ended {
+            waiter.send(Ok(()));
+        } else {
+            state.end_waiters.push(waiter);
+        }
+    }
+
+    /// Returns the length of the longest feed.
+    pub(super) fn unread(&self) -> usize {
+        let state = self.0.lock();
+        let read = state.readers.iter().filter(|it| it.sender.is_read());
+        read.map(|it| it.sender.len()).max().unwrap_or(0)
+    }
+
+    pub(super) fn lost(&self) -> u64 {
+        self.0.lock().lost
+    }
+
+    fn publish(&self, event: &Event) {
+        let state = &mut *self.0.lock();
+        state.readers.retain(|it| it.sender.is_read());
+        for reader in &state.readers {
+            state.lost += reader.offer(event);
+        }
+    }
+}
+
+impl Feeds for Readers {
+    fn on_event(&self, event: &CoreEvent, controls: &Controls) {
+        match event {
+            CoreEvent::Members { kind, members } => {
+                let event = match kind {
+                    MemberEventKind::Join => Event::Joined,
+                    MemberEventKind::Leave => Event::Left,
+                    MemberEventKind::Failed => Event::Failed,
+                    MemberEventKind::Update => Event::Updated,
+                    MemberEventKind::Reap => Event::Forgotten,
+                };
+                for member in members {
+                    self.publish(&event(Member::of(member)));
+                }
+            }
+            CoreEvent::User(event) => self.publish(&Event::User(UserEvent {
+                name: text(&event.name),
+                payload: event.payload.to_vec(),
+            })),
+            CoreEvent::Query(query) => self.publish(&Event::Query(Query::of(query, controls))),
+            CoreEvent::Shutdown(_) => self.publish(&Event::NameTaken),
+        }
+    }
+
+    fn on_missed(&self, missed: &villein_core::Missed) {
+        let (count, first, last) = (missed.count, missed.first.0, missed.last.0);
+        self.publish(&Event::Missed(Missed { count, first, last }));
+    }
+
+    fn is_behind(&self, now: Time) -> bool {
+        let is_behind = |it: &Reader| it.sender.is_read() && it.sender.is_behind(now);
+        self.0.lock().readers.iter().any(is_behind)
+    }
+}
+
+/// Ends all feeds when it is dropped, even after a panic. It must outlive the driver's sockets,
+/// because `Agent::shutdown` promises a free port.
+pub(crate) struct EndFeeds(pub(crate) Readers);
+
+impl Drop for EndFeeds {
+    fn drop(&mut self) {
+        let mut state = self.0.0.lock();
+        state.has_ended = true;
+        state.readers.clear();
+        state.end_waiters.drain(..).for_each(|it| it.send(Ok(())));
+    }
+}

@@ -1,0 +1,237 @@
+//! Serves the program that embeds an agent: takes its requests, and passes on replies and events.
+//!
+//! There is no I/O here, so the real and the simulated driver share all of it. Whatever needs the
+//! driver is returned as an [`Action`].
+
+use std::collections::BTreeMap;
+use std::mem;
+
+use villein_core::{
+    Command, Event, Missed, Node, Output, Reply, Request, RequestId, RunUpdate, Stimulus,
+    StreamAction, StreamEvent, Time,
+};
+
+use crate::driver::EVENTS_CHECKED_EVERY;
+use crate::driver::controls::{Backend, Control, Controls, Counters, Observer, OnReply, OnUpdate};
+use crate::limits::CONTROLS_MAX;
+
+/// The ids below this one are left to the driver's own commands.
+const FIRST_ID: u64 = 1 << 62;
+
+/// The program's readers of events. None of these functions may wait.
+pub trait Feeds: Send {
+    /// Passes on an event of the cluster.
+    fn on_event(&self, event: &Event, controls: &Controls);
+
+    /// Tells them that user events were lost.
+    fn on_missed(&self, missed: &Missed);
+
+    /// Returns `true` if half of a reader's queue is in use, and it has not stalled.
+    fn is_behind(&self, now: Time) -> bool;
+}
+
+/// Something that the driver has to do for the program.
+pub(crate) enum Action {
+    Command(RequestId, Box<Command>),
+    Request(RequestId, Request),
+    Warn(String),
+    /// Leave the cluster, then stop. This comes at most once.
+    Leave,
+    Kill,
+    #[cfg(feature = "daemon")]
+    Signal(crate::os::signals::Signal),
+}
+
+enum Waiter {
+    Command(OnReply),
+    Run(OnUpdate),
+}
+
+/// The driver's side of an agent's interface. Dropping it fails all pending and later requests.
+pub(crate) struct Program {
+    controls: Controls,
+    feeds: Option<Box<dyn Feeds>>,
+    waiters: BTreeMap<RequestId, Waiter>,
+    next_id: u64,
+    observers: Vec<Observer>,
+    /// The revision of the member table at the observers' last call.
+    observed: u64,
+    /// When an observer has to be called even without a change.
+    observe_at: Time,
+    /// Set while the core has been told that a reader of events is behind.
+    is_behind: bool,
+    is_leaving: bool,
+    counters: Counters,
+}
+
+impl Program {
+    pub(crate) fn new(backend: Backend, feeds: Option<Box<dyn Feeds>>) -> Self {
+        Self {
+            controls: Controls::new(backend),
+            feeds,
+            waiters: BTreeMap::new(),
+            next_id: FIRST_ID,
+            observers: Vec::new(),
+            observed: 0,
+            observe_at: Time::MAX,
+            is_behind: false,
+            is_leaving: false,
+            counters: Counters::default(),
+        }
+    }
+
+    pub(crate) const fn controls(&self) -> &Controls {
+        &self.controls
+    }
+
+    pub(crate) fn on_control(&mut self, control: Control, node: &Node) -> Option<Action> {
+        match control {
+            Control::Command(command, on_reply) => {
+                let id = self.new_id();
+                self.waiters.insert(id, Waiter::Command(on_reply));
+                Some(Action::Command(id, command))
+            }
+            Control::Run(run, on_update) => {
+                let id = self.new_id();
+                self.waiters.insert(id, Waiter::Run(on_update));
+                Some(Action::Request(id, Request::Run(run)))
+            }
+            Control::Look(look) => {
+                look(node, self.counters);
+                None
+            }
+            Control::Observe(observer) => {
+                self.observers.push(observer);
+                self.observe_at = Time::ZERO;
+                None
+            }
+            Control::Warn(text) => Some(Action::Warn(text)),
+            Control::Leave => (!mem::replace(&mut self.is_leaving, true)).then_some(Action::Leave),
+            Control::Kill => Some(Action::Kill),
+            #[cfg(feature = "daemon")]
+            Control::Signal(signal) => Some(Action::Signal(signal)),
+        }
+    }
+
+    /// Returns a warning if requests were refused since the last call.
+    pub(crate) fn refusals(&mut self) -> Option<String> {
+        let refused = self.controls.take_refused();
+        self.counters.refused_requests += refused;
+        (refused > 0).then(|| format!(
+            "agent: Refused {refused} requests of the program, because {CONTROLS_MAX} were waiting. Wait for their results"
+        ))
+    }
+
+    pub(crate) fn on_reply(&mut self, id: RequestId, reply: Reply) {
+        let is_last = is_last(&reply);
+        if let Some(Waiter::Command(on_reply)) = self.waiters.get_mut(&id) {
+            on_reply(reply);
+        }
+        if is_last {
+            self.waiters.remove(&id);
+        }
+    }
+
+    /// Passes on the progress of a run. Returns a request that ends it if nobody reads its results.
+    pub(crate) fn on_update(&mut self, id: RequestId, update: RunUpdate) -> Option<Request> {
+        let Some(Waiter::Run(on_update)) = self.waiters.get_mut(&id) else {
+            return None;
+        };
+        let is_last = update.is_last();
+        let is_abandoned = !on_update(update);
+        if is_last || is_abandoned {
+            self.waiters.remove(&id);
+        }
+        is_abandoned.then_some(Request::EndRun(id))
+    }
+
+    pub(crate) fn on_event(&self, event: &Event) {
+        if let Some(feeds) = &self.feeds {
+            feeds.on_event(event, &self.controls);
+        }
+    }
+
+    pub(crate) fn on_missed(&mut self, missed: &Missed) {
+        self.counters.missed_events = self.counters.missed_events.saturating_add(missed.count);
+        if let Some(feeds) = &self.feeds {
+            feeds.on_missed(missed);
+        }
+    }
+
+    pub(crate) const fn count_input(&mut self, stimulus: &Stimulus<'_>) {
+        if let Stimulus::Datagram { bytes, .. }
+        | Stimulus::Stream {
+            event: StreamEvent::Bytes(bytes),
+            ..
+        } = stimulus
+        {
+            self.counters.bytes_received += bytes.len() as u64;
+        }
+    }
+
+    pub(crate) fn count_output(&mut self, output: &Output) {
+        if let Output::Datagram { bytes, .. }
+        | Output::Stream {
+            action: StreamAction::Write(bytes),
+            ..
+        } = output
+        {
+            self.counters.bytes_sent += bytes.len() as u64;
+        }
+    }
+
+    /// Calls the observers if they are due, and returns whether there were any. A driver does this
+    /// in every turn, because a member can start to leave without an event.
+    pub(crate) fn observe(&mut self, node: &Node, now: Time) -> bool {
+        if self.observers.is_empty() || (self.observed == node.revision() && now < self.observe_at)
+        {
+            return false;
+        }
+        (self.observed, self.observe_at) = (node.revision(), Time::MAX);
+        self.observers.retain_mut(|observer| {
+            let again = observer(node, now);
+            self.observe_at = self.observe_at.min(again.unwrap_or(Time::MAX));
+            again.is_some()
+        });
+        true
+    }
+
+    /// Returns a request that lets the core deliver a backlog of events only as fast as the program
+    /// and the driver's other readers take them.
+    pub(crate) fn pace_events(&mut self, others_are_behind: bool, now: Time) -> Option<Request> {
+        let is_behind = others_are_behind || self.feeds.iter().any(|it| it.is_behind(now));
+        match (mem::replace(&mut self.is_behind, is_behind), is_behind) {
+            (false, true) => Some(Request::PauseEvents),
+            (true, false) => Some(Request::ResumeEvents),
+            _ => None,
+        }
+    }
+
+    /// Returns when [`Self::observe`] and [`Self::pace_events`] are due if nothing happens before.
+    pub(crate) fn deadline(&self, node: &Node, now: Time) -> Time {
+        if self.is_behind && node.waiting_events() > 0 {
+            self.observe_at.min(now + EVENTS_CHECKED_EVERY)
+        } else {
+            self.observe_at
+        }
+    }
+
+    const fn new_id(&mut self) -> RequestId {
+        self.next_id += 1;
+        RequestId(self.next_id)
+    }
+}
+
+impl Drop for Program {
+    fn drop(&mut self) {
+        self.controls.close();
+    }
+}
+
+/// Returns `true` unless more replies follow, which happens only for queries.
+pub(super) const fn is_last(reply: &Reply) -> bool {
+    !matches!(
+        reply,
+        Reply::QueryStarted | Reply::QueryAck { .. } | Reply::QueryResponse { .. }
+    )
+}

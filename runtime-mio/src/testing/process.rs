@@ -1,0 +1,350 @@
+//! The driver of one simulated agent. It has the duties that [`Node`] lists, and stops in the same
+//! way as the real one.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::mem;
+use std::path::PathBuf;
+
+use villein_core::{
+    Command, Event, Input, Level, Log, Node, Note, Output, Persist, Reply, Request, RequestId,
+    Stimulus, Time,
+};
+
+use crate::agent::LogLevel;
+use crate::agent::feed::Sender;
+use crate::agent::readers::EndFeeds;
+use crate::driver::context::LEAVE_MAX;
+use crate::driver::controls::Control;
+use crate::driver::outputs::failure_reason;
+use crate::driver::program::{Action, Program};
+use crate::limits::INPUTS_PER_TURN;
+use crate::log::text::{Breaks, LogText};
+use crate::testing::hosts::HostId;
+use crate::testing::network::{Arrival, Network};
+use crate::testing::timeline::Timeline;
+
+/// The bytes of datagrams that wait for a paused agent, as in the scenario files.
+const BACKLOG_BYTES_MAX: usize = 2 << 20;
+/// The id of the driver's own commands, whose replies nobody waits for.
+const OWN: RequestId = RequestId(0);
+
+/// What all processes share.
+pub(super) struct Env {
+    pub(super) now: Time,
+    pub(super) network: Network,
+    pub(super) snapshots: BTreeMap<(HostId, PathBuf), Vec<u8>>,
+    pub(super) timeline: Timeline,
+    /// Set when something was passed to the program, which may react to it.
+    pub(super) has_news: bool,
+    /// The same for log lines. They are kept apart, so that adding a log does not change a run.
+    pub(super) has_log: bool,
+}
+
+pub(super) struct Process {
+    host: HostId,
+    node: Node,
+    program: Program,
+    pub(super) snapshot: Option<PathBuf>,
+    pub(super) log: Option<Sender<(LogLevel, String)>>,
+    stage: Stage,
+    /// Exists while the process is paused.
+    backlog: Option<Backlog>,
+    /// The time of the node's last input.
+    last: Time,
+    /// When [`Self::poll`] is due.
+    pub(super) deadline: Time,
+    _feeds: EndFeeds,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Running,
+    /// It stops when it has left, or at this time.
+    Leaving(Time),
+    Stopped,
+    Killed,
+}
+
+#[derive(Default)]
+struct Backlog {
+    arrivals: Vec<Arrival>,
+    bytes: usize,
+}
+
+impl Process {
+    pub(super) const fn new(host: HostId, node: Node, program: Program, feeds: EndFeeds) -> Self {
+        Self {
+            host,
+            node,
+            program,
+            snapshot: None,
+            log: None,
+            stage: Stage::Running,
+            backlog: None,
+            last: Time::ZERO,
+            deadline: Time::MAX,
+            _feeds: feeds,
+        }
+    }
+
+    pub(super) fn start(&mut self, env: &mut Env) {
+        self.log(env, Level::Info, "agent: Serf agent starting");
+        self.feed(env, env.now, Stimulus::Tick);
+    }
+
+    pub(super) const fn has_ended(&self) -> bool {
+        matches!(self.stage, Stage::Stopped | Stage::Killed)
+    }
+
+    pub(super) fn pause(&mut self) {
+        self.backlog.get_or_insert_default();
+    }
+
+    pub(super) fn resume(&mut self, env: &mut Env) {
+        let arrivals = self.backlog.take().unwrap_or_default().arrivals;
+        for (index, arrival) in arrivals.iter().enumerate() {
+            // Waiting acks count before the timeouts of their probes.
+            let at = match index {
+                ..INPUTS_PER_TURN => self.node_deadline().previous().min(env.now),
+                _ => env.now,
+            };
+            self.feed(env, at, arrival.stimulus());
+        }
+        self.take_controls(env);
+    }
+
+    pub(super) fn receive(&mut self, env: &mut Env, arrival: Arrival) {
+        let Some(backlog) = &mut self.backlog else {
+            return self.feed(env, env.now, arrival.stimulus());
+        };
+        if let Arrival::Datagram(_, bytes) = &arrival {
+            if backlog.bytes + bytes.len() > BACKLOG_BYTES_MAX {
+                return;
+            }
+            backlog.bytes += bytes.len();
+        }
+        backlog.arrivals.push(arrival);
+    }
+
+    pub(super) fn take_controls(&mut self, env: &mut Env) {
+        if let Some(warning) = self.program.refusals() {
+            self.log(env, Level::Warn, warning);
+        }
+        // A test must be able to inspect a paused agent.
+        let is_paused = self.backlog.is_some();
+        let is_wanted = |control: &Control| {
+            !is_paused
+                || matches!(
+                    control,
+                    Control::Look(_) | Control::Observe(_) | Control::Kill
+                )
+        };
+        while self.stage != Stage::Killed
+            && let Some(control) = self.program.controls().take(is_wanted)
+        {
+            if let Some(action) = self.program.on_control(control, &self.node) {
+                self.act(env, action);
+            }
+        }
+    }
+
+    /// Does what is due, and sets the deadline. This must follow every other call.
+    pub(super) fn poll(&mut self, env: &mut Env) {
+        if self.backlog.is_some() {
+            env.has_news |= self.program.observe(&self.node, env.now);
+            self.deadline = Time::MAX;
+            return;
+        }
+        if self.node_deadline() <= env.now && !self.has_ended() {
+            self.feed(env, env.now, Stimulus::Tick);
+        }
+        if let Some(request) = self.program.pace_events(false, env.now) {
+            self.request(env, OWN, request);
+        }
+        env.has_news |= self.program.observe(&self.node, env.now);
+        self.deadline = self
+            .node_deadline()
+            .min(self.program.deadline(&self.node, env.now));
+        if let Stage::Leaving(until) = &mut self.stage {
+            if self.node.is_sending_events() {
+                *until = env.now + LEAVE_MAX;
+            }
+            self.deadline = self.deadline.min(*until);
+            if *until <= env.now {
+                self.log(env, Level::Warn, "serf: Shutdown without a Leave");
+                self.command(env, OWN, Command::Stop);
+                self.stage = Stage::Stopped;
+            }
+        }
+        if self.stage == Stage::Stopped {
+            self.log(env, Level::Info, "agent: shutdown complete");
+        }
+    }
+
+    fn node_deadline(&self) -> Time {
+        self.node.next_deadline().map_or(Time::MAX, |it| it.at)
+    }
+
+    fn act(&mut self, env: &mut Env, action: Action) {
+        let host = env.network.hosts.name(self.host);
+        match action {
+            Action::Command(id, command) => self.command(env, id, *command),
+            Action::Request(id, request) => self.request(env, id, request),
+            Action::Warn(warning) => self.log(env, Level::Warn, warning),
+            Action::Leave => {
+                env.timeline.step(env.now, format!("leave {host}"));
+                self.stage = Stage::Leaving(env.now + LEAVE_MAX);
+                self.command(env, OWN, Command::Leave);
+            }
+            Action::Kill => {
+                env.timeline.step(env.now, format!("crash {host}"));
+                self.stage = Stage::Killed;
+            }
+            #[cfg(feature = "daemon")]
+            Action::Signal(_) => unreachable!("an `Agent` sends no signals"),
+        }
+    }
+
+    fn command(&mut self, env: &mut Env, id: RequestId, command: Command) {
+        self.feed(env, env.now, Stimulus::Command { id, command });
+    }
+
+    fn request(&mut self, env: &mut Env, id: RequestId, request: Request) {
+        self.last = env.now;
+        let outputs = self.node.request(env.now, id, request);
+        self.perform_all(env, outputs);
+    }
+
+    fn feed(&mut self, env: &mut Env, at: Time, stimulus: Stimulus<'_>) {
+        self.last = self.last.max(at);
+        self.program.count_input(&stimulus);
+        let outputs = self.node.handle(Input {
+            at: self.last,
+            stimulus,
+        });
+        self.perform_all(env, outputs);
+    }
+
+    fn perform_all(&mut self, env: &mut Env, mut outputs: Vec<Output>) {
+        let (mut notes, mut answers) = (Vec::new(), VecDeque::new());
+        loop {
+            notes.extend_from_slice(self.node.notes());
+            for output in mem::take(&mut outputs) {
+                answers.extend(self.perform(env, output));
+            }
+            let Some(stimulus) = answers.pop_front() else {
+                break;
+            };
+            outputs = self.node.handle(Input {
+                at: self.last,
+                stimulus,
+            });
+        }
+        for note in notes {
+            self.on_note(env, note);
+        }
+    }
+
+    /// Returns the answer to an output that needs one. Lookups and the disk take no time.
+    fn perform(&mut self, env: &mut Env, output: Output) -> Option<Stimulus<'static>> {
+        self.program.count_output(&output);
+        match output {
+            Output::Datagram { to, bytes, .. } => env.network.send(env.now, self.host, to, bytes),
+            Output::Stream { id, action, .. } => env.network.act(env.now, self.host, id, action),
+            Output::Resolve { id, host } => {
+                let result = env
+                    .network
+                    .hosts
+                    .resolve(&host.name, host.port)
+                    .map(|it| [it].into());
+                return Some(Stimulus::Resolved { id, result });
+            }
+            Output::Persist { id, record } => {
+                self.persist(env, &record);
+                return Some(Stimulus::Persisted { id, result: Ok(()) });
+            }
+            Output::Event(event) => self.on_event(env, &event),
+            Output::Reply { id, reply } => {
+                if matches!((&*reply, self.stage), (Reply::Left, Stage::Leaving(_))) {
+                    self.stage = Stage::Stopped;
+                }
+                env.has_news = true;
+                self.program.on_reply(id, *reply);
+            }
+            Output::Log(record) => self.log_record(env, &record),
+        }
+        None
+    }
+
+    /// A builder configures no file but the snapshot.
+    fn persist(&self, env: &mut Env, record: &Persist) {
+        if let (Persist::Snapshot { lines, replace }, Some(path)) = (record, &self.snapshot) {
+            let file = env.snapshots.entry((self.host, path.clone())).or_default();
+            if *replace {
+                file.clear();
+            }
+            file.extend_from_slice(lines);
+        }
+    }
+
+    fn on_event(&mut self, env: &mut Env, event: &Event) {
+        env.has_news = true;
+        self.program.on_event(event);
+        let host = env.network.hosts.name(self.host);
+        match event {
+            Event::Members { kind, members } => {
+                for member in members
+                    .iter()
+                    .filter(|it| it.name != self.node.config().name)
+                {
+                    env.timeline
+                        .change(env.now, host, member.name.to_string(), *kind);
+                }
+            }
+            // A builder sets no limit for join attempts, which is the only other reason.
+            Event::Shutdown(_) => {
+                env.timeline
+                    .step(env.now, format!("{host}: stops, because its name is taken"));
+                self.stage = Stage::Stopped;
+            }
+            Event::User(_) | Event::Query(_) => {}
+        }
+    }
+
+    fn on_note(&mut self, env: &mut Env, note: Note) {
+        env.has_news = true;
+        self.log(env, note.level(), &note);
+        match note {
+            Note::Missed(missed) => self.program.on_missed(&missed),
+            Note::Run(id, update) => {
+                if let Some(request) = self.program.on_update(id, *update) {
+                    self.request(env, OWN, request);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn log_record(&self, env: &mut Env, record: &Log) {
+        match failure_reason(&self.node, record) {
+            Some(reason) => self.log(env, record.level(), format_args!("{record} ({reason})")),
+            None => self.log(env, record.level(), record),
+        }
+    }
+
+    fn log(&self, env: &mut Env, level: Level, text: impl fmt::Display) {
+        let Some(log) = &self.log else { return };
+        let level = match level {
+            Level::Trace => return,
+            Level::Debug => LogLevel::Debug,
+            Level::Info => LogLevel::Info,
+            Level::Warn => LogLevel::Warn,
+            Level::Err => LogLevel::Error,
+        };
+        let text = LogText(format_args!("{text}"), Breaks::List).to_string();
+        let lines = text.lines().map(str::trim).filter(|it| !it.is_empty());
+        log.send((level, Vec::from_iter(lines).join(" ")));
+        env.has_log = true;
+    }
+}
