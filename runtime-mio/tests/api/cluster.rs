@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use villein::testing::Cluster;
 use villein::{Agent, Error, Event, Query, Question, Run, Status};
 
@@ -237,12 +237,12 @@ fn a_wait_in_another_thread_is_a_panic() {
 
 #[tokio::test(start_paused = true)]
 async fn the_cluster_follows_the_clock_of_the_runtime() {
-    let (cluster, origin) = (Cluster::new(1), Instant::now());
+    let (cluster, origin) = (Cluster::new(1), tokio::time::Instant::now());
     tokio::spawn(cluster.clone().drive(sleep));
     let a = cluster.start(Agent::builder("a")).unwrap();
     for (pause, slack) in [(0, 2), (1_003, 10), (400_007, 100)] {
         sleep(Duration::from_millis(pause)).await;
-        let began = Instant::now();
+        let began = tokio::time::Instant::now();
         a.joined(secs(60)).await.unwrap_err();
         let waited = began.elapsed().as_millis();
         assert!((60_000..=60_000 + slack).contains(&waited), "{waited}");
