@@ -107,9 +107,9 @@ impl Builder {
         self
     }
 
-    /// Adds members to join: host names or IP addresses, with a port if that is not 7946. Some of
-    /// them are enough, and this member itself may be among them. They are tried until one answers,
-    /// and again if the cluster is lost. [`Agent::joined`] waits for that.
+    /// Adds members to join: host names or IP addresses, with a port if that differs from this agent's.
+    /// Some of them are enough, and this member itself may be among them. They are tried until one
+    /// answers, and again if the cluster is lost. [`Agent::joined`] waits for that.
     pub fn join<T: AsRef<str>>(mut self, addrs: impl IntoIterator<Item = T>) -> Self {
         self.join
             .extend(addrs.into_iter().map(|addr| addr.as_ref().into()));
@@ -161,7 +161,8 @@ impl Builder {
     ///
     /// `docs/reference/configuration.md` in the repository describes them. The prefix `gossip.` that
     /// some have there is optional, and `retry_interval` is 5 s by default. Zero is refused, because it
-    /// means "not set" in those files. A negative duration turns off what can be turned off.
+    /// means "not set" in those files. A negative duration turns off `gossip_to_dead`,
+    /// `push_pull_interval`, `dead_reclaim` and `refused_grace`.
     pub fn setting(mut self, name: impl Into<String>, value: impl fmt::Display) -> Self {
         let (name, value) = (name.into(), value.to_string());
         self.settings.push(Box::new(move |config, options| {

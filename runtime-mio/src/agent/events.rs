@@ -38,7 +38,8 @@ pub enum Event {
     NameTaken,
     /// This number of events was dropped, because too many were waiting. User events, queries and
     /// member events each have room for 4,096, so a flood of one kind does not displace the others.
-    /// [`Agent::members`](crate::Agent::members) has the current state.
+    /// [`Agent::members`](crate::Agent::members) has the current state. Member events that follow
+    /// can be older than that, and lead to the same state.
     Lost(u64),
     /// User events never reached this agent, and it could not fetch them. The other members
     /// keep the events of the last 10 minutes, up to 4 MiB.

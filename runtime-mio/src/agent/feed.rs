@@ -49,8 +49,8 @@ pub(super) enum Lane {
 #[derive(Default)]
 struct Usage {
     queued: usize,
-    /// Number of dropped items. The lane takes nothing until the reader has received it, so that a
-    /// reader that resynchronizes then gets only newer items.
+    /// Number of dropped items. The lane takes nothing until the reader has received it, so that the
+    /// lane has a single gap.
     lost: u64,
 }
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use villein_core::{Command, JoinTarget, Node, Reply, Status, Time};
 
 use crate::agent::events::Member;
-use crate::agent::feed::{Feed, Pending, feed, pending};
-use crate::agent::request::{Error, refusal, request, request_into};
+use crate::agent::feed::{Feed, Pending, Sender, feed, pending};
+use crate::agent::request::{Error, refusal, request};
 use crate::driver::controls::{Control, Controls};
 
 /// The pause between two lists of a watch, per member. Building a list takes about a tenth of that,
@@ -55,18 +55,30 @@ pub(super) fn joined(controls: &Controls, timeout: Duration, attempt: Command) -
         }
         let (sender, attempt, controls) = waiter.take()?;
         if is_alone {
-            request_into(&controls, attempt, sender, |reply| {
-                Some(join_outcome(reply).and_then(|(_, problems)| {
-                    let alone = || "no other member has been found".to_owned();
-                    Err(Error::Join(problems.unwrap_or_else(alone)))
-                }))
-            });
+            join_once_more(&controls, attempt, sender);
         } else {
             sender.send(Ok(()));
         }
         None
     })));
     pending
+}
+
+/// A join also succeeds with the agent's own address, so the member list decides the result.
+fn join_once_more(controls: &Controls, attempt: Command, sender: Sender<Result<(), Error>>) {
+    let mut waiter = Some((sender, controls.clone()));
+    request::<()>(controls, attempt, move |reply| {
+        let error = match join_outcome(reply) {
+            Ok((_, Some(problems))) => Error::Join(problems),
+            Ok((_, None)) => Error::Join("no other member has been found".into()),
+            Err(error) => error,
+        };
+        let (sender, controls) = waiter.take()?;
+        controls.notify(Control::Look(Box::new(move |node, _| {
+            sender.send(if is_alone(node) { Err(error) } else { Ok(()) });
+        })));
+        None
+    });
 }
 
 fn is_alone(node: &Node) -> bool {

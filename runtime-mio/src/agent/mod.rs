@@ -162,7 +162,7 @@ impl Agent {
     /// Joins the cluster of these addresses. The result is how many of them have answered. It is an
     /// error if none has.
     ///
-    /// An address is a host name or an IP address, with a port if that is not 7946.
+    /// An address is a host name or an IP address, with a port if that differs from this agent's.
     /// [`Builder::join`] is the better way for addresses that are known at the start: it tries them
     /// until one answers.
     pub fn join<T: AsRef<str>>(&self, addrs: impl IntoIterator<Item = T>) -> Pending<u32> {
@@ -355,7 +355,11 @@ impl Agent {
         let (sender, mut feed) = feed::feed(self.0.controls.simulation(), None);
         let look = move |node: &Node, counters| sender.send(read(node, counters));
         self.0.controls.notify(Control::Look(Box::new(look)));
-        feed.wait()
+        match self.0.controls.simulation() {
+            // The result is there without advancing the cluster, which a read must not do.
+            Some(_) => feed.wait_for(Duration::ZERO),
+            None => feed.wait(),
+        }
     }
 }
 

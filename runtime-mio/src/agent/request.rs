@@ -4,7 +4,7 @@ use std::fmt;
 
 use villein_core::command::{Command, CommandError, Reply};
 
-use crate::agent::feed::{Pending, Sender, pending};
+use crate::agent::feed::{Pending, pending};
 use crate::driver::controls::{Control, Controls};
 
 /// The reason why an agent cannot start, or why a request has failed.
@@ -49,20 +49,9 @@ impl std::error::Error for Error {}
 pub(super) fn request<T: Send + 'static>(
     controls: &Controls,
     command: Command,
-    read: impl FnMut(Reply) -> Option<Result<T, Error>> + Send + 'static,
+    mut read: impl FnMut(Reply) -> Option<Result<T, Error>> + Send + 'static,
 ) -> Pending<T> {
     let (sender, pending) = pending(controls.simulation());
-    request_into(controls, command, sender, read);
-    pending
-}
-
-/// Same as [`request`], for a pending result that exists already.
-pub(super) fn request_into<T: Send + 'static>(
-    controls: &Controls,
-    command: Command,
-    sender: Sender<Result<T, Error>>,
-    mut read: impl FnMut(Reply) -> Option<Result<T, Error>> + Send + 'static,
-) {
     let on_reply = Box::new(move |reply| {
         if let Some(result) = read(reply) {
             sender.send(result);
@@ -73,6 +62,7 @@ pub(super) fn request_into<T: Send + 'static>(
     {
         on_reply(Reply::Failed(CommandError::Busy));
     }
+    pending
 }
 
 /// Sends a command whose result programs often ignore, and logs a warning if it is too long. `what`

@@ -11,6 +11,13 @@ use crate::settings::{duration, number};
 
 /// The supported settings that have no [`Tunable`].
 const OTHERS: [&str; 3] = ["retry_interval", "disable_direct_send", "disable_runs"];
+/// The durations for which the core takes zero as "off". For the others, it means "at once".
+const OPTIONAL: [&str; 4] = [
+    "gossip_to_dead",
+    "push_pull_interval",
+    "dead_reclaim",
+    "refused_grace",
+];
 
 pub(super) fn apply(
     name: &str,
@@ -66,9 +73,11 @@ fn switch(text: &str) -> Result<bool, &'static str> {
 fn nanos(setting: &Setting, text: &str) -> Result<u64, &'static str> {
     let nanos =
         duration::parse(text).map_err(|_| "write a duration such as \"500ms\" or \"2s\"")?;
+    let is_optional = OPTIONAL.contains(&setting.place().1);
     match nanos {
-        0 if setting.corrected(-1) < 0 => Err("omit it for the default, or write \"-1s\" for off"),
-        _ if nanos == 0 || setting.corrected(nanos) != nanos => Err("write at least \"1s\""),
+        0 if is_optional => Err("omit it for the default, or write \"-1s\" for off"),
+        ..=0 if !is_optional => Err("write a duration above zero"),
+        _ if setting.corrected(nanos) != nanos => Err("write at least \"1s\""),
         _ => Ok(u64::try_from(nanos).unwrap_or(0)),
     }
 }

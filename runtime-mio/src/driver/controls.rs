@@ -61,8 +61,8 @@ pub struct Counters {
 
 /// What a simulated driver does in place of the operating system's threads and clock.
 pub(crate) trait Simulation: Send + Sync + RefUnwindSafe {
-    /// Tells the driver that a control message is waiting.
-    fn wake(&self);
+    /// Tells the driver that a control message is waiting for the agent on this host.
+    fn wake(&self, host: usize);
 
     /// Advances the simulated time until `is_ready` returns `true`, by `timeout` at most.
     fn wait(&self, timeout: Duration, is_ready: &dyn Fn() -> bool);
@@ -78,9 +78,9 @@ pub(crate) type Task = Box<dyn FnMut() -> bool + Send>;
 #[derive(Clone)]
 pub(crate) enum Backend {
     Thread(Arc<Waker>),
-    /// Weak, because the simulation itself holds `Controls`.
+    /// The simulation and the agent's host. Weak, because the simulation itself holds `Controls`.
     #[cfg_attr(not(feature = "testing"), expect(dead_code))]
-    Simulated(Weak<dyn Simulation>),
+    Simulated(Weak<dyn Simulation>, usize),
 }
 
 /// A handle that controls a driver from any thread.
@@ -130,7 +130,9 @@ impl Controls {
         match &self.backend {
             // Waking fails only if the agent has ended.
             Backend::Thread(waker) => _ = waker.wake(),
-            Backend::Simulated(simulation) => simulation.upgrade().iter().for_each(|it| it.wake()),
+            Backend::Simulated(simulation, host) => {
+                simulation.upgrade().iter().for_each(|it| it.wake(*host))
+            }
         }
         Ok(())
     }
@@ -145,7 +147,7 @@ impl Controls {
     pub(crate) fn simulation(&self) -> Option<Weak<dyn Simulation>> {
         match &self.backend {
             Backend::Thread(_) => None,
-            Backend::Simulated(simulation) => Some(simulation.clone()),
+            Backend::Simulated(simulation, _) => Some(simulation.clone()),
         }
     }
 

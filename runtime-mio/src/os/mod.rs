@@ -14,7 +14,7 @@ pub(crate) mod pause;
 pub(crate) mod signals;
 pub(crate) mod sockets;
 // Each system has the whole interface, of which the library alone needs a part.
-#[cfg_attr(not(feature = "daemon"), expect(dead_code, unused_imports))]
+#[cfg_attr(not(feature = "daemon"), allow(dead_code, unused_imports))]
 pub mod sys;
 pub(crate) mod threads;
 pub(crate) mod tokens;

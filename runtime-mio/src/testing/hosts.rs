@@ -166,7 +166,10 @@ fn parse(what: &str, text: &str, own_ip: IpAddr) -> Result<SocketAddr, Error> {
     let (host, port) = address::split_host_port(&text).map_err(invalid)?;
     let ip = match host {
         "localhost" => Ipv4Addr::LOCALHOST.into(),
-        host => host.parse().unwrap_or(own_ip).to_canonical(),
+        "" => Ipv4Addr::UNSPECIFIED.into(),
+        host if let Ok(ip) = host.parse::<IpAddr>() => ip.to_canonical(),
+        name if name.contains(char::is_alphabetic) && !name.contains([' ', ':', '/']) => own_ip,
+        _ => return Err(invalid("no such host")),
     };
     Ok(SocketAddr::new(
         ip,

@@ -85,7 +85,7 @@ impl Cluster {
     ///
     /// # Panics
     /// Panics if the cluster is driven already. If a function of [`Agent::on_query`] or
-    /// [`Builder::log`] panics, so does this, and all agents end.
+    /// [`Builder::log`] panics, all agents end, and the test's next call to the cluster panics too.
     pub async fn drive<F: Future>(self, mut sleep: impl FnMut(Duration) -> F) {
         let was_driven = mem::replace(&mut self.0.settle().is_driven, true);
         assert!(
@@ -95,7 +95,7 @@ impl Cluster {
         let _driving = Driving(&self.0);
         loop {
             if let Err(panic) = catch_unwind(|| self.run_for(Duration::ZERO)) {
-                self.0.abort();
+                self.0.abort(&*panic);
                 resume_unwind(panic);
             }
             sleep(self.0.plan_sleep()).await;

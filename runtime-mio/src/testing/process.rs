@@ -111,7 +111,7 @@ impl Process {
             };
             self.feed(env, at, arrival.stimulus());
         }
-        self.take_controls(env);
+        while !self.has_ended() && self.take_control(env) {}
     }
 
     pub(super) fn receive(&mut self, env: &mut Env, arrival: Arrival) {
@@ -127,7 +127,8 @@ impl Process {
         backlog.arrivals.push(arrival);
     }
 
-    pub(super) fn take_controls(&mut self, env: &mut Env) {
+    /// Handles one control message. Returns `false` if there is none.
+    pub(super) fn take_control(&mut self, env: &mut Env) -> bool {
         if let Some(warning) = self.program.refusals() {
             self.log(env, Level::Warn, warning);
         }
@@ -140,13 +141,13 @@ impl Process {
                     Control::Look(_) | Control::Observe(_) | Control::Kill
                 )
         };
-        while self.stage != Stage::Killed
-            && let Some(control) = self.program.controls().take(is_wanted)
-        {
-            if let Some(action) = self.program.on_control(control, &self.node) {
-                self.act(env, action);
-            }
+        let Some(control) = self.program.controls().take(is_wanted) else {
+            return false;
+        };
+        if let Some(action) = self.program.on_control(control, &self.node) {
+            self.act(env, action);
         }
+        true
     }
 
     /// Does what is due, and sets the deadline. This must follow every other call.

@@ -1,15 +1,18 @@
 //! Advances a simulated cluster in the thread of the test.
 //!
 //! Real agents call the functions of `on_query` and `log` in threads. Here they are tasks, which may
-//! use their agent and even block. So:
+//! use their agent. So:
 //! - Tasks run and are dropped only while the state is unlocked.
-//! - A task that blocks advances the cluster from within its call. It is not called again meanwhile.
+//! - A task cannot wait for time to pass. Without a thread of its own, it would hold up all other
+//!   tasks and the async runtime, and the test would see timeouts that real agents do not have.
 //! - A call that only reads, such as `Agent::members`, runs no task, because its caller may hold a
 //!   lock that the task needs.
+//! - Requests are executed in the order of the calls, so a read between them does not change a run.
 
+use std::any::Any;
+use std::collections::VecDeque;
 use std::mem;
 use std::sync::MutexGuard;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
@@ -17,12 +20,17 @@ use villein_core::Time;
 
 use crate::driver::controls::{Simulation, Task};
 use crate::os::threads::Watched;
+use crate::testing::hosts::HostId;
 use crate::testing::world::World;
 
 /// How far a wait without a timeout advances the cluster before it gives up.
 const WAIT_MAX: Duration = Duration::from_hours(1);
 /// A longer timeout counts as none, because simulating it would take minutes.
 const TIMEOUT_MAX: Duration = Duration::from_hours(48);
+/// The time that a blocking wait takes if its result is there, so that a retry loop makes progress.
+const WAIT_MIN: Duration = Duration::from_micros(10);
+/// Tasks that run or wait this often at one instant are in an endless loop.
+const SPINS_MAX: u32 = 100_000;
 /// After this long without activity of the program, `drive` takes its longest steps.
 const IDLE_AFTER: Duration = Duration::from_mins(5);
 /// The number of timeline entries that a failed test prints.
@@ -31,14 +39,18 @@ const LINES_SHOWN: usize = 40;
 pub(super) struct Scheduler {
     pub(super) seed: u64,
     state: Watched<State>,
-    /// Not part of the state, because control messages are also sent while that is locked.
-    has_controls: AtomicBool,
+    /// The receiver of each waiting control message. These are also sent while the state is locked.
+    woken: Watched<VecDeque<HostId>>,
 }
 
 pub(super) struct State {
     pub(super) world: World,
-    /// `None` for a task that is running or has ended.
-    tasks: Vec<Option<Task>>,
+    tasks: Vec<Task>,
+    is_in_task: bool,
+    /// An instant, and how often tasks have run or waited at it.
+    spins: (Time, u32),
+    /// The message of a panic in `drive`. Runtimes hide those, so the test's next call repeats it.
+    panic: Option<String>,
     /// The thread that has last advanced the cluster on purpose, or has created it.
     owner: ThreadId,
     /// The end of the current sleep of `drive`, which cannot tell how much of it has passed. Calls
@@ -49,11 +61,31 @@ pub(super) struct State {
     pub(super) is_driven: bool,
 }
 
+impl State {
+    fn repeat_panic(&self) {
+        if let Some(message) = self.panic.as_ref().filter(|_| !thread::panicking()) {
+            panic!("the cluster has stopped after a panic in `drive`: {message}");
+        }
+    }
+
+    fn count_spin(&mut self) {
+        let (now, (at, count)) = (self.world.env.now, self.spins);
+        self.spins = (now, if at == now { count + 1 } else { 0 });
+        assert!(
+            self.spins.1 < SPINS_MAX,
+            "a function of `on_query` or `log` keeps sending requests, so the simulated time cannot advance"
+        );
+    }
+}
+
 impl Scheduler {
     pub(super) fn new(seed: u64) -> Self {
         let state = State {
             world: World::new(seed),
             tasks: Vec::new(),
+            is_in_task: false,
+            spins: (Time::ZERO, 0),
+            panic: None,
             owner: thread::current().id(),
             horizon: Time::ZERO,
             active_at: Time::ZERO,
@@ -62,19 +94,23 @@ impl Scheduler {
         Self {
             seed,
             state: Watched::new(state),
-            has_controls: AtomicBool::new(false),
+            woken: Watched::default(),
         }
     }
 
     /// Locks the state, after all earlier calls of the program have taken effect.
     pub(super) fn settle(&self) -> MutexGuard<'_, State> {
         let mut state = self.state.lock();
+        state.repeat_panic();
         let horizon = state.horizon;
         if state.world.env.now < horizon {
             while state.world.step(horizon) {}
         }
-        while self.has_controls.swap(false, Ordering::AcqRel) {
-            state.world.take_controls();
+        let next = || self.woken.lock().pop_front();
+        while let Some(host) = next() {
+            state
+                .world
+                .with_process(host, |process, env| _ = process.take_control(env));
         }
         state
     }
@@ -111,10 +147,12 @@ impl Scheduler {
     }
 
     /// Ends all agents, so that nothing waits for a cluster that has stopped advancing.
-    pub(super) fn abort(&self) {
-        let world = &mut self.state.lock().world;
-        world.record("crash all, because of a panic while the cluster advanced".into());
-        world.kill_all();
+    pub(super) fn abort(&self, panic: &dyn Any) {
+        let formatted = panic.downcast_ref::<String>().map(String::as_str);
+        let message = formatted.or_else(|| panic.downcast_ref::<&str>().copied());
+        let mut state = self.state.lock();
+        state.panic = Some(message.unwrap_or("see above").into());
+        state.world.kill_all();
     }
 
     pub(super) fn stop_driving(&self) {
@@ -138,37 +176,48 @@ impl Scheduler {
     }
 
     fn run_tasks(&self) {
-        let count = self.state.lock().tasks.len();
-        for index in 0..count {
-            let Some(mut task) = self.state.lock().tasks[index].take() else {
-                continue;
-            };
-            if task() {
-                self.state.lock().tasks[index] = Some(task);
-            }
+        let mut state = self.state.lock();
+        let mut tasks = mem::take(&mut state.tasks);
+        state.is_in_task = true;
+        drop(state);
+        tasks.retain_mut(|task| task());
+        let mut state = self.state.lock();
+        state.is_in_task = false;
+        state.tasks.splice(..0, tasks);
+        if !self.woken.lock().is_empty() {
+            state.count_spin();
         }
     }
 }
 
 impl Simulation for Scheduler {
-    fn wake(&self) {
-        self.has_controls.store(true, Ordering::Release);
+    fn wake(&self, host: HostId) {
+        self.woken.lock().push_back(host);
     }
 
     fn wait(&self, timeout: Duration, is_ready: &dyn Fn() -> bool) {
-        let state = self.settle();
-        let (now, owner) = (state.world.env.now, state.owner);
-        drop(state);
-        if is_ready() || timeout.is_zero() {
+        let mut state = self.settle();
+        if timeout.is_zero() {
             return;
         }
         assert!(
-            owner == thread::current().id(),
+            state.owner == thread::current().id(),
             "a second thread waits for a simulated agent, which would make the test nondeterministic. \
              Read the feed in the test's thread or in an async task"
         );
-        // If this is a task, those after it have not had their turn yet.
-        self.run_tasks();
+        if state.is_in_task {
+            assert!(
+                is_ready(),
+                "a function of `on_query` or `log` cannot wait for the simulated network. Omit the `wait`, \
+                 or answer `Event::Query` from `events()` in an async task"
+            );
+            return state.count_spin();
+        }
+        let now = state.world.env.now;
+        drop(state);
+        if is_ready() {
+            return self.advance(now + WAIT_MIN.min(timeout), &|| false);
+        }
         if timeout <= TIMEOUT_MAX {
             return self.advance(now + timeout, is_ready);
         }
@@ -181,19 +230,24 @@ impl Simulation for Scheduler {
     }
 
     fn spawn(&self, task: Task) {
-        self.state.lock().tasks.push(Some(task));
+        self.state.lock().tasks.push(task);
     }
 }
 
 impl Drop for Scheduler {
     fn drop(&mut self) {
-        if thread::panicking() {
-            let env = &self.state.lock().world.env;
+        let state = self.state.lock();
+        if thread::panicking() || state.panic.is_some() {
+            let env = &state.world.env;
             let timeline = env.timeline.to_string();
             let lines = Vec::from_iter(timeline.lines());
             let last = lines[lines.len().saturating_sub(LINES_SHOWN)..].join("\n");
             let (seed, now) = (self.seed, env.now);
             eprintln!("The cluster with seed {seed} was at {now}. Its timeline ends with:\n{last}");
+            if now == Time::ZERO && state.horizon == now && state.panic.is_none() {
+                eprintln!("No time has passed. Spawn `Cluster::drive`, or call `run_for`.");
+            }
         }
+        state.repeat_panic();
     }
 }

@@ -71,7 +71,7 @@ impl World {
         let host = self.env.network.hosts.listen(name, addrs);
         let readers = Readers::default();
         let program = Program::new(
-            Backend::Simulated(simulation),
+            Backend::Simulated(simulation, host),
             Some(Box::new(readers.clone())),
         );
         let controls = program.controls().clone();
@@ -105,12 +105,6 @@ impl World {
         process.poll(&mut self.env);
         if process.has_ended() {
             self.kill(host);
-        }
-    }
-
-    pub(super) fn take_controls(&mut self) {
-        for host in 0..self.processes.len() {
-            self.with_process(host, Process::take_controls);
         }
     }
 

@@ -26,7 +26,8 @@ crate::on_both_drivers! {
     a_wrong_key_is_named_even_if_the_own_address_is_among_those_to_join,
     an_agent_whose_name_is_taken_ends_and_names_the_reason,
     a_program_gets_the_log_line_by_line,
-    a_query_handler_can_wait_for_another_member,
+    a_query_handler_can_wait_for_its_own_agent,
+    a_retry_loop_without_a_pause_makes_progress,
     a_flood_of_user_events_displaces_no_other_event,
     a_watch_has_only_the_latest_list,
     stats_count_members_and_traffic,
@@ -301,6 +302,7 @@ fn mistakes_are_named(net: &Net) {
     );
     assert!(fails(agent("x").key("nonsense!")).starts_with("invalid key: "));
     assert!(fails(agent("x").tag("role", "x".repeat(600))).contains("tags"));
+    assert!(net.start(agent("x").advertise(":9000")).is_err());
     let bad = fails(agent("x").join(["127.0.0.1:nonsense"]));
     assert!(bad.starts_with("address to join: "), "{bad}");
     let alone = a.joined(Duration::ZERO).wait().expect_err("is alone");
@@ -385,7 +387,41 @@ fn a_program_gets_the_log_line_by_line(net: &Net) {
     );
 }
 
-fn a_query_handler_can_wait_for_another_member(net: &Net) {
+fn a_query_handler_can_wait_for_its_own_agent(net: &Net) {
+    let [a, b] = net.pair(|builder| builder);
+    let weak = b.downgrade();
+    let send = move |_: &Query| format!("{:?}", weak.upgrade().unwrap().event("e", "").wait());
+    b.on_query("send", send).unwrap();
+    let answers = a.query(Question::new("send").timeout(secs(20))).wait();
+    assert_eq!(answers.unwrap().wait().unwrap().text(), "Ok(())");
+}
+
+fn a_retry_loop_without_a_pause_makes_progress(net: &Net) {
+    let a = net.start(agent("a")).unwrap();
+    let b = net.start(agent("b").join([a.addr().to_string()])).unwrap();
+    for agent in [&a, &b] {
+        agent.on_query("vote", |_| "yes").unwrap();
+    }
+    let votes = || {
+        a.query("vote")
+            .wait()
+            .map_or(0, |it| it.into_iter().count())
+    };
+    assert!((0..100_000).any(|_| votes() == 2));
+}
+
+#[test]
+fn a_real_query_handler_can_wait_for_another_member() {
+    ask_from_a_handler(&Net::Real);
+}
+
+#[test]
+#[should_panic(expected = "cannot wait for the simulated network")]
+fn a_simulated_query_handler_cannot_wait_for_another_member() {
+    ask_from_a_handler(&Net::Simulated(crate::Cluster::new(1)));
+}
+
+fn ask_from_a_handler(net: &Net) {
     let [a, b] = net.pair(|builder| builder);
     let ask = |agent: &Agent, name| {
         let answers = agent.query(Question::new(name).timeout(secs(20))).wait();
@@ -494,6 +530,8 @@ fn invalid_settings_are_explained(net: &Net) {
             "must be below the probe interval",
         ),
         ("push_pull_interval", "0s", "\"-1s\" for off"),
+        ("probe_interval", "0s", "above zero"),
+        ("reconnect_timeout", "-1s", "above zero"),
         ("retry_interval", "10ms", "at least \"1s\""),
         ("suspicion_mult", "65", "from 1 to 64"),
         ("query_size_limit", "-1", "from 1 to"),

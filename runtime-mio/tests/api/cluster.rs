@@ -250,12 +250,67 @@ async fn the_cluster_follows_the_clock_of_the_runtime() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_panic_in_a_handler_does_not_hang_the_test() {
+async fn panic_in_a_handler() -> Agent {
     let (cluster, [a, b, _c]) = three(1);
-    let driver = tokio::spawn(cluster.drive(sleep));
+    tokio::spawn(cluster.drive(sleep));
     b.on_query("x", |_: &Query| -> String { panic!("a bug") })
         .unwrap();
     assert_eq!(a.query("x").await.unwrap().next().await, None);
-    assert!(driver.await.unwrap_err().is_panic());
+    a
+}
+
+#[tokio::test(start_paused = true)]
+#[should_panic(expected = "after a panic in `drive`: a bug")]
+async fn a_panic_in_a_handler_fails_the_next_read() {
+    panic_in_a_handler().await.members();
+    unreachable!();
+}
+
+#[tokio::test(start_paused = true)]
+#[should_panic(expected = "after a panic in `drive`: a bug")]
+async fn a_panic_in_a_handler_fails_a_test_without_further_calls() {
+    panic_in_a_handler().await;
+}
+
+#[test]
+#[should_panic(expected = "the simulated time cannot advance")]
+fn an_endless_loop_in_a_handler_is_a_panic() {
+    let (cluster, [a, _b, _c]) = three(1);
+    let weak = a.downgrade();
+    let retry = move |_: &Query| {
+        while weak
+            .upgrade()
+            .unwrap()
+            .query(Question::new("x").payload([0; 2_000]))
+            .wait()
+            .is_err()
+        {}
+        ""
+    };
+    a.on_query("retry", retry).unwrap();
+    a.query("retry");
+    cluster.run_for(secs(1));
+}
+
+#[test]
+fn a_read_between_requests_does_not_change_the_run() {
+    let [with, without] = [true, false].map(|reads| {
+        let (cluster, [a, b, c]) = three(1);
+        let mut events = b.events();
+        c.event("first", "");
+        reads.then(|| a.members());
+        a.event("second", "");
+        cluster.run_for(secs(1));
+        format!("{:?}", drain(&mut events))
+    });
+    assert_eq!(with, without);
+}
+
+#[test]
+fn joined_succeeds_if_its_last_attempt_does() {
+    let cluster = Cluster::new(1);
+    let b = cluster.start(Agent::builder("b").join(["a"])).unwrap();
+    cluster.run_for(secs(21));
+    let _a = cluster.start(Agent::builder("a")).unwrap();
+    assert_eq!(b.joined(Duration::ZERO).wait(), Ok(()));
 }
