@@ -206,6 +206,13 @@ impl<T> Feed<T> {
                 state.task = Some(context.waker().clone());
                 Poll::Pending
             }
+            None => {
+                drop(state);
+                if let Some(simulation) = self.simulation().and_then(|it| it.upgrade()) {
+                    simulation.repeat_panic();
+                }
+                Poll::Ready(None)
+            }
             item => Poll::Ready(item),
         }
     }

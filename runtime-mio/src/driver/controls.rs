@@ -67,6 +67,9 @@ pub(crate) trait Simulation: Send + Sync + RefUnwindSafe {
     /// Advances the simulated time until `is_ready` returns `true`, by `timeout` at most.
     fn wait(&self, timeout: Duration, is_ready: &dyn Fn() -> bool);
 
+    /// Panics if a panic has stopped the simulation.
+    fn repeat_panic(&self);
+
     /// Adds a task, which stands in for a thread.
     fn spawn(&self, task: Task);
 }

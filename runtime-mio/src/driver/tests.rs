@@ -45,7 +45,7 @@ impl Driver {
     fn waker(&self) -> Arc<Waker> {
         match self.controls().backend {
             Backend::Thread(waker) => waker,
-            Backend::Simulated(_) => unreachable!("this driver is real"),
+            Backend::Simulated(..) => unreachable!("this driver is real"),
         }
     }
 

@@ -9,7 +9,6 @@ mod world;
 
 use std::fmt;
 use std::mem;
-use std::panic::{catch_unwind, resume_unwind};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -94,10 +93,7 @@ impl Cluster {
         );
         let _driving = Driving(&self.0);
         loop {
-            if let Err(panic) = catch_unwind(|| self.run_for(Duration::ZERO)) {
-                self.0.abort(&*panic);
-                resume_unwind(panic);
-            }
+            self.run_for(Duration::ZERO);
             sleep(self.0.plan_sleep()).await;
         }
     }
@@ -208,6 +204,12 @@ impl Cluster {
         let id = world.env.network.hosts.id(host);
         world.record(format!("{verb} {host}"));
         apply(world, id);
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        self.0.repeat_panic();
     }
 }
 

@@ -9,9 +9,9 @@
 //!   lock that the task needs.
 //! - Requests are executed in the order of the calls, so a read between them does not change a run.
 
-use std::any::Any;
 use std::collections::VecDeque;
 use std::mem;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::MutexGuard;
 use std::thread::{self, ThreadId};
 use std::time::Duration;
@@ -49,7 +49,8 @@ pub(super) struct State {
     is_in_task: bool,
     /// An instant, and how often tasks have run or waited at it.
     spins: (Time, u32),
-    /// The message of a panic in `drive`. Runtimes hide those, so the test's next call repeats it.
+    /// The message of a panic while the cluster advanced. Async runtimes hide those, so the test's
+    /// next call repeats it.
     panic: Option<String>,
     /// The thread that has last advanced the cluster on purpose, or has created it.
     owner: ThreadId,
@@ -64,7 +65,7 @@ pub(super) struct State {
 impl State {
     fn repeat_panic(&self) {
         if let Some(message) = self.panic.as_ref().filter(|_| !thread::panicking()) {
-            panic!("the cluster has stopped after a panic in `drive`: {message}");
+            panic!("the cluster has stopped after a panic: {message}");
         }
     }
 
@@ -146,20 +147,25 @@ impl Scheduler {
         sleep
     }
 
-    /// Ends all agents, so that nothing waits for a cluster that has stopped advancing.
-    pub(super) fn abort(&self, panic: &dyn Any) {
+    pub(super) fn stop_driving(&self) {
+        self.state.lock().is_driven = false;
+    }
+
+    /// After a panic this ends all agents, so that nothing waits for a cluster that has stopped.
+    fn advance(&self, end: Time, is_ready: &dyn Fn() -> bool) {
+        let Err(panic) = catch_unwind(AssertUnwindSafe(|| self.step_until(end, is_ready))) else {
+            return;
+        };
         let formatted = panic.downcast_ref::<String>().map(String::as_str);
         let message = formatted.or_else(|| panic.downcast_ref::<&str>().copied());
         let mut state = self.state.lock();
         state.panic = Some(message.unwrap_or("see above").into());
         state.world.kill_all();
+        drop(state);
+        resume_unwind(panic);
     }
 
-    pub(super) fn stop_driving(&self) {
-        self.state.lock().is_driven = false;
-    }
-
-    fn advance(&self, end: Time, is_ready: &dyn Fn() -> bool) {
+    fn step_until(&self, end: Time, is_ready: &dyn Fn() -> bool) {
         loop {
             let mut state = self.settle();
             let has_news = mem::take(&mut state.world.env.has_news);
@@ -197,6 +203,9 @@ impl Simulation for Scheduler {
 
     fn wait(&self, timeout: Duration, is_ready: &dyn Fn() -> bool) {
         let mut state = self.settle();
+        if state.is_in_task {
+            state.count_spin();
+        }
         if timeout.is_zero() {
             return;
         }
@@ -211,7 +220,7 @@ impl Simulation for Scheduler {
                 "a function of `on_query` or `log` cannot wait for the simulated network. Omit the `wait`, \
                  or answer `Event::Query` from `events()` in an async task"
             );
-            return state.count_spin();
+            return;
         }
         let now = state.world.env.now;
         drop(state);
@@ -227,6 +236,10 @@ impl Simulation for Scheduler {
             "a blocking wait got nothing in one hour of simulated time. Is the agent paused, or does a loop \
              read `events()` to their end? Use `wait_for` with a timeout, or `.await` if another task has to act"
         );
+    }
+
+    fn repeat_panic(&self) {
+        self.state.lock().repeat_panic();
     }
 
     fn spawn(&self, task: Task) {

@@ -250,26 +250,35 @@ async fn the_cluster_follows_the_clock_of_the_runtime() {
     }
 }
 
-async fn panic_in_a_handler() -> Agent {
+async fn panic_in_a_handler() -> (Cluster, Agent) {
     let (cluster, [a, b, _c]) = three(1);
-    tokio::spawn(cluster.drive(sleep));
+    tokio::spawn(cluster.clone().drive(sleep));
     b.on_query("x", |_: &Query| -> String { panic!("a bug") })
         .unwrap();
-    assert_eq!(a.query("x").await.unwrap().next().await, None);
-    a
+    a.query("x");
+    sleep(secs(1)).await;
+    (cluster, a)
 }
 
 #[tokio::test(start_paused = true)]
-#[should_panic(expected = "after a panic in `drive`: a bug")]
+#[should_panic(expected = "after a panic: a bug")]
 async fn a_panic_in_a_handler_fails_the_next_read() {
-    panic_in_a_handler().await.members();
-    unreachable!();
+    let (_cluster, a) = panic_in_a_handler().await;
+    unreachable!("{:?}", a.members());
 }
 
 #[tokio::test(start_paused = true)]
-#[should_panic(expected = "after a panic in `drive`: a bug")]
+#[should_panic(expected = "after a panic: a bug")]
+async fn a_panic_in_a_handler_fails_the_next_request() {
+    let (_cluster, a) = panic_in_a_handler().await;
+    unreachable!("{:?}", a.event("e", "").await);
+}
+
+#[tokio::test(start_paused = true)]
+#[should_panic(expected = "after a panic: a bug")]
 async fn a_panic_in_a_handler_fails_a_test_without_further_calls() {
-    panic_in_a_handler().await;
+    let (_cluster, a) = panic_in_a_handler().await;
+    tokio::spawn(async move { (sleep(secs(60)).await, a) });
 }
 
 #[test]
