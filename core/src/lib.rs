@@ -125,6 +125,8 @@ mod formats;
 mod base;
 
 #[doc(hidden)]
+pub use api::fact;
+#[doc(hidden)]
 pub use api::{command, config, event, io, log, settings};
 #[doc(hidden)]
 pub use base::{

@@ -15,7 +15,7 @@ import tempfile
 import threading
 import time
 
-from villein.agent import KEYS
+from villein.agent import KEYS, wait_until
 from villein.lab import Lab, ip, mac
 from villein.namespace import enter_network_namespace
 from villein.rpc import Rpc
@@ -116,6 +116,24 @@ def cut_asker_for_a_while(lab):
     time.sleep(30)
 
 
+def second_interface(lab: Lab) -> None:
+    """h3 routes to h4 and h5 through a second interface, so rp_filter drops their packets on the first."""
+    subprocess.run(f"ip link add w3 type veth peer name eth1 netns {lab.holders[3].pid} && ip link set w3 master hub up", shell=True, check=True)
+    lab.run(3, f"ip addr add {ip(33)}/32 dev eth1 && ip link set eth1 up && ip route add {ip(4)}/31 dev eth1 src {ip(33)}")
+    lab.run(3, "echo 1 >/proc/sys/net/ipv4/conf/eth0/rp_filter; echo 0 >/proc/sys/net/ipv4/conf/all/rp_filter")
+
+
+def lossy_site_line(lab: Lab) -> None:
+    for host in (5, 6, 7):
+        lab.cut(host, range(1, 5), "numgen random mod 100 lt 15")
+
+
+def crash_and_restart(lab: Lab) -> None:
+    lab.agents[5].kill()
+    wait_until(lambda: "failed" in lab.serf("members").stdout)
+    lab.start(5)
+
+
 # Each fault with its cause, its host (`None` for any), and the function that injects it.
 FAULTS = {
     "stopped-at-times": ("frozen", "h3", lambda lab: lab.freeze(3, 9, 14)),
@@ -154,6 +172,9 @@ FAULTS = {
     "stateful-firewall-both-ports": ("udp-blocked", "h5", lambda lab: stateful_firewall(lab, 5, "{ tcp, udp }")),
     "jumbo-frames": ("mtu", "h2", jumbo_frames),
     "duplicate-ip": ("one-way-link", "h5", duplicate_ip),
+    "second-interface": ("one-way-link", "h3", second_interface),
+    "site-line-loss": ("loss", "h5", lossy_site_line),
+    "crashed": ("crashed", "h5", crash_and_restart),
     "none": (None, None, lambda lab: None),
 }
 FROM_THE_START = {"copied-address": {6: [f"-advertise={ip(3)}"]}, "container": {6: ["-advertise=10.77.0.99"]}}

@@ -28,22 +28,22 @@ pub(crate) struct Health {
     /// Time for the agent to answer
     #[arg(long, value_name = "DURATION", default_value = "2s")]
     timeout: String,
-    /// Number of live members below which the state is critical, this one included
+    /// Report a critical state if fewer than N members are alive, including this one
     #[arg(long, value_name = "N", default_value_t = 1)]
     min_alive: u64,
-    /// Number of failed members without a warning
+    /// Warn if more than N members have failed
     #[arg(long, value_name = "N", default_value_t = 0)]
     max_failed: u64,
-    /// Highest health score without a warning; 0 is healthy
+    /// Warn if the health score is above N; 0 is healthy
     #[arg(long, value_name = "N", default_value_t = 2)]
     max_score: u64,
-    /// Number of queued messages without a warning
+    /// Warn if more than N messages are queued
     #[arg(long, value_name = "N", default_value_t = faults::QUEUED_MAX as u64)]
     max_queue: u64,
-    /// Number of live members without a warning that do not answer direct pings
+    /// Warn if more than N live members miss direct pings
     #[arg(long, value_name = "N", default_value_t = 0)]
     max_silent: u64,
-    /// Seconds without a warning for which a running event handler keeps other events waiting
+    /// Warn if an event handler blocks others for more than N seconds
     #[arg(long, value_name = "N", default_value_t = faults::BLOCKED_MAX.as_secs())]
     max_blocked: u64,
     #[command(flatten)]
@@ -135,7 +135,7 @@ fn unreached(stats: &Stats, max_silent: u64) -> Option<String> {
     let address = sign("address")?;
     if let Some(missed) = sign("missed") {
         return Some(format!(
-            "this agent is alone, and could not join {missed}: its log has the reason, such as another key or label, or a host with the same name"
+            "this agent is alone, and could not join {missed}: run 'serf why' here for the cause"
         ));
     }
     let (no_answers, no_pings) = (sign("no_answers").is_some(), sign("no_pings").is_some());
@@ -146,13 +146,12 @@ fn unreached(stats: &Stats, max_silent: u64) -> Option<String> {
     }
     if no_answers {
         return Some(format!(
-            "no member answers this agent's pings: open its UDP port in both directions, and check that others reach it \
-             at {address}"
+            "no member answers this agent's pings: a firewall may block UDP, or its advertised address {address} may be wrong. Run 'serf why'"
         ));
     }
     if no_pings {
         return Some(format!(
-            "no member pings this agent: check that others reach it at {address} by UDP"
+            "no member pings this agent: a firewall may block UDP, or its advertised address {address} may be wrong. Run 'serf why'"
         ));
     }
     sign("silent")?
@@ -161,7 +160,7 @@ fn unreached(stats: &Stats, max_silent: u64) -> Option<String> {
         .filter(|&silent| silent > max_silent)?;
     let names = sign("silent_members").unwrap_or_default();
     Some(format!(
-        "no direct answers to pings from {names}: open the UDP port between them and this host, in both directions"
+        "this agent's UDP pings to {names} get no direct answer: a firewall may block them, or an advertised address may be wrong. Run 'serf why'"
     ))
 }
 
@@ -177,8 +176,8 @@ fn congestion(stats: &Stats, max_blocked: u64) -> Option<String> {
     let seconds = value("blocked_seconds")?.parse::<u64>().ok()?;
     (seconds > max_blocked).then(|| {
         format!(
-            "the event handler '{running}' has blocked others for {seconds} s ({waiting} waiting): see event_handler_timeout \
-             and event_handler_concurrency"
+            "the event handler '{running}' has blocked others for {seconds} s ({waiting} waiting): raise \
+             event_handler_concurrency if it is slow, or set event_handler_timeout if it hangs"
         )
     })
 }
@@ -323,12 +322,7 @@ mod tests {
         ];
         let same = [("no_answers", "true"), ("same_address", "c")];
         let cases = [
-            (
-                "1",
-                &[("missed", "10.0.0.1:7946")][..],
-                "alone",
-                "such as another key or label",
-            ),
+            ("1", &[("missed", "10.0.0.1:7946")][..], "alone", "serf why"),
             ("7", &unanswered, "no member answers", "10.0.0.6:7946"),
             ("7", &same, "so does c", "correct advertise"),
             (
@@ -340,8 +334,8 @@ mod tests {
             (
                 "7",
                 &[("silent", "2"), ("silent_members", "b, c")],
-                "from b, c",
-                "open the UDP port",
+                "to b, c",
+                "advertised address",
             ),
         ];
         for (members, signs, problem, remedy) in cases {

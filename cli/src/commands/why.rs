@@ -1,13 +1,13 @@
 //! The `serf why` command, and the table of links that `serf reachability -matrix` prints.
 
 use std::ffi::OsString;
-use std::io::{IsTerminal, stderr};
+use std::io::{IsTerminal, stderr, stdout};
 use std::net::{IpAddr, SocketAddr};
 
 use clap::Parser;
 use serde_json::{Value, json};
 use villein::daemon::rpc::protocol::{WhyFinding, WhyReport};
-use villein_core::Cause;
+use villein_core::{Cause, faults};
 
 use super::{ClientCommand, Failure};
 use crate::output::{self, Form, Output, OutputArgs, lossy, shown};
@@ -15,10 +15,10 @@ use crate::rpc::{Client, RpcArgs};
 use crate::{table, ui};
 use villein::daemon::settings::nearest;
 
-/// Lets all members test their links for 5 to 12 seconds, and prints one line for each fault with
-/// its cause. With a member's name or IP address, prints only its faults, and the evidence. The
-/// exit code is 0 without a fault, 2 with one, and 1 if the agent could not be asked. A leave or a
-/// single restart is a note, not a fault.
+/// Has all members test their links for 5 to 12 seconds. For each fault, prints what was observed,
+/// the likely causes, and what to check. With a member's name or IP address, prints only its faults,
+/// and the evidence. The exit code is 0 without a fault, 2 with one, and 1 if the agent could not be
+/// asked. A leave or a planned restart is a note, not a fault.
 #[derive(Debug, Parser)]
 #[command(about = "Finds the causes of failures in the cluster", long_about)]
 #[command(override_usage = "serf why [options] [member]")]
@@ -113,7 +113,7 @@ fn find(client: &mut Client, name: Vec<u8>) -> Result<Vec<u8>, String> {
 
 fn test(client: &mut Client, member: Vec<u8>) -> Result<WhyReport, String> {
     if stderr().is_terminal() {
-        ui::complain("The members test their links, which takes 5 to 12 s...");
+        ui::complain("The members are testing their links, which takes 5 to 12 s...");
     }
     client.why(member)
 }
@@ -161,7 +161,7 @@ impl Output for Findings {
             lines.push(match asked {
                 1 => format!("No fault found{with}, but this agent is the only member."),
                 _ => format!(
-                    "No fault found{with}: {asked} members answer pings by UDP and TCP, and {all} of them tested their own links and state."
+                    "No fault found{with}: {asked} members were tested, and {all} of them reported on their own links and state."
                 ),
             });
         }
@@ -175,7 +175,7 @@ impl Output for Findings {
             lines.extend(
                 first
                     .iter()
-                    .map(|it| format!("{prefix}{}", shown(&it.text))),
+                    .map(|it| format!("{prefix}{}", layout(shown(&it.text)))),
             );
             if let Some(WhyFinding { cause, .. }) = more.first() {
                 let members = Vec::from_iter(more.iter().map(|finding| shown(&finding.member)));
@@ -216,6 +216,16 @@ impl Output for Findings {
             "notes": texts(&self.report.notes),
         })
     }
+}
+
+/// Gives each part of a finding its own line in a terminal. Scripts get one line per finding.
+fn layout(mut text: String) -> String {
+    if stdout().is_terminal() {
+        for label in [faults::CAUSES_LABEL, faults::CHECK_LABEL] {
+            text = text.replacen(&format!(". {label}"), &format!(".\n    {label}"), 1);
+        }
+    }
+    text
 }
 
 fn texts(texts: &[Vec<u8>]) -> Value {

@@ -192,6 +192,33 @@ fn health_warns_about_a_handler_that_blocks_others() {
 }
 
 #[test]
+fn a_run_within_its_timeout_is_no_stuck_handler() {
+    let (net, folder) = (net!(), Folder::new());
+    let handler = blocking_handler(&folder);
+    let one = Agent::start(
+        net,
+        11,
+        "n1",
+        &[&handler, &handler.replacen("user", "query", 1)],
+    );
+    std::thread::scope(|scope| {
+        scope.spawn(|| one.ask(&["run", "block"]));
+        one.wait_until(
+            "the run",
+            |it| it.ask(&["info"]),
+            |it| it.contains("running_handlers"),
+        );
+        send(&one, "block", "1");
+        // This takes five seconds, for which the event waits.
+        one.ask(&["why"]);
+        let (waiting, health) = (one.ask(&["info"]), one.run(&["health", "-max-blocked=0"]));
+        std::fs::remove_file(folder.path("blocked")).expect("it exists");
+        assert!(waiting.contains("events_waiting = 1"), "{waiting}");
+        assert_eq!(health.code, Some(0), "{}", health.stdout);
+    });
+}
+
+#[test]
 fn a_pipe_gets_the_exact_bytes_of_an_answer() {
     let handler = r"-event-handler=query=printf 'Release: 7\r\n'";
     let one = Agent::start(net!(), 11, "n1", &[handler]);

@@ -74,9 +74,7 @@ fn hashicorps_agents_answer_the_tests_without_a_warning_and_are_named_as_a_limit
             let clock = agents[0].stat("query_time");
             let text = agents[1].run(&["why", "n1"]).stdout;
             assert!(
-                text.starts_with(
-                    "No fault found with n1: 3 members answer pings by UDP and TCP, and 1 of them"
-                ),
+                text.starts_with("No fault found with n1: 3 members were tested, and 1 of them"),
                 "{text}"
             );
             assert!(

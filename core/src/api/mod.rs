@@ -5,6 +5,7 @@ pub mod command;
 pub mod config;
 pub(crate) mod deadline;
 pub mod event;
+pub mod fact;
 pub mod io;
 pub mod log;
 pub(crate) mod measurement;

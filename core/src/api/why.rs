@@ -8,6 +8,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::api::fact::Fact;
 use crate::base::time::About;
 use crate::base::types::Name;
 
@@ -42,10 +43,14 @@ pub struct Finding {
     pub with: Vec<Name>,
     /// Time since the first sign of the fault. `None` if only the tests show it.
     pub age: Option<Duration>,
-    /// The fault and its remedy, for people.
+    /// For people: what was observed, the likely causes, and a check that tells them apart.
     pub text: String,
     /// Sentences about the member.
     pub evidence: Vec<String>,
+    /// What the text says about links.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub facts: Vec<Fact>,
 }
 
 /// Declares the causes with their names.
@@ -121,7 +126,7 @@ causes! {
     HandlerStuck => "handler-stuck",
     /// The agent has reached its limit of RPC clients.
     RpcRefused => "rpc-refused",
-    /// The agent has other members, but cannot join its join targets.
+    /// No join target of a lone agent resolves, or a target answers and the join fails.
     JoinFailing => "join-failing",
     /// A second agent claims the member's name.
     DuplicateName => "duplicate-name",
@@ -131,6 +136,8 @@ causes! {
     Undecided => "undecided",
     /// The agent has missed user events. Only the agent itself reports this.
     EventsMissed => "events-missed",
+    /// The member is back, after a process that had announced no stop was reported as failed.
+    Crashed => "crashed",
 }
 
 impl Cause {

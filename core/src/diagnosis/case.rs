@@ -1,9 +1,10 @@
 //! The findings so far, and the members whose links they do not explain yet.
 
-use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::explanation::Explanation;
+use super::facts::Pair;
 use super::survey::Survey;
 use super::words;
 use crate::api::event::Status;
@@ -14,6 +15,8 @@ use crate::base::compact_sort::CompactSort as _;
 pub(super) struct Case<'a> {
     pub(super) survey: &'a Survey,
     open: Vec<usize>,
+    /// The explained links between open members. They are sorted, with the lower index first.
+    closed_links: Vec<Pair>,
     findings: Vec<Finding>,
 }
 
@@ -22,6 +25,7 @@ impl<'a> Case<'a> {
         Self {
             survey,
             open: survey.all().collect(),
+            closed_links: Vec::new(),
             findings: Vec::new(),
         }
     }
@@ -31,12 +35,19 @@ impl<'a> Case<'a> {
         self.open.clone()
     }
 
-    /// Returns each pair of them once.
+    /// Returns each pair of them once, unless its link is explained.
     pub(super) fn pairs(&self) -> impl Iterator<Item = (usize, usize)> {
         let later = |one| self.open.iter().filter(move |&&other| other > one);
         self.open
             .iter()
             .flat_map(move |&one| later(one).map(move |&other| (one, other)))
+            .filter(|pair| self.closed_links.binary_search(pair).is_err())
+    }
+
+    pub(super) fn close_links(&mut self, links: &[Pair]) {
+        self.closed_links
+            .extend(links.iter().map(|&(a, b)| (a.min(b), a.max(b))));
+        self.closed_links.compact_sort();
     }
 
     /// Ignores all links of a member from now on.
@@ -45,7 +56,14 @@ impl<'a> Case<'a> {
     }
 
     /// Adds a finding. Its age is that of the member's status, unless the member is alive.
-    pub(super) fn blame(&mut self, cause: Cause, member: usize, with: &[usize], text: String) {
+    pub(super) fn blame(
+        &mut self,
+        cause: Cause,
+        member: usize,
+        with: &[usize],
+        text: impl Into<Explanation>,
+    ) {
+        let (text, facts) = text.into().finish(self.survey);
         let subject = &self.survey.subjects[member];
         self.add(Finding {
             cause,
@@ -57,13 +75,25 @@ impl<'a> Case<'a> {
             age: matches!(subject.status, Status::Failed | Status::Left)
                 .then_some(subject.status_age),
             text,
+            facts,
             evidence: words::evidence(self.survey, member),
         });
     }
 
     /// Adds a finding about an event that was `age` ago.
-    pub(super) fn recall(&mut self, cause: Cause, member: usize, age: Duration, text: String) {
+    pub(super) fn recall(
+        &mut self,
+        cause: Cause,
+        member: usize,
+        age: Duration,
+        text: impl Into<Explanation>,
+    ) {
         self.blame(cause, member, &[], text);
+        self.set_age(age);
+    }
+
+    /// Sets the age of the last finding.
+    pub(super) fn set_age(&mut self, age: Duration) {
         self.findings
             .last_mut()
             .into_iter()

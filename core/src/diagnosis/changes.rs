@@ -3,7 +3,9 @@
 use alloc::format;
 use core::time::Duration;
 
+use super::advice;
 use super::case::Case;
+use super::explanation::{Advice, Explanation};
 use super::survey::{Link, Mark, RECENT, Subject, TESTS};
 use super::words::times;
 use crate::api::event::Status;
@@ -65,11 +67,17 @@ pub(super) fn restart_loops(case: &mut Case<'_>) {
         );
         if restarts.since_last <= LOOP_KEPT && is_new_process {
             let text = format!(
-                "{} keeps restarting: {} in {}, without a leave. Read its log.",
+                "{} keeps restarting: {} in {}, without a leave.",
                 subject.name,
                 times(restarts.count),
                 About(restarts.since_first)
             );
+            let causes = ["a liveness probe or a memory limit kills it", "it crashes"];
+            let check = format!(
+                "read how its processes end in the log of {}, such as 'journalctl -u serf'",
+                subject.name
+            );
+            let text = Explanation::from(text).advise(Advice::new(&causes, &check));
             case.recall(Cause::RestartLoop, member, restarts.since_first, text);
             case.close(member);
         }
@@ -87,11 +95,8 @@ pub(super) fn stopped(case: &mut Case<'_>) {
     let survey = case.survey;
     for member in case.open() {
         let (subject, links) = (&survey.subjects[member], survey.about(member));
-        let reason = subject.failure.as_ref().map(|failure| failure.reason);
-        let is_announced = subject.is_stopping
-            || (subject.status == Status::Failed
-                && reason == Some(Reason::Stopped)
-                && subject.status_age <= TESTS);
+        let is_announced =
+            subject.is_stopping || (subject.was_stopped() && subject.status_age <= TESTS);
         let has_answered = links.clone().any(Link::has_answered);
         let is_refused = |link: &Link| link.is_mute() && link.tcp == Some(Tcp::Refused);
         let is_gone = !survey.is_reached(member) && links.clone().any(is_refused);
@@ -109,7 +114,7 @@ pub(super) fn stopped(case: &mut Case<'_>) {
         {
             "has only just restarted, so its links are not judged"
         } else if (is_gone && has_answered) || is_going {
-            "stopped during the test, and has not returned yet"
+            "stopped answering during the test, and may be restarting"
         } else {
             continue;
         };
@@ -130,21 +135,14 @@ pub(super) fn restarted(case: &mut Case<'_>) {
     for member in case.open() {
         let subject = &survey.subjects[member];
         let uptime = subject.own.map(|own| own.uptime);
-        // A process that stands still begins its tests late, and may report an old uptime.
+        // A process that is stalled begins its tests late, and may report an old uptime.
         let is_current = subject.links.iter().any(Option::is_some);
         let mut known = survey.about(member).map(|link| link.known_seconds);
         if let Some(uptime) = uptime.filter(|&uptime| uptime <= RECENT)
             && is_current
             && known.any(|seconds| seconds > uptime.as_secs())
         {
-            let failure = subject.recent_failure();
-            let failure = failure.map(|failure| format!(" It failed {failure}."));
-            let text = format!(
-                "{} was restarted {} ago.{}",
-                subject.name,
-                About(uptime),
-                failure.unwrap_or_default()
-            );
+            let text = format!("{} was restarted {} ago.", subject.name, About(uptime));
             case.recall(Cause::Restarted, member, uptime, text);
         }
         // The others may have begun their tests before this process did.
@@ -166,8 +164,41 @@ pub(super) fn restarted(case: &mut Case<'_>) {
                 "has only just started, so its links are not judged",
             );
         } else if has_outage && !is_new && survey.is_reached(member) {
-            let what = "did not answer for a moment during the test: it restarted, or its network was interrupted";
+            let what = "did not answer for a moment during the test, perhaps because of a restart or packet loss";
             undecided(case, member, what);
         }
+    }
+}
+
+/// Finds the members that are back after a crash. Their failure has run handlers all over the cluster,
+/// so it is a fault even after the restart.
+pub(super) fn crashed(case: &mut Case<'_>) {
+    let survey = case.survey;
+    for (member, subject) in survey.subjects.iter().enumerate() {
+        let Some(failure) = subject.recent_failure() else {
+            continue;
+        };
+        let is_planned = match failure.reason {
+            Reason::Stopped => true,
+            Reason::Moved => subject.since_end.is_some_and(|age| age <= RECENT + TESTS),
+            Reason::Refused | Reason::Silent => false,
+        };
+        let is_loop = case.causes(member).any(|it| it == Cause::RestartLoop);
+        if is_planned || is_loop || subject.status != Status::Alive || !survey.is_reached(member) {
+            continue;
+        }
+        let name = &subject.name;
+        let text = if subject.failed_before_start() {
+            let summary = failure.summary();
+            format!(
+                "{name} is running again, but its previous process was reported as failed ({summary})."
+            )
+        } else if subject.own.is_none() && failure.reason != Reason::Silent {
+            format!("{name} failed {failure} and is back.")
+        } else {
+            continue;
+        };
+        let text = Explanation::from(text).advise(advice::crashed(subject));
+        case.recall(Cause::Crashed, member, failure.age, text);
     }
 }

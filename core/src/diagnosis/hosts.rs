@@ -5,12 +5,15 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::advice::{self, Path};
 use super::case::Case;
+use super::explanation::{Advice, Explanation};
+use super::facts::{ARRIVALS, NO_ANSWERS, TCP_FAILURES, pairs};
 use super::strangers;
 use super::survey::{ASKER, Link, Survey, TESTS};
 use super::words::{headline, millis, names, times};
 use crate::api::event::Status;
-use crate::api::why::{Cause, Reason};
+use crate::api::why::Cause;
 use crate::base::compact_sort::CompactSort as _;
 use crate::base::faults::TOGETHER;
 use crate::base::time::About;
@@ -18,8 +21,7 @@ use crate::base::types::GossipAddr;
 use crate::state::evidence::Tcp;
 
 /// Number of members with the same fault that are one finding.
-pub(super) const GROUP_MIN: usize = 3;
-const FROZEN_REMEDY: &str = "Look for CPU limits, swapping, a stopped process or a paused machine.";
+const GROUP_MIN: usize = 3;
 
 /// Blames the asker if it reaches nobody. One broken host is likelier than several, and errors of
 /// its own host decide between two.
@@ -40,30 +42,47 @@ pub(super) fn asker_is_cut_off(case: &mut Case<'_>) {
         return;
     }
     let (name, others) = (survey.name(ASKER), names(survey, &lost));
-    let (cause, text) = if lost
-        .iter()
-        .any(|&other| survey.about(other).any(|link| link.is_heard))
-    {
-        let text = "Their packets arrive here, so those of this host are lost: check its outgoing filters and routes.";
-        (Cause::OneWayLink, text)
+    let text = not_reached(survey, format!("{name} reaches none of {others}."), &lost).observe(
+        survey,
+        &ARRIVALS,
+        &pairs(&lost, &[ASKER]),
+    );
+    let is_heard = |&&other: &&usize| survey.about(other).any(|link| link.is_heard);
+    let (cause, advice) = if let Some(&other) = lost.iter().find(is_heard) {
+        (
+            Cause::OneWayLink,
+            Path::new(survey, (ASKER, other)).one_way(),
+        )
     } else if cannot_send {
+        let causes = [
+            "this host's interface or route is down, since it fails to send",
+            "its firewall blocks outgoing packets",
+        ];
+        let ip = survey.subjects[lost[0]].addr.ip();
         (
             Cause::HostDown,
-            "This host refuses to send: check its network interface, routes and filters.",
+            Advice::new(&causes, &format!("run 'ip route get {ip}' here")),
         )
     } else {
+        let causes = [
+            "this host is cut off by its network or a firewall",
+            "all of them are down",
+        ];
         (
             Cause::HostDown,
-            "This host is cut off, or all of them are down: run 'serf why' on one of them.",
+            Advice::new(&causes, "run 'serf why' on one of them"),
         )
     };
-    case.blame(
-        cause,
-        ASKER,
-        &lost,
-        format!("{name} reaches none of {others}, by UDP or TCP. {text}"),
-    );
+    case.blame(cause, ASKER, &lost, text.advise(advice));
     lost.into_iter().for_each(|other| case.close(other));
+}
+
+/// States what happens to the pings to some members.
+fn not_reached(survey: &Survey, headline: String, members: &[usize]) -> Explanation {
+    let links = pairs(&Vec::from_iter(survey.all()), members);
+    Explanation::from(headline)
+        .observe(survey, &NO_ANSWERS, &links)
+        .observe(survey, &TCP_FAILURES, &links)
 }
 
 /// Explains the members that nobody reaches at their address.
@@ -75,10 +94,9 @@ pub(super) fn unreached(case: &mut Case<'_>) {
             continue;
         }
         let twin = twin(survey, member, survey.subjects[member].addr);
-        if let Some((cause, why)) =
+        if let Some((cause, text)) =
             by_address(survey, member, twin).or_else(|| by_tcp(survey, member))
         {
-            let text = format!("{}: {why}", headline(survey, member));
             if cause == Cause::HostDown && survey.subjects[member].is_tested() {
                 down.push((member, text));
             } else if cause == Cause::WrongKey {
@@ -94,19 +112,14 @@ pub(super) fn unreached(case: &mut Case<'_>) {
 }
 
 /// Blames agents with another key, each with its text. Several are one fault of the keyrings.
-fn other_keys(case: &mut Case<'_>, mut found: Vec<(usize, String)>) {
+fn other_keys(case: &mut Case<'_>, mut found: Vec<(usize, Explanation)>) {
     let members = Vec::from_iter(found.iter().map(|&(member, _)| member));
     let (Some((&first, others)), Some((_, mut text))) = (members.split_first(), found.pop()) else {
         return;
     };
     if !others.is_empty() {
-        let (there, here) = (
-            names(case.survey, &members),
-            names(case.survey, &this_side(case)),
-        );
-        text = format!(
-            "{there} use another key than this side ({here}), for example after an unfinished rotation. Compare 'serf keys -status' on both sides, and install each side's primary key on the other."
-        );
+        let headline = format!("{} do not answer.", names(case.survey, &members));
+        text = not_reached(case.survey, headline, &members).advise(advice::other_key(case.survey));
     }
     case.blame(Cause::WrongKey, first, others, text);
 }
@@ -119,7 +132,7 @@ fn this_side(case: &Case<'_>) -> Vec<usize> {
 }
 
 /// Blames hosts that do not answer, each with its text. Those that went silent together are one fault.
-fn silent_hosts(case: &mut Case<'_>, mut down: Vec<(usize, String)>) {
+fn silent_hosts(case: &mut Case<'_>, mut down: Vec<(usize, Explanation)>) {
     let survey = case.survey;
     let age = |member: usize| {
         let subject = &survey.subjects[member];
@@ -140,69 +153,69 @@ fn silent_hosts(case: &mut Case<'_>, mut down: Vec<(usize, String)>) {
             continue;
         }
         let here = this_side(case);
-        let fix = if here.len() < members.len() {
-            let here = names(survey, &here);
-            format!(
-                "They are the larger part, so this side ({here}) is probably cut off: look at its uplink."
-            )
-        } else {
-            "Look at what they share, such as a switch, a rack or a zone.".into()
-        };
+        let uplink = format!(
+            "the uplink of this side ({}) is down or filtered",
+            names(survey, &here)
+        );
+        let mut causes = [
+            "something that they share is down, such as a switch, a rack or a zone",
+            &uplink,
+        ];
+        if here.len() < members.len() {
+            causes.reverse();
+        }
         let when = match age(members[0]) {
             Duration::ZERO => "just now".into(),
             age => format!("{} ago", About(age)),
         };
-        let text = format!(
-            "{} went silent together {when}. {fix}",
-            names(survey, &members)
-        );
+        let headline = format!("{} went silent together {when}.", names(survey, &members));
+        let text = not_reached(survey, headline, &members).advise(Advice::new(
+            &causes,
+            "run 'serf why' on one of them, if you can reach it",
+        ));
         case.blame(Cause::HostDown, members[0], &members[1..], text);
     }
 }
 
 /// Explains a member that runs elsewhere, or whose address the member `twin` has.
-fn by_address(survey: &Survey, member: usize, twin: Option<usize>) -> Option<(Cause, String)> {
+fn by_address(survey: &Survey, member: usize, twin: Option<usize>) -> Option<(Cause, Explanation)> {
     let subject = &survey.subjects[member];
-    let (name, addr) = (&subject.name, subject.addr);
+    let addr = subject.addr;
     let source = survey
         .about(member)
         .filter(|link| link.is_heard)
         .find_map(|link| link.elsewhere);
-    let remedy = format!("Correct 'advertise' on {name}");
     // Only an agent that still runs can refute its failure.
     let flaps = subject
         .recent_failure()
         .is_some_and(|failure| failure.in_last_hour > 1);
-    Some(match (twin.map(|twin| survey.name(twin)), source) {
-        (Some(twin), Some(source)) => (
-            Cause::SameAddress,
-            format!(
-                "it announces {addr}, the address of {twin}, but sends from {}. {remedy}.",
-                source.ip()
-            ),
-        ),
-        (Some(twin), None) if flaps && subject.status == Status::Alive => (
-            Cause::SameAddress,
-            format!("it announces {addr}, the address of {twin}. {remedy}."),
-        ),
-        (Some(twin), None) => (
-            Cause::Renamed,
-            format!(
-                "the agent at its address {addr} is now called {twin}. Remove the old name with 'serf force-leave'. If {name} still runs, correct its 'advertise'."
-            ),
-        ),
-        (None, Some(source)) => (
-            Cause::WrongAddress,
-            format!(
-                "it announces {addr}, where nobody reaches it, and sends from {source}. {remedy}, or forward that port."
-            ),
-        ),
+    let (cause, advice) = match (twin, source) {
         (None, None) => return None,
-    })
+        (None, Some(_)) => (Cause::WrongAddress, advice::wrong_address(subject)),
+        (Some(_), None) if !flaps || subject.status != Status::Alive => {
+            let causes = ["it was renamed or replaced", "its 'advertise' is wrong"];
+            (Cause::Renamed, advice::replaced(subject, &causes))
+        }
+        (Some(_), _) => (Cause::SameAddress, advice::wrong_address(subject)),
+    };
+    let (headline, whose) = (headline(survey, member), whose(survey, twin));
+    let source = source
+        .map(|it| format!(", but its packets come from {it}"))
+        .unwrap_or_default();
+    let headline = format!("{headline}. It is listed at {addr}{whose}{source}.");
+    Some((
+        cause,
+        not_reached(survey, headline, &[member]).advise(advice),
+    ))
+}
+
+fn whose(survey: &Survey, twin: Option<usize>) -> String {
+    twin.map(|it| format!(", the address of {}", survey.name(it)))
+        .unwrap_or_default()
 }
 
 /// Explains a member by what its host does with connections. Returns `None` if its own report has the cause.
-fn by_tcp(survey: &Survey, member: usize) -> Option<(Cause, String)> {
+fn by_tcp(survey: &Survey, member: usize) -> Option<(Cause, Explanation)> {
     let subject = &survey.subjects[member];
     if subject
         .own
@@ -211,96 +224,58 @@ fn by_tcp(survey: &Survey, member: usize) -> Option<(Cause, String)> {
     {
         return None;
     }
-    let (name, addr, port) = (&subject.name, subject.addr, subject.addr.port());
     let tcp = survey
         .about(member)
         .filter_map(|link| link.tcp)
         .min()
         .unwrap_or(Tcp::NoConnection);
-    let was_stopped = subject.status == Status::Failed
-        && subject
-            .failure
-            .as_ref()
-            .is_some_and(|failure| failure.reason == Reason::Stopped);
-    Some(match tcp {
+    let is_heard = survey.about(member).any(|link| link.is_heard);
+    let mut headline = format!("{}.", headline(survey, member));
+    let (cause, advice) = match tcp {
         Tcp::Answered => return None,
-        Tcp::OtherKey | Tcp::Closed => match strangers::mismatch(survey, member, tcp) {
-            Some((cause, difference)) => (cause, format!("the agent at {addr} has {difference}")),
-            None => (
-                Cause::Unknown,
-                format!(
-                    "{addr} accepts connections and closes them. That is an agent with another key or label, a proxy without its agent, or another program."
-                ),
-            ),
-        },
-        Tcp::OtherName => (
-            Cause::Renamed,
-            format!(
-                "an agent with another name runs at {addr}, and is no member. 'serf join {addr}' adds it, and 'serf force-leave' removes the old name."
-            ),
-        ),
-        Tcp::Silent => (
-            Cause::Frozen,
-            format!("its host accepts connections, but its process stands still. {FROZEN_REMEDY}"),
-        ),
+        Tcp::OtherKey | Tcp::Closed if let Some(seen) = strangers::at(survey, member) => {
+            let (cause, setting, advice) = strangers::difference(survey, &seen.mismatch);
+            headline += &format!(" Connections from {} have {setting}.", seen.host.ip());
+            (cause, advice)
+        }
+        Tcp::OtherKey => (Cause::WrongKey, advice::other_key(survey)),
+        Tcp::Closed => {
+            let causes = [
+                "it is gone, and another cluster or program now has its address",
+                "it was restarted with another label or key",
+                "a proxy is running without its agent",
+            ];
+            (Cause::Unknown, advice::replaced(subject, &causes))
+        }
+        Tcp::OtherName => {
+            let renamed = format!(
+                "it was renamed, and 'serf join {}' would add the new agent",
+                subject.addr
+            );
+            let causes = [&renamed, "another cluster now has its address"];
+            (Cause::Renamed, advice::replaced(subject, &causes))
+        }
+        Tcp::Silent => (Cause::Frozen, advice::unresponsive(subject)),
         // It has sent a report, so its process runs.
         Tcp::Refused
             if let Some(own) = subject.own.filter(|own| own.announced.ip().is_loopback()) =>
         {
-            (
-                Cause::WrongAddress,
-                format!(
-                    "its agent runs, but announces {}, and the others are refused. Correct 'bind' on {name}.",
-                    own.announced
-                ),
-            )
+            headline += &format!(" Its agent is running, and advertises {}.", own.announced);
+            (Cause::WrongAddress, advice::wrong_address(subject))
         }
-        Tcp::Refused if survey.about(member).any(|link| link.is_heard) => (
-            Cause::OneWayLink,
-            format!(
-                "its own packets arrive, but {addr} refuses connections. Another machine has that address, or a firewall rejects them: compare 'ip neigh' here with 'ip link' on {name}."
-            ),
-        ),
-        Tcp::NoConnection if survey.about(member).any(|link| link.is_heard) => (
-            Cause::OneWayLink,
-            format!(
-                "nothing reaches it, by UDP or TCP, but its own packets arrive. Open port {port} towards {name}. If it is open, another machine may have that address."
-            ),
-        ),
-        Tcp::Refused => {
-            let how = match subject.status {
-                Status::None => "No agent runs there, or a firewall rejects them.",
-                _ if was_stopped => "Its agent was stopped without a leave, and has not returned.",
-                // A host limits the rate of the errors with which a firewall rejects.
-                _ if survey
-                    .about(member)
-                    .any(|link| link.tcp == Some(Tcp::NoConnection)) =>
-                {
-                    "Others get no answer at all, so a firewall may reject them. If not, its agent was killed or crashed."
-                }
-                Status::Alive | Status::Leaving | Status::Left | Status::Failed => {
-                    "It did not leave: its agent was killed or crashed. If it runs, check its 'bind'."
-                }
-            };
-            (
-                Cause::ProcessDead,
-                format!("its host refuses connections to port {port}. {how}"),
-            )
+        Tcp::Refused | Tcp::NoConnection if is_heard => {
+            (Cause::OneWayLink, advice::unreachable(subject))
         }
-        Tcp::NoConnection => {
-            let how = if was_stopped {
-                "Its agent was stopped, so the host was probably shut down."
-            } else if member == ASKER {
-                "This is the agent that you asked: check that its host still has that address, and its firewall."
-            } else {
-                "Its host is down, or cut off from this side."
-            };
-            (
-                Cause::HostDown,
-                format!("nothing answers at {addr}, by UDP or TCP. {how}"),
-            )
-        }
-    })
+        Tcp::Refused => (Cause::ProcessDead, advice::refused(subject)),
+        Tcp::NoConnection if member == ASKER => (Cause::HostDown, advice::wrong_address(subject)),
+        Tcp::NoConnection => (Cause::HostDown, advice::silent(subject)),
+    };
+    let mut text = not_reached(survey, headline, &[member]);
+    if cause == Cause::OneWayLink {
+        let outbound = pairs(&[member], &Vec::from_iter(survey.all()));
+        text = text.observe(survey, &ARRIVALS, &outbound);
+    }
+    Some((cause, text.advise(advice)))
 }
 
 /// Finds the agents that were restarted with a wrong address. The others keep the old one, because
@@ -317,17 +292,15 @@ pub(super) fn misannounced(case: &mut Case<'_>) {
         if announced.is_same(listed) && (member != ASKER || twin.is_none()) {
             continue;
         }
-        let whose = twin
-            .map(|twin| format!(", the address of {}", survey.name(twin)))
-            .unwrap_or_default();
-        let at = if member == ASKER {
-            "its earlier address".into()
-        } else {
-            format!("{listed}")
+        let listed = match member {
+            ASKER => String::new(),
+            _ => format!(", but is listed at {listed}"),
         };
         let text = format!(
-            "{name} announces {announced}{whose}, but the others reach it at {at}. Correct 'advertise' on {name}."
+            "{name} advertises {announced}{}{listed}.",
+            whose(survey, twin)
         );
+        let text = Explanation::from(text).advise(advice::wrong_address(subject));
         case.blame(
             twin.map_or(Cause::WrongAddress, |_| Cause::SameAddress),
             member,
@@ -347,7 +320,7 @@ fn twin(survey: &Survey, member: usize, addr: GossipAddr) -> Option<usize> {
     })
 }
 
-/// Finds the processes that stand still at times, by their own report or by their late answers.
+/// Finds the processes that stall at times, by their own report or by their late answers.
 pub(super) fn frozen(case: &mut Case<'_>) {
     let survey = case.survey;
     for member in case.open() {
@@ -355,15 +328,14 @@ pub(super) fn frozen(case: &mut Case<'_>) {
         let Some(pauses) = subject.own.and_then(|own| own.pauses) else {
             continue;
         };
-        let effect = subject.recent_failure().map_or_else(
-            || "answers late".into(),
-            |failure| {
+        let effect = subject
+            .recent_failure()
+            .map_or_else(String::new, |failure| {
                 format!(
-                    "was reported as failed {} in the last hour",
+                    " It was reported as failed {} in the last hour.",
                     times(failure.in_last_hour as usize)
                 )
-            },
-        );
+            });
         let (longest, last) = (About(pauses.longest), About(pauses.since_last));
         let when = match pauses.count {
             1 => format!("for {longest}, until {last} ago"),
@@ -373,10 +345,8 @@ pub(super) fn frozen(case: &mut Case<'_>) {
                 About(pauses.since_first)
             ),
         };
-        let text = format!(
-            "{} {effect}: its process stood still {when}. {FROZEN_REMEDY}",
-            subject.name
-        );
+        let text = format!("{} was stalled {when}.{effect}", subject.name);
+        let text = Explanation::from(text).advise(advice::stalled(subject));
         case.recall(Cause::Frozen, member, pauses.since_first, text);
         if pauses.since_last <= TESTS {
             case.close(member);
@@ -406,11 +376,13 @@ pub(super) fn frozen(case: &mut Case<'_>) {
         if survey.subjects[member].own.is_none() && 2 * late > links.len() && fastest < slowest / 4
         {
             let text = format!(
-                "{} answers late, after up to {}, and at other times after {}: its process probably stands still. {FROZEN_REMEDY}",
+                "{} answers late, after up to {}, and at other times after {}.",
                 survey.name(member),
                 millis(slowest),
                 millis(fastest),
             );
+            let text =
+                Explanation::from(text).advise(advice::unresponsive(&survey.subjects[member]));
             case.blame(Cause::Frozen, member, &[], text);
             case.close(member);
         }

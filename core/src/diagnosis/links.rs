@@ -1,14 +1,15 @@
 //! Faults of links between members that run. One bad cell of the table is a link, a bad row is a
 //! host, and a row that is bad in one direction is a filter.
 
-use alloc::format;
-use alloc::string::String;
 use alloc::vec::Vec;
 
+use super::advice::{self, Path};
 use super::case::Case;
-use super::loss::unanswered;
+use super::explanation::Explanation;
+use super::facts::{ARRIVALS, NO_ANSWERS, Pair, TCP_FAILURES, both_ways, pairs, shows};
+use super::loss::{self, unanswered};
 use super::survey::{Link, Mark, Survey};
-use super::words::{Share, millis, names};
+use crate::api::fact::Observed;
 use crate::api::why::Cause;
 use crate::base::faults::group_links;
 use crate::state::evidence::Tcp;
@@ -79,13 +80,16 @@ pub(super) fn stateful_firewalls(case: &mut Case<'_>) {
     let Some((&first, others)) = hosts.split_first() else {
         return;
     };
-    let lacks_tcp = survey.about(first).filter(|link| link.lacks_tcp()).count() > 1;
-    let text = format!(
-        "{}: pings from a new source port get no answer, so a stateful firewall admits only the UDP flows that the host has opened. Open {} port {} towards it. A filter that requires that source port looks the same, and is harmless.",
-        names(survey, &hosts),
-        if lacks_tcp { "UDP and TCP" } else { "UDP" },
-        survey.subjects[first].addr.port()
-    );
+    let links = pairs(&open, &hosts);
+    let observed = Observed::NoAnswersToNewPort;
+    let Some(&example) = links.iter().find(|&&it| shows(survey, observed, it)) else {
+        return;
+    };
+    let failed = survey.about(example.1).filter(|link| link.lacks_tcp());
+    let text = Explanation::default()
+        .observe(survey, &[observed], &links)
+        .observe(survey, &TCP_FAILURES, &links)
+        .advise(Path::new(survey, example).no_new_flows(failed.filter_map(|it| it.tcp).min()));
     case.blame(Cause::UdpBlocked, first, others, text);
     hosts.into_iter().for_each(|host| case.close(host));
 }
@@ -156,68 +160,7 @@ impl Cut<'_> {
         if way == Way::In && self.far.len() == 1 {
             (self.near, self.far, way) = (self.far, self.near, Way::Out);
         }
-        let route = self.route(way, symptom);
-        let port = self.port(way);
-        let (cause, text) = match symptom {
-            Symptom::Mute => self.mute(way, &route),
-            Symptom::Slow => {
-                let time = millis(
-                    self.links()
-                        .map(|link| link.fastest_ms)
-                        .max()
-                        .unwrap_or_default(),
-                );
-                (
-                    Cause::SlowLink,
-                    format!(
-                        "Round trips {route} take {time}, longer than a probe waits. Mend the link, or use a slower profile such as wan."
-                    ),
-                )
-            }
-            Symptom::Lossy => {
-                let lost: Share = self
-                    .links()
-                    .map(|link| Share::new(link.lost, link.sent))
-                    .sum();
-                (
-                    Cause::Loss,
-                    format!(
-                        "Packets {route} are lost at times: {} % of the pings get no answer. Look at the path between them.",
-                        lost.percent()
-                    ),
-                )
-            }
-            Symptom::Small if self.links().all(|link| link.size_limit.is_none()) => (
-                Cause::Mtu,
-                format!(
-                    "Large TCP segments {route} are lost, so joins time out. Packets of 1,400 bytes pass: the hosts' MTU is larger than that of the path. Compare 'ip link' with the switches and tunnels."
-                ),
-            ),
-            Symptom::Small => {
-                let bytes = self
-                    .links()
-                    .filter_map(|link| link.size_limit)
-                    .max()
-                    .unwrap_or_default();
-                (
-                    Cause::Mtu,
-                    format!(
-                        "No packet above about {} bytes passes {route}. Smaller ones do: check the MTU and the filters on that path.",
-                        packet_bytes(bytes)
-                    ),
-                )
-            }
-            Symptom::NoTcp if self.links().any(|link| link.tcp == Some(Tcp::Silent)) => (
-                Cause::TcpBlocked,
-                format!(
-                    "TCP connections {route} are accepted, and get no answer. Look for a proxy or filter on TCP port {port}. An agent without free file descriptors looks the same, and logs that."
-                ),
-            ),
-            Symptom::NoTcp => (
-                Cause::TcpBlocked,
-                format!("TCP connections {route} fail, so joins do: open TCP port {port}."),
-            ),
-        };
+        let (cause, text) = self.explain(case, symptom, way);
         let is_alone = !self.is_everywhere && self.near.len() == 1 && self.is_with_all(symptom);
         let with = if is_alone {
             Vec::new()
@@ -227,67 +170,76 @@ impl Cut<'_> {
         case.blame(cause, self.near[0], &with, text);
     }
 
-    /// Explains links on which no ping is answered.
-    fn mute(&self, way: Way, route: &str) -> (Cause, String) {
-        let (near, port) = (names(self.survey, &self.near), self.port(way));
-        let tried = self.links().filter(|link| link.tcp.is_some()).count();
-        let is_usual = |tcp| 3 * self.links().filter(|link| link.tcp == Some(tcp)).count() > tried;
-        let is_one_sided = self.pairs().all(|(near, far)| {
-            self.survey.link(near, far).is_none() || self.survey.link(far, near).is_none()
-        });
-        let doubt = if is_one_sided {
-            " One side sent no report, so one direction may work."
-        } else {
-            ""
-        };
-        if is_usual(Tcp::OtherKey) {
-            return (
-                Cause::WrongKey,
-                format!(
-                    "Packets {route} cannot be decrypted. 'serf keys -status' shows who lacks which key."
-                ),
-            );
-        }
-        match (is_usual(Tcp::Answered), way) {
-            (true, Way::In) if self.near.len() == 1 && self.is_with_all(Symptom::Mute) => (
-                Cause::UdpBlocked,
-                format!(
-                    "{near} receives no UDP, from any member. UDP from {near} arrives, and TCP works: open UDP port {port} towards {near}."
-                ),
-            ),
-            (true, Way::Both) => (
-                Cause::UdpBlocked,
-                format!(
-                    "No UDP passes {route}. TCP works: open UDP port {port} in both directions. If it is open, look for a rate limit.{doubt}"
-                ),
-            ),
-            (true, _) => (
-                Cause::UdpBlocked,
-                format!(
-                    "No UDP passes {route}. The other direction and TCP work: open UDP port {port} on that path."
-                ),
-            ),
-            (false, Way::Both) => {
-                let is_few = self.near.len() == 1
-                    && !self.rest.is_empty()
-                    && self.rest.len() < self.far.len();
-                let only = (is_few && !is_one_sided)
-                    .then(|| format!("{near} reaches only {}. ", names(self.survey, &self.rest)));
-                let only = only.unwrap_or_default();
+    fn explain(&self, case: &Case<'_>, symptom: Symptom, way: Way) -> (Cause, Explanation) {
+        let (survey, links) = (self.survey, self.links(Way::Both));
+        let observe = |wanted| Explanation::default().observe(survey, wanted, &links);
+        let path = |wanted| Path::new(survey, self.example(way, wanted));
+        match symptom {
+            Symptom::Mute => self.mute(case, way),
+            Symptom::Slow => {
+                let slow = &[Observed::Slow];
+                (Cause::SlowLink, observe(slow).advise(path(slow).slow()))
+            }
+            Symptom::Lossy => {
+                let text = loss::describe(survey, &self.near, &self.far);
                 (
-                    Cause::PartialLink,
-                    format!(
-                        "{only}Nothing passes {route}, by UDP or TCP: check the routes and filters between them.{doubt}"
-                    ),
+                    Cause::Loss,
+                    text.advise(path(&[Observed::PingLoss]).lossy()),
                 )
             }
-            (false, _) => (
-                Cause::OneWayLink,
-                format!(
-                    "Packets {route} are lost, UDP and TCP. In the other direction they pass: check the routes and filters on that path."
-                ),
-            ),
+            Symptom::Small => {
+                let large = &[Observed::LargeUdpLost, Observed::LargeTcpLost];
+                (Cause::Mtu, observe(large).advise(path(large).mtu()))
+            }
+            Symptom::NoTcp => {
+                let (from, to) = self.example(way, &TCP_FAILURES);
+                let advice = Path::new(survey, (from, to))
+                    .no_tcp(survey.link(from, to).and_then(|it| it.tcp));
+                let text =
+                    observe(&TCP_FAILURES).observe(survey, &[Observed::Answers], &self.links(way));
+                (Cause::TcpBlocked, text.advise(advice))
+            }
         }
+    }
+
+    /// Explains links on which no ping is answered.
+    fn mute(&self, case: &Case<'_>, way: Way) -> (Cause, Explanation) {
+        let (survey, links) = (self.survey, self.links(Way::Both));
+        // Where the direction is known, it goes without saying that pings get no answer.
+        let is_lost = |from, to| shows(survey, Observed::UdpLost, (from, to));
+        let mut unclear = links.clone();
+        unclear.retain(|&(from, to)| !is_lost(from, to) && !is_lost(to, from));
+        let text = Explanation::default()
+            .observe(survey, &[Observed::UdpLost], &links)
+            .observe(survey, &NO_ANSWERS, &unclear)
+            .observe(survey, &ARRIVALS, &links)
+            .observe(survey, &TCP_FAILURES, &links)
+            .observe(survey, &[Observed::TcpWorks], &links);
+
+        // Connections in the opposite direction can take another route, or pass a stateful filter.
+        let tcp = |(from, to)| survey.link(from, to)?.tcp;
+        let results = Vec::from_iter(self.links(way).into_iter().filter_map(tcp));
+        let is_usual = |tcp| 3 * results.iter().filter(|&&it| it == tcp).count() > results.len();
+        let example = self.example(way, &NO_ANSWERS);
+        let path = Path::new(survey, example);
+        let (cause, advice) = if is_usual(Tcp::OtherKey) {
+            (Cause::WrongKey, advice::other_key(survey))
+        } else if is_usual(Tcp::Answered) {
+            let has_restarted = case.causes(self.near[0]).any(|it| it == Cause::Restarted);
+            (Cause::UdpBlocked, path.no_udp(has_restarted))
+        } else if way == Way::Both {
+            (Cause::PartialLink, path.cut())
+        } else {
+            (Cause::OneWayLink, path.one_way())
+        };
+        (cause, text.advise(advice))
+    }
+
+    /// Returns a link that shows one of these observations.
+    fn example(&self, way: Way, wanted: &[Observed]) -> Pair {
+        let is_bad = |&pair: &Pair| wanted.iter().any(|&it| shows(self.survey, it, pair));
+        let found = self.links(way).into_iter().find(is_bad);
+        found.unwrap_or((self.near[0], self.far[0]))
     }
 
     fn pairs(&self) -> impl Iterator<Item = (usize, usize)> {
@@ -296,11 +248,14 @@ impl Cut<'_> {
             .flat_map(|&near| self.far.iter().map(move |&far| (near, far)))
     }
 
-    /// Returns the reports of both sides.
-    fn links(&self) -> impl Iterator<Item = &Link> {
-        self.pairs()
-            .flat_map(|(near, far)| [self.survey.link(near, far), self.survey.link(far, near)])
-            .flatten()
+    fn links(&self, way: Way) -> Vec<Pair> {
+        let (near, far) = (&self.near[..], &self.far[..]);
+        match way {
+            _ if self.is_everywhere => [both_ways(far, near), pairs(far, far)].concat(),
+            Way::In => pairs(far, near),
+            Way::Out => pairs(near, far),
+            Way::Both => both_ways(far, near),
+        }
     }
 
     /// Returns the direction that most of the links show.
@@ -342,38 +297,4 @@ impl Cut<'_> {
         };
         self.far.len() > 1 && !self.rest.iter().any(has_good)
     }
-
-    /// Describes the bad links: "from a to b", or "between a and b".
-    fn route(&self, way: Way, symptom: Symptom) -> String {
-        if self.is_everywhere {
-            return "between any two members".into();
-        }
-        let near = names(self.survey, &self.near);
-        let far = if self.is_with_all(symptom) {
-            "the other members".into()
-        } else {
-            names(self.survey, &self.far)
-        };
-        match way {
-            Way::In => format!("to {near} from {far}"),
-            Way::Out => format!("from {near} to {far}"),
-            Way::Both => format!("between {near} and {far}"),
-        }
-    }
-
-    /// Returns the port of the receiver.
-    fn port(&self, way: Way) -> u16 {
-        let receivers = if way == Way::Out {
-            &self.far
-        } else {
-            &self.near
-        };
-        self.survey.subjects[receivers[0]].addr.port()
-    }
-}
-
-/// Returns the size of a datagram with the headers of IPv4 and UDP, as an MTU counts it. It is
-/// rounded down to 10 bytes.
-const fn packet_bytes(payload: u16) -> u16 {
-    payload.saturating_add(28) / 10 * 10
 }

@@ -1,14 +1,17 @@
-//! Packet loss of a host or of the whole network. Each link has few pings, so they are summed up.
+//! Packet loss between two sites, of a host or of the whole network. Each link has few pings, so they
+//! are summed up.
 
-use alloc::format;
 use alloc::vec::Vec;
 
+use super::advice::{self, Path};
 use super::case::Case;
-use super::survey::{ASKER, Link, Survey};
+use super::explanation::Explanation;
+use super::facts::{Route, pairs};
+use super::survey::{ASKER, Survey};
 use super::words::Share;
+use crate::api::fact::Observed;
 use crate::api::why::Cause;
 use crate::base::compact_sort::CompactSort as _;
-use crate::base::faults::rounded;
 
 /// Lowest share of unanswered pings that is a fault, in percent.
 const PERCENT_MIN: usize = 8;
@@ -16,6 +19,66 @@ const PERCENT_MIN: usize = 8;
 const LOST_MIN: usize = 5;
 /// Factor by which a host must be worse than the good links of others.
 const WORSE: usize = 3;
+/// Number of hosts from which a site is searched. The worst ones may have faults of their own.
+const SITE_SEARCHES: usize = 4;
+
+/// Finds two groups that lose packets between them, but not within them. Each host of the smaller one
+/// has loss on most of its links, so this must come before [`of_hosts`].
+pub(super) fn between_sites(case: &mut Case<'_>) {
+    let (survey, open) = (case.survey, case.open());
+    let mut hosts = Vec::from_iter(open.iter().map(|&it| (total(survey, &[it], &open), it)));
+    hosts.retain(|&(lost, _)| lost.part >= LOST_MIN);
+    hosts.compact_sort_by_key(|&(lost, host)| (core::cmp::Reverse(lost.percent()), host));
+    let mut worst = hosts.into_iter().take(SITE_SEARCHES);
+    let Some((near, far)) = worst.find_map(|(_, host)| sites(survey, &open, host)) else {
+        return;
+    };
+    let text = describe(survey, &near, &far).advise(Path::new(survey, (near[0], far[0])).lossy());
+    case.blame(Cause::Loss, near[0], &[&near[1..], &far].concat(), text);
+    let mut explained = pairs(&near, &far);
+    explained.retain(|&(one, other)| unanswered(survey, one, other).is_some());
+    case.close_links(&explained);
+}
+
+/// Returns the site of a host and the site to which it loses packets, the smaller one first.
+fn sites(survey: &Survey, open: &[usize], host: usize) -> Option<(Vec<usize>, Vec<usize>)> {
+    let percent = |member, group: &[usize]| total(survey, &[member], group).percent();
+    let average = percent(host, open);
+    let (mut near, mut far): (Vec<_>, Vec<_>) = open
+        .iter()
+        .partition(|&&it| 2 * percent(host, &[it]) < average);
+    // A single link can be lucky, so each member is then placed by all its links.
+    let side = |own: &[usize], other: &[usize]| {
+        let belongs =
+            |&it: &usize| percent(it, other) >= (PERCENT_MIN / 2).max(2 * percent(it, own));
+        Vec::from_iter(open.iter().copied().filter(belongs))
+    };
+    for _ in 0..2 {
+        near = side(&near, &far);
+        far = side(&far, &near);
+    }
+    far.retain(|it| !near.contains(it));
+    let links = pairs(&near, &far).into_iter();
+    let across = widespread(&Vec::from_iter(
+        links.filter_map(|(a, b)| unanswered(survey, a, b)),
+    ))?;
+    let is_site = |group: &[usize]| {
+        let within = total(survey, group, group);
+        within.all > 0 && WORSE * within.percent() <= across
+    };
+    if far.len() < near.len() {
+        (near, far) = (far, near);
+    }
+    (is_site(&near) && is_site(&far)).then_some((near, far))
+}
+
+/// Returns the unanswered pings on the unbroken links between two groups.
+fn total(survey: &Survey, one: &[usize], other: &[usize]) -> Share {
+    let links = pairs(one, other).into_iter();
+    links
+        .filter_map(|(one, other)| unanswered(survey, one, other))
+        .sum()
+}
 
 /// Blames the hosts that lose packets on most of their links, and then the network.
 pub(super) fn of_hosts(case: &mut Case<'_>) {
@@ -38,20 +101,27 @@ pub(super) fn of_hosts(case: &mut Case<'_>) {
             return;
         };
         let everywhere = widespread(&pairs.iter().map(|&(share, _)| share).collect::<Vec<_>>());
-        pairs.retain(|(_, ends)| !ends.contains(&host));
+        let own = pairs.extract_if(.., |(_, ends)| ends.contains(&host));
+        let peers = Vec::from_iter(own.flat_map(|(_, ends)| ends).filter(|&it| it != host));
         // The lower quartile, because a second host may lose packets too.
         let usual = pairs
             .get(pairs.len() / 4)
             .map_or(0, |(share, _)| share.percent());
         if percent >= WORSE * usual {
-            blame(case, host, percent);
+            let text = describe(survey, &[host], &peers);
+            case.blame(
+                Cause::Loss,
+                host,
+                &[],
+                text.advise(advice::lossy_host(&survey.subjects[host])),
+            );
             case.close(host);
             continue;
         }
-        if let Some(percent) = everywhere {
-            let text = format!(
-                "The whole network loses packets: {percent} % of the pings between all members get no answer. Look at the switches and links that they share."
-            );
+        if let Some(&worst) = peers.last().filter(|_| everywhere.is_some()) {
+            let text = Explanation::default()
+                .rate(Observed::PingLoss, Route::between(&open, &open))
+                .advise(Path::new(survey, (worst, host)).lossy());
             let others: Vec<usize> = open
                 .iter()
                 .copied()
@@ -94,38 +164,22 @@ fn widespread(links: &[Share]) -> Option<usize> {
     (is_fault && lossy > 1 && 2 * lossy > links.len()).then_some(sum.percent())
 }
 
-fn blame(case: &mut Case<'_>, host: usize, percent: usize) {
-    let (survey, open) = (case.survey, case.open());
-    let gaps = |link: &Link| {
-        Share::new(
-            link.missed,
-            link.missed.saturating_add(link.received.saturating_sub(1)),
-        )
+/// States the loss between two groups, and its direction if the receivers' reports show it.
+pub(super) fn describe(survey: &Survey, near: &[usize], far: &[usize]) -> Explanation {
+    let mut text = Explanation::default().rate(Observed::PingLoss, Route::between(near, far));
+    let loses = |from: &[usize], to: &[usize]| {
+        let lost = Route::one_way(from, to).packet_loss(survey);
+        lost.part >= LOST_MIN && lost.percent() >= PERCENT_MIN / 2
     };
-    let inbound: Share = open
-        .iter()
-        .filter_map(|&other| survey.link(host, other))
-        .map(gaps)
-        .sum();
-    let outbound: Share = open
-        .iter()
-        .filter_map(|&other| survey.link(other, host))
-        .map(gaps)
-        .sum();
-    let about = |share: Share| (share.all > 0).then(|| rounded(share.percent() as u64));
-    let amount = match (about(inbound), about(outbound)) {
-        (Some(0), Some(0)) | (None, _) | (_, None) => {
-            format!("{percent} % of the pings or their answers")
+    for (from, to) in [(far, near), (near, far)] {
+        // Two faults in opposite directions can make one group, so each of its hosts needs evidence.
+        let is_shared = match from.len() <= to.len() {
+            true => from.iter().all(|&it| loses(&[it], to)),
+            false => to.iter().all(|&it| loses(from, &[it])),
+        };
+        if is_shared {
+            text = text.rate(Observed::PacketLoss, Route::one_way(from, to));
         }
-        (Some(to), Some(0)) => format!("about {to} % of the packets to it"),
-        (Some(0), Some(from)) => format!("about {from} % of the packets from it"),
-        (Some(to), Some(from)) => {
-            format!("about {to} % of the packets to it and {from} % of those from it")
-        }
-    };
-    let name = survey.name(host);
-    let text = format!(
-        "{name} loses {amount}, on most of its links. Look at the host {name}: its network card, cable and filters."
-    );
-    case.blame(Cause::Loss, host, &[], text);
+    }
+    text
 }

@@ -1,7 +1,8 @@
 //! Turns the table of links into findings. It is a pure function of a [`Survey`].
 //!
 //! Faults of whole hosts come first, because they spoil all links of a host. The remaining bad
-//! links are then explained by as few members as possible.
+//! links are then explained by as few members as possible. A rule picks the cause and the links;
+//! `facts` says what was observed on them, and `advice` has everything that is guessed.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -23,12 +24,19 @@ mod links;
 
 mod case;
 
+mod advice;
+
+mod explanation;
+
+mod facts;
+
 mod words;
 
 pub(crate) mod survey;
 
 use crate::api::why::{Diagnosis, Finding};
 use crate::base::compact_sort::CompactSort as _;
+use crate::base::faults;
 use crate::base::types::Name;
 use case::Case;
 use survey::Survey;
@@ -51,13 +59,16 @@ pub(crate) fn diagnose(survey: &Survey, focus: Option<&Name>) -> Diagnosis {
     hosts::unreached(&mut case);
     hosts::misannounced(&mut case);
     troubles::report(&mut case);
+    troubles::unresolved_targets(&mut case);
     hosts::frozen(&mut case);
     links::stateful_firewalls(&mut case);
     changes::restarted(&mut case);
+    loss::between_sites(&mut case);
     loss::of_hosts(&mut case);
     links::explain(&mut case);
     strangers::outside(&mut case);
     past::unexplained(&mut case);
+    changes::crashed(&mut case);
 
     let mut findings = case.into_findings();
     if let Some(focus) = focus {
@@ -106,10 +117,16 @@ fn notes(survey: &Survey, tested: &[usize]) -> Vec<String> {
     ] {
         if !members.is_empty() {
             notes.push(format!(
-                "No report from {} ({why}). Not known: their own troubles, past pauses and restarts, and the links between such members, which 'serf xray -links' tests.",
+                "No report from {} ({why}). Not known: their local problems, past stalls and restarts, and the links between such members, which 'serf xray -links' tests.",
                 words::names(survey, &members)
             ));
         }
+    }
+    if !survey.absent_targets.is_empty() {
+        notes.push(format!(
+            "No member has these join addresses: {}. If agents are still running there, the cluster is split.",
+            faults::list(&survey.absent_targets, words::NAMES_SHOWN)
+        ));
     }
     if survey.untested > 0 {
         notes.push(format!(

@@ -4,8 +4,9 @@ use alloc::format;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::advice::past_outage;
 use super::case::Case;
-use super::hosts::GROUP_MIN;
+use super::explanation::{Advice, Explanation};
 use super::survey::{ASKER, Subject};
 use super::words::{headline, names};
 use crate::api::event::Status;
@@ -13,6 +14,11 @@ use crate::api::why::{Cause, Reason};
 use crate::base::compact_sort::CompactSort as _;
 use crate::base::faults::TOGETHER;
 use crate::base::time::About;
+
+const PARTITION: [&str; 2] = [
+    "a line or switch between the two sides was down",
+    "a firewall was changed",
+];
 
 /// Names the reports that no finding explains, and the join targets that answer.
 pub(super) fn unexplained(case: &mut Case<'_>) {
@@ -26,95 +32,131 @@ pub(super) fn unexplained(case: &mut Case<'_>) {
     for member in case.open() {
         let subject = &survey.subjects[member];
         let name = &subject.name;
-        if case.causes(member).next().is_some() {
+        if is_explained(case, member) {
             continue;
         }
         if matches!(subject.status, Status::Failed | Status::None) && survey.is_reached(member) {
-            let text = format!(
-                "{name} answers, but is no live member here. If that lasts, 'serf join {}' shows why.",
-                subject.addr
+            let causes = [
+                "it is just joining",
+                "its joins fail, for example because of a name conflict",
+            ];
+            let check = format!("run 'serf join {}' here", subject.addr);
+            let text =
+                Explanation::from(format!("{name} answers, but is not listed as alive here."));
+            case.blame(
+                Cause::Unknown,
+                member,
+                &[],
+                text.advise(Advice::new(&causes, &check)),
             );
-            case.blame(Cause::Unknown, member, &[], text);
         } else if subject.status == Status::Failed {
+            let causes = [
+                "it failed during the tests",
+                "the members that tested it sent no report",
+            ];
             let text = format!(
-                "{}, and the tests do not show why. Run 'serf why' again.",
+                "{}, and the tests do not show why.",
                 headline(survey, member)
             );
+            let text = Explanation::from(text).advise(Advice::new(&causes, "run 'serf why' again"));
             case.blame(Cause::Unknown, member, &[], text);
         } else if let Some(failure) = subject.recent_failure() {
-            let (cause, why) = reason_of_return(subject, failure.reason, failure.age);
-            let text = format!("{name} failed {failure} and is back. {why}");
+            let age = failure.age;
+            let Some(causes) = causes_of_outage(subject, failure.reason) else {
+                let text = format!("{name} is back, probably after a restart.");
+                case.recall(Cause::Restarted, member, age, text);
+                continue;
+            };
+            let text = Explanation::from(format!("{name} failed {failure} and is back."))
+                .advise(past_outage(subject, &causes));
             if failure.reason != Reason::Silent {
-                case.recall(cause, member, failure.age, text);
-            } else if cut_off.is_none_or(|age| failure.age > age.saturating_add(TOGETHER)) {
-                interrupted.push((failure.age, member, text));
+                case.recall(Cause::Unknown, member, age, text);
+            } else if cut_off.is_none_or(|since| age > since.saturating_add(TOGETHER)) {
+                interrupted.push((age, member, text));
             }
         }
     }
-    interrupted.compact_sort();
+    interrupted.compact_sort_by_key(|&(age, member, _)| (age, member));
     for same in interrupted.chunk_by(|one, next| one.0.abs_diff(next.0) <= TOGETHER) {
-        if let [.., (age, first, _)] = same
-            && same.len() >= GROUP_MIN
-        {
-            let members: Vec<usize> = same.iter().map(|&(_, member, _)| member).collect();
+        if let [(age, member, text)] = same {
+            case.recall(Cause::Unknown, *member, *age, text.clone());
+        } else if let [others @ .., (age, first, _)] = same {
+            let members = Vec::from_iter(same.iter().map(|&(_, member, _)| member));
             let text = format!(
-                "{} failed together {} ago and are back. The network between them and this side was probably interrupted.",
+                "{} failed together {} ago and are back.",
                 names(survey, &members),
                 About(*age)
             );
-            case.blame(Cause::Unknown, *first, &members[..members.len() - 1], text);
-            continue;
-        }
-        for (age, member, text) in same {
-            case.recall(Cause::Unknown, *member, *age, text.clone());
+            let text =
+                Explanation::from(text).advise(past_outage(&survey.subjects[*first], &PARTITION));
+            case.blame(Cause::Unknown, *first, &members[..others.len()], text);
+            case.set_age(*age);
         }
     }
+}
+
+/// Returns `true` if a finding accounts for a member's failure. A restart does so only for an earlier one.
+fn is_explained(case: &Case<'_>, member: usize) -> bool {
+    let is_earlier = case.survey.subjects[member].failed_before_start();
+    case.causes(member)
+        .any(|cause| cause != Cause::Restarted || is_earlier)
 }
 
 /// Blames the asker if most others have listed it as failed. Returns the time since they did.
 fn asker_was_cut_off(case: &mut Case<'_>) -> Option<Duration> {
-    let survey = case.survey;
-    let others = || survey.all().filter(|&other| other != ASKER);
-    let reporters = others().filter(|&other| survey.subjects[other].own.is_some());
-    let ages = others().filter_map(|other| survey.subjects[other].asker_failed);
-    let (count, age) = (ages.clone().count(), ages.max()?);
-    let is_explained = case.causes(ASKER).next().is_some();
+    let (survey, subjects) = (case.survey, &case.survey.subjects);
+    let reporters = survey
+        .all()
+        .filter(|&it| it != ASKER && subjects[it].own.is_some());
+    let (accusers, mut same_side): (Vec<_>, Vec<_>) =
+        reporters.partition(|&it| subjects[it].asker_failed.is_some());
+    let age = accusers
+        .iter()
+        .filter_map(|&it| subjects[it].asker_failed)
+        .max()?;
     // In a cluster of two, each side has reported the other.
-    if count < 2 || 2 * count <= reporters.count() || is_explained {
+    if accusers.len() < 2 || accusers.len() <= same_side.len() || is_explained(case, ASKER) {
         return None;
     }
-    let text = format!(
-        "{} (this host) was cut off {} ago, and is back: {count} members listed it as failed. Its links work now, so its network was probably interrupted.",
+    same_side.retain(|&it| subjects[it].status == Status::Alive && subjects[it].status_age > age);
+    let mut text = format!(
+        "{} (this host) is back, after {} listed it as failed {} ago.",
         survey.name(ASKER),
+        names(survey, &accusers),
         About(age)
     );
-    case.recall(Cause::Unknown, ASKER, age, text);
+    let mut causes = [
+        "this host was cut off from the network",
+        "a firewall was changed",
+    ];
+    let group = format!(
+        "this host and {} were cut off together, by a line or switch that they share",
+        names(survey, &same_side)
+    );
+    if !same_side.is_empty() {
+        text += &format!(
+            " It and {} kept each other listed as alive.",
+            names(survey, &same_side)
+        );
+        causes[0] = &group;
+    }
+    let text = Explanation::from(text).advise(past_outage(&subjects[ASKER], &causes));
+    case.blame(Cause::Unknown, ASKER, &same_side, text);
+    case.set_age(age);
     Some(age)
 }
 
-/// Explains a failure that was `age` ago, of a member that is back.
-fn reason_of_return(subject: &Subject, reason: Reason, age: Duration) -> (Cause, &'static str) {
-    match reason {
-        Reason::Silent if subject.own.is_some() => (
-            Cause::Unknown,
-            "Its process ran and its links work now, so the network was probably interrupted.",
-        ),
-        Reason::Silent => (
-            Cause::Unknown,
-            "Its links work now: look at its log for a pause or a restart.",
-        ),
-        // The report of a quick restart can come after the new process has started.
-        _ if subject
-            .own
-            .is_some_and(|own| own.uptime > age.saturating_add(TOGETHER)) =>
-        {
-            (
-                Cause::Unknown,
-                "Its process ran, so a firewall probably rejected its packets.",
-            )
-        }
-        Reason::Refused | Reason::Stopped | Reason::Moved => {
-            (Cause::Restarted, "Its agent was restarted.")
-        }
+/// Returns the likely causes of the failure of a member that is back, or `None` if it has restarted.
+fn causes_of_outage(subject: &Subject, reason: Reason) -> Option<[&'static str; 2]> {
+    let network = "its network was interrupted";
+    match (reason, subject.own.is_some()) {
+        _ if subject.failed_before_start() => None,
+        (Reason::Silent, true) => Some([network, "its machine was suspended"]),
+        (Reason::Silent, false) => Some([network, "its agent was stalled or restarted"]),
+        (Reason::Refused, true) => Some([
+            "a firewall rejected its traffic",
+            "another machine had its address",
+        ]),
+        (Reason::Refused, false) | (Reason::Stopped | Reason::Moved, _) => None,
     }
 }

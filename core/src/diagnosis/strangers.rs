@@ -4,7 +4,10 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use super::advice;
 use super::case::Case;
+use super::explanation::{Advice, Explanation};
+use super::facts::{TCP_FAILURES, pairs};
 use super::survey::{ASKER, Survey};
 use super::words::names;
 use crate::api::why::{Cause, Finding};
@@ -34,43 +37,30 @@ pub(super) fn asker_differs(case: &mut Case<'_>) {
         {
             continue;
         }
-        let (cause, why) = if tcp == Tcp::OtherKey {
-            (
-                Cause::WrongKey,
-                format!(
-                    "the keys differ (here {}). Compare 'serf keys -status' on both hosts.",
-                    key(survey)
-                ),
-            )
-        } else {
-            let label = label(&survey.label);
-            (
+        let (cause, advice) = match tcp == Tcp::OtherKey {
+            true => (Cause::WrongKey, advice::other_key(survey)),
+            false => (
                 Cause::WrongLabel,
-                format!(
-                    "connections are closed without an answer. The labels differ (here {label}), or another program listens there."
-                ),
-            )
+                other_label(survey, "a proxy or another program listens there"),
+            ),
         };
-        let text = format!(
-            "{} cannot join {}: {why}",
+        let headline = format!(
+            "{} cannot join {}.",
             survey.name(ASKER),
             names(survey, &others)
         );
+        let text = Explanation::from(headline)
+            .observe(survey, &TCP_FAILURES, &pairs(&[ASKER], &others))
+            .advise(advice);
         case.blame(cause, ASKER, &others, text);
         others.into_iter().for_each(|other| case.close(other));
     }
 }
 
-/// Returns in what a member differs that ends connections with `tcp`, and the remedy. Returns `None`
-/// if no packet shows that.
-pub(super) fn mismatch(survey: &Survey, member: usize, tcp: Tcp) -> Option<(Cause, String)> {
+/// Returns the record of unreadable connections from a member's IP address.
+pub(super) fn at(survey: &Survey, member: usize) -> Option<&Stranger> {
     let ip = survey.subjects[member].addr.ip();
-    let seen = survey.strangers().find(|stranger| stranger.host.ip() == ip);
-    let answered = (tcp == Tcp::OtherKey).then_some(&Mismatch::OtherKey);
-    Some(difference(
-        survey,
-        seen.map(|stranger| &stranger.mismatch).or(answered)?,
-    ))
+    survey.strangers().find(|stranger| stranger.host.ip() == ip)
 }
 
 /// Names the hosts whose packets cannot be read, unless a finding about a member does.
@@ -100,13 +90,18 @@ pub(super) fn outside(case: &mut Case<'_>) {
                 .any(|seen| seen.host.ip() == ip)
         };
         let witnesses = names(survey, &survey.all().filter(has_seen).collect::<Vec<_>>());
-        let (cause, difference) = difference(survey, &stranger.mismatch);
+        let (cause, setting, advice) = difference(survey, &stranger.mismatch);
+        let headline = format!(
+            "An agent or a 'serf xray' at {ip} has connected to {witnesses} with {setting}."
+        );
+        let (text, facts) = Explanation::from(headline).advise(advice).finish(survey);
         case.add(Finding {
             cause,
             member: Name::new(ip.to_string()),
             with: Vec::new(),
             age: None,
-            text: format!("{ip} tries to join {witnesses} with {difference} A 'serf xray' from there looks the same."),
+            text,
+            facts,
             evidence: [format!(
                 "Its last unreadable connection arrived {} ago.",
                 About(stranger.age)
@@ -116,39 +111,35 @@ pub(super) fn outside(case: &mut Case<'_>) {
     }
 }
 
-/// Describes the other agent's setting, and the remedy. Encrypted packets do not name their key.
-fn difference(survey: &Survey, mismatch: &Mismatch) -> (Cause, String) {
-    let theirs = match mismatch {
-        Mismatch::OtherKey => "another key",
-        Mismatch::NoKey => "no key",
-        Mismatch::UnexpectedKey => "a key",
+/// Describes the other agent's setting. Encrypted packets do not name their key.
+pub(super) fn difference(survey: &Survey, mismatch: &Mismatch) -> (Cause, String, Advice) {
+    let setting = match mismatch {
+        Mismatch::OtherKey => "another encryption key",
+        Mismatch::NoKey => "no encryption key",
+        Mismatch::UnexpectedKey => "an unexpected encryption key",
         Mismatch::Label(theirs) => {
-            let (theirs, ours) = (label(theirs), label(&survey.label));
-            let text = format!(
-                "another label ({theirs}, here {ours}). Correct 'label' there, or its join targets."
+            let advice = other_label(
+                survey,
+                "it belongs to another cluster, and an address was reused",
             );
-            return (Cause::WrongLabel, text);
+            return (Cause::WrongLabel, label(theirs), advice);
         }
     };
-    let remedy = if survey.key.is_some() {
-        "Give it the keyring of this host."
-    } else {
-        "Remove the key of that agent, or give it to all members."
-    };
-    (
-        Cause::WrongKey,
-        format!("{theirs} (here {}). {remedy}", key(survey)),
-    )
+    (Cause::WrongKey, setting.into(), advice::other_key(survey))
 }
 
-fn key(survey: &Survey) -> &str {
-    survey.key.as_deref().unwrap_or("none")
+fn other_label(survey: &Survey, alternative: &str) -> Advice {
+    let check = format!(
+        "compare 'label' and 'retry_join' on both sides. This agent has {}",
+        label(&survey.label)
+    );
+    Advice::new(&["'label' is wrong on one side", alternative], &check)
 }
 
 fn label(label: &Name) -> String {
     if label.as_bytes().is_empty() {
-        "none".into()
+        "no label".into()
     } else {
-        format!("'{label}'")
+        format!("the label '{label}'")
     }
 }

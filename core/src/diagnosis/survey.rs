@@ -2,13 +2,14 @@
 
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::net::SocketAddr;
 use core::ops::Range;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::api::event::Status;
-use crate::api::why::{Failure, Trouble};
+use crate::api::why::{Failure, Reason, Trouble};
 use crate::base::types::{GossipAddr, Name};
 use crate::state::evidence::{Pauses, Restarts, Stranger, Tcp};
 
@@ -17,6 +18,9 @@ pub(crate) const RECENT: Duration = Duration::from_secs(300);
 
 /// Time before a report in which an event may have disturbed the tests.
 pub(super) const TESTS: Duration = Duration::from_secs(12);
+
+/// Time from a refused connection or a stop until the others accept its report.
+const REPORT_DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// The index of the asker.
 pub(super) const ASKER: usize = 0;
@@ -35,6 +39,10 @@ pub(crate) struct Survey {
     pub(crate) key: Option<String>,
     pub(crate) label: Name,
     pub(crate) probe_timeout: Duration,
+    /// The asker's join targets, if it is alone and none of them resolves.
+    pub(crate) unresolved_targets: Vec<String>,
+    /// The addresses of its join targets that are not those of subjects, such as a retired seed.
+    pub(crate) absent_targets: Vec<SocketAddr>,
 }
 
 /// A member, or a join target of an asker that is alone.
@@ -147,6 +155,27 @@ impl Subject {
         !matches!(self.status, Status::None | Status::Left)
     }
 
+    /// Returns `true` if it has failed after it announced a stop.
+    pub(super) fn was_stopped(&self) -> bool {
+        let reason = self.failure.as_ref().map(|it| it.reason);
+        self.status == Status::Failed && reason == Some(Reason::Stopped)
+    }
+
+    /// Returns `true` if its last failure was that of an earlier process. After a quick restart, the
+    /// report can come when the new one is running already.
+    pub(crate) fn failed_before_start(&self) -> bool {
+        let both = self.own.zip(self.failure.as_ref());
+        both.is_some_and(|(own, failure)| {
+            let delay = match failure.reason {
+                Reason::Silent => failure.suspected,
+                Reason::Refused | Reason::Stopped | Reason::Moved => {
+                    failure.suspected.max(REPORT_DELAY_MAX)
+                }
+            };
+            own.uptime <= failure.age.saturating_add(delay)
+        })
+    }
+
     /// Returns its last failure if that was recent.
     pub(super) fn recent_failure(&self) -> Option<&Failure> {
         self.failure
@@ -169,6 +198,11 @@ impl Link {
     /// Returns `true` if at least one ping was answered.
     pub(super) const fn has_answered(&self) -> bool {
         self.lost < self.sent
+    }
+
+    /// Returns `true` if no datagram of the target has arrived during the tests.
+    pub(super) const fn has_received_nothing(&self) -> bool {
+        self.is_mute() && !self.has_answered() && !self.is_heard
     }
 
     /// Returns `true` if a ping was lost, by UDP or TCP.

@@ -4,8 +4,11 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use super::case::Case;
-use super::words::names;
+use super::explanation::{Advice, Explanation};
+use super::survey::ASKER;
+use super::words::{NAMES_SHOWN, names};
 use crate::api::why::{Cause, Trouble};
+use crate::base::faults;
 
 /// Adds one finding for each trouble, with all members that have it.
 pub(super) fn report(case: &mut Case<'_>) {
@@ -43,4 +46,29 @@ pub(super) fn report(case: &mut Case<'_>) {
             members.into_iter().for_each(|member| case.close(member));
         }
     }
+}
+
+/// Blames a lone asker whose joins fail before there is an address to test.
+pub(super) fn unresolved_targets(case: &mut Case<'_>) {
+    let (name, targets) = (case.survey.name(ASKER), &case.survey.unresolved_targets);
+    if targets.is_empty() {
+        return;
+    }
+    let targets = faults::list(targets, NAMES_SHOWN);
+    let headline =
+        format!("{name} is alone, and none of its join targets resolves to an address: {targets}.");
+    let causes = [
+        "the name in 'retry_join' is wrong, or has no DNS record yet",
+        "the DNS server is unreachable",
+    ];
+    let advice = Advice::new(
+        &causes,
+        "read the error after 'Failed to resolve' in the agent's log",
+    );
+    case.blame(
+        Cause::JoinFailing,
+        ASKER,
+        &[],
+        Explanation::from(headline).advise(advice),
+    );
 }

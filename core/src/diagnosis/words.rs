@@ -14,7 +14,7 @@ use crate::base::time::About;
 use crate::state::evidence::Tcp;
 
 /// Number of names in a sentence. Further members are counted.
-const NAMES_SHOWN: usize = 6;
+pub(super) const NAMES_SHOWN: usize = 6;
 
 /// A part of a number of pings.
 #[derive(Clone, Copy, Default)]
@@ -195,7 +195,7 @@ fn remarks(link: &Link) -> String {
         Some(Tcp::Answered) | None => "",
         Some(Tcp::OtherKey) => " Over TCP, the answer shows another key.",
         Some(Tcp::OtherName) => " Over TCP, an agent with another name answers.",
-        Some(Tcp::Closed) => " TCP connections are closed without an answer.",
+        Some(Tcp::Closed) => " TCP connections are closed without a valid answer.",
         Some(Tcp::Silent) => " TCP connects, but no answer comes.",
         Some(Tcp::Refused) => " TCP is refused.",
         Some(Tcp::NoConnection) => " TCP does not connect.",

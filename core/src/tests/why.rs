@@ -93,9 +93,9 @@ fn two_sites_without_a_link_are_one_finding_until_it_is_mended() {
     let findings = why(&mut cluster, 1, None).findings;
     assert_eq!(findings.len(), 1, "{findings:?}");
     assert!(
-        findings[0]
-            .text
-            .starts_with("Nothing passes between n1, n2 and n3, n4, n5,"),
+        findings[0].text.starts_with(
+            "Between n1, n2 and n3, n4, n5: no UDP arrives, and TCP does not connect. Likely"
+        ),
         "{findings:?}"
     );
     assert_eq!(
@@ -132,7 +132,7 @@ fn faults(diagnosis: &Diagnosis) -> Vec<(Cause, Name)> {
 }
 
 #[test]
-fn a_restart_at_any_moment_of_the_tests_is_no_fault() {
+fn a_restart_at_any_moment_of_the_tests_is_no_fault_of_a_link() {
     for (begin, down) in (0..7).flat_map(|begin| [300, 700, 1_500, 3_000].map(|it| (begin, it))) {
         let mut cluster = Cluster::joined(7, |_| ());
         cluster.run(20 * SECOND);
@@ -144,7 +144,9 @@ fn a_restart_at_any_moment_of_the_tests_is_no_fault() {
         cluster.join(3, 1);
         cluster.run(13 * SECOND);
         let diagnosis = diagnoses(&mut cluster).pop().expect("a reply");
-        assert_eq!(faults(&diagnosis), [], "{begin}, {down}: {diagnosis:?}");
+        let mut faults = faults(&diagnosis);
+        faults.retain(|it| *it != (Cause::Crashed, name(3)));
+        assert_eq!(faults, [], "{begin}, {down}: {diagnosis:?}");
     }
 }
 
@@ -176,13 +178,21 @@ fn hosts_that_went_silent_together_are_one_finding_on_each_side() {
     let mut cluster = Cluster::joined(9, |_| ());
     cluster.cut(&[6, 7, 8], &[0, 1, 2, 3, 4, 5]);
     cluster.run(20 * SECOND);
-    for (asker, start, end) in [
-        (0, "n6, n7, n8 went silent together", "or a zone."),
-        (7, "n0, n1, n2, n3, n4, n5 went", "look at its uplink."),
+    for (asker, start, guess) in [
+        (
+            0,
+            "n6, n7, n8 went silent together",
+            "causes: something that they share",
+        ),
+        (
+            7,
+            "n0, n1, n2, n3, n4, n5 went",
+            "causes: the uplink of this side (n6, n7, n8)",
+        ),
     ] {
         let findings = why(&mut cluster, asker, None).findings;
         assert!(
-            matches!(&findings[..], [one] if one.text.starts_with(start) && one.text.ends_with(end)),
+            matches!(&findings[..], [one] if one.text.starts_with(start) && one.text.contains(guess)),
             "{findings:?}"
         );
     }
@@ -238,17 +248,46 @@ fn a_path_that_drops_jumbo_frames_is_found() {
     let diagnosis = why(&mut cluster, 0, None);
     assert_eq!(causes(&diagnosis), [(Cause::Mtu, name(2))]);
     let text = &diagnosis.findings[0].text;
-    assert!(text.contains("between n2 and the other members"), "{text}");
+    assert!(text.contains("Between n2 and the other members"), "{text}");
 }
 
 #[test]
-fn failing_joins_are_a_finding_although_the_agent_has_members() {
+fn a_retired_seed_is_only_a_note() {
     let mut cluster = Cluster::joined(3, |config| {
         let is_last = config.name == name(2);
         config.serf.retry_join = retry_join(&["10.8.0.1"], SECOND, 0).filter(|_| is_last);
     });
-    let diagnosis = why(&mut cluster, 0, None);
-    assert_eq!(causes(&diagnosis), [(Cause::JoinFailing, name(2))]);
+    cluster.run(30 * SECOND);
+    let diagnosis = why(&mut cluster, 2, None);
+    assert_eq!(
+        (causes(&diagnosis), cluster.node(2).troubles()),
+        (vec![], vec![])
+    );
+    assert!(diagnosis.notes[0].contains("join addresses: 10.8.0.1:"));
+}
+
+#[test]
+fn a_reported_crash_is_a_fault_on_every_host_after_the_restart() {
+    for (is_announced, wanted) in [(false, vec![(Cause::Crashed, name(2))]), (true, vec![])] {
+        let mut cluster = Cluster::joined(3, |_| ());
+        cluster.run(20 * SECOND);
+        if is_announced {
+            cluster.command(2, Command::Stop);
+        }
+        cluster.crash(2);
+        cluster.run(30 * SECOND);
+        assert_eq!(cluster.status(0, 2), Some(Status::Failed));
+        cluster.start(2, 1);
+        cluster.join(2, 1);
+        cluster.run(2 * SECOND);
+        for asker in [0, 2] {
+            let diagnosis = why(&mut cluster, asker, None);
+            assert_eq!(faults(&diagnosis), wanted, "{diagnosis:?}");
+            assert!(causes(&diagnosis).contains(&(Cause::Restarted, name(2))));
+        }
+        cluster.run(300 * SECOND);
+        assert_eq!(causes(&why(&mut cluster, 0, None)), []);
+    }
 }
 
 #[test]

@@ -163,9 +163,12 @@ impl Recovery {
     after_help = "Examples:\n  sim experiment why --seeds 0..950\n  sim experiment why --show 17 >incident.toml"
 )]
 struct Why {
-    /// Seeds of the incidents, without the last number. Each 19 seeds have one of each kind.
+    /// Seeds of the incidents, without the last number. Each 21 seeds have one of each kind.
     #[arg(long, value_name = "A..B", default_value = "1000000..1010013", value_parser = seeds)]
     seeds: Range<u32>,
+    /// Inject two to five overlapping faults, and exit with 1 if a finding states a false fact.
+    #[arg(long)]
+    combined: bool,
     /// Measure nothing, and print the scenario of this seed for `sim run`.
     #[arg(long, value_name = "SEED", conflicts_with_all = ["seeds", "jobs"])]
     show: Option<u64>,
@@ -184,13 +187,20 @@ fn seeds(text: &str) -> Result<Range<u32>, String> {
 impl Why {
     fn execute(self) -> ExitCode {
         if let Some(seed) = self.show {
-            super::print(&why::scenario(seed));
+            super::print(&match self.combined {
+                true => why::combined::scenario(seed),
+                false => why::scenario(seed),
+            });
             return ExitCode::SUCCESS;
         }
         let (seeds, mut is_met) = (self.seeds.start.into()..self.seeds.end.into(), false);
         print_tables(self.seeds.len() as u64, "incidents", |stop, each| {
             let table;
-            (table, is_met) = why::table(&why::play(seeds, super::threads(self.jobs), stop, each));
+            let threads = super::threads(self.jobs);
+            (table, is_met) = match self.combined {
+                true => why::combined::run(seeds, threads, stop, each),
+                false => why::table(&why::play(seeds, threads, stop, each)),
+            };
             table
         });
         super::exit_code(is_met)

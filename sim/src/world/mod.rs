@@ -26,7 +26,7 @@ mod verdicts;
 
 use std::collections::BTreeMap;
 
-use villein_core::{Output, Stimulus, Time};
+use villein_core::{Note, Output, Stimulus, Time};
 
 use crate::draw::Purpose;
 use crate::faults::Faults;
@@ -363,6 +363,10 @@ impl<'a> World<'a> {
         }
         self.outputs = outputs;
         for note in notes.into_iter().flatten() {
+            if let Note::SendFromNewPort(to, bytes) = note {
+                self.send_from_new_port(host, to, bytes);
+                continue;
+            }
             match self
                 .runs
                 .on_note(host, at, note, &mut self.hosts, &mut self.agenda)

@@ -1,14 +1,17 @@
 //! Performs the outputs of a simulated node as the runtime does.
 
-use villein_core::Output;
+use std::net::SocketAddr;
+
 use villein_core::command::{Command, Reply};
 use villein_core::event::Event;
-use villein_core::io::{RequestId, StreamAction};
+use villein_core::io::{Activity, RequestId, StreamAction};
+use villein_core::{Output, Request};
 
 use crate::scenario::HostId;
 use crate::world::World;
 use crate::world::agenda::ProcessEvent;
 use crate::world::effects::is_refusal;
+use crate::world::hosts::Inbound;
 
 impl World<'_> {
     /// Performs one output of a node.
@@ -48,6 +51,23 @@ impl World<'_> {
             Output::Persist { id, record } => hosts.write(host, id, record, agenda),
             Output::Log(log) => self.observe(|observer, scene| observer.log(scene, host, &log)),
         }
+    }
+
+    /// Sends a datagram that no stateful filter takes for a reply. Ports are not modelled otherwise.
+    pub(super) fn send_from_new_port(&mut self, host: HostId, to: SocketAddr, bytes: Box<[u8]>) {
+        if !self.network.blocks_new_flows(host, to) {
+            let activity = Activity::Serf;
+            self.perform(
+                host,
+                Output::Datagram {
+                    activity,
+                    to,
+                    bytes,
+                },
+            );
+        }
+        let sent = Inbound::Request(RequestId(0), Box::new(Request::SentFromNewPort(to)));
+        self.agenda.arrive(host, 0, sent);
     }
 
     /// Handles the reply to a command.

@@ -19,6 +19,7 @@ mod shrink;
 mod surroundings;
 mod sweep;
 mod tune;
+mod why;
 
 use std::path::PathBuf;
 

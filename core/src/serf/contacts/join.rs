@@ -528,16 +528,22 @@ impl Contacts {
         let Some(&RetryJoin { interval, max, .. }) = ctx.config.serf.retry_join.as_ref() else {
             return;
         };
-        // A target that is down may be restarting. An agent that is alone has other signs.
-        let is_lasting = |error: &&JoinError| {
-            matches!(error, JoinError::Contact { reason, .. } if reason.shows_other_key())
-                || (!self.joins.standing && self.joins.retries > 0)
+        // A target that is down may be restarting or retired. An agent that is alone has other signs.
+        let is_lasting = |error: &&JoinError| match error {
+            JoinError::Resolve { .. }
+            | JoinError::Contact {
+                reason: ExchangeError::Dial { .. },
+                ..
+            } => false,
+            JoinError::Contact { reason, .. } => {
+                reason.shows_other_key() || (!self.joins.standing && self.joins.retries > 0)
+            }
         };
         if let Some(error) = errors.iter().find(is_lasting)
             && ctx.table.has_live_others()
         {
             let text = alloc::format!(
-                "joins fail, so the cluster may be split. {error}. Check 'retry_join' and the keys."
+                "joins fail, so the cluster may be split. {error}. Check 'retry_join', the keys and the labels."
             );
             ctx.trouble(Cause::JoinFailing, &text, interval.saturating_mul(3));
         }

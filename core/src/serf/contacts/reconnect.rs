@@ -264,7 +264,7 @@ impl Contacts {
 
     /// Returns the join targets whose address no live member has. Addresses of members that left or
     /// were pruned are excluded.
-    fn absent_targets(&self, table: &Table, own: GossipAddr) -> Vec<Addr> {
+    pub(crate) fn absent_targets(&self, table: &Table, own: GossipAddr) -> Vec<Addr> {
         let mut targets = self.joins.target_addrs(own);
         if targets.is_empty() {
             return Vec::new();

@@ -3,6 +3,7 @@
 //! The most useful reports come over the faulty links. So a member is asked again and again: by
 //! datagram, through a member that reaches it, and over TCP.
 
+use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -193,6 +194,13 @@ impl Inquiry {
                     witness.marks.extend(ids.map(|id| (mark, id)));
                 }
                 Part::AskerFailed(age) => witness.subject.asker_failed = Some(age),
+                Part::AskerFailure(failure) => {
+                    let asker = &mut self.witnesses[0].subject;
+                    let known = asker.failure.replace(failure);
+                    if !asker.failed_before_start() {
+                        asker.failure = known;
+                    }
+                }
             }
         }
     }
@@ -307,7 +315,10 @@ impl Inquiry {
             }
             let end = ctx.evidence.announced_end(&subject.name);
             subject.since_end = end.map(|at| ctx.now.since(at));
-            subject.failure = ctx.evidence.failure(ctx.now, &subject.name);
+            subject.failure = ctx
+                .evidence
+                .failure(ctx.now, &subject.name)
+                .or(subject.failure);
             subject.links = self
                 .witnesses
                 .iter()
@@ -320,7 +331,25 @@ impl Inquiry {
             .filter(|member| is_before(member.status_since) && !self.covers(member.name()));
         let (failed, live): (Vec<_>, Vec<_>) =
             untested.partition(|member| member.status == Status::Failed);
+        let is_unresolved = !ctx.table.has_live_others() && contacts.lacks_target_addrs();
+        let retry_join = ctx.config.serf.retry_join.iter().filter(|_| is_unresolved);
+        let is_subject = |addr| {
+            self.witnesses
+                .iter()
+                .any(|it| it.subject.addr.socket_addr() == addr)
+        };
+        let absent = contacts
+            .absent_targets(ctx.table, ctx.config.advertise)
+            .into_iter();
         Survey {
+            unresolved_targets: retry_join
+                .flat_map(|it| &it.targets)
+                .map(ToString::to_string)
+                .collect(),
+            absent_targets: absent
+                .map(|it| it.0)
+                .filter(|&it| !is_subject(it))
+                .collect(),
             subjects: self.witnesses.iter().map(subject).collect(),
             untested: failed.len() + live.len(),
             untested_failed: failed.len(),

@@ -397,14 +397,17 @@ fn observations(ctx: &Ctx<'_>, exam: &Exam, asker: Id) -> Vec<Part> {
     });
     let asker = exam.names().find(|name| Id::of(name) == asker);
     let failure = asker.and_then(|name| evidence.failure(now, name));
-    let failure = failure.filter(|it| it.reason == Reason::Silent && it.age <= RECENT);
+    let failure = failure
+        .filter(|it| matches!(it.reason, Reason::Silent | Reason::Refused) && it.age <= RECENT);
+    let silence = failure.as_ref().filter(|it| it.reason == Reason::Silent);
     let marked = Mark::ALL.into_iter().filter_map(|mark| {
         let ids = Vec::from_iter(exam.marked(now, mark).take(MARKED_NAMED));
         (!ids.is_empty()).then_some(Part::Marked(mark, ids))
     });
     (troubles.into_iter().map(Part::Trouble))
         .chain(restarts.take(FAILED_NAMED))
-        .chain(failure.map(|failure| Part::AskerFailed(failure.age)))
+        .chain(silence.map(|failure| Part::AskerFailed(failure.age)))
         .chain(marked)
+        .chain(failure.map(Part::AskerFailure))
         .collect()
 }

@@ -7,7 +7,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::event::Status;
-use crate::api::why::Trouble;
+use crate::api::why::{Failure, Trouble};
 use crate::base::compact_sort::CompactSort as _;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
@@ -76,6 +76,8 @@ pub(super) enum Part {
     Marked(Mark, Vec<Id>),
     /// The time since the sender has listed the asker as failed, because that did not answer.
     AskerFailed(Duration),
+    /// The asker's last unannounced failure, from which it learns of its previous process's crash.
+    AskerFailure(Failure),
 }
 
 impl Part {

@@ -312,9 +312,11 @@ impl Handlers {
         self.has_overflowed || self.waiting.len() >= EVENTS_WAITING_MAX
     }
 
-    /// Returns when the oldest script that can keep events waiting has started.
+    /// Returns when the oldest script that can keep events waiting has started. Runs do not count,
+    /// because their timeout says how long they may take, and ends them.
     pub(crate) fn oldest_start(&self) -> Option<Time> {
-        let scripts = self.occupants(false).flat_map(|event| &event.script);
+        let events = self.current.iter().filter(|event| event.run.is_none());
+        let scripts = events.flat_map(|event| &event.script);
         scripts.map(|script| script.started).min()
     }
 
@@ -414,10 +416,13 @@ impl Handlers {
 
     /// Logs at shutdown the scripts that still run, and the events that were never handled.
     pub(crate) fn log_unhandled(&self, journal: &mut Journal) {
-        for line in self.state().0 {
-            journal.info(format_args!(
-                "agent: Script '{line}' still runs at shutdown"
-            ));
+        for Script { line, killed, .. } in self.running() {
+            let fate = if *killed {
+                "has timed out, and is killed"
+            } else {
+                "still runs"
+            };
+            journal.info(format_args!("agent: Script '{line}' {fate} at shutdown"));
         }
         let unstarted = Vec::from_iter(self.waiting.iter().chain(&self.late));
         let count = self.dropped + unstarted.len() as u64;

@@ -54,7 +54,7 @@ pub(crate) struct Script {
     /// When the process gets its next signal: SIGTERM at the limit, and then SIGKILL.
     kill_at: Option<Time>,
     /// `true` if the process was signalled because of the limit.
-    killed: bool,
+    pub(super) killed: bool,
     /// The end of the process; `None` while it runs.
     end: Option<(ProcessEnd, Time)>,
 }

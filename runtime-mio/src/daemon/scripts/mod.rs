@@ -180,12 +180,14 @@ impl Scripts {
         let load = self.load(context.now);
         let is_stuck = load.is_full || load.blocked > villein_core::faults::BLOCKED_MAX;
         let text = is_stuck.then(|| {
-            let dropped = if load.is_full { ", and more are dropped" } else { "" };
+            let effect = match load.is_full {
+                true => "is running, and the full queue drops events".to_owned(),
+                false => format!("has blocked others for {}", About(load.blocked)),
+            };
             format!(
-                "{} events have waited for {} behind the handler '{:.80}'{dropped}. See event_handler_timeout.",
-                load.waiting,
-                About(load.blocked),
-                load.running.join("; ")
+                "the handler '{:.60}' {effect} ({} waiting). If it is slow, raise event_handler_concurrency. If it hangs, set event_handler_timeout.",
+                load.running.join("; "),
+                load.waiting
             )
         });
         let is_due = self.congested.map_or(is_stuck, |at| {

@@ -20,7 +20,7 @@ use self::streams::Streams;
 use self::trail::{LossCause, Trail};
 use crate::faults::Faults;
 use crate::record::clue::Clue;
-use crate::scenario::{Answer, HostId, Link, Scenario, host_at};
+use crate::scenario::{Answer, Block, HostId, Link, Scenario, host_at};
 use crate::world::agenda::{Agenda, WorldEvent};
 use crate::world::hosts::{Agent, Hosts, Inbound};
 
@@ -121,6 +121,12 @@ impl<'a> Network<'a> {
     /// Returns the counted faults of the network.
     pub(crate) const fn faults(&self) -> &Faults {
         &self.faults
+    }
+
+    /// Returns `true` if a filter drops the datagrams of a host that are not replies.
+    pub(crate) fn blocks_new_flows(&self, from: HostId, to: SocketAddr) -> bool {
+        let block = self.receiver(to).map(|to| self.links.link(from, to).block);
+        matches!(block, Some(Block::Datagrams | Block::All))
     }
 
     /// Sends a datagram.

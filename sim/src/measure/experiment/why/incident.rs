@@ -107,69 +107,129 @@ pub(super) fn row(seed: u64) -> usize {
 
 /// Returns the scenario of a seed, and its faults.
 pub(super) fn draw(seed: u64) -> (String, Vec<Truth>) {
-    let mut draw = Draw::new(seed, Purpose::RandomScenario);
-    let size = draw.one_of(&SIZES);
-    let mut members: Vec<String> = (1..=size).map(|number| format!("n{number}")).collect();
-    let first = draw.index(members.len());
-    members.swap(0, first);
+    let mut incident = Draft::new(seed, &SIZES);
     let mut kinds = Vec::from_iter(KINDS.get(row(seed)).copied());
-    if !kinds.is_empty() && size >= PAIRS_FROM && draw.chance(30) {
-        kinds.push(draw.one_of(&KINDS));
+    if !kinds.is_empty() && incident.hosts >= PAIRS_FROM && incident.draw.chance(30) {
+        kinds.push(incident.draw.one_of(&KINDS));
     }
-    let (encrypt, delay) = (
-        draw.chance(50),
-        draw.one_of(&["0.2ms", "1ms..5ms", "5ms..50ms"]),
-    );
-    let loss = draw.one_of(&["0%", "0%", "0.1%", "0.5%"]);
-    let mut incident = Draft {
-        draw,
-        healthy: members.clone(),
-        running: members.clone(),
-        members,
-        hosts: size,
-        spares: String::new(),
-        script: Script::default(),
-        begun: BEGIN,
-    };
+    let network = incident.network();
     if kinds.is_empty() {
         incident.planned_changes();
     }
-    let mut truths = Vec::new();
-    for (cause, fault) in kinds {
-        let at = BEGIN + incident.draw.below(5_000);
-        incident.begun = incident.begun.max(at);
-        truths.push((cause, fault(&mut incident, at)));
+    let truths = Vec::from_iter(kinds.into_iter().map(|kind| incident.inject(kind)));
+    (incident.finish(seed, &network, &truths), truths)
+}
+
+/// Returns a scenario with two to five faults, of which those of links can overlap all others.
+pub(super) fn draw_combined(seed: u64) -> String {
+    let mut incident = Draft::new(seed, &SIZES[..SIZES.len() - 2]);
+    let (network, mut truths) = (incident.network(), Vec::new());
+    for _ in 0..2 + incident.draw.below(4) {
+        if incident.healthy.len() > 2 && incident.draw.chance(40) {
+            let kind = incident.draw.one_of(&KINDS);
+            truths.push(incident.inject(kind));
+        } else {
+            incident.spoil_groups();
+        }
     }
-    let Draft {
-        mut draw,
-        running,
-        hosts,
-        spares,
-        mut script,
-        begun,
-        ..
-    } = incident;
-    script.on(
-        begun + 3_000 + draw.below(27_000),
-        "why",
-        [draw.one_of(&running)],
-    );
-    let snapshot = truths.iter().any(|(cause, _)| *cause == Cause::DiskError);
-    let title = Vec::from_iter(
-        truths
-            .iter()
-            .map(|(cause, names)| format!("{} {}", cause.name(), names[0])),
-    )
-    .join(", ");
-    let text = format!(
-        "[run]\ntitle = {title:?}\nseed = {seed}\nuntil = \"{UNTIL}ms\"\n\n\
-         [cluster]\ncount = {hosts}\nstart = \"joined\"\nwire = \"auto\"\nencrypt = {encrypt}\nsnapshot = {snapshot}\n\n\
-         [link]\ndelay = {delay:?}\nloss = {loss:?}\n{spares}{script}"
-    );
-    (text, truths)
+    if incident.healthy.len() > 1 && incident.draw.chance(30) {
+        let name = incident.casualty();
+        let key = incident.draw.one_of(&[
+            "like = \"serf-0.9\"",
+            "nat = true",
+            "nat = { forward = true }",
+        ]);
+        let _ = write!(incident.spares, "\n[[node]]\nname = {name:?}\n{key}\n");
+    }
+    incident.finish(seed, &network, &truths)
 }
 
 impl Draft {
+    fn new(seed: u64, sizes: &[u32]) -> Self {
+        let mut draw = Draw::new(seed, Purpose::RandomScenario);
+        let size = draw.one_of(sizes);
+        let mut members: Vec<String> = (1..=size).map(|number| format!("n{number}")).collect();
+        let first = draw.index(members.len());
+        members.swap(0, first);
+        Self {
+            draw,
+            healthy: members.clone(),
+            running: members.clone(),
+            members,
+            hosts: size,
+            spares: String::new(),
+            script: Script::default(),
+            begun: BEGIN,
+        }
+    }
+
+    /// Draws the last key of `[cluster]`, and the `[link]` table.
+    fn network(&mut self) -> String {
+        let encrypt = self.draw.chance(50);
+        let delay = self.draw.one_of(&["0.2ms", "1ms..5ms", "5ms..50ms"]);
+        let loss = self.draw.one_of(&["0%", "0%", "0.1%", "0.5%"]);
+        format!("encrypt = {encrypt}\n\n[link]\ndelay = {delay:?}\nloss = {loss:?}\n")
+    }
+
+    fn inject(&mut self, (cause, fault): (Cause, DrawFault)) -> Truth {
+        let at = BEGIN + self.draw.below(5_000);
+        self.begun = self.begun.max(at);
+        (cause, fault(self, at))
+    }
+
+    /// Adds the step `why`, and returns the scenario.
+    fn finish(mut self, seed: u64, network: &str, truths: &[Truth]) -> String {
+        let at = self.begun + 3_000 + self.draw.below(27_000);
+        self.script.on(at, "why", [self.draw.one_of(&self.running)]);
+        let snapshot = truths.iter().any(|(cause, _)| *cause == Cause::DiskError);
+        let title = truths
+            .iter()
+            .map(|(cause, names)| format!("{} {}", cause.name(), names[0]));
+        let title = Vec::from_iter(title).join(", ");
+        let Self {
+            hosts,
+            spares,
+            script,
+            ..
+        } = self;
+        format!(
+            "[run]\ntitle = {title:?}\nseed = {seed}\nuntil = \"{UNTIL}ms\"\n\n\
+             [cluster]\ncount = {hosts}\nstart = \"joined\"\nwire = \"auto\"\nsnapshot = {snapshot}\n\
+             {network}{spares}{script}"
+        )
+    }
+
+    /// Gives a fault to the links between two random groups.
+    fn spoil_groups(&mut self) {
+        let (mut rest, draw) = (self.members.clone(), &mut self.draw);
+        let mut groups = [1, 0].map(|spared| {
+            let most = rest.len() - spared;
+            let counts = [1, 1 + draw.index(most), if spared == 0 { most } else { 1 }];
+            Vec::from_iter(
+                (0..draw.one_of(&counts)).map(|_| rest.swap_remove(draw.index(rest.len()))),
+            )
+        });
+        groups.swap(0, draw.index(2));
+        let property = match draw.below(10) {
+            0..5 => format!(
+                "block = {:?}, stateful = {}",
+                draw.one_of(&["udp", "tcp", "all"]),
+                draw.chance(30)
+            ),
+            5 | 6 => format!("loss = \"{}%\"", 10 + draw.below(41)),
+            7 => format!("mtu = {}", 350 + draw.below(1_000)),
+            8 => format!("delay = \"{}ms\"", 550 + draw.below(200)),
+            _ => format!("{} = \"100%\"", draw.one_of(&["refuse", "reset"])),
+        };
+        let ([from, to], both) = (groups, draw.chance(50));
+        let at = self.later(BEGIN, 5_000);
+        self.script.table(
+            at,
+            "link",
+            &format!("from = {from:?}, to = {to:?}, both = {both}, {property}"),
+        );
+    }
+
     fn victim(&mut self) -> String {
         self.healthy
             .remove(1 + self.draw.index(self.healthy.len() - 1))

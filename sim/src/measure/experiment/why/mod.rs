@@ -12,9 +12,12 @@ use crate::scenario::Scenario;
 use crate::workers::results;
 use crate::world::World;
 
+pub mod combined;
 mod incident;
+mod truth;
 
 use incident::{KINDS, Truth};
+use truth::Moment;
 
 /// The goals in percent: right answers, wrong answers, and right answers for each kind.
 const RIGHT_MIN: usize = 95;
@@ -22,6 +25,8 @@ const WRONG_MAX: usize = 1;
 const KIND_RIGHT_MIN: usize = 90;
 /// Number of seeds that are listed for each verdict but the right one.
 const SEEDS_SHOWN: usize = 40;
+/// Nanoseconds between two samples of the true state. No fault of an incident is shorter.
+const SAMPLE_INTERVAL: u64 = 100_000_000;
 
 /// The judgement of one reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,16 +60,28 @@ pub fn play(
 
 fn play_one(seed: u64) -> Verdict {
     let (text, truths) = incident::draw(seed);
+    ask(&text, seed).map_or(Verdict::NotKnown, |(findings, _)| judge(&findings, &truths))
+}
+
+/// Runs a scenario whose last step in the file is `why`. Returns the findings, and the states of the
+/// network from that step to its reply.
+fn ask(text: &str, seed: u64) -> Option<(Vec<Finding>, Vec<Moment>)> {
     let scenario =
-        Scenario::parse("incident", &text).unwrap_or_else(|error| panic!("{error}\n{text}"));
+        Scenario::parse("incident", text).unwrap_or_else(|error| panic!("{error}\n{text}"));
     let mut world = World::settled(&scenario, seed, 0);
+    world.run_until(world.zero() + scenario.steps.iter().max_by_key(|it| it.line)?.at);
+    let mut moments = Vec::new();
     while world.now() < world.zero() + scenario.until {
-        world.run_until(world.now() + 1_000_000_000);
-        if let Some(diagnosis) = &world.observer.meter().diagnosis {
-            return judge(&diagnosis.findings, &truths);
+        let moment = Moment::of(&world, &scenario);
+        if !moments.contains(&moment) {
+            moments.push(moment);
         }
+        if let Some(diagnosis) = &world.observer.meter().diagnosis {
+            return Some((diagnosis.findings.clone(), moments));
+        }
+        world.run_until(world.now() + SAMPLE_INTERVAL);
     }
-    Verdict::NotKnown
+    None
 }
 
 fn judge(findings: &[Finding], truths: &[Truth]) -> Verdict {
@@ -78,9 +95,16 @@ fn judge(findings: &[Finding], truths: &[Truth]) -> Verdict {
         };
         finding.cause == *cause && blamed.take(count).any(|it| names.contains(&it.to_string()))
     };
+    let has_restarted = |finding: &Finding| {
+        let mut restarts = truths
+            .iter()
+            .filter(|it| matches!(it.0, Cause::Restarted | Cause::RestartLoop));
+        restarts.any(|(_, names)| names.contains(&finding.member.to_string()))
+    };
     let others = findings
         .iter()
         .filter(|finding| finding.cause.is_fault())
+        .filter(|finding| finding.cause != Cause::Crashed || !has_restarted(finding))
         .filter(|finding| !truths.iter().any(|truth| names(finding, truth)));
     let others: Vec<Cause> = others.map(|finding| finding.cause).collect();
     let is_complete = truths
@@ -204,7 +228,7 @@ mod tests {
             KINDS
                 .iter()
                 .map(|&(cause, _)| cause)
-                .chain([Cause::Unknown, Cause::Undecided])
+                .chain([Cause::Unknown, Cause::Undecided, Cause::Crashed])
                 .chain(real),
         );
         causes.sort_unstable();

@@ -1,0 +1,290 @@
+//! The likely causes of each symptom, and the check that tells them apart.
+
+use alloc::format;
+use alloc::string::String;
+
+use super::explanation::Advice;
+use super::facts::Pair;
+use super::survey::{Subject, Survey};
+use crate::api::event::Status;
+use crate::api::why::Reason;
+use crate::state::evidence::Tcp;
+
+const STALL: &str = "the process is frozen by a CPU limit, swapping, SIGSTOP or a paused VM";
+const CRASH: &str = "its agent crashed or was killed, for example for lack of memory";
+
+/// One of the bad links of a finding, on which the operator can run the check.
+#[derive(Clone, Copy)]
+pub(super) struct Path<'a> {
+    from: &'a Subject,
+    to: &'a Subject,
+    port: u16,
+}
+
+impl<'a> Path<'a> {
+    pub(super) fn new(survey: &'a Survey, (from, to): Pair) -> Self {
+        let (from, to) = (&survey.subjects[from], &survey.subjects[to]);
+        Self {
+            from,
+            to,
+            port: to.addr.port(),
+        }
+    }
+
+    /// tcpdump sees packets before the host's firewall and its reverse-path filter do.
+    fn capture(self, protocol: &str) -> String {
+        let (from, to, port) = (&self.from.name, &self.to.name, self.port);
+        format!(
+            "run 'tcpdump -ni any {protocol}port {port}' on {to} during 'serf why'. If packets from {from} are missing, they are dropped before that host"
+        )
+    }
+
+    pub(super) fn no_udp(self, has_restarted: bool) -> Advice {
+        let firewall = format!("a firewall blocks or rate-limits UDP port {}", self.port);
+        let conntrack = "stale NAT entries lead to a container that was replaced ('conntrack -D -p udp' on its host removes them)";
+        let causes = match has_restarted {
+            true => [conntrack, &firewall],
+            false => [
+                &firewall,
+                "a NAT forwards only TCP, or has stale conntrack entries",
+            ],
+        };
+        Advice::new(&causes, &self.capture("udp "))
+    }
+
+    pub(super) fn no_tcp(self, result: Option<Tcp>) -> Advice {
+        let (from, to, port) = (&self.from.name, &self.to.name, self.port);
+        let proxy = format!("a proxy, such as a service mesh sidecar, intercepts TCP port {port}");
+        let other = match result {
+            Some(Tcp::Silent) => "the agent is out of file descriptors",
+            Some(Tcp::Closed) => "a firewall resets the connections",
+            _ => {
+                let firewall = format!("a firewall blocks TCP port {port}, which joins need");
+                return Advice::new(
+                    &[&firewall, "a NAT forwards only UDP"],
+                    &self.capture("tcp "),
+                );
+            }
+        };
+        let check = format!(
+            "run 'serf xray {}' on {from} to see what answers for {to}",
+            self.to.addr
+        );
+        Advice::new(&[&proxy, other], &check)
+    }
+
+    /// For a host that gets only the replies to its own packets.
+    pub(super) fn no_new_flows(self, tcp_failure: Option<Tcp>) -> Advice {
+        let (to, port) = (&self.to.name, self.port);
+        let protocols = tcp_failure.map_or("UDP", |_| "UDP and TCP");
+        let firewall = format!(
+            "a stateful firewall or security group blocks new connections to {protocols} port {port}"
+        );
+        let nat = format!(
+            "a NAT or container does not forward port {port}, or 'advertise' has the wrong port"
+        );
+        let causes: [&str; 2] = match tcp_failure {
+            Some(Tcp::Refused) => [&nat, &firewall],
+            _ => [&firewall, &nat],
+        };
+        let check = format!(
+            "look for a rule that admits or forwards traffic from any port of {} to {}, in 'nft list ruleset' on the host of {to} and in its security group",
+            self.from.name, self.to.addr
+        );
+        Advice::new(&causes, &check)
+    }
+
+    pub(super) fn one_way(self) -> Advice {
+        let firewall = format!("a firewall blocks port {} in one direction", self.port);
+        let routing = "routes are asymmetric, as with a second interface, and reverse-path filtering (rp_filter) drops the packets";
+        Advice::new(&[&firewall, routing], &self.capture(""))
+    }
+
+    pub(super) fn cut(self) -> Advice {
+        let firewall = format!("a firewall between them blocks port {}", self.port);
+        let check = format!(
+            "run 'traceroute {}' on {}. If it gets there, the route is fine",
+            self.to.addr.ip(),
+            self.from.name
+        );
+        Advice::new(&[&firewall, "a route or tunnel is down"], &check)
+    }
+
+    fn trace(self, symptom: &str) -> String {
+        format!(
+            "run 'mtr {}' on {} to see at which hop the {symptom} starts",
+            self.to.addr.ip(),
+            self.from.name
+        )
+    }
+
+    pub(super) fn slow(self) -> Advice {
+        let causes = [
+            "the path is congested",
+            "the distance is too long for the probe timeout, and needs the wan profile",
+        ];
+        Advice::new(&causes, &self.trace("delay"))
+    }
+
+    pub(super) fn lossy(self) -> Advice {
+        let causes = [
+            "a line, tunnel or switch between them is faulty or congested",
+            "a firewall rate-limits UDP",
+        ];
+        Advice::new(&causes, &self.trace("loss"))
+    }
+
+    pub(super) fn mtu(self) -> Advice {
+        let causes = [
+            "a tunnel or switch has a smaller MTU than the hosts",
+            "a firewall drops fragments or large packets",
+        ];
+        let check = format!(
+            "run 'tracepath {}' on {}, and compare its MTU with that in 'ip link'",
+            self.to.addr.ip(),
+            self.from.name
+        );
+        Advice::new(&causes, &check)
+    }
+}
+
+pub(super) fn lossy_host(Subject { name, .. }: &Subject) -> Advice {
+    let own = format!("the interface or uplink of {name} is faulty or saturated");
+    let check = format!("look for errors and drops in 'ip -s link' on {name}");
+    Advice::new(&[&own, "a firewall rate-limits UDP"], &check)
+}
+
+pub(super) fn stalled(Subject { name, .. }: &Subject) -> Advice {
+    let causes = [
+        "a CPU limit or an overloaded host",
+        "swapping",
+        "SIGSTOP or a paused VM",
+    ];
+    Advice::new(
+        &causes,
+        &format!("watch the columns r, si and st of 'vmstat 1' on {name}"),
+    )
+}
+
+/// For a host that accepts connections, and answers late or never.
+pub(super) fn unresponsive(Subject { name, .. }: &Subject) -> Advice {
+    let check = format!("run 'serf info' on {name}, which hangs while the agent is frozen");
+    Advice::new(
+        &[STALL, "a proxy or a congested link holds up its traffic"],
+        &check,
+    )
+}
+
+pub(super) fn crashed(subject: &Subject) -> Advice {
+    let outage = "its host lost power or its network";
+    let causes = match subject.failure.as_ref().map(|it| it.reason) {
+        Some(Reason::Silent) => [outage, CRASH],
+        _ => [
+            CRASH,
+            "it was stopped without notice, as HashiCorp's Serf is by SIGTERM",
+        ],
+    };
+    let check = format!(
+        "read how the previous process ended in the log of {}, such as 'journalctl -u serf'",
+        subject.name
+    );
+    Advice::new(&causes, &check)
+}
+
+pub(super) fn refused(subject: &Subject) -> Advice {
+    let (name, port) = (&subject.name, subject.addr.port());
+    let first = match subject.status {
+        Status::None => "no agent is running there",
+        _ if subject.was_stopped() => {
+            "its agent was stopped without a leave, and not started again"
+        }
+        Status::Alive | Status::Leaving | Status::Left | Status::Failed => {
+            "its agent was killed or crashed"
+        }
+    };
+    let firewall = format!("a firewall rejects port {port}");
+    let check = format!(
+        "run 'ss -lntp' on {name} to see whether an agent listens on {}",
+        subject.addr
+    );
+    Advice::new(
+        &[first, "it is bound to another address", &firewall],
+        &check,
+    )
+}
+
+pub(super) fn silent(subject: &Subject) -> Advice {
+    let firewall = format!(
+        "a firewall or security group blocks port {}",
+        subject.addr.port()
+    );
+    let causes = match subject.status {
+        Status::None => [&firewall, "that host is down, or the join address is wrong"],
+        _ if subject.was_stopped() => [
+            "its host was shut down, since its agent announced a stop",
+            &firewall,
+        ],
+        Status::Alive | Status::Leaving | Status::Left | Status::Failed => {
+            ["its host is down or cut off", &firewall]
+        }
+    };
+    let check = format!(
+        "if 'ping {}' gets an answer here, look at the firewall",
+        subject.addr.ip()
+    );
+    Advice::new(&causes, &check)
+}
+
+/// For a member that sends, but that nobody reaches.
+pub(super) fn unreachable(Subject { name, addr, .. }: &Subject) -> Advice {
+    let firewall = format!("a firewall blocks port {} towards {name}", addr.port());
+    let check = format!(
+        "compare the MAC address in 'ip neigh show {}' on a neighbour with 'ip link' on {name}",
+        addr.ip()
+    );
+    Advice::new(
+        &[&firewall, "another machine has the same IP address"],
+        &check,
+    )
+}
+
+pub(super) fn wrong_address(Subject { name, .. }: &Subject) -> Advice {
+    let setting =
+        format!("'advertise' or 'bind' is wrong on {name}, for example in a copied configuration");
+    let check = format!("compare the advertised address with 'ip addr' on {name}");
+    Advice::new(
+        &[&setting, "a NAT does not forward that address to it"],
+        &check,
+    )
+}
+
+/// For a member at whose address something else answers.
+pub(super) fn replaced(Subject { name, .. }: &Subject, causes: &[&str]) -> Advice {
+    let check = format!(
+        "find out whether {name} is still running. If it is gone for good, remove it with 'serf force-leave'"
+    );
+    Advice::new(causes, &check)
+}
+
+pub(super) fn other_key(survey: &Survey) -> Advice {
+    let causes = [
+        "one side lacks the current keyring, for example after an unfinished rotation",
+        "they belong to different clusters",
+    ];
+    let own = survey.key.as_ref().map_or_else(
+        || "This agent has no key".into(),
+        |key| format!("This agent's primary key has the fingerprint {key}"),
+    );
+    Advice::new(
+        &causes,
+        &format!("compare 'serf keys -status' on both sides. {own}"),
+    )
+}
+
+/// For members that were reported as failed, and are back.
+pub(super) fn past_outage(Subject { name, .. }: &Subject, causes: &[&str]) -> Advice {
+    Advice::new(
+        causes,
+        &format!("read the logs of the agent and the kernel on {name} for that time"),
+    )
+}

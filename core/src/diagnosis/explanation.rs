@@ -1,0 +1,103 @@
+//! The text of a finding: what was observed, then the likely causes, and then one check.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use super::facts::{Pair, Route, shows};
+use super::survey::Survey;
+use crate::api::fact::{Fact, Observed};
+use crate::base::faults::{CAUSES_LABEL, CHECK_LABEL};
+
+/// Number of routes that are named for one observation. Further links are counted.
+const ROUTES_SHOWN: usize = 2;
+
+/// The part of a finding that is guessed.
+#[derive(Clone)]
+pub(super) struct Advice(String);
+
+impl Advice {
+    /// The likeliest cause comes first, and `check` tells them apart. Commands in it contain no member
+    /// names, because those are not safe to paste into a shell.
+    pub(super) fn new(causes: &[&str], check: &str) -> Self {
+        Self(format!(
+            "{CAUSES_LABEL}{}. {CHECK_LABEL}{check}.",
+            causes.join("; or ")
+        ))
+    }
+}
+
+#[derive(Clone, Default)]
+pub(super) struct Explanation {
+    /// What members have recorded or said about themselves. Results of the tests belong in `observed`.
+    headline: Option<String>,
+    /// Each has the number of further links that show the same.
+    observed: Vec<(Route, Observed, usize)>,
+    advice: Option<Advice>,
+}
+
+impl From<String> for Explanation {
+    fn from(headline: String) -> Self {
+        Self {
+            headline: Some(headline),
+            ..Self::default()
+        }
+    }
+}
+
+impl Explanation {
+    /// Adds each observation for those of the links that show it.
+    pub(super) fn observe(mut self, survey: &Survey, wanted: &[Observed], links: &[Pair]) -> Self {
+        for &observed in wanted {
+            let mut links = links.to_vec();
+            links.retain(|&pair| shows(survey, observed, pair));
+            for number in 1..=ROUTES_SHOWN {
+                if let Some(route) = Route::take(survey, &mut links) {
+                    let more = if number == ROUTES_SHOWN {
+                        links.len()
+                    } else {
+                        0
+                    };
+                    self.observed.push((route, observed, more));
+                }
+            }
+        }
+        self
+    }
+
+    /// Adds a loss rate, which is summed over a route because each link has few pings.
+    pub(super) fn rate(mut self, observed: Observed, route: Route) -> Self {
+        self.observed.push((route, observed, 0));
+        self
+    }
+
+    pub(super) fn advise(self, advice: Advice) -> Self {
+        Self {
+            advice: Some(advice),
+            ..self
+        }
+    }
+
+    /// Returns the text, and the facts that it states. Observations on one route share a sentence.
+    pub(super) fn finish(mut self, survey: &Survey) -> (String, Vec<Fact>) {
+        let (mut sentences, mut facts) = (Vec::from_iter(self.headline), Vec::new());
+        while let Some((route, ..)) = self.observed.first().cloned() {
+            let same = self.observed.extract_if(.., |it| it.0 == route);
+            let clauses = Vec::from_iter(same.map(|(_, observed, more)| {
+                let clause = route.state(survey, observed, &mut facts);
+                match more {
+                    0 => clause,
+                    1 => format!("{clause} (as on 1 more link)"),
+                    _ => format!("{clause} (as on {more} more links)"),
+                }
+            }));
+            sentences.push(format!(
+                "{}: {}.",
+                route.text(survey),
+                clauses.join(", and ")
+            ));
+        }
+        sentences.extend(self.advice.map(|it| it.0));
+        (sentences.join(" "), facts)
+    }
+}
