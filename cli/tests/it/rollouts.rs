@@ -416,3 +416,20 @@ fn a_status_survives_the_loss_of_the_agent_while_the_output_is_fetched() {
         "{ended}"
     );
 }
+
+#[test]
+fn verbose_announces_a_pause_unless_the_run_is_over() {
+    let folder = Folder::new();
+    let agents = three(
+        net!(),
+        &[&deploy(&folder), "-event-handler=query:fail=false"],
+    );
+    let words =
+        |last: &[&'static str]| [&["run", "-batch=1", "-pause=1h", "-verbose"], last].concat();
+    for last in [&["fail"][..], &["-node=n1", "deploy"]] {
+        let run = agents[0].run(&words(last));
+        assert!(!run.stderr.contains("pausing"), "{run}");
+    }
+    let _command = spawn_logged(&agents[0], &folder, &words(&["deploy"]));
+    wait_until(|| folder.read("errors").contains("n1: pausing for 1h"));
+}

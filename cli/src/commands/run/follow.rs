@@ -149,7 +149,7 @@ impl<'a> Follower<'a> {
             match client.next_run_record(seq, TICK) {
                 Ok(Some(RunRecord::Done)) | Err(_) => break,
                 Ok(Some(record)) => self.on_record(record),
-                Ok(None) => (),
+                Ok(None) => self.printer.on_idle(),
             }
             if client.take_heard() {
                 self.on_heard();

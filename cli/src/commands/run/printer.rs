@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use villein::daemon::rpc::protocol::RunSelection;
 use villein::daemon::{os_error, sys};
+use villein_core::go_text::GoDuration;
 use villein_core::{Run, RunResult, RunStatus};
 
 use super::json;
@@ -86,6 +87,8 @@ pub(super) struct Printer<'a> {
     /// When the progress line was last due, if standard error is a terminal.
     updated: Option<Instant>,
     shows_progress: bool,
+    /// The member whose pause has begun, and has not been announced.
+    pausing: Option<Vec<u8>>,
 }
 
 impl<'a> Printer<'a> {
@@ -106,6 +109,7 @@ impl<'a> Printer<'a> {
             failure: None,
             updated: io::stderr().is_terminal().then(stopwatch),
             shows_progress: false,
+            pausing: None,
         };
         if format == Format::JsonLines {
             let Report {
@@ -123,12 +127,34 @@ impl<'a> Printer<'a> {
 
     pub(super) fn on_start(&mut self, name: &[u8]) {
         self.report.results.start(name);
+        self.pausing = None;
         self.trace(name, "started");
+    }
+
+    /// Announces a pause. That waits until no more records arrive, because the result before the
+    /// pause may also have stopped the run.
+    pub(super) fn on_idle(&mut self) {
+        if let Some(name) = self.pausing.take()
+            && self.report.results.has_waiting()
+        {
+            let pause = GoDuration(self.report.run.pause);
+            self.trace(
+                &name,
+                &format!("pausing for {pause} before its slot is reused"),
+            );
+        }
     }
 
     pub(super) fn on_restarting(&mut self, name: &[u8], handlers: RunResult) {
         self.report.results.await_restart(name, handlers);
-        self.trace(name, "waiting for the restart");
+        let then = match self.report.run.pause {
+            Duration::ZERO => String::new(),
+            pause => format!(
+                ", then pausing for {} to see that it stays up",
+                GoDuration(pause)
+            ),
+        };
+        self.trace(name, &format!("waiting for the restart{then}"));
     }
 
     pub(super) fn on_left(&mut self, name: &[u8]) {
@@ -141,6 +167,16 @@ impl<'a> Printer<'a> {
             return;
         }
         self.trace(name, &result.to_string());
+        let run = self.report.run;
+        // A restarted member is `ok` only after its pause.
+        let has_paused = result.status == RunStatus::Ok && run.wait_for_restart.is_some();
+        if run.batch.is_some()
+            && !run.pause.is_zero()
+            && !has_paused
+            && self.report.results.is_running(name)
+        {
+            self.pausing = Some(name.to_vec());
+        }
         if self.format == Format::JsonLines {
             self.print_line(&json::result_line(name, &result));
             result = RunResult::new(result.status, "");

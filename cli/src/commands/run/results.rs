@@ -73,6 +73,11 @@ impl Results {
         self.open.contains_key(name)
     }
 
+    /// Returns `true` if a member has yet to start.
+    pub(super) fn has_waiting(&self) -> bool {
+        self.open.len() > self.running.len()
+    }
+
     pub(super) fn is_running(&self, name: &[u8]) -> bool {
         self.open
             .get(name)
