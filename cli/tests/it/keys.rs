@@ -82,7 +82,11 @@ fn a_rotation_removes_more_keys_than_fit_into_an_answer() {
     assert!(status.ends_with(&words), "{status}");
 
     let text = one.ask(&["keys", "-rotate", NEW, "-grace", "0s", "-patience", "5s"]);
-    assert_eq!(text.matches("==> Installing it").count(), 1, "{text}");
+    assert_eq!(
+        text.matches("==> Installing the new key").count(),
+        1,
+        "{text}"
+    );
     assert!(
         text.ends_with("==> Rotated: 1 members have only this key; 30 other keys were removed\n"),
         "{text}"
@@ -101,7 +105,7 @@ fn a_key_is_not_used_as_long_as_somebody_who_failed_could_not_come_back() {
     );
     // At this point the first agent may list n3 as alive or as failed, so the reason varies.
     assert!(
-        code == Some(1) && text.contains("==> Installing it: "),
+        code == Some(1) && text.contains("==> Installing the new key: "),
         "{text}"
     );
     wait_for_members([&one, &two], "n1 alive, n2 alive, n3 failed");
@@ -134,7 +138,10 @@ fn a_rotation_needs_one_key_that_is_one_and_a_keyring() {
     let (code, text) = run(one, &["keys", "-rotate", NEW, "-use", NEW]);
     assert_eq!(
         (code, text.as_str()),
-        (Some(1), "-rotate and -status go with no other operation\n")
+        (
+            Some(1),
+            "-rotate and -status cannot be combined with other operations\n"
+        )
     );
     let (code, text) = run(one, &["keys", "-rotate", NEW, "-grace", "-1s"]);
     assert_eq!(
@@ -144,12 +151,9 @@ fn a_rotation_needs_one_key_that_is_one_and_a_keyring() {
     let (code, text) = run(one, &["keys", "-status"]);
     assert_eq!(code, Some(1));
     insta::assert_snapshot!("keys_status_without", text);
-    let (code, text) = run(one, &["keys", "-rotate", NEW, "-patience", "0s"]);
-    assert_eq!(code, Some(1));
-    assert!(
-        text.contains("n1, n2, n3 (3/3 nodes reported failure)"),
-        "{text}"
-    );
+    let (code, text) = run(one, &["keys", "-rotate", NEW]);
+    assert_eq!((code, text.lines().count()), (Some(1), 2), "{text}");
+    assert!(text.contains("To enable encryption"), "{text}");
 }
 
 /// An agent of HashiCorp's Serf takes part in a rotation, but cannot report the keys of each
@@ -165,8 +169,7 @@ fn members_of_the_original_rotate_too() {
     let theirs = Agent::start_program(original, net, 12, "n2", &joining);
     wait_for_members([&ours, &theirs], "n1 alive, n2 alive");
     let (code, text) = run(&theirs, &["keys", "-status"]);
-    let why =
-        "Unsupported command: the agent is none of Villein's, and cannot tell who has which keys";
+    let why = "Unsupported command: only a Villein agent can list the keys of each member";
     assert_eq!(
         (code, text.lines().last()),
         (

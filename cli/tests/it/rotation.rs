@@ -49,7 +49,7 @@ fn without_patience_each_step_is_tried_once() {
     ];
     let (run, bodies) = against(steps, &["keys", "-rotate", NEW, "-patience=0s"]);
     assert_eq!(*bodies[2].field("Key"), text(NEW));
-    let end = "Error rotating keys: Installing it: not all members have done it: n1, n2, n3\n";
+    let end = "Error rotating keys: could not install the new key on n1, n2, n3\n";
     assert!(failure(run).ends_with(end));
 }
 

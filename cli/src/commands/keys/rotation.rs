@@ -20,6 +20,9 @@ const AGAIN: Duration = Duration::from_secs(1);
 /// about 20 keys.
 const KEYS_PER_PASS: usize = 32;
 
+const NOT_ENCRYPTED: &str = "gossip is not encrypted, so there is no key to replace. To enable encryption, \
+    restart every agent with the same key in -keyring-file or -encrypt";
+
 /// A key rotation in progress.
 pub(super) struct Rotation {
     pub(super) client: Client,
@@ -50,15 +53,25 @@ impl Rotation {
             "==> Rotating to key {fingerprint} (fingerprint); if this is interrupted, repeat the command"
         ));
         let lacking = |status: &KeyStatus, is_confirmed| status.lacking(&text, is_confirmed);
-        let installed = self.step("Installing it", KeyOperation::Install, &text, lacking)?;
+        let installed = self.step(
+            ("Installing", "install"),
+            KeyOperation::Install,
+            &text,
+            lacking,
+        )?;
         if !installed.not_using(&text).is_empty() {
             self.nobody_is_away()?;
         }
         let not_using = |status: &KeyStatus, _| status.not_using(&text);
-        let primary = self.step("Using it", KeyOperation::Use, &text, not_using)?;
+        let primary = self.step(
+            ("Switching to", "switch to"),
+            KeyOperation::Use,
+            &text,
+            not_using,
+        )?;
         if !self.grace.is_zero() && !primary.others(&text).is_empty() {
             self.form.progress(format!(
-                "==> Keeping the old key for {:?}: messages in flight may need it",
+                "==> Keeping the old key for {:?} so that packets in flight can be decrypted",
                 self.grace
             ));
             pause(self.grace);
@@ -122,7 +135,7 @@ impl Rotation {
     /// the last attempt.
     fn step(
         &mut self,
-        what: &str,
+        (doing, verb): (&str, &str),
         operation: KeyOperation,
         key: &[u8],
         missing: impl Fn(&KeyStatus, bool) -> Vec<String>,
@@ -131,14 +144,17 @@ impl Rotation {
         let mut last = None;
         loop {
             let status = KeyStatus::ask(&mut self.client)?;
+            if status.is_unencrypted() {
+                return Err(NOT_ENCRYPTED.to_owned());
+            }
             let waits_for = missing(&status, last == Some(true));
             if waits_for.is_empty() && status.error().is_none() {
                 return Ok(status);
             }
             if last.is_some() && start.elapsed() >= self.patience {
-                let mut problem = format!("{what}: not all members have done it");
+                let mut problem = format!("could not {verb} the new key");
                 if !waits_for.is_empty() {
-                    problem += &format!(": {}", waits_for.join(", "));
+                    problem += &format!(" on {}", waits_for.join(", "));
                 }
                 problem.extend(status.error().map(|error| format!(" ({error})")));
                 return Err(problem);
@@ -149,7 +165,7 @@ impl Rotation {
                 pause(AGAIN);
             }
             self.form.progress(format!(
-                "==> {what}: {} of {} members remaining",
+                "==> {doing} the new key: {} of {} members remaining",
                 waits_for.len(),
                 status.asked()
             ));
@@ -186,14 +202,14 @@ impl Rotation {
             if !left.is_empty() {
                 let left = left.join(", ");
                 self.form.progress(format!(
-                    "==> Not running: {left}. To come back, copy the keyring file of another member"
+                    "==> Not running: {left}. Before starting them, copy another member's keyring file to them"
                 ));
             }
             return Ok(());
         }
         Err(format!(
-            "the new key is installed, and not used yet: {} failed, and could not come back without it; \
-             repeat the command when it is back, or after force-leave if it is not to come back",
+            "the new key is installed but not in use yet, because failed members could not rejoin without it: {}. \
+             Repeat the command once they are back, or after removing them with 'serf force-leave'",
             away.join(", ")
         ))
     }

@@ -13,6 +13,8 @@ use crate::table;
 
 /// Start of the message from a member whose key list is incomplete (serf/internal_query.go).
 const CUT: &[u8] = b"truncated key list response";
+/// End of the message from a member without a keyring.
+const UNENCRYPTED: &[u8] = b"(encryption not enabled)";
 
 /// The keys of all members, as far as they have responded.
 pub(super) struct KeyStatus {
@@ -39,17 +41,18 @@ impl KeyStatus {
     /// # Errors
     /// Returns the agent's error message if it cannot send the request.
     pub(super) fn ask(client: &mut Client) -> Result<Self, String> {
-        let (error, mut report) = client.keys(KeyOperation::Status, Vec::new()).map_err(
-            |error| match error {
-                RpcError::Refused(text) if text == texts::UNSUPPORTED_COMMAND.as_bytes() => {
-                    format!(
-                        "{}: the agent is none of Villein's, and cannot tell who has which keys",
-                        lossy(&text)
-                    )
-                }
-                other => other.to_string(),
-            },
-        )?;
+        let (error, mut report) =
+            client
+                .keys(KeyOperation::Status, Vec::new())
+                .map_err(|error| match error {
+                    RpcError::Refused(text) if text == texts::UNSUPPORTED_COMMAND.as_bytes() => {
+                        format!(
+                            "{}: only a Villein agent can list the keys of each member",
+                            lossy(&text)
+                        )
+                    }
+                    other => other.to_string(),
+                })?;
         let mut members = BTreeMap::new();
         for (node, keys) in report.rings.take().unwrap_or_default() {
             members.insert(node, keys.map_or(Answer::Nothing, Answer::Keys));
@@ -73,6 +76,13 @@ impl KeyStatus {
     /// Returns the error if not all members have responded with their keys.
     pub(super) fn error(&self) -> Option<&str> {
         self.error.as_deref()
+    }
+
+    /// Returns `true` if gossip is not encrypted. One member's claim is not enough while others
+    /// have keys.
+    pub(super) fn is_unencrypted(&self) -> bool {
+        let says_so = |answer: &Answer| matches!(answer, Answer::Words(words) if words.ends_with(UNENCRYPTED));
+        self.members.values().any(says_so) && self.members.values().all(|it| it.keys().is_empty())
     }
 
     /// Returns the members that are not known to have `key`. After all have confirmed its
