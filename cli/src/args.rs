@@ -13,6 +13,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, Parser};
 
 use crate::go;
 use crate::go::number::parse_bool;
+use crate::output::shown;
 use villein::daemon::sys::os_string;
 
 /// Error for an invalid command line. `Display` is Go's message.
@@ -45,7 +46,7 @@ impl FlagError {
 
     /// Returns the message for stderr. Returns `None` for a request for help.
     pub(crate) fn line(&self) -> Option<String> {
-        (*self != Self::Help).then(|| self.to_string())
+        (*self != Self::Help).then(|| shown(self.to_string().as_bytes()))
     }
 }
 
@@ -61,19 +62,9 @@ pub(crate) fn matches(
     command: Command,
     words: &[OsString],
 ) -> Result<(ArgMatches, Vec<OsString>), FlagError> {
-    // The program's name and arguments of the form `--flag=value`.
-    let mut for_clap = vec![OsString::from(command.get_name())];
-    let mut words = words.iter();
-    let operands = loop {
-        let Some(word) = words.next().filter(|word| *word != "--") else {
-            break Ok(words.cloned().collect());
-        };
-        match flag(&command, word, &mut words) {
-            Ok(Some(flag)) => for_clap.push(flag),
-            Ok(None) => break Ok(std::iter::once(word).chain(words).cloned().collect()),
-            Err(error) => break Err(error),
-        }
-    };
+    let Line { flags, operands } = split(&command, words);
+    let flags = flags.iter().map(Flag::for_clap);
+    let for_clap = Vec::from_iter(std::iter::once(command.get_name().into()).chain(flags));
     let boolean = |arg: Arg| {
         let default = arg
             .get_default_values()
@@ -93,7 +84,60 @@ pub(crate) fn matches(
         .map_err(|error| in_go_words(&error))?;
     // As in Go, an invalid value before this point takes precedence over the error that stopped the
     // parser.
-    Ok((matches, operands?))
+    Ok((matches, operands?.to_vec()))
+}
+
+/// A command line whose values have not been parsed yet.
+pub(crate) struct Line<'a, 'w> {
+    pub(crate) flags: Vec<Flag<'a>>,
+    /// The words after the flags, or the error that ended the flags.
+    pub(crate) operands: Result<&'w [OsString], FlagError>,
+}
+
+/// A flag on a command line.
+pub(crate) struct Flag<'a> {
+    pub(crate) arg: &'a Arg,
+    pub(crate) name: String,
+    pub(crate) value: OsString,
+    pub(crate) has_equals_sign: bool,
+}
+
+impl Flag<'_> {
+    fn for_clap(&self) -> OsString {
+        let mut word = OsString::from(format!("--{}=", self.name));
+        word.push(&self.value);
+        word
+    }
+}
+
+/// Splits the arguments into flags and operands.
+pub(crate) fn split<'a, 'w>(command: &'a Command, words: &'w [OsString]) -> Line<'a, 'w> {
+    let (mut flags, mut words) = (Vec::new(), words.iter());
+    let operands = loop {
+        let rest = words.as_slice();
+        let Some(word) = words.next().filter(|word| *word != "--") else {
+            break Ok(words.as_slice());
+        };
+        match flag(command, word, &mut words) {
+            Ok(Some(flag)) => flags.push(flag),
+            Ok(None) => break Ok(rest),
+            Err(error) => break Err(error),
+        }
+    };
+    Line { flags, operands }
+}
+
+/// Returns the name of the command's flag that a word spells, with or without a value.
+pub(crate) fn flag_named<'a>(command: &'a Command, word: &str) -> Option<&'a str> {
+    let name = word
+        .strip_prefix('-')?
+        .split('=')
+        .next()?
+        .trim_start_matches('-');
+    command
+        .get_arguments()
+        .flat_map(names)
+        .find(|it| *it == name)
 }
 
 /// Returns the flags among arguments that Go's parser would not reach, in the form `--flag=value`.
@@ -102,18 +146,21 @@ pub(crate) fn flags_in(command: &Command, words: &[OsString]) -> Vec<OsString> {
     let mut flags = Vec::new();
     let mut words = words.iter();
     while let Some(word) = words.next() {
-        flags.extend(flag(command, word, &mut words).unwrap_or_else(|_| Some(word.clone())));
+        match flag(command, word, &mut words) {
+            Ok(flag) => flags.extend(flag.as_ref().map(Flag::for_clap)),
+            Err(_) => flags.push(word.clone()),
+        }
     }
     flags
 }
 
-/// Converts an argument, and the next one if the flag needs a value, to the form `--flag=value`.
+/// Reads a flag from an argument, and from the next one if the flag needs a value.
 /// Returns `None` for an operand and for `--`.
-fn flag<'a>(
-    command: &Command,
+fn flag<'a, 'w>(
+    command: &'a Command,
     word: &OsStr,
-    rest: &mut impl Iterator<Item = &'a OsString>,
-) -> Result<Option<OsString>, FlagError> {
+    rest: &mut impl Iterator<Item = &'w OsString>,
+) -> Result<Option<Flag<'a>>, FlagError> {
     let body = match word.as_encoded_bytes() {
         b"-" | b"--" => return Ok(None),
         [b'-', b'-', body @ ..] | [b'-', body @ ..] => body,
@@ -143,9 +190,12 @@ fn flag<'a>(
         let value = value.to_string_lossy();
         return Err(FlagError::value(&name, &value, "not valid UTF-8"));
     }
-    let mut flag = OsString::from(format!("--{name}="));
-    flag.push(value);
-    Ok(Some(flag))
+    Ok(Some(Flag {
+        arg,
+        name: name.into(),
+        value,
+        has_equals_sign: body.contains(&b'='),
+    }))
 }
 
 /// Returns the flag's name and its aliases.

@@ -5,6 +5,7 @@ mod args;
 mod commands;
 mod go;
 mod help;
+mod mistakes;
 mod output;
 mod pages;
 #[doc(hidden)]
@@ -33,6 +34,15 @@ pub fn main() -> ExitCode {
     // not exit with 0 without having run.
     let is_run = words.first().is_some_and(|word| word == "run");
     if !is_run && words.iter().any(|word| word == "-v" || word == "--version") {
+        if let Some(entry) = ENTRIES
+            .iter()
+            .find(|it| words[0] == it.name && it.name != "version")
+        {
+            ui::warn(format!(
+                "-v and --version only print the version: 'serf {}' was not run",
+                entry.name
+            ));
+        }
         return commands::version::run(&[]);
     }
     let is_flag = |word: &OsString| word.as_encoded_bytes().starts_with(b"-");
@@ -44,11 +54,9 @@ pub fn main() -> ExitCode {
     let (Some(at), Some(command)) = (at, found) else {
         ui::complain(help::usage(&ENTRIES));
         let names = ENTRIES.map(|entry| entry.name);
-        if let Some(word) = words.first().filter(|word| !is_flag(word))
-            && let Some(name) = villein::daemon::settings::nearest(&word.to_string_lossy(), names)
-        {
-            ui::complain(format!("Did you mean 'serf {name}'?"));
-        }
+        mistakes::for_command(&words, &names)
+            .into_iter()
+            .for_each(ui::hint);
         // An unknown command is an error, even with a request for help.
         let is_asked_for = wants_help && at.is_none();
         return ExitCode::from(if is_asked_for { 0 } else { NO_SUCH_COMMAND });

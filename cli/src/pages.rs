@@ -222,8 +222,11 @@ mod tests {
     /// Writes the reference anew if it is out of date, and fails then.
     #[test]
     fn the_reference_lists_every_command() {
-        let mut text = "# Commands\n\nThese are the texts of `serf COMMAND -h`. All commands except `agent`, `demo`, `keygen` and `version` ask a running agent. \
-            They exit\nwith 0 if they succeed, and with 1 if not. `serf health` has exit codes of its own, and an unknown command exits with 127.\n\nAn agent exits with 0 \
+        let mut text = "# Commands\n\nThese are the texts of `serf COMMAND -h`. All commands except `agent`, `demo`, `keygen`, `version` and `xray` need a running agent.\n\
+            Commands exit with 0 on success and 1 on an error. `health`, `run`, `why` and `xray` have further exit codes, listed below, and an unknown command\n\
+            exits with 127. As in Serf, `force-leave` exits with 0 even if no member has the name, and `query` even if nobody responds.\n\n\
+            Put flags before all other arguments, and give a boolean flag its value with an equals sign: `-coalesce=false`. Likely mistakes get a warning on\n\
+            standard error. To send a name or payload that looks like a flag or a boolean, put `--` before the name.\n\nAn agent exits with 0 \
             after a leave, and with 1 if it cannot start, stops without a leave, or loses a vote about its name.\n"
             .to_owned();
         for entry in ENTRIES {

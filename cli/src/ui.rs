@@ -1,10 +1,10 @@
-//! Console output. Results and errors go to stdout, as in the original; only help and usage go to
-//! stderr.
+//! Console output. Results and errors go to stdout, as in the original; help, usage, warnings
+//! and hints go to stderr.
 
 use std::io::{self, Write};
 
-use villein::daemon::escape_lines;
 use villein::daemon::sys::die_of_broken_pipe;
+use villein::daemon::{escape_line, escape_lines};
 
 /// Prints text and a newline on stdout. Control characters other than line breaks and tabs are
 /// escaped, because much of the text comes from peers. Names must go through `escape_line` first.
@@ -20,6 +20,18 @@ pub(crate) fn print_exact(text: impl AsRef<[u8]>) {
 /// Prints text and a newline on stderr.
 pub(crate) fn complain(text: impl AsRef<[u8]>) {
     write_line(io::stderr().lock(), text.as_ref());
+}
+
+/// Warns on stderr that a command may not do what was meant.
+pub(crate) fn warn(text: impl AsRef<str>) {
+    complain(escape_line(
+        format!("Warning: {}", text.as_ref()).as_bytes(),
+    ));
+}
+
+/// Says on stderr what to do about an error.
+pub(crate) fn hint(text: impl AsRef<str>) {
+    complain(escape_line(format!("Hint: {}", text.as_ref()).as_bytes()));
 }
 
 /// Writes a line. Ends the process with SIGPIPE if the reader has closed the pipe, as other

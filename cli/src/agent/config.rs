@@ -626,7 +626,7 @@ mod tests {
                     "-replay", "true", "-tag", "a=b", "x", "-tag=c=d", "-nosuch", "-syslog",
                 ],
                 "Ignoring the argument 'true' and the flags after it, which have no effect: -tag, -nosuch, -syslog. \
-                 A switch takes its value as in -rejoin=true",
+                 A boolean flag takes its value as in -rejoin=true",
             ),
             (
                 &["--", "-node=x"],

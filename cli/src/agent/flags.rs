@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 
-use crate::args::names;
+use crate::args::{flag_named, names};
 use crate::go::number::{parse_bool, parse_int};
 use villein::daemon::settings::nearest;
 use villein::daemon::settings::{Setting, Settings, Slot};
@@ -45,7 +45,11 @@ pub(crate) fn command() -> Command {
                 .help(setting.help());
             let default = Some(setting.default()).filter(|default| !default.is_empty());
             match settings.slot(&setting) {
-                Slot::Switch(_) | Slot::Toggle(_) => arg.value_parser(parse_bool),
+                Slot::Switch(_) => arg.value_parser(parse_bool),
+                // The flag is the opposite of its key.
+                Slot::Toggle(_) => arg
+                    .value_parser(parse_bool)
+                    .help(format!("Disable {}", setting.help().to_lowercase())),
                 Slot::Integer(_) | Slot::Positive(_) => {
                     arg.value_parser(parse_int).default_values(default)
                 }
@@ -110,6 +114,8 @@ pub(crate) fn hint(wrong: &str) -> String {
         }
         Some(setting) => Some(setting.flag_name()),
         None if wrong == "port" => Some("bind=ADDRESS:PORT"),
+        // Consul's name for it.
+        None if wrong == "node-meta" => Some("tag"),
         None => nearest(wrong, names),
     };
     meant
@@ -121,12 +127,7 @@ pub(crate) fn hint(wrong: &str) -> String {
 /// value is unset.
 pub(crate) fn swallowed(matches: &ArgMatches) -> Vec<String> {
     let command = command();
-    let names: Vec<&str> = command.get_arguments().flat_map(names).collect();
-    let is_flag = |value: &str| {
-        let name = value.split('=').next().unwrap_or_default();
-        name.strip_prefix('-')
-            .is_some_and(|name| names.contains(&name.strip_prefix('-').unwrap_or(name)))
-    };
+    let is_flag = |value: &str| flag_named(&command, value).is_some();
     let mut notes = Vec::new();
     for setting in Setting::all().filter(|setting| !setting.flag.is_empty()) {
         let is_path = matches!(Settings::default().slot(&setting), Slot::File(_));

@@ -169,7 +169,7 @@ fn listener(addr: &str) -> Result<Option<SocketAddr>, String> {
 /// be this agent's.
 fn socket_file_problem(path: &Path) -> Option<String> {
     if path.as_os_str().is_empty() {
-        return Some("write a path behind unix:".to_owned());
+        return Some("write a path after unix:".to_owned());
     }
     if let Err(problem) = socket_file::check_path(path) {
         return Some(format!("listen unix {}: {problem}", path.display()));

@@ -40,7 +40,7 @@ pub(crate) fn warn(operands: &[OsString], config: &mut AgentConfig) -> Result<()
     let remedy = match &*word {
         "" => "A variable in quotes may be empty",
         "--" => "Remove it",
-        "true" | "false" => "A switch takes its value as in -rejoin=true",
+        "true" | "false" => "A boolean flag takes its value as in -rejoin=true",
         _ => "Remove it, or write a flag before it",
     };
     let flags = hidden.names.join(", ");

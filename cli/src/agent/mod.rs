@@ -21,5 +21,5 @@ pub(crate) use self::kept::{Kept, TAGS_TWICE, encode_keys, encode_tags, tags_twi
 pub(crate) use self::listing::listing;
 pub(crate) use self::merge::{Origin, Origins};
 pub(crate) use self::plan::{StartPlan, check_serf, check_tags, log_level, plan};
-pub(crate) use self::remedies::Refusal;
+pub(crate) use self::remedies::{Refusal, port_in_use, target_problem};
 pub(crate) use villein::daemon::settings::{Mark, Setting, Settings, Slot, tag_pair};

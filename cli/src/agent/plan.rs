@@ -116,7 +116,7 @@ pub(crate) fn plan(settings: &Settings) -> Result<StartPlan, Refusal> {
     let resolve = |key, text| {
         address::resolve(text).map_err(|error| {
             let message = format!("Invalid {key} address: {error}");
-            Refusal::with_remedy(key, message, remedies::address(text))
+            Refusal::with_remedy(key, message, remedies::address(key, text))
         })
     };
     let mut bind = resolve("bind", &settings.bind)?;
@@ -171,12 +171,19 @@ pub(crate) fn plan(settings: &Settings) -> Result<StartPlan, Refusal> {
         ));
     }
     if !settings.metrics_addr.is_empty() && !settings.metrics_addr.contains(':') {
+        let text = &settings.metrics_addr;
+        let remedy = match text.parse::<u16>() {
+            Ok(port) => format!("Write it with a host, like 127.0.0.1:{port}"),
+            _ if text.contains('.') || text == "localhost" => {
+                format!("Write it with a port, like {text}:7374")
+            }
+            _ => {
+                "Write HOST:PORT, like 127.0.0.1:7374, or omit it to disable the server".to_owned()
+            }
+        };
         return Err(Refusal::of(
             "metrics_addr",
-            format!(
-                "Invalid metrics_addr: {0}. Write it with a port, like {0}:7374",
-                settings.metrics_addr
-            ),
+            format!("Invalid metrics_addr: {text}. {remedy}"),
         ));
     }
     let rpc_auth = rpc_token(settings, &mut notices)?;

@@ -13,13 +13,13 @@ const HEAD: &str = "\
 # Profiles and settings of the protocol
 
 `-profile` (config key `profile`) selects these values: `lan` for hosts in one place, `wan` for distant sites, and `local` for agents on one machine.
-All agents of a cluster should have the same profile. A key of the agent replaces a single value, and one that begins with `disable_` switches
-it off. The keys of scenarios belong into `config = { … }` (scenarios/README.md).
+All agents of a cluster should have the same profile. To override one value, set its agent key in a configuration file. Keys that
+start with `disable_` are inverted: `true` turns the feature off. In the simulator, set the scenario key in `config = { … }` (scenarios/README.md).
 
 `probe_timeout` must be below `probe_interval`, and `suspicion_mult` at most 10 unless a scenario sets `confirmations_needed`. A time of zero is shown as
 `off`. In an agent's files, 0 keeps the default, and a negative time sets zero (1 s for `reconnect_interval` and `broadcast_timeout`).
 
-| | Key of the agent | Key of scenarios | Range | lan | wan | local |
+| | Agent key | Scenario key | Range | lan | wan | local |
 |---|---|---|---|---|---|---|
 ";
 
@@ -27,7 +27,8 @@ const SIZES: &str = "
 ## Times that grow with the cluster
 
 A member that does not answer is suspected first. If its host does not refuse connections, as after a loss of power, it is reported when the suspicion ends. That takes
-the shorter time if enough other members get no answer either, and at most the longer one. The page about recovery has the formulas, and the times of all cases.
+the shorter time if enough other members get no answer either, and at most the longer one. docs/reliability.md has typical times, and
+docs/internals/failure-detection.md the formulas.
 
 | | Members | lan | wan | local |
 |---|---|---|---|---|
@@ -76,7 +77,7 @@ fn reference() -> String {
     }
     for members in [10, 100, 1_000, 10_000] {
         page.push_str(&row(
-            &format!("Time between two exchanges of the whole member list | {members}"),
+            &format!("Time between push/pulls | {members}"),
             |profile| {
                 text(push_pull_interval(
                     SwimConfig::new(profile).push_pull_interval,

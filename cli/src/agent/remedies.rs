@@ -1,7 +1,7 @@
 //! Errors about settings, with the file or flag that sets them, and what would be right.
 
 use std::io::ErrorKind;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 use std::path::Path;
 
 use villein::daemon::{EventKind, StartError, os_error};
@@ -159,7 +159,7 @@ pub(crate) fn of_handler(refusal: String, handler: &str, origin: Option<&Origin>
         _ if is_variable => {
             format!("the first '=' ends the filter. For all events, write '*={handler}'")
         }
-        _ if is_event(wrong.trim()) => format!("remove the blank beside '{}'", wrong.trim()),
+        _ if is_event(wrong.trim()) => format!("remove the whitespace around '{}'", wrong.trim()),
         Some(name) => format!("did you mean '{name}'?"),
         None => "write events and a script, like member-join=./joined.sh".to_owned(),
     };
@@ -212,7 +212,8 @@ pub(crate) fn join_targets(settings: &Settings, origins: &Origins) -> Vec<String
     targets.filter_map(note).collect()
 }
 
-fn target_problem(target: &str) -> Option<String> {
+/// Returns what is wrong with a join target, as the rest of a sentence about it.
+pub(crate) fn target_problem(target: &str) -> Option<String> {
     // The text before a slash is the name of a member.
     let is_network = target
         .split_once('/')
@@ -220,9 +221,13 @@ fn target_problem(target: &str) -> Option<String> {
     if target.is_empty() {
         Some("is empty: a variable may be unset".to_owned())
     } else if target != target.trim() && !target.trim().contains([',', ' ']) {
-        Some("has a blank or line break beside the address: remove it".to_owned())
+        Some("has whitespace around the address: remove it".to_owned())
     } else if target.contains([',', ' ']) {
         Some("is read as one address: write each address on its own".to_owned())
+    } else if target.parse::<u16>().is_ok() {
+        Some(format!(
+            "is read as a host name. For a port, write HOST:{target}"
+        ))
     } else if target.contains("://") || is_network {
         Some("must be HOST or HOST:PORT, without a slash".to_owned())
     } else {
@@ -247,15 +252,42 @@ pub(super) fn interfaces(wrong: &str) -> String {
     )
 }
 
-pub(super) fn address(text: &str) -> String {
-    if villein::daemon::address::interface_exists(text) {
+/// Returns a hint if the agent cannot start because one of its addresses is taken.
+pub(crate) fn port_in_use(error: &StartError) -> Option<String> {
+    let flags = match error {
+        StartError::Address(..) => "-bind (a second agent also needs its own -rpc-addr and -node)",
+        StartError::Rpc(_) => "-rpc-addr",
+        StartError::Http(_) => "-metrics-addr",
+        _ => return None,
+    };
+    let is_taken = error
+        .to_string()
+        .ends_with(&os_error(&ErrorKind::AddrInUse.into()));
+    is_taken.then(|| {
+        format!("is another agent running? Stop it, or choose another address with {flags}")
+    })
+}
+
+/// Returns the remedy for an invalid value of `bind` or `advertise`.
+pub(super) fn address(key: &str, text: &str) -> String {
+    match text.parse::<u16>() {
+        Ok(port) if key == "bind" => return format!("to set only the port, write :{port}"),
+        Ok(port) => return format!("write this host's address before the port, as in HOST:{port}"),
+        Err(_) => (),
+    }
+    // `interface_exists` takes any number for the index of an interface.
+    if villein::daemon::address::interface_names()
+        .iter()
+        .any(|name| name == text)
+    {
         return format!("'{text}' is a network interface: set 'interface' (-iface) to it instead");
     }
-    if text.matches(':').count() > 1 && !text.starts_with('[') {
-        return format!(
-            "write an IPv6 address in brackets, like [{}]",
-            text.trim_matches(['[', ']'])
-        );
+    if text
+        .split('%')
+        .next()
+        .is_some_and(|ip| ip.parse::<Ipv6Addr>().is_ok())
+    {
+        return format!("write an IPv6 address in brackets, like [{text}]");
     }
     "write HOST, HOST:PORT or [IPV6]:PORT, with a port from 0 to 65535".to_owned()
 }
@@ -266,9 +298,9 @@ pub(crate) fn key(text: &str) -> String {
     match decode_base64(text.as_bytes()) {
         Ok(bytes) => format!("this key has {} bytes: {NEW}", bytes.len()),
         Err(_) if decode_base64(text.trim().as_bytes()).is_ok() => {
-            "remove the blank beside the key".to_owned()
+            "remove the whitespace around the key".to_owned()
         }
-        Err(_) => format!("this is no key in base64: {NEW}"),
+        Err(_) => format!("this is not a base64 key: {NEW}"),
     }
 }
 
@@ -331,9 +363,10 @@ mod tests {
             ("http://127.0.0.1", "without a slash"),
             ("127.0.0.1/24", "without a slash"),
             ("127.0.0.1:99999", "is invalid: "),
+            ("7946", "write HOST:7946"),
             ("", "a variable may be unset"),
-            ("127.0.0.1 ", "has a blank or line break beside the address"),
-            ("web1\r", "has a blank or line break beside the address"),
+            ("127.0.0.1 ", "has whitespace around the address"),
+            ("web1\r", "has whitespace around the address"),
             ("web1 web2 ", "is read as one address"),
         ] {
             assert!(
@@ -356,11 +389,11 @@ mod tests {
     #[test]
     fn an_interface_is_no_address() {
         assert_eq!(
-            address("lo"),
+            address("bind", "lo"),
             "'lo' is a network interface: set 'interface' (-iface) to it instead"
         );
         assert_eq!(
-            address("::1"),
+            address("bind", "::1"),
             "write an IPv6 address in brackets, like [::1]"
         );
     }
@@ -394,14 +427,14 @@ mod tests {
     #[test]
     fn a_blank_in_the_filter_of_a_handler_is_named() {
         let remedy = of_handler(String::new(), "member-join, member-leave=./x.sh", None);
-        assert_eq!(remedy, "\n    remove the blank beside 'member-leave'");
+        assert_eq!(remedy, "\n    remove the whitespace around 'member-leave'");
     }
 
     #[test]
     fn the_cure_for_a_key_depends_on_what_is_wrong_and_does_not_show_it() {
         assert_eq!(
             key("MDEyMzQ1Njc4OWFiY2RlZg== "),
-            "remove the blank beside the key"
+            "remove the whitespace around the key"
         );
         assert_eq!(
             key("YWJj"),
@@ -409,7 +442,7 @@ mod tests {
         );
         assert_eq!(
             key("secret!"),
-            "this is no key in base64: 'serf keygen' prints a valid one"
+            "this is not a base64 key: 'serf keygen' prints a valid one"
         );
     }
 }

@@ -22,6 +22,7 @@ use crate::agent::{
     Slot, StartPlan, TAGS_TWICE, banner, duration, encode_keys, encode_tags, log_level,
 };
 use crate::args::FlagError;
+use crate::mistakes::{Operands, point_out};
 use crate::{help, ui};
 
 /// Loads the configuration and runs the agent.
@@ -29,6 +30,10 @@ pub(crate) fn run_command(words: &[OsString]) -> ExitCode {
     if let Some(code) = first_process::run_below() {
         return code;
     }
+    point_out(agent::command, Operands::Logged, words, load_and_run)
+}
+
+fn load_and_run(words: &[OsString]) -> ExitCode {
     match AgentConfig::load(words) {
         Ok(config) => run(config, words.to_vec()),
         Err(ConfigError::Refused(refusal)) => fail(&refusal),
@@ -133,7 +138,11 @@ fn run(config: AgentConfig, words: Vec<OsString>) -> ExitCode {
     let public = hide_secrets(&settings, &RandomState::new());
     let agent = match Driver::start(options(settings, live, plan, kept, words)) {
         Ok(agent) => agent,
-        Err(error) => return refuse(&notes, Refusal::of_start(&error, &public), &origins),
+        Err(error) => {
+            let code = refuse(&notes, Refusal::of_start(&error, &public), &origins);
+            agent::port_in_use(&error).into_iter().for_each(ui::hint);
+            return code;
+        }
     };
     let exit = agent.run();
     if exit == Exit::BrokenPipe {
@@ -199,6 +208,8 @@ fn show(
         .iter()
         .for_each(|problem| ui::print(format!("==> {problem}")));
     if problems.is_empty() {
+        // Scripts read the settings from standard output.
+        ui::complain("OK: the configuration is valid");
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE

@@ -6,6 +6,7 @@ use clap::Parser;
 use villein::daemon::rpc::protocol::Request;
 
 use super::{ClientCommand, Failure, name_and_payload};
+use crate::mistakes::Operands;
 use crate::rpc::{Client, RpcArgs};
 use crate::ui;
 
@@ -16,7 +17,7 @@ use crate::ui;
 #[command(override_usage = "serf event [options] name payload")]
 #[command(after_help = "serf event deploy 1.2.3\nserf event -coalesce=false restart web")]
 pub(crate) struct Event {
-    /// Let members keep only the last of several events with this name
+    /// If several events with this name arrive in quick succession, handle only the last
     #[arg(long, default_value_t = true)]
     coalesce: bool,
     #[command(flatten)]
@@ -24,6 +25,8 @@ pub(crate) struct Event {
 }
 
 impl ClientCommand for Event {
+    const OPERANDS: Operands = Operands::Payload;
+
     fn run(self, operands: Vec<OsString>) -> Result<(), Failure> {
         let (name, payload) = name_and_payload(operands, "An event name must be specified.")?;
         let shown = name.to_string_lossy().into_owned();

@@ -8,8 +8,8 @@ use villein::daemon::rpc::protocol::Request;
 use super::{ClientCommand, Failure, explain_strangers};
 use crate::rpc::{Client, RpcArgs};
 
-/// Changes a failed member to "left", so that the other members hardly ever try to reconnect to it.
-/// A running member rejects this and stays in the cluster, also after an outage.
+/// Changes a failed member to "left", so that the other members rarely try to reconnect to it.
+/// A running member rejects this and stays in the cluster, even after an outage.
 #[derive(Debug, Parser)]
 #[command(
     about = "Forces a member of the cluster to enter the \"left\" state",
@@ -18,7 +18,7 @@ use crate::rpc::{Client, RpcArgs};
 #[command(override_usage = "serf force-leave [options] name")]
 #[command(after_help = "serf force-leave web1\nserf force-leave -prune web1")]
 pub(crate) struct ForceLeave {
-    /// Also remove the member from the member list, for good: after an outage it is not contacted
+    /// Also remove the member from the member list, and never try to reconnect to it
     #[arg(long)]
     prune: bool,
     #[command(flatten)]

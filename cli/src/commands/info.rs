@@ -9,6 +9,7 @@ use villein::daemon::rpc::protocol::Stats;
 use villein_core::compact_sort::CompactSort as _;
 
 use super::{ClientCommand, Failure};
+use crate::mistakes::Operands;
 use crate::output::{self, Output, OutputArgs, lossy, object};
 use crate::rpc::{Client, RpcArgs};
 
@@ -25,6 +26,8 @@ pub(crate) struct Info {
 }
 
 impl ClientCommand for Info {
+    const OPERANDS: Operands = Operands::Ignored("To ask another agent, use -rpc-addr");
+
     fn run(self, _operands: Vec<OsString>) -> Result<(), Failure> {
         let mut stats = Client::connect(&self.rpc)?.stats()?;
         stats.compact_sort();

@@ -5,10 +5,12 @@ use std::ffi::OsString;
 use clap::Parser;
 
 use super::{ClientCommand, Failure};
+use crate::agent::target_problem;
 use crate::rpc::{Client, RpcArgs};
 use crate::ui;
 
-/// Makes the agent join a cluster through one or more of its members. One response is enough.
+/// Makes the agent join a cluster through one or more of its members. It succeeds if any of them
+/// responds.
 #[derive(Debug, Parser)]
 #[command(about = "Tell Serf agent to join cluster", long_about)]
 #[command(override_usage = "serf join [options] address ...")]
@@ -32,12 +34,17 @@ impl ClientCommand for Join {
                 "At least one address to join must be specified.",
             ));
         }
+        let hints = Vec::from_iter(operands.iter().filter_map(|word| {
+            let target = word.to_str().filter(|word| !word.starts_with('-'))?;
+            Some(format!("'{target}' {}", target_problem(target)?))
+        }));
         let addresses = operands
             .into_iter()
             .map(OsString::into_encoded_bytes)
             .collect();
         let mut client = Client::connect(&self.rpc)?;
         let contacted = client.join(addresses, self.replay).map_err(|error| {
+            hints.iter().for_each(ui::hint);
             let error = format!("Error joining the cluster: {error}");
             if error.lines().any(|line| line.ends_with(": EOF")) {
                 format!("{error}\n{CLOSED}")

@@ -3,13 +3,15 @@
 use std::ffi::OsString;
 
 use clap::Parser;
-use villein::daemon::rpc::protocol::Request;
+use villein::daemon::rpc::protocol::{Member, Request};
 
 use super::{ClientCommand, Failure};
-use crate::rpc::{Client, RpcArgs};
+use crate::output::shown;
+use crate::rpc::{Client, RpcArgs, statistic};
 use crate::ui;
 
 /// Makes the agent leave its cluster and exit. The other members see it as "left", not as "failed".
+/// To remove another member that has failed, use 'serf force-leave'.
 ///
 /// With the Debian package, the service starts again at the next boot. 'systemctl disable serf'
 /// prevents that.
@@ -26,9 +28,61 @@ pub(crate) struct Leave {
 }
 
 impl ClientCommand for Leave {
-    fn run(self, _operands: Vec<OsString>) -> Result<(), Failure> {
-        Client::connect(&self.rpc)?.perform("leaving", &Request::Leave)?;
+    fn run(self, operands: Vec<OsString>) -> Result<(), Failure> {
+        let mut client = Client::connect(&self.rpc)?;
+        if !operands.is_empty() {
+            check_target(&mut client, &operands)?;
+        }
+        client.perform("leaving", &Request::Leave)?;
         ui::print("Graceful leave complete");
         Ok(())
     }
+}
+
+/// Fails if an operand names another member. Serf ignores it, and stops the wrong agent (U-141).
+fn check_target(client: &mut Client, operands: &[OsString]) -> Result<(), Failure> {
+    let members = client
+        .members()
+        .map_err(|error| format!("Error leaving: {error}"))?;
+    let stats = client.stats()?;
+    let own = statistic(&stats, "agent", "name").unwrap_or_default();
+    let named = |word: &OsString| {
+        let word = word.as_encoded_bytes();
+        let found = members.iter().filter(|member| stands_for(word, member));
+        // Names can differ only in case, and members can share an IP address.
+        found.max_by_key(|member| (member.name == word, member.name == own))
+    };
+    let other = operands
+        .iter()
+        .filter_map(named)
+        .find(|member| member.name != own);
+    let own = shown(own);
+    if let Some(other) = other.map(|member| shown(&member.name)) {
+        ui::print(format!(
+            "Error leaving: this command would stop {own}, not {other}"
+        ));
+        ui::hint(format!(
+            "run 'serf leave' on {other}, or 'serf force-leave {other}' if it has failed"
+        ));
+        return Err(Failure::Shown);
+    }
+    if operands.iter().any(|word| named(word).is_none()) {
+        ui::warn(format!(
+            "ignoring the arguments. This command stops the agent that it connects to, which is {own}"
+        ));
+    }
+    Ok(())
+}
+
+/// Returns `true` if a word is the member's name in any case, or its address.
+fn stands_for(word: &[u8], member: &Member) -> bool {
+    let address = member.address();
+    let host = address.rsplit_once(':').map_or(&*address, |(host, _)| host);
+    [
+        &member.name[..],
+        address.as_bytes(),
+        host.trim_matches(['[', ']']).as_bytes(),
+    ]
+    .iter()
+    .any(|it| it.eq_ignore_ascii_case(word))
 }

@@ -9,6 +9,7 @@ use villein::daemon::rpc::protocol::{Member, Request};
 use villein_core::compact_sort::CompactSort as _;
 
 use super::{ClientCommand, Failure, explain_pattern, explain_tag_patterns, tag_map};
+use crate::mistakes::Operands;
 use crate::output::{self, Output, OutputArgs};
 use crate::rpc::{Client, RpcArgs};
 use crate::{table, ui};
@@ -42,16 +43,12 @@ pub(crate) struct Members {
 }
 
 impl ClientCommand for Members {
-    fn run(self, operands: Vec<OsString>) -> Result<(), Failure> {
-        if let Some(word) = operands.first() {
-            ui::complain(format!(
-                "Ignored '{}': to select a member, use -name",
-                word.to_string_lossy()
-            ));
-        }
+    const OPERANDS: Operands = Operands::Ignored("To select members, use -name, -status or -tag");
+
+    fn run(self, _operands: Vec<OsString>) -> Result<(), Failure> {
         let status = self.status.to_string_lossy();
         if !status.is_empty()
-            && status.bytes().all(|byte| byte.is_ascii_alphabetic())
+            && status.bytes().all(|byte| byte.is_ascii_alphanumeric())
             && !STATUSES.contains(&&*status)
         {
             ui::complain(format!(

@@ -31,7 +31,8 @@ use villein::daemon::{Signal, sys};
 use villein_core::go_regex::GoRegex;
 
 use crate::agent::tag_pair;
-use crate::output::lossy;
+use crate::mistakes::{self, Operands, point_out};
+use crate::output::shown;
 use crate::rpc::Client;
 use crate::{args, help, ui};
 
@@ -41,10 +42,24 @@ pub(crate) const ENTRIES: [Entry; 20] = [
     entry("demo", demo::Demo::command, demo::run),
     client::<event::Event>("event"),
     client::<force_leave::ForceLeave>("force-leave"),
-    entry("health", health::Health::command, health::run),
+    entry("health", health::Health::command, |words| {
+        point_out(
+            health::Health::command,
+            Operands::Ignored(""),
+            words,
+            health::run,
+        )
+    }),
     client::<info::Info>("info"),
     client::<join::Join>("join"),
-    entry("keygen", keygen::Keygen::command, keygen::run),
+    entry("keygen", keygen::Keygen::command, |words| {
+        point_out(
+            keygen::Keygen::command,
+            Operands::Ignored(""),
+            words,
+            keygen::run,
+        )
+    }),
     client::<keys::Keys>("keys"),
     client::<leave::Leave>("leave"),
     client::<members::Members>("members"),
@@ -52,9 +67,23 @@ pub(crate) const ENTRIES: [Entry; 20] = [
     client::<query::Query>("query"),
     client::<reachability::Reachability>("reachability"),
     client::<rtt::Rtt>("rtt"),
-    entry("run", run::RunArgs::command, run::run),
+    entry("run", run::RunArgs::command, |words| {
+        point_out(
+            run::RunArgs::command,
+            Operands::CheckedPayload,
+            words,
+            run::run,
+        )
+    }),
     client::<tags::Tags>("tags"),
-    entry("version", version::Version::command, version::run),
+    entry("version", version::Version::command, |words| {
+        point_out(
+            version::Version::command,
+            Operands::Ignored(""),
+            words,
+            version::run,
+        )
+    }),
     client::<why::Why>("why"),
     entry("xray", xray::Xray::command, xray::run),
 ];
@@ -80,6 +109,8 @@ const fn client<T: ClientCommand>(name: &'static str) -> Entry {
 
 /// A command that prints a result and ends. All but `demo` and `xray` connect to a running agent.
 trait ClientCommand: Parser {
+    const OPERANDS: Operands = Operands::Names;
+
     /// Runs the command and prints its result.
     fn run(self, operands: Vec<OsString>) -> Result<(), Failure>;
 }
@@ -150,7 +181,9 @@ fn tag_map(tags: Vec<OsString>) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, String> {
 /// or no member matches.
 fn explain_pattern(flag: &str, pattern: &[u8]) {
     if let Err(error) = GoRegex::new(pattern) {
-        ui::complain(format!("Invalid regular expression in {flag}: {error}"));
+        ui::complain(shown(
+            format!("Invalid regular expression in {flag}: {error}").as_bytes(),
+        ));
     }
 }
 
@@ -168,20 +201,29 @@ fn explain_strangers(client: &mut Client, names: &[Vec<u8>]) {
     {
         let is_stranger = |name: &&Vec<u8>| members.iter().all(|member| member.name != **name);
         for name in names.iter().filter(is_stranger) {
-            ui::complain(format!("No member has the name '{}'", lossy(name)));
+            ui::complain(format!("No member has the name '{}'", shown(name)));
         }
     }
 }
 
 /// Parses the flags of a command and runs it.
 fn run_client<T: ClientCommand>(words: &[OsString]) -> ExitCode {
+    point_out(T::command, T::OPERANDS, words, parse_and_run::<T>)
+}
+
+fn parse_and_run<T: ClientCommand>(words: &[OsString]) -> ExitCode {
     let parsed = args::parse::<T>(words).map_err(|error| {
         error.line().into_iter().for_each(ui::complain);
         Failure::Lost
     });
     match parsed.and_then(|(flags, operands)| flags.run(operands)) {
         Ok(()) => return ExitCode::SUCCESS,
-        Err(Failure::Said(sentence)) => ui::print(sentence),
+        Err(Failure::Said(sentence)) => {
+            ui::print(&sentence);
+            mistakes::for_rpc_error(&sentence)
+                .into_iter()
+                .for_each(ui::hint);
+        }
         Err(Failure::Shown) => {}
         Err(Failure::Faults) => return ExitCode::from(2),
         Err(Failure::Lost) => ui::print(help::command(&T::command())),

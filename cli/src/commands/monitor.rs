@@ -9,10 +9,11 @@ use villein_core::msgpack::Value;
 
 use super::{ClientCommand, Failure, exit_on_interrupt};
 use crate::go::literal::literal;
+use crate::mistakes::Operands;
 use crate::rpc::{Client, Record, RpcArgs};
 use crate::ui;
 
-/// Prints the agent's latest log lines, and new lines and events as they come. The log level is
+/// Prints the agent's recent log lines, then streams new lines and events. The log level is
 /// independent of the agent's own.
 #[derive(Debug, Parser)]
 #[command(about = "Stream logs from a Serf agent", long_about)]
@@ -30,6 +31,8 @@ pub(crate) struct Monitor {
 const AGENT_GONE: &str = "\nRemote side ended the monitor! This usually means that the\nremote side has exited or crashed.";
 
 impl ClientCommand for Monitor {
+    const OPERANDS: Operands = Operands::Ignored("");
+
     fn run(self, _operands: Vec<OsString>) -> Result<(), Failure> {
         let mut client = Client::connect(&self.rpc)?;
         // An interrupt is the normal way to end this command, so the exit code is 0.

@@ -19,6 +19,7 @@ use super::{
 };
 use crate::go::duration::parse_flag;
 use crate::go::number::parse_int;
+use crate::mistakes::Operands;
 use crate::output::{self, Form, Output, OutputArgs, lossy, shown};
 use crate::rpc::{Client, RpcArgs, Word};
 use crate::ui;
@@ -27,7 +28,8 @@ use crate::ui;
 const WORDS_WAITING_MAX: usize = 4_096;
 
 /// Sends a query to all members, or to those that match the filters. Prints acknowledgements and
-/// responses until the timeout. The regular expression of a tag may match any part of its value.
+/// responses until all have responded or the timeout expires. The regular expression of a tag
+/// may match any part of its value.
 #[derive(Debug, Parser)]
 #[command(about = "Send a query to the Serf cluster", long_about)]
 #[command(override_usage = "serf query [options] name payload")]
@@ -44,7 +46,7 @@ pub(crate) struct Query {
     /// Time to wait for responses, such as 15s (default depends on the cluster size)
     #[arg(long, value_name = "DURATION", value_parser = parse_flag, default_value = "0")]
     timeout: i64,
-    /// Request no acknowledgements
+    /// Do not request acknowledgements
     #[arg(long)]
     no_ack: bool,
     /// Also send each response through this many other members (0-255)
@@ -55,6 +57,8 @@ pub(crate) struct Query {
 }
 
 impl ClientCommand for Query {
+    const OPERANDS: Operands = Operands::Payload;
+
     fn run(self, operands: Vec<OsString>) -> Result<(), Failure> {
         let tags = tag_map(self.tag)?;
         let (name, payload) = name_and_payload(operands, "A query name must be specified.")?;

@@ -11,6 +11,7 @@ use villein::daemon::escape_line;
 use villein::daemon::rpc::protocol as rpc;
 
 use super::{ClientCommand, Failure, stopwatch, why};
+use crate::mistakes::Operands;
 use crate::output::{self, Form, Output, OutputArgs, lossy};
 use crate::rpc::{Client, RpcArgs};
 use crate::ui;
@@ -23,7 +24,7 @@ use crate::ui;
 pub(crate) struct Reachability {
     #[command(flatten)]
     output: OutputArgs,
-    /// Let all members ping each other, and print the table of links
+    /// Have all members ping each other, and print a table of links
     #[arg(long)]
     matrix: bool,
     /// Print each acknowledgement and the total time
@@ -45,6 +46,8 @@ Troubleshooting tips:
 * Verify networking equipment is functional";
 
 impl ClientCommand for Reachability {
+    const OPERANDS: Operands = Operands::Ignored("This command tests all members");
+
     fn run(self, _operands: Vec<OsString>) -> Result<(), Failure> {
         let form = self.output.form()?;
         let mut client = Client::connect(&self.rpc)?;

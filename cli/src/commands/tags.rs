@@ -6,6 +6,7 @@ use clap::Parser;
 use villein::daemon::rpc::protocol::Request;
 
 use super::{ClientCommand, Failure, tag_map};
+use crate::mistakes::Operands;
 use crate::rpc::{Client, RpcArgs};
 use crate::ui;
 
@@ -26,9 +27,19 @@ pub(crate) struct Tags {
 }
 
 impl ClientCommand for Tags {
+    const OPERANDS: Operands =
+        Operands::Ignored("Write -set KEY=VALUE or -delete KEY for each tag");
+
     fn run(self, _operands: Vec<OsString>) -> Result<(), Failure> {
         if self.set.is_empty() && self.delete.is_empty() {
             return Err(Failure::Lost);
+        }
+        if self
+            .delete
+            .iter()
+            .any(|key| key.as_encoded_bytes().contains(&b'='))
+        {
+            ui::warn("-delete takes only the key of a tag, without =VALUE");
         }
         let mut client = Client::connect(&self.rpc)?;
         let tags = tag_map(self.set)?.into_iter().collect();

@@ -146,7 +146,7 @@ fn a_check_finds_what_the_start_refuses_and_changes_nothing() {
         ("-join", "a:99999".to_owned(), "'start_join': 'a:99999': strconv.ParseUint: ".to_owned()),
         ("-metrics-addr", ":99999".to_owned(), "'metrics_addr': listen tcp: address 99999: invalid port".to_owned()),
         ("-rpc-addr", format!("unix:{directory}"), format!("'rpc_addr': listen unix {directory}: this is no socket")),
-        ("-rpc-addr", "unix:".to_owned(), "'rpc_addr': write a path behind unix:".to_owned()),
+        ("-rpc-addr", "unix:".to_owned(), "'rpc_addr': write a path after unix:".to_owned()),
         ("-rpc-addr", format!("unix:{}", "x".repeat(200)), "'rpc_addr': listen unix xxx".to_owned()),
         (
             "-advertise",

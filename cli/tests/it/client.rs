@@ -3,7 +3,7 @@
 use villein_testing::{Value, map, text};
 
 use crate::fake_agent::{self, Answer, FakeAgent, Step};
-use crate::serf::{Run, command, serf, transcript};
+use crate::serf::{Run, command, serf, transcript, without_hints};
 
 /// Runs a command against a fake agent that follows `steps` after the handshake. Returns the result
 /// and the request bodies.
@@ -34,7 +34,7 @@ pub(crate) fn success(run: Run) -> String {
 
 pub(crate) fn failure(run: Run) -> String {
     assert_eq!(
-        (run.code, run.stderr.as_str()),
+        (run.code, &*without_hints(&run.stderr)),
         (Some(1), ""),
         "{}",
         run.stdout
@@ -149,7 +149,7 @@ fn filters_that_cannot_match_are_explained() {
     for (words, hint) in [
         (
             &["members", "web1"][..],
-            "Ignored 'web1': to select a member, use -name\n",
+            "Warning: ignoring 'web1'. To select members, use -name, -status or -tag\n",
         ),
         (
             &["members", "-status=dead"],
@@ -376,7 +376,7 @@ fn leaving_waits_for_the_agents_word() {
     );
     let (run, _) = against(
         vec![Step::refused("leave", "Leave already in progress")],
-        &["leave", "ignored"],
+        &["leave"],
     );
     assert_eq!(failure(run), "Error leaving: Leave already in progress\n");
 }

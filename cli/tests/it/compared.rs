@@ -14,7 +14,8 @@ use crate::process::{Agent, Net, Process, Program, side_by_side, wait_for_member
 use crate::upgrade::earlier_release;
 
 /// Observations that differ on purpose from those of a release. The changelog has the reasons.
-const CHANGED: [(&str, &str); 8] = [
+const CHANGED: [(&str, &str); 9] = [
+    ("0.2.0", "leave with another name"),
     ("0.2.0", "serf run nothing"),
     ("0.2.0", "missed events, seed down"),
     ("0.2.0", "missed events, seed is itself"),
@@ -90,6 +91,17 @@ fn join_at_the_bound_port(program: &Program, net: Net) -> String {
     let advertise = format!("-advertise={}:17946", net.ip(12));
     let n2 = Agent::start_program(program.clone(), net, 12, "n2", &[&advertise]);
     format!("exit {:?}", n2.run(&["join", &n1.ip]).code)
+}
+
+/// Returns the exit code of `serf leave n2` at n1.
+fn leave_with_another_name(program: &Program, net: Net) -> String {
+    let n1 = Agent::start_program(program.clone(), net, 11, "n1", &[]);
+    let _n2 = Agent::start_program(program.clone(), net, 12, "n2", &["-join", &n1.ip]);
+    n1.wait_for_members("n1 alive, n2 alive");
+    format!(
+        "exit {:?}",
+        program.client(&n1.rpc_addr, &["leave", "n2"]).code
+    )
 }
 
 /// Returns the last line of a query with relays and responses of 2.7 kB, while datagrams from one
@@ -252,7 +264,10 @@ fn relays_rescue_a_large_response() {
 /// Returns the observations of all situations, by name.
 fn observe(program: &Program) -> BTreeMap<String, String> {
     let net = || Net::new().expect("the host has 127.0.0.0/8");
-    let situations: [(&str, &(dyn Fn() -> String + Sync)); 9] = [
+    let situations: [(&str, &(dyn Fn() -> String + Sync)); 10] = [
+        ("leave with another name", &|| {
+            leave_with_another_name(program, net())
+        }),
         ("missed events, seed down", &|| {
             missed_events(program, net(), 200)
         }),

@@ -69,7 +69,7 @@ fn damaged_files_are_refused_with_their_place() {
         (
             ["-keyring-file", &bad("k2", &format!("[\"{KEY}\",\n\"abc\"]"))],
             "Failed to decode key from keyring: illegal base64 data at input byte 0 (key 2 in DIR/k2)".to_owned(),
-            "DIR/k2:2: this is no key in base64: 'serf keygen' prints a valid one".to_owned(),
+            "DIR/k2:2: this is not a base64 key: 'serf keygen' prints a valid one".to_owned(),
         ),
     ];
     for (words, refusal, cure) in cases {

@@ -37,6 +37,7 @@ mod keys;
 mod killed;
 mod memory;
 mod metrics;
+mod mistakes;
 mod mixed;
 mod mixed_changes;
 mod monitor;

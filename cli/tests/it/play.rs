@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use villein_testing::Folder;
 
 use crate::process::{Net, Process, Program};
-use crate::serf::{Run, transcript, without_help, without_own_commands};
+use crate::serf::{Run, transcript, without_help, without_hints, without_own_commands};
 
 pub(crate) const MEMBER_JOIN: &str = "[INFO] agent: Received event: member-join\n";
 
@@ -204,7 +204,7 @@ impl Play {
             line == "No member has the name 'nosuch'\n"
                 || line.starts_with("Invalid regular expression in ")
         };
-        let stderr = without_own_commands(&run.stderr);
+        let stderr = without_own_commands(&without_hints(&run.stderr));
         let ours: String = stderr
             .split_inclusive('\n')
             .filter(|line| !is_hint(line))

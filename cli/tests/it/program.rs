@@ -1,7 +1,7 @@
 //! Usage, help, version, flags and operands: everything that needs no agent.
 
 use crate::process::{Program, original};
-use crate::serf::{command, serf, transcript, without_help, without_own_commands};
+use crate::serf::{command, serf, transcript, without_help, without_hints, without_own_commands};
 
 #[test]
 fn without_a_command_the_usage_goes_to_stderr_with_127() {
@@ -22,7 +22,7 @@ fn without_a_command_the_usage_goes_to_stderr_with_127() {
             (Some(127), ""),
             "{words:?}"
         );
-        assert_eq!(run.stderr, serf(&[]).stderr, "{words:?}");
+        assert_eq!(without_hints(&run.stderr), serf(&[]).stderr, "{words:?}");
     }
 }
 
@@ -82,7 +82,7 @@ fn the_version_begins_as_tools_expect_it_and_its_flag_works_anywhere() {
     ] {
         let run = serf(words);
         assert_eq!(
-            (run.code, run.stdout.as_str(), run.stderr.as_str()),
+            (run.code, run.stdout.as_str(), &*without_hints(&run.stderr)),
             (Some(0), &*expected, ""),
             "{words:?}"
         );
@@ -94,7 +94,7 @@ fn a_misspelled_command_is_answered_with_the_most_similar_one() {
     assert!(
         serf(&["memebers"])
             .stderr
-            .ends_with("\nDid you mean 'serf members'?\n")
+            .ends_with(" Did you mean 'serf members'?\n")
     );
 }
 
@@ -126,7 +126,7 @@ fn a_bad_flag_is_one_line_on_stderr_and_the_help_on_stdout() {
     ] {
         let run = serf(words);
         assert_eq!(
-            (run.code, run.stdout.as_str(), run.stderr.as_str()),
+            (run.code, run.stdout.as_str(), &*without_hints(&run.stderr)),
             (Some(1), &*help, complaint),
             "{words:?}"
         );
@@ -138,7 +138,11 @@ fn a_command_line_that_cannot_be_used_is_refused_in_the_originals_words() {
     let Some(original) = original() else { return };
     let shown = |program: &Program, words: &[&str]| {
         let run = program.client("127.0.0.1:1", words);
-        (run.code, without_help(&run.stdout).to_owned(), run.stderr)
+        (
+            run.code,
+            without_help(&run.stdout).to_owned(),
+            without_hints(&run.stderr),
+        )
     };
     let long = "1".repeat(30);
     for words in [
@@ -230,7 +234,7 @@ fn keys_are_new_each_time_and_flags_mean_nothing_to_keygen() {
     let (first, second) = (serf(&["keygen", "-nosuch"]), serf(&["keygen", "x"]));
     for run in [&first, &second] {
         assert_eq!(
-            (run.code, run.stdout.len(), run.stderr.as_str()),
+            (run.code, run.stdout.len(), &*without_hints(&run.stderr)),
             (Some(0), 45, "")
         );
     }

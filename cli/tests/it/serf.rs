@@ -55,6 +55,15 @@ pub(crate) fn without_help(text: &str) -> &str {
     &text[..end]
 }
 
+/// Returns standard error without hints and warnings, which HashiCorp's Serf does not print.
+pub(crate) fn without_hints(stderr: &str) -> String {
+    let is_hint = |line: &str| line.starts_with("Hint: ") || line.starts_with("Warning: ");
+    stderr
+        .split_inclusive('\n')
+        .filter(|line| !is_hint(line))
+        .collect()
+}
+
 /// Returns the usage without the commands that HashiCorp's Serf does not have.
 pub(crate) fn without_own_commands(usage: &str) -> String {
     let is_own = |line: &str| {

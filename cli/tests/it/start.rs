@@ -99,7 +99,7 @@ fn unreadable_configuration_is_refused_with_its_reason() {
     for (content, reason) in [
         (
             "",
-            "the file is empty\nPATH:1: the file is empty: write {}, or delete the file",
+            "the file is empty\nPATH:1: the file is empty: write {} into it",
         ),
         (
             "{\n  // web\n}",
@@ -140,7 +140,7 @@ fn a_refused_setting_is_named_with_its_line_and_the_cure() {
         ),
         (
             r#""encrypt_key": "MDEyMzQ1Njc4OWFiY2RlZg== ""#,
-            "remove the blank beside the key",
+            "remove the whitespace around the key",
         ),
         (
             r#""encrypt_key": "YWJj""#,

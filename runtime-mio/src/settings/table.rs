@@ -40,7 +40,7 @@ settings! {
     node_name: Bytes, "-node=name";
     /// Tag of this node, as KEY=VALUE
     tags: Tags, "-tag=key=value" [Reloaded];
-    /// File that keeps the tags across restarts; excludes -tag
+    /// File that keeps the tags across restarts; cannot be combined with -tag
     tags_file: File, "-tags-file=path";
     /// Deprecated: same as -tag role=VALUE
     role: Bytes, "-role=value" [Reloaded];
@@ -49,7 +49,7 @@ settings! {
     bind: Text = "0.0.0.0", "-bind=addr";
     /// Network interface to listen on for gossip and mDNS
     interface: Text, "-iface=name";
-    /// Address to announce to other members (default: of -bind, or a private one)
+    /// Address to advertise to other members (default: the bind address, or a private address of this host)
     advertise: Text, "-advertise=addr";
     /// Cluster label; agents with different labels ignore each other
     label: Bytes, "-label=name" [Own];
@@ -59,7 +59,7 @@ settings! {
     protocol: Positive = 5, "-protocol=n";
     /// Gossip encoding: auto, native or memberlist
     wire: Text = "auto", "-wire=name" [Own];
-    /// Compression of gossip; the flag disables it
+    /// Gossip compression
     enable_compression: Toggle = true, "-disable-compression" [IgnoredBySerf];
     /// Disable network coordinates, which estimate round-trip times
     disable_coordinates: Switch [IgnoredBySerf] => coordinates;
@@ -87,7 +87,7 @@ settings! {
 
     /// Gossip encryption key: 16, 24 or 32 bytes in base64
     encrypt_key: Text, "-encrypt=key" [Secret];
-    /// File that keeps the encryption keys across restarts; excludes -encrypt
+    /// File that keeps the encryption keys across restarts; cannot be combined with -encrypt
     keyring_file: File, "-keyring-file=path";
     /// Refuse key changes and key lists that other members request
     disable_key_queries: Switch, "-disable-key-queries" [Own] => key_queries;
@@ -113,7 +113,7 @@ settings! {
     reconnect_interval: Duration [NeverOff] => reconnect_interval;
     reconnect_timeout: Duration => reconnect_timeout;
     tombstone_timeout: Duration => tombstone_timeout;
-    /// Time between attempts of -retry-join
+    /// Time between attempts of -retry-join; a target that comes up is usually found sooner
     retry_interval: Duration = "30s", "-retry-interval=duration" [AtLeastASecond];
     broadcast_timeout: Duration, "-broadcast-timeout=duration" [AtLeastASecond] => broadcast_timeout;
     /// Maximum running time of an event handler (default no limit)
@@ -141,7 +141,7 @@ settings! {
 
     /// Minimum log level: trace, debug, info, warn or err
     log_level: Text = "INFO", "-log-level=level" [Reloaded];
-    /// Form of the log: text or json
+    /// Log format: text or json
     log_format: Text = "text", "-log-format=name" [Own];
     /// Log to syslog as well
     enable_syslog: Switch, "-syslog";
@@ -155,7 +155,7 @@ settings! {
     statsite_addr: Text;
     /// Address of a statsd server for metrics (UDP)
     statsd_addr: Text;
-    /// Directory for a recording for sim replay; contains the encryption keys
+    /// Record all inputs in this directory, for sim replay; the recording contains the encryption keys
     record: File, "-record=dir" [Own];
     /// Maximum size of the recording in MiB
     record_limit: Positive = 128, "-record-limit=n" [Own];

@@ -14,7 +14,8 @@ use super::{ClientCommand, Failure, agent, run_client};
 use crate::ui;
 
 /// Starts three agents on this computer, and prints what each one sees while one of them is killed,
-/// returns and leaves. In between it runs a handler on all of them. It needs no configuration and no root, and ends all that it started.
+/// returns and leaves. It also runs a handler on all of them. It needs neither configuration nor
+/// root, and stops the agents when it exits.
 #[derive(Debug, Parser)]
 #[command(
     about = "Shows how a cluster of three agents notices a failure",

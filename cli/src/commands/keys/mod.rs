@@ -17,6 +17,7 @@ use self::rotation::Rotation;
 use self::status::{KeyStatus, fingerprint};
 use super::{ClientCommand, Failure};
 use crate::go::duration::parse_flag;
+use crate::mistakes::Operands;
 use crate::output::{self, Form, Output, OutputArgs, lossy, object};
 use crate::rpc::{Client, RpcArgs};
 use crate::table;
@@ -53,17 +54,16 @@ pub(crate) struct Keys {
     /// Encrypt with this key, which every member must have
     #[arg(long = "use", value_name = "KEY", default_value = "")]
     primary: OsString,
-    /// Replace all other keys by this one, in safe steps
+    /// Replace all other keys with this one, in safe steps
     #[arg(long, value_name = "KEY", default_value = "")]
     rotate: OsString,
-    /// List the fingerprints of each member's keys, and which one it uses; -format=json has whole
-    /// keys
+    /// List the fingerprints of each member's keys, and which one it uses; -format=json prints the keys themselves
     #[arg(long)]
     status: bool,
     /// With -rotate: maximum time to wait for members in each step
     #[arg(long, value_name = "DURATION", value_parser = parse_flag, default_value = "1m")]
     patience: i64,
-    /// With -rotate: time to keep the old keys for late messages
+    /// With -rotate: time to keep the old keys for packets in flight
     #[arg(long, value_name = "DURATION", value_parser = parse_flag, default_value = "10s")]
     grace: i64,
     #[command(flatten)]
@@ -99,6 +99,8 @@ const REMOVE: Sentences = Sentences {
 };
 
 impl ClientCommand for Keys {
+    const OPERANDS: Operands = Operands::Ignored("");
+
     fn run(self, _operands: Vec<OsString>) -> Result<(), Failure> {
         let mut wanted = Vec::new();
         for (sentences, operation, key) in [
@@ -121,7 +123,7 @@ impl ClientCommand for Keys {
             }
             (false, true) if wanted.is_empty() => return self.rotate(self.output.form()?),
             _ => {
-                let problem = "-rotate and -status go with no other operation";
+                let problem = "-rotate and -status cannot be combined with other operations";
                 return Err(Failure::Said(problem.into()));
             }
         }

@@ -33,7 +33,7 @@ use super::stopwatch;
 use crate::agent::tag_pair;
 use crate::go::duration;
 use crate::rpc::{Client, RpcArgs, RpcError, newer_command};
-use crate::{args, ui};
+use crate::{args, mistakes, ui};
 
 /// Runs the handlers that members have configured for query:NAME, at most once on each member, and
 /// prints a result for each. The payload is their standard input. It can have up to 64 KiB, and -
@@ -81,7 +81,7 @@ pub(crate) struct RunArgs {
     /// Wait this long after each member before its slot is reused. A restarted agent must stay up
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     pause: Option<i64>,
-    /// Print a line to standard error when a member starts and when it ends
+    /// Print a line to standard error when a member starts or ends, and at each pause
     #[arg(long)]
     verbose: bool,
     /// List the selected members, and run nothing
@@ -98,6 +98,9 @@ const STDIN: &[u8] = b"-";
 pub(crate) fn run(words: &[OsString]) -> ExitCode {
     ExitCode::from(execute(words).unwrap_or_else(|error| {
         ui::complain(escape_line(error.as_bytes()));
+        mistakes::for_rpc_error(&error)
+            .into_iter()
+            .for_each(ui::hint);
         1
     }))
 }
@@ -230,18 +233,7 @@ fn adopt_named(selection: &mut RunSelection) -> Vec<Vec<u8>> {
 /// Flags end at the first operand, so `serf run deploy -dry-run` would deploy with that payload.
 fn reject_late_flags(operands: &[OsString]) -> Result<(), String> {
     let command = RunArgs::command();
-    let is_flag = |word: &&OsString| {
-        let word = word.to_string_lossy();
-        let name = word
-            .split('=')
-            .next()
-            .unwrap_or_default()
-            .trim_start_matches('-');
-        word.starts_with('-')
-            && command
-                .get_arguments()
-                .any(|arg| arg.get_long() == Some(name))
-    };
+    let is_flag = |word: &&OsString| args::flag_named(&command, &word.to_string_lossy()).is_some();
     operands.iter().find(is_flag).map_or(Ok(()), |flag| {
         let flag = flag.display();
         Err(format!(

@@ -65,29 +65,29 @@ tunables! {
     /// Settings of failure detection and gossip (protocol.md 1.2).
     SwimConfig = |swim, _| swim;
     rows {
-        /// Time between two probes.
+        /// Time between probes.
         probe_interval: Duration = [secs(1), secs(5), secs(1)], Positive, in gossip;
-        /// Time after which other members help with a probe.
+        /// Time to wait for an ack before probing indirectly.
         /// Must be shorter than `probe_interval`. At most half of it is recommended (U-02).
         probe_timeout: Duration = [millis(500), secs(3), millis(200)], Positive, in gossip;
-        /// Number of members that help with a probe.
+        /// Number of members asked to probe indirectly.
         indirect_checks: u32 = [3, 3, 1], Within(0, 64), in gossip;
-        /// Factor of the time that a suspicion lasts.
+        /// Multiplier for the suspicion timeout.
         /// Its minimum is `suspicion_mult * max(1, log10(n)) * probe_interval`.
         suspicion_mult: u32 = [4, 6, 3], Within(1, 64), in gossip;
-        /// Factor between the shortest and the longest suspicion.
+        /// Ratio of the longest suspicion timeout to the shortest.
         suspicion_max_mult: u32 = [6], Within(1, 64), in gossip;
-        /// Time between two rounds of gossip.
+        /// Time between gossip rounds.
         gossip_interval: Duration = [millis(200), millis(500), millis(100)], Positive, in gossip;
         /// Number of members that each round of gossip goes to.
         gossip_nodes: u32 = [3, 4, 3], Within(0, 64), in gossip;
         /// Time during which a failed member still receives gossip.
         /// It is not forgotten earlier.
         gossip_to_dead: Duration = [secs(30), secs(60), secs(15)], Any, in gossip;
-        /// Factor of the number of times that each message is sent.
+        /// Multiplier for the number of times that each message is gossiped.
         /// Each node sends it `retransmit_mult * ceil(log10(n + 1))` times.
         retransmit_mult: u32 = [4, 4, 2], Within(1, 64), in gossip;
-        /// Time between two exchanges of the whole member list.
+        /// Time between push/pulls, which exchange the whole member list.
         /// It grows in clusters of more than 32 members. Zero disables these push/pulls.
         push_pull_interval: Duration = [secs(30), secs(60), secs(15)], Any, in gossip;
         /// Time after which another host may take the name of a failed member.
@@ -175,7 +175,7 @@ tunables! {
         /// Maximum size of an encoded query response in bytes.
         /// It applies to those that this node sends. Above 65,000, only the payload counts.
         query_response_bytes: usize = [1_024], Within(1, limits::RESPONSE_BYTES_MAX);
-        /// Factor of the default timeout of a query.
+        /// Multiplier for the default query timeout.
         /// That is `query_timeout_mult * max(1, ceil(log10(n + 1))) * gossip_interval`.
         query_timeout_mult: u32 = [16], Within(1, 1_024);
         /// Whether the members vote when another node claims this node's name.

@@ -194,9 +194,7 @@ impl<'a> JsonFile<'a> {
             ));
         }
         if self.text.trim().is_empty() {
-            return Some(format!(
-                "the file is empty: write {sample}, or delete the file"
-            ));
+            return Some(format!("the file is empty: write {sample} into it"));
         }
         let mut lines = self.text.lines().map(str::trim_start);
         let first = lines.find(|line| !line.is_empty() && !line.starts_with(['#', '/']))?;
@@ -350,10 +348,7 @@ mod tests {
     #[test]
     fn a_syntax_error_is_explained_with_its_line_and_the_cure() {
         for (text, cause) in [
-            (
-                &b""[..],
-                "a.json:1: the file is empty: write {}, or delete the file",
-            ),
+            (&b""[..], "a.json:1: the file is empty: write {} into it"),
             (
                 b"\xff\xfe{\0}\0",
                 "a.json:1: the file is UTF-16: save it as UTF-8",

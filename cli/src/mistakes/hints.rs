@@ -1,0 +1,143 @@
+//! Says what to type instead, where Serf's error message does not.
+
+use std::any::TypeId;
+use std::ffi::OsString;
+
+use clap::Command;
+use villein::daemon::settings::nearest;
+use villein_core::keyring::Key;
+
+use super::meant_boolean;
+use crate::agent::{log_level, tag_pair};
+use crate::args::{Flag, is_boolean, names};
+use crate::go::duration;
+use crate::go::number::{parse_bool, parse_int};
+
+/// Returns the hint for a command line that does not start with one of the commands.
+pub(crate) fn for_command(words: &[OsString], commands: &[&str]) -> Option<String> {
+    let word = words.first()?.to_string_lossy();
+    let meant = match &*word {
+        "help" => {
+            let topic = words.get(1).and_then(|it| similar(it.to_str()?, commands));
+            let topic = topic.unwrap_or("COMMAND");
+            return Some(format!("for help, run 'serf {topic} -help'"));
+        }
+        "-version" | "-V" => Some("version"),
+        // Consul's name for it.
+        "exec" => Some("run"),
+        word if word.is_empty() || word.starts_with('-') => return None,
+        word => similar(word, commands),
+    };
+    let meant = meant.map(|name| format!(". Did you mean 'serf {name}'?"));
+    Some(format!(
+        "unknown command '{word}'{}",
+        meant.unwrap_or_default()
+    ))
+}
+
+/// Returns the hint for an unknown flag.
+pub(super) fn for_flag(command: &Command, wrong: &str) -> Option<String> {
+    let known = Vec::from_iter(command.get_arguments().flat_map(names));
+    let meant = match wrong {
+        "json" if known.contains(&"format") => "format=json",
+        _ => similar(wrong, &known)?,
+    };
+    Some(format!("did you mean -{meant}?"))
+}
+
+/// Typos rarely change the first letter, while opposites do: `-unset` does not mean `-set`.
+fn similar<'a>(wrong: &str, known: &[&'a str]) -> Option<&'a str> {
+    let first = wrong.chars().next()?.to_ascii_lowercase();
+    nearest(
+        wrong,
+        known.iter().copied().filter(|it| it.starts_with(first)),
+    )
+}
+
+/// Returns a hint if a value does not have the form that the flag's placeholder stands for.
+pub(super) fn for_value(flag: &Flag<'_>) -> Option<String> {
+    let (arg, name) = (flag.arg, flag.name.as_str());
+    let value = flag.value.to_str().filter(|value| !value.is_empty())?;
+    if is_boolean(arg) {
+        return parse_bool(value)
+            .is_err()
+            .then(|| match meant_boolean(value) {
+                Some(meant) => format!("write -{name}={meant}"),
+                None => format!("-{name} takes true or false"),
+            });
+    }
+    let (form, help) = (
+        arg.get_value_names()?.first()?.to_uppercase(),
+        arg.get_help()?,
+    );
+    let kind = arg.get_value_parser().type_id();
+    let is_integer = kind == TypeId::of::<i64>() || kind == TypeId::of::<u64>();
+    let is_digits = value.bytes().all(|byte| byte.is_ascii_digit());
+    let wanted = match form.as_str() {
+        "DURATION" => return for_duration(name, value),
+        "ADDR" if name == "rpc-addr" => return for_rpc_addr(value),
+        "KEY=VALUE" | "KEY=REGEXP" if tag_pair(value.as_bytes()).is_err() => {
+            &format!("{form}, such as role=web")
+        }
+        // A command with further formats lists them in its error message.
+        "FORMAT"
+            if help.to_string().ends_with("text or json") && !matches!(value, "text" | "json") =>
+        {
+            "text or json, in lower case"
+        }
+        "KEY" if matches!(name, "install" | "rotate") && Key::from_base64(value).is_err() => {
+            "a key in base64, as printed by 'serf keygen'"
+        }
+        "KEY" if matches!(name, "use" | "remove") && Key::from_base64(value).is_err() => {
+            "a whole key, as printed by 'serf keys -list'"
+        }
+        "LEVEL" if log_level(value).is_err() => "trace, debug, info, warn or err",
+        _ if is_integer && !is_digits && parse_int(value).is_err() => {
+            &format!("a whole number without a unit. {help}")
+        }
+        _ => return None,
+    };
+    Some(format!("-{name} takes {wanted}"))
+}
+
+fn for_duration(name: &str, value: &str) -> Option<String> {
+    let is_valid = |text: &str| duration::parse(text).is_ok();
+    let (seconds, lower) = (format!("{value}s"), value.to_lowercase());
+    Some(if is_valid(value) {
+        return None;
+    } else if is_valid(&seconds) {
+        format!("add a unit, such as -{name}={seconds}")
+    } else if is_valid(&lower) {
+        format!("write the unit in lower case: -{name}={lower}")
+    } else {
+        format!("-{name} takes a duration such as 500ms, 30s, 5m or 24h")
+    })
+}
+
+fn for_rpc_addr(value: &str) -> Option<String> {
+    let example = match value.parse::<u16>() {
+        Ok(port) => format!("127.0.0.1:{port}"),
+        _ if value == "off" || value.starts_with("unix:") => return None,
+        _ if value.starts_with('/') => format!("unix:{value}"),
+        _ if value.contains(':') && !value.contains('/') => return None,
+        _ => "127.0.0.1:7373".to_owned(),
+    };
+    Some(format!(
+        "-rpc-addr takes HOST:PORT or unix:PATH, such as {example}"
+    ))
+}
+
+/// Returns the hint for a command's error message, if that is about the connection to the agent.
+pub(crate) fn for_rpc_error(message: &str) -> Option<&'static str> {
+    if message.ends_with(": Authentication required") {
+        return Some("set SERF_RPC_AUTH or -rpc-auth to the agent's RPC token");
+    }
+    let reason = message.strip_prefix("Error connecting to Serf agent: ")?;
+    if reason.ends_with("connection refused") || reason.ends_with("no such file or directory") {
+        return Some(
+            "is an agent running? Start one with 'serf agent', or set -rpc-addr to its RPC address",
+        );
+    }
+    (reason == "client closed")
+        .then_some("check that this is the agent's RPC port (7373 by default), not its gossip port")
+}

@@ -1,0 +1,66 @@
+//! Points out mistakes on a command line. Scripts rely on Serf's output and exit codes, so this only
+//! adds lines to standard error.
+
+mod hints;
+mod warnings;
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use clap::Command;
+
+pub(crate) use self::hints::{for_command, for_rpc_error};
+use crate::{args, ui};
+
+/// What a command does with the words after its flags.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Operands {
+    /// It ignores them. The text, which may be empty, says what to write instead.
+    Ignored(&'static str),
+    /// They are names or addresses.
+    Names,
+    /// They are a name and a payload, which may be any text.
+    Payload,
+    /// Like `Payload`, but the command refuses its own flags there.
+    CheckedPayload,
+    /// The agent ignores them, and reports them itself, like unknown flags and missing values.
+    Logged,
+}
+
+/// Runs a command. Warnings come first, because it may run for long. Hints follow a failure, so
+/// that the help text does not push them off the screen.
+pub(crate) fn point_out(
+    command: fn() -> Command,
+    operands: Operands,
+    words: &[OsString],
+    run: impl FnOnce(&[OsString]) -> ExitCode,
+) -> ExitCode {
+    warnings::find(&command(), operands, words)
+        .into_iter()
+        .for_each(ui::warn);
+    let code = run(words);
+    if code != ExitCode::SUCCESS {
+        let command = command();
+        let line = args::split(&command, words);
+        line.flags
+            .iter()
+            .filter_map(hints::for_value)
+            .for_each(ui::hint);
+        if let Err(args::FlagError::Undefined(name)) = &line.operands
+            && operands != Operands::Logged
+            && let Some(hint) = hints::for_flag(&command, name)
+        {
+            ui::hint(hint);
+        }
+    }
+    code
+}
+
+/// Returns the boolean that a person means by a word. Flags accept fewer spellings.
+fn meant_boolean(word: &str) -> Option<bool> {
+    match word.to_lowercase().as_str() {
+        "yes" | "on" => Some(true),
+        "no" | "off" => Some(false),
+        other => crate::go::number::parse_bool(other).ok(),
+    }
+}
