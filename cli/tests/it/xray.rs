@@ -87,18 +87,14 @@ fn a_wrong_setting_is_named_with_its_cure_after_one_member_was_asked() {
         (
             &["-encrypt", KEY][..],
             &[][..],
-            "is encrypted. Give its key with",
+            "is encrypted. Pass its key with",
         ),
         (
             &["-encrypt", KEY],
             &["-encrypt", OTHER_KEY],
             "has another key. Pass the key",
         ),
-        (
-            &[],
-            &["-encrypt", KEY],
-            "is not encrypted. Leave out the key",
-        ),
+        (&[], &["-encrypt", KEY], "is not encrypted. Omit the key"),
         (&[], &["-label=staging"], "-label"),
     ];
     for program in [Program::Ours].into_iter().chain(original()) {
@@ -131,7 +127,7 @@ fn a_cluster_with_a_label_and_a_keyring_file_is_read() {
     assert!(
         nobody
             .stdout
-            .contains("refused: no such process, or a firewall rejects. Check"),
+            .contains("connection refused (agent down, or firewall). Check"),
         "{nobody}"
     );
 }
@@ -139,22 +135,30 @@ fn a_cluster_with_a_label_and_a_keyring_file_is_read() {
 #[test]
 fn watching_names_a_killed_and_a_frozen_member_and_the_end_of_the_freeze() {
     let [frozen, _other, killed] = three(net!(), &["-profile=wan"]);
+    let folder = Folder::new();
     let xray = Process::spawn(&mut command(&[
         "xray",
         "-watch=200ms",
+        "-report",
+        &folder.path("report"),
         "-timeout=1s",
         &killed.ip,
     ]));
     xray.output.wait_for("all agree, 3 alive");
     killed.process.signal(Signal::KILL);
-    xray.output
-        .wait_for("GONE     n3: refused: no such process");
+    xray.output.wait_for("GONE     n3: connection refused");
     frozen.process.signal(Signal::STOP);
     xray.output
         .wait_for("FROZEN   n1: accepts connections, but gives no answer");
     frozen.process.signal(Signal::CONT);
-    xray.output.wait_for("over     FROZEN n1");
+    xray.output.wait_for("over     FROZEN n1: responding again");
     xray.end_by(Signal::INT, 2);
+    // The banner outlasts what the others first thought of n3.
+    assert!(
+        folder
+            .read("report")
+            .contains("GONE n3: connection refused (agent down, or firewall)\"")
+    );
 }
 
 #[test]
@@ -252,5 +256,25 @@ fn watching_does_not_agree_during_an_outage_and_finds_any_member_that_returns() 
             !(line.contains("\"answered\":0") && line.contains("\"agree\":true")),
             "{line}"
         );
+    }
+}
+
+#[test]
+fn an_agent_at_the_advertised_address_of_another_is_not_taken_for_it() {
+    for program in [Program::Ours].into_iter().chain(original()) {
+        let net = net!();
+        // n1 listens at the address that n2 advertises.
+        let advertise = |host| format!("-advertise={}", net.ip(host));
+        let n1 = Agent::start_program(program, net, 1, "n1", &["-profile=wan", &advertise(3)]);
+        let _n2 = Agent::start(
+            net,
+            2,
+            "n2",
+            &["-profile=wan", &advertise(1), "-join", &n1.ip],
+        );
+        n1.wait_for_members("n1 alive, n2 alive");
+        let reply = look(&[&n1.ip]);
+        assert_eq!(reply["members"]["n2"]["answer"], "replaced", "{reply}");
+        assert!(findings(&reply).contains("gone n2"), "{reply}");
     }
 }

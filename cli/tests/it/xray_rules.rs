@@ -2,7 +2,8 @@
 //! real agents hold only for moments.
 
 use std::io::Read as _;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -26,15 +27,18 @@ fn agreeing(count: usize, change: impl FnOnce(&mut Vec<NodeState>)) -> FakeMembe
 }
 
 #[test]
-fn each_member_gets_one_ping_and_one_empty_list_each_in_one_write_and_no_udp() {
+fn each_member_gets_two_pings_and_one_empty_list_each_in_one_write_and_no_udp() {
     let members = agreeing(3, |_| {});
     let udp = members.udp(1);
     assert_eq!(look(&[&members.seed(), &members.seed()])["answered"], 3);
     for number in 0..3 {
-        let [StreamMessage::Ping(ping), list] = &members.requests(number)[..] else {
+        let [StreamMessage::Ping(ping), list, StreamMessage::Ping(named)] =
+            &members.requests(number)[..]
+        else {
             panic!("{:?}", members.requests(number));
         };
         assert_eq!((ping.node.as_bytes(), list), (&[][..], &push_pull(vec![])));
+        assert_eq!(named.node.to_string(), format!("n{number}"));
     }
     assert!(udp.recv(&mut [0; 1_500]).is_err());
 }
@@ -231,4 +235,38 @@ fn a_late_nack_shows_a_lost_link_and_no_answer_leaves_it_undecided() {
     let text = |place: usize| reply["findings"][place]["text"].to_string();
     assert!(text(0).contains("pings to n2 get no answer"), "{reply}");
     assert!(text(1).contains("did not say whether"), "{reply}");
+}
+
+#[test]
+fn a_member_that_stops_during_the_test_of_links_has_no_lost_links() {
+    let mut stopping = None;
+    let members = agreeing(2, |list| {
+        stopping = Some(agreeing(1, |own| {
+            own[0].alive.node = "n2".into();
+            list.append(own);
+            own.clone_from(list);
+        }));
+    });
+    let stopping = Mutex::new(stopping);
+    members.answer_indirect_pings(0, move |target| {
+        drop(stopping.lock().expect("no panic").take());
+        Some((Duration::ZERO, target != "n2"))
+    });
+    members.answer_indirect_pings(1, |target| Some((Duration::ZERO, target != "n2")));
+    let reply = look(&["-links", &members.seed()]);
+    assert_eq!(findings(&reply), "gone n2");
+    assert!(
+        reply["notes"].to_string().contains("links of n2"),
+        "{reply}"
+    );
+}
+
+#[test]
+fn a_link_that_works_by_the_end_of_the_test_is_not_lost() {
+    let (members, pings) = (agreeing(2, |_| {}), AtomicUsize::new(0));
+    members.answer_indirect_pings(0, move |_| {
+        Some((Duration::ZERO, pings.fetch_add(1, Ordering::Relaxed) >= 2))
+    });
+    members.answer_indirect_pings(1, |_| Some((Duration::ZERO, true)));
+    assert_eq!(findings(&look(&["-links", &members.seed()])), "");
 }

@@ -1,4 +1,5 @@
-//! Asks one member for its member list: a ping over TCP, then a push/pull that lists nobody.
+//! Asks one member for its member list: a ping over TCP, a push/pull that lists nobody, and a ping
+//! with the member's name.
 
 use std::fmt;
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -6,13 +7,14 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use villein_core::compact_sort::CompactSort as _;
 use villein_core::keyring::Keyring;
 use villein_core::limits::STREAM_EXPANDED_MAX;
 use villein_core::time::About;
 use villein_core::types::SeqNo;
 use villein_core::wire::memberlist::{self, Answer, Listing, Progress};
 use villein_core::wire::{Envelope, Pieces, Ping, PushPull, SerfState, StreamMessage};
-use villein_core::{Name, WireError};
+use villein_core::{Name, SwimState, WireError};
 
 use super::product::{Product, ProductArgs};
 use crate::commands::stopwatch;
@@ -25,6 +27,8 @@ const DSKIT_STREAM: u8 = 2;
 const SNAPPY: u8 = 1;
 /// The error of a member that lacks the key of the request. Its case differs between releases.
 const UNKNOWN_KEY: &str = "no installed keys could decrypt";
+/// Maximum number of names that are tried at one address.
+const NAMES_TRIED_MAX: usize = 8;
 
 /// The means to talk with the members of one cluster.
 pub(super) struct Asker {
@@ -41,6 +45,8 @@ pub(super) struct Asker {
 /// The answer of a member.
 pub(super) struct Reply {
     pub(super) listing: Listing,
+    /// The agent's name, if it is a member that it lists at the address that was asked.
+    pub(super) name: Option<Name>,
     pub(super) bytes: usize,
     pub(super) took: Duration,
     /// `true` if it was asked again without the key.
@@ -93,7 +99,7 @@ impl Silence {
 impl fmt::Display for Silence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Refused => f.write_str("refused: no such process, or a firewall rejects"),
+            Self::Refused => f.write_str("connection refused (agent down, or firewall)"),
             Self::NoConnection(why) => write!(f, "no connection: {why}"),
             Self::Mute(time) => write!(
                 f,
@@ -167,9 +173,9 @@ impl Asker {
         let has_label = !self.label.is_empty();
         let remedy = match silence {
             Silence::Encrypted => {
-                return "Give its key with -encrypt, -keyring-file or -secret-file.".to_owned();
+                return "Pass its key with -encrypt, -keyring-file or -secret-file.".to_owned();
             }
-            Silence::NotEncrypted => return "Leave out the key.".to_owned(),
+            Silence::NotEncrypted => return "Omit the key.".to_owned(),
             Silence::OtherKey | Silence::LaterKey => {
                 return "Pass the key that its agents use now. A wrong label has the same effect."
                     .to_owned();
@@ -178,13 +184,13 @@ impl Asker {
                 "Check the address, and that its TCP port is open to this host."
             }
             Silence::Mute(_) => {
-                "Try another member. If it wants TLS or is another program, it cannot be asked."
+                "Try another member. This one may be frozen, require TLS, or be another program."
             }
-            Silence::Closed if has_label => "Check -label, or leave it out.",
+            Silence::Closed if has_label => "Check -label, or omit it.",
             Silence::Closed if self.product.is_tcp_only => {
-                "Give its cluster_label as -label, or check the port."
+                "Pass its cluster_label as -label, or check the port."
             }
-            Silence::Closed => "Give its -label, or -as=dskit for Loki, Mimir and Tempo.",
+            Silence::Closed => "Pass its -label, or -as=dskit for Loki, Mimir and Tempo.",
             _ => "Check the port, or select the product with -as.",
         };
         match addr.port() == *port {
@@ -215,18 +221,7 @@ impl Asker {
 
     /// The ping comes first, because releases that the push/pull would crash do not answer it.
     fn ask_with(&self, addr: SocketAddr, envelope: Envelope<'_>) -> Result<Reply, Silence> {
-        let unexpected = || Silence::Strange("answers with another message".to_owned());
-        let seq = SeqNo(u32::from_le_bytes(random()));
-        let ping = Ping {
-            seq,
-            node: Name::from(""),
-            source: None,
-        };
-        if self.exchange(addr, envelope, &StreamMessage::Ping(ping))?.0
-            != Answer::Other(StreamMessage::Ack(seq))
-        {
-            return Err(unexpected());
-        }
+        self.ping(addr, envelope, Name::from(""))?;
         // With `join`, some products would move their clocks or run their checks for new members.
         let nobody = PushPull {
             join: false,
@@ -237,13 +232,60 @@ impl Asker {
         let began = stopwatch();
         match self.exchange(addr, envelope, &StreamMessage::PushPull(nobody))? {
             (Answer::Listing(listing), bytes) => Ok(Reply {
+                took: began.elapsed(),
+                name: self.identify(addr, envelope, &listing)?,
                 listing,
                 bytes,
-                took: began.elapsed(),
                 is_plain: false,
             }),
             (Answer::Other(_), _) => Err(unexpected()),
         }
+    }
+
+    /// Pings over TCP. An agent closes the connection unless the name is its own, or empty.
+    fn ping(&self, addr: SocketAddr, envelope: Envelope<'_>, node: Name) -> Result<(), Silence> {
+        let seq = SeqNo(u32::from_le_bytes(random()));
+        let ping = StreamMessage::Ping(Ping {
+            seq,
+            node,
+            source: None,
+        });
+        let (answer, _) = self.exchange(addr, envelope, &ping)?;
+        (answer == Answer::Other(StreamMessage::Ack(seq)))
+            .then_some(())
+            .ok_or_else(unexpected)
+    }
+
+    /// Returns which of the members listed at an address answers there. A member list does not say
+    /// who sent it, and a loopback address or a forwarded port can lead to another agent.
+    fn identify(
+        &self,
+        addr: SocketAddr,
+        envelope: Envelope<'_>,
+        listing: &Listing,
+    ) -> Result<Option<Name>, Silence> {
+        let mut listed = Vec::from_iter(
+            listing
+                .nodes
+                .iter()
+                .filter(|it| it.alive.addr.socket_addr() == addr),
+        );
+        // Agents may log a wrong name, so the likeliest comes first.
+        listed.compact_sort_by_key(|it| it.state != SwimState::Alive);
+        for name in listed.iter().take(NAMES_TRIED_MAX).map(|it| &it.alive.node) {
+            match self.ping(addr, envelope, name.clone()) {
+                // An agent that is exiting closes connections too.
+                Err(Silence::Closed) => self.ping(addr, envelope, Name::from(""))?,
+                answer => return answer.map(|()| Some(name.clone())),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns `true` if a member no longer answers at an address.
+    pub(super) fn is_gone(&self, addr: SocketAddr, name: Name, is_plain: bool) -> bool {
+        let answer = self.ping(addr, self.envelope(is_plain), name);
+        answer.is_err_and(|silence| silence == Silence::Closed || !silence.is_mismatch())
     }
 
     /// Sends a request in one write, because half a request holds one of a member's 128 places.
@@ -314,6 +356,10 @@ impl Asker {
         }
         .into())
     }
+}
+
+fn unexpected() -> Silence {
+    Silence::Strange("answers with an unexpected message".to_owned())
 }
 
 /// Returns random bytes.

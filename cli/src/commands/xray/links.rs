@@ -3,7 +3,7 @@
 //! A member of Serf forwards a query to another one, which acknowledges it here. That tests one
 //! direction and takes no gossip. Any other member is asked for an indirect ping, which tests both.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::time::{Duration, Instant};
@@ -101,8 +101,12 @@ pub(super) fn test(survey: &Survey<'_>, picture: &mut Picture) -> Result<Links, 
     let mut helpers = Vec::from_iter(observers.iter().enumerate().map(helper));
     let mut socket = Socket::new(survey, first).map_err(failed)?;
     run(&mut socket, &mut helpers).map_err(failed)?;
+    picture.stopped = recheck(&mut socket, &mut helpers).map_err(failed)?;
     let (mut links, mut problems) = (Links::new(), Problems::new());
-    let (heard, silent): (Vec<_>, Vec<_>) = helpers.iter().partition(|helper| helper.is_heard);
+    let (heard, silent): (Vec<_>, Vec<_>) = helpers
+        .iter()
+        .filter(|helper| !picture.stopped.contains(&helper.own.member))
+        .partition(|helper| helper.is_heard);
     for helper in &heard {
         helper.judge(&helpers, &mut links, &mut problems);
     }
@@ -156,6 +160,36 @@ fn run(socket: &mut Socket<'_>, helpers: &mut [Helper<'_>]) -> io::Result<()> {
         socket.collect(stopwatch() + ROUND, helpers)?;
     }
     Ok(())
+}
+
+/// Tells a restart from a lost link. Returns the members that have stopped, and discards their
+/// results. Other failed links get one more ping, in case a member is back at the same address.
+fn recheck(socket: &mut Socket<'_>, helpers: &mut [Helper<'_>]) -> io::Result<Vec<Member>> {
+    let mut stopped = BTreeSet::new();
+    for (from, helper) in helpers.iter_mut().enumerate() {
+        let failed = helper.tries.iter().filter(|(_, it)| it.passed.is_none());
+        helper.targets = failed.map(|(&to, _)| to).collect();
+        stopped.extend(helper.targets.iter().flat_map(|&to| [from, to]));
+    }
+    stopped.retain(|&place| {
+        let (own, survey) = (helpers[place].own, socket.survey);
+        let name = survey.members[own.member].name.clone();
+        survey.asker.is_gone(own.addr, name, own.view.is_plain)
+    });
+    let is_running = |from, to| !stopped.contains(&from) && !stopped.contains(&to);
+    for (from, helper) in helpers.iter_mut().enumerate() {
+        helper.targets.retain(|&to| is_running(from, to));
+    }
+    while helpers.iter().any(|helper| !helper.targets.is_empty()) {
+        socket.round(helpers, |helper, _| {
+            helper.targets.front().copied().map(Request::Ping)
+        })?;
+        helpers.iter_mut().for_each(|it| _ = it.targets.pop_front());
+    }
+    for (from, helper) in helpers.iter_mut().enumerate() {
+        helper.tries.retain(|&to, _| is_running(from, to));
+    }
+    Ok(stopped.iter().map(|&it| helpers[it].own.member).collect())
 }
 
 impl Tries {

@@ -43,14 +43,14 @@ use crate::go;
 use crate::output::{Form, OutputArgs, shown};
 use crate::ui;
 use ask::Asker;
-use picture::Picture;
+use picture::{Kind, Picture};
 use product::ProductArgs;
 use walk::{Limits, Survey};
 
 /// Asks each member of a running cluster for its member list, without joining it, and shows where
-/// they disagree. Works with Serf, Consul, Nomad, Alertmanager, MetalLB, Loki, Mimir, Tempo and other
-/// programs that are built on memberlist. The exit code is 0 if all agree, 2 if they do not or a
-/// member is silent, and 1 if nobody could be asked.
+/// they disagree. Tested with Serf, Consul, Nomad and Alertmanager. Support for MetalLB, Loki, Mimir
+/// and Tempo is untested. The exit code is 0 if all agree, 2 if they disagree or a member does not
+/// respond, and 1 if no member could be reached.
 #[derive(Debug, Parser)]
 #[command(
     about = "Shows each member's view of any memberlist cluster",
@@ -65,27 +65,27 @@ use walk::{Limits, Survey};
 pub(crate) struct Xray {
     #[command(flatten)]
     product: ProductArgs,
-    /// Also test who reaches whom by UDP: a second for each member
+    /// Also test the UDP links between members; takes about a second per member
     #[arg(long)]
     links: bool,
-    /// Look again at this interval, and print the changes; alone it means 5s
+    /// Scan repeatedly at this interval, and print the changes; -watch alone means 5s
     #[arg(long, value_name = "DURATION")]
     watch: Option<String>,
     #[command(flatten)]
     output: OutputArgs,
-    /// Also write an HTML page with the beliefs over time
+    /// Also write an HTML report of the members' views over time
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
-    /// Shorten no list, and show the tables also if all agree
+    /// Do not shorten lists, and show the tables even if all members agree
     #[arg(long)]
     all: bool,
-    /// Time for a connection, and for an answer
+    /// Timeout for connecting, and for each response
     #[arg(long, value_name = "DURATION", default_value = "3s")]
     timeout: String,
-    /// Number of members that are asked at one time: 1 to 32
+    /// Number of members to ask at the same time, 1 to 32
     #[arg(long, value_name = "N", default_value_t = 8)]
     parallel: u64,
-    /// Bytes of all answers, above which only a sample is asked
+    /// Ask only a sample of the members if all responses together would exceed this size
     #[arg(long, value_name = "SIZE", default_value = "64MB")]
     budget: String,
 }
@@ -100,6 +100,11 @@ pub(crate) fn run(words: &[OsString]) -> ExitCode {
         let next = words.get(place + 1).and_then(|next| next.to_str());
         let has_value = next.is_some_and(|next| go::duration::parse(next).is_ok());
         let is_bare = (word == "-watch" || word == "--watch") && !has_value;
+        if let Some(number) = next.filter(|next| is_bare && next.parse::<u32>().is_ok()) {
+            ui::warn(format!(
+                "'{number}' is read as an address. To set the interval, write -watch={number}s"
+            ));
+        }
         if is_bare {
             "-watch=5s".into()
         } else {
@@ -128,11 +133,9 @@ impl ClientCommand for Xray {
             .into());
         }
         if self.links && self.watch.is_some() {
-            return Err(
-                "-links and -watch cannot be used together: the tests of links would never end"
-                    .to_owned()
-                    .into(),
-            );
+            return Err("-links and -watch cannot be used together"
+                .to_owned()
+                .into());
         }
         let form = self.output.form()?;
         let interval = self
@@ -145,6 +148,12 @@ impl ClientCommand for Xray {
             bytes: bytes(&self.budget)?,
             is_watching: interval.is_some(),
         };
+        if self.budget.parse().is_ok_and(|bytes: u64| bytes < 10_000) {
+            ui::warn(format!(
+                "-budget={0} means {0} bytes. For megabytes, write -budget={0}MB",
+                self.budget
+            ));
+        }
         let asker = Asker::new(&self.product, duration("-timeout", &self.timeout)?)?;
         if self.links && asker.product.is_tcp_only {
             return Err(format!(
@@ -168,7 +177,7 @@ impl ClientCommand for Xray {
                 let mut picture = confirmed(&mut survey);
                 let links = self
                     .links
-                    .then(|| links::test(&survey, &mut picture))
+                    .then(|| test_links(&mut survey, &seeds, &mut picture))
                     .transpose()?;
                 match form {
                     Form::Text => {
@@ -211,6 +220,28 @@ fn confirmed(survey: &mut Survey<'_>) -> Picture {
     let mut second = Picture::new(survey);
     second.confirm(&first.keys());
     second
+}
+
+/// Tests the links. If a member stops meanwhile, a new scan shows whether it has left or crashed.
+fn test_links(
+    survey: &mut Survey<'_>,
+    seeds: &[SocketAddr],
+    picture: &mut Picture,
+) -> Result<links::Links, String> {
+    let links = links::test(survey, picture)?;
+    if !picture.stopped.is_empty() {
+        // If nobody answers any more, the picture has a finding about that.
+        _ = survey.look(seeds);
+        let before = std::mem::replace(picture, confirmed(survey));
+        picture.findings.extend(
+            before
+                .findings
+                .into_iter()
+                .filter(|it| it.kind == Kind::Link),
+        );
+        picture.stopped = before.stopped;
+    }
+    Ok(links)
 }
 
 /// Waits for a time, or until `is_over`.
@@ -259,7 +290,7 @@ fn duration(flag: &str, text: &str) -> Result<Duration, String> {
     match go::duration::parse(text).map(u64::try_from) {
         Ok(Ok(nanos @ 1..)) => Ok(Duration::from_nanos(nanos)),
         _ => Err(format!(
-            "invalid {flag} '{text}': expected a positive time such as 3s or 500ms"
+            "invalid {flag} '{text}': expected a positive duration such as 3s or 500ms"
         )),
     }
 }

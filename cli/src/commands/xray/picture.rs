@@ -53,6 +53,8 @@ pub(super) struct Finding {
     detail: String,
     /// The sentence, without the member's name.
     pub(super) text: String,
+    /// The length of the part of `text` that stays true while the finding lasts.
+    lasting: usize,
     /// The reason why the member does not answer.
     pub(super) error: Option<&'static str>,
     /// The other members in it: those that disagree, or the ends of its links.
@@ -67,11 +69,17 @@ impl Finding {
             kind,
             member,
             detail: String::new(),
+            lasting: text.len(),
             text,
             error: None,
             with: Vec::new(),
             involved: Vec::new(),
         }
+    }
+
+    /// Removes from the text how other members list a silent one, which changes within seconds.
+    pub(super) fn omit_views(&mut self) {
+        self.text.truncate(self.lasting);
     }
 
     pub(super) fn key(&self) -> Key {
@@ -109,6 +117,8 @@ pub(super) struct Picture {
     /// The addresses of the observers that hold each other for alive, largest side first.
     sides: Vec<Vec<SocketAddr>>,
     pub(super) findings: Vec<Finding>,
+    /// The members that stopped answering during the test of links.
+    pub(super) stopped: Vec<Member>,
 }
 
 impl Picture {
@@ -165,6 +175,7 @@ impl Picture {
             names,
             listed,
             findings,
+            stopped: Vec::new(),
         }
     }
 
@@ -399,7 +410,7 @@ impl Case<'_> {
         Finding::new(kind, Some(self.member), text)
     }
 
-    /// Returns what some observers believe: "failed", or "suspect to 7, alive to 2".
+    /// Returns how some observers list the member: "failed", or "suspect by 7, alive by 2".
     fn beliefs(&self, observers: &[Observer<'_>]) -> String {
         match &tally(
             observers
@@ -411,7 +422,7 @@ impl Case<'_> {
             counts => Vec::from_iter(
                 counts
                     .iter()
-                    .map(|&(belief, count)| format!("{} to {count}", word(belief))),
+                    .map(|&(belief, count)| format!("{} by {count}", word(belief))),
             )
             .join(", "),
         }
@@ -433,7 +444,7 @@ impl Case<'_> {
             None => (
                 Kind::Gone,
                 "no-address",
-                "nobody names its address any more".to_owned(),
+                "no member remembers its address".to_owned(),
             ),
             // It is not in the sample.
             Some(None) => return None,
@@ -445,14 +456,14 @@ impl Case<'_> {
                 return None;
             }
             Some(Some(Ok(view))) => {
-                let other = view
-                    .me
-                    .map_or("another agent", |other| self.names.of(other));
-                (
-                    Kind::Gone,
-                    "replaced",
-                    format!("{other} answers at its address"),
-                )
+                let why = match view.me {
+                    Some(other) => format!("{} answers at its address", self.names.of(other)),
+                    None => format!(
+                        "another agent answers at its address {} (wrong advertise address, or port forwarding)",
+                        addr?
+                    ),
+                };
+                (Kind::Gone, "replaced", why)
             }
             Some(Some(Err(silence))) => {
                 let kind = match silence {
@@ -468,12 +479,15 @@ impl Case<'_> {
             .iter()
             .enumerate()
             .map(|(place, side)| match self.beliefs(side) {
-                beliefs if self.sides.len() > 1 => format!("; {}: {beliefs}", side_name(place)),
-                beliefs if beliefs.contains(' ') => format!("; {beliefs}"),
-                beliefs => format!("; {beliefs} to all"),
+                beliefs if self.sides.len() > 1 => {
+                    format!("; on side {}, listed as {beliefs}", side_name(place))
+                }
+                beliefs if beliefs.contains(' ') => format!("; listed as {beliefs}"),
+                beliefs => format!("; all members list it as {beliefs}"),
             });
         Some(Finding {
             error: Some(error),
+            lasting: why.len(),
             involved: Vec::from_iter(addr),
             ..self.finding(kind, why + &beliefs.collect::<String>())
         })
@@ -495,12 +509,15 @@ impl Case<'_> {
                 .iter()
                 .filter(|other| other.view.cell(self.member).belief == belief);
             format!(
-                "{} to {}",
+                "{} by {}",
                 word(belief),
                 self.names.list(holders.map(|other| other.member), false)
             )
         });
-        let text = format!("answers, but is {}", Vec::from_iter(parts).join(", "));
+        let text = format!(
+            "answers, but is listed as {}",
+            Vec::from_iter(parts).join(", ")
+        );
         (!doubters.is_empty()).then(|| {
             self.finding(Kind::Disputed, text)
                 .among(&[&doubters[..], &[*own]].concat())
@@ -568,7 +585,7 @@ impl Case<'_> {
         let fits = own == usual || (usual.accepts(own) && own.accepts(usual));
         let text = || {
             format!(
-                "has the protocol versions {:?}, which do not fit {:?} of the others: joins fail",
+                "has the protocol versions {:?}, which are incompatible with the others' {:?}, so joins fail",
                 own.0, usual.0
             )
         };

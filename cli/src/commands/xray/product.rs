@@ -14,13 +14,13 @@ pub(super) struct ProductArgs {
     /// Product: serf, consul, consul-wan, nomad, alertmanager, metallb or dskit
     #[arg(long = "as", value_name = "PRODUCT", default_value = "serf")]
     product: String,
-    /// Encryption key in base64, as the agents have it
+    /// The cluster's encryption key, in base64
     #[arg(long, value_name = "KEY")]
     encrypt: Option<String>,
-    /// File with one key, or with a JSON list as Serf, Consul and Nomad keep it
+    /// File with one key, or a keyring file of Serf, Consul or Nomad
     #[arg(long, value_name = "FILE")]
     keyring_file: Option<PathBuf>,
-    /// File with the secret of MetalLB
+    /// File with MetalLB's memberlist secret
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
     /// Cluster label

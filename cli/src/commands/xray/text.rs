@@ -166,14 +166,30 @@ pub(super) fn findings(
 pub(super) fn notes(survey: &Survey<'_>, picture: &Picture) -> Vec<String> {
     let mut notes = Vec::new();
     if !picture.listed.is_empty() && survey.views().all(|(_, view)| view.me.is_none()) {
-        notes.push("No member answers at the address that it announces. Run this command inside the cluster's network.".to_owned());
+        notes.push("No member answers at the address that it advertises. Run this command inside the cluster's network.".to_owned());
     }
     if picture
         .findings
         .iter()
         .any(|finding| finding.error == Some("no-address"))
     {
-        notes.push("Serf names the address of a failed member for 30 s. If it may run on the other side of a split, add its address to the command.".to_owned());
+        notes.push("Serf shares a failed member's address for only 30 s. If it may be running on the other side of a split, add its address to the command.".to_owned());
+    }
+    if !picture.stopped.is_empty() {
+        notes.push(format!(
+            "The links of {} were not tested, because of a stop or restart during the test.",
+            picture.names.list(picture.stopped.iter().copied(), false)
+        ));
+    }
+    let (local, remote): (Vec<_>, Vec<_>) = picture
+        .observers(survey)
+        .into_iter()
+        .partition(|it| it.addr.ip().is_loopback());
+    if !local.is_empty() && !remote.is_empty() {
+        notes.push(format!(
+            "Other hosts cannot reach the loopback address advertised by {}.",
+            picture.names.list(local.iter().map(|it| it.member), false)
+        ));
     }
     let has_left = |member: &Member| usual_belief(survey, *member).0 == Belief::Left;
     let left = Vec::from_iter(picture.listed.iter().copied().filter(has_left));
@@ -204,7 +220,7 @@ pub(super) fn notes(survey: &Survey<'_>, picture: &Picture) -> Vec<String> {
         .iter()
         .filter_map(|(&addr, answer)| Some((addr, answer.as_ref().err()?)));
     let unnamed = silent.filter(|&(addr, _)| !is_named(addr)).take(LINES_MAX);
-    notes.extend(unnamed.map(|(addr, silence)| format!("{addr} was asked, too ({silence}).")));
+    notes.extend(unnamed.map(|(addr, silence)| format!("Also tried {addr}: {silence}.")));
     notes
 }
 
@@ -266,7 +282,7 @@ fn between_sides(sides: &[Vec<Observer<'_>>]) -> String {
     };
     let head = ["side".to_owned()]
         .into_iter()
-        .chain((0..sides.len()).map(|place| format!("of {}", side_name(place))));
+        .chain((0..sides.len()).map(|place| format!("lists {} as", side_name(place))));
     let rows = sides.iter().enumerate().map(|(place, side)| {
         [side_name(place)]
             .into_iter()
@@ -274,7 +290,7 @@ fn between_sides(sides: &[Vec<Observer<'_>>]) -> String {
             .collect()
     });
     format!(
-        "what they believe of each other\n{}",
+        "how the sides list each other\n{}",
         columns([head.collect()].into_iter().chain(rows))
     )
 }
@@ -364,7 +380,7 @@ fn tested(picture: &Picture, observers: &[Observer<'_>], links: &Links, all: boo
         };
         let members = Vec::from_iter(observers.iter().map(|observer| observer.member));
         text += &format!(
-            "; who reaches whom, in ms from this host and back\n{}",
+            "; round trip in ms: this host -> row -> column -> this host\n{}",
             grid(picture, observers, &members, cell)
         );
     }

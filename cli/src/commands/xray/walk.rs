@@ -61,7 +61,7 @@ impl Cell {
 
 /// The answer at one address.
 pub(super) struct View {
-    /// The member that it lists at this address. `None` if it was reached at another one than its own.
+    /// The member that has answered. `None` if it does not advertise this address.
     pub(super) me: Option<Member>,
     cells: Vec<Cell>,
     pub(super) shared: Vec<Shared>,
@@ -281,15 +281,15 @@ impl<'a> Survey<'a> {
     }
 
     fn add(&mut self, at: SocketAddr, answer: Result<Reply, Silence>) {
-        let view = answer.map(|reply| self.view(at, reply));
+        let view = answer.map(|reply| self.view(reply));
         self.answers.insert(at, view);
     }
 
     fn view(
         &mut self,
-        at: SocketAddr,
         Reply {
             listing,
+            name,
             bytes,
             took,
             is_plain,
@@ -298,8 +298,6 @@ impl<'a> Survey<'a> {
         self.bytes += bytes;
         let shared = shared::of(&listing);
         let mut cells = vec![Cell::default(); self.members.len()];
-        // The best entry with this address: an alive one, else any other.
-        let mut me: Option<(bool, Member)> = None;
         for NodeState { alive, state } in listing.nodes {
             let (Some(member), Some(addr)) = (self.place(&alive.node), self.addr_place(&alive))
             else {
@@ -319,9 +317,6 @@ impl<'a> Survey<'a> {
                 addr,
             };
             *entry(&mut cells, member) = cell;
-            if alive.addr.socket_addr() == at && me.is_none_or(|(is_alive, _)| !is_alive) {
-                me = Some((belief == Belief::Alive, member));
-            }
             let (listed, rank) = (
                 &mut self.members[member],
                 (self.looks, cell.is_live(), cell.incarnation),
@@ -348,7 +343,7 @@ impl<'a> Survey<'a> {
             }
         }
         View {
-            me: me.map(|(_, member)| member),
+            me: name.and_then(|name| self.places.get(&name).copied()),
             cells,
             shared,
             query_time: listing.serf.map(|serf| serf.query_ltime),

@@ -69,6 +69,8 @@ pub(super) fn watch(
             ));
         }
         if let Some(page) = &mut page {
+            // The page keeps the first text of a finding, and has a chart of the views.
+            picture.findings.iter_mut().for_each(Finding::omit_views);
             page.add(&survey, &picture, &lines);
             if written.is_none_or(|at: std::time::Instant| at.elapsed() >= PAGE_EVERY) {
                 page.write(&survey, &picture)?;
@@ -126,11 +128,19 @@ impl Printed {
             let names = picture
                 .names
                 .list(same.iter().filter_map(|finding| finding.member), all);
-            lines.push(
-                format!("over     {} {names}", same[0].kind.name().to_uppercase())
-                    .trim_end()
-                    .to_owned(),
-            );
+            let responds = |finding: &Finding| {
+                finding.kind.is_silence()
+                    && survey
+                        .views()
+                        .any(|(_, view)| view.me.is_some() && view.me == finding.member)
+            };
+            let how = if same.iter().all(responds) {
+                "responding again"
+            } else {
+                "no longer applies"
+            };
+            let what = format!("{} {names}", same[0].kind.name().to_uppercase());
+            lines.push(format!("over     {}: {how}", what.trim_end()));
         }
         let mut changed: BTreeMap<Belief, Vec<Member>> = BTreeMap::new();
         for member in 0..survey.members.len() {
@@ -143,15 +153,11 @@ impl Printed {
             }
         }
         for (belief, members) in changed {
-            let belief = if belief == Belief::Unknown {
-                "forgotten".to_owned()
-            } else {
-                word(belief)
-            };
-            lines.push(format!(
-                "{belief:8} {}, to most members",
-                picture.names.list(members, all)
-            ));
+            let (status, names) = (word(belief), picture.names.list(members, all));
+            lines.push(match belief {
+                Belief::Unknown => format!("forgotten {names}: no longer listed by any member"),
+                _ => format!("{status:8} {names}: now listed as {status} by most members"),
+            });
         }
         lines
     }
