@@ -9,6 +9,7 @@ Each host has its own network namespace, and each fault its own cluster. Needs `
 import concurrent.futures
 import contextlib
 import json
+import pathlib
 import signal
 import subprocess
 import tempfile
@@ -128,6 +129,15 @@ def lossy_site_line(lab: Lab) -> None:
         lab.cut(host, range(1, 5), "numgen random mod 100 lt 15")
 
 
+def flood_gossip(lab: Lab) -> None:
+    """Direct sends would keep up, so h3 is limited to gossip."""
+    config = pathlib.Path(lab.folder, "gossip-only.json")
+    config.write_text('{"disable_direct_send": true}')
+    lab.start(3, f"-config-file={config}")
+    time.sleep(2)
+    send_events(lab, 3, 4000)
+
+
 def crash_and_restart(lab: Lab) -> None:
     lab.agents[5].kill()
     wait_until(lambda: "failed" in lab.serf("members").stdout)
@@ -162,7 +172,7 @@ FAULTS = {
     "missed-rotation": ("wrong-key", "h6", miss_rotation),
     "disk-full": ("disk-error", "h3", full_disk),
     "handler-hangs": ("handler-stuck", "h3", stuck_handler),
-    "event-flood": ("event-flood", None, lambda lab: send_events(lab, 3, 4000)),
+    "event-flood": ("event-flood", None, flood_gossip),
     "duplicate-name": ("duplicate-name", "h3", lambda lab: (lab.serf("leave", lab.agents[7].rpc_option()), lab.start(7, "-node=h3"))),
     "rpc-leak": ("rpc-refused", "h3", leak_rpc),
     "rack": ("host-down", None, unplug_rack),

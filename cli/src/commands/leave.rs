@@ -62,7 +62,7 @@ fn check_target(client: &mut Client, operands: &[OsString]) -> Result<(), Failur
             "Error leaving: this command would stop {own}, not {other}"
         ));
         ui::hint(format!(
-            "run 'serf leave' on {other}, or 'serf force-leave {other}' if it has failed"
+            "run 'serf leave' on {other}, or remove it with 'serf force-leave' if it has failed"
         ));
         return Err(Failure::Shown);
     }

@@ -144,7 +144,7 @@ fn leave_refuses_the_name_of_another_member() {
     for other in ["n2", "N2", &two.ip] {
         let run = one.run(&["leave", other]);
         assert!(
-            run.code == Some(1) && run.stderr.contains("'serf force-leave n2'"),
+            run.code == Some(1) && run.stderr.contains("'serf force-leave'"),
             "{run}"
         );
     }
