@@ -71,6 +71,11 @@ impl fmt::Display for Failure<'_> {
 }
 
 impl Outcome {
+    /// Returns `true` if the run reached its end and met the expectation with this index.
+    pub(crate) fn meets(&self, index: usize) -> bool {
+        self.broken.is_none() && self.unmet.iter().all(|unmet| unmet.index != index)
+    }
+
     /// Returns the first failure, or `None` if there is none.
     pub fn failure(&self) -> Option<Failure<'_>> {
         if let Verdict::Differs { from, .. } = self.verdict {

@@ -9,10 +9,10 @@ use villein_sim::search::shrink::{ShrinkError, shrink};
 
 /// Reduce a failing scenario to the smallest one that fails in the same way.
 ///
-/// Removes steps, nodes and settings, and shortens the run, as long as the same rule is broken or
-/// the same expectation is not met. The steps that could meet that expectation stay, and so do the
-/// comments of all that stays. `# keep` at the end of a line or above it protects the line, or the
-/// whole section if the line is its header. The result contains --seed and --set.
+/// Removes steps, nodes and settings, and shortens the run, as long as the same invariant or
+/// expectation fails. If the scenario passes without its faults, so does the result. Comments are
+/// preserved. `# keep` at the end of a line or above it protects the line, or the whole section if
+/// the line is its header. The result includes the values of --seed and --set.
 ///
 /// Exit codes: 0 success; 1 the scenario does not fail; 2 wrong usage or scenario.
 #[derive(clap::Args)]
@@ -51,6 +51,17 @@ impl Shrink {
             (Ok(shrunk), Some(path)) => {
                 std::fs::write(path, &shrunk)
                     .map_err(|error| format!("{}: cannot be written: {error}", path.display()))?;
+                let before = Scenario::parse_with(&file, &text, &settings);
+                if let (Ok(before), Ok(after)) = (before, Scenario::parse(&file, &shrunk)) {
+                    eprintln!(
+                        "wrote {}: kept {} of {} nodes and {} of {} steps",
+                        path.display(),
+                        after.nodes.len(),
+                        before.nodes.len(),
+                        after.steps.len(),
+                        before.steps.len()
+                    );
+                }
             }
             (Err(ShrinkError::Passes), _) => {
                 eprintln!(

@@ -235,7 +235,7 @@ impl Verb {
     }
 
     /// Returns the name and the counter of the fault that the step causes.
-    pub(super) fn fault(&self) -> Option<(&'static str, Counter)> {
+    pub(crate) fn fault(&self) -> Option<(&'static str, Counter)> {
         Some(match self {
             Self::Cut { .. } | Self::CutOneWay { .. } => ("cut", |faults| faults.cut),
             Self::Crash { .. } => ("crash", |faults| faults.crashes),

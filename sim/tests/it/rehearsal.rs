@@ -8,7 +8,7 @@ use super::{expects, joined, play_with, steps};
 
 /// Runs `sim` in an empty directory with the file `x.toml`. Returns the exit code, and stdout
 /// followed by stderr.
-fn sim(file: &str, words: &str) -> (i32, String) {
+pub(crate) fn sim(file: &str, words: &str) -> (i32, String) {
     let directory = tempfile::tempdir().expect("a directory");
     std::fs::write(directory.path().join("x.toml"), file).expect("it is writable");
     let mut command = Command::new(env!("CARGO_BIN_EXE_sim"));

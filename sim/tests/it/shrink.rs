@@ -434,3 +434,44 @@ fn the_earliest_mistake_is_kept_wherever_its_expectation_stands() {
         "{small}"
     );
 }
+
+/// Returns a scenario in which `a` asks all five members at 5 s, after a fault.
+fn asking(fault: &str, command: &str, expect: &str) -> String {
+    let command = format!("{command} = {{ nodes = 'a', name = 'up' }}");
+    super::joined("a b c d e", "90s", "answers = { up = 'yes' }")
+        + &super::steps(&[("4s", fault), ("5s", &command)])
+        + &super::expects(&[&format!("at = 'a'\n{expect}")])
+}
+
+#[test]
+fn the_result_passes_without_its_faults() {
+    for fault in ["cut = [['a..c'], ['d', 'e']]", "crash = ['d', 'e']"] {
+        for (command, expect, nodes) in [
+            ("run", "replies = '5 ok'", 5),
+            ("query", "answers = { name = 'up', min = 4 }", 4),
+        ] {
+            let small = shrunk(&asking(fault, command, expect), &[]);
+            let mut scenario = parsed(&small);
+            assert_eq!(scenario.nodes.len(), nodes, "{small}");
+            scenario.steps.remove(0);
+            super::met(&play_once(&scenario, scenario.seed));
+        }
+    }
+}
+
+#[test]
+fn a_count_that_no_variant_reaches_keeps_all_nodes() {
+    let text = asking("heal = 'all'", "run", "replies = '5 ok'")
+        + "[[node]]\nname = 'e'\nanswers = { up = { payload = '', exit = 1 } }";
+    assert_eq!(parsed(&shrunk(&text, &[])).nodes.len(), 5);
+}
+
+#[test]
+fn out_says_what_was_written() {
+    let (code, text) = super::rehearsal::sim(BUSY, "shrink x.toml --out small.toml");
+    assert_eq!(code, 0);
+    assert!(
+        text.starts_with("wrote small.toml: kept ") && text.ends_with(" of 6 steps\n"),
+        "{text}"
+    );
+}

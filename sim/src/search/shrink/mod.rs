@@ -2,9 +2,10 @@
 //! short run and simple times.
 //!
 //! It edits the file, and plays each candidate that the scenario parser accepts. The candidate must
-//! have the same `failure`. If that is an expectation, a `witness` must still meet it, and the
-//! candidate must follow the rules of `story`.
+//! have the same `failure`. If that is an expectation, a `witness` and a `baseline` must still meet
+//! it, and the candidate must follow the rules of `story`.
 
+mod baseline;
 mod document;
 mod failure;
 mod nodes;
@@ -14,8 +15,9 @@ mod witness;
 
 use std::ops::Range;
 
-use crate::scenario::{Scenario, ScenarioError};
+use crate::scenario::{Counted, Expectation, Scenario, ScenarioError};
 use crate::units::SECOND;
+use baseline::Baseline;
 use document::Document;
 use failure::Failure;
 use nodes::Removal;
@@ -84,6 +86,7 @@ pub fn shrink(
         failure,
         summary,
         witnesses: Vec::new(),
+        baselines: Vec::new(),
         plays: 0,
         progress,
     };
@@ -102,6 +105,8 @@ struct Shrinker<'a> {
     summary: String,
     /// The witness of each expectation that is not met.
     witnesses: Vec<Option<Witness>>,
+    /// The baseline of each.
+    baselines: Vec<Option<Baseline>>,
     plays: u64,
     progress: &'a dyn Fn(u64, usize, usize),
 }
@@ -114,9 +119,13 @@ impl Shrinker<'_> {
             let before = self.document.to_string();
             let find = |unmet| Witness::find(&before, &self.scenario, unmet);
             self.witnesses = self.failure.unmet().iter().map(find).collect();
+            let find = |unmet| Baseline::find(&self.scenario, unmet);
+            self.baselines = self.failure.unmet().iter().map(find).collect();
             self.end_early(slack);
             self.fewer_entries("step");
-            self.fewer_nodes();
+            if !self.needs_all_nodes() {
+                self.fewer_nodes();
+            }
             self.fewer_repeats();
             if !self.is_incident() {
                 self.fewer_entries("expect");
@@ -133,6 +142,20 @@ impl Shrinker<'_> {
     /// Returns `true` if the failure is an expectation that is not met.
     fn is_incident(&self) -> bool {
         !self.failure.unmet().is_empty()
+    }
+
+    /// Returns `true` if an expectation may count members, as `replies = "6 ok"` does, and no variant
+    /// can show that fewer of them would meet it.
+    fn needs_all_nodes(&self) -> bool {
+        let mut all = self.failure.unmet().iter().enumerate();
+        all.any(|(place, unmet)| {
+            let counts_members = matches!(&self.scenario.expects[unmet.index].what,
+                Expectation::Count { what, .. } if !matches!(what, Counted::Received { .. }));
+            counts_members
+                && unmet.missing
+                && self.witnesses[place].is_none()
+                && self.baselines[place].is_none()
+        })
     }
 
     /// Returns the document after a change, with its scenario. Returns `None` if the change fails,
@@ -178,6 +201,10 @@ impl Shrinker<'_> {
             if !story.allows(&smaller, witness.is_some()) || !witness.is_none_or(passes) {
                 return false;
             }
+        }
+        let mut baselines = self.baselines.iter().zip(failure.unmet());
+        if !baselines.all(|(baseline, now)| baseline.is_none_or(|it| it.passes(&scenario, now))) {
+            return false;
         }
         (self.progress)(self.plays, scenario.steps.len(), scenario.nodes.len());
         (self.document, self.scenario) = (document, scenario);

@@ -45,9 +45,7 @@ impl Witness {
         let Ok(variant) = Scenario::parse_with("", text, &settings) else {
             return false;
         };
-        let is_met = |outcome: &Outcome| {
-            outcome.broken.is_none() && outcome.unmet.iter().all(|it| it.index != unmet.index)
-        };
+        let is_met = |outcome: &Outcome| outcome.meets(unmet.index);
         let is_met_with = |seed| play_caught(&variant, seed, false).is_some_and(|it| is_met(&it));
         let came_true = |outcome: Outcome| {
             is_met(&outcome)
