@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 
+use clap::error::{ContextKind, ErrorKind};
 use clap::{Parser, Subcommand, ValueEnum};
 
 mod commands;
@@ -37,8 +38,34 @@ enum Format {
     Json,
 }
 
+/// Improves the error for a flag with one dash, as `serf` takes them. clap reads `-seed` as `-s`.
+fn explain_single_dash(error: &clap::Error) -> Option<clap::Error> {
+    let unknown = |error: &clap::Error| {
+        let flag = error.get(ContextKind::InvalidArg)?;
+        (error.kind() == ErrorKind::UnknownArgument).then(|| flag.to_string())
+    };
+    let short = unknown(error).filter(|flag| flag.starts_with('-') && flag.len() == 2)?;
+    let mut words =
+        Vec::from_iter(std::env::args_os().map(|word| word.to_string_lossy().into_owned()));
+    let word = words
+        .iter_mut()
+        .find(|word| word.starts_with(&short) && word.len() > 2)?;
+    let typed = word.split('=').next()?.to_owned();
+    word.insert(0, '-');
+    Some(match Args::try_parse_from(words) {
+        // The name is wrong too, and this error suggests a similar one.
+        Err(error) if unknown(&error) == Some(format!("-{typed}")) => error,
+        _ => clap::Error::raw(
+            ErrorKind::UnknownArgument,
+            format!("unexpected argument '{typed}'; sim's flags take two dashes: -{typed}\n"),
+        ),
+    })
+}
+
 fn main() -> ExitCode {
-    let result = match Args::parse().command {
+    let args = Args::try_parse()
+        .unwrap_or_else(|error| explain_single_dash(&error).unwrap_or(error).exit());
+    let result = match args.command {
         Command::Run(run) => run.execute(),
         Command::Sweep(sweep) => sweep.execute(),
         Command::Merge(merge) => merge.execute(),

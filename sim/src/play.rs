@@ -263,6 +263,7 @@ fn run(
     let mut warnings = played.warnings;
     warnings.extend(scenario.silent(&played.faults));
     warnings.extend(scenario.idle_settings());
+    warnings.extend(scenario.doubtful_names());
     // `plug` does not end a cut, and `heal` plugs nobody in.
     if !seen.unmet.is_empty() {
         for (step, how) in [("plug", "unplugged"), ("heal", "cut from others")] {

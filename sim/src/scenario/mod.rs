@@ -231,6 +231,14 @@ impl Scenario {
         Ok(text.to_owned())
     }
 
+    /// Returns a warning for each valid name that was probably meant as several nodes.
+    pub(crate) fn doubtful_names(&self) -> impl Iterator<Item = String> {
+        let doubtful = self
+            .names()
+            .filter(|name| name.contains("..") || name.contains(','));
+        doubtful.map(|name| format!("warning: {name:?} is the name of a single node; for several, write [\"a\", \"b\"] or \"web1..web3\""))
+    }
+
     /// Parses a scenario. Errors and reports refer to it as `file`.
     ///
     /// # Errors

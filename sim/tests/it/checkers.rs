@@ -682,11 +682,7 @@ fn a_mistake_in_a_scenario_says_where_and_what_would_be_right() {
             5,
             "[[expect]] has no expectation; expected: sees, ",
         ),
-        (
-            "[[expect]]\nby = \"30s\"\nconverged = true",
-            5,
-            "from must not be after by, and by must not be after the end",
-        ),
+        ("[[expect]]\nby = \"30s\"\nconverged = true", 5, "by = "),
         (
             "[[node]]\nname = \"a\"\nconfig = { probe_timeout = \"2s\" }",
             3,

@@ -10,6 +10,7 @@ mod faults;
 mod hashicorp;
 mod incident;
 mod merge;
+mod mistakes;
 mod rehearsal;
 mod releases;
 mod replay;

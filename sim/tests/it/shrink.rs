@@ -475,3 +475,11 @@ fn out_says_what_was_written() {
         "{text}"
     );
 }
+
+#[test]
+fn nodes_are_removed_from_the_middle_of_a_range() {
+    let text = super::joined("n1..n5", "30s", "")
+        + &super::steps(&[("1s", "crash = 'n5'")])
+        + &super::expects(&["at = 'n1'\nnever_events = ['member-failed']"]);
+    assert_has(&shrunk(&text, &[]), &[r#"["n1", "n5"]"#], &[]);
+}

@@ -12,7 +12,7 @@ use villein_core::types::Tags;
 use super::read::{Parsed, Source, Table, Value};
 use super::settings::with_table;
 use super::tunables::Preset;
-use super::{Names, expects, steps, tunables};
+use super::{Names, expects, pasted, ranges, steps, tunables};
 use crate::scenario::addresses::PORT;
 use crate::scenario::link::links;
 use crate::scenario::{
@@ -57,7 +57,9 @@ fn with_wire(file: &str, text: &str, set: &Table<'_>, wire: Wire) -> Parsed<Scen
     let source = &Source { file, text };
     let root = DeTable::parse(source.text).map_err(|error| {
         let span = error.span().unwrap_or(0..0);
-        source.error(&span, error.message())
+        let mut lines = text.trim_start_matches('\u{feff}').lines();
+        let pasted = lines.nth(source.line(&span) - 1).and_then(pasted::problem);
+        source.error(&span, pasted.as_deref().unwrap_or_else(|| error.message()))
     })?;
     let root = Table::new(source, "the scenario", root.span(), root.get_ref());
     let run = root.need("run")?.table()?.named("[run]").under(set);
@@ -138,7 +140,7 @@ fn nodes(
     ];
     let profile = cluster.word("profile", &profiles)?.unwrap_or(Profile::Lan);
     let names: Vec<String> = match (cluster.take("nodes"), cluster.take("count")) {
-        (Some(list), None) => list.texts(|name, _| Ok(name.to_owned()))?,
+        (Some(list), None) => names(&list)?,
         (None, Some(count)) => (1..=count.number(1, NODES_MAX)?)
             .map(|number| format!("n{number}"))
             .collect(),
@@ -195,6 +197,22 @@ fn nodes(
         }
     }
     Ok((profile, nodes))
+}
+
+/// Parses the list `nodes`, and expands its ranges.
+fn names(list: &Value<'_>) -> Parsed<Vec<String>> {
+    let mut names = Vec::new();
+    for word in list.texts(|word, _| Ok(word))? {
+        let Some(range) = ranges::expand(word) else {
+            names.push(word.to_owned());
+            continue;
+        };
+        names.extend(range.take(NODES_MAX as usize + 1));
+        if names.len() > NODES_MAX as usize {
+            return Err(list.error(format!("a cluster can have at most {NODES_MAX} nodes")));
+        }
+    }
+    Ok(names)
 }
 
 /// Parses the settings that `[cluster]` and `[[node]]` have in common.

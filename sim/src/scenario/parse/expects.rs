@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::time::Duration;
 
 use villein_core::command::Command;
 use villein_core::event::{MemberEventKind, Status};
@@ -10,7 +11,7 @@ use super::Names;
 use super::cluster::tags;
 use super::read::{Parsed, Table, Value, hint};
 use crate::scenario::{Counted, Expect, Expectation, HostId, Scenario, Standing, Step, Verb};
-use crate::units::Seconds;
+use crate::units::{Seconds, nanos};
 
 const KINDS: [&str; 14] = [
     "sees",
@@ -65,11 +66,19 @@ pub(super) fn expects(root: &Table<'_>, scenario: &Scenario) -> Parsed<Vec<Expec
         let by = table.time("by")?.unwrap_or(until);
         let begin = table.time("from")?;
         let from = begin.unwrap_or(0);
-        if by > until || from > by {
-            return Err(table
-                .error("from must not be after by, and by must not be after the end of the run"));
+        for (key, time, limit, end) in [
+            ("by", by, "until", until),
+            ("from", from, "until", until),
+            ("from", from, "by", by),
+        ] {
+            if time > end {
+                let (time, end) = (Duration::from_nanos(time), Duration::from_nanos(end));
+                return Err(table.error(format!(
+                    "{key} = \"{time:?}\" is later than {limit} = \"{end:?}\""
+                )));
+            }
         }
-        let at = table.read("at", |value| names.list(&value, "at"))?;
+        let at = table.read("at", |value| checked_nodes(&value, names))?;
         let mut found = KINDS.iter().filter_map(|kind| table.take(kind));
         let Some(value) = found.next() else {
             table.finish()?;
@@ -117,6 +126,16 @@ pub(super) fn expects(root: &Table<'_>, scenario: &Scenario) -> Parsed<Vec<Expec
         table.finish()?;
     }
     Ok(expects)
+}
+
+/// Parses `at`, which is easily confused with the time of a step.
+fn checked_nodes(value: &Value<'_>, names: &Names<'_>) -> Parsed<Vec<HostId>> {
+    names.list(value, "at").map_err(|error| match value.text() {
+        Ok(time) if nanos(time).is_ok() => value.error(format!(
+            "in [[expect]], \"at\" selects nodes; for a time, write by = \"{time}\""
+        )),
+        _ => error,
+    })
 }
 
 /// Returns an error if an expectation excludes a user event or query that no step sends, because

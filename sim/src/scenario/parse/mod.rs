@@ -9,6 +9,8 @@ use crate::units::join;
 mod cluster;
 mod commands;
 mod expects;
+mod pasted;
+mod ranges;
 pub(super) mod read;
 mod restarts;
 mod settings;
@@ -102,16 +104,18 @@ impl Names<'_> {
         self.list(&table.need("nodes")?, &table.what)
     }
 
-    /// Parses join targets. A node's name is replaced by its address. Words with a dot or colon are
+    /// Parses join targets. Names and ranges of nodes become addresses. Other words with a dot or colon are
     /// addresses or DNS names, and stay as written. Any other word is an error, because it is
     /// probably a misspelt node name.
     fn targets(&self, value: &Value<'_>) -> Parsed<Vec<JoinTarget>> {
-        value.texts(|text, item| {
-            if self.find(text).is_none() && text.contains(['.', ':']) {
-                return Ok(JoinTarget::from(text));
-            }
-            let host = self.one(text, item, "targets")?;
-            Ok(JoinTarget::from(addr(host).to_string().as_str()))
-        })
+        let targets = value.texts(|text, item| {
+            let hosts = match self.some(text, item, "targets") {
+                Err(_) if text.contains(['.', ':']) => return Ok(vec![JoinTarget::from(text)]),
+                hosts => hosts?,
+            };
+            let target = |host| JoinTarget::from(addr(host).to_string().as_str());
+            Ok(hosts.into_iter().map(target).collect())
+        });
+        Ok(targets?.concat())
     }
 }

@@ -86,7 +86,14 @@ pub(super) fn steps(root: &Table<'_>, scenario: &Scenario) -> Parsed<Vec<Step>> 
     for item in root.items("step")? {
         let table = item.table()?.named("[[step]]");
         let at_value = table.need("at")?;
-        let at = at_value.parsed(nanos)?;
+        let at = at_value.parsed(nanos).map_err(|error| {
+            match Names(&scenario.nodes).list(&at_value, "at") {
+                Ok(_) => at_value.error(
+                    "in [[step]], \"at\" is a time such as \"5s\"; name the nodes in the action",
+                ),
+                Err(_) => error,
+            }
+        })?;
         let (every, times) = repeats(&table)?;
         let (value, form) = one_verb(&table)?;
         let line = value.source.line(&value.span);

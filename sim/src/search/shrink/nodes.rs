@@ -51,6 +51,10 @@ impl Removal<'_> {
     /// Lowers `count`, or replaces it by a list if the numbers of the remaining nodes have gaps.
     fn recount(&self, document: &mut Document) {
         if document.get(&["cluster", "count"]).is_none() {
+            // A range that defines nodes cannot have gaps either.
+            if document.parts(&["cluster", "nodes"]).len() < self.all.len() {
+                document.set(&["cluster"], "nodes", Array::from_iter(self.all));
+            }
             return;
         }
         if self.all.ends_with(self.gone) {
