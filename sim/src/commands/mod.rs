@@ -18,6 +18,7 @@ pub(crate) mod run;
 pub(crate) mod scenario;
 pub(crate) mod shrink;
 pub(crate) mod speed;
+mod suite;
 pub(crate) mod sweep;
 pub(crate) mod tune;
 

@@ -6,6 +6,8 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use villein_sim::play::{Outcome, Records, play_recorded};
 use villein_sim::record::history::{History, NODES_MAX};
@@ -15,6 +17,7 @@ use villein_sim::scenario::{Scenario, effective};
 use villein_sim::search::trials::{self, trials};
 
 use super::progress::Progress;
+use super::suite;
 use crate::Format;
 
 /// The scenario that `--example` prints.
@@ -23,22 +26,24 @@ const EXAMPLE: &str = include_str!("example.toml");
 /// Number of seeds with which `--against` compares, unless `--seeds` is given.
 const SEEDS: u64 = 100;
 
-/// Run a scenario and check its expectations.
+/// Run scenarios and check their expectations.
 ///
-/// With one seed, the scenario is played twice, and both plays must agree. With --seeds, a table
-/// shows how often and when each expectation fails. `sim help scenario` describes the format.
+/// With one seed, a scenario runs twice to verify determinism. With --seeds, a table shows how often
+/// and when each expectation fails. `sim help scenario` describes the format.
 ///
-/// Exit codes: 0 all expectations are met; 1 an expectation or a rule failed; 2 wrong usage or
-/// scenario; 3 the plays differ; 101 the core panicked. The configuration of --against does not count.
+/// Exit codes: 0 all expectations are met; 1 an expectation or an invariant failed; 2 wrong usage or
+/// scenario; 3 the two runs differ; 101 the core panicked. With several scenarios, the highest code
+/// is returned. Failures under --against do not count.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
   sim run --example > incident.toml
   sim run incident.toml --seeds 0..200 --against like=villein
-  sim run incident.toml --seed 7 --set suspicion_mult=6 --node c --logs")]
+  sim run incident.toml --seed 7 --set suspicion_mult=6 --node c --logs
+  sim run tests/gossip --seeds 0..100")]
 pub(crate) struct Run {
-    /// Scenario file.
+    /// Scenario files, or directories to search for *.toml.
     #[arg(required_unless_present = "example")]
-    file: Option<PathBuf>,
+    files: Vec<PathBuf>,
     /// Print an example of a scenario.
     #[arg(long, exclusive = true)]
     example: bool,
@@ -81,13 +86,50 @@ fn seeds(text: &str) -> Result<Range<u64>, String> {
 
 impl Run {
     pub(crate) fn execute(self) -> Result<ExitCode, String> {
-        let Some(path) = &self.file else {
+        if self.example {
             super::print(EXAMPLE);
             return Ok(ExitCode::SUCCESS);
-        };
-        let text = Scenario::read(path).map_err(|error| error.to_string())?;
+        }
         super::check_repeats("--set", &self.set)?;
         super::check_repeats("--against", &self.against)?;
+        // A single seed has no partial results, so Ctrl-C ends the process as usual.
+        let stop = match self.seeds.is_some() || !self.against.is_empty() {
+            true => super::interrupted(),
+            false => Arc::default(),
+        };
+        let code = match &suite::files(&self.files)?[..] {
+            [file] => self.run_file(file, &stop)?,
+            files => self.run_suite(files, &stop)?,
+        };
+        Ok(ExitCode::from(code))
+    }
+
+    /// Runs all files, even after a failure. Returns the highest exit code.
+    fn run_suite(&self, files: &[PathBuf], stop: &AtomicBool) -> Result<u8, String> {
+        if self.report.is_some() {
+            return Err(format!("--report takes one scenario, not {}", files.len()));
+        }
+        let print = |text: &str| {
+            if self.format == Format::Text {
+                super::print(text);
+            }
+        };
+        let mut codes = Vec::new();
+        for file in files.iter().take_while(|_| !stop.load(Ordering::SeqCst)) {
+            codes.push(self.run_file(file, stop).unwrap_or_else(|error| {
+                eprintln!("{error}");
+                2
+            }));
+            print("\n");
+        }
+        print(&suite::summary(files, &codes));
+        let is_incomplete = codes.len() < files.len();
+        Ok(codes.into_iter().fold(is_incomplete.into(), u8::max))
+    }
+
+    /// Runs one file, and returns its exit code.
+    fn run_file(&self, path: &Path, stop: &AtomicBool) -> Result<u8, String> {
+        let text = Scenario::read(path).map_err(|error| error.to_string())?;
         let load = |settings: &[String]| self.load((path, &text), &effective(settings));
         let mut scenarios = vec![load(&self.set)?];
         if !self.against.is_empty() {
@@ -95,7 +137,7 @@ impl Run {
         }
         match (&self.seeds, &scenarios[..]) {
             (None, [scenario]) => self.play_one(scenario),
-            (seeds, _) => Ok(self.play_many(&scenarios, seeds.clone().unwrap_or(0..SEEDS))),
+            (seeds, _) => Ok(self.play_many(&scenarios, seeds.clone().unwrap_or(0..SEEDS), stop)),
         }
     }
 
@@ -123,10 +165,10 @@ impl Run {
         Ok(scenario)
     }
 
-    fn play_many(&self, scenarios: &[Scenario], seeds: Range<u64>) -> ExitCode {
-        let (stop, count) = (super::interrupted(), seeds.end - seeds.start);
+    fn play_many(&self, scenarios: &[Scenario], seeds: Range<u64>, stop: &AtomicBool) -> u8 {
+        let count = seeds.end - seeds.start;
         let progress = Progress::new(count, "seeds");
-        let workers = (super::threads(self.jobs), &*stop);
+        let workers = (super::threads(self.jobs), stop);
         let results = trials(scenarios, seeds.clone(), workers, &|done| {
             progress.reach(done)
         });
@@ -142,10 +184,10 @@ impl Run {
         if played < count {
             eprintln!("interrupted: these are the results of {played} of {count} seeds");
         }
-        super::exit_code(failed.is_empty() && played == count)
+        u8::from(!failed.is_empty() || played < count)
     }
 
-    fn play_one(&self, scenario: &Scenario) -> Result<ExitCode, String> {
+    fn play_one(&self, scenario: &Scenario) -> Result<u8, String> {
         let seed = self.seed.unwrap_or(scenario.seed);
         let mut history = self.history(scenario)?;
         let stdout = || BufWriter::new(std::io::stdout().lock());
@@ -192,7 +234,7 @@ impl Run {
             std::fs::write(path, html::page(scenario, seed, history, ending))
                 .map_err(|error| unwritable(path, &error))?;
         }
-        Ok(ExitCode::from(code))
+        Ok(code)
     }
 
     /// Creates the history for `--report`, if that is set. It also opens the file, so that a bad

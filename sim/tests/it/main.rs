@@ -17,6 +17,7 @@ mod replay;
 mod report;
 mod scenarios;
 mod shrink;
+mod suite;
 mod surroundings;
 mod sweep;
 mod tune;
