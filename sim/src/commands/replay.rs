@@ -298,10 +298,17 @@ fn parting(run: &Run, difference: &Difference, names: &[&str]) -> String {
         text += &format!("  recorded: hash {recorded:016x}\n  now: hash {now:016x}\n");
     }
     for (name, outputs) in names.iter().zip(&difference.outputs) {
-        text += &format!("  {name}: {} outputs\n", outputs.len());
+        text += &match outputs.len() {
+            0 => format!("  {name}: nothing\n"),
+            1 => format!("  {name}: 1 output\n"),
+            count => format!("  {name}: {count} outputs\n"),
+        };
         for output in outputs.iter().take(OUTPUTS_MAX) {
             text += &format!("    {}\n", short(output));
         }
+    }
+    if names.len() == 2 && difference.outputs[0] == difference.outputs[1] {
+        text += "  the outputs differ only in their contents\n";
     }
     text
 }

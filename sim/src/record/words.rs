@@ -32,6 +32,14 @@ pub(crate) const fn word(kind: MemberEventKind) -> &'static str {
     }
 }
 
+pub(crate) const fn shutdown(reason: ShutdownReason) -> &'static str {
+    match reason {
+        ShutdownReason::RetryJoinExhausted => "ran out of join attempts",
+        ShutdownReason::NameConflict => "lost the name conflict",
+    }
+}
+
+/// Returns the `reason` of a shutdown in JSON, which programs compare.
 pub(crate) const fn why(reason: ShutdownReason) -> &'static str {
     match reason {
         ShutdownReason::RetryJoinExhausted => "retry-join exhausted",
@@ -73,7 +81,7 @@ pub(crate) fn answer(reply: &Reply) -> String {
 }
 
 /// Returns a change of tags in the form of the command line.
-fn tags(set: &Tags, delete: &[Vec<u8>]) -> String {
+pub(crate) fn tags(set: &Tags, delete: &[Vec<u8>]) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let set = set.iter().map(|(key, value)| match text(value) {
         long if long.chars().count() > VALUE_MAX => {

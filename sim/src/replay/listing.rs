@@ -5,10 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use villein_core::record::{Entry, Reader};
-use villein_core::{Command, Node, Stimulus, Time};
+use villein_core::{Node, Time};
 
 use super::{ReplayError, refused, words};
-use crate::record::words::printable;
 
 /// One line of a listing.
 #[derive(Debug)]
@@ -58,8 +57,8 @@ pub fn list(
         each(Line::Segment(path));
         while let Some(entry) = reader.entry().map_err(|error| refused(path, error))? {
             let (at, text) = match entry {
-                Entry::Input { at, stimulus, .. } => (at, describe(&stimulus)),
-                Entry::Request { at, request, .. } => (at, printable(&format!("{request:?}"))),
+                Entry::Input { at, stimulus, .. } => (at, words::stimulus(&stimulus)),
+                Entry::Request { at, request, .. } => (at, words::request(&request)),
                 Entry::End { .. } | Entry::Cut => break,
             };
             let first = *first.get_or_insert(at);
@@ -71,22 +70,4 @@ pub fn list(
         }
     }
     Ok(())
-}
-
-fn describe(stimulus: &Stimulus<'_>) -> String {
-    let named = |kind: &str, name: &[u8], payload: &[u8]| {
-        let name = String::from_utf8_lossy(name);
-        format!("send the {kind} {name} with {} bytes", payload.len())
-    };
-    printable(&match stimulus {
-        Stimulus::Command {
-            command: Command::UserEvent { name, payload, .. },
-            ..
-        } => named("event", name, payload),
-        Stimulus::Command {
-            command: Command::Query(question),
-            ..
-        } => named("query", &question.name, &question.payload),
-        other => words::stimulus(other),
-    })
 }

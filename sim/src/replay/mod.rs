@@ -439,7 +439,7 @@ impl Last<'_> {
             at: self.input.as_input().at,
             stimulus: match &self.input {
                 Given::Input(input) => words::stimulus(&input.stimulus),
-                Given::Request(.., request) => format!("{request:?}"),
+                Given::Request(.., request) => words::request(request),
             },
             outputs: [words(&self.outputs), words(other)],
             hashes: None,

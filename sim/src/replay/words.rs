@@ -1,28 +1,99 @@
 //! Describes inputs and outputs. Keys and entropy are never shown, because nonces are made from the
 //! latter.
 
-use villein_core::command::{Command, KeyRequest, Reply};
-use villein_core::io::StreamEvent;
-use villein_core::{Output, Stimulus};
+use villein_core::command::{Command, KeyRequest};
+use villein_core::event::Event;
+use villein_core::io::{Persist, StreamAction, StreamEvent};
+use villein_core::{Activity, Output, Request, Stimulus};
+
+use crate::record::words::{answer, printable, shutdown, tags};
+use crate::units::join;
 
 /// Describes a stimulus without its bytes.
 pub(super) fn stimulus(stimulus: &Stimulus<'_>) -> String {
-    match stimulus {
+    printable(&match stimulus {
+        Stimulus::Tick => "a timer".to_owned(),
         Stimulus::Datagram { from, bytes } => {
             format!("a datagram of {} bytes from {from}", bytes.len())
         }
-        Stimulus::Stream {
-            id,
-            event: StreamEvent::Bytes(bytes),
-        } => {
-            format!("{} bytes of stream {}", bytes.len(), id.0)
+        Stimulus::Unusable { from, error } => format!("an invalid datagram from {from}: {error}"),
+        Stimulus::SendFailed { to, .. } => format!("sending to {to} failed"),
+        Stimulus::Stream { id, event } => match event {
+            StreamEvent::Accepted { from } => format!("stream {} accepted from {from}", id.0),
+            StreamEvent::Connected => format!("stream {} connected", id.0),
+            StreamEvent::Bytes(bytes) => format!("{} bytes of stream {}", bytes.len(), id.0),
+            StreamEvent::Closed => format!("stream {} closed", id.0),
+            StreamEvent::Failed(error) => format!("stream {} failed: {error}", id.0),
+        },
+        Stimulus::Resolved { result, .. } => match result {
+            Ok(addrs) => format!("a name resolved to [{}]", join(addrs, ", ")),
+            Err(error) => format!("a name lookup failed: {error}"),
+        },
+        Stimulus::Persisted { result, .. } => match result {
+            Ok(()) => "a disk write finished".to_owned(),
+            Err(error) => format!("a disk write failed: {error}"),
+        },
+        Stimulus::Stalled { activity } => format!("sending stalled ({})", purpose(*activity)),
+        Stimulus::Resumed { activity } => format!("sending resumed ({})", purpose(*activity)),
+        Stimulus::Entropy { bytes } => format!("{} random bytes", bytes.len()),
+        Stimulus::Command { command: given, .. } => command(given),
+    })
+}
+
+fn command(command: &Command) -> String {
+    match command {
+        Command::Join { targets, .. } => format!("join {}", join(targets, ", ")),
+        Command::Leave => "leave".to_owned(),
+        Command::Rejoin => "rejoin".to_owned(),
+        Command::ForceLeave { node, prune: true } => format!("force-leave -prune {node}"),
+        Command::ForceLeave { node, .. } => format!("force-leave {node}"),
+        Command::UserEvent { name, payload, .. } => named("send the event", name, payload),
+        Command::Query(query) => named("send the query", &query.name, &query.payload),
+        Command::Respond { payload, .. } => format!("respond with {} bytes", payload.len()),
+        Command::SetTags { set, delete } => format!("tags{}", tags(set, delete)),
+        Command::ReplaceTags(all) => format!("replace all tags{}", tags(all, &[])),
+        Command::Key(request) => key(request),
+        Command::EndQuery(_) => "end a query".to_owned(),
+        Command::Stop => "stop".to_owned(),
+        Command::Why(_) => "why".to_owned(),
+    }
+}
+
+/// Describes a request of the agent. `Request` keeps growing, so most are shown only by their name.
+pub(super) fn request(request: &Request) -> String {
+    printable(&match request {
+        Request::Run(run) => named("run", &run.name, &run.payload),
+        Request::RunEnded(id, result) => format!("run {id} ended: {}", result.status),
+        Request::JoinDiscovered(targets) => format!("join {} (discovered)", join(targets, ", ")),
+        other => {
+            let mut text = "request:".to_owned();
+            for char in format!("{other:?}")
+                .chars()
+                .take_while(char::is_ascii_alphabetic)
+            {
+                text.extend(char.is_ascii_uppercase().then_some(' '));
+                text.push(char.to_ascii_lowercase());
+            }
+            text
         }
-        Stimulus::Entropy { bytes } => format!("Entropy of {} bytes", bytes.len()),
-        Stimulus::Command {
-            id,
-            command: Command::Key(request),
-        } => format!("Command {} about {}", id.0, key(request)),
-        other => format!("{other:?}"),
+    })
+}
+
+fn named(action: &str, name: &[u8], payload: &[u8]) -> String {
+    let name = String::from_utf8_lossy(name);
+    format!("{action} {name} with {} bytes", payload.len())
+}
+
+const fn purpose(activity: Activity) -> &'static str {
+    match activity {
+        Activity::Probe => "probe",
+        Activity::Gossip => "gossip",
+        Activity::PushPull => "push/pull",
+        Activity::Receiver => "ack or relayed ping",
+        Activity::Nack => "nack",
+        Activity::Stream => "inbound stream",
+        Activity::Serf => "join, event or query",
+        Activity::Upkeep => "timeout",
     }
 }
 
@@ -36,23 +107,47 @@ fn key(request: &KeyRequest) -> String {
     }
 }
 
-/// Describes an output. The core's `Key` only shows its length, but the reply to a key query
-/// contains keys as text.
+/// Describes an output without its bytes.
 pub(super) fn output(output: &Output) -> String {
-    if let Output::Reply { id, reply } = output
-        && let Reply::Keys(outcome) = &**reply
-    {
-        return format!(
-            "Reply {}: {} keys, {} members, {} answers, {} errors, missing: {:?}",
-            id.0,
-            outcome.keys.len(),
-            outcome.nodes,
-            outcome.responses,
-            outcome.errors,
-            outcome.missing
-        );
-    }
-    format!("{output:?}")
+    printable(&match output {
+        Output::Datagram {
+            activity,
+            to,
+            bytes,
+        } => format!(
+            "send {} bytes to {to} ({})",
+            bytes.len(),
+            purpose(*activity)
+        ),
+        Output::Stream {
+            activity,
+            id,
+            action,
+        } => match action {
+            StreamAction::Connect(to) => format!("connect to {to} ({})", purpose(*activity)),
+            StreamAction::Write(bytes) => format!("write {} bytes to stream {}", bytes.len(), id.0),
+            StreamAction::Finish => format!("close stream {}", id.0),
+            StreamAction::Abort => format!("abort stream {}", id.0),
+        },
+        Output::Resolve { host, .. } => format!("look up {}", host.name),
+        Output::Event(event) => match &**event {
+            Event::Members { kind, members } => format!(
+                "report {kind}: {}",
+                join(members.iter().map(|it| &it.name), ", ")
+            ),
+            Event::User(event) => named("deliver the event", &event.name, &event.payload),
+            Event::Query(query) => named("deliver the query", &query.name, &query.payload),
+            Event::Shutdown(reason) => format!("shut down: {}", shutdown(*reason)),
+        },
+        Output::Reply { reply, .. } => format!("reply: {}", answer(reply)),
+        Output::Persist { record, .. } => match &**record {
+            Persist::Incarnation(number) => format!("save incarnation {number}"),
+            Persist::Snapshot { .. } => "save the snapshot".to_owned(),
+            Persist::Keyring(_) => "save the keyring".to_owned(),
+            Persist::Tags(_) => "save the tags".to_owned(),
+        },
+        Output::Log(log) => format!("log: {log}"),
+    })
 }
 
 #[cfg(test)]
@@ -60,8 +155,8 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use villein_core::command::KeyOutcome;
-    use villein_core::io::{Persist, PersistId, RequestId};
+    use villein_core::command::{KeyOutcome, Reply};
+    use villein_core::io::{PersistId, RequestId};
     use villein_core::keyring::Key;
 
     #[test]

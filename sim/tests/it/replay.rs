@@ -247,6 +247,10 @@ fn the_program_says_what_it_finds() {
         .find("differs   at ")
         .expect("another configuration shows");
     assert!(
+        text.contains(" bytes to 10.0.0.2:7946 (") && !text.contains('{'),
+        "{text}"
+    );
+    assert!(
         text[parts..].contains("as recorded: ") && text[parts..].contains("with the change: "),
         "{text}"
     );
@@ -314,7 +318,9 @@ fn a_life_that_comes_out_differently_says_at_which_input() {
     let (code, text) = sim(directory.path(), &[]);
     assert_eq!(code, 1, "{text}");
     assert!(
-        text.contains("differs   at 2.00s, input 2 of DIR/01-00000000.villein\n  input: Entropy"),
+        text.contains(
+            "differs   at 2.00s, input 2 of DIR/01-00000000.villein\n  input: 32 random bytes"
+        ),
         "{text}"
     );
     assert!(
