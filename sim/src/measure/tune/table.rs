@@ -30,7 +30,7 @@ pub fn text(all: &[(&Plan, &Findings)]) -> String {
         let settings = plan.settings.shown.join(", ");
         let _ = writeln!(
             text,
-            "{label}{nodes} nodes, {settings}, loss {loss}, delay {delay}; each figure from the clusters of the seeds 1 to {seeds}"
+            "{label}{nodes} nodes, {settings}, loss {loss}, delay {delay}; clusters per measurement: {seeds}"
         );
     }
     text.push('\n');
@@ -60,23 +60,23 @@ fn rows(plan: &Plan, found: &Findings) -> [(&'static str, String); 9] {
     };
     let (bytes, packets) = (per_second(found, found.bytes), packets(found));
     [
-        ("killed process noticed by the first", first(&found.killed)),
-        ("killed process noticed by the last", last(&found.killed)),
-        ("lost host noticed by the first", first(&found.lost)),
-        ("lost host noticed by the last", last(&found.lost)),
-        ("reports of false failures", false_failures(plan, found)),
+        ("crash detected by one member", first(&found.killed)),
+        ("crash detected by all members", last(&found.killed)),
+        ("host loss detected by one member", first(&found.lost)),
+        ("host loss detected by all members", last(&found.lost)),
+        ("false failure reports", false_failures(plan, found)),
         (
-            "sent by a node when idle",
+            "idle traffic per node",
             match found.node_seconds {
                 0 => "not measured".to_owned(),
                 _ => format!("{bytes} bytes/s, {packets} packets/s"),
             },
         ),
         (
-            "an event reaches everybody",
+            "event delivered to all members",
             but(times(&found.spread_ms, "events"), found.late, "ten seconds"),
         ),
-        ("events a second of one node", capacity(&found.capacity)),
+        ("maximum event rate per sender", capacity(&found.capacity)),
         (
             "recovery from a 60 s partition",
             but(
@@ -126,7 +126,7 @@ fn times(times: &[u64], what: &str) -> String {
         return format!("{} (measured once)", seconds(median));
     }
     format!(
-        "median {}, 99 % {} ({} {what})",
+        "median {}, p99 {} ({} {what})",
         seconds(median),
         seconds(most),
         times.count()
@@ -134,7 +134,11 @@ fn times(times: &[u64], what: &str) -> String {
 }
 
 fn seconds(millis: u64) -> String {
-    format!("{}.{:02} s", millis / 1_000, millis % 1_000 / 10)
+    match millis {
+        0 => "under 1 ms".to_owned(),
+        1..1_000 => format!("{millis} ms"),
+        _ => format!("{}.{:02} s", millis / 1_000, millis % 1_000 / 10),
+    }
 }
 
 /// Formats the false failures per day in the whole cluster. If there were none, it gives the upper
@@ -182,5 +186,5 @@ fn capacity(rates: &[u64]) -> String {
         1 => "measured once".to_owned(),
         count => format!("{least} to {most} in {count} clusters"),
     };
-    format!("{bound}{median} reach everybody, some only with a push/pull ({spread})")
+    format!("{bound}{median}/s, counting late deliveries ({spread})")
 }
