@@ -62,9 +62,10 @@ impl fmt::Display for Failure<'_> {
         match self {
             Self::Differs(from) => write!(f, "the two runs differ after {from}"),
             Self::Broken(_, broken) => broken.fmt(f),
-            Self::Unmet(unmet) => match &unmet.mistake {
-                Some(mistake) => write!(f, "{mistake}; expected {}", unmet.expected),
-                None => write!(f, "expected {}; {}", unmet.expected, unmet.seen),
+            Self::Unmet(unmet) => match (&unmet.mistake, &unmet.last_reply) {
+                (Some(mistake), _) => write!(f, "{mistake}; expected {}", unmet.expected),
+                (None, Some((_, reply))) => write!(f, "expected {}; {reply}", unmet.expected),
+                (None, None) => write!(f, "expected {}; {}", unmet.expected, unmet.seen),
             },
         }
     }
@@ -266,13 +267,13 @@ fn run(
     warnings.extend(scenario.doubtful_names());
     // `plug` does not end a cut, and `heal` plugs nobody in.
     if !seen.unmet.is_empty() {
-        for (step, how) in [("plug", "unplugged"), ("heal", "cut from others")] {
+        for (step, how) in [("plug", "unplugged"), ("heal", "partitioned")] {
             let hosts = scenario.hosts();
             let apart = hosts.filter(|&host| played.links.apart_until(host) == Some(step));
             let apart = first_few(apart.map(|host| scenario.name(host)));
             if !apart.is_empty() {
                 warnings.push(format!(
-                    "warning: still {how} at the end: {apart}; only the step {step} ends that"
+                    "warning: still {how} at the end: {apart}; add a `{step}` step if that is not intended"
                 ));
             }
         }

@@ -27,6 +27,8 @@ pub struct Unmet {
     pub expected: String,
     /// The observed result.
     pub seen: String,
+    /// The time and the description of the last reply at a node that lacks the expected one.
+    pub last_reply: Option<(u64, String)>,
     /// `true` if something expected did not happen, `false` if something forbidden did.
     pub missing: bool,
 }
@@ -41,6 +43,8 @@ pub(crate) struct Watch<'a> {
     pub(crate) possible: Vec<bool>,
     /// For each host, the Lamport time of its last user event.
     last: Vec<LamportTime>,
+    /// The last reply at each host, with its time, if the expectation is about replies.
+    pub(crate) replies: BTreeMap<HostId, (u64, String)>,
     /// The first forbidden event, with its time.
     pub(crate) spoiled: Option<(u64, String)>,
     /// The event that first made a count too high, with its time.
@@ -62,6 +66,7 @@ impl<'a> Watch<'a> {
             counts: vec![0; hosts],
             possible: vec![false; hosts],
             last: vec![LamportTime(0); hosts],
+            replies: BTreeMap::new(),
             spoiled: None,
             exceeded: None,
             reached: None,
@@ -209,7 +214,7 @@ impl<'a> Judge<'a> {
     pub(crate) fn answer(&mut self, now: u64, host: HostId, id: RequestId, reply: &Reply) {
         match (reply, self.queries.get(&(host, id))) {
             (Reply::QueryResponse { from, .. }, Some(query)) => {
-                let text = || format!("{} got an answer from {from}", self.names[host.index()]);
+                let text = || format!("{} got a response from {from}", self.names[host.index()]);
                 let is_meant = |what: &_| matches!(what, Counted::Answers(name) if *name.as_bytes() == **query);
                 count(&mut self.watches, (now, host), text, is_meant);
             }
@@ -220,9 +225,12 @@ impl<'a> Judge<'a> {
 
     pub(crate) fn reply(&mut self, now: u64, host: HostId, line: &str) {
         for watch in open(&mut self.watches, now) {
-            watch.possible[host.index()] |= watch.expect.what.reply().is_some();
+            if watch.expect.what.reply().is_some() {
+                watch.possible[host.index()] = true;
+                watch.replies.insert(host, (now, line.to_owned()));
+            }
         }
-        let text = || format!("{} replied to {line}", self.names[host.index()]);
+        let text = || format!("{} got the reply \"{line}\"", self.names[host.index()]);
         count(
             &mut self.watches,
             (now, host),
@@ -240,7 +248,7 @@ impl<'a> Judge<'a> {
     }
 
     pub(crate) fn shutdown(&mut self, now: u64, host: HostId) {
-        let text = || format!("{} asked to be stopped", self.names[host.index()]);
+        let text = || format!("{} shut down", self.names[host.index()]);
         for watch in open(&mut self.watches, now) {
             if let Expectation::Shutdown(nodes) = &watch.expect.what {
                 let max = if nodes.contains(&host) { u64::MAX } else { 0 };

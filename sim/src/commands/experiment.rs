@@ -37,7 +37,7 @@ enum Which {
 /// result is not; 2 wrong usage, or nothing was measured.
 #[derive(clap::Args)]
 struct Lifeguard {
-    /// Repetitions to run, without the last number. The paper has ten, each with 432 interval runs
+    /// Range of repetitions, excluding its end. The paper has ten, each with 432 interval runs
     /// and 54 threshold runs per row.
     #[arg(long, value_name = "A..B", default_value = "0..1", value_parser = repetitions)]
     repetitions: Range<u32>,

@@ -15,11 +15,11 @@ use villein_sim::search::sweep::{keep, play};
 use super::sweep::{command, failure_text, seeds, totals_text};
 use crate::Format;
 
-/// Join the results of the shards of a sweep.
+/// Merge the results of the shards of a sweep.
 ///
 /// Reads the output of `sim sweep --shard I/N --format json`, and prints the result of the whole
 /// sweep. Other lines and prefixes in a log are skipped, and a seed counts once. Missing seeds are
-/// listed with the commands that play them. Exit codes: 0 all seeds were played and none failed;
+/// listed with the commands that run them. Exit codes: 0 all seeds were run and none failed;
 /// 1 a seed failed; 2 wrong usage or input, or seeds are missing and no other one failed.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:

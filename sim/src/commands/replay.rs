@@ -35,7 +35,7 @@ pub(crate) struct Replay {
     #[arg(long, value_name = "OUT.toml")]
     scenario: Option<PathBuf>,
     /// Begin the incident at this time in UTC, for example 05:58 or "2026-11-23 05:58:03". Without
-    /// --from and --to, it reaches from the first fault to the last change.
+    /// --from and --to, it lasts from the first fault to the last change.
     #[arg(long, value_name = "TIME", value_parser = Moment::read)]
     from: Option<Moment>,
     /// End the incident at this time in UTC.
@@ -182,7 +182,9 @@ impl Replay {
                 match tried {
                     0 => "too long to try here; --from and --to select a shorter time".to_owned(),
                     _ => {
-                        format!("{repeated} of {tried} seeds repeat the reports of the real agents")
+                        format!(
+                            "{repeated} of {tried} seeds reproduce the reports of the real agents"
+                        )
                     }
                 },
             );

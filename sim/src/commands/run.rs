@@ -44,25 +44,25 @@ pub(crate) struct Run {
     /// Scenario files, or directories to search for *.toml.
     #[arg(required_unless_present = "example")]
     files: Vec<PathBuf>,
-    /// Print an example of a scenario.
+    /// Print an example scenario.
     #[arg(long, exclusive = true)]
     example: bool,
-    /// Play one seed instead of the scenario's own. It takes --set, but not --against.
+    /// Seed to use instead of the scenario's own.
     #[arg(long)]
     seed: Option<u64>,
-    /// Play these seeds, without the last number, and sum the results up.
+    /// Run a range of seeds, excluding its end, and summarize the results.
     #[arg(long, value_name = "A..B", value_parser = seeds, conflicts_with_all = ONE_SEED)]
     seeds: Option<Range<u64>>,
     /// Override a key of the scenario for all nodes, such as like=serf-0.9.
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
-    /// Also play with this setting on top, and compare --seeds (default: 0..100).
+    /// Also run with this setting added, and compare over --seeds (default: 0..100).
     #[arg(long, value_name = "KEY=VALUE", conflicts_with_all = ONE_SEED)]
     against: Vec<String>,
-    /// Show only the steps and the entries of these nodes or about them.
+    /// Limit the timeline to steps and to entries that involve these nodes.
     #[arg(long, value_name = "NAME", value_delimiter = ',')]
     node: Vec<String>,
-    /// Show the nodes' log lines from this level on (default: info). Put it behind the file.
+    /// Show the nodes' log lines at this level or above (default: info). Put it after the files.
     #[arg(long, value_name = "LEVEL", num_args = 0..=1, default_missing_value = "info", ignore_case = true,
         value_parser = ["debug", "info", "warn", "err"])]
     logs: Option<String>,

@@ -31,10 +31,10 @@ const TERMINATED: u8 = 143;
 /// 143 stopped by SIGTERM.
 #[derive(clap::Args)]
 pub(crate) struct Sweep {
-    /// Seeds to play, without the last number.
+    /// Range of seeds to run, excluding its end.
     #[arg(long, value_name = "A..B", default_value = "0..1000", value_parser = seeds)]
     seeds: Range<u64>,
-    /// Play part I of N, counted from 0, to distribute the seeds over several machines.
+    /// Run part I of N, counted from 0, to distribute the seeds over several machines.
     #[arg(long, value_name = "I/N", default_value = "0/1", value_parser = shard)]
     shard: (u64, u64),
     /// Stop after this time, for example 90s, 10m or 2h.
@@ -167,7 +167,7 @@ pub(super) fn totals_text(tally: &Tally, took: Option<Duration>) -> String {
     let kinds: Vec<String> = tally.kinds.iter().map(kind).collect();
     let simulated = tally.simulated_ns / 1_000_000_000;
     let took = took.map_or_else(String::new, |took| format!(", in {} s", took.as_secs()));
-    let mut text = format!("seeds     {played} played, {failed} failed\n");
+    let mut text = format!("seeds     {played} run, {failed} failed\n");
     text += &format!("faults    {}\n", tally.faults.line());
     text += &format!("scenarios {}\n", kinds.join(", "));
     text + &format!("simulated {simulated} s, {inputs} inputs{took}\n")

@@ -33,7 +33,7 @@ pub(crate) struct Tune {
     /// Share of packets that are lost.
     #[arg(long, default_value = "0%", value_parser = |text: &str| checked(text, Chance::read))]
     loss: String,
-    /// Travel time of a packet.
+    /// One-way network latency.
     #[arg(long, default_value = "0.2ms..2ms", value_parser = |text: &str| checked(text, Delay::read))]
     delay: String,
     /// Number of clusters for each measurement.
@@ -102,7 +102,9 @@ impl Tune {
         if stop.load(Ordering::Relaxed) {
             eprintln!("interrupted: the table contains the measurements so far");
         } else if matches!(&found[..], [one, other] if one == other) {
-            eprintln!("warning: B measures exactly like A, so its settings have no effect here");
+            eprintln!(
+                "warning: B has exactly the results of A, so its settings have no effect here"
+            );
         }
         Ok(ExitCode::SUCCESS)
     }

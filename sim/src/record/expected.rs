@@ -28,10 +28,11 @@ pub fn expected(scenario: &Scenario, expect: &Expect) -> String {
             format!("from {from} on, never to see {}", listed(scenario, sees))
         }
         Expectation::Ordered => {
-            format!("from {from} on, user events in the order of their times")
+            format!("from {from} on, user events in Lamport order")
         }
         Expectation::Count { what, min, max } => {
-            let (range, what) = (range(*min, *max), counted(scenario, what));
+            let is_one = *max == 1 || (*min, *max) == (1, u64::MAX);
+            let (range, what) = (range(*min, *max), counted(scenario, what, is_one));
             format!("{range} {what} between {from} and {by}")
         }
         Expectation::Tags(members) => {
@@ -40,9 +41,9 @@ pub fn expected(scenario: &Scenario, expect: &Expect) -> String {
         }
         Expectation::Keys(words) => format!("the keys {}", words.join(", ")),
         Expectation::Shutdown(nodes) => match nodes[..] {
-            [] => "no node to ask to be stopped".to_owned(),
+            [] => "no node to shut down".to_owned(),
             _ => format!(
-                "{} and nobody else to ask to be stopped",
+                "only {} to shut down by {by}",
                 words::hosts(scenario, nodes)
             ),
         },
@@ -52,7 +53,8 @@ pub fn expected(scenario: &Scenario, expect: &Expect) -> String {
 }
 
 /// Returns the text for something that is counted.
-fn counted(scenario: &Scenario, what: &Counted) -> String {
+fn counted(scenario: &Scenario, what: &Counted, is_one: bool) -> String {
+    let (s, ies) = if is_one { ("", "y") } else { ("s", "ies") };
     match what {
         Counted::Members { kind, of: None } => kind.to_string(),
         Counted::Members { kind, of: Some(of) } => {
@@ -68,11 +70,14 @@ fn counted(scenario: &Scenario, what: &Counted) -> String {
         } => {
             let quoted = |text| format!(" \"{text}\"");
             let texts: String = name.iter().chain(payload).map(quoted).collect();
-            format!("{}{texts}", if *query { "queries" } else { "user events" })
+            match query {
+                true => format!("quer{ies}{texts}"),
+                false => format!("user event{s}{texts}"),
+            }
         }
-        Counted::Answers(name) => format!("answers to \"{name}\""),
-        Counted::Replies(text) => format!("replies with \"{text}\""),
-        Counted::Logs(text) => format!("log lines with \"{text}\""),
+        Counted::Answers(name) => format!("response{s} to \"{name}\""),
+        Counted::Replies(text) => format!("repl{ies} containing \"{text}\""),
+        Counted::Logs(text) => format!("log line{s} containing \"{text}\""),
     }
 }
 

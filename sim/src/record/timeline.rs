@@ -7,7 +7,7 @@ use villein_core::event::{MemberEventKind, ShutdownReason};
 use villein_core::types::Name;
 
 use crate::record::clue::Clue;
-use crate::record::words::{few, short, why, word};
+use crate::record::words::{few, short, shutdown, word};
 use crate::scenario::{HostId, Scenario, addr, host_at};
 use crate::units::Clock;
 
@@ -366,7 +366,7 @@ fn moment(moment: &[(u64, Entry)]) -> Vec<EntryGroup<'_>> {
             Entry::Reply { host, text } => tell(vec![*host], What::Single("reply", text.clone())),
             Entry::Log { host, text } => tell(vec![*host], What::Single("log", text.clone())),
             Entry::Shutdown { host, reason } => {
-                let text = format!("asks to be stopped ({})", why(*reason));
+                let text = format!("shuts down ({})", shutdown(*reason));
                 tell(vec![*host], What::Single("shutdown", text));
             }
             Entry::Received { host, text } => report(None, text.as_str(), *host),

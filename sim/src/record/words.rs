@@ -227,7 +227,7 @@ pub(crate) fn verb(scenario: &Scenario, verb: &Verb) -> String {
         Verb::CutOneWay { from, to } => format!("cut {} -> {}", named(from), named(to)),
         Verb::Heal(None) => "heal all".to_owned(),
         Verb::Heal(Some(list)) => format!("heal {}", sides(list)),
-        Verb::Crash { nodes, power: true } => format!("crash {} (power)", named(nodes)),
+        Verb::Crash { nodes, power: true } => format!("crash {} (power off)", named(nodes)),
         Verb::Crash { nodes, .. } => format!("crash {}", named(nodes)),
         Verb::Restart {
             nodes,

@@ -25,14 +25,11 @@ pub fn text(scenario: &Scenario, outcome: &Outcome) -> String {
         .min_by_key(|(at, _)| *at)
     {
         let ([before, after], is_all) = outcome.timeline.around(at, &names);
-        lines.extend((!is_all).then(|| {
-            "around the first failure, with only the last line of a repeated member event"
-                .to_owned()
-        }));
+        lines.extend((!is_all).then(|| "Around the first failure (repeats omitted):".to_owned()));
         lines.extend(before);
         lines.push(format!("{:>9}  {finding}", ">>>"));
         lines.extend(after);
-        lines.extend((!is_all).then(|| "\nfrom the start".to_owned()));
+        lines.extend((!is_all).then(|| "\nFrom the start:".to_owned()));
         is_complete = is_all;
     }
     if !is_complete {
@@ -97,7 +94,7 @@ pub(crate) fn options(scenario: &Scenario) -> String {
     let count = scenario.nodes.len();
     let with_key = scenario.nodes.iter().filter(|node| node.key.is_some());
     let sealed = match with_key.count() {
-        0 => "plain",
+        0 => "unencrypted",
         keys if keys == count => "encrypted",
         _ => "partly encrypted",
     };
@@ -107,11 +104,15 @@ pub(crate) fn options(scenario: &Scenario) -> String {
         models if models == count => format!(" like {}", Like::Serf.name()),
         models => format!(" ({models} like {})", Like::Serf.name()),
     };
+    let start = match scenario.start {
+        Start::Join => "joining at the start",
+        Start::Joined => "already joined",
+        Start::Apart => "not joined",
+    };
     format!(
-        "{}, {}{like}, start {}, {sealed}, until {}",
-        scenario.profile,
+        "{}{like}, {} profile, {start}, {sealed}, until {}",
         counted(count, "node"),
-        start(scenario.start),
+        scenario.profile,
         Seconds(scenario.until),
     )
 }
@@ -130,14 +131,13 @@ pub(crate) fn findings(scenario: &Scenario, outcome: &Outcome) -> Vec<(u64, Stri
     for unmet in &outcome.unmet {
         let (file, line, at) = (&scenario.file, unmet.line, Seconds(unmet.at));
         let failure = Failure::Unmet(unmet);
-        let late = late(outcome, unmet).map_or_else(String::new, |at| {
-            format!("; it came true at {}", Seconds(at))
-        });
+        let late = late(outcome, unmet)
+            .map_or_else(String::new, |at| format!("; met late, at {}", Seconds(at)));
         lines.push((unmet.at, format!("{file}:{line}: at {at} {failure}{late}")));
     }
     if let Some((at, host, broken)) = &outcome.broken {
         let node = host.map_or_else(String::new, |host| format!(" at {}", scenario.name(host)));
-        let line = format!("broken rule: at {}{node}: {broken}", Seconds(*at));
+        let line = format!("invariant violated: at {}{node}: {broken}", Seconds(*at));
         lines.push((*at, line));
     }
     if let Verdict::Differs { from, first } = &outcome.verdict {
@@ -168,13 +168,17 @@ fn verdict(outcome: &Outcome) -> String {
 /// Returns a verdict without its first word, which the HTML page shows separately.
 fn reason(outcome: &Outcome) -> String {
     let all = counted(outcome.met + outcome.unmet.len(), "expectation");
-    let plays = if outcome.plays == 1 { "once" } else { "twice" };
+    let verified = if outcome.plays == 1 {
+        ""
+    } else {
+        ", determinism verified"
+    };
     match &outcome.verdict {
-        Verdict::AsExpected => format!("{all} met, every rule held, played {plays}"),
-        Verdict::Failed if outcome.broken.is_some() => "a rule of the protocol is broken".into(),
+        Verdict::AsExpected => format!("{all} met, no invariant violated{verified}"),
+        Verdict::Failed if outcome.broken.is_some() => "a protocol invariant was violated".into(),
         Verdict::Failed => format!("{} of {all} not met", outcome.unmet.len()),
         Verdict::Differs { .. } => {
-            "the run is not deterministic, or a checkpoint does not hold everything".into()
+            "the run is not deterministic, or a checkpoint is incomplete".into()
         }
     }
 }

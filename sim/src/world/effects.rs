@@ -79,14 +79,14 @@ impl Scene<'_> {
         let is_unplugged = |host: &HostId| links.is_unplugged(*host);
         let everyone = || Vec::from_iter(self.scenario.hosts());
         let (is_futile, reason) = match verb {
-            Verb::Cut { groups, .. } => (across(groups).all(is_cut), "it is cut already"),
-            Verb::CutOneWay { from, to } => (one_way(from, to).all(is_cut), "it is cut already"),
+            Verb::Cut { groups, .. } => (across(groups).all(is_cut), "it is already cut"),
+            Verb::CutOneWay { from, to } => (one_way(from, to).all(is_cut), "it is already cut"),
             Verb::Heal(Some(groups)) => (!across(groups).any(is_cut), "nothing is cut there"),
             Verb::Heal(None) => (
                 !one_way(&everyone(), &everyone()).any(is_cut),
                 "nothing is cut",
             ),
-            Verb::Unplug(nodes) => (nodes.iter().all(is_unplugged), "it is unplugged already"),
+            Verb::Unplug(nodes) => (nodes.iter().all(is_unplugged), "it is already unplugged"),
             Verb::Plug(nodes) => (!nodes.iter().any(is_unplugged), "it is not unplugged"),
             Verb::Link(rule) => {
                 let changes = |(from, to)| {
@@ -96,7 +96,7 @@ impl Scene<'_> {
                 };
                 (
                     !one_way(&everyone(), &everyone()).any(changes),
-                    "the links are like that already",
+                    "the links already have these settings",
                 )
             }
             Verb::Disk { disk, .. } => (
@@ -104,12 +104,10 @@ impl Scene<'_> {
                 if *disk == DiskFault::None {
                     "the disk has no fault"
                 } else {
-                    "the disk has that fault already"
+                    "the disk already has that fault"
                 },
             ),
-            Verb::Cpu { by: None, .. } => {
-                (all(&|host| !host.is_slow()), "the processor is not slow")
-            }
+            Verb::Cpu { by: None, .. } => (all(&|host| !host.is_slow()), "the CPU is not slow"),
             Verb::Cpu {
                 by: Some(Delay::Fixed(0)),
                 ..
@@ -125,14 +123,14 @@ impl Scene<'_> {
             }
             Verb::Crash { power: true, .. } => (all(&Host::is_off), "the host has no power"),
             _ if all(&|host| host.node().is_none()) => (true, "no process runs there"),
-            Verb::Pause(_) => (all(&|host| !host.runs()), "it is frozen already"),
+            Verb::Pause(_) => (all(&|host| !host.runs()), "it is already frozen"),
             Verb::Resume(_) => (
                 all(&|host| host.runs() || host.node().is_none()),
                 "it is not frozen",
             ),
             Verb::Stall { activities, .. } => (
                 all(&|host| activities.iter().all(|it| host.is_closed(*it))),
-                "it is stalled already",
+                "it is already stalled",
             ),
             Verb::Unstall { activities, .. } => (
                 all(&|host| !activities.iter().any(|it| host.is_closed(*it))),

@@ -67,7 +67,7 @@ impl World<'_> {
             let state = match phase {
                 Phase::End | Phase::Start => "is not restarted yet",
                 Phase::Ending => "has not ended",
-                Phase::Joining => "is no member yet",
+                Phase::Joining => "has not rejoined yet",
             };
             let (now, all) = (Seconds(self.agenda.time()), turns.len());
             let text = format!(

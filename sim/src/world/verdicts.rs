@@ -70,7 +70,31 @@ impl<'w> Verdict<'w> {
             mistake,
             expected: expected(scene.scenario, verdict.expect),
             seen,
+            last_reply: verdict.last_reply(),
         })
+    }
+
+    /// Describes the last reply at the first node with too few of the expected ones, if it has none.
+    fn last_reply(&self) -> Option<(u64, String)> {
+        let Expectation::Count { min, .. } = self.expect.what else {
+            return None;
+        };
+        let count = |host: &HostId| self.watch.counts[host.index()];
+        let host = self
+            .counted_hosts()
+            .into_iter()
+            .find(|host| count(host) < min)?;
+        let (at, line) = self
+            .watch
+            .replies
+            .get(&host)
+            .filter(|_| count(&host) == 0)?;
+        Some((*at, format!("{} last got \"{line}\"", self.name(host))))
+    }
+
+    fn counted_hosts(&self) -> Vec<HostId> {
+        let all = || self.scene.scenario.hosts().collect();
+        self.expect.at.clone().unwrap_or_else(all)
     }
 
     /// Returns how the run differs from the expectation, if it does, and `true` if the expectation
@@ -81,7 +105,7 @@ impl<'w> Verdict<'w> {
             Expectation::Addresses(members) => self.wrong_entry(members, |host, member| {
                 let seen = member.addr.socket_addr();
                 (seen != addr(*host)).then(|| match host_at(seen, self.members.len()) {
-                    Some(host) => format!(" at the address of {}", self.name(host)),
+                    Some(host) => format!(" at {} (host {})", seen.ip(), self.name(host)),
                     None => format!(" at {seen}"),
                 })
             }),
@@ -209,8 +233,7 @@ impl<'w> Verdict<'w> {
     }
 
     fn miscounted(&self, min: u64, max: u64) -> Option<String> {
-        let all = || self.scene.scenario.hosts().collect();
-        let hosts = self.expect.at.clone().unwrap_or_else(all);
+        let hosts = self.counted_hosts();
         let count = |host: HostId| self.watch.counts[host.index()];
         let wrong = hosts
             .into_iter()
@@ -239,7 +262,11 @@ impl<'w> Verdict<'w> {
     fn wrong_shutdown(&self, wanted: &[HostId]) -> Option<String> {
         self.scene.scenario.hosts().find_map(|host| {
             let asked = self.watch.counts[host.index()] > 0;
-            let what = if asked { "asked" } else { "did not ask" };
+            let what = if asked {
+                "shut down"
+            } else {
+                "did not shut down"
+            };
             (asked != wanted.contains(&host)).then(|| format!("{} {what}", self.name(host)))
         })
     }

@@ -595,7 +595,7 @@ key = { nodes = ["b"], install = "second" }
         ),
         (
             r#"replies = { contains = "query load: 2 acks (a,b), 1 answer", count = 1 }"#,
-            r#"exactly 1 replies with "query load: 2 acks (a,b), 1 answer" between 0.00s and 20.00s; 0 at a"#,
+            r#"exactly 1 reply containing "query load: 2 acks (a,b), 1 answer" between 0.00s and 20.00s; a last got ""#,
         ),
     ] {
         let output = sim(&format!("{steps}[[expect]]\nat = [\"a\"]\n{expect}\n"), &[]);
@@ -625,17 +625,17 @@ fn a_mistake_in_a_scenario_says_where_and_what_would_be_right() {
         (
             "[[step]]\nat = \"1s\"\ncutt = []",
             7,
-            "unknown verb \"cutt\" in [[step]]; did you mean \"cut\"? Expected: cut, ",
+            "unknown action \"cutt\" in [[step]]; did you mean \"cut\"? Expected: cut, ",
         ),
         (
             "[[step]]\nat = \"1s\"\nheal = \"all\"\npause = [\"a\"]",
             8,
-            "[[step]] has 2 verbs (heal, pause); use one step for each",
+            "[[step]] has 2 actions (heal, pause); use one step for each",
         ),
         (
             "[[step]]\nat = \"1s\"",
             5,
-            "[[step]] has no verb; expected: cut, ",
+            "[[step]] has no action; expected: cut, ",
         ),
         (
             "[[step]]\nat = \"99s\"\nheal = \"all\"",

@@ -83,7 +83,7 @@ fn an_expectation_can_say_at_which_host_a_member_is_seen() {
     unmet(
         &moved(r#"addresses = { b = "b", a = "a" }"#),
         "to see b at the address of b, a at the address of a",
-        "b sees a at the address of z",
+        "b sees a at 10.0.0.4 (host z)",
     );
     unmet(
         &moved(r#"addresses = { z = "z" }"#),

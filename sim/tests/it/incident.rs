@@ -305,7 +305,7 @@ fn the_story_has_each_report_with_its_packet_and_the_scenario_repeats_it() {
     assert_eq!(code, 0, "{text}");
     insta::assert_snapshot!("story", story);
     assert!(
-        rest.ends_with("of 20 seeds repeat the reports of the real agents\n"),
+        rest.ends_with("of 20 seeds reproduce the reports of the real agents\n"),
         "{rest}"
     );
     insta::assert_snapshot!(

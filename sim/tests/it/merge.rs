@@ -274,7 +274,7 @@ fn unusable_input_is_refused_with_its_place() {
             "logs",
             "logs/1:1: \"shard\" is absent or invalid",
         ),
-        ("seeds     6 played, 0 failed\n", "logs/1", "--format json"),
+        ("seeds     6 run, 0 failed\n", "logs/1", "--format json"),
         ("", "logs nothing", "nothing: cannot be read"),
     ] {
         let merged = Logs::new(&[&WHOLE, log]).merge(words);

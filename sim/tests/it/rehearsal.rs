@@ -70,7 +70,7 @@ fn the_seed_to_look_at_fails_alone_at_the_time_that_the_table_has() {
     let (code, text) = sim(&example(), repeat.trim_start_matches("sim "));
     let worst = villein_sim::Seconds(lines[0]["true_worst_ns"].as_u64().expect("a time"));
     assert!(
-        code == 1 && text.contains(&format!("it came true at {worst}")),
+        code == 1 && text.contains(&format!("met late, at {worst}")),
         "{text}"
     );
     assert!(
@@ -273,7 +273,7 @@ fn the_table_says_how_long_each_configuration_was_played() {
     let text = joined("a b", "9s", "") + &expects(&["sees = { b = \"failed\" }"]);
     let (_, table) = sim(&text, "run x.toml --seeds 0..2 --against until=4s");
     let parts = [
-        "not true until the run ends at 9s",
+        "still not met when the run ends at 9s",
         "B  (by 4s) FAILED in 2 of 2",
     ];
     assert!(parts.iter().all(|part| table.contains(part)), "{table}");
@@ -283,7 +283,7 @@ fn the_table_says_how_long_each_configuration_was_played() {
 fn an_expectation_can_be_due_at_the_start() {
     let text = joined("a b", "5s", "") + "[[expect]]\nby = \"0s\"\nsees = { a = \"alive\" }\n";
     let (code, table) = sim(&text, "run x.toml --seeds 0..2");
-    assert!(code == 0 && table.contains("true at once"), "{table}");
+    assert!(code == 0 && table.contains("met immediately"), "{table}");
 }
 
 #[test]

@@ -324,7 +324,7 @@ fn each_report_names_its_lost_packet_and_the_step_that_lost_it() {
     for (fault, want) in [
         (
             r#"crash = "c""#,
-            "the ping from a to c found no process: crash c (line 8)",
+            "the ping from a to c got no reply: crash c (line 8)",
         ),
         (
             r#"pause = "c""#,
@@ -413,7 +413,9 @@ fn a_failed_run_names_what_is_still_apart_and_the_command_that_repeats_it() {
     let output = sim(&dir, text, &["--seed=3"]);
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(
-        text.contains("\nwarning: still unplugged at the end: a; only the step plug ends that\n"),
+        text.contains(
+            "\nwarning: still unplugged at the end: a; add a `plug` step if that is not intended\n"
+        ),
         "{text}"
     );
     assert!(

@@ -125,7 +125,7 @@ fn an_old_pod_that_should_stop_keeps_its_outage_and_its_replacement() {
         "as = \"p2\"",
         "heal",
         "down = true",
-        "p2 did not ask",
+        "p2 did not shut down",
     ];
     assert_has(&shrunk(OLD_POD, SERF), &stays, &["noise", "p4"]);
 }

@@ -195,7 +195,7 @@ fn an_advertised_address_that_no_host_has_is_named_as_the_cause() {
     for like in BOTH {
         let causes = causes(&play_with(text, &[like]));
         assert!(
-            causes.contains("to c found no host: it advertises 172.17.0.2:7946"),
+            causes.contains("to c reached no host: it advertises 172.17.0.2:7946"),
             "{like}: {causes}"
         );
     }

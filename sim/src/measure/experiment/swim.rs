@@ -207,8 +207,11 @@ fn joins(seed: u64) -> SwimFigures {
 
 /// Formats the tables in Markdown, each figure beside the published one.
 pub fn swim_text(plan: SwimPlan, figures: &SwimFigures) -> String {
-    let mut text = format!("{0} clusters a point, seeds 1 to {0}\n\n", plan.repetitions);
-    let title = "Messages that a member sends a period (figure 2)";
+    let mut text = format!(
+        "{0} clusters per point, seeds 1 to {0}\n\n",
+        plan.repetitions
+    );
+    let title = "Messages that a member sends per period (figure 2)";
     text += &table(title, &LOAD, &figures.load, mean);
     let title = "Mean time to the first detection, in periods; 2.00 by the law of independent phases (figure 3 a)";
     text += &table(title, &DETECTION, &figures.detection, mean);
@@ -222,9 +225,9 @@ pub fn swim_text(plan: SwimPlan, figures: &SwimFigures) -> String {
         text,
         "Of {joins} members, of which all but one joined one after the other under 10 % loss, the first listed {group} as alive after 175 s; the paper had \
          {known}\nwith \
-         suspicion, 4 without, 2 without news on pings.\n\nWhat differs from the paper's program: members exchange all they know once a minute, joins are such exchanges over a stream, which \
-         arrive late under loss and are not lost;\nmachines are never slow; verdicts are those of the first member whose suspicion ends, less the suspicion; members that \
-         suspected by themselves\nreport without having heard, so the time to the median report is shorter than that of news alone. Updates are sent 6 ceil(log10(N + 1)) times."
+         suspicion, 4 without, 2 without piggybacking.\n\nDifferences from the paper's implementation: members do a push/pull once a minute, and join over TCP, so loss \
+         only delays a join.\nHosts are never slow. Detection time is the first failure report minus the suspicion timeout. Members \
+         with their own suspicion\nreport without waiting for gossip, which shortens the time to the median report. Updates are sent 6 ceil(log10(N + 1)) times."
     );
     text
 }

@@ -120,7 +120,7 @@ pub(super) fn key(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
     match <[_; 1]>::try_from(operations) {
         Ok([operation]) => Ok(Verb::Key { nodes, operation }),
         Err(_) => Err(table.error(
-            "key needs one of install, use, remove (each with a word for the key) and list = true",
+            "key needs one of install, use, remove (each with the key's name) and list = true",
         )),
     }
 }

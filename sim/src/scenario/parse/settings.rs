@@ -52,7 +52,8 @@ pub(super) fn with_table<T>(
             return Err(about(setting, form.to_owned()));
         };
         if ["from", "to", "both"].contains(&key) {
-            let remedy = "a setting applies to all links; write a [[link]] for some into the file";
+            let remedy =
+                "a setting applies to all links; to change only some, add a [[link]] to the file";
             return Err(about(setting, remedy.to_owned()));
         }
         // These two would replace a whole table of the file.

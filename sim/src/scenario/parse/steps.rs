@@ -140,14 +140,14 @@ fn one_verb<'a>(table: &Table<'a>) -> Parsed<(Value<'a>, Form)> {
             for (name, value) in table.entries() {
                 if !["at", "every", "times"].contains(&name.as_str()) {
                     let hint = hint(&name, known);
-                    return Err(value.error(format!("unknown verb \"{name}\" in [[step]]{hint}")));
+                    return Err(value.error(format!("unknown action \"{name}\" in [[step]]{hint}")));
                 }
             }
             let known = join(known, ", ");
-            Err(table.error(format!("[[step]] has no verb; expected: {known}")))
+            Err(table.error(format!("[[step]] has no action; expected: {known}")))
         }
         [_, (second, _), ..] => Err(second.error(format!(
-            "[[step]] has {} verbs ({}); use one step for each",
+            "[[step]] has {} actions ({}); use one step for each",
             verbs.len(),
             join(verbs.iter().map(|(value, _)| &value.what), ", ")
         ))),

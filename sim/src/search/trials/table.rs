@@ -82,7 +82,7 @@ pub fn text(trials: &[Trial<'_>], seeds: &Range<u64>) -> String {
         }
         for (rule, seeds) in &trial.broken {
             lines.push(format!(
-                "{label}broken rule: {rule} ({} of {} seeds, such as {})",
+                "{label}invariant violated: {rule} ({} of {} seeds, such as {})",
                 seeds.len(),
                 trial.played,
                 seeds[0]
@@ -96,7 +96,7 @@ pub fn text(trials: &[Trial<'_>], seeds: &Range<u64>) -> String {
                 trial.played
             ),
             Some(seed) => format!(
-                "{label}FAILED    in {} of {} seeds ({}); look at one:\n{}",
+                "{label}FAILED    in {} of {} seeds ({}); to inspect one:\n{}",
                 trial.failed.len(),
                 trial.played,
                 words::first_few(&trial.failed),
@@ -177,13 +177,13 @@ fn row(trial: &Trial<'_>, index: usize, zero: u64) -> String {
     let (expect, score) = (&trial.scenario.expects[index], &trial.scores[index]);
     let (played, end) = (trial.played, Span(trial.scenario.until));
     let mut parts = vec![match score.failed.len() {
-        0 if score.judged == 0 => "not judged".to_owned(),
-        0 => format!("met in all {}", score.judged),
-        failed => format!("FAILED in {failed} of {}", score.judged),
+        0 if score.judged == 0 => "not checked".to_owned(),
+        0 => format!("met in all {} runs", score.judged),
+        failed => format!("FAILED in {failed} of {} runs", score.judged),
     }];
     if (1..played).contains(&score.judged) {
         parts[0] += &format!(
-            " ({} more ended early with a broken rule)",
+            " ({} more ended early on a violated invariant)",
             played - score.judged
         );
     }
@@ -199,15 +199,16 @@ fn row(trial: &Trial<'_>, index: usize, zero: u64) -> String {
     let (times, never) = score.times();
     if let (Some(usual), Some(&(worst, _))) = (median(times), times.last()) {
         if worst <= zero && score.failed.is_empty() {
-            return join(parts, "") + "; true at once";
+            return join(parts, "") + "; met immediately";
         }
         let [usual, worst] = [usual, worst].map(|time| Span(time.saturating_sub(zero)));
-        parts.push(format!("true after {usual} (median), {worst} (worst)"));
-        parts.extend((never > 0).then(|| {
-            format!("these times leave out {never} in which it was not true until {end}")
-        }));
+        parts.push(format!("took {usual} (median), {worst} (worst)"));
+        parts.extend(
+            (never > 0)
+                .then(|| format!("excluding {never} in which it was still not met at {end}")),
+        );
     } else if never > 0 {
-        parts.push(format!("not true until the run ends at {end}"));
+        parts.push(format!("still not met when the run ends at {end}"));
     }
     let seed = score.worst_seed();
     let is_example = seed == score.failed.first().map(|(_, seed)| *seed);

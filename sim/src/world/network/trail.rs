@@ -101,7 +101,7 @@ impl Trail {
             return is_advertised.then(|| Clue {
                 at: now,
                 packet: format!(
-                    "the pings from {} to {member} found no host",
+                    "the pings from {} to {member} reached no host",
                     scenario.name(host)
                 ),
                 since: 0,
@@ -145,7 +145,7 @@ impl LossCause {
             Self::Cut | Self::Unplugged | Self::Dropped(_) | Self::Unmapped => "was lost",
             Self::Damaged(_) => "was damaged",
             Self::Late | Self::Slow => "was delayed",
-            Self::NoProcess => "found no process",
+            Self::NoProcess => "got no reply",
             Self::Unread => "was not read",
         }
     }
@@ -170,8 +170,8 @@ impl LossCause {
                 }
                 Self::Late => "delays in [link]".to_owned(),
                 Self::Unmapped => format!("nat of {}", scenario.name(link.1)),
-                Self::NoProcess => "it has stopped itself, or was never started".to_owned(),
-                _ => "no step has caused that".to_owned(),
+                Self::NoProcess => "it shut down, or was never started".to_owned(),
+                _ => "not caused by a step".to_owned(),
             };
             return (0, text);
         };
