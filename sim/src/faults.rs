@@ -116,12 +116,17 @@ impl Faults {
     /// Returns the counts as one line of text, without those that are zero.
     pub fn line(&self) -> String {
         let text = |(name, count)| format!("{name} {count}");
-        let is_total = |(name, _): &(&str, u64)| ["packets", "streams", "restores"].contains(name);
-        let (totals, faults): (Vec<_>, Vec<_>) = self.happened().partition(is_total);
-        let [totals, faults] =
-            [totals, faults].map(|counts| join(counts.into_iter().map(text), ", "));
+        let [totals, faults] = self
+            .totals_and_faults()
+            .map(|counts| join(counts.into_iter().map(text), ", "));
         let faults = if faults.is_empty() { "none" } else { &faults };
         format!("{faults} (totals: {totals})")
+    }
+
+    /// Returns the counts that are not zero: those that are only for comparison, and the faults.
+    pub(crate) fn totals_and_faults(&self) -> [Vec<(&'static str, u64)>; 2] {
+        let is_total = |(name, _): &(&str, u64)| ["packets", "streams", "restores"].contains(name);
+        self.happened().partition(is_total).into()
     }
 
     /// Returns the names and counts that are not zero.

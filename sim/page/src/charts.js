@@ -14,7 +14,7 @@ function drawAxis() {
 
 const LANES = ["cut", "unplug", "link", "crash", "pause", "stall", "disk", "clock", "forged", "dns", "members", "settings", "asked"];
 const LANE_COLOURS = { cut: "cut", unplug: "cut", link: "link", crash: "crash", pause: "pause", stall: "stall", disk: "stall" };
-const LANE_NAMES = { cut: "cuts", unplug: "interfaces", link: "links", crash: "processes", pause: "pauses", stall: "gates", disk: "disks", clock: "clocks", forged: "forged packets", dns: "name server", members: "members", settings: "tags and keys", asked: "events, queries" };
+const LANE_NAMES = { cut: "cuts", unplug: "interfaces", link: "links", crash: "processes", pause: "pauses", stall: "stalls", disk: "disks", clock: "clocks", forged: "forged packets", dns: "DNS", members: "members", settings: "tags and keys", asked: "events, queries" };
 const LANE_ROW = 18;
 // What is drawn where, for the pointer.
 let drawnBars = [];
@@ -164,7 +164,7 @@ function tellBeliefs(time, x, y) {
   peek.seek(time);
   if (!hasView(peek, node)) return blankText(peek.process[node], time, nameAt(node, time));
   const frozen = peek.process[node] === FROZEN ? ", frozen," : "";
-  return `at ${clock(time)} ${nameAt(node, time)}${frozen} believes ${countsText(peek.counts.subarray(node * STATES.length, (node + 1) * STATES.length))}`;
+  return `at ${clock(time)} ${nameAt(node, time)}${frozen} sees ${countsText(peek.counts.subarray(node * STATES.length, (node + 1) * STATES.length))}`;
 }
 
 // Scores of each node over time; a process that ends has none.
@@ -240,7 +240,7 @@ function drawTraffic() {
 }
 
 function tellPackets(time) {
-  return `${clock(time)}: ${short(perSecond(data.traffic.packets[Math.floor(time / data.traffic.interval)]))} packets a second`;
+  return `${clock(time)}: ${short(perSecond(data.traffic.packets[Math.floor(time / data.traffic.interval)]))} packets/s`;
 }
 
 function tellBytes(time) {

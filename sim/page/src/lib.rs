@@ -44,6 +44,8 @@ pub struct Page<'a, N> {
     pub wall: Option<u64>,
     /// Time of the last data. It is at least 1.
     pub end: u64,
+    /// The time at which the page opens, if it is not that of the first finding.
+    pub opens_at: Option<u64>,
     /// The names of the nodes.
     pub nodes: Vec<&'a str>,
     /// The problems with their times.

@@ -120,7 +120,7 @@ function cellAt(event) {
 function tellMatrix() {
   const chosen = hovered ?? pinned;
   element("belief").classList.toggle("none", !chosen);
-  element("belief").textContent = chosen ? beliefText(beliefs, ...chosen) : "point at a cell, click to keep it";
+  element("belief").textContent = chosen ? beliefText(beliefs, ...chosen) : "hover over a cell, or click to select it";
   const clue = chosen && clueOf(beliefs, ...chosen);
   const isFollowed = element("clue").contains(document.activeElement) && !hovered;
   if (!isFollowed) tellClue(clue || undefined);
@@ -133,7 +133,9 @@ function tellMatrix() {
     running++;
     for (let state = 0; state < STATES.length; state++) totals[state] += beliefs.counts[node * STATES.length + state];
   }
-  element("summary").textContent = `${running} of ${count} processes ${WORDS.run}; their beliefs of others: ${countsText(totals)}`;
+  const isWhole = count > 1 && totals[STATES.indexOf("alive")] === count * (count - 1);
+  const views = isWhole ? "all see each other as alive" : `their views of other members: ${countsText(totals)}`;
+  element("summary").textContent = `${running} of ${count} agents ${WORDS.run}; ${views}`;
 }
 
 matrix.addEventListener("mousemove", (event) => {

@@ -109,9 +109,9 @@ function clock(ms) {
 
 // The words that depend on the source of the data.
 const WORDS = {
-  Simulation: { bars: "What the scenario does", counters: "Faults of the whole run", run: "run", unknown: "unknown" },
-  Recordings: { bars: "Faults that the recordings show", counters: "Packets that the network lost", run: "are recorded", unknown: "unknown or not recorded", unseen: "there is no recording of" },
-  Looks: { bars: "Findings", run: "answer", unknown: "unknown or no answer", unseen: "there is no answer of" },
+  Simulation: { bars: "Scenario steps", counters: "Injected faults", run: "running", unknown: "unknown" },
+  Recordings: { bars: "Detected faults", counters: "Lost packets", run: "recorded", unknown: "unknown or not recorded", unseen: "there is no recording of" },
+  Looks: { bars: "Findings", run: "responding", unknown: "unknown or no answer", unseen: "there is no answer from" },
 }[data.source];
 
 const blankText = (process, time, who) => `at ${clock(time)} ${process === DOWN ? "no process runs on" : WORDS.unseen} ${who}`;
@@ -130,16 +130,16 @@ function beliefText(beliefs, node, of) {
   const whom = beliefs.self[node] === of ? "itself" : names[of];
   if (!hasView(beliefs, node)) return blankText(beliefs.process[node], time, who);
   const frozen = beliefs.process[node] === FROZEN ? ", frozen," : "";
-  if (beliefs.state[cell] === 0) return `at ${clock(time)} ${who}${frozen} knows nothing of ${whom}`;
+  if (beliefs.state[cell] === 0) return `at ${clock(time)} ${who}${frozen} does not list ${whom}`;
   const state = STATES[beliefs.state[cell]];
-  return `at ${clock(time)} ${who}${frozen} believes ${whom} ${state} (incarnation ${beliefs.incarnation[cell]}), since ${clock(beliefs.since[cell])}`;
+  return `at ${clock(time)} ${who}${frozen} sees ${whom} as ${state} (incarnation ${beliefs.incarnation[cell]}), since ${clock(beliefs.since[cell])}`;
 }
 
 function countsText(counts) {
   const parts = [];
   for (let state = 1; state < STATES.length; state++) if (counts[state] > 0) parts.push(`${counts[state]} ${STATES[state]}`);
   if (counts[0] > 0) parts.push(`${counts[0]} unknown`);
-  return parts.length ? parts.join(", ") : "nobody";
+  return parts.length ? parts.join(", ") : "none";
 }
 
 // The moment at which the most beliefs were "failed"; the end if there was none.

@@ -48,7 +48,7 @@ function recall() {
   const seconds = parseFloat(words.get("t"));
   if (Number.isFinite(seconds)) return seconds * 1000;
   // The first mistake of a run, or the first report of a real incident.
-  const start = (data.wall === null ? undefined : clues[0]?.at) ?? data.findings[0]?.[0] ?? worstMoment();
+  const start = data.opens_at ?? (data.wall === null ? undefined : clues[0]?.at) ?? data.findings[0]?.[0] ?? worstMoment();
   const clue = clues.findLast((clue) => clue.at === start);
   if (clue && data.findings.length > 0) pinned ??= [clue.node, clue.of];
   return start;
@@ -63,7 +63,7 @@ function writeHeader() {
   document.body.classList.toggle("wall", data.wall !== null);
   document.body.classList.toggle("looks", data.source === "Looks");
   // One look has no time to move through.
-  const isOneLook = data.source === "Looks" && data.facts.some(([name, value]) => name === "looks" && value === "1");
+  const isOneLook = data.source === "Looks" && data.facts.some(([name, value]) => name === "scans" && value === "1");
   document.body.classList.toggle("still", isOneLook);
   element("counters").firstChild.textContent = WORDS.counters;
   element("doings").textContent = WORDS.bars;
@@ -75,7 +75,7 @@ function writeHeader() {
     const item = make("li");
     // Each finding of a running cluster is also a bar.
     const until = data.bars.find((bar) => data.source === "Looks" && bar.from === at && bar.text === text && bar.until < data.end)?.until;
-    item.append(jump(at, until === undefined ? text : `${text} (over at ${clock(until)})`));
+    item.append(jump(at, until === undefined ? text : `${text} (resolved at ${clock(until)})`));
     item.classList.toggle("over", until !== undefined);
     element("findings").append(item);
   }
@@ -100,7 +100,9 @@ function markFindings() {
 }
 
 // The timeline: only the rows in view are elements.
-const ROW = 24, NAMES_SHOWN = 6;
+const NAMES_SHOWN = 6;
+// The style sheet makes the rows taller on a narrow screen.
+const entryHeight = () => parseFloat(getComputedStyle(element("timeline")).getPropertyValue("--entry"));
 const someNames = (nodes) => (nodes.length <= NAMES_SHOWN ? nodes.map((node) => names[node]).join(", ") : `${names[nodes[0]]}, ${names[nodes[1]]}, … (${nodes.length})`);
 const entries = data.entries.map(([at, kind, nodes, what]) => {
   const about = Array.isArray(what) ? what : (what.about ?? []);
@@ -116,8 +118,12 @@ function filterTimeline() {
   const about = (entry) => node < 0 || entry.nodes.includes(node) || entry.about.includes(node) || entry.kind === "step";
   const isWanted = (entry) => entry.kind !== "lost" || element("lost").checked;
   shown = entries.filter((entry) => isWanted(entry) && about(entry) && `${entry.who} ${entry.text}`.toLowerCase().includes(text));
-  element("rows").style.height = `${shown.length * ROW}px`;
+  sizeTimeline();
   followTimeline();
+}
+
+function sizeTimeline() {
+  element("rows").style.height = `${shown.length * entryHeight()}px`;
 }
 
 // How many of the shown entries are not later than the selected time.
@@ -131,24 +137,24 @@ function entriesBefore() {
 }
 
 function followTimeline() {
-  const list = element("timeline"), y = (entriesBefore() - 1) * ROW;
-  if (y < list.scrollTop || y > list.scrollTop + list.clientHeight - ROW) list.scrollTop = y - list.clientHeight / 2;
+  const list = element("timeline"), height = entryHeight(), y = (entriesBefore() - 1) * height;
+  if (y < list.scrollTop || y > list.scrollTop + list.clientHeight - height) list.scrollTop = y - list.clientHeight / 2;
   drawTimeline();
 }
 
 function drawTimeline() {
-  const list = element("timeline"), before = entriesBefore();
-  const first = Math.max(0, Math.floor(list.scrollTop / ROW) - 5);
-  const last = Math.min(shown.length, first + Math.ceil(list.clientHeight / ROW) + 10);
+  const list = element("timeline"), height = entryHeight(), before = entriesBefore();
+  const first = Math.max(0, Math.floor(list.scrollTop / height) - 5);
+  const last = Math.min(shown.length, first + Math.ceil(list.clientHeight / height) + 10);
   const rows = [];
   for (let place = first; place < last; place++) {
     const entry = shown[place];
     const row = make("div", "", `entry ${entry.kind}`);
     row.classList.toggle("now", place === before - 1);
     row.classList.toggle("later", place >= before);
-    row.style.top = `${place * ROW}px`;
+    row.style.top = `${place * height}px`;
     row.title = `${entry.who} ${entry.text}`.trim();
-    row.append(make("span", clock(entry.at), "clock"), make("span", entry.who), make("span", entry.text, "what"));
+    row.append(make("span", clock(entry.at), "clock"), make("span", entry.who, "who"), make("span", entry.text, "what"));
     row.addEventListener("click", () => {
       if (entry.kind === "failed" && entry.about.length > 0) pinned = [entry.nodes[0], entry.about[0]];
       setTime(entry.at);
@@ -156,6 +162,21 @@ function drawTimeline() {
     rows.push(row);
   }
   element("rows").replaceChildren(...rows);
+}
+
+// The replies that are too long for the timeline. A run gets a line for each status.
+const RESULTS_MAX = 200;
+function writeResults() {
+  const replies = entries.filter((entry) => entry.kind === "reply" && /^(run|query|keys|why)\b/.test(entry.text));
+  element("commands").hidden = replies.length === 0;
+  if (replies.length > RESULTS_MAX) element("commands").firstChild.append(make("small", `the first ${RESULTS_MAX} of ${replies.length}`));
+  for (const { at, who, text } of replies.slice(0, RESULTS_MAX)) {
+    const [command, result = ""] = text.split(/: (.*)/s);
+    const row = make("tr");
+    row.append(make("td", clock(at), "clock"), make("td", `${who}: ${command}`), make("td", command.startsWith("run") ? result.replaceAll("), ", ")\n") : result));
+    row.addEventListener("click", () => setTime(at));
+    element("results").append(row);
+  }
 }
 
 // How events and queries spread: a row each, with a curve of how many had it.
@@ -173,7 +194,7 @@ function writeSpreads() {
     element("spreads").append(row);
     const reached = new Set(heard.map(([, node]) => node));
     const missed = [...names.keys()].filter((node) => !reached.has(node));
-    if (missed.length > 0) what.append(make("div", `not at ${someNames(missed)}`, "missed"));
+    if (missed.length > 0) what.append(make("div", `missed by ${someNames(missed)}`, "missed"));
     spreadRows.push({ heard, curve, now });
   }
 }
@@ -246,12 +267,14 @@ function draw() {
   layOut();
   drawMatrix();
   drawSpreads();
+  sizeTimeline();
   drawTimeline();
   placePlayhead();
 }
 
 function begin() {
   writeHeader();
+  writeResults();
   writeSpreads();
   slider.max = data.end;
   const options = names.map((name, node) => new Option(name, node));

@@ -232,17 +232,17 @@ fn clicks_and_keys_lead_through_a_report_of_five_nodes() {
     seen.check("verdict", "failed");
     seen.check("findings", "2");
     seen.check("second finding", "89.00s");
-    seen.check("cell", "at 40.00s c believes a failed (incarnation 1)");
+    seen.check("cell", "at 40.00s c sees a as failed (incarnation 1)");
     seen.check("colours", "true");
     seen.check("strip", "true");
     seen.check(
         "earlier",
-        "at 5.00s c believes a alive (incarnation 1), since 0.00s",
+        "at 5.00s c sees a as alive (incarnation 1), since 0.00s",
     );
     seen.check("key", "6.00s");
     seen.check(
         "hover",
-        "at 6.00s a believes e alive (incarnation 1), since 0.00s",
+        "at 6.00s a sees e as alive (incarnation 1), since 0.00s",
     );
     seen.check("bar", "10.00s");
     seen.check("entry", "true");
@@ -267,12 +267,32 @@ fn a_failed_run_opens_at_its_first_mistake_and_leads_to_the_packet_and_the_fault
     sim(&dir, text, &["--report=x.html"]);
     let seen = look(&dir, include_str!("report/cause.js"));
     seen.check("opens at the first report", "true");
-    seen.check("cell", "believes n4 failed");
+    seen.check("cell", "sees n4 as failed");
     seen.check("packet", "because the ping from X to n4 was lost");
     seen.check("fault", "fault: unplug n4 (line 8)");
     seen.check("fault begins", "10.00s");
     seen.check("stays", "2");
     seen.check("alive", "0");
+}
+
+#[test]
+fn a_wrong_reply_is_shown_first_and_in_full() {
+    if !has_chromium() {
+        return;
+    }
+    let dir = tempfile::tempdir().expect("a directory");
+    let text = super::joined("a b <i>", "3m", "answers = { up = 'yes' }")
+        + &super::steps(&[
+            ("1s", "crash = '<i>'"),
+            ("2s", "run = { nodes = 'a', name = 'up' }"),
+        ])
+        + &super::expects(&["at = 'a'\nreplies = '3 ok'"]);
+    sim(&dir, &text, &["--report=x.html"]);
+    let seen = look(&dir, include_str!("report/reply.js"));
+    seen.check("opens at the reply", "true");
+    seen.check("result", "2 ok (a,b) / 1 unreachable (&lt;i&gt;)");
+    seen.check("totals among the faults", "false");
+    seen.check("cut off", "0");
 }
 
 #[test]
@@ -389,15 +409,15 @@ fn a_report_of_many_nodes_is_small_and_can_be_looked_at() {
     }
     let seen = look(&dir, include_str!("report/many.js"));
     seen.check("end", "14.00s");
-    seen.check("cell", "at 14.00s n120 believes n50 failed (incarnation 1)");
+    seen.check("cell", "at 14.00s n120 sees n50 as failed (incarnation 1)");
     seen.check(
         "summary",
-        "119 of 120 processes run; their beliefs of others: 14042 alive, 119 failed",
+        "119 of 120 agents running; their views of other members: 14042 alive, 119 failed",
     );
     seen.check("down", "at 14.00s no process runs on n50");
     seen.check(
         "before",
-        "120 of 120 processes run; their beliefs of others: 14280 alive",
+        "120 of 120 agents running; all see each other as alive",
     );
     seen.check("colours", "true");
     seen.check("event", "119 of 120");

@@ -207,8 +207,8 @@ impl History {
             },
             ok: self.findings.is_empty(),
             facts: vec![
-                ("looks", self.looks.to_string()),
-                ("last survey", text::headline(survey, picture)),
+                ("scans", self.looks.to_string()),
+                ("last scan", text::headline(survey, picture)),
             ],
             repeat: repeat(),
             wall: Some(self.began.1),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use villein_core::Command;
 use villein_page::Page;
 
 use crate::play::{Outcome, Verdict};
@@ -10,7 +11,7 @@ use crate::record::history::History;
 use crate::record::timeline::{Entry, What};
 use crate::record::words;
 use crate::report;
-use crate::scenario::{HostId, Scenario};
+use crate::scenario::{Counted, Expectation, HostId, Scenario, Verb};
 use crate::units::{MILLISECOND, Seconds};
 
 mod bars;
@@ -72,6 +73,9 @@ fn header<'a>(scenario: &'a Scenario, seed: u64, end: u64, ending: Ending<'a>) -
     let ok = outcome.is_some_and(|outcome| outcome.verdict == Verdict::AsExpected);
     let verdict = outcome.map_or_else(|| "the core panicked".to_owned(), report::reason);
     let digest = outcome.map_or_else(|| "none".to_owned(), |outcome| outcome.digest.to_string());
+    let [_, counters] = outcome
+        .map(|it| it.faults.totals_and_faults())
+        .unwrap_or_default();
     Page {
         heading: &scenario.file,
         title: &scenario.title,
@@ -88,21 +92,58 @@ fn header<'a>(scenario: &'a Scenario, seed: u64, end: u64, ending: Ending<'a>) -
         nodes: scenario.names().collect(),
         findings,
         notes,
-        counters: outcome.map_or_else(Vec::new, |outcome| outcome.faults.happened().collect()),
+        counters,
+        opens_at: outcome
+            .and_then(|outcome| opening(scenario, outcome))
+            .map(|at| at.div_ceil(MILLISECOND)),
         bars,
         ..Page::default()
     }
+}
+
+/// Returns the time to show first if the first failure is a missing reply, response or event: that of
+/// the last reply, or of the last event or query. By the deadline, the cluster has often recovered.
+fn opening(scenario: &Scenario, outcome: &Outcome) -> Option<u64> {
+    let unmet = outcome.unmet.first().filter(|unmet| unmet.missing)?;
+    let Expectation::Count { what, .. } = &scenario.expects[unmet.index].what else {
+        return None;
+    };
+    let sends = |verb: &Verb| match what {
+        Counted::Received { query: false, .. } => matches!(verb, Verb::Event { .. }),
+        Counted::Received { .. } | Counted::Answers(_) => {
+            matches!(verb.command(), Some(Command::Query(_)))
+        }
+        _ => false,
+    };
+    let sent = scenario
+        .steps
+        .iter()
+        .rfind(|step| step.at < unmet.at && sends(&step.verb));
+    let replied = unmet.last_reply.as_ref().map(|(at, _)| *at);
+    replied.or_else(|| Some(sent?.at))
 }
 
 /// Describes what the page omits.
 fn notes(history: &History) -> Vec<String> {
     let left_out = &history.left_out;
     [
-        (left_out.changes, "changes of belief came after there was no more room: the matrix is older than its time"),
+        (
+            left_out.changes,
+            "view changes did not fit, so the matrix is out of date towards the end",
+        ),
         (left_out.health, "changes of local health are not shown"),
-        (left_out.heard, "deliveries of events and queries are not shown"),
-        (left_out.clues, "causes of reports are not shown: their cells show that of another node"),
-        (history.timeline.left_out() as u64, "entries of the timeline are not shown"),
+        (
+            left_out.heard,
+            "deliveries of events and queries are not shown",
+        ),
+        (
+            left_out.clues,
+            "causes of reports are not shown: their cells show that of another node",
+        ),
+        (
+            history.timeline.left_out() as u64,
+            "entries of the timeline are not shown",
+        ),
     ]
     .iter()
     .filter(|(count, _)| *count > 0)

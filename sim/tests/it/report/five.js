@@ -36,5 +36,5 @@ document.getElementById("node").dispatchEvent(new Event("change"));
 say("filter", shown.length < entries.length && shown.every((entry) => entry.kind === "step" || entry.nodes.includes(3) || entry.about.includes(3)));
 setTime(60500);
 mouse("beliefs", "mousemove", ...strip("beliefs", 60500, 3, 22));
-say("frozen", /d, frozen, believes 2 alive, 2 failed/.test(text("tip")) || text("tip"));
+say("frozen", /d, frozen, sees 2 alive, 2 failed/.test(text("tip")) || text("tip"));
 say("address", location.hash);
