@@ -582,7 +582,7 @@ key = { nodes = ["b"], install = "second" }
         ),
         (
             r#"events = { kind = "query", name = "nosuch" }"#,
-            r#"at least 1 queries "nosuch" between 0.00s and 20.00s; 0 at a"#,
+            r#"at least 1 query "nosuch" between 0.00s and 20.00s; 0 at a"#,
         ),
         (
             r#"tags = { a = { role = "db" } }"#,
@@ -595,7 +595,7 @@ key = { nodes = ["b"], install = "second" }
         ),
         (
             r#"replies = { contains = "query load: 2 acks (a,b), 1 answer", count = 1 }"#,
-            r#"exactly 1 reply containing "query load: 2 acks (a,b), 1 answer" between 0.00s and 20.00s; a last got ""#,
+            r#"exactly 1 reply containing "query load: 2 acks (a,b), 1 answer" between 0.00s and 20.00s; a last got "query load: 2 acks (a,b), 0 answers, over after 1.00s""#,
         ),
     ] {
         let output = sim(&format!("{steps}[[expect]]\nat = [\"a\"]\n{expect}\n"), &[]);
@@ -697,7 +697,7 @@ fn a_mistake_in_a_scenario_says_where_and_what_would_be_right() {
         (
             "[[step]]\nat = \"1s\"\nkey = { nodes = [\"a\"], install = \"x\", list = true }",
             7,
-            "key needs one of install, use, remove (each with a word for the key) and list = true",
+            "key needs one of install, use, remove (each with the key's name) and list = true",
         ),
         (
             "[[step]]\nat = \"1s\"\nevent = { nodes = [\"a\"], nam = \"x\" }",

@@ -229,7 +229,7 @@ fn options_that_would_mislead_are_refused_or_explained() {
         (
             "tune --nodes 3 --seeds 1 --set profile=local --against persist=false",
             0,
-            "warning: B measures exactly like A",
+            "warning: B has exactly the results of A",
         ),
         (
             "run x.toml --set loss=1% --set link.loss=5%",

@@ -171,7 +171,9 @@ fn a_cleanup_during_an_outage_keeps_the_outage_its_end_and_the_force_leave() {
         [[step]]
         at = "2m"
         heal = "all""#;
-    incident(text, SERF, &["cut", "force_leave", "heal", "b1 left"]);
+    // With fewer nodes it would fail without the outage too, so they all stay.
+    let stays = ["cut", "force_leave", "heal", "b1 left"];
+    assert_has(&shrunk(text, SERF), &stays, &["snapshot"]);
 }
 
 #[test]

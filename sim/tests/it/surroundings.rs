@@ -291,7 +291,7 @@ fn a_rolling_restart_waits_until_each_node_is_a_member() {
         "{end}"
     );
     let stuck = play(&text.replace("\nplug = \"b\"", "\npause = \"a\""));
-    let warning = "at 60.00s rolling has done 0 of 2 nodes: b is no member yet";
+    let warning = "at 60.00s rolling has done 0 of 2 nodes: b has not rejoined yet";
     assert!(stuck.warnings[0].ends_with(warning), "{:?}", stuck.warnings);
 }
 
@@ -364,12 +364,12 @@ fn a_step_gives_a_warning_if_and_only_if_it_has_no_effect() {
         (
             "link = { loss = \"50%\" }",
             "link = { to = \"a\", loss = \"50%\" }",
-            Some("the links are like that already"),
+            Some("the links already have these settings"),
         ),
         (
             "pause = \"a\"",
             "cpu_freed = \"a\"",
-            Some("the processor is not slow"),
+            Some("the CPU is not slow"),
         ),
         (
             "pause = \"a\"",
