@@ -4,11 +4,12 @@ use super::rehearsal::sim;
 use super::{joined, met, play};
 
 #[test]
-fn ranges_define_nodes_and_join_targets() {
+fn ranges_work_in_nodes_join_targets_and_query_filters() {
     let outcome = play(
         "run = { until = '9s' }
         cluster = { nodes = ['a1..a3', 'b'], start = 'apart', retry_join = { targets = 'a1..a2' } }
-        expect = [{ sees = { a2 = 'alive', b = 'alive' } }]",
+        step = [{ at = '5s', query = { nodes = 'b', name = 'up', for = 'a1..a3' } }]
+        expect = [{ sees = { b = 'alive' } }, { at = 'a2', events = { kind = 'query' } }]",
     );
     met(&outcome);
     assert_eq!(outcome.warnings, [""; 0]);

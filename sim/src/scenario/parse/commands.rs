@@ -10,7 +10,7 @@ use villein_core::{Amount, Run};
 use super::Names;
 use super::cluster::tags;
 use super::read::{Parsed, Table, Value};
-use crate::scenario::{KeyOperation, Verb};
+use crate::scenario::{HostId, KeyOperation, Verb};
 
 /// Maximum number of events per step.
 const COUNT_MAX: i64 = 100_000;
@@ -45,7 +45,9 @@ pub(super) fn event(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
 pub(super) fn query(table: &Table<'_>, names: &Names<'_>) -> Parsed<Verb> {
     let mut filters = Vec::new();
     if let Some(value) = table.take("for") {
-        let asked = value.texts(|name, item| names.one(name, item, "for").map(|_| name.into()))?;
+        let hosts = value.texts(|word, item| names.some(word, item, "for"))?;
+        let name = |host: &HostId| names.0[host.index()].name.as_str().into();
+        let asked = hosts.iter().flatten().map(name).collect();
         filters.push(Filter::Nodes(asked));
     }
     if let Some(value) = table.take("tags") {
