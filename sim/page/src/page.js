@@ -61,7 +61,6 @@ function writeHeader() {
   element("scenario").append(data.heading, make("small", data.title));
   facts(element("facts"), data.facts);
   document.body.classList.toggle("wall", data.wall !== null);
-  document.body.classList.toggle("looks", data.source === "Looks");
   // One look has no time to move through.
   const isOneLook = data.source === "Looks" && data.facts.some(([name, value]) => name === "scans" && value === "1");
   document.body.classList.toggle("still", isOneLook);
