@@ -62,7 +62,7 @@ impl fmt::Display for Failure<'_> {
         match self {
             Self::Differs(from) => write!(f, "the two runs differ after {from}"),
             Self::Broken(_, broken) => broken.fmt(f),
-            Self::Unmet(unmet) => match (&unmet.mistake, &unmet.last_reply) {
+            Self::Unmet(unmet) => match (&unmet.mistake, &unmet.closest_reply) {
                 (Some(mistake), _) => write!(f, "{mistake}; expected {}", unmet.expected),
                 (None, Some((_, reply))) => write!(f, "expected {}; {reply}", unmet.expected),
                 (None, None) => write!(f, "expected {}; {}", unmet.expected, unmet.seen),

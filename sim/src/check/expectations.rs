@@ -9,7 +9,7 @@ use villein_core::node::MemberView;
 use villein_core::types::Name;
 use villein_core::{Command, Reply, RequestId};
 
-use crate::record::words::word;
+use crate::record::words::{printable, word};
 use crate::scenario::{Counted, Expect, Expectation, HostId, Scenario, Standing};
 
 /// An expectation that is not met.
@@ -27,8 +27,8 @@ pub struct Unmet {
     pub expected: String,
     /// The observed result.
     pub seen: String,
-    /// The time and the description of the last reply at a node that lacks the expected one.
-    pub last_reply: Option<(u64, String)>,
+    /// The time and the description of the closest reply at a node that lacks the expected one.
+    pub closest_reply: Option<(u64, String)>,
     /// `true` if something expected did not happen, `false` if something forbidden did.
     pub missing: bool,
 }
@@ -43,7 +43,7 @@ pub(crate) struct Watch<'a> {
     pub(crate) possible: Vec<bool>,
     /// For each host, the Lamport time of its last user event.
     last: Vec<LamportTime>,
-    /// The last reply at each host, with its time, if the expectation is about replies.
+    /// The closest reply at each host, with its time, if the expectation is about replies.
     pub(crate) replies: BTreeMap<HostId, (u64, String)>,
     /// The first forbidden event, with its time.
     pub(crate) spoiled: Option<(u64, String)>,
@@ -225,9 +225,14 @@ impl<'a> Judge<'a> {
 
     pub(crate) fn reply(&mut self, now: u64, host: HostId, line: &str) {
         for watch in open(&mut self.watches, now) {
-            if watch.expect.what.reply().is_some() {
+            if let Some(wanted) = watch.expect.what.reply() {
                 watch.possible[host.index()] = true;
-                watch.replies.insert(host, (now, line.to_owned()));
+                // The last reply may be that of another command, so prefer the most similar one.
+                let shared = |line: &str| wanted.split(' ').filter(|it| line.contains(it)).count();
+                let known = watch.replies.get(&host);
+                if known.is_none_or(|(_, known)| shared(known) <= shared(line)) {
+                    watch.replies.insert(host, (now, printable(line)));
+                }
             }
         }
         let text = || format!("{} got the reply \"{line}\"", self.names[host.index()]);

@@ -70,12 +70,12 @@ impl<'w> Verdict<'w> {
             mistake,
             expected: expected(scene.scenario, verdict.expect),
             seen,
-            last_reply: verdict.last_reply(),
+            closest_reply: verdict.closest_reply(),
         })
     }
 
-    /// Describes the last reply at the first node with too few of the expected ones, if it has none.
-    fn last_reply(&self) -> Option<(u64, String)> {
+    /// Describes the closest reply at the first node with too few of the expected ones, if it has none.
+    fn closest_reply(&self) -> Option<(u64, String)> {
         let Expectation::Count { min, .. } = self.expect.what else {
             return None;
         };
@@ -89,7 +89,7 @@ impl<'w> Verdict<'w> {
             .replies
             .get(&host)
             .filter(|_| count(&host) == 0)?;
-        Some((*at, format!("{} last got \"{line}\"", self.name(host))))
+        Some((*at, format!("{} got \"{line}\"", self.name(host))))
     }
 
     fn counted_hosts(&self) -> Vec<HostId> {

@@ -595,7 +595,7 @@ key = { nodes = ["b"], install = "second" }
         ),
         (
             r#"replies = { contains = "query load: 2 acks (a,b), 1 answer", count = 1 }"#,
-            r#"exactly 1 reply containing "query load: 2 acks (a,b), 1 answer" between 0.00s and 20.00s; a last got "query load: 2 acks (a,b), 0 answers, over after 1.00s""#,
+            r#"exactly 1 reply containing "query load: 2 acks (a,b), 1 answer" between 0.00s and 20.00s; a got "query load: 2 acks (a,b), 0 answers, over after 1.00s""#,
         ),
     ] {
         let output = sim(&format!("{steps}[[expect]]\nat = [\"a\"]\n{expect}\n"), &[]);

@@ -130,7 +130,7 @@ fn late_mistake() -> String {
 #[test]
 fn a_failed_run_begins_with_the_lines_around_its_mistake() {
     let (code, text) = sim(&late_mistake(), "run x.toml --set plays=1");
-    let (around, _) = text.split_once("from the start").expect("two parts");
+    let (around, _) = text.split_once("From the start").expect("two parts");
     let (before, mistake) = around.split_once(">>>  x.toml:").expect("a mark");
     assert!(
         code == 1 && before.contains("tick \"7000\"") && before.contains(": c failed"),

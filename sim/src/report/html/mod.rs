@@ -102,7 +102,7 @@ fn header<'a>(scenario: &'a Scenario, seed: u64, end: u64, ending: Ending<'a>) -
 }
 
 /// Returns the time to show first if the first failure is a missing reply, response or event: that of
-/// the last reply, or of the last event or query. By the deadline, the cluster has often recovered.
+/// the closest reply, or of the last event or query. By the deadline, the cluster has often recovered.
 fn opening(scenario: &Scenario, outcome: &Outcome) -> Option<u64> {
     let unmet = outcome.unmet.first().filter(|unmet| unmet.missing)?;
     let Expectation::Count { what, .. } = &scenario.expects[unmet.index].what else {
@@ -119,7 +119,7 @@ fn opening(scenario: &Scenario, outcome: &Outcome) -> Option<u64> {
         .steps
         .iter()
         .rfind(|step| step.at < unmet.at && sends(&step.verb));
-    let replied = unmet.last_reply.as_ref().map(|(at, _)| *at);
+    let replied = unmet.closest_reply.as_ref().map(|(at, _)| *at);
     replied.or_else(|| Some(sent?.at))
 }
 
