@@ -11,6 +11,8 @@ use crate::api::why::Reason;
 use crate::state::evidence::Tcp;
 
 const STALL: &str = "the process is frozen by a CPU limit, swapping, SIGSTOP or a paused VM";
+const UNFORWARDED: &str =
+    "a NAT or container does not forward that port, or 'advertise' has the wrong one";
 const CRASH: &str = "its agent crashed or was killed, for example for lack of memory";
 
 /// One of the bad links of a finding, on which the operator can run the check.
@@ -19,6 +21,7 @@ pub(super) struct Path<'a> {
     from: &'a Subject,
     to: &'a Subject,
     port: u16,
+    is_encrypted: bool,
 }
 
 impl<'a> Path<'a> {
@@ -28,14 +31,15 @@ impl<'a> Path<'a> {
             from,
             to,
             port: to.addr.port(),
+            is_encrypted: survey.key.is_some(),
         }
     }
 
     /// tcpdump sees packets before the host's firewall and its reverse-path filter do.
-    fn capture(self, protocol: &str) -> String {
+    fn capture(self, protocol: &str, next: &str) -> String {
         let (from, to, port) = (&self.from.name, &self.to.name, self.port);
         format!(
-            "run 'tcpdump -ni any {protocol}port {port}' on {to} during 'serf why'. If packets from {from} are missing, they are dropped before that host"
+            "run 'tcpdump -ni any {protocol}port {port}' on {to} during 'serf why'. If packets from {from} arrive, look at {next} there, otherwise at the path"
         )
     }
 
@@ -49,55 +53,77 @@ impl<'a> Path<'a> {
                 "a NAT forwards only TCP, or has stale conntrack entries",
             ],
         };
-        Advice::new(&causes, &self.capture("udp "))
+        Advice::new(
+            &causes,
+            &self.capture("udp ", "'nft list ruleset' and 'conntrack -L'"),
+        )
     }
 
     pub(super) fn no_tcp(self, result: Option<Tcp>) -> Advice {
         let (from, to, port) = (&self.from.name, &self.to.name, self.port);
         let proxy = format!("a proxy, such as a service mesh sidecar, intercepts TCP port {port}");
+        let key = if self.is_encrypted {
+            " -keyring-file=FILE"
+        } else {
+            ""
+        };
         let other = match result {
             Some(Tcp::Silent) => "the agent is out of file descriptors",
             Some(Tcp::Closed) => "a firewall resets the connections",
+            Some(Tcp::Refused) => return self.refused(),
             _ => {
                 let firewall = format!("a firewall blocks TCP port {port}, which joins need");
                 return Advice::new(
                     &[&firewall, "a NAT forwards only UDP"],
-                    &self.capture("tcp "),
+                    &self.capture("tcp ", "'nft list ruleset'"),
                 );
             }
         };
         let check = format!(
-            "run 'serf xray {}' on {from} to see what answers for {to}",
+            "run 'serf xray{key} {}' on {from} to see what answers for {to}",
             self.to.addr
         );
         Advice::new(&[&proxy, other], &check)
     }
 
+    /// For a running member whose address refuses connections.
+    pub(super) fn refused(self) -> Advice {
+        let firewall = format!("a firewall rejects port {}", self.port);
+        Advice::new(&[&firewall, UNFORWARDED], &self.find_rule())
+    }
+
+    fn find_rule(self) -> String {
+        format!(
+            "look for a rule that admits or forwards traffic from any port of {} to {}, in 'nft list ruleset' on the host of {} and in its security group",
+            self.from.name, self.to.addr, self.to.name
+        )
+    }
+
     /// For a host that gets only the replies to its own packets.
     pub(super) fn no_new_flows(self, tcp_failure: Option<Tcp>) -> Advice {
-        let (to, port) = (&self.to.name, self.port);
+        let port = self.port;
         let protocols = tcp_failure.map_or("UDP", |_| "UDP and TCP");
         let firewall = format!(
             "a stateful firewall or security group blocks new connections to {protocols} port {port}"
         );
-        let nat = format!(
-            "a NAT or container does not forward port {port}, or 'advertise' has the wrong port"
-        );
-        let causes: [&str; 2] = match tcp_failure {
-            Some(Tcp::Refused) => [&nat, &firewall],
-            _ => [&firewall, &nat],
+        let causes = match tcp_failure {
+            Some(Tcp::Refused) => [UNFORWARDED, &firewall],
+            _ => [&firewall, UNFORWARDED],
         };
-        let check = format!(
-            "look for a rule that admits or forwards traffic from any port of {} to {}, in 'nft list ruleset' on the host of {to} and in its security group",
-            self.from.name, self.to.addr
-        );
-        Advice::new(&causes, &check)
+        Advice::new(&causes, &self.find_rule())
     }
 
     pub(super) fn one_way(self) -> Advice {
         let firewall = format!("a firewall blocks port {} in one direction", self.port);
         let routing = "routes are asymmetric, as with a second interface, and reverse-path filtering (rp_filter) drops the packets";
-        Advice::new(&[&firewall, routing], &self.capture(""))
+        let next = format!(
+            "'nft list ruleset' and 'ip route get {}'",
+            self.from.addr.ip()
+        );
+        Advice::new(
+            &[&firewall, "a route is missing", routing],
+            &self.capture("", &next),
+        )
     }
 
     pub(super) fn cut(self) -> Advice {
@@ -243,7 +269,11 @@ pub(super) fn unreachable(Subject { name, addr, .. }: &Subject) -> Advice {
         addr.ip()
     );
     Advice::new(
-        &[&firewall, "another machine has the same IP address"],
+        &[
+            &firewall,
+            UNFORWARDED,
+            "another machine has the same IP address",
+        ],
         &check,
     )
 }
@@ -251,7 +281,9 @@ pub(super) fn unreachable(Subject { name, addr, .. }: &Subject) -> Advice {
 pub(super) fn wrong_address(Subject { name, .. }: &Subject) -> Advice {
     let setting =
         format!("'advertise' or 'bind' is wrong on {name}, for example in a copied configuration");
-    let check = format!("compare the advertised address with 'ip addr' on {name}");
+    let check = format!(
+        "compare the advertised address and port with 'ip addr' and any port forwarding on {name}"
+    );
     Advice::new(
         &[&setting, "a NAT does not forward that address to it"],
         &check,

@@ -41,7 +41,13 @@ impl<'a> Case<'a> {
         self.open
             .iter()
             .flat_map(move |&one| later(one).map(move |&other| (one, other)))
-            .filter(|pair| self.closed_links.binary_search(pair).is_err())
+            .filter(|&pair| self.is_open_link(pair))
+    }
+
+    pub(super) fn is_open_link(&self, (a, b): Pair) -> bool {
+        self.closed_links
+            .binary_search(&(a.min(b), a.max(b)))
+            .is_err()
     }
 
     pub(super) fn close_links(&mut self, links: &[Pair]) {

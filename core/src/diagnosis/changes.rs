@@ -6,7 +6,7 @@ use core::time::Duration;
 use super::advice;
 use super::case::Case;
 use super::explanation::{Advice, Explanation};
-use super::survey::{Link, Mark, RECENT, Subject, TESTS};
+use super::survey::{Link, Mark, RECENT, Subject, TESTS, may_be_crash};
 use super::words::times;
 use crate::api::event::Status;
 use crate::api::why::{Cause, Reason};
@@ -95,8 +95,10 @@ pub(super) fn stopped(case: &mut Case<'_>) {
     let survey = case.survey;
     for member in case.open() {
         let (subject, links) = (&survey.subjects[member], survey.about(member));
-        let is_announced =
-            subject.is_stopping || (subject.was_stopped() && subject.status_age <= TESTS);
+        // The return of a member that gets no UDP goes unnoticed.
+        let is_back = survey.is_reached(member) && subject.since_end.is_some_and(|age| age > TESTS);
+        let is_announced = (subject.is_stopping && !is_back)
+            || (subject.was_stopped() && subject.status_age <= TESTS);
         let has_answered = links.clone().any(Link::has_answered);
         let is_refused = |link: &Link| link.is_mute() && link.tcp == Some(Tcp::Refused);
         let is_gone = !survey.is_reached(member) && links.clone().any(is_refused);
@@ -178,11 +180,7 @@ pub(super) fn crashed(case: &mut Case<'_>) {
         let Some(failure) = subject.recent_failure() else {
             continue;
         };
-        let is_planned = match failure.reason {
-            Reason::Stopped => true,
-            Reason::Moved => subject.since_end.is_some_and(|age| age <= RECENT + TESTS),
-            Reason::Refused | Reason::Silent => false,
-        };
+        let is_planned = !may_be_crash(failure, subject.since_end);
         let is_loop = case.causes(member).any(|it| it == Cause::RestartLoop);
         if is_planned || is_loop || subject.status != Status::Alive || !survey.is_reached(member) {
             continue;

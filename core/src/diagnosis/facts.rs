@@ -155,6 +155,12 @@ impl Route {
             .filter_map(|(from, to)| survey.link(from, to))
     }
 
+    pub(super) fn ping_loss(&self, survey: &Survey) -> Share {
+        self.reports(survey)
+            .map(|it| Share::new(it.lost, it.sent))
+            .sum()
+    }
+
     /// Returns the gaps that the receivers have found in the numbers of the pings.
     pub(super) fn packet_loss(&self, survey: &Survey) -> Share {
         let gaps = |it: &Link| {
@@ -240,13 +246,10 @@ impl Route {
             Observed::OtherKey => plain("TCP connects but the encryption does not match"),
             Observed::OtherName => plain("TCP reaches an agent with another name"),
             Observed::PingLoss => {
-                let percent = reports
-                    .map(|it| Share::new(it.lost, it.sent))
-                    .sum::<Share>()
-                    .percent();
+                let percent = self.ping_loss(survey).percent();
                 (
                     percent,
-                    format!("{percent} % of the UDP pings get no answer"),
+                    format!("on average, {percent} % of the UDP pings get no answer"),
                 )
             }
             Observed::PacketLoss => {

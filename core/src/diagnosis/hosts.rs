@@ -11,7 +11,7 @@ use super::explanation::{Advice, Explanation};
 use super::facts::{ARRIVALS, NO_ANSWERS, TCP_FAILURES, pairs};
 use super::strangers;
 use super::survey::{ASKER, Link, Survey, TESTS};
-use super::words::{headline, millis, names, times};
+use super::words::{headline, millis, names, times, when};
 use crate::api::event::Status;
 use crate::api::why::Cause;
 use crate::base::compact_sort::CompactSort as _;
@@ -164,11 +164,8 @@ fn silent_hosts(case: &mut Case<'_>, mut down: Vec<(usize, Explanation)>) {
         if here.len() < members.len() {
             causes.reverse();
         }
-        let when = match age(members[0]) {
-            Duration::ZERO => "just now".into(),
-            age => format!("{} ago", About(age)),
-        };
-        let headline = format!("{} went silent together {when}.", names(survey, &members));
+        let when = when(age(members[0]), age(members[members.len() - 1]));
+        let headline = format!("{} went silent {when}.", names(survey, &members));
         let text = not_reached(survey, headline, &members).advise(Advice::new(
             &causes,
             "run 'serf why' on one of them, if you can reach it",

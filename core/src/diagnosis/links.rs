@@ -227,10 +227,19 @@ impl Cut<'_> {
         } else if is_usual(Tcp::Answered) {
             let has_restarted = case.causes(self.near[0]).any(|it| it == Cause::Restarted);
             (Cause::UdpBlocked, path.no_udp(has_restarted))
-        } else if way == Way::Both {
-            (Cause::PartialLink, path.cut())
         } else {
-            (Cause::OneWayLink, path.one_way())
+            let (cause, advice) = match way {
+                Way::Both => (Cause::PartialLink, path.cut()),
+                Way::In | Way::Out => (Cause::OneWayLink, path.one_way()),
+            };
+            (
+                cause,
+                if is_usual(Tcp::Refused) {
+                    path.refused()
+                } else {
+                    advice
+                },
+            )
         };
         (cause, text.advise(advice))
     }

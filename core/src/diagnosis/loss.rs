@@ -21,63 +21,95 @@ const LOST_MIN: usize = 5;
 const WORSE: usize = 3;
 /// Number of hosts from which a site is searched. The worst ones may have faults of their own.
 const SITE_SEARCHES: usize = 4;
+/// Number of sites that are named, which bounds the work.
+const SITES_MAX: usize = 8;
 
-/// Finds two groups that lose packets between them, but not within them. Each host of the smaller one
-/// has loss on most of its links, so this must come before [`of_hosts`].
+/// Finds groups that lose packets between them, but not within them. Each host of a small site has
+/// loss on most of its links, so this must come before [`of_hosts`].
 pub(super) fn between_sites(case: &mut Case<'_>) {
     let (survey, open) = (case.survey, case.open());
-    let mut hosts = Vec::from_iter(open.iter().map(|&it| (total(survey, &[it], &open), it)));
-    hosts.retain(|&(lost, _)| lost.part >= LOST_MIN);
-    hosts.compact_sort_by_key(|&(lost, host)| (core::cmp::Reverse(lost.percent()), host));
-    let mut worst = hosts.into_iter().take(SITE_SEARCHES);
-    let Some((near, far)) = worst.find_map(|(_, host)| sites(survey, &open, host)) else {
-        return;
-    };
-    let text = describe(survey, &near, &far).advise(Path::new(survey, (near[0], far[0])).lossy());
-    case.blame(Cause::Loss, near[0], &[&near[1..], &far].concat(), text);
-    let mut explained = pairs(&near, &far);
-    explained.retain(|&(one, other)| unanswered(survey, one, other).is_some());
-    case.close_links(&explained);
+    for _ in 0..SITES_MAX {
+        let mut hosts = Vec::from_iter(open.iter().map(|&it| (total(case, &[it], &open), it)));
+        hosts.retain(|&(lost, _)| lost.part >= LOST_MIN);
+        hosts.compact_sort_by_key(|&(lost, host)| (core::cmp::Reverse(lost.percent()), host));
+        let mut worst = hosts.into_iter().take(SITE_SEARCHES);
+        let Some((near, far)) = worst.find_map(|(_, host)| sites(case, &open, host)) else {
+            return;
+        };
+        let text =
+            describe(survey, &near, &far).advise(Path::new(survey, (near[0], far[0])).lossy());
+        case.blame(Cause::Loss, near[0], &[&near[1..], &far].concat(), text);
+        close_lossy(case, &near, &far);
+    }
 }
 
-/// Returns the site of a host and the site to which it loses packets, the smaller one first.
-fn sites(survey: &Survey, open: &[usize], host: usize) -> Option<(Vec<usize>, Vec<usize>)> {
-    let percent = |member, group: &[usize]| total(survey, &[member], group).percent();
+/// Marks the links between two groups as explained, except for those that are broken.
+fn close_lossy(case: &mut Case<'_>, one: &[usize], other: &[usize]) {
+    let mut links = pairs(one, other);
+    links.retain(|&(one, other)| unanswered(case.survey, one, other).is_some());
+    case.close_links(&links);
+}
+
+/// Returns the site of a host and the sites to which it loses packets, the smaller group first.
+fn sites(case: &Case<'_>, open: &[usize], host: usize) -> Option<(Vec<usize>, Vec<usize>)> {
+    let percent = |member, group: &[usize]| total(case, &[member], group).percent();
     let average = percent(host, open);
     let (mut near, mut far): (Vec<_>, Vec<_>) = open
         .iter()
         .partition(|&&it| 2 * percent(host, &[it]) < average);
     // A single link can be lucky, so each member is then placed by all its links.
-    let side = |own: &[usize], other: &[usize]| {
-        let belongs =
-            |&it: &usize| percent(it, other) >= (PERCENT_MIN / 2).max(2 * percent(it, own));
-        Vec::from_iter(open.iter().copied().filter(belongs))
-    };
+    let loses = |member, group: &[usize]| is_significant(total(case, &[member], group));
     for _ in 0..2 {
-        near = side(&near, &far);
-        far = side(&far, &near);
+        let is_near = |&it: &usize| loses(it, &far) && percent(it, &far) >= 2 * percent(it, &near);
+        near = open.iter().copied().filter(is_near).collect();
+        far = open
+            .iter()
+            .copied()
+            .filter(|it| !near.contains(it) && loses(*it, &near))
+            .collect();
     }
-    far.retain(|it| !near.contains(it));
-    let links = pairs(&near, &far).into_iter();
-    let across = widespread(&Vec::from_iter(
-        links.filter_map(|(a, b)| unanswered(survey, a, b)),
-    ))?;
-    let is_site = |group: &[usize]| {
-        let within = total(survey, group, group);
-        within.all > 0 && WORSE * within.percent() <= across
+    let across = widespread(&shares(case, &near, &far))?;
+    // Links between HashiCorp's agents are not tested, and count as clean.
+    let is_clean = |one, other| {
+        let is_tested = case
+            .survey
+            .link(one, other)
+            .or_else(|| case.survey.link(other, one))
+            .is_some();
+        unanswered(case.survey, one, other).map_or(!is_tested, |it| WORSE * it.percent() <= across)
     };
+    // A host without any clean link has a fault of its own.
+    let have_neighbours = |group: &[usize]| {
+        group.iter().all(|&one| {
+            group
+                .iter()
+                .any(|&other| one != other && is_clean(one, other))
+        })
+    };
+    let is_site = WORSE * total(case, &near, &near).percent() <= across;
     if far.len() < near.len() {
         (near, far) = (far, near);
     }
-    (is_site(&near) && is_site(&far)).then_some((near, far))
+    (is_site && have_neighbours(&near) && have_neighbours(&far)).then_some((near, far))
 }
 
-/// Returns the unanswered pings on the unbroken links between two groups.
-fn total(survey: &Survey, one: &[usize], other: &[usize]) -> Share {
-    let links = pairs(one, other).into_iter();
+/// Returns the unanswered pings on each unexplained, unbroken link between two groups.
+fn shares(case: &Case<'_>, one: &[usize], other: &[usize]) -> Vec<Share> {
+    let links = pairs(one, other)
+        .into_iter()
+        .filter(|&it| case.is_open_link(it));
     links
-        .filter_map(|(one, other)| unanswered(survey, one, other))
-        .sum()
+        .filter_map(|(one, other)| unanswered(case.survey, one, other))
+        .collect()
+}
+
+fn total(case: &Case<'_>, one: &[usize], other: &[usize]) -> Share {
+    shares(case, one, other).into_iter().sum()
+}
+
+/// Returns `true` if there is more loss than a healthy network has by chance.
+fn is_significant(lost: Share) -> bool {
+    lost.part >= LOST_MIN && lost.percent() >= PERCENT_MIN / 2
 }
 
 /// Blames the hosts that lose packets on most of their links, and then the network.
@@ -128,7 +160,7 @@ pub(super) fn of_hosts(case: &mut Case<'_>) {
                 .filter(|&other| other != ASKER)
                 .collect();
             case.blame(Cause::Loss, ASKER, &others, text);
-            open.into_iter().for_each(|member| case.close(member));
+            close_lossy(case, &open, &open);
         }
         return;
     }
@@ -166,20 +198,36 @@ fn widespread(links: &[Share]) -> Option<usize> {
 
 /// States the loss between two groups, and its direction if the receivers' reports show it.
 pub(super) fn describe(survey: &Survey, near: &[usize], far: &[usize]) -> Explanation {
-    let mut text = Explanation::default().rate(Observed::PingLoss, Route::between(near, far));
-    let loses = |from: &[usize], to: &[usize]| {
-        let lost = Route::one_way(from, to).packet_loss(survey);
-        lost.part >= LOST_MIN && lost.percent() >= PERCENT_MIN / 2
-    };
-    for (from, to) in [(far, near), (near, far)] {
-        // Two faults in opposite directions can make one group, so each of its hosts needs evidence.
-        let is_shared = match from.len() <= to.len() {
-            true => from.iter().all(|&it| loses(&[it], to)),
-            false => to.iter().all(|&it| loses(from, &[it])),
-        };
-        if is_shared {
-            text = text.rate(Observed::PacketLoss, Route::one_way(from, to));
+    let pings = |one: &[usize], other: &[usize]| Route::between(one, other).ping_loss(survey);
+    let packets = |from: &[usize], to: &[usize]| Route::one_way(from, to).packet_loss(survey);
+    let (near, far) = affected(near, far, &pings).unwrap_or_else(|| (near.into(), far.into()));
+    let mut text = Explanation::default().rate(Observed::PingLoss, Route::between(&near, &far));
+    for (from, to) in [(&far, &near), (&near, &far)] {
+        if let Some((from, to)) = affected(from, to, &packets) {
+            text = text.rate(Observed::PacketLoss, Route::one_way(&from, &to));
         }
     }
     text
+}
+
+/// Narrows two groups down to the hosts that have a part in the loss between them. Returns `None`
+/// unless it is then significant for each host of the smaller group, which gets the blame.
+fn affected(
+    from: &[usize],
+    to: &[usize],
+    loss: &dyn Fn(&[usize], &[usize]) -> Share,
+) -> Option<(Vec<usize>, Vec<usize>)> {
+    let average = loss(from, to).percent();
+    let has_part = |own: Share| own.part > 1 && 4 * own.percent() > average;
+    let from = Vec::from_iter(from.iter().copied().filter(|&it| has_part(loss(&[it], to))));
+    let to = Vec::from_iter(
+        to.iter()
+            .copied()
+            .filter(|&it| has_part(loss(&from, &[it]))),
+    );
+    let is_shared = match from.len() <= to.len() {
+        true => from.iter().all(|&it| is_significant(loss(&[it], &to))),
+        false => to.iter().all(|&it| is_significant(loss(&from, &[it]))),
+    };
+    (is_shared && !to.is_empty()).then_some((from, to))
 }

@@ -128,6 +128,12 @@ fn notes(survey: &Survey, tested: &[usize]) -> Vec<String> {
             faults::list(&survey.absent_targets, words::NAMES_SHOWN)
         ));
     }
+    if !survey.unresolved_targets.is_empty() && !survey.is_asker_alone() {
+        notes.push(format!(
+            "These join targets do not resolve: {}. If they are still in use, the cluster may be split.",
+            faults::list(&survey.unresolved_targets, words::NAMES_SHOWN)
+        ));
+    }
     if survey.untested > 0 {
         notes.push(format!(
             "This is a sample: {} more members were not tested, {} of them failed. 'serf why NAME' includes that member.",

@@ -8,7 +8,7 @@ use super::advice::past_outage;
 use super::case::Case;
 use super::explanation::{Advice, Explanation};
 use super::survey::{ASKER, Subject};
-use super::words::{headline, names};
+use super::words::{headline, names, when};
 use crate::api::event::Status;
 use crate::api::why::{Cause, Reason};
 use crate::base::compact_sort::CompactSort as _;
@@ -83,9 +83,9 @@ pub(super) fn unexplained(case: &mut Case<'_>) {
         } else if let [others @ .., (age, first, _)] = same {
             let members = Vec::from_iter(same.iter().map(|&(_, member, _)| member));
             let text = format!(
-                "{} failed together {} ago and are back.",
+                "{} failed {} and are back.",
                 names(survey, &members),
-                About(*age)
+                when(*age, same[0].0)
             );
             let text =
                 Explanation::from(text).advise(past_outage(&survey.subjects[*first], &PARTITION));
@@ -118,6 +118,8 @@ fn asker_was_cut_off(case: &mut Case<'_>) -> Option<Duration> {
     if accusers.len() < 2 || accusers.len() <= same_side.len() || is_explained(case, ASKER) {
         return None;
     }
+    // A member that has restarted has forgotten its reports.
+    same_side.retain(|&it| subjects[it].own.is_some_and(|own| own.uptime > age));
     same_side.retain(|&it| subjects[it].status == Status::Alive && subjects[it].status_age > age);
     let mut text = format!(
         "{} (this host) is back, after {} listed it as failed {} ago.",

@@ -28,6 +28,17 @@ pub(super) const ASKER: usize = 0;
 /// Number of lost pings in a row that show a broken link.
 pub(crate) const MUTE_MIN: u8 = 4;
 
+/// Returns `false` if the failed process has announced its end, which a member last did `since_end` ago.
+pub(crate) fn may_be_crash(failure: &Failure, since_end: Option<Duration>) -> bool {
+    match failure.reason {
+        Reason::Refused => true,
+        Reason::Stopped => false,
+        Reason::Moved => since_end.is_none_or(|age| age > RECENT + TESTS),
+        // A process that says goodbye afterwards was only cut off.
+        Reason::Silent => since_end.is_none_or(|age| age > failure.age),
+    }
+}
+
 /// Everything that the asker has collected.
 #[derive(Clone, Debug)]
 pub(crate) struct Survey {
@@ -39,7 +50,7 @@ pub(crate) struct Survey {
     pub(crate) key: Option<String>,
     pub(crate) label: Name,
     pub(crate) probe_timeout: Duration,
-    /// The asker's join targets, if it is alone and none of them resolves.
+    /// The asker's join targets, if none of them resolves.
     pub(crate) unresolved_targets: Vec<String>,
     /// The addresses of its join targets that are not those of subjects, such as a retired seed.
     pub(crate) absent_targets: Vec<SocketAddr>,
@@ -231,6 +242,11 @@ impl Link {
 }
 
 impl Survey {
+    pub(super) fn is_asker_alone(&self) -> bool {
+        self.all()
+            .all(|it| it == ASKER || self.subjects[it].status != Status::Alive)
+    }
+
     pub(super) const fn all(&self) -> Range<usize> {
         0..self.subjects.len()
     }

@@ -51,7 +51,7 @@ pub(super) fn report(case: &mut Case<'_>) {
 /// Blames a lone asker whose joins fail before there is an address to test.
 pub(super) fn unresolved_targets(case: &mut Case<'_>) {
     let (name, targets) = (case.survey.name(ASKER), &case.survey.unresolved_targets);
-    if targets.is_empty() {
+    if targets.is_empty() || !case.survey.is_asker_alone() {
         return;
     }
     let targets = faults::list(targets, NAMES_SHOWN);

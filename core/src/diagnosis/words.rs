@@ -15,6 +15,8 @@ use crate::state::evidence::Tcp;
 
 /// Number of names in a sentence. Further members are counted.
 pub(super) const NAMES_SHOWN: usize = 6;
+/// Failure reports that are this close are called simultaneous.
+const SIMULTANEOUS: Duration = Duration::from_secs(10);
 
 /// A part of a number of pings.
 #[derive(Clone, Copy, Default)]
@@ -64,6 +66,16 @@ pub(super) fn times(count: usize) -> String {
 
 pub(super) fn millis(millis: u16) -> About {
     About(Duration::from_millis(millis.max(1).into()))
+}
+
+/// Says when several members failed, given the highest and the lowest age.
+pub(super) fn when(first: Duration, last: Duration) -> String {
+    match first {
+        Duration::ZERO => "together just now".into(),
+        _ if first.abs_diff(last) <= SIMULTANEOUS => format!("together {} ago", About(first)),
+        _ if last.is_zero() => format!("within the last {}", About(first)),
+        _ => format!("between {} and {} ago", About(first), About(last)),
+    }
 }
 
 /// Begins a sentence about a member that nobody reaches.

@@ -163,7 +163,7 @@ impl Recovery {
     after_help = "Examples:\n  sim experiment why --seeds 0..950\n  sim experiment why --show 17 >incident.toml"
 )]
 struct Why {
-    /// Seeds of the incidents, without the last number. Each 21 seeds have one of each kind.
+    /// Range of seeds, excluding its end. Each 21 seeds have one of each kind.
     #[arg(long, value_name = "A..B", default_value = "1000000..1010013", value_parser = seeds)]
     seeds: Range<u32>,
     /// Inject two to five overlapping faults, and exit with 1 if a finding states a false fact.

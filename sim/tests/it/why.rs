@@ -6,12 +6,15 @@ use villein_sim::measure::experiment::why::combined;
 
 use crate::{met, play, steps};
 
-/// Asks a member of a cluster of seven at 100 s, and expects each phrase in the reply.
+/// Asks a member of a cluster of seven at 100 s, and expects each phrase in the reply, unless it starts with `!`.
 fn assert_answer(faults: &str, asker: &str, phrases: &[&str]) {
     let why = steps(&[("100s", &format!("why = {asker:?}"))]);
-    let expects = phrases
-        .iter()
-        .map(|it| format!("[[expect]]\nat = {asker:?}\nreplies = {it:?}\n"));
+    let expects = phrases.iter().map(|it| {
+        let (text, count) = it.strip_prefix('!').map_or((*it, 1), |text| (text, 0));
+        format!(
+            "[[expect]]\nat = {asker:?}\nreplies = {{ contains = {text:?}, count = {count} }}\n"
+        )
+    });
     let expects = Vec::from_iter(expects).concat();
     met(&play(&format!(
         "[run]\nuntil = \"115s\"\n[cluster]\ncount = 7\nstart = \"joined\"\n{faults}{why}{expects}"
@@ -117,4 +120,65 @@ fn a_past_partition_names_the_whole_side() {
     let faults = steps(&[("10s", cut), ("70s", r#"heal = "all""#)]);
     assert_answer(&faults, "n1", &["n5, n6 failed together"]);
     assert_answer(&faults, "n5", &["this host and n6 were cut off together"]);
+}
+
+#[test]
+fn loss_between_three_sites_or_to_hashicorp_agents_blames_no_host() {
+    let line = |from, to| {
+        link(&format!(
+            "from = {from:?}, to = {to:?}, both = true, loss = \"20%\""
+        ))
+    };
+    let hashicorp = "[[node]]\nname = \"n6..n7\"\nlike = \"serf-0.9\"\n".to_owned();
+    for more in [line("n1..n3", "n4..n5"), hashicorp] {
+        assert_answer(
+            &(more + &line("n1..n5", "n6..n7")),
+            "n1",
+            &["causes: a line", "!the interface"],
+        );
+    }
+}
+
+#[test]
+fn loss_everywhere_does_not_hide_a_cut() {
+    let faults =
+        link(r#"loss = "15%""#) + &link(r#"from = "n2", to = "n3", both = true, block = "all""#);
+    assert_answer(
+        &faults,
+        "n1",
+        &["[partial-link] Between n2 and n3", "[loss] Between all"],
+    );
+}
+
+#[test]
+fn lost_udp_after_a_graceful_restart_is_a_fault() {
+    let block = r#"link = { to = "n3", block = "udp" }"#;
+    let faults = steps(&[
+        ("50s", r#"stop = "n3""#),
+        ("50.1s", block),
+        ("50.2s", r#"restart = "n3""#),
+    ]);
+    assert_answer(&faults, "n1", &["[udp-blocked]", "![undecided]"]);
+}
+
+#[test]
+fn a_planned_restart_neither_invents_nor_hides_a_crash() {
+    let after = |fault, end| {
+        steps(&[
+            ("10s", fault),
+            ("50s", end),
+            ("70s", r#"leave = "n2""#),
+            ("80s", r#"restart = "n2""#),
+        ])
+    };
+    assert_answer(
+        &after(r#"unplug = "n2""#, r#"plug = "n2""#),
+        "n1",
+        &["![crashed]"],
+    );
+    assert_answer(
+        &after(r#"crash = "n3""#, r#"restart = "n3""#),
+        "n2",
+        &["[crashed] n3"],
+    );
 }

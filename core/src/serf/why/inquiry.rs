@@ -194,11 +194,14 @@ impl Inquiry {
                     witness.marks.extend(ids.map(|id| (mark, id)));
                 }
                 Part::AskerFailed(age) => witness.subject.asker_failed = Some(age),
-                Part::AskerFailure(failure) => {
-                    let asker = &mut self.witnesses[0].subject;
-                    let known = asker.failure.replace(failure);
-                    if !asker.failed_before_start() {
-                        asker.failure = known;
+                Part::Crash(id, failure) => {
+                    if let Some(Witness { subject, .. }) =
+                        self.witnesses.iter_mut().find(|it| it.id == id)
+                    {
+                        let known = subject.failure.replace(failure);
+                        if !subject.failed_before_start() {
+                            subject.failure = known;
+                        }
                     }
                 }
             }
@@ -331,7 +334,7 @@ impl Inquiry {
             .filter(|member| is_before(member.status_since) && !self.covers(member.name()));
         let (failed, live): (Vec<_>, Vec<_>) =
             untested.partition(|member| member.status == Status::Failed);
-        let is_unresolved = !ctx.table.has_live_others() && contacts.lacks_target_addrs();
+        let is_unresolved = contacts.lacks_target_addrs();
         let retry_join = ctx.config.serf.retry_join.iter().filter(|_| is_unresolved);
         let is_subject = |addr| {
             self.witnesses

@@ -23,7 +23,7 @@ use crate::base::limits;
 use crate::base::token_bucket::TokenBucket;
 use crate::base::types::Name;
 use crate::diagnosis::diagnose;
-use crate::diagnosis::survey::{Link, Mark, Own, RECENT};
+use crate::diagnosis::survey::{Link, Mark, Own, RECENT, may_be_crash};
 use crate::serf::contacts::Contacts;
 use crate::serf::reply;
 use crate::state::ctx::{Ctx, To};
@@ -397,9 +397,13 @@ fn observations(ctx: &Ctx<'_>, exam: &Exam, asker: Id) -> Vec<Part> {
     });
     let asker = exam.names().find(|name| Id::of(name) == asker);
     let failure = asker.and_then(|name| evidence.failure(now, name));
-    let failure = failure
-        .filter(|it| matches!(it.reason, Reason::Silent | Reason::Refused) && it.age <= RECENT);
-    let silence = failure.as_ref().filter(|it| it.reason == Reason::Silent);
+    let silence = failure.filter(|it| it.reason == Reason::Silent && it.age <= RECENT);
+    let crashes = exam.names().filter_map(|name| {
+        let failure = evidence.failure(now, name).filter(|it| it.age <= RECENT)?;
+        let since_end = evidence.announced_end(name).map(|at| now.since(at));
+        let is_back = ctx.table.named(name)?.is_live();
+        (is_back && may_be_crash(&failure, since_end)).then(|| Part::Crash(Id::of(name), failure))
+    });
     let marked = Mark::ALL.into_iter().filter_map(|mark| {
         let ids = Vec::from_iter(exam.marked(now, mark).take(MARKED_NAMED));
         (!ids.is_empty()).then_some(Part::Marked(mark, ids))
@@ -408,6 +412,6 @@ fn observations(ctx: &Ctx<'_>, exam: &Exam, asker: Id) -> Vec<Part> {
         .chain(restarts.take(FAILED_NAMED))
         .chain(silence.map(|failure| Part::AskerFailed(failure.age)))
         .chain(marked)
-        .chain(failure.map(Part::AskerFailure))
+        .chain(crashes.take(FAILED_NAMED))
         .collect()
 }

@@ -76,8 +76,8 @@ pub(super) enum Part {
     Marked(Mark, Vec<Id>),
     /// The time since the sender has listed the asker as failed, because that did not answer.
     AskerFailed(Duration),
-    /// The asker's last unannounced failure, from which it learns of its previous process's crash.
-    AskerFailure(Failure),
+    /// A possible crash of a member that is back. An asker that has restarted does not remember it.
+    Crash(Id, Failure),
 }
 
 impl Part {

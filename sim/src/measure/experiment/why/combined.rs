@@ -46,7 +46,11 @@ struct Outcome {
 }
 
 fn run_one(seed: u64) -> Outcome {
-    let (findings, moments) = ask(&scenario(seed), seed).unwrap_or_default();
+    let reply = ask(&scenario(seed), seed);
+    let missing = reply
+        .is_none()
+        .then(|| "the command got no reply".to_owned());
+    let (findings, moments) = reply.unwrap_or_default();
     let facts = findings
         .iter()
         .flat_map(|it| it.facts.iter().map(move |fact| (it, fact)));
@@ -61,6 +65,6 @@ fn run_one(seed: u64) -> Outcome {
         seed,
         is_silent: findings.is_empty(),
         facts: facts.count(),
-        false_facts: refuted.collect(),
+        false_facts: refuted.chain(missing).collect(),
     }
 }

@@ -45,39 +45,31 @@ struct Host {
 
 /// Describes the first link for which a fact is false.
 pub(super) fn refute(fact: &Fact, moments: &[Moment]) -> Option<String> {
-    let holds = |from: &End, to: &End| moments.iter().any(|it| it.confirms(fact, from, to));
-    let wrong = |from: &End, to: &End| format!("{:?} from {} to {}", fact.observed, from.0, to.0);
-    if !matches!(
-        fact.observed,
-        Observed::PingLoss | Observed::PacketLoss | Observed::LargeUdpLost
-    ) {
-        return links(fact)
-            .find(|(from, to)| !holds(from, to))
-            .map(|(from, to)| wrong(from, to));
+    let holds = |(from, to): (&End, &End)| moments.iter().any(|it| it.confirms(fact, from, to));
+    let observed = fact.observed;
+    if matches!(observed, Observed::PingLoss | Observed::PacketLoss) {
+        // A rate is an average. All hosts of the smaller group need a part in it, and half of the others.
+        let mut groups = [&fact.from, &fact.to];
+        groups.sort_by_key(|group| group.len());
+        let is_clean = |end: &&End| {
+            !links(fact)
+                .filter(|it| it.0 == *end || it.1 == *end)
+                .any(holds)
+        };
+        let mut clean = groups.map(|group| group.iter().filter(is_clean));
+        if let Some((name, _)) = clean[0]
+            .next()
+            .or_else(|| clean[1].nth(groups[1].len() / 2))
+        {
+            return Some(format!("{observed:?} at {name}"));
+        }
+    } else if let Some((from, to)) = links(fact).find(|&link| !holds(link)) {
+        return Some(format!("{observed:?} from {} to {}", from.0, to.0));
     }
-    // A rate is a sum over all links. It blames the smaller group, each of whose hosts must have a part.
-    let blamed = if fact.from.len() <= fact.to.len() {
-        &fact.from
-    } else {
-        &fact.to
-    };
-    let has_part =
-        |end: &End| links(fact).any(|(from, to)| (from == end || to == end) && holds(from, to));
-    let false_link = links(fact).find(|(from, to)| match fact.observed {
-        Observed::LargeUdpLost => !holds(from, to),
-        _ => [from, to]
-            .iter()
-            .any(|end| blamed.contains(end) && !has_part(end)),
-    });
-    let fits = |(from, to)| {
-        let mut paths = moments.iter().filter_map(|it| it.path(fact, from, to));
-        paths.any(|path| fact.figure <= path.figure_max(fact.observed))
-    };
-    let false_figure =
-        || (!links(fact).any(fits)).then(|| format!("{:?} of {}", fact.observed, fact.figure));
-    false_link
-        .map(|(from, to)| wrong(from, to))
-        .or_else(false_figure)
+    let mut paths =
+        links(fact).flat_map(|(from, to)| moments.iter().filter_map(|it| it.path(fact, from, to)));
+    (!paths.any(|path| fact.figure <= path.figure_max(observed)))
+        .then(|| format!("{observed:?} of {}", fact.figure))
 }
 
 type End = (Name, SocketAddr);
@@ -206,10 +198,11 @@ impl Path<'_> {
         match observed {
             Observed::PingLoss => self.ping_loss() as usize + RATE_ERROR_MAX,
             Observed::PacketLoss => self.packet_loss() as usize + RATE_ERROR_MAX,
-            _ => self
+            Observed::LargeUdpLost => self
                 .there
                 .and_then(|it| it.mtu)
                 .map_or(0, |mtu| mtu as usize + OVERHEAD),
+            _ => usize::MAX,
         }
     }
 
@@ -299,6 +292,7 @@ mod tests {
         assert!(!holds(Observed::TcpLost, 0, &[1], &[2]));
         assert!(!holds(Observed::UdpLost, 0, &[1, 3], &[2]));
         assert!(!holds(Observed::PacketLoss, 90, &[1], &[4]));
+        assert!(!holds(Observed::PacketLoss, 10, &[1], &[3]));
         assert!(!holds(Observed::PingLoss, 10, &[1, 2], &[3, 4]));
     }
 }
