@@ -47,9 +47,9 @@ fn explain_single_dash(error: &clap::Error) -> Option<clap::Error> {
     let short = unknown(error).filter(|flag| flag.starts_with('-') && flag.len() == 2)?;
     let mut words =
         Vec::from_iter(std::env::args_os().map(|word| word.to_string_lossy().into_owned()));
-    let word = words
-        .iter_mut()
-        .find(|word| word.starts_with(&short) && word.len() > 2)?;
+    let word = words.iter_mut().find(|word| {
+        word.starts_with(&short) && word.chars().nth(2).is_some_and(char::is_alphabetic)
+    })?;
     let typed = word.split('=').next()?.to_owned();
     word.insert(0, '-');
     Some(match Args::try_parse_from(words) {

@@ -2,11 +2,13 @@
 
 use std::io::Write as _;
 use std::ops::Range;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use villein::daemon::Signal;
 use villein::daemon::sys::on_signal;
 
@@ -46,6 +48,19 @@ fn range<T: FromStr + PartialOrd>(text: &str, example: &str) -> Result<Range<T>,
     range
         .filter(|range| !range.is_empty())
         .ok_or_else(|| format!("invalid range \"{text}\": expected two numbers, the smaller one first, such as {example}"))
+}
+
+fn is_scenario(path: &Path) -> bool {
+    path.extension()
+        .is_some_and(|it| it.eq_ignore_ascii_case("toml"))
+}
+
+/// Parses the value of `--report`. With `--report *.toml`, it would be the first scenario.
+fn report_path() -> impl TypedValueParser<Value = PathBuf> {
+    PathBufValueParser::new().try_map(|path| match is_scenario(&path) && path.exists() {
+        true => Err("this would overwrite a scenario; name an HTML file"),
+        false => Ok(path),
+    })
 }
 
 /// Writes to stdout. Errors are ignored, because a reader may close the pipe early.

@@ -29,7 +29,7 @@ pub(crate) struct Replay {
     #[arg(required = true)]
     paths: Vec<PathBuf>,
     /// Also write the incident as an HTML page.
-    #[arg(long, value_name = "OUT.html")]
+    #[arg(long, value_name = "OUT.html", value_parser = super::report_path())]
     report: Option<PathBuf>,
     /// Also write the incident as a scenario for `sim run`.
     #[arg(long, value_name = "OUT.toml")]

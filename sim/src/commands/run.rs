@@ -73,7 +73,7 @@ pub(crate) struct Run {
     #[arg(long, value_enum, default_value_t = Format::Text)]
     format: Format,
     /// Also write an HTML page with the member list of each node over time.
-    #[arg(long, value_name = "OUT.html")]
+    #[arg(long, value_name = "OUT.html", value_parser = super::report_path())]
     report: Option<PathBuf>,
 }
 

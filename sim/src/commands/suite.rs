@@ -38,10 +38,7 @@ fn scenarios_in(directory: &Path) -> Result<Vec<PathBuf>, String> {
         }
         if entry.file_type().map_err(unreadable)?.is_dir() {
             files.extend(scenarios_in(&path)?);
-        } else if path
-            .extension()
-            .is_some_and(|it| it.eq_ignore_ascii_case("toml"))
-        {
+        } else if super::is_scenario(&path) {
             files.push(path);
         }
     }

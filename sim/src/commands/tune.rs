@@ -115,12 +115,20 @@ impl Tune {
             return read("", b"{}");
         };
         let file = std::fs::read(path).map_err(|error| format!("cannot be read: {error}"));
-        file.and_then(|file| read(&path.display().to_string(), &file))
-            .map_err(|problems| {
-                let lines = problems
-                    .lines()
-                    .map(|line| format!("{}: {line}", path.display()));
-                Vec::from_iter(lines).join("\n")
+        file.and_then(|file| {
+            read(&path.display().to_string(), &file).map_err(|error| {
+                match super::is_scenario(path) && !file.trim_ascii().starts_with(b"{") {
+                    true => "expected an agent's JSON configuration; for a scenario, use `sim run`"
+                        .into(),
+                    false => error,
+                }
             })
+        })
+        .map_err(|problems| {
+            let lines = problems
+                .lines()
+                .map(|line| format!("{}: {line}", path.display()));
+            Vec::from_iter(lines).join("\n")
+        })
     }
 }

@@ -235,7 +235,7 @@ impl Scenario {
     pub(crate) fn doubtful_names(&self) -> impl Iterator<Item = String> {
         let doubtful = self
             .names()
-            .filter(|name| name.contains("..") || name.contains(','));
+            .filter(|name| name.contains("..") || name.contains([',', '[']));
         doubtful.map(|name| format!("warning: {name:?} is the name of a single node; for several, write [\"a\", \"b\"] or \"web1..web3\""))
     }
 

@@ -19,7 +19,7 @@ fn ranges_work_in_nodes_join_targets_and_query_filters() {
 
 #[test]
 fn a_name_that_looks_like_several_gets_a_warning() {
-    for name in ["a..c", "web1..6", "a,b"] {
+    for name in ["a..c", "web1..6", "a,b", "web[1-3]"] {
         let (code, text) = sim(&joined(name, "1s", ""), "run x.toml");
         assert!(
             code == 0 && text.contains("is the name of a single node"),
@@ -38,6 +38,7 @@ fn a_mistake_in_a_scenario_is_named() {
         ("\u{a0}\u{a0}label = 'x'", ":6: no-break space"),
         ("label\u{200b} = 'x'", ":6: invisible character"),
         ("label = “x”", ":6: typographic quote"),
+        ("retry_join = { targets = ['x1..x4'] }", "unknown node"),
         ("```", ":6: this line is a Markdown code fence"),
         (
             "[[expect]]\nat = '5s'\nconverged = true",
@@ -76,5 +77,13 @@ fn a_flag_with_one_dash_gets_its_spelling() {
     ] {
         let (code, text) = sim("", words);
         assert!(code == 2 && text.contains(hint), "{text}");
+    }
+}
+
+#[test]
+fn a_scenario_in_the_place_of_another_file_is_refused() {
+    for line in ["run --report x.toml x.toml", "tune x.toml"] {
+        let (code, text) = sim(&joined("a", "1s", ""), line);
+        assert!(code == 2 && text.contains("a scenario"), "{text}");
     }
 }

@@ -469,6 +469,17 @@ fn a_count_that_no_variant_reaches_keeps_all_nodes() {
 }
 
 #[test]
+fn a_leave_counts_as_a_fault() {
+    let text = "run = { until = '60s' }\n[cluster]\ncount = 5\nstart = 'joined'\n\
+        [[step]]\nat = '5s'\nleave = 'n5'\n\
+        [[step]]\nat = '20s'\nquery = { nodes = 'n2..n5', name = 'e' }\n\
+        [[expect]]\nat = 'n1'\nevents = { kind = 'query', name = 'e', count = 4 }\n";
+    let mut scenario = parsed(&shrunk(text, &[]));
+    scenario.steps.remove(0);
+    super::met(&play_once(&scenario, scenario.seed));
+}
+
+#[test]
 fn out_says_what_was_written() {
     let (code, text) = super::rehearsal::sim(BUSY, "shrink x.toml --out small.toml");
     assert_eq!(code, 0);

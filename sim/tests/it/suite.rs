@@ -18,7 +18,7 @@ fn every_file_runs_and_the_worst_result_is_the_exit_code() {
     write(&dir, "all/a.toml", &failing);
     write(&dir, "all/more/b.toml", &joined("a b", "2s", ""));
     write(&dir, "all/.hidden.toml", "?");
-    write(&dir, "all/notes/README.md", "?");
+    write(&dir, "all/notes/readme.txt", "?");
     for (words, code, part) in [
         (
             "all",

@@ -110,7 +110,9 @@ impl Names<'_> {
     fn targets(&self, value: &Value<'_>) -> Parsed<Vec<JoinTarget>> {
         let targets = value.texts(|text, item| {
             let hosts = match self.some(text, item, "targets") {
-                Err(_) if text.contains(['.', ':']) => return Ok(vec![JoinTarget::from(text)]),
+                Err(_) if text.contains(['.', ':']) && ranges::expand(text).is_none() => {
+                    return Ok(vec![JoinTarget::from(text)]);
+                }
                 hosts => hosts?,
             };
             let target = |host| JoinTarget::from(addr(host).to_string().as_str());

@@ -32,6 +32,7 @@ impl Baseline {
         variant.steps.retain(|step| match &step.verb {
             verb if verb.changes_links() => !self.network,
             Verb::Restart { nodes, .. } if nodes.iter().any(is_spare) => true,
+            Verb::Leave { .. } => !self.hosts,
             verb => !self.hosts || verb.with_parts().all(|part| part.fault().is_none()),
         });
         play_caught(&variant, variant.seed, false).is_some_and(|it| it.meets(unmet.index))

@@ -150,7 +150,7 @@ impl Shrinker<'_> {
         let mut all = self.failure.unmet().iter().enumerate();
         all.any(|(place, unmet)| {
             let counts_members = matches!(&self.scenario.expects[unmet.index].what,
-                Expectation::Count { what, .. } if !matches!(what, Counted::Received { .. }));
+                Expectation::Count { what, min, .. } if *min > 1 || !matches!(what, Counted::Received { .. }));
             counts_members
                 && unmet.missing
                 && self.witnesses[place].is_none()
