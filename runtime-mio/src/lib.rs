@@ -26,8 +26,8 @@
 //! # Test your service
 //!
 //! With the feature `testing`, your tests get ordinary agents on a simulated network and clock. They
-//! can cut it, crash hosts and lose packets, and a seed repeats the run. The guide is `TESTING.md` in this
-//! package, and the documentation of the module `testing`.
+//! can cut it, crash hosts and lose packets, and a seed repeats the run. The guide is the documentation
+//! of the module `testing`, and `runtime-mio/TESTING.md` in the repository.
 //!
 //! ```test_harness
 //! # use {std::time::Duration, tokio::time::sleep, villein::Agent};

@@ -40,7 +40,8 @@ pub(crate) fn warn(operands: &[OsString], config: &mut AgentConfig) -> Result<()
     let remedy = match &*word {
         "" => "A variable in quotes may be empty",
         "--" => "Remove it",
-        "true" | "false" => "A boolean flag takes its value as in -rejoin=true",
+        "true" => "A boolean flag takes its value as in -rejoin=true",
+        "false" => "A boolean flag takes its value as in -rejoin=false",
         _ => "Remove it, or write a flag before it",
     };
     let flags = hidden.names.join(", ");

@@ -25,7 +25,7 @@ pub(crate) struct Join {
 
 /// Explains the error `EOF`. An agent closes connections that it cannot read.
 const CLOSED: &str = "EOF: the agent there closed the connection. It may have another cluster label or encryption key, which \
-    its log then names.";
+    its log then names. Or that is not its gossip port (7946 by default).";
 
 impl ClientCommand for Join {
     fn run(self, operands: Vec<OsString>) -> Result<(), Failure> {

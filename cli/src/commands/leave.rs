@@ -2,10 +2,11 @@
 
 use std::ffi::OsString;
 
-use clap::Parser;
+use clap::{CommandFactory, Parser};
 use villein::daemon::rpc::protocol::{Member, Request};
 
 use super::{ClientCommand, Failure};
+use crate::mistakes::meant_flag;
 use crate::output::shown;
 use crate::rpc::{Client, RpcArgs, statistic};
 use crate::ui;
@@ -29,6 +30,17 @@ pub(crate) struct Leave {
 
 impl ClientCommand for Leave {
     fn run(self, operands: Vec<OsString>) -> Result<(), Failure> {
+        let command = Self::command();
+        if operands
+            .iter()
+            .any(|word| meant_flag(&command, &word.to_string_lossy()) == Some("rpc-addr"))
+        {
+            return Err(
+                "Error leaving: -rpc-addr would be ignored, so the wrong agent could stop"
+                    .to_owned()
+                    .into(),
+            );
+        }
         let mut client = Client::connect(&self.rpc)?;
         if !operands.is_empty() {
             check_target(&mut client, &operands)?;
@@ -74,15 +86,20 @@ fn check_target(client: &mut Client, operands: &[OsString]) -> Result<(), Failur
     Ok(())
 }
 
-/// Returns `true` if a word is the member's name in any case, or its address.
+/// Returns `true` if a word is the member's name in any case, with or without a domain, or its address.
 fn stands_for(word: &[u8], member: &Member) -> bool {
     let address = member.address();
     let host = address.rsplit_once(':').map_or(&*address, |(host, _)| host);
-    [
-        &member.name[..],
-        address.as_bytes(),
-        host.trim_matches(['[', ']']).as_bytes(),
-    ]
-    .iter()
-    .any(|it| it.eq_ignore_ascii_case(word))
+    let extends = |long: &[u8], short: &[u8]| {
+        long.get(short.len()) == Some(&b'.') && long[..short.len()].eq_ignore_ascii_case(short)
+    };
+    extends(word, &member.name)
+        || extends(&member.name, word)
+        || [
+            &member.name[..],
+            address.as_bytes(),
+            host.trim_matches(['[', ']']).as_bytes(),
+        ]
+        .iter()
+        .any(|it| it.eq_ignore_ascii_case(word))
 }

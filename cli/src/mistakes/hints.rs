@@ -39,6 +39,11 @@ pub(crate) fn for_command(words: &[OsString], commands: &[&str]) -> Option<Strin
 pub(super) fn for_flag(command: &Command, wrong: &str) -> Option<String> {
     let known = Vec::from_iter(command.get_arguments().flat_map(names));
     let meant = match wrong {
+        "node" | "tag" if command.get_arguments().any(|it| it.get_id() == "coalesce") => {
+            return Some(
+                "events go to all members. To select some, use 'serf query' or 'serf run'".into(),
+            );
+        }
         "json" if known.contains(&"format") => "format=json",
         _ => similar(wrong, &known)?,
     };
@@ -46,7 +51,7 @@ pub(super) fn for_flag(command: &Command, wrong: &str) -> Option<String> {
 }
 
 /// Typos rarely change the first letter, while opposites do: `-unset` does not mean `-set`.
-fn similar<'a>(wrong: &str, known: &[&'a str]) -> Option<&'a str> {
+pub(super) fn similar<'a>(wrong: &str, known: &[&'a str]) -> Option<&'a str> {
     let first = wrong.chars().next()?.to_ascii_lowercase();
     nearest(
         wrong,
@@ -105,7 +110,7 @@ fn for_duration(name: &str, value: &str) -> Option<String> {
     let (seconds, lower) = (format!("{value}s"), value.to_lowercase());
     Some(if is_valid(value) {
         return None;
-    } else if is_valid(&seconds) {
+    } else if value.parse::<f64>().is_ok() && is_valid(&seconds) {
         format!("add a unit, such as -{name}={seconds}")
     } else if is_valid(&lower) {
         format!("write the unit in lower case: -{name}={lower}")
@@ -120,7 +125,8 @@ fn for_rpc_addr(value: &str) -> Option<String> {
         _ if value == "off" || value.starts_with("unix:") => return None,
         _ if value.starts_with('/') => format!("unix:{value}"),
         _ if value.contains(':') && !value.contains('/') => return None,
-        _ => "127.0.0.1:7373".to_owned(),
+        _ if let Some((_, rest)) = value.split_once("://") => rest.trim_end_matches('/').to_owned(),
+        _ => format!("{value}:7373"),
     };
     Some(format!(
         "-rpc-addr takes HOST:PORT or unix:PATH, such as {example}"

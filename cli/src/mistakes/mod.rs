@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use clap::Command;
 
 pub(crate) use self::hints::{for_command, for_rpc_error};
+pub(crate) use self::warnings::meant_flag;
 use crate::{args, ui};
 
 /// What a command does with the words after its flags.

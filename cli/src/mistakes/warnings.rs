@@ -1,10 +1,12 @@
 //! Finds command lines that Go's rules accept, but probably not in the way that was meant.
 
+use std::borrow::Cow;
 use std::ffi::OsString;
 
 use clap::Command;
 use villein_core::keyring::Key;
 
+use super::hints::similar;
 use super::{Operands, meant_boolean};
 use crate::args::{self, Flag, flag_named, is_boolean};
 
@@ -28,17 +30,24 @@ pub(super) fn find(command: &Command, kind: Operands, words: &[OsString]) -> Vec
     let boolean = line.flags.last().zip(unescaped.first());
     let mut warnings =
         Vec::from_iter(boolean.and_then(|(flag, word)| detached_boolean(flag, word)));
+    warnings.extend(doubtful_tags(&line.flags, kind));
     if kind == Operands::Logged {
         return warnings;
     }
     if let (Operands::Ignored(advice), Some(word), []) = (kind, operands.first(), &warnings[..]) {
-        warnings.push(ignored(command, word, operands.len() > 1, advice));
+        warnings.push(match line.flags.last().filter(|it| it.has_equals_sign && it.value.is_empty()) {
+            Some(flag) => format!("-{}= is empty, and what follows it is ignored. Remove the space after the equals sign", flag.name),
+            None => ignored(command, word, operands.len() > 1, advice),
+        });
     }
     warnings.extend(
         line.flags
             .iter()
             .filter_map(|flag| swallowed(command, flag)),
     );
+    if matches!(kind, Operands::Payload | Operands::CheckedPayload) {
+        warnings.extend(doubtful_message(kind, unescaped));
+    }
     let unescaped = unescaped.iter().take_while(|word| *word != "--");
     warnings.extend(unescaped.filter_map(|word| unread_flag(command, kind, word)));
     warnings
@@ -51,10 +60,50 @@ fn detached_boolean(flag: &Flag<'_>, next: &str) -> Option<String> {
     })
 }
 
+/// Finds a list of tags in one flag, and a key that is given twice. Both are valid.
+fn doubtful_tags(flags: &[Flag<'_>], kind: Operands) -> Option<String> {
+    let tags = flags.iter().filter(|it| matches!(&*it.name, "tag" | "set"));
+    let tags =
+        Vec::from_iter(tags.filter_map(|it| Some((&it.name, it.value.to_str()?.split_once('=')?))));
+    tags.iter().enumerate().find_map(|(index, &(name, (key, value)))| {
+        if value.split(',').skip(1).any(|rest| rest.contains('=')) {
+            return Some(format!("everything after '{key}=' is read as one value. For several tags, repeat -{name}"));
+        }
+        // `serf run` applies all its filters.
+        let is_replaced = kind != Operands::CheckedPayload && tags[index..].iter().any(|(_, it)| it.0 == key && it.1 != value);
+        is_replaced.then(|| format!("only the last -{name} for '{key}' counts"))
+    })
+}
+
+/// Finds a name or payload that will be sent as it is, but probably has another meaning.
+fn doubtful_message(kind: Operands, operands: &[Cow<'_, str>]) -> Option<String> {
+    let problem = match operands {
+        [name, ..] if name.starts_with("user:") || name.starts_with("query:") => {
+            "the prefix becomes part of the name. Only a handler's filter needs it"
+        }
+        [name] if name.contains(' ') => "the name contains a space, and there is no payload",
+        [_, payload] if payload == "-" && kind == Operands::Payload => {
+            "the payload is '-' itself. Only 'serf run' reads standard input"
+        }
+        _ => return None,
+    };
+    Some(format!(
+        "{problem}. If that is intended, put -- before the name"
+    ))
+}
+
+/// Returns the flag that a word spells, even in the wrong case or with a typographic dash.
+pub(crate) fn meant_flag<'a>(command: &'a Command, word: &str) -> Option<&'a str> {
+    flag_named(command, &word.to_lowercase().replace(DASHES, "-"))
+}
+
 fn ignored(command: &Command, word: &str, has_more: bool, advice: &str) -> String {
     // Standard error often ends up in a log.
     let what = match Key::from_base64(word) {
         Ok(_) => "a key without a flag".to_owned(),
+        Err(_) if word.replace(DASHES, "-").starts_with('-') => {
+            format!("'{}'", word.split('=').next().unwrap_or(word))
+        }
         Err(_) => format!("'{word}'"),
     };
     let more = if has_more {
@@ -80,17 +129,31 @@ fn swallowed(command: &Command, flag: &Flag<'_>) -> Option<String> {
 
 /// Finds a flag among the operands. Its value is not shown, because it may be a secret.
 fn unread_flag(command: &Command, kind: Operands, word: &str) -> Option<String> {
-    let Some(name) = flag_named(command, &word.to_lowercase().replace(DASHES, "-")) else {
+    let Some(name) = meant_flag(command, word) else {
         // `serf event` looks like `serf query`, but has no filters.
         let is_filter = word.starts_with("-node=") || word.starts_with("-tag=");
         let warning = "events go to all members, and the filter is sent as the payload. To select \
                        members, use 'serf query' or 'serf run'";
-        return (kind == Operands::Payload && is_filter).then(|| warning.to_owned());
+        if kind == Operands::Payload && is_filter {
+            return Some(warning.to_owned());
+        }
+        let typed = word
+            .strip_prefix('-')?
+            .trim_start_matches('-')
+            .split('=')
+            .next()?;
+        let name = similar(
+            typed,
+            &Vec::from_iter(command.get_arguments().flat_map(args::names)),
+        )?;
+        return Some(format!(
+            "-{typed} is not read as a flag. If you meant -{name}, put it before all other arguments"
+        ));
     };
     let advice = match kind {
         _ if word.starts_with(DASHES) => "It starts with a typographic dash: type a hyphen instead",
-        Operands::CheckedPayload if flag_named(command, word).is_some() => return None,
-        Operands::Payload | Operands::CheckedPayload => {
+        Operands::CheckedPayload => return None,
+        Operands::Payload => {
             "Put flags before the name, or put -- before the name if this is the payload"
         }
         _ => "Put flags before all other arguments",

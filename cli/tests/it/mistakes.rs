@@ -3,7 +3,7 @@
 use villein_testing::{Folder, KEY};
 
 use crate::process::{Agent, three};
-use crate::serf::{Run, serf, without_hints};
+use crate::serf::{Run, command, serf, without_hints};
 
 fn run(agent: &Agent, line: &str) -> Run {
     agent.run(&Vec::from_iter(line.split(' ')))
@@ -16,7 +16,13 @@ fn mistakes_are_pointed_out_on_stderr_and_keep_their_exit_code() {
     let rows = [
         ("query deploy -node=n1", 0, "-node is not read as a flag here. Put flags before the name"),
         ("query deploy --Node", 0, "-node is not read as a flag"),
-        ("run deploy -Dry-Run", 0, "-dry-run is not read as a flag"),
+        ("run deploy -Dry-Run", 1, "before the name"),
+        ("run deploy \u{2013}dry-run", 1, "typographic dash"),
+        ("members -tag role=web -tag role=db", 0, "only the last -tag for 'role'"),
+        ("tags -set a=1,b=2", 0, "repeat -set"),
+        ("event deploy -", 0, "the payload is '-' itself"),
+        ("event user:deploy", 0, "part of the name"),
+        ("event -tag role=web deploy", 1, "events go to all members"),
         ("event \u{2013}coalesce=false x", 0, "typographic dash"),
         ("event -coalesce false deploy", 0, "write -coalesce=false"),
         ("run -dry-run no deploy", 0, "write -dry-run=false"),
@@ -26,7 +32,12 @@ fn mistakes_are_pointed_out_on_stderr_and_keep_their_exit_code() {
         ("event deploy -v", 0, "'serf event' was not run"),
         ("info n2 -format=json", 0, "ignoring 'n2' and everything after it"),
         ("health n2", 0, "ignoring 'n2'"),
-        ("keygen -size=16", 0, "ignoring '-size=16'"),
+        ("keygen -size=16", 0, "ignoring '-size'."),
+        ("members -rpc-auth= secret", 0, "-rpc-auth= is empty"),
+        ("query deploy -nodes=n1", 0, "If you meant -node,"),
+        ("query -timeout=1h30 x", 1, "takes a duration"),
+        ("members -rpc-addr=127.0.0.2", 1, "such as 127.0.0.2:7373"),
+        ("leave now -rpc-addr=127.0.0.1:1", 1, "Put flags before"),
         ("tags -set a=1 b=2", 0, "ignoring 'b=2'"),
         ("tags -delete a=1", 0, "only the key"),
         ("tags role=web", 1, "-set KEY=VALUE"),
@@ -72,6 +83,8 @@ fn no_hint_is_given_where_it_would_be_false() {
         "event -coalesce=true false",
         "event maintenance true",
         "event deploy --force",
+        "event -- deploy -",
+        "tags -set roles=web,db",
         "members -name=-detailed",
         "tags -unset role",
         "keys -uninstall x",
@@ -123,6 +136,30 @@ fn an_invalid_setting_gets_a_remedy_that_works() {
 }
 
 #[test]
+fn a_handler_in_the_working_directory_needs_its_path() {
+    let folder = Folder::new();
+    std::os::unix::fs::symlink("/bin/sh", folder.path("deploy.sh")).unwrap();
+    let check = |handler| {
+        let words = [
+            "agent",
+            "-check",
+            "-bind=127.0.0.1",
+            "-event-handler",
+            handler,
+        ];
+        Run::of(
+            &words,
+            command(&words)
+                .current_dir(folder.path(""))
+                .output()
+                .unwrap(),
+        )
+    };
+    assert!(check("deploy.sh").stdout.contains("write ./deploy.sh"));
+    assert_eq!(check("./deploy.sh").code, Some(0));
+}
+
+#[test]
 fn a_second_agent_is_told_which_address_to_change() {
     let net = net!();
     let first = Agent::start(net, 1, "n1", &[]);
@@ -141,7 +178,7 @@ fn a_second_agent_is_told_which_address_to_change() {
 #[test]
 fn leave_refuses_the_name_of_another_member() {
     let [one, two, _three] = three(net!(), &[]);
-    for other in ["n2", "N2", &two.ip] {
+    for other in ["n2", "N2", "n2.example.com", &two.ip] {
         let run = one.run(&["leave", other]);
         assert!(
             run.code == Some(1) && run.stderr.contains("'serf force-leave'"),

@@ -195,7 +195,9 @@ impl Asker {
         };
         match addr.port() == *port {
             true => remedy.to_owned(),
-            false => format!("The gossip port of {name} is usually {port}. {remedy}"),
+            false => format!(
+                "The gossip port of {name} is usually {port}, so check the port first. {remedy}"
+            ),
         }
     }
 

@@ -165,20 +165,9 @@ fn run(socket: &mut Socket<'_>, helpers: &mut [Helper<'_>]) -> io::Result<()> {
 /// Tells a restart from a lost link. Returns the members that have stopped, and discards their
 /// results. Other failed links get one more ping, in case a member is back at the same address.
 fn recheck(socket: &mut Socket<'_>, helpers: &mut [Helper<'_>]) -> io::Result<Vec<Member>> {
-    let mut stopped = BTreeSet::new();
-    for (from, helper) in helpers.iter_mut().enumerate() {
-        let failed = helper.tries.iter().filter(|(_, it)| it.passed.is_none());
-        helper.targets = failed.map(|(&to, _)| to).collect();
-        stopped.extend(helper.targets.iter().flat_map(|&to| [from, to]));
-    }
-    stopped.retain(|&place| {
-        let (own, survey) = (helpers[place].own, socket.survey);
-        let name = survey.members[own.member].name.clone();
-        survey.asker.is_gone(own.addr, name, own.view.is_plain)
-    });
-    let is_running = |from, to| !stopped.contains(&from) && !stopped.contains(&to);
-    for (from, helper) in helpers.iter_mut().enumerate() {
-        helper.targets.retain(|&to| is_running(from, to));
+    let mut stopped = discard_stopped(socket.survey, helpers);
+    for helper in &mut *helpers {
+        helper.targets = failed_targets(helper).collect();
     }
     while helpers.iter().any(|helper| !helper.targets.is_empty()) {
         socket.round(helpers, |helper, _| {
@@ -186,10 +175,36 @@ fn recheck(socket: &mut Socket<'_>, helpers: &mut [Helper<'_>]) -> io::Result<Ve
         })?;
         helpers.iter_mut().for_each(|it| _ = it.targets.pop_front());
     }
-    for (from, helper) in helpers.iter_mut().enumerate() {
-        helper.tries.retain(|&to, _| is_running(from, to));
+    // In a rolling restart, the next member may have stopped during these pings.
+    stopped.extend(discard_stopped(socket.survey, helpers));
+    Ok(stopped)
+}
+
+fn failed_targets(helper: &Helper<'_>) -> impl Iterator<Item = usize> {
+    helper
+        .tries
+        .iter()
+        .filter(|(_, it)| it.passed.is_none())
+        .map(|(&to, _)| to)
+}
+
+/// Returns the ends of failed links that no longer answer over TCP, and discards all their links.
+fn discard_stopped(survey: &Survey<'_>, helpers: &mut [Helper<'_>]) -> Vec<Member> {
+    let mut stopped = BTreeSet::new();
+    for (from, helper) in helpers.iter().enumerate() {
+        stopped.extend(failed_targets(helper).flat_map(|to| [from, to]));
     }
-    Ok(stopped.iter().map(|&it| helpers[it].own.member).collect())
+    stopped.retain(|&place| {
+        let own = helpers[place].own;
+        let name = survey.members[own.member].name.clone();
+        survey.asker.is_gone(own.addr, name, own.view.is_plain)
+    });
+    for (from, helper) in helpers.iter_mut().enumerate() {
+        helper
+            .tries
+            .retain(|to, _| !stopped.contains(&from) && !stopped.contains(to));
+    }
+    stopped.iter().map(|&it| helpers[it].own.member).collect()
 }
 
 impl Tries {

@@ -177,7 +177,7 @@ pub(super) fn notes(survey: &Survey<'_>, picture: &Picture) -> Vec<String> {
     }
     if !picture.stopped.is_empty() {
         notes.push(format!(
-            "The links of {} were not tested, because of a stop or restart during the test.",
+            "The links of {} were not tested, because the answers stopped during the test.",
             picture.names.list(picture.stopped.iter().copied(), false)
         ));
     }

@@ -95,7 +95,11 @@ impl EventScript {
     /// block, because it reads the program's file.
     #[expect(clippy::disallowed_methods, reason = "its callers say why")]
     pub fn obstacle(&self) -> Option<String> {
-        script_file::obstacle(self.program()?)
+        match self.program() {
+            Some(program) => script_file::obstacle(program),
+            None if self.script.contains("||") => None,
+            None => script_file::lacks_directory(self.script.split_whitespace().next()?),
+        }
     }
 
     /// Returns the path of the program that the script begins with. Returns `None` if only a shell

@@ -45,6 +45,21 @@ pub(crate) fn obstacle(program: &str) -> Option<String> {
     ))
 }
 
+/// Explains a name such as `deploy.sh`, whose file is in the working directory, where a POSIX shell
+/// does not look. A name without a dot may be built into the shell.
+pub(crate) fn lacks_directory(name: &str) -> Option<String> {
+    let is_bare = name.trim_matches('.').contains('.') && !name.contains(std::path::is_separator);
+    let is_here = || check_access(Path::new(name), Access::Execute).is_ok();
+    (crate::os::sys::HAS_POSIX_SHELL && is_bare && is_here() && !is_in_path(name)?)
+        .then(|| format!("'{name}' is not in PATH. For the file in this directory, write ./{name}"))
+}
+
+/// Returns `None` if `PATH` is not set.
+fn is_in_path(name: &str) -> Option<bool> {
+    let has_it = |path: std::path::PathBuf| check_access(&path.join(name), Access::Execute).is_ok();
+    Some(env::split_paths(&env::var_os("PATH")?).any(has_it))
+}
+
 /// Returns why the interpreter in a script's first line cannot run. `env` looks for it in the
 /// directories of `PATH`.
 fn interpreter_problem(line: &str) -> Option<String> {
@@ -65,9 +80,7 @@ fn interpreter_problem(line: &str) -> Option<String> {
     {
         return None;
     }
-    let is_found = env::split_paths(&env::var_os("PATH")?)
-        .any(|path| check_access(&path.join(name), Access::Execute).is_ok());
-    (!is_found).then(|| format!("'{name}' is in no directory of PATH"))
+    (!is_in_path(name)?).then(|| format!("'{name}' is in no directory of PATH"))
 }
 
 /// Returns a sentence about a file with Windows line ends.
