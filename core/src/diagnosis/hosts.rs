@@ -160,9 +160,10 @@ fn silent_hosts(case: &mut Case<'_>, mut down: Vec<(usize, Explanation)>) {
         let mut causes = [
             "something that they share is down, such as a switch, a rack or a zone",
             &uplink,
+            "they failed separately",
         ];
         if here.len() < members.len() {
-            causes.reverse();
+            causes.swap(0, 1);
         }
         let when = when(age(members[0]), age(members[members.len() - 1]));
         let headline = format!("{} went silent {when}.", names(survey, &members));

@@ -15,9 +15,10 @@ use crate::base::compact_sort::CompactSort as _;
 use crate::base::faults::TOGETHER;
 use crate::base::time::About;
 
-const PARTITION: [&str; 2] = [
+const PARTITION: [&str; 3] = [
     "a line or switch between the two sides was down",
     "a firewall was changed",
+    "they had separate outages",
 ];
 
 /// Names the reports that no finding explains, and the join targets that answer.

@@ -29,7 +29,7 @@ pub(super) const ASKER: usize = 0;
 pub(crate) const MUTE_MIN: u8 = 4;
 
 /// Returns `false` if the failed process has announced its end, which a member last did `since_end` ago.
-pub(crate) fn may_be_crash(failure: &Failure, since_end: Option<Duration>) -> bool {
+pub(super) fn may_be_crash(failure: &Failure, since_end: Option<Duration>) -> bool {
     match failure.reason {
         Reason::Refused => true,
         Reason::Stopped => false,
@@ -172,12 +172,13 @@ impl Subject {
         self.status == Status::Failed && reason == Some(Reason::Stopped)
     }
 
-    /// Returns `true` if its last failure was that of an earlier process. After a quick restart, the
+    /// Returns `true` if its last failure was the end of an earlier process. After a quick restart, the
     /// report can come when the new one is running already.
     pub(crate) fn failed_before_start(&self) -> bool {
         let both = self.own.zip(self.failure.as_ref());
         both.is_some_and(|(own, failure)| {
             let delay = match failure.reason {
+                Reason::Silent if !may_be_crash(failure, self.since_end) => return false,
                 Reason::Silent => failure.suspected,
                 Reason::Refused | Reason::Stopped | Reason::Moved => {
                     failure.suspected.max(REPORT_DELAY_MAX)

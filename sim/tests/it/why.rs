@@ -174,11 +174,24 @@ fn a_planned_restart_neither_invents_nor_hides_a_crash() {
     assert_answer(
         &after(r#"unplug = "n2""#, r#"plug = "n2""#),
         "n1",
-        &["![crashed]"],
+        &["![crashed]", "[unknown] n2 failed"],
     );
     assert_answer(
         &after(r#"crash = "n3""#, r#"restart = "n3""#),
         "n2",
         &["[crashed] n3"],
     );
+}
+
+#[test]
+fn a_member_that_was_cut_off_is_no_witness_of_a_crash() {
+    let faults = steps(&[
+        ("10s", r#"unplug = "n2""#),
+        ("60s", r#"leave = "n3""#),
+        ("70s", r#"restart = "n3""#),
+        ("80s", r#"plug = "n2""#),
+    ]);
+    for asker in ["n1", "n3"] {
+        assert_answer(&faults, asker, &["![crashed]"]);
+    }
 }

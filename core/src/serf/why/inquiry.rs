@@ -318,10 +318,11 @@ impl Inquiry {
             }
             let end = ctx.evidence.announced_end(&subject.name);
             subject.since_end = end.map(|at| ctx.now.since(at));
-            subject.failure = ctx
-                .evidence
-                .failure(ctx.now, &subject.name)
-                .or(subject.failure);
+            // The witness of a crash may have missed the announcement of a stop.
+            let reported = subject
+                .failure
+                .filter(|_| subject.since_end.is_none_or(|age| age > RECENT));
+            subject.failure = ctx.evidence.failure(ctx.now, &subject.name).or(reported);
             subject.links = self
                 .witnesses
                 .iter()

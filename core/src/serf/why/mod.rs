@@ -23,7 +23,7 @@ use crate::base::limits;
 use crate::base::token_bucket::TokenBucket;
 use crate::base::types::Name;
 use crate::diagnosis::diagnose;
-use crate::diagnosis::survey::{Link, Mark, Own, RECENT, may_be_crash};
+use crate::diagnosis::survey::{Link, Mark, Own, RECENT};
 use crate::serf::contacts::Contacts;
 use crate::serf::reply;
 use crate::state::ctx::{Ctx, To};
@@ -400,9 +400,9 @@ fn observations(ctx: &Ctx<'_>, exam: &Exam, asker: Id) -> Vec<Part> {
     let silence = failure.filter(|it| it.reason == Reason::Silent && it.age <= RECENT);
     let crashes = exam.names().filter_map(|name| {
         let failure = evidence.failure(now, name).filter(|it| it.age <= RECENT)?;
-        let since_end = evidence.announced_end(name).map(|at| now.since(at));
-        let is_back = ctx.table.named(name)?.is_live();
-        (is_back && may_be_crash(&failure, since_end)).then(|| Part::Crash(Id::of(name), failure))
+        // Silence proves nothing here, because this node may have been cut off itself.
+        let is_crash = failure.reason == Reason::Refused && ctx.table.named(name)?.is_live();
+        is_crash.then(|| Part::Crash(Id::of(name), failure))
     });
     let marked = Mark::ALL.into_iter().filter_map(|mark| {
         let ids = Vec::from_iter(exam.marked(now, mark).take(MARKED_NAMED));
