@@ -62,12 +62,22 @@ fn check_target(client: &mut Client, operands: &[OsString]) -> Result<(), Failur
         let word = word.as_encoded_bytes();
         let found = members.iter().filter(|member| stands_for(word, member));
         // Names can differ only in case, and members can share an IP address.
-        found.max_by_key(|member| (member.name == word, member.name == own))
+        found.max_by_key(|member| {
+            let name = &member.name;
+            (
+                name == word,
+                extends(word, name).then_some(name.len()),
+                name == own,
+            )
+        })
     };
     let other = operands
         .iter()
         .filter_map(named)
         .find(|member| member.name != own);
+    // With a further domain, the word may mean a host that is not a member.
+    let is_unclear =
+        |word: &OsString| named(word).is_none() || extends(word.as_encoded_bytes(), own);
     let own = shown(own);
     if let Some(other) = other.map(|member| shown(&member.name)) {
         ui::print(format!(
@@ -78,7 +88,7 @@ fn check_target(client: &mut Client, operands: &[OsString]) -> Result<(), Failur
         ));
         return Err(Failure::Shown);
     }
-    if operands.iter().any(|word| named(word).is_none()) {
+    if operands.iter().any(is_unclear) {
         ui::warn(format!(
             "ignoring the arguments. This command stops the agent that it connects to, which is {own}"
         ));
@@ -90,9 +100,6 @@ fn check_target(client: &mut Client, operands: &[OsString]) -> Result<(), Failur
 fn stands_for(word: &[u8], member: &Member) -> bool {
     let address = member.address();
     let host = address.rsplit_once(':').map_or(&*address, |(host, _)| host);
-    let extends = |long: &[u8], short: &[u8]| {
-        long.get(short.len()) == Some(&b'.') && long[..short.len()].eq_ignore_ascii_case(short)
-    };
     extends(word, &member.name)
         || extends(&member.name, word)
         || [
@@ -102,4 +109,9 @@ fn stands_for(word: &[u8], member: &Member) -> bool {
         ]
         .iter()
         .any(|it| it.eq_ignore_ascii_case(word))
+}
+
+/// Returns `true` if one host name is another with a domain.
+fn extends(long: &[u8], short: &[u8]) -> bool {
+    long.get(short.len()) == Some(&b'.') && long[..short.len()].eq_ignore_ascii_case(short)
 }

@@ -37,9 +37,11 @@ impl ClientCommand for Tags {
         if self
             .delete
             .iter()
-            .any(|key| key.as_encoded_bytes().contains(&b'='))
+            .any(|key| key.to_string_lossy().contains(['=', ',']))
         {
-            ui::warn("-delete takes only the key of a tag, without =VALUE");
+            ui::warn(
+                "-delete takes only the key of one tag, without =VALUE. Repeat it for several",
+            );
         }
         let mut client = Client::connect(&self.rpc)?;
         let tags = tag_map(self.set)?.into_iter().collect();

@@ -51,7 +51,7 @@ pub(super) fn for_flag(command: &Command, wrong: &str) -> Option<String> {
 }
 
 /// Typos rarely change the first letter, while opposites do: `-unset` does not mean `-set`.
-pub(super) fn similar<'a>(wrong: &str, known: &[&'a str]) -> Option<&'a str> {
+fn similar<'a>(wrong: &str, known: &[&'a str]) -> Option<&'a str> {
     let first = wrong.chars().next()?.to_ascii_lowercase();
     nearest(
         wrong,
@@ -123,9 +123,12 @@ fn for_rpc_addr(value: &str) -> Option<String> {
     let example = match value.parse::<u16>() {
         Ok(port) => format!("127.0.0.1:{port}"),
         _ if value == "off" || value.starts_with("unix:") => return None,
-        _ if value.starts_with('/') => format!("unix:{value}"),
-        _ if value.contains(':') && !value.contains('/') => return None,
-        _ if let Some((_, rest)) = value.split_once("://") => rest.trim_end_matches('/').to_owned(),
+        _ if let Some((_, url)) = value.split_once("://") => {
+            let host = url.split('/').next().unwrap_or_default();
+            format!("{host}{}", if host.contains(':') { "" } else { ":7373" })
+        }
+        _ if value.contains('/') => format!("unix:{value}"),
+        _ if value.contains(':') => return None,
         _ => format!("{value}:7373"),
     };
     Some(format!(

@@ -6,7 +6,6 @@ use std::ffi::OsString;
 use clap::Command;
 use villein_core::keyring::Key;
 
-use super::hints::similar;
 use super::{Operands, meant_boolean};
 use crate::args::{self, Flag, flag_named, is_boolean};
 
@@ -31,6 +30,7 @@ pub(super) fn find(command: &Command, kind: Operands, words: &[OsString]) -> Vec
     let mut warnings =
         Vec::from_iter(boolean.and_then(|(flag, word)| detached_boolean(flag, word)));
     warnings.extend(doubtful_tags(&line.flags, kind));
+    warnings.extend(repeated_filter(&line.flags));
     if kind == Operands::Logged {
         return warnings;
     }
@@ -66,13 +66,25 @@ fn doubtful_tags(flags: &[Flag<'_>], kind: Operands) -> Option<String> {
     let tags =
         Vec::from_iter(tags.filter_map(|it| Some((&it.name, it.value.to_str()?.split_once('=')?))));
     tags.iter().enumerate().find_map(|(index, &(name, (key, value)))| {
-        if value.split(',').skip(1).any(|rest| rest.contains('=')) {
+        if value.split([',', ' ']).skip(1).any(|rest| rest.contains('=')) {
             return Some(format!("everything after '{key}=' is read as one value. For several tags, repeat -{name}"));
+        }
+        if key.ends_with(' ') || value.starts_with([' ', '=']) {
+            return Some(format!("-{name} takes KEY=VALUE. A space or a second '=' becomes part of the key or value"));
         }
         // `serf run` applies all its filters.
         let is_replaced = kind != Operands::CheckedPayload && tags[index..].iter().any(|(_, it)| it.0 == key && it.1 != value);
         is_replaced.then(|| format!("only the last -{name} for '{key}' counts"))
     })
+}
+
+/// Finds a filter that is repeated as if it took a list.
+fn repeated_filter(flags: &[Flag<'_>]) -> Option<String> {
+    let is_repeated = |name: &&str| flags.iter().filter(|it| it.name == *name).count() > 1;
+    let name = ["name", "status"].into_iter().find(is_repeated)?;
+    Some(format!(
+        "only the last -{name} counts. To match several values, write -{name}='a|b'"
+    ))
 }
 
 /// Finds a name or payload that will be sent as it is, but probably has another meaning.
@@ -140,12 +152,14 @@ fn unread_flag(command: &Command, kind: Operands, word: &str) -> Option<String> 
         let typed = word
             .strip_prefix('-')?
             .trim_start_matches('-')
-            .split('=')
+            .split(['=', ' '])
             .next()?;
-        let name = similar(
-            typed,
-            &Vec::from_iter(command.get_arguments().flat_map(args::names)),
-        )?;
+        // Payloads are often flags of other programs, so only a close match counts.
+        let stem = |name: &str| name.trim_end_matches('s').replace(['-', '_'], "");
+        let name = command
+            .get_arguments()
+            .flat_map(args::names)
+            .find(|it| stem(it) == stem(typed))?;
         return Some(format!(
             "-{typed} is not read as a flag. If you meant -{name}, put it before all other arguments"
         ));

@@ -135,7 +135,10 @@ fn filters_are_handed_to_the_agent() {
         "-tag=dc=x*",
     ];
     let (run, bodies) = against(members(Vec::new()), &words);
-    success(run);
+    assert_eq!(
+        (run.code, &*run.stderr),
+        (Some(0), "Warning: only the last -tag for 'dc' counts\n")
+    );
     assert_eq!(*bodies[1].field("Name"), text("a|b"));
     assert_eq!(*bodies[1].field("Status"), text("alive"));
     assert_eq!(

@@ -20,6 +20,13 @@ fn mistakes_are_pointed_out_on_stderr_and_keep_their_exit_code() {
         ("run deploy \u{2013}dry-run", 1, "typographic dash"),
         ("members -tag role=web -tag role=db", 0, "only the last -tag for 'role'"),
         ("tags -set a=1,b=2", 0, "repeat -set"),
+        ("tags -delete a,b", 0, "Repeat it"),
+        ("members -status=alive -status=failed", 0, "only the last -status"),
+        ("members -tag role==web", 0, "a second '='"),
+        ("members -rpc-addr=./rpc", 1, "such as unix:./rpc"),
+        ("members -rpc-addr=http://127.0.0.2", 1, "such as 127.0.0.2:7373"),
+        ("run deploy --dryrun", 0, "If you meant -dry-run"),
+        ("run deploy -rpc-auth=secret", 1, "put -rpc-auth before"),
         ("event deploy -", 0, "the payload is '-' itself"),
         ("event user:deploy", 0, "part of the name"),
         ("event -tag role=web deploy", 1, "events go to all members"),
@@ -83,6 +90,7 @@ fn no_hint_is_given_where_it_would_be_false() {
         "event -coalesce=true false",
         "event maintenance true",
         "event deploy --force",
+        "query deploy --no-cache",
         "event -- deploy -",
         "tags -set roles=web,db",
         "members -name=-detailed",
@@ -187,7 +195,7 @@ fn leave_refuses_the_name_of_another_member() {
     }
     one.wait_for_members("n1 alive, n2 alive, n3 alive");
     one.ask(&["leave", "n1"]);
-    let run = two.run(&["leave", "now"]);
+    let run = two.run(&["leave", "n2.elsewhere"]);
     assert!(
         run.code == Some(0) && run.stderr.contains("which is n2"),
         "{run}"

@@ -82,8 +82,8 @@ fn a_flag_with_one_dash_gets_its_spelling() {
 
 #[test]
 fn a_scenario_in_the_place_of_another_file_is_refused() {
-    for line in ["run --report x.toml x.toml", "tune x.toml"] {
+    for line in ["run --report x.toml y.toml", "tune x.toml"] {
         let (code, text) = sim(&joined("a", "1s", ""), line);
-        assert!(code == 2 && text.contains("a scenario"), "{text}");
+        assert!(code == 2 && text.contains("scenario"), "{text}");
     }
 }

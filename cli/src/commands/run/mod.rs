@@ -233,12 +233,10 @@ fn adopt_named(selection: &mut RunSelection) -> Vec<Vec<u8>> {
 /// Flags end at the first operand, so `serf run deploy -dry-run` would deploy with that payload.
 fn reject_late_flags(operands: &[OsString]) -> Result<(), String> {
     let command = RunArgs::command();
-    let is_flag =
-        |word: &&OsString| mistakes::meant_flag(&command, &word.to_string_lossy()).is_some();
-    operands.iter().find(is_flag).map_or(Ok(()), |flag| {
-        let flag = flag.display();
+    let flag = |word: &OsString| mistakes::meant_flag(&command, &word.to_string_lossy());
+    operands.iter().find_map(flag).map_or(Ok(()), |flag| {
         Err(format!(
-            "put {flag} before the name, or put -- before the name if it is the payload"
+            "put -{flag} before the name, or put -- before the name if it is the payload"
         ))
     })
 }
