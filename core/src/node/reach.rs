@@ -78,14 +78,9 @@ fn missed(node: &Node) -> Vec<String> {
         .serf
         .contacts
         .missed_addrs(&node.table, node.config.advertise);
-    if missed.is_empty() && node.serf.contacts.lacks_target_addrs() {
-        let targets = node
-            .config
-            .serf
-            .retry_join
-            .iter()
-            .flat_map(|retry| &retry.targets);
-        return targets.map(ToString::to_string).collect();
+    if missed.is_empty() {
+        let retry_join = node.config.serf.retry_join.as_ref();
+        return node.serf.contacts.unresolved_targets(retry_join);
     }
     missed.iter().map(|addr| addr.0.to_string()).collect()
 }

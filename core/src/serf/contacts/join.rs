@@ -500,10 +500,14 @@ impl Contacts {
         ctx.arm_if_idle(TimerKind::RetryJoin, ctx.now + interval);
     }
 
-    /// Returns `true` if the retry-join targets were tried, and no name server knows an address of
-    /// any.
-    pub(crate) fn lacks_target_addrs(&self) -> bool {
-        self.joins.retries > 0 && self.joins.seeds.is_empty()
+    /// Returns the retry-join targets if they were tried, and no name server knows an address of any.
+    pub(crate) fn unresolved_targets(&self, retry_join: Option<&RetryJoin>) -> Vec<String> {
+        match retry_join {
+            Some(retry) if self.joins.retries > 0 && self.joins.seeds.is_empty() => {
+                retry.targets.iter().map(ToString::to_string).collect()
+            }
+            _ => Vec::new(),
+        }
     }
 
     /// Returns `true` if this node has never known another member. It then contacts its targets

@@ -3,7 +3,6 @@
 //! The most useful reports come over the faulty links. So a member is asked again and again: by
 //! datagram, through a member that reaches it, and over TCP.
 
-use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -335,8 +334,6 @@ impl Inquiry {
             .filter(|member| is_before(member.status_since) && !self.covers(member.name()));
         let (failed, live): (Vec<_>, Vec<_>) =
             untested.partition(|member| member.status == Status::Failed);
-        let is_unresolved = contacts.lacks_target_addrs();
-        let retry_join = ctx.config.serf.retry_join.iter().filter(|_| is_unresolved);
         let is_subject = |addr| {
             self.witnesses
                 .iter()
@@ -346,10 +343,7 @@ impl Inquiry {
             .absent_targets(ctx.table, ctx.config.advertise)
             .into_iter();
         Survey {
-            unresolved_targets: retry_join
-                .flat_map(|it| &it.targets)
-                .map(ToString::to_string)
-                .collect(),
+            unresolved_targets: contacts.unresolved_targets(ctx.config.serf.retry_join.as_ref()),
             absent_targets: absent
                 .map(|it| it.0)
                 .filter(|&it| !is_subject(it))
