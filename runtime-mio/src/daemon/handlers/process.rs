@@ -117,7 +117,7 @@ impl Script {
                 let tail = Tail::new(SCRIPT_OUTPUT_BYTES_MAX);
                 (Some((Output::new(id, reader, registry)?, tail)), stderr)
             }
-            None => (None, stdout.try_clone()?),
+            None => (None, process::duplicate(&stdout)?),
         };
         command.stderr(stderr).stdout(stdout);
         let output = Output::new(output_id, reader, registry)?;

@@ -51,7 +51,7 @@ pub fn detach(command: &mut Command) -> &mut Command {
 
 /// Returns a pipe to a child: our end, which does not block, and the child's.
 pub(crate) fn pipe_to_child() -> io::Result<(Writer, File)> {
-    let (theirs, ours) = io::pipe()?;
+    let (theirs, ours) = descriptors::retry_with_raised_limit(io::pipe)?;
     let ours = Writer::from(OwnedFd::from(ours));
     ours.set_nonblocking(true)?;
     Ok((ours, OwnedFd::from(theirs).into()))
@@ -59,10 +59,15 @@ pub(crate) fn pipe_to_child() -> io::Result<(Writer, File)> {
 
 /// Returns a pipe from a child: our end, which does not block, and the child's.
 pub(crate) fn pipe_from_child() -> io::Result<(Reader, File)> {
-    let (ours, theirs) = io::pipe()?;
+    let (ours, theirs) = descriptors::retry_with_raised_limit(io::pipe)?;
     let ours = Reader::from(OwnedFd::from(ours));
     ours.set_nonblocking(true)?;
     Ok((ours, OwnedFd::from(theirs).into()))
+}
+
+/// Returns a second handle for a child's end of a pipe.
+pub(crate) fn duplicate(end: &File) -> io::Result<File> {
+    descriptors::retry_with_raised_limit(|| end.try_clone())
 }
 
 /// Discards the rest of a child's output in a process that outlives this one. Otherwise the child

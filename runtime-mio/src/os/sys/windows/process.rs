@@ -51,6 +51,11 @@ pub(crate) fn pipe_from_child() -> io::Result<(Reader, File)> {
     Ok((ours, theirs))
 }
 
+/// Returns a second handle for a child's end of a pipe.
+pub(crate) fn duplicate(end: &File) -> io::Result<File> {
+    end.try_clone()
+}
+
 /// Does nothing: the pipes of handlers close with the agent.
 pub(crate) fn drain_after_exit(_: Reader) -> io::Result<()> {
     Ok(())
