@@ -15,7 +15,6 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::config::{Config, ConfigError, Wire};
-use crate::api::deadline::Timer;
 use crate::api::io::{Deadline, Input, Output, RequestId, Saved, Stimulus, StreamEvent, StreamId};
 use crate::api::log::Log;
 use crate::api::measurement::Measurement;
@@ -42,6 +41,7 @@ use crate::state::junk::{Sources, network};
 use crate::state::members::{Bounds, Table};
 use crate::state::queues::Queues;
 use crate::state::snapshot_lines::SnapshotLines;
+use crate::state::timer::LayerTimer;
 use crate::state::timers::Timers;
 use crate::swim::answers::is_for_us;
 use crate::swim::push_pull::speaker;
@@ -375,10 +375,10 @@ impl Node {
 
     // Most inputs find no due timer. Inlined, this would cost each of them 100 instructions.
     #[inline(never)]
-    fn on_timer(&mut self, timer: Timer, out: &mut Vec<Output>) {
+    fn on_timer(&mut self, timer: LayerTimer, out: &mut Vec<Output>) {
         self.with(out, |ctx, swim, serf| match timer {
-            Timer::Swim(timer) => swim.on_timer(ctx, timer),
-            Timer::Serf(timer) => serf.on_timer(ctx, swim, timer),
+            LayerTimer::Swim(timer) => swim.on_timer(ctx, timer),
+            LayerTimer::Serf(timer) => serf.on_timer(ctx, swim, timer),
         });
         self.settle(out);
     }

@@ -214,7 +214,7 @@ impl Node {
     /// Returns when a timer is due, or `None` if it is not armed.
     #[doc(hidden)]
     pub fn timer(&self, kind: TimerKind) -> Option<Time> {
-        self.timers.deadline(kind)
+        self.timers.deadline_of_kind(kind)
     }
 
     /// Returns `true` after the first push/pull with another member.

@@ -5,11 +5,11 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::deadline::TimerKind;
 use crate::api::event::{Event, MemberEventKind, MemberInfo};
 use crate::base::sorted::SortedMap;
 use crate::base::types::Name;
 use crate::state::ctx::Ctx;
+use crate::state::timer::Timer;
 
 /// The events of the open window.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -43,8 +43,8 @@ impl Coalescer {
         let Some(windows) = ctx.config.serf.coalesce else {
             return;
         };
-        ctx.arm_if_idle(TimerKind::CoalescePeriod, ctx.now + windows.period);
-        ctx.arm_in(TimerKind::CoalesceQuiet, windows.quiet);
+        ctx.arm_if_idle(Timer::CoalescePeriod, ctx.now + windows.period);
+        ctx.arm_in(Timer::CoalesceQuiet, windows.quiet);
         let before = self.pending.remove(&info.name);
         let joined = match kind {
             MemberEventKind::Join => true,
@@ -86,8 +86,8 @@ impl Coalescer {
     /// that moved is first reported as failed at its old address, because scripts may have to
     /// remove that address.
     pub(super) fn flush(&mut self, ctx: &mut Ctx<'_>) {
-        ctx.timers.disarm(TimerKind::CoalescePeriod);
-        ctx.timers.disarm(TimerKind::CoalesceQuiet);
+        ctx.timers.disarm(Timer::CoalescePeriod);
+        ctx.timers.disarm(Timer::CoalesceQuiet);
         let mut kinds: SortedMap<MemberEventKind, Vec<MemberInfo>> = SortedMap::new();
         let mut moved = Vec::new();
         for (name, pending) in core::mem::take(&mut self.pending) {

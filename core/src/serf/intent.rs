@@ -4,7 +4,6 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::deadline::TimerKind;
 use crate::api::event::{MemberEventKind, Status};
 use crate::api::log::Log;
 use crate::base::lamport::LamportTime;
@@ -17,6 +16,7 @@ use crate::serf::Serf;
 use crate::serf::events::END;
 use crate::state::ctx::Ctx;
 use crate::state::members::{Member, OrderedLookup};
+use crate::state::timer::Timer;
 use crate::wire::{Clocks, Digest, Intent, NodeState, SerfMessage, SerfState};
 
 /// An intent about an unknown member, or a leave of one that seems to be alive. Only the newest one
@@ -319,8 +319,8 @@ impl Serf {
 
     pub(super) fn arm_leaving_check(&self, ctx: &mut Ctx<'_>) {
         match self.leaving.first() {
-            Some(&(since, _)) => ctx.arm(TimerKind::LeavingCheck, since + leaving_patience(ctx)),
-            None => ctx.timers.disarm(TimerKind::LeavingCheck),
+            Some(&(since, _)) => ctx.arm(Timer::LeavingCheck, since + leaving_patience(ctx)),
+            None => ctx.timers.disarm(Timer::LeavingCheck),
         }
     }
 

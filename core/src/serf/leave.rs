@@ -5,7 +5,6 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::command::{CommandError, Reply};
-use crate::api::deadline::TimerKind;
 use crate::api::event::Status;
 use crate::api::io::RequestId;
 use crate::api::log::Log;
@@ -17,6 +16,7 @@ use crate::serf::intent::leaving_patience;
 use crate::serf::{Serf, reply};
 use crate::state::broadcasts::Waiter;
 use crate::state::ctx::{Ctx, Phase};
+use crate::state::timer::Timer;
 use crate::swim::Swim;
 use crate::wire::{Intent, SerfMessage};
 
@@ -81,7 +81,7 @@ impl Serf {
                 node: node.clone(),
                 prune: false,
             });
-            ctx.arm_in(TimerKind::Leave, ctx.config.serf.broadcast_timeout);
+            ctx.arm_in(Timer::Leave, ctx.config.serf.broadcast_timeout);
             ctx.broadcast_intent(node, intent, &[], Some(Waiter::LeaveIntent));
         } else {
             self.announce_leave(ctx, swim);
@@ -101,7 +101,7 @@ impl Serf {
     fn wait_for_events(&mut self, ctx: &mut Ctx<'_>, step: Step, limit: Duration) {
         let Some(run) = &mut self.leave else { return };
         run.step = step;
-        ctx.arm(TimerKind::Leave, (run.began + limit).max(ctx.now.next()));
+        ctx.arm(Timer::Leave, (run.began + limit).max(ctx.now.next()));
     }
 
     fn announce_leave(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
@@ -109,7 +109,7 @@ impl Serf {
         run.step = Step::Dead;
         self.events.on_leave_announced(ctx);
         let somebody_hears = ctx.table.has_live_others();
-        ctx.arm_in(TimerKind::Leave, ctx.config.serf.broadcast_timeout);
+        ctx.arm_in(Timer::Leave, ctx.config.serf.broadcast_timeout);
         swim.leave(ctx);
         if !somebody_hears {
             self.linger(ctx);
@@ -119,7 +119,7 @@ impl Serf {
     fn linger(&mut self, ctx: &mut Ctx<'_>) {
         let Some(run) = &mut self.leave else { return };
         run.step = Step::Linger;
-        ctx.arm_in(TimerKind::Leave, ctx.config.serf.leave_propagate_delay);
+        ctx.arm_in(Timer::Leave, ctx.config.serf.leave_propagate_delay);
     }
 
     /// Starts the next step of the leave after a broadcast has been sent often enough.
@@ -192,10 +192,10 @@ impl Serf {
         match self.leave.as_ref().map(|run| run.step) {
             // The next input announces the leave, because this one has handled its events already.
             Some(Step::Confirm) if !self.events.holds_leave() => {
-                ctx.arm(TimerKind::Leave, ctx.now.next())
+                ctx.arm(Timer::Leave, ctx.now.next())
             }
             Some(Step::Drain) if !self.events.has_unsent(&self.direct) => {
-                ctx.timers.disarm(TimerKind::Leave);
+                ctx.timers.disarm(Timer::Leave);
                 self.become_left(ctx);
             }
             Some(_) | None => (),

@@ -7,7 +7,6 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::command::{Command, CommandError, Reply};
-use crate::api::deadline::{SerfTimer, TimerKind};
 use crate::api::event::{Event, MemberEventKind, QueryKey, Status};
 use crate::api::io::{Output, PersistError, PersistId, RequestId};
 use crate::api::log::Log;
@@ -22,6 +21,7 @@ use crate::state::broadcasts::Waiter;
 use crate::state::ctx::{Ctx, Phase};
 use crate::state::members::Member;
 use crate::state::snapshot_lines::SnapshotLines;
+use crate::state::timer::{SerfTimer, Timer};
 use crate::state::timers::Timers;
 use crate::swim::{Swim, SwimEvent};
 use crate::wire::{SerfMessage, UserEvent};
@@ -365,16 +365,14 @@ impl Serf {
                 self.contacts.on_retry_join(ctx, swim, is_first);
             }
             SerfTimer::Leave => self.on_leave_timer(ctx, swim),
-            SerfTimer::BroadcastWait(number) => match TimerKind::BroadcastWait(number) {
-                // The end of the input sends what is due.
-                TimerKind::DIRECT_SEND => (),
-                TimerKind::QUERY_RETRY => self.queries.on_retry(ctx, &mut self.direct),
-                TimerKind::RESPONSES_END => self.queries.responder.expire_responses(ctx),
-                TimerKind::CATCH_UP => self.delivery().on_round(ctx),
-                TimerKind::EVENTS => self.events.stir(),
-                TimerKind::RUNS => self.delivery().with_runs(ctx, swim, |_, _, _| ()),
-                _ => self.waits.end(ctx, number, true),
-            },
+            SerfTimer::BroadcastWait(number) => self.waits.end(ctx, number, true),
+            // The end of the input sends what is due.
+            SerfTimer::DirectSend => (),
+            SerfTimer::QueryRetry => self.queries.on_retry(ctx, &mut self.direct),
+            SerfTimer::ResponsesEnd => self.queries.responder.expire_responses(ctx),
+            SerfTimer::CatchUp => self.delivery().on_round(ctx),
+            SerfTimer::Events => self.events.stir(),
+            SerfTimer::Runs => self.delivery().with_runs(ctx, swim, |_, _, _| ()),
             SerfTimer::LeavingCheck => self.on_leaving_check(ctx),
             SerfTimer::CoalescePeriod | SerfTimer::CoalesceQuiet => self.coalescer.flush(ctx),
             SerfTimer::UserCoalescePeriod | SerfTimer::UserCoalesceQuiet => self.events.flush(ctx),
@@ -510,7 +508,7 @@ impl Serf {
         if status == Status::Leaving && slot != ctx.table.me() {
             self.leaving.insert((ctx.now, slot));
             // The newest entry is due last, so a timer that is armed already stays.
-            ctx.arm_if_idle(TimerKind::LeavingCheck, ctx.now + leaving_patience(ctx));
+            ctx.arm_if_idle(Timer::LeavingCheck, ctx.now + leaving_patience(ctx));
         }
         if matches!(status, Status::Failed | Status::Left) {
             self.arm_reap(ctx);
@@ -580,7 +578,7 @@ fn check_queues(ctx: &mut Ctx<'_>) {
     ] {
         if depth >= limits::QUEUE_DEPTH_WARNING {
             ctx.log(Log::QueueDepth(queue, depth));
-            ctx.arm_in(TimerKind::QueueCheck, ctx.config.serf.queue_check_interval);
+            ctx.arm_in(Timer::QueueCheck, ctx.config.serf.queue_check_interval);
         }
     }
 }

@@ -4,7 +4,6 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::deadline::TimerKind;
 use crate::api::event::Status;
 use crate::api::log::Log;
 use crate::base::sorted::{SortedMap, SortedSet};
@@ -12,6 +11,7 @@ use crate::base::time::Time;
 use crate::base::types::Slot;
 use crate::serf::Serf;
 use crate::state::ctx::Ctx;
+use crate::state::timer::Timer;
 use crate::wire::SwimState;
 
 /// Leaving members that are forgotten once they have left, with the time of the next check. Indexed
@@ -39,8 +39,8 @@ impl Prunes {
 
     fn arm(&self, ctx: &mut Ctx<'_>) {
         match self.order.first() {
-            Some(&(at, _)) => ctx.arm(TimerKind::Prune, at),
-            None => ctx.timers.disarm(TimerKind::Prune),
+            Some(&(at, _)) => ctx.arm(Timer::Prune, at),
+            None => ctx.timers.disarm(Timer::Prune),
         }
     }
 
@@ -72,7 +72,7 @@ impl Serf {
                         .saturating_add(serf.leave_propagate_delay);
                 let at = self.prunes.insert(slot, at);
                 // The newest check is the last one, so a timer that is armed already stays.
-                ctx.arm_if_idle(TimerKind::Prune, at);
+                ctx.arm_if_idle(Timer::Prune, at);
             }
             Status::None | Status::Alive => (),
         }

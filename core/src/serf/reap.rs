@@ -4,7 +4,6 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::api::deadline::TimerKind;
 use crate::api::event::{MemberEventKind, Status};
 use crate::api::log::Log;
 use crate::base::lamport::LamportTime;
@@ -15,17 +14,14 @@ use crate::formats::snapshot::Line;
 use crate::serf::Serf;
 use crate::serf::intent::BufferedIntent;
 use crate::state::ctx::Ctx;
+use crate::state::timer::Timer;
 
 impl Serf {
     /// Arms the reap timer for `reap_interval` from now, unless it is due sooner.
     pub(super) fn arm_reap(&self, ctx: &mut Ctx<'_>) {
         let soon = ctx.now + ctx.config.serf.reap_interval;
-        if ctx
-            .timers
-            .deadline(TimerKind::Reap)
-            .is_none_or(|at| at > soon)
-        {
-            ctx.arm(TimerKind::Reap, soon);
+        if ctx.timers.deadline(Timer::Reap).is_none_or(|at| at > soon) {
+            ctx.arm(Timer::Reap, soon);
         }
     }
 
@@ -53,7 +49,7 @@ impl Serf {
             .retain(|_, intent| now.since(intent.arrived) <= serf.recent_intent_timeout);
         ctx.table.retire(now.earlier(ctx.config.swim.tombstone));
         if let Some(expiry) = self.next_expiry(ctx) {
-            ctx.arm(TimerKind::Reap, expiry.max(now + serf.reap_interval));
+            ctx.arm(Timer::Reap, expiry.max(now + serf.reap_interval));
         }
     }
 

@@ -7,7 +7,6 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::deadline::TimerKind;
 use crate::api::event::Status;
 use crate::api::io::{Persist, PersistError, PersistId};
 use crate::api::log::Log;
@@ -18,6 +17,7 @@ use crate::base::time::Time;
 use crate::formats::snapshot::{Line, Parsed, SnapshotState, should_compact};
 use crate::serf::contacts::former::FormerMembers;
 use crate::state::ctx::Ctx;
+use crate::state::timer::Timer;
 
 /// Maximum delay before an advanced clock is written (protocol.md 2.13).
 const CLOCK_INTERVAL: Duration = Duration::from_millis(500);
@@ -78,7 +78,7 @@ impl SnapshotFile {
         }
         ctx.note(&Line::Incarnation(ctx.table.own().incarnation));
         if last_time(ctx) > ctx.snapshot.numbers().clock {
-            ctx.arm_if_idle(TimerKind::SnapshotClocks, ctx.now + CLOCK_INTERVAL);
+            ctx.arm_if_idle(Timer::SnapshotClocks, ctx.now + CLOCK_INTERVAL);
         }
         if ctx.snapshot.len() == 0 {
             return;
@@ -154,7 +154,7 @@ impl SnapshotFile {
                 if let Some(bytes) = rewrite {
                     self.compacted_bytes = bytes;
                     if core::mem::take(&mut self.failed) {
-                        ctx.timers.disarm(TimerKind::SnapshotRetry);
+                        ctx.timers.disarm(Timer::SnapshotRetry);
                         ctx.evidence.end_trouble(Cause::DiskError);
                         ctx.log(Log::SnapshotWritten);
                     }
@@ -173,7 +173,7 @@ impl SnapshotFile {
                         *leave = again;
                     }
                 } else {
-                    ctx.arm_if_idle(TimerKind::SnapshotRetry, ctx.now + RETRY_INTERVAL);
+                    ctx.arm_if_idle(Timer::SnapshotRetry, ctx.now + RETRY_INTERVAL);
                 }
             }
         }

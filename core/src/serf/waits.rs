@@ -3,13 +3,13 @@
 use serde::{Deserialize, Serialize};
 
 use crate::api::command::Reply;
-use crate::api::deadline::TimerKind;
 use crate::api::io::RequestId;
 use crate::base::limits;
 use crate::base::sorted::SortedMap;
 use crate::serf::reply;
 use crate::state::broadcasts::Waiter;
 use crate::state::ctx::Ctx;
+use crate::state::timer::Timer;
 
 /// The commands that wait, by the number of their broadcast.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -50,7 +50,7 @@ impl Waits {
             },
         );
         ctx.arm_in(
-            TimerKind::BroadcastWait(number),
+            Timer::BroadcastWait(number),
             ctx.config.serf.broadcast_timeout,
         );
         Some((number, Waiter::Command(number)))
@@ -61,7 +61,7 @@ impl Waits {
         let Some(wait) = self.commands.remove(&number) else {
             return;
         };
-        ctx.timers.disarm(TimerKind::BroadcastWait(number));
+        ctx.timers.disarm(Timer::BroadcastWait(number));
         reply(ctx, wait.request, if late { wait.late } else { wait.done });
     }
 }

@@ -8,7 +8,6 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::config::{Config, Wire};
-use crate::api::deadline::TimerKind;
 use crate::api::event::Event;
 use crate::api::io::{Activity, Output, Persist, PersistId};
 use crate::api::log::Log;
@@ -30,6 +29,7 @@ use crate::state::evidence::Evidence;
 use crate::state::members::{Draw, Member, Table};
 use crate::state::queues::{BroadcastKey, BroadcastKind, Queues, transcode};
 use crate::state::snapshot_lines::SnapshotLines;
+use crate::state::timer::Timer;
 use crate::state::timers::Timers;
 use crate::wire::keyring::Keyring;
 use crate::wire::memberlist::{self, PacketForm};
@@ -109,17 +109,17 @@ const CRC_PROTOCOL: u8 = 5;
 impl Ctx<'_> {
     /// Arms a timer. The deadline is always after the current time (ARCHITECTURE.md: the contract,
     /// 4).
-    pub(crate) fn arm(&mut self, kind: TimerKind, at: Time) {
+    pub(crate) fn arm(&mut self, kind: Timer, at: Time) {
         self.timers.arm(kind, at.max(self.now.next()));
     }
 
     /// Arms a timer for `delay` from now.
-    pub(crate) fn arm_in(&mut self, kind: TimerKind, delay: Duration) {
+    pub(crate) fn arm_in(&mut self, kind: Timer, delay: Duration) {
         self.arm(kind, self.now + delay);
     }
 
     /// Arms a timer unless it is armed already.
-    pub(crate) fn arm_if_idle(&mut self, kind: TimerKind, at: Time) {
+    pub(crate) fn arm_if_idle(&mut self, kind: Timer, at: Time) {
         self.timers.arm_if_idle(kind, at.max(self.now.next()));
     }
 
@@ -655,7 +655,7 @@ impl Ctx<'_> {
     fn watch_queue(&mut self, depth: usize) {
         if depth >= limits::QUEUE_DEPTH_WARNING {
             self.arm_if_idle(
-                TimerKind::QueueCheck,
+                Timer::QueueCheck,
                 self.now + self.config.serf.queue_check_interval,
             );
         }
@@ -679,7 +679,7 @@ impl Ctx<'_> {
             let next = self
                 .now
                 .next_on_grid(self.queues.gossip_phase, self.config.swim.gossip_interval);
-            self.arm_if_idle(TimerKind::Gossip, next);
+            self.arm_if_idle(Timer::Gossip, next);
         }
     }
 }

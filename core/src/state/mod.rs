@@ -12,4 +12,5 @@ pub(crate) mod reminders;
 pub(crate) mod snapshot_lines;
 #[cfg(feature = "record")]
 pub(crate) mod stable;
+pub(crate) mod timer;
 pub(crate) mod timers;

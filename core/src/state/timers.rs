@@ -9,6 +9,7 @@ use crate::base::slot_map::SlotMap;
 use crate::base::sorted::SortedMap;
 use crate::base::time::Time;
 use crate::base::types::Slot;
+use crate::state::timer::Timer;
 
 type Key = (Time, u64);
 
@@ -19,22 +20,22 @@ type Key = (Time, u64);
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Timers {
     /// Timers of kinds that exist once per node. Few are armed at a time, so a list is enough.
-    few: Vec<(Key, TimerKind)>,
+    few: Vec<(Key, Timer)>,
     /// Timers of numbered kinds, by activity and deadline. There may be thousands.
-    queues: [SortedMap<Key, TimerKind>; Activity::COUNT],
+    queues: [SortedMap<Key, Timer>; Activity::COUNT],
     numbered: Numbered,
     stalled: [bool; Activity::COUNT],
     insertions: u64,
     /// The earliest timer that is not stalled. Cached, because every input reads it and few change
     /// it.
-    first: Option<(Key, TimerKind)>,
+    first: Option<(Key, Timer)>,
 }
 
 /// The deadlines of the numbered timers. Only suspicions come in thousands.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Numbered {
     suspicions: SlotMap<Key>,
-    others: SortedMap<TimerKind, Key>,
+    others: SortedMap<Timer, Key>,
 }
 
 impl Numbered {
@@ -42,80 +43,80 @@ impl Numbered {
         self.suspicions.len().saturating_add(self.others.len())
     }
 
-    fn get(&self, kind: TimerKind) -> Option<Key> {
-        if let TimerKind::Suspicion(slot) = kind {
+    fn get(&self, timer: Timer) -> Option<Key> {
+        if let Timer::Suspicion(slot) = timer {
             return self.suspicions.get(slot).copied();
         }
-        self.others.get(&kind).copied()
+        self.others.get(&timer).copied()
     }
 
-    fn insert(&mut self, kind: TimerKind, key: Key) -> Option<Key> {
-        if let TimerKind::Suspicion(slot) = kind {
+    fn insert(&mut self, timer: Timer, key: Key) -> Option<Key> {
+        if let Timer::Suspicion(slot) = timer {
             return self.suspicions.insert(slot, key);
         }
-        self.others.insert(kind, key)
+        self.others.insert(timer, key)
     }
 
-    fn remove(&mut self, kind: TimerKind) -> Option<Key> {
-        if let TimerKind::Suspicion(slot) = kind {
+    fn remove(&mut self, timer: Timer) -> Option<Key> {
+        if let Timer::Suspicion(slot) = timer {
             return self.suspicions.remove(slot);
         }
-        self.others.remove(&kind)
+        self.others.remove(&timer)
     }
 }
 
 impl Timers {
-    /// Arms `kind` for `at`. Replaces an earlier deadline of the same kind.
-    pub(crate) fn arm(&mut self, kind: TimerKind, at: Time) {
+    /// Arms `timer` for `at`. Replaces an earlier deadline of the same kind.
+    pub(crate) fn arm(&mut self, timer: Timer, at: Time) {
         let key = (at, self.insertions);
         self.insertions = self.insertions.wrapping_add(1);
-        if kind.is_numbered() {
-            if let Some(before) = self.numbered.insert(kind, key) {
-                self.queue(kind.activity()).remove(&before);
+        if timer.is_numbered() {
+            if let Some(before) = self.numbered.insert(timer, key) {
+                self.queue(timer.activity()).remove(&before);
             }
-            self.queue(kind.activity()).insert(key, kind);
-        } else if let Some(place) = self.few.iter_mut().find(|(_, armed)| *armed == kind) {
+            self.queue(timer.activity()).insert(key, timer);
+        } else if let Some(place) = self.few.iter_mut().find(|(_, armed)| *armed == timer) {
             place.0 = key;
         } else {
-            self.few.push((key, kind));
+            self.few.push((key, timer));
         }
-        if self.first.is_some_and(|(_, first)| first == kind) {
+        if self.first.is_some_and(|(_, first)| first == timer) {
             self.first = self.find_first();
-        } else if !self.is_stalled(kind.activity())
+        } else if !self.is_stalled(timer.activity())
             && self.first.is_none_or(|(first, _)| key < first)
         {
-            self.first = Some((key, kind));
+            self.first = Some((key, timer));
         }
     }
 
-    /// Arms `kind` unless it is armed already.
-    pub(crate) fn arm_if_idle(&mut self, kind: TimerKind, at: Time) {
-        if self.deadline(kind).is_none() {
-            self.arm(kind, at);
+    /// Arms `timer` unless it is armed already.
+    pub(crate) fn arm_if_idle(&mut self, timer: Timer, at: Time) {
+        if self.deadline(timer).is_none() {
+            self.arm(timer, at);
         }
     }
 
-    /// Disarms `kind`. Does nothing if it is not armed.
-    pub(crate) fn disarm(&mut self, kind: TimerKind) {
-        if kind.is_numbered() {
-            let Some(key) = self.numbered.remove(kind) else {
+    /// Disarms `timer`. Does nothing if it is not armed.
+    pub(crate) fn disarm(&mut self, timer: Timer) {
+        if timer.is_numbered() {
+            let Some(key) = self.numbered.remove(timer) else {
                 return;
             };
-            self.queue(kind.activity()).remove(&key);
+            self.queue(timer.activity()).remove(&key);
         } else {
-            let Some(place) = self.few.iter().position(|&(_, armed)| armed == kind) else {
+            let Some(place) = self.few.iter().position(|&(_, armed)| armed == timer) else {
                 return;
             };
             self.few.swap_remove(place);
         }
-        if self.first.is_some_and(|(_, first)| first == kind) {
+        if self.first.is_some_and(|(_, first)| first == timer) {
             self.first = self.find_first();
         }
     }
 
-    /// Returns `true` if `kind` is armed.
-    pub(crate) fn is_armed(&self, kind: TimerKind) -> bool {
-        self.deadline(kind).is_some()
+    /// Returns `true` if `timer` is armed.
+    pub(crate) fn is_armed(&self, timer: Timer) -> bool {
+        self.deadline(timer).is_some()
     }
 
     /// Returns the members whose suspicions have an armed timer, in slot order.
@@ -123,23 +124,33 @@ impl Timers {
         self.numbered.suspicions.slots()
     }
 
-    /// Returns the deadline of `kind`, or `None` if it is not armed.
-    pub(crate) fn deadline(&self, kind: TimerKind) -> Option<Time> {
-        if kind.is_numbered() {
-            return self.numbered.get(kind).map(|(at, _)| at);
+    /// Returns the deadline of `timer`, or `None` if it is not armed.
+    pub(crate) fn deadline(&self, timer: Timer) -> Option<Time> {
+        if timer.is_numbered() {
+            return self.numbered.get(timer).map(|(at, _)| at);
         }
         self.few
             .iter()
-            .find(|&&(_, armed)| armed == kind)
+            .find(|&&(_, armed)| armed == timer)
             .map(|&((at, _), _)| at)
+    }
+
+    /// Same as [`Self::deadline`] for a timer's public name. It searches all timers.
+    pub(crate) fn deadline_of_kind(&self, kind: TimerKind) -> Option<Time> {
+        let few = self.few.iter().map(|(key, timer)| (key, timer));
+        let numbered = self.queues.iter().flat_map(SortedMap::iter);
+        let (&(at, _), _) = few
+            .chain(numbered)
+            .find(|(_, timer)| timer.kind() == kind)?;
+        Some(at)
     }
 
     /// Returns the earliest deadline that is not stalled.
     pub(crate) fn next(&self) -> Option<Deadline> {
-        self.first.map(|((at, _), kind)| Deadline {
+        self.first.map(|((at, _), timer)| Deadline {
             at,
-            why: kind,
-            activity: kind.activity(),
+            why: timer.kind(),
+            activity: timer.activity(),
         })
     }
 
@@ -149,13 +160,13 @@ impl Timers {
     }
 
     /// Removes and returns the earliest timer that is due at `now` and not stalled.
-    pub(crate) fn pop_due(&mut self, now: Time) -> Option<TimerKind> {
-        let ((at, _), kind) = self.first?;
+    pub(crate) fn pop_due(&mut self, now: Time) -> Option<Timer> {
+        let ((at, _), timer) = self.first?;
         if at > now {
             return None;
         }
-        self.disarm(kind);
-        Some(kind)
+        self.disarm(timer);
+        Some(timer)
     }
 
     /// Stalls the timers of `activity`. `Upkeep` cannot be stalled.
@@ -211,31 +222,31 @@ impl Timers {
         Ok(())
     }
 
-    fn find_first(&self) -> Option<(Key, TimerKind)> {
-        let mut first: Option<(&Key, &TimerKind)> = None;
-        for (key, kind) in &self.few {
-            if first.is_none_or(|(first, _)| key < first) && !self.is_stalled(kind.activity()) {
-                first = Some((key, kind));
+    fn find_first(&self) -> Option<(Key, Timer)> {
+        let mut first: Option<(&Key, &Timer)> = None;
+        for (key, timer) in &self.few {
+            if first.is_none_or(|(first, _)| key < first) && !self.is_stalled(timer.activity()) {
+                first = Some((key, timer));
             }
         }
         if self.numbered.len() > 0 {
             for (queue, &stalled) in self.queues.iter().zip(&self.stalled) {
-                if let Some((key, kind)) = queue.first_key_value()
+                if let Some((key, timer)) = queue.first_key_value()
                     && !stalled
                     && first.is_none_or(|(first, _)| key < first)
                 {
-                    first = Some((key, kind));
+                    first = Some((key, timer));
                 }
             }
         }
-        first.map(|(&key, &kind)| (key, kind))
+        first.map(|(&key, &timer)| (key, timer))
     }
 
     #[expect(
         clippy::indexing_slicing,
         reason = "Activity::index is below COUNT for every variant"
     )]
-    fn queue(&mut self, activity: Activity) -> &mut SortedMap<Key, TimerKind> {
+    fn queue(&mut self, activity: Activity) -> &mut SortedMap<Key, Timer> {
         &mut self.queues[activity.index()]
     }
 
@@ -259,40 +270,40 @@ mod tests {
     #[test]
     fn timers_fire_by_deadline_then_by_insertion() {
         let mut timers = Timers::default();
-        timers.arm(TimerKind::Gossip, at(5));
-        timers.arm(TimerKind::ProbeTick, at(5));
-        timers.arm(TimerKind::Reap, at(4));
-        assert_eq!(timers.pop_due(at(5)), Some(TimerKind::Reap));
-        assert_eq!(timers.pop_due(at(5)), Some(TimerKind::Gossip));
-        assert_eq!(timers.pop_due(at(5)), Some(TimerKind::ProbeTick));
+        timers.arm(Timer::Gossip, at(5));
+        timers.arm(Timer::ProbeTick, at(5));
+        timers.arm(Timer::Reap, at(4));
+        assert_eq!(timers.pop_due(at(5)), Some(Timer::Reap));
+        assert_eq!(timers.pop_due(at(5)), Some(Timer::Gossip));
+        assert_eq!(timers.pop_due(at(5)), Some(Timer::ProbeTick));
         assert_eq!(timers.pop_due(at(5)), None);
     }
 
     #[test]
     fn arming_again_moves_the_deadline() {
         let mut timers = Timers::default();
-        timers.arm(TimerKind::Gossip, at(5));
-        timers.arm(TimerKind::Gossip, at(9));
+        timers.arm(Timer::Gossip, at(5));
+        timers.arm(Timer::Gossip, at(9));
         assert_eq!(timers.pop_due(at(8)), None);
         assert_eq!(timers.len(), 1);
-        timers.arm_if_idle(TimerKind::Gossip, at(1));
-        assert_eq!(timers.deadline(TimerKind::Gossip), Some(at(9)));
+        timers.arm_if_idle(Timer::Gossip, at(1));
+        assert_eq!(timers.deadline(Timer::Gossip), Some(at(9)));
     }
 
     #[test]
     fn a_stalled_activity_holds_its_timers_and_no_others() {
         let mut timers = Timers::default();
-        timers.arm(TimerKind::ProbeDeadline, at(1));
-        timers.arm(TimerKind::Suspicion(Slot(3)), at(2));
+        timers.arm(Timer::ProbeDeadline, at(1));
+        timers.arm(Timer::Suspicion(Slot(3)), at(2));
         timers.stall(Activity::Probe);
         timers.stall(Activity::Upkeep);
         assert_eq!(
             timers.next().map(|next| next.why),
             Some(TimerKind::Suspicion(Slot(3)))
         );
-        assert_eq!(timers.pop_due(at(9)), Some(TimerKind::Suspicion(Slot(3))));
+        assert_eq!(timers.pop_due(at(9)), Some(Timer::Suspicion(Slot(3))));
         assert_eq!(timers.pop_due(at(9)), None);
         timers.resume(Activity::Probe);
-        assert_eq!(timers.pop_due(at(9)), Some(TimerKind::ProbeDeadline));
+        assert_eq!(timers.pop_due(at(9)), Some(Timer::ProbeDeadline));
     }
 }

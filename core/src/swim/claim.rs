@@ -14,7 +14,6 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::deadline::TimerKind;
 use crate::api::log::Log;
 use crate::api::why::Cause;
 use crate::base::limits;
@@ -23,6 +22,7 @@ use crate::base::types::{GossipAddr, Incarnation, SeqNo, Slot};
 use crate::state::ctx::{Ctx, To};
 use crate::state::evidence::TROUBLE_KEPT;
 use crate::state::queues::{BroadcastKey, BroadcastKind};
+use crate::state::timer::Timer;
 use crate::state::timers::Timers;
 use crate::swim::pings::{Asked, ping};
 use crate::swim::shared::{Shared, SwimEvent};
@@ -112,10 +112,7 @@ impl Claims {
             self.end(shared, slot);
         }
         let may_ask = self.may_ask(ctx, is_me, addr);
-        let remembered_until = ctx
-            .timers
-            .deadline(TimerKind::Claim(slot))
-            .unwrap_or(ctx.now);
+        let remembered_until = ctx.timers.deadline(Timer::Claim(slot)).unwrap_or(ctx.now);
         let refusal_is_old = remembered_until.since(ctx.now)
             <= ctx.config.swim.probe_interval * (REMEMBERED_FOR - 1);
         match self.claims.get_mut(&slot) {
@@ -177,7 +174,7 @@ impl Claims {
 
     /// Checks that each claim ends.
     pub(super) fn check(&self, timers: &Timers) -> Result<(), alloc::string::String> {
-        let is_endless = |slot: &&Slot| !timers.is_armed(TimerKind::Claim(**slot));
+        let is_endless = |slot: &&Slot| !timers.is_armed(Timer::Claim(**slot));
         match self.claims.keys().find(is_endless) {
             Some(slot) => Err(alloc::format!(
                 "the claim to the name in {slot:?} has no timer"
@@ -230,7 +227,7 @@ impl Claims {
         let again = ctx.now + ctx.config.swim.probe_interval / PINGS as u32;
         Some(match &claim.step {
             Step::Asking(sent) if count(sent, Asked::Claimed(slot)) < PINGS => {
-                ctx.arm(TimerKind::Claim(slot), again);
+                ctx.arm(Timer::Claim(slot), again);
                 let asks_claimant = !is_me && !claim.is_there;
                 let old = if is_me { theirs } else { known_at };
                 self.ping(ctx, shared, slot, old, Asked::Claimed(slot));
@@ -250,7 +247,7 @@ impl Claims {
                     self.settle(ctx, shared, slot, Step::Ignored, remembered);
                     return None;
                 }
-                ctx.arm(TimerKind::Claim(slot), again);
+                ctx.arm(Timer::Claim(slot), again);
                 self.ping(ctx, shared, slot, theirs, Asked::Claimant(slot));
                 return None;
             }
@@ -330,7 +327,7 @@ impl Claims {
         step: Step,
         wait: Duration,
     ) {
-        ctx.arm_in(TimerKind::Claim(slot), wait);
+        ctx.arm_in(Timer::Claim(slot), wait);
         if let Some(claim) = self.claims.get_mut(&slot) {
             claim
                 .pings()

@@ -7,7 +7,6 @@ use core::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::api::command::ExchangeError;
-use crate::api::deadline::{SwimTimer, TimerKind};
 use crate::api::io::Activity;
 use crate::api::measurement::Measurement;
 use crate::base::rng::Purpose;
@@ -17,6 +16,7 @@ use crate::base::types::{Incarnation, Meta, SeqNo, Slot};
 use crate::state::broadcasts::Waiter;
 use crate::state::ctx::{Ctx, To};
 use crate::state::members::{Draw, Member, Table};
+use crate::state::timer::{SwimTimer, Timer};
 use crate::state::timers::Timers;
 use crate::wire::{Alive, Message, NodeState, Ping, SwimState};
 
@@ -286,7 +286,7 @@ impl Swim {
     pub(crate) fn check(&self, table: &Table, timers: &Timers) -> Result<(), String> {
         self.rules.check(&self.shared, table, timers)?;
         self.shared.pings.check(timers)?;
-        if self.probe.is_running() != timers.is_armed(TimerKind::ProbeDeadline) {
+        if self.probe.is_running() != timers.is_armed(Timer::ProbeDeadline) {
             return Err("probe state and its deadline timer are inconsistent".into());
         }
         self.shared.streams.check(timers)

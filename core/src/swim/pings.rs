@@ -7,7 +7,6 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::config::{NackTiming, SwimConfig};
-use crate::api::deadline::TimerKind;
 use crate::api::io::Activity;
 use crate::base::limits;
 use crate::base::rng::Purpose;
@@ -15,6 +14,7 @@ use crate::base::sorted::SortedMap;
 use crate::base::time::scaled;
 use crate::base::types::{GossipAddr, Name, SeqNo, Slot};
 use crate::state::ctx::{Ctx, Piggyback, To};
+use crate::state::timer::Timer;
 use crate::state::timers::Timers;
 use crate::wire::{Ack, IndirectPing, Message, Ping, ReplyTo};
 
@@ -186,10 +186,10 @@ impl Pings {
             },
         );
         if ask.nack {
-            ctx.arm_in(TimerKind::RelayNack(seq), nack_delay(&ctx.config.swim));
+            ctx.arm_in(Timer::RelayNack(seq), nack_delay(&ctx.config.swim));
         }
         // An ack after the nack is still forwarded, because it counts for the originator (U-01).
-        ctx.arm_in(TimerKind::RelayEnd(seq), ctx.config.swim.probe_interval);
+        ctx.arm_in(Timer::RelayEnd(seq), ctx.config.swim.probe_interval);
         let ping = Message::Ping(ping(ctx, seq, &ask.node));
         // No broadcasts are added, because the target may be gone and they would be lost.
         let to = ctx.to_named(&ask.node, target);
@@ -199,8 +199,8 @@ impl Pings {
     /// Forwards an ack without its payload to the originator of an indirect ping.
     pub(super) fn forward_ack(&mut self, ctx: &mut Ctx<'_>, seq: SeqNo) {
         if let Some(relay) = self.relays.remove(&seq) {
-            ctx.timers.disarm(TimerKind::RelayNack(seq));
-            ctx.timers.disarm(TimerKind::RelayEnd(seq));
+            ctx.timers.disarm(Timer::RelayNack(seq));
+            ctx.timers.disarm(Timer::RelayEnd(seq));
             let ack = Message::Ack(Ack {
                 seq: relay.seq,
                 coordinate: None,
@@ -227,13 +227,13 @@ impl Pings {
 
     pub(super) fn end_relay(&mut self, ctx: &mut Ctx<'_>, seq: SeqNo) {
         self.relays.remove(&seq);
-        ctx.timers.disarm(TimerKind::RelayNack(seq));
+        ctx.timers.disarm(Timer::RelayNack(seq));
     }
 
     /// Checks that each ping for others ends.
     pub(super) fn check(&self, timers: &Timers) -> Result<(), alloc::string::String> {
         for seq in self.relays.keys() {
-            if !timers.is_armed(TimerKind::RelayEnd(*seq)) {
+            if !timers.is_armed(Timer::RelayEnd(*seq)) {
                 return Err(alloc::format!("relay {} has no end", seq.0));
             }
         }

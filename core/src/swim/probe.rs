@@ -7,7 +7,6 @@ use core::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::api::config::{NackTiming, SwimConfig};
-use crate::api::deadline::TimerKind;
 use crate::api::io::{Activity, StreamId};
 use crate::api::log::Log;
 use crate::api::measurement::Measurement;
@@ -18,6 +17,7 @@ use crate::base::time::Time;
 use crate::base::types::{Incarnation, SeqNo, Slot};
 use crate::state::ctx::{Ctx, Piggyback, To};
 use crate::state::members::Member;
+use crate::state::timer::Timer;
 use crate::swim::pings::{nack_delay, ping, source};
 use crate::swim::rules::Rules;
 use crate::swim::shared::Shared;
@@ -101,7 +101,7 @@ impl Probe {
         if ctx.table.probe_order.count() == 0 {
             return;
         }
-        ctx.arm(TimerKind::ProbeTick, shared.next_probe(ctx));
+        ctx.arm(Timer::ProbeTick, shared.next_probe(ctx));
         shared.learn_from_roll_call(ctx);
         if self.run.is_some() {
             self.pending = true;
@@ -170,8 +170,8 @@ impl Probe {
             ctx.measure(Measurement::DegradedProbe);
         }
         let ping = Message::Ping(ping(ctx, seq, &identity.name));
-        ctx.arm_in(TimerKind::ProbeTimeout, timeout);
-        ctx.arm(TimerKind::ProbeDeadline, deadline);
+        ctx.arm_in(Timer::ProbeTimeout, timeout);
+        ctx.arm(Timer::ProbeDeadline, deadline);
         if let Some(suspicion) = suspicion.or_else(|| rules.stopping().announcement(ctx, slot)) {
             // The agent there may have been replaced by one that does not understand the native
             // encoding.
@@ -222,7 +222,7 @@ impl Probe {
         let Some(run) = self.run.as_mut().filter(|run| run.stage == Stage::Direct) else {
             return;
         };
-        ctx.timers.disarm(TimerKind::ProbeTimeout);
+        ctx.timers.disarm(Timer::ProbeTimeout);
         ctx.log(Log::PingFailed(run.identity.name.clone()));
         shared.pings.count_probe(ctx, run.slot, false);
         let (target, seq, deadline) = (run.slot, run.seq, run.deadline);
@@ -416,8 +416,8 @@ impl Probe {
             return;
         };
         ctx.measure(Measurement::Probe(ctx.now.since(run.sent_at)));
-        ctx.timers.disarm(TimerKind::ProbeTimeout);
-        ctx.timers.disarm(TimerKind::ProbeDeadline);
+        ctx.timers.disarm(Timer::ProbeTimeout);
+        ctx.timers.disarm(Timer::ProbeDeadline);
         if let Some(stream) = run.stream {
             shared.streams.abort(ctx, stream);
         }

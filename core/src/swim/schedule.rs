@@ -5,7 +5,6 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::command::ExchangeError;
-use crate::api::deadline::TimerKind;
 use crate::api::log::Log;
 use crate::base::rng::Purpose;
 use crate::base::scale;
@@ -13,6 +12,7 @@ use crate::base::time::{Time, nanos};
 use crate::base::types::{Incarnation, Slot};
 use crate::state::ctx::Ctx;
 use crate::state::members::Member;
+use crate::state::timer::Timer;
 use crate::swim::exchange::{Exchange, ExchangeKind};
 use crate::swim::stream::Streams;
 use crate::swim::trust::is_far;
@@ -52,7 +52,7 @@ impl Schedule {
     pub(super) fn begin(&mut self, ctx: &mut Ctx<'_>) {
         if ctx.table.has_live_others()
             && !ctx.config.swim.push_pull_interval.is_zero()
-            && !ctx.timers.is_armed(TimerKind::PushPull)
+            && !ctx.timers.is_armed(Timer::PushPull)
         {
             // An early push/pull is cheap only in the native encoding, because digests are compared
             // first.
@@ -62,7 +62,7 @@ impl Schedule {
             } else {
                 self.staggered(ctx)
             };
-            ctx.arm_in(TimerKind::PushPull, first);
+            ctx.arm_in(Timer::PushPull, first);
         }
     }
 
@@ -129,7 +129,7 @@ impl Schedule {
         let soon = ctx.now + delay;
         if is_earlier(ctx, soon) {
             self.settling = true;
-            ctx.arm(TimerKind::PushPull, soon);
+            ctx.arm(Timer::PushPull, soon);
         }
     }
 
@@ -191,7 +191,7 @@ impl Schedule {
             } else {
                 self.interval(ctx)
             };
-            ctx.arm_in(TimerKind::PushPull, next);
+            ctx.arm_in(Timer::PushPull, next);
         }
     }
 
@@ -212,6 +212,6 @@ impl Schedule {
 
 /// Returns `true` if a push/pull is scheduled, and `at` is before it.
 fn is_earlier(ctx: &Ctx<'_>, at: Time) -> bool {
-    let due = ctx.timers.deadline(TimerKind::PushPull);
+    let due = ctx.timers.deadline(Timer::PushPull);
     due.is_some_and(|due| at < due)
 }

@@ -6,13 +6,13 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::deadline::TimerKind;
 use crate::api::io::Activity;
 use crate::base::limits;
 use crate::base::rng::{Purpose, Rng};
 use crate::base::time::{Time, nanos};
 use crate::base::types::{GossipAddr, Name, SeqNo, Slot};
 use crate::state::ctx::{Ctx, To};
+use crate::state::timer::Timer;
 use crate::swim::awareness::Awareness;
 use crate::swim::pings::{Asked, Pings, ping};
 use crate::swim::relays::RelayCache;
@@ -86,7 +86,7 @@ impl Shared {
     /// Arms the timers for probes, push/pull and gossip, each only if it has something to do.
     pub(super) fn arm_periodic(&mut self, ctx: &mut Ctx<'_>) {
         if ctx.table.probe_order.count() > 0 {
-            ctx.arm_if_idle(TimerKind::ProbeTick, self.next_probe(ctx));
+            ctx.arm_if_idle(Timer::ProbeTick, self.next_probe(ctx));
         }
         self.schedule.begin(ctx);
         ctx.arm_gossip();

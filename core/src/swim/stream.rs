@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::command::ExchangeError;
 use crate::api::config::Wire;
-use crate::api::deadline::TimerKind;
 use crate::api::io::{Activity, Output, StreamAction, StreamError, StreamEvent, StreamId};
 use crate::api::log::Log;
 use crate::base::lamport::LamportTime;
@@ -21,6 +20,7 @@ use crate::base::token_bucket::TokenBucket;
 use crate::state::ctx::Ctx;
 use crate::state::evidence::Tcp;
 use crate::state::junk::network;
+use crate::state::timer::Timer;
 use crate::state::timers::Timers;
 use crate::swim::exchange::{Exchange, ExchangeKind, Outcome, StreamStep};
 use crate::wire::memberlist::Progress;
@@ -239,7 +239,7 @@ impl Streams {
             Role::Inbound | Role::Ping(_) | Role::Check(_) | Role::Transfer => ctx.opening(),
         };
         self.open.insert(id, Stream::new(to, role, encoding));
-        ctx.arm(TimerKind::Stream(id), deadline);
+        ctx.arm(Timer::Stream(id), deadline);
         act(ctx, activity, id, StreamAction::Connect(to));
         Some(id)
     }
@@ -310,7 +310,7 @@ impl Streams {
         ctx.log(Log::StreamFrom(from));
         self.open
             .insert(id, Stream::new(from, Role::Inbound, Encoding::default()));
-        ctx.arm_in(TimerKind::Stream(id), ctx.config.swim.stream_timeout);
+        ctx.arm_in(Timer::Stream(id), ctx.config.swim.stream_timeout);
     }
 
     fn connected(&mut self, ctx: &mut Ctx<'_>, id: StreamId) -> StreamStep {
@@ -323,7 +323,7 @@ impl Streams {
             Role::Transfer => StreamStep::Transfer(id),
             Role::Exchange(exchange) => {
                 if exchange.kind.connect_intervals().is_some() {
-                    ctx.arm_in(TimerKind::Stream(id), ctx.config.swim.stream_timeout);
+                    ctx.arm_in(Timer::Stream(id), ctx.config.swim.stream_timeout);
                 }
                 StreamStep::Begin(id, *exchange)
             }
@@ -357,7 +357,7 @@ impl Streams {
         let is_uploading = matches!(stream.role, Role::Inbound)
             && timeouts_for(before) < timeouts_for(before.saturating_add(bytes.len()));
         if is_uploading || matches!(stream.role, Role::Transfer) {
-            ctx.arm_in(TimerKind::Stream(id), ctx.config.swim.stream_timeout);
+            ctx.arm_in(Timer::Stream(id), ctx.config.swim.stream_timeout);
         }
         stream.received.push(bytes);
         self.held = self.held.saturating_add(bytes.len());
@@ -483,7 +483,7 @@ impl Streams {
     pub(crate) fn send_request(&mut self, ctx: &mut Ctx<'_>, id: StreamId, request: Box<[u8]>) {
         let timeout = ctx.config.swim.stream_timeout;
         ctx.arm_in(
-            TimerKind::Stream(id),
+            Timer::Stream(id),
             timeout.saturating_mul(timeouts_for(request.len())),
         );
         self.send(ctx, id, &StreamMessage::User(request));
@@ -608,7 +608,7 @@ impl Streams {
 
     fn forget(&mut self, ctx: &mut Ctx<'_>, id: StreamId) -> Option<Stream> {
         let stream = self.open.remove(&id)?;
-        ctx.timers.disarm(TimerKind::Stream(id));
+        ctx.timers.disarm(Timer::Stream(id));
         self.held = self.held.saturating_sub(stream.received.len());
         Some(stream)
     }
@@ -677,7 +677,7 @@ impl Streams {
         match self
             .open
             .keys()
-            .find(|&&id| !timers.is_armed(TimerKind::Stream(id)))
+            .find(|&&id| !timers.is_armed(Timer::Stream(id)))
         {
             Some(id) => Err(alloc::format!("stream {} has no deadline", id.0)),
             None => Ok(()),

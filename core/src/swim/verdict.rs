@@ -23,7 +23,6 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::config::Lifeguard;
-use crate::api::deadline::TimerKind;
 use crate::api::io::Activity;
 use crate::api::log::Log;
 use crate::api::measurement::Measurement;
@@ -35,6 +34,7 @@ use crate::base::types::{SeqNo, Slot};
 use crate::state::ctx::{Ctx, To};
 use crate::state::members::{Member, Table};
 use crate::state::queues::{BroadcastKey, BroadcastKind};
+use crate::state::timer::Timer;
 use crate::state::timers::Timers;
 use crate::swim::exchange::ExchangeKind;
 use crate::swim::pings::{Asked, Pings, reply_to};
@@ -240,7 +240,7 @@ impl Suspects {
 
     pub(super) fn end(&mut self, ctx: &mut Ctx<'_>, pings: &mut Pings, slot: Slot) {
         if let Some(suspicion) = self.0.remove(slot) {
-            ctx.timers.disarm(TimerKind::Suspicion(slot));
+            ctx.timers.disarm(Timer::Suspicion(slot));
             suspicion.pings().for_each(|seq| pings.end(seq));
         }
     }
@@ -473,7 +473,7 @@ fn time_suspicion(ctx: &mut Ctx<'_>, slot: Slot, suspicion: &Suspicion) {
     } else {
         suspicion.deadline()
     };
-    ctx.arm(TimerKind::Suspicion(slot), step);
+    ctx.arm(Timer::Suspicion(slot), step);
     if let Some(member) = ctx.table.entry_mut(slot) {
         member.enough_accusers = suspicion.is_confirmed();
     }

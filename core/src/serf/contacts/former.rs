@@ -14,7 +14,6 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::command::ExchangeError;
-use crate::api::deadline::TimerKind;
 use crate::api::log::Log;
 use crate::base::limits;
 use crate::base::rng::Purpose;
@@ -23,6 +22,7 @@ use crate::base::types::{GossipAddr, Name};
 use crate::formats::snapshot::{Notice, Parsed};
 use crate::serf::contacts::join::jitter;
 use crate::state::ctx::Ctx;
+use crate::state::timer::Timer;
 use crate::swim::{ExchangeKind, Swim};
 
 /// Number of times that the delay between rounds doubles: 30 s, then 1, 2, 4 and 8 minutes, with
@@ -186,7 +186,7 @@ impl FormerMembers {
         let wait = wait.saturating_add(jitter(ctx, wait / 2));
         self.rounds = self.rounds.saturating_add(1);
         ctx.log(Log::SnapshotRejoinFailed(Some(wait)));
-        ctx.arm_in(TimerKind::SnapshotJoin, wait);
+        ctx.arm_in(Timer::SnapshotJoin, wait);
     }
 
     /// Handles the end of an exchange with a former member. One response is enough.

@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::command::{CommandError, ExchangeError, JoinError, Reply};
 use crate::api::config::RetryJoin;
-use crate::api::deadline::TimerKind;
 use crate::api::event::{Event, ShutdownReason};
 use crate::api::io::{Host, Output, RequestId, ResolveError, ResolveId};
 use crate::api::log::Log;
@@ -27,6 +26,7 @@ use crate::serf::contacts::seeds::{Ports, Seeds};
 use crate::serf::intent::announce_join;
 use crate::serf::reply;
 use crate::state::ctx::Ctx;
+use crate::state::timer::Timer;
 use crate::swim::{ExchangeKind, Swim};
 
 /// The queue of joins. The first one is in progress.
@@ -469,11 +469,11 @@ impl Contacts {
         let latest = ctx.now + interval.saturating_add(spread);
         if ctx
             .timers
-            .deadline(TimerKind::RetryJoin)
+            .deadline(Timer::RetryJoin)
             .is_none_or(|at| at > latest)
         {
             let jitter = jitter(ctx, spread);
-            ctx.arm_in(TimerKind::RetryJoin, interval.saturating_add(jitter));
+            ctx.arm_in(Timer::RetryJoin, interval.saturating_add(jitter));
         }
     }
 
@@ -497,7 +497,7 @@ impl Contacts {
         if self.joins.standing {
             return self.arm_seeds(ctx);
         }
-        ctx.arm_if_idle(TimerKind::RetryJoin, ctx.now + interval);
+        ctx.arm_if_idle(Timer::RetryJoin, ctx.now + interval);
     }
 
     /// Returns the retry-join targets if they were tried, and no name server knows an address of any.
@@ -523,7 +523,7 @@ impl Contacts {
     /// Returns `true` if another attempt to join the retry-join targets is under way or will
     /// follow.
     pub(super) fn retries_join(&self, ctx: &Ctx<'_>) -> bool {
-        self.joins.is_busy() || ctx.timers.is_armed(TimerKind::RetryJoin)
+        self.joins.is_busy() || ctx.timers.is_armed(Timer::RetryJoin)
     }
 
     /// Schedules the next attempt to reach the retry-join targets. A retry limit of N allows N + 1
@@ -554,7 +554,7 @@ impl Contacts {
         if self.joins.standing {
             let jitter = jitter(ctx, interval);
             ctx.log(Log::RetryJoinFailed(errors, interval + jitter));
-            return ctx.arm_in(TimerKind::RetryJoin, interval + jitter);
+            return ctx.arm_in(Timer::RetryJoin, interval + jitter);
         }
         self.joins.retries = self.joins.retries.saturating_add(1);
         if max > 0 && self.joins.retries > max {
@@ -562,7 +562,7 @@ impl Contacts {
             ctx.emit(Event::Shutdown(ShutdownReason::RetryJoinExhausted));
         } else {
             ctx.log(Log::RetryJoinFailed(errors, interval));
-            ctx.arm_in(TimerKind::RetryJoin, interval);
+            ctx.arm_in(Timer::RetryJoin, interval);
         }
     }
 }

@@ -3,12 +3,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::deadline::TimerKind;
 use crate::api::event::Status;
 use crate::api::log::Log;
 use crate::base::types::{GossipAddr, Name, Slot};
 use crate::formats::snapshot::Parsed;
 use crate::state::ctx::Ctx;
+use crate::state::timer::Timer;
 use crate::swim::Swim;
 
 mod departures;
@@ -43,7 +43,7 @@ impl Contacts {
         bind_port: Option<u16>,
     ) -> Self {
         if ctx.config.serf.retry_join.is_some() {
-            ctx.arm(TimerKind::RetryJoin, ctx.now);
+            ctx.arm(Timer::RetryJoin, ctx.now);
         }
         Self {
             joins: Joins::new(bind_port),
@@ -72,8 +72,8 @@ impl Contacts {
 
     /// Stops all joins to come, because this node leaves.
     pub(super) fn pause(ctx: &mut Ctx<'_>) {
-        ctx.timers.disarm(TimerKind::RetryJoin);
-        ctx.timers.disarm(TimerKind::SnapshotJoin);
+        ctx.timers.disarm(Timer::RetryJoin);
+        ctx.timers.disarm(Timer::SnapshotJoin);
     }
 
     /// Handles a member that joined or came back. Returns `true` if its agent was believed to run
@@ -172,7 +172,7 @@ impl Contacts {
         self.joins.resume(has_joined);
         self.former = FormerMembers::resumed(former);
         if !self.former.is_empty() {
-            ctx.arm(TimerKind::SnapshotJoin, ctx.now);
+            ctx.arm(Timer::SnapshotJoin, ctx.now);
         }
         self.arm_reconnect(ctx);
     }

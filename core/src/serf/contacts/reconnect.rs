@@ -22,7 +22,6 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::command::ExchangeError;
-use crate::api::deadline::TimerKind;
 use crate::api::event::Status;
 use crate::api::io::StreamError;
 use crate::api::log::Log;
@@ -34,6 +33,7 @@ use crate::serf::contacts::Contacts;
 use crate::state::ctx::Ctx;
 use crate::state::members::{Member, Table};
 use crate::state::reminders::Reminders;
+use crate::state::timer::Timer;
 use crate::swim::{ExchangeKind, Swim, phase};
 
 /// Number of pings per `reconnect_interval`. The default of 30 s gives one ping every 3 s.
@@ -121,7 +121,7 @@ impl Contacts {
     /// Arms the timer for the next try if there is an absent address.
     pub(in crate::serf) fn arm_reconnect(&self, ctx: &mut Ctx<'_>) {
         let interval = ping_interval(ctx);
-        if interval.is_zero() || !ctx.is_member() || ctx.timers.is_armed(TimerKind::Reconnect) {
+        if interval.is_zero() || !ctx.is_member() || ctx.timers.is_armed(Timer::Reconnect) {
             return;
         }
         let is_idle =
@@ -132,7 +132,7 @@ impl Contacts {
                 .is_empty()
         {
             ctx.arm(
-                TimerKind::Reconnect,
+                Timer::Reconnect,
                 ctx.now.next_on_grid(self.reconnects.phase, interval),
             );
         }
@@ -316,8 +316,8 @@ impl Contacts {
                 absent.log(ctx, &self.reconnects.refused);
             }
             if absent.name.is_none() && self.awaits_join(ctx) {
-                if ctx.timers.is_armed(TimerKind::RetryJoin) {
-                    ctx.arm(TimerKind::RetryJoin, ctx.now);
+                if ctx.timers.is_armed(Timer::RetryJoin) {
+                    ctx.arm(Timer::RetryJoin, ctx.now);
                 }
                 return;
             }

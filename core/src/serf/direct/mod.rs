@@ -19,7 +19,6 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::deadline::TimerKind;
 use crate::api::io::Activity;
 use crate::base::limits;
 use crate::base::time::Time;
@@ -27,6 +26,7 @@ use crate::base::types::{Name, SeqNo, Slot};
 use crate::serf::events::EventLog;
 use crate::serf::transfers::{Job, Transfers};
 use crate::state::ctx::Ctx;
+use crate::state::timer::Timer;
 use crate::swim::Swim;
 use crate::wire::{Encoding, Message, SerfMessage, UserEvent};
 
@@ -214,7 +214,7 @@ impl Direct {
     /// Sends the next datagrams of each lane, and arms the timer for the rest.
     pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, log: &EventLog) {
         // The timer is only overdue while the driver cannot send.
-        let armed = ctx.timers.deadline(TimerKind::DIRECT_SEND);
+        let armed = ctx.timers.deadline(Timer::DirectSend);
         if armed.is_some_and(|at| at <= ctx.now) {
             return;
         }
@@ -228,8 +228,8 @@ impl Direct {
         let times = [queries, polls, events, self.push.advance(ctx, swim, log)];
         match times.into_iter().flatten().min() {
             next if next == armed => (),
-            Some(at) => ctx.arm(TimerKind::DIRECT_SEND, at),
-            None => ctx.timers.disarm(TimerKind::DIRECT_SEND),
+            Some(at) => ctx.arm(Timer::DirectSend, at),
+            None => ctx.timers.disarm(Timer::DirectSend),
         }
     }
 

@@ -18,7 +18,6 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::config::Wire;
-use crate::api::deadline::TimerKind;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::rng::Purpose;
@@ -30,6 +29,7 @@ use crate::serf::events::log::{END, EventLog};
 use crate::serf::transfers::{Job, Transfers};
 use crate::state::ctx::Ctx;
 use crate::state::members::Member;
+use crate::state::timer::Timer;
 use crate::swim::{ExchangeKind, Streams};
 
 /// Rounds after each cause. They outlast a partition that is too short for a suspicion.
@@ -100,7 +100,7 @@ impl CatchUp {
         self.bytes = self.bytes.saturating_add(bytes);
         if self.bytes >= ROUND_BYTES && self.rounds > 0 {
             self.bytes = 0;
-            ctx.arm(TimerKind::CATCH_UP, ctx.now);
+            ctx.arm(Timer::CatchUp, ctx.now);
         }
     }
 
@@ -121,7 +121,7 @@ impl CatchUp {
         {
             self.floor.0 = log.floor();
             self.end_round(log);
-            ctx.arm_in(TimerKind::CATCH_UP, ctx.config.swim.probe_interval);
+            ctx.arm_in(Timer::CatchUp, ctx.config.swim.probe_interval);
         }
     }
 
@@ -168,9 +168,9 @@ impl CatchUp {
         }
         let interval = ctx.config.swim.probe_interval;
         if self.rounds > 0 {
-            ctx.arm_in(TimerKind::CATCH_UP, interval);
+            ctx.arm_in(Timer::CatchUp, interval);
         } else if log.expiry().is_some() {
-            ctx.arm_in(TimerKind::CATCH_UP, interval.saturating_mul(SLOW_ROUND));
+            ctx.arm_in(Timer::CatchUp, interval.saturating_mul(SLOW_ROUND));
         }
     }
 

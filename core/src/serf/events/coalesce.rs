@@ -8,7 +8,6 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::deadline::TimerKind;
 use crate::api::event::Event;
 use crate::api::open::Note;
 use crate::base::compact_sort::CompactSort as _;
@@ -18,6 +17,7 @@ use crate::base::sorted::SortedMap;
 use crate::formats::snapshot::Line;
 use crate::serf::events::log::{EventLog, Logged};
 use crate::state::ctx::Ctx;
+use crate::state::timer::Timer;
 use crate::wire::UserEvent;
 
 /// The open coalescing window. It has the same durations as that of member events.
@@ -38,8 +38,8 @@ impl Coalescer {
         let is_outdated = log.is_outdated(&event);
         let event = UserEvent::from(event);
         if event.coalesce {
-            ctx.arm_if_idle(TimerKind::UserCoalescePeriod, ctx.now + windows.period);
-            ctx.arm_in(TimerKind::UserCoalesceQuiet, windows.quiet);
+            ctx.arm_if_idle(Timer::UserCoalescePeriod, ctx.now + windows.period);
+            ctx.arm_in(Timer::UserCoalesceQuiet, windows.quiet);
         }
         if is_outdated {
             return ctx.notes.push(Note::Coalesced(event.name, event.ltime));
@@ -74,8 +74,8 @@ impl Coalescer {
 
     /// Closes the window and emits its events, sorted by Lamport time and then by name.
     pub(super) fn flush(&mut self, ctx: &mut Ctx<'_>) {
-        ctx.timers.disarm(TimerKind::UserCoalescePeriod);
-        ctx.timers.disarm(TimerKind::UserCoalesceQuiet);
+        ctx.timers.disarm(Timer::UserCoalescePeriod);
+        ctx.timers.disarm(Timer::UserCoalesceQuiet);
         let mut events = Vec::from_iter(core::mem::take(self).held.into_values().flatten());
         events.compact_sort_by_key(|event| event.ltime);
         for event in events {

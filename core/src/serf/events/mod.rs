@@ -30,7 +30,6 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::command::{CommandError, Reply};
-use crate::api::deadline::TimerKind;
 use crate::api::io::RequestId;
 use crate::api::log::Log;
 use crate::api::open::{Loss, Note};
@@ -49,6 +48,7 @@ use crate::serf::transfers::Transfers;
 use crate::state::ctx::Ctx;
 #[cfg(feature = "record")]
 use crate::state::stable::{StableEvent, StableSeen};
+use crate::state::timer::Timer;
 use crate::swim::Streams;
 use crate::wire::{EventsAt, SerfMessage, UserEvent, memberlist};
 
@@ -273,12 +273,9 @@ impl UserEvents {
         let times = [hold_at, release_at, expiry, report_at, ask_at];
         // A timer that is too early does no harm, and under load the expiry moves all the time.
         if let Some(at) = times.into_iter().flatten().min()
-            && ctx
-                .timers
-                .deadline(TimerKind::EVENTS)
-                .is_none_or(|it| at < it)
+            && ctx.timers.deadline(Timer::Events).is_none_or(|it| at < it)
         {
-            ctx.arm(TimerKind::EVENTS, at);
+            ctx.arm(Timer::Events, at);
         }
     }
 

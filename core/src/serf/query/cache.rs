@@ -5,12 +5,12 @@ use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::deadline::TimerKind;
 use crate::api::event::QueryKey;
 use crate::base::limits;
 use crate::base::sorted::SortedMap;
 use crate::base::time::Time;
 use crate::state::ctx::Ctx;
+use crate::state::timer::Timer;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Cache {
@@ -46,9 +46,9 @@ impl Cache {
             fetches: 0,
         };
         self.responses.insert(key, cached);
-        let armed = ctx.timers.deadline(TimerKind::RESPONSES_END);
+        let armed = ctx.timers.deadline(Timer::ResponsesEnd);
         if armed.is_none_or(|at| until < at) {
-            ctx.arm(TimerKind::RESPONSES_END, until);
+            ctx.arm(Timer::ResponsesEnd, until);
         }
     }
 
@@ -67,7 +67,7 @@ impl Cache {
     pub(super) fn expire(&mut self, ctx: &mut Ctx<'_>) {
         self.responses.retain(|_, cached| cached.until > ctx.now);
         if let Some(next) = self.responses.values().map(|cached| cached.until).min() {
-            ctx.arm(TimerKind::RESPONSES_END, next);
+            ctx.arm(Timer::ResponsesEnd, next);
         }
     }
 

@@ -14,7 +14,6 @@ use super::internal;
 use super::key_payload::{self, KeyAnswer};
 use super::{Asker, Origin, Queries, default_timeout};
 use crate::api::command::{CommandError, KeyOutcome, KeyRequest, Reply};
-use crate::api::deadline::TimerKind;
 use crate::api::io::{Persist, PersistError, PersistId, RequestId};
 use crate::api::log::Log;
 use crate::base::limits;
@@ -23,6 +22,7 @@ use crate::base::time::Time;
 use crate::base::types::Name;
 use crate::serf::reply;
 use crate::state::ctx::Ctx;
+use crate::state::timer::Timer;
 use crate::wire::Filter;
 use crate::wire::keyring::{Key, KeyError};
 
@@ -166,11 +166,11 @@ impl Queries {
             run.until = ctx.now + timeout;
             // U-26: after half the timeout, members that have not responded are asked again by
             // name.
-            ctx.arm_in(TimerKind::KeyRetry, timeout / 2);
+            ctx.arm_in(Timer::KeyRetry, timeout / 2);
             match self.ask_keys(ctx, timeout, Vec::new()) {
                 Ok(()) => return,
                 Err(error) => {
-                    ctx.timers.disarm(TimerKind::KeyRetry);
+                    ctx.timers.disarm(Timer::KeyRetry);
                     if let Some(run) = self.key_runs.pop_front() {
                         reply(ctx, run.request, Reply::Failed(error));
                     }
@@ -282,7 +282,7 @@ impl Queries {
         if run.questions > 0 || (!run.missing.is_empty() && ctx.now < run.until) {
             return;
         }
-        ctx.timers.disarm(TimerKind::KeyRetry);
+        ctx.timers.disarm(Timer::KeyRetry);
         let Some(mut run) = self.key_runs.pop_front() else {
             return;
         };

@@ -22,7 +22,6 @@ mod retry;
 mod seen;
 
 use crate::api::command::{CommandError, Question, Reply};
-use crate::api::deadline::TimerKind;
 use crate::api::event::{Event, QueryEvent, QueryKey};
 use crate::api::io::{PersistId, RequestId};
 use crate::api::log::Log;
@@ -40,6 +39,7 @@ use crate::serf::direct::{Direct, fits_datagram};
 use crate::serf::query::seen::Seen;
 use crate::serf::reply;
 use crate::state::ctx::Ctx;
+use crate::state::timer::Timer;
 use crate::state::timers::Timers;
 use crate::swim::Swim;
 use crate::wire::{Query, QueryResponse, SerfMessage, memberlist};
@@ -304,7 +304,7 @@ impl Queries {
             retry: None,
         };
         self.running.insert(key, running);
-        ctx.arm_in(TimerKind::QueryEnd(number), query.timeout);
+        ctx.arm_in(Timer::QueryEnd(number), query.timeout);
     }
 
     /// Ends one of our own queries at its timeout.
@@ -345,7 +345,7 @@ impl Queries {
         let Some(running) = self.running.remove(&key) else {
             return;
         };
-        ctx.timers.disarm(TimerKind::QueryEnd(running.number));
+        ctx.timers.disarm(Timer::QueryEnd(running.number));
         self.end_retries(ctx, &running);
         match running.asker {
             Asker::Command(id) => reply(ctx, id, Reply::QueryDone),
@@ -494,7 +494,7 @@ impl Queries {
     /// Checks that every running query has a timer.
     pub(super) fn check(&self, timers: &Timers) -> Result<(), String> {
         for (key, running) in &self.running {
-            let end = timers.deadline(TimerKind::QueryEnd(running.number));
+            let end = timers.deadline(Timer::QueryEnd(running.number));
             if end.is_none() {
                 return Err(alloc::format!("query {key:?} has no end"));
             }

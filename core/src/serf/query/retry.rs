@@ -12,7 +12,6 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{Asker, Origin, Queries, Reaction, Running};
-use crate::api::deadline::TimerKind;
 use crate::api::event::QueryKey;
 use crate::api::io::RequestId;
 use crate::base::limits;
@@ -23,6 +22,7 @@ use crate::serf::carrier::Control;
 use crate::serf::direct::{Direct, GOSSIP_QUEUE_LONG, round_time};
 use crate::serf::transfers::{Job, Need};
 use crate::state::ctx::Ctx;
+use crate::state::timer::Timer;
 use crate::wire::{Query, SerfMessage, memberlist};
 
 /// The pause between two polls grows to this part of the query's timeout. If 20 percent of all
@@ -296,8 +296,8 @@ impl Queries {
 fn arm_retry(ctx: &mut Ctx<'_>, running: &AllRunning) {
     let retries = running.values().filter_map(|it| it.retry.as_ref());
     match retries.map(|retry| retry.next).min() {
-        Some(at) => ctx.arm(TimerKind::QUERY_RETRY, at),
-        None => ctx.timers.disarm(TimerKind::QUERY_RETRY),
+        Some(at) => ctx.arm(Timer::QueryRetry, at),
+        None => ctx.timers.disarm(Timer::QueryRetry),
     }
 }
 

@@ -31,7 +31,6 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::deadline::TimerKind;
 use crate::api::event::QueryKey;
 use crate::api::io::RequestId;
 use crate::api::open::{Note, Options};
@@ -42,6 +41,7 @@ use crate::base::types::Name;
 use crate::serf::direct::Pace;
 use crate::serf::transfers::Need;
 use crate::state::ctx::Ctx;
+use crate::state::timer::Timer;
 use crate::wire::{Query, QueryResponse, memberlist};
 use asker::Asking;
 use member::Offers;
@@ -281,8 +281,8 @@ impl Runs {
         let asked = self.asked.iter().filter_map(|run| run.next_due(ctx.now));
         let asked = asked.min().map(|at| self.pace.delay(ctx.now, at));
         match asked.into_iter().chain(self.offers.next_due()).min() {
-            Some(at) => ctx.arm(TimerKind::RUNS, at),
-            None => ctx.timers.disarm(TimerKind::RUNS),
+            Some(at) => ctx.arm(Timer::Runs, at),
+            None => ctx.timers.disarm(Timer::Runs),
         }
     }
 }

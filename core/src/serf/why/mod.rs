@@ -14,7 +14,6 @@ mod inquiry;
 mod note;
 
 use crate::api::command::{CommandError, Reply};
-use crate::api::deadline::TimerKind;
 use crate::api::event::Status;
 use crate::api::io::{Activity, RequestId};
 use crate::api::why::{Cause, Reason};
@@ -27,6 +26,7 @@ use crate::diagnosis::survey::{Link, Mark, Own, RECENT};
 use crate::serf::contacts::Contacts;
 use crate::serf::reply;
 use crate::state::ctx::{Ctx, To};
+use crate::state::timer::Timer;
 use crate::swim::Swim;
 use crate::swim::answers::is_for_us;
 use crate::wire::{Ack, IndirectPing, Message, Ping, Received};
@@ -122,7 +122,7 @@ impl Why {
                 .map(|exam| exam.links(ctx, Duration::ZERO))
                 .unwrap_or_default();
             self.exam = Some(Box::new(Exam::new(ctx, call, is_from_asker)));
-            ctx.arm(TimerKind::Why, ctx.now);
+            ctx.arm(Timer::Why, ctx.now);
         }
     }
 
@@ -159,7 +159,7 @@ impl Why {
             exam.on_round(ctx, swim, clock);
         }
         let goes_on = exam.is_running() || self.inquiry.is_some();
-        ctx.arm_in(TimerKind::Why, if goes_on { ROUND } else { KEPT });
+        ctx.arm_in(Timer::Why, if goes_on { ROUND } else { KEPT });
         self.exam = Some(exam);
     }
 

@@ -1,0 +1,119 @@
+//! The list of the core's timers.
+//!
+//! Drivers see a timer as a [`TimerKind`], which is a released enum and cannot get new variants. So
+//! the core has its own enum, and converts it only when it reports a deadline.
+
+use serde::{Deserialize, Serialize};
+
+use crate::api::deadline::{Activity, TimerKind};
+use crate::api::io::StreamId;
+use crate::base::types::{SeqNo, Slot};
+
+/// Defines [`Timer`], and one enum per layer, so that a layer that forgets one of its timers does
+/// not compile.
+macro_rules! timers {
+    ($($layer:ident($layer_enum:ident) {
+        $($(#[$doc:meta])* $name:ident $(($number:ident: $type:ty))? => $kind:ident $(($value:expr))?,)*
+    })*) => {
+        /// A timer. Each value is armed at most once.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        pub(crate) enum Timer {
+            $($($(#[$doc])* $name $(($type))?,)*)*
+        }
+
+        $(#[derive(Clone, Copy)]
+        pub(crate) enum $layer_enum {
+            $($name $(($type))?,)*
+        })*
+
+        /// A timer and the layer that handles it.
+        pub(crate) enum LayerTimer {
+            $($layer($layer_enum),)*
+        }
+
+        impl Timer {
+            /// Returns the name under which drivers see the timer.
+            pub(crate) const fn kind(self) -> TimerKind {
+                match self {
+                    $($(Self::$name $(($number))? => TimerKind::$kind $(($value))?,)*)*
+                }
+            }
+
+            pub(crate) const fn with_layer(self) -> LayerTimer {
+                match self {
+                    $($(Self::$name $(($number))? => LayerTimer::$layer($layer_enum::$name $(($number))?),)*)*
+                }
+            }
+        }
+    };
+}
+
+// Each row is `Timer => TimerKind`. Timers with the same name on both sides are documented at
+// `TimerKind`. The others are reported as a broadcast wait whose number no command reaches.
+timers! {
+    Swim(SwimTimer) {
+        ProbeTick => ProbeTick,
+        ProbeTimeout => ProbeTimeout,
+        ProbeDeadline => ProbeDeadline,
+        RelayNack(seq: SeqNo) => RelayNack(seq),
+        RelayEnd(seq: SeqNo) => RelayEnd(seq),
+        Suspicion(slot: Slot) => Suspicion(slot),
+        Claim(slot: Slot) => Claim(slot),
+        Gossip => Gossip,
+        PushPull => PushPull,
+        Stream(id: StreamId) => Stream(id),
+    }
+    Serf(SerfTimer) {
+        Reap => Reap,
+        Reconnect => Reconnect,
+        RetryJoin => RetryJoin,
+        Leave => Leave,
+        BroadcastWait(number: u64) => BroadcastWait(number),
+        LeavingCheck => LeavingCheck,
+        CoalescePeriod => CoalescePeriod,
+        CoalesceQuiet => CoalesceQuiet,
+        QueueCheck => QueueCheck,
+        QueryEnd(number: u64) => QueryEnd(number),
+        KeyRetry => KeyRetry,
+        Prune => Prune,
+        SnapshotClocks => SnapshotClocks,
+        SnapshotRetry => SnapshotRetry,
+        SnapshotJoin => SnapshotJoin,
+        UserCoalescePeriod => UserCoalescePeriod,
+        UserCoalesceQuiet => UserCoalesceQuiet,
+        Why => Why,
+        /// The next direct datagrams are due.
+        DirectSend => BroadcastWait(u64::MAX),
+        /// Members that have not responded to our queries are asked again.
+        QueryRetry => BroadcastWait(u64::MAX - 1),
+        /// Cached responses to queries that are over are dropped.
+        ResponsesEnd => BroadcastWait(u64::MAX - 2),
+        /// The next summary of our user events is due.
+        CatchUp => BroadcastWait(u64::MAX - 3),
+        /// The next step of a run is due.
+        Runs => BroadcastWait(u64::MAX - 4),
+        /// Waiting user events are delivered, expired ones dropped, or missed ones reported.
+        Events => BroadcastWait(u64::MAX - 5),
+    }
+}
+
+impl Timer {
+    /// Returns the activity whose stall delays the timer.
+    pub(crate) const fn activity(self) -> Activity {
+        self.kind().activity()
+    }
+
+    /// Returns `true` if there can be many timers of this kind, each with its own number.
+    pub(crate) const fn is_numbered(self) -> bool {
+        matches!(
+            self,
+            Self::RelayNack(_)
+                | Self::RelayEnd(_)
+                | Self::Suspicion(_)
+                | Self::Claim(_)
+                | Self::Stream(_)
+                | Self::BroadcastWait(_)
+                | Self::QueryEnd(_)
+        )
+    }
+}
