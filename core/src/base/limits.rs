@@ -190,10 +190,10 @@ pub const PINGS_PER_SECOND_MAX: u32 = 256;
 pub const LISTED_PINGS_PER_SECOND_MAX: u32 = 4_096;
 /// Average number of members that ping a suspect when they hear of the suspicion. The others rely
 /// on them. In smaller clusters all members do, because only one of them may reach the suspect.
-pub const SUSPECT_ASKERS: usize = 256;
-/// Maximum helpers of the last ping to a suspect that this node does not reach, if too few others
-/// have accused it. The fault is then likely a link, and only one helper may reach both.
-pub const LAST_HELPERS_MAX: usize = 16;
+pub const SUSPECT_PINGERS: usize = 256;
+/// Maximum relays of the last ping to a suspect that this node does not reach, if too few others
+/// have accused it. The fault is then likely a link, and only one relay may reach both.
+pub const LAST_PING_RELAYS_MAX: usize = 16;
 /// Pings per second whose source is searched among all members. If it is not found, this node
 /// contacts it, because the sender lists this node as a member.
 pub const SOURCES_SEARCHED_PER_SECOND_MAX: u32 = 4;
@@ -213,7 +213,7 @@ pub const TROUBLE_BYTES_MAX: usize = 240;
 /// Maximum pauses of its own process that a node keeps.
 pub const PAUSES_KEPT_MAX: usize = 32;
 /// Maximum hosts with another key or label that a node keeps.
-pub const STRANGERS_KEPT_MAX: usize = 8;
+pub const UNREADABLE_HOSTS_KEPT_MAX: usize = 8;
 /// Maximum members that test each other in a diagnosis. A larger cluster is sampled, because the
 /// tests grow with the square of this number.
 pub const PANEL_MAX: usize = 128;

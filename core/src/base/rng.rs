@@ -55,8 +55,8 @@ pub(crate) enum Purpose {
     ProbeOrder = 0,
     /// Inserts a new member into the probe list.
     ProbeInsert = 1,
-    /// Chooses helpers for indirect pings.
-    Helpers = 2,
+    /// Chooses relays for indirect pings.
+    IndirectProbe = 2,
     /// Chooses gossip targets.
     GossipTargets = 3,
     /// Chooses the peer of a periodic push/pull.
@@ -251,7 +251,7 @@ mod tests {
     fn a_draw_for_one_purpose_does_not_shift_another() {
         let mut one = rng();
         let mut other = rng();
-        other.next_u64(Purpose::Helpers);
+        other.next_u64(Purpose::IndirectProbe);
         other.mix_nonce(&[1; 32]);
         assert_eq!(
             one.next_u64(Purpose::GossipTargets),
@@ -282,7 +282,7 @@ mod tests {
         let mut rng = rng();
         let mut seen = [0_u32; 5];
         for _ in 0..5_000 {
-            seen[rng.index(Purpose::Helpers, 5)] += 1;
+            seen[rng.index(Purpose::IndirectProbe, 5)] += 1;
         }
         assert!(
             seen.iter().all(|&count| (850..1150).contains(&count)),

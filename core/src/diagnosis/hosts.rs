@@ -9,8 +9,8 @@ use super::advice::{self, Path};
 use super::case::Case;
 use super::explanation::{Advice, Explanation};
 use super::facts::{ARRIVALS, NO_ANSWERS, TCP_FAILURES, pairs};
-use super::strangers;
 use super::survey::{ASKER, Link, Survey, TESTS};
+use super::unreadable_hosts;
 use super::words::{headline, millis, names, times, when};
 use crate::api::event::Status;
 use crate::api::why::Cause;
@@ -231,8 +231,8 @@ fn by_tcp(survey: &Survey, member: usize) -> Option<(Cause, Explanation)> {
     let mut headline = format!("{}.", headline(survey, member));
     let (cause, advice) = match tcp {
         Tcp::Answered => return None,
-        Tcp::OtherKey | Tcp::Closed if let Some(seen) = strangers::at(survey, member) => {
-            let (cause, setting, advice) = strangers::difference(survey, &seen.mismatch);
+        Tcp::OtherKey | Tcp::Closed if let Some(seen) = unreadable_hosts::at(survey, member) => {
+            let (cause, setting, advice) = unreadable_hosts::difference(survey, &seen.mismatch);
             headline += &format!(" Connections from {} have {setting}.", seen.host.ip());
             (cause, advice)
         }

@@ -16,7 +16,7 @@ mod changes;
 
 mod hosts;
 
-mod strangers;
+mod unreadable_hosts;
 
 mod loss;
 
@@ -54,7 +54,7 @@ pub(crate) fn diagnose(survey: &Survey, focus: Option<&Name>) -> Diagnosis {
     changes::left(&mut case, named);
     changes::restart_loops(&mut case);
     changes::stopped(&mut case);
-    strangers::asker_differs(&mut case);
+    unreadable_hosts::asker_differs(&mut case);
     hosts::asker_is_cut_off(&mut case);
     hosts::unreached(&mut case);
     hosts::misannounced(&mut case);
@@ -66,7 +66,7 @@ pub(crate) fn diagnose(survey: &Survey, focus: Option<&Name>) -> Diagnosis {
     loss::between_sites(&mut case);
     loss::of_hosts(&mut case);
     links::explain(&mut case);
-    strangers::outside(&mut case);
+    unreadable_hosts::outside(&mut case);
     past::unexplained(&mut case);
     changes::crashed(&mut case);
 

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::event::Status;
 use crate::api::why::{Failure, Reason, Trouble};
 use crate::base::types::{GossipAddr, Name};
-use crate::state::evidence::{Pauses, Restarts, Stranger, Tcp};
+use crate::state::evidence::{Pauses, Restarts, Tcp, UnreadableHost};
 
 /// Time for which an event that is over is a finding: a pause, a restart, a leave, a report.
 pub(crate) const RECENT: Duration = Duration::from_secs(300);
@@ -78,7 +78,7 @@ pub(crate) struct Subject {
     pub(crate) restarts: Option<Restarts>,
     /// The rest is its own report.
     pub(crate) own: Option<Own>,
-    pub(crate) strangers: Vec<Stranger>,
+    pub(crate) unreadable_hosts: Vec<UnreadableHost>,
     pub(crate) troubles: Vec<Trouble>,
     /// The time since it has listed the asker as failed.
     pub(crate) asker_failed: Option<Duration>,
@@ -156,7 +156,7 @@ impl Subject {
             troubles: Vec::new(),
             asker_failed: None,
             own: None,
-            strangers: Vec::new(),
+            unreadable_hosts: Vec::new(),
             links: Vec::new(),
         }
     }
@@ -282,7 +282,9 @@ impl Survey {
     }
 
     /// Returns the hosts whose packets some member cannot read.
-    pub(super) fn strangers(&self) -> impl Iterator<Item = &Stranger> {
-        self.subjects.iter().flat_map(|subject| &subject.strangers)
+    pub(super) fn unreadable_hosts(&self) -> impl Iterator<Item = &UnreadableHost> {
+        self.subjects
+            .iter()
+            .flat_map(|subject| &subject.unreadable_hosts)
     }
 }

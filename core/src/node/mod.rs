@@ -354,7 +354,7 @@ impl Node {
             self.settle(out);
             self.with(out, |ctx, swim, serf| serf.contacts.begin_rejoin(ctx, swim));
         } else if let Some(due) = self.timers.first_due(self.now) {
-            self.evidence.note_timer(self.now, due);
+            self.evidence.record_timer(self.now, due);
         }
         self.run_due_timers(out);
         act(self, out);
@@ -394,7 +394,7 @@ impl Node {
             Stimulus::Datagram { from, bytes } => self.on_datagram(from, bytes, out),
             Stimulus::Unusable { from, error } => self.on_unusable(from, error, out),
             Stimulus::SendFailed { to, activity } => {
-                self.evidence.note_send_error(self.now);
+                self.evidence.record_send_error(self.now);
                 self.with(out, |ctx, swim, _| swim.on_send_failed(ctx, to, activity));
             }
             Stimulus::Stream { id, event } => self.on_stream(id, event, out),

@@ -81,7 +81,7 @@ pub(super) fn answer_state(
         stale.extend(alive.map(|node| node.alive.node.clone()));
     }
     let join = state.join;
-    note_restart(ctx, swim, &state);
+    record_restart(ctx, swim, &state);
     if let Err(error) = merge(ctx, swim, serf, speaker, state, None) {
         ctx.log(Log::PushPullFailed(from, alloc::format!("{error}")));
         let text = alloc::format!("{error}");
@@ -98,7 +98,7 @@ pub(super) fn answer_state(
 }
 
 /// Records a member that knows only itself, unless it had announced its end.
-fn note_restart(ctx: &mut Ctx<'_>, swim: &Swim, state: &PushPull) {
+fn record_restart(ctx: &mut Ctx<'_>, swim: &Swim, state: &PushPull) {
     let ([NodeState { alive, .. }], [] | [_]) = (&state.nodes[..], &state.serf.statuses[..]) else {
         return;
     };
@@ -112,7 +112,7 @@ fn note_restart(ctx: &mut Ctx<'_>, swim: &Swim, state: &PushPull) {
         Some(Status::None | Status::Leaving | Status::Left) | None => false,
     };
     if is_unplanned && alive.node != ctx.config.name {
-        ctx.evidence.note_restart(ctx.now, alive.node.clone());
+        ctx.evidence.record_restart(ctx.now, alive.node.clone());
     }
 }
 

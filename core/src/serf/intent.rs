@@ -64,7 +64,7 @@ impl Serf {
         } = intent;
         let Some((slot, status, known)) = known_status(ctx, node) else {
             if prune && self.contacts.on_prune(node) {
-                ctx.note(&Line::NotAlive(node.clone()));
+                ctx.append_to_snapshot(&Line::NotAlive(node.clone()));
             }
             // A peer that missed a prune passes it on again.
             let pruned_at = ctx.table.named(node).and_then(Member::pruned_at);
@@ -93,7 +93,7 @@ impl Serf {
                 self.contacts.on_forced_leave(ctx, slot);
                 if let Some(member) = ctx.table.entry(slot) {
                     let (name, addr) = (member.name().clone(), member.identity.addr);
-                    ctx.note(&Line::NotAlive(name.clone()));
+                    ctx.append_to_snapshot(&Line::NotAlive(name.clone()));
                     ctx.log(Log::MemberLeaveForced(name, addr));
                 }
                 self.emit(ctx, slot, MemberEventKind::Leave);

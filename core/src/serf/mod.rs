@@ -352,10 +352,6 @@ impl Serf {
     }
 
     /// Handles a timer of the Serf layer.
-    #[expect(
-        clippy::wildcard_enum_match_arm,
-        reason = "matches numbers of one kind"
-    )]
     pub(crate) fn on_timer(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, timer: SerfTimer) {
         match timer {
             SerfTimer::Reap => self.on_reap(ctx),
@@ -380,7 +376,7 @@ impl Serf {
             SerfTimer::QueryEnd(number) => self.queries.on_query_end(ctx, number),
             SerfTimer::KeyRetry => self.queries.on_key_retry(ctx),
             SerfTimer::Prune => self.on_prune(ctx),
-            SerfTimer::SnapshotClocks => snapshot::note_clock(ctx),
+            SerfTimer::SnapshotClocks => snapshot::record_clock(ctx),
             SerfTimer::SnapshotRetry => self.snapshot.on_retry(ctx, self.contacts.former()),
             SerfTimer::SnapshotJoin => self.contacts.former().begin_round(ctx, swim),
             SerfTimer::Why => {
@@ -461,7 +457,7 @@ impl Serf {
             self.contacts.on_unknown_sender(ctx, swim, addr);
         }
         self.set_status(ctx, slot, Status::Alive);
-        ctx.note(&Line::Alive(name.clone(), addr));
+        ctx.append_to_snapshot(&Line::Alive(name.clone(), addr));
         ctx.log(Log::MemberJoin(name, addr));
         self.emit(ctx, slot, MemberEventKind::Join);
     }
@@ -483,13 +479,13 @@ impl Serf {
             if !on_purpose {
                 self.contacts.on_forced_leave(ctx, slot);
             }
-            ctx.note(&Line::NotAlive(name.clone()));
+            ctx.append_to_snapshot(&Line::NotAlive(name.clone()));
             ctx.log(Log::MemberLeave(name, addr));
             self.emit(ctx, slot, MemberEventKind::Leave);
         } else {
             self.set_status(ctx, slot, Status::Failed);
-            ctx.note(&Line::NotAlive(name.clone()));
-            ctx.note(&Line::Failed(name.clone(), addr));
+            ctx.append_to_snapshot(&Line::NotAlive(name.clone()));
+            ctx.append_to_snapshot(&Line::Failed(name.clone(), addr));
             ctx.log(Log::MemberFailed(name, addr));
             self.emit(ctx, slot, MemberEventKind::Failed);
             self.contacts.arm_reconnect(ctx);

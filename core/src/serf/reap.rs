@@ -72,7 +72,7 @@ impl Serf {
         });
         // The snapshot lists a failed member already, and keeps it while it is pinged.
         if !self.contacts.forget(slot, &name, addr, failed && !pruned) {
-            ctx.note(&Line::NotAlive(name.clone()));
+            ctx.append_to_snapshot(&Line::NotAlive(name.clone()));
         }
         ctx.coordinates.forget(slot);
         self.prunes.remove(slot);

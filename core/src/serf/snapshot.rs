@@ -76,7 +76,7 @@ impl SnapshotFile {
         if ctx.config.serf.snapshot.is_none() {
             return;
         }
-        ctx.note(&Line::Incarnation(ctx.table.own().incarnation));
+        ctx.append_to_snapshot(&Line::Incarnation(ctx.table.own().incarnation));
         if last_time(ctx) > ctx.snapshot.numbers().clock {
             ctx.arm_if_idle(Timer::SnapshotClocks, ctx.now + CLOCK_INTERVAL);
         }
@@ -110,7 +110,7 @@ impl SnapshotFile {
 
     /// Rewrites the whole file in compact form.
     fn rewrite(&mut self, ctx: &mut Ctx<'_>, former: &FormerMembers) -> PersistId {
-        note_clock(ctx);
+        record_clock(ctx);
         // The complete file contains these lines too.
         ctx.snapshot.take();
         let lines = book(ctx, former).compact();
@@ -130,7 +130,7 @@ impl SnapshotFile {
         if ctx.config.serf.snapshot.is_none() {
             return;
         }
-        ctx.note(&Line::Leave);
+        ctx.append_to_snapshot(&Line::Leave);
         self.leave = Some(if self.stale || self.failed {
             self.rewrite(ctx, former)
         } else {
@@ -194,8 +194,8 @@ impl SnapshotFile {
 }
 
 /// Adds the member clock to the file if it has advanced.
-pub(super) fn note_clock(ctx: &mut Ctx<'_>) {
-    ctx.note(&Line::Clock(last_time(ctx)));
+pub(super) fn record_clock(ctx: &mut Ctx<'_>) {
+    ctx.append_to_snapshot(&Line::Clock(last_time(ctx)));
 }
 
 /// Returns the last Lamport time that the member clock has given.

@@ -4,7 +4,7 @@ use crate::api::event::Status;
 use crate::formats::snapshot::Line;
 use crate::serf::Serf;
 use crate::serf::contacts::Contacts;
-use crate::serf::snapshot::{SnapshotFile, note_clock};
+use crate::serf::snapshot::{SnapshotFile, record_clock};
 use crate::state::ctx::Ctx;
 use crate::state::stable::{StableDelivery, StableJoins, StableSerf};
 
@@ -58,11 +58,11 @@ pub(crate) fn load(serf: &mut Serf, ctx: &mut Ctx<'_>, saved: StableSerf, has_co
     serf.queries.seen_mut().load(saved.queries);
     if !ctx.is_member() {
         Contacts::pause(ctx);
-        ctx.note(&Line::Leave);
+        ctx.append_to_snapshot(&Line::Leave);
     }
     // The length of the snapshot file is unknown, so the next input rewrites it.
     serf.snapshot = SnapshotFile::stale();
-    note_clock(ctx);
-    ctx.note(&Line::EventClock(serf.events.log().last()));
-    ctx.note(&Line::QueryClock(serf.queries.seen().last()));
+    record_clock(ctx);
+    ctx.append_to_snapshot(&Line::EventClock(serf.events.log().last()));
+    ctx.append_to_snapshot(&Line::QueryClock(serf.queries.seen().last()));
 }

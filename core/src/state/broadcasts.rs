@@ -288,10 +288,10 @@ impl<K: Subject, B: AsRef<[u8]> + From<Box<[u8]>>> Broadcasts<K, B> {
         }
     }
 
-    /// Defers the messages for which `is_doubted` returns `true`, and ends the deferral of the others.
-    pub(crate) fn defer_only(&mut self, is_doubted: impl Fn(&K) -> bool) {
+    /// Defers the messages for which `is_unproven` returns `true`, and ends the deferral of the others.
+    pub(crate) fn defer_only(&mut self, is_unproven: impl Fn(&K) -> bool) {
         for place in Vec::from_iter(self.order.values().copied()) {
-            self.set_deferred(place, &is_doubted);
+            self.set_deferred(place, &is_unproven);
         }
     }
 

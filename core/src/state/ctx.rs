@@ -129,7 +129,7 @@ impl Ctx<'_> {
     }
 
     /// Adds a line to the snapshot file, if there is one.
-    pub(crate) fn note(&mut self, line: &Line) {
+    pub(crate) fn append_to_snapshot(&mut self, line: &Line) {
         if self.config.serf.snapshot.is_some() {
             self.snapshot.add(line);
         }
@@ -149,7 +149,7 @@ impl Ctx<'_> {
     pub(crate) fn trouble(&mut self, cause: Cause, text: &str, lasts: Duration) {
         let member = self.config.name.clone();
         self.evidence
-            .note_trouble(self.now + lasts, cause, member, text);
+            .record_trouble(self.now + lasts, cause, member, text);
     }
 
     /// Emits a log record of level TRACE. The record is only built if that level is enabled.
@@ -523,7 +523,7 @@ impl Ctx<'_> {
         if is_news {
             self.queues
                 .swim
-                .defer_only(|key| self.table.is_doubted(key.slot));
+                .defer_only(|key| self.table.is_unproven(key.slot));
         }
         is_news
     }
@@ -536,7 +536,7 @@ impl Ctx<'_> {
         if !self.queues.swim.push(key, bytes, waiter) {
             self.dropped("broadcast queue", limits::BROADCASTS_MAX, 1);
         }
-        if self.table.proofs.is_misled() && self.table.is_doubted(key.slot) {
+        if self.table.proofs.distrusts_unproven() && self.table.is_unproven(key.slot) {
             self.queues.swim.defer(&key);
         }
         self.arm_gossip();

@@ -34,7 +34,7 @@ pub(crate) struct Evidence {
     exits: VecDeque<Exit>,
     /// The end and the length of each pause.
     pauses: VecDeque<(Time, Duration)>,
-    strangers: VecDeque<(Time, GossipAddr, Mismatch)>,
+    unreadable_hosts: VecDeque<(Time, GossipAddr, Mismatch)>,
     send_failed: Option<Time>,
     /// The members that came back with an empty table, without having announced their end.
     restarts: VecDeque<(Time, Name)>,
@@ -77,7 +77,7 @@ pub(crate) struct Pauses {
 
 /// A host whose packets cannot be read.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Stranger {
+pub(crate) struct UnreadableHost {
     /// Its address with the port 0.
     pub(crate) host: GossipAddr,
     pub(crate) mismatch: Mismatch,
@@ -123,7 +123,7 @@ impl Evidence {
         self.started
     }
 
-    pub(crate) fn note_exit(&mut self, exit: Exit) {
+    pub(crate) fn record_exit(&mut self, exit: Exit) {
         push(&mut self.exits, exit, limits::EXITS_KEPT_MAX);
     }
 
@@ -153,7 +153,7 @@ impl Evidence {
         self.exits.iter().rfind(|exit| exit.name == *name)
     }
 
-    pub(crate) fn note_stop(&mut self, now: Time, name: Name) {
+    pub(crate) fn record_stop(&mut self, now: Time, name: Name) {
         self.stops.retain(|(_, known)| *known != name);
         push(&mut self.stops, (now, name), limits::RESTARTS_KEPT_MAX);
     }
@@ -165,7 +165,7 @@ impl Evidence {
         stop.map(|&(at, _)| at).max(leave.map(|exit| exit.at))
     }
 
-    pub(crate) fn note_restart(&mut self, now: Time, name: Name) {
+    pub(crate) fn record_restart(&mut self, now: Time, name: Name) {
         // One process can join by several addresses of this node.
         let is_same = |(at, known): &(Time, Name)| *known == name && now.since(*at) < PAUSE_MIN;
         if !self.restarts.iter().any(is_same) {
@@ -195,7 +195,7 @@ impl Evidence {
         seen.into_iter().flatten().max_by_key(|it| it.count)
     }
 
-    pub(crate) fn note_trouble(&mut self, until: Time, cause: Cause, member: Name, text: &str) {
+    pub(crate) fn record_trouble(&mut self, until: Time, cause: Cause, member: Name, text: &str) {
         self.end_trouble(cause);
         let text = text[..text.floor_char_boundary(limits::TROUBLE_BYTES_MAX)].into();
         let trouble = Trouble {
@@ -229,7 +229,7 @@ impl Evidence {
     }
 
     /// Records a pause if a timer that was `due` fires much too late.
-    pub(crate) fn note_timer(&mut self, now: Time, due: Time) {
+    pub(crate) fn record_timer(&mut self, now: Time, due: Time) {
         if now.since(due) >= PAUSE_MIN {
             push(
                 &mut self.pauses,
@@ -257,7 +257,7 @@ impl Evidence {
 
     /// Records an unreadable stream if it shows another key or label. Datagrams do not count: a
     /// damaged one looks the same.
-    pub(crate) fn note_unreadable(&mut self, now: Time, from: IpAddr, error: &WireError) {
+    pub(crate) fn record_unreadable(&mut self, now: Time, from: IpAddr, error: &WireError) {
         let mismatch = if let WireError::Label { got, .. } = error {
             Mismatch::Label(Name::new(got.get(..LABEL_KEPT).unwrap_or(got)))
         } else if *error == WireError::NoKey {
@@ -270,18 +270,18 @@ impl Evidence {
             return;
         };
         let host = GossipAddr::from(SocketAddr::new(from, 0));
-        self.strangers.retain(|(_, known, _)| *known != host);
+        self.unreadable_hosts.retain(|(_, known, _)| *known != host);
         push(
-            &mut self.strangers,
+            &mut self.unreadable_hosts,
             (now, host, mismatch),
-            limits::STRANGERS_KEPT_MAX,
+            limits::UNREADABLE_HOSTS_KEPT_MAX,
         );
     }
 
     /// Returns the hosts of other clusters that have sent something lately.
-    pub(crate) fn strangers(&self, now: Time) -> Vec<Stranger> {
-        let all = self.strangers.iter().cloned();
-        all.map(|(at, host, mismatch)| Stranger {
+    pub(crate) fn unreadable_hosts(&self, now: Time) -> Vec<UnreadableHost> {
+        let all = self.unreadable_hosts.iter().cloned();
+        all.map(|(at, host, mismatch)| UnreadableHost {
             host,
             mismatch,
             age: now.since(at),
@@ -290,7 +290,7 @@ impl Evidence {
         .collect()
     }
 
-    pub(crate) const fn note_send_error(&mut self, now: Time) {
+    pub(crate) const fn record_send_error(&mut self, now: Time) {
         self.send_failed = Some(now);
     }
 

@@ -73,10 +73,12 @@ fn look_at_asker(
     let named = named.and_then(|slot| Some((slot, ctx.table.entry(slot)?)));
     let asker = named.or_else(|| ctx.table.at(from).next());
     if let Some((slot, _)) = asker.filter(|(_, member)| member.is_proven && member.is_live()) {
-        shared.relays.note_pinger(slot);
+        shared.relays.record_pinger(slot);
     }
     match asker.map(|(slot, member)| (slot, member.is_proven)) {
-        Some((slot, false)) if ctx.table.proofs.may_be_misled() => shared.ask_unproven(ctx, slot),
+        Some((slot, false)) if ctx.table.proofs.has_silent_unproven() => {
+            shared.ask_unproven(ctx, slot)
+        }
         Some(_) if !is_alone => (),
         _ => shared.events.push(SwimEvent::PingedByUnknown(from)),
     }

@@ -287,7 +287,7 @@ impl Claims {
             // Two agents of one name may not reach each other, although the others reach both.
             if slot == ctx.table.me() || (asked == Asked::Claimed(slot) && shared.relays.has(slot))
             {
-                shared.relays.ask_helpers(ctx, 1, (slot, addr), seq, None);
+                shared.relays.ask_relays(ctx, 1, (slot, addr), seq, None);
             }
             // This node may reach the member only over TCP.
             let is_unreached = ctx
@@ -400,7 +400,8 @@ fn report_conflict(ctx: &mut Ctx<'_>, shared: &mut Shared, slot: Slot, theirs: G
         )
     };
     let until = ctx.now + 2 * TROUBLE_KEPT;
-    ctx.evidence.note_trouble(until, cause, name.clone(), &text);
+    ctx.evidence
+        .record_trouble(until, cause, name.clone(), &text);
     ctx.log(Log::Conflict(name, mine, theirs, state));
     shared.events.push(SwimEvent::Conflict(slot, theirs));
 }

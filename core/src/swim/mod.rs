@@ -242,7 +242,7 @@ impl Swim {
         let Self { shared, rules, .. } = self;
         match timer {
             SwimTimer::ProbeTick => self.probe.on_tick(ctx, shared, rules),
-            SwimTimer::ProbeTimeout => self.probe.ask_helpers(ctx, shared),
+            SwimTimer::ProbeTimeout => self.probe.ask_relays(ctx, shared),
             SwimTimer::ProbeDeadline => self.probe.on_deadline(ctx, shared, rules),
             SwimTimer::RelayNack(seq) => shared.pings.on_relay_nack(ctx, seq),
             SwimTimer::RelayEnd(seq) => shared.pings.end_relay(ctx, seq),
@@ -307,7 +307,7 @@ fn on_gossip_tick(ctx: &mut Ctx<'_>) {
         purpose: Purpose::GossipTargets,
         count: gossip_targets(ctx.config.swim.gossip_nodes, ctx.members()),
         with_dead: true,
-        only_proven: ctx.table.proofs.is_misled(),
+        only_proven: ctx.table.proofs.distrusts_unproven(),
     };
     let targets = draw.among(ctx.table, ctx.rng, |slot, member| {
         slot != me

@@ -64,12 +64,12 @@ impl Run {
         let grace = rules
             .suspects()
             .refused_grace(ctx, rules.stopping(), self.slot)?;
-        let is_seconded =
+        let is_corroborated =
             matches!(self.stage, Stage::Indirect { asked, nacks, .. } if asked == 0 || nacks > 0);
         self.refused.then_some(RefusedProbe {
             seq: self.seq,
             sent_at: self.sent_at,
-            is_seconded,
+            is_corroborated,
             grace,
         })
     }
@@ -125,7 +125,7 @@ impl Probe {
         self.turns = self.turns.wrapping_add(1);
         // Invented members would otherwise get most probes, and real failures would go unnoticed.
         let passes_over =
-            ctx.table.proofs.is_misled() && !self.turns.is_multiple_of(UNPROVEN_SHARE);
+            ctx.table.proofs.distrusts_unproven() && !self.turns.is_multiple_of(UNPROVEN_SHARE);
         let mut passed_over = 0;
         let mut wrapped = false;
         for _ in 0..=ctx.table.probe_order.count().saturating_mul(2) {
@@ -212,13 +212,13 @@ impl Probe {
             .as_ref()
             .is_some_and(|run| run.identity.addr.socket_addr() == to)
         {
-            self.ask_helpers(ctx, shared);
+            self.ask_relays(ctx, shared);
         }
     }
 
     /// Lets other members and a stream try, because the direct ping was not answered.
-    pub(super) fn ask_helpers(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared) {
-        let may_be_misled = ctx.table.proofs.may_be_misled();
+    pub(super) fn ask_relays(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared) {
+        let has_silent_unproven = ctx.table.proofs.has_silent_unproven();
         let Some(run) = self.run.as_mut().filter(|run| run.stage == Stage::Direct) else {
             return;
         };
@@ -235,7 +235,7 @@ impl Probe {
         // Prefer proven helpers: invented members send no nacks, and missing nacks raise this
         // node's health score.
         let is_proven_helper = |member: &&Member| member.is_proven && *member.name() != name;
-        let only_proven = may_be_misled
+        let only_proven = has_silent_unproven
             || ctx
                 .table
                 .live_others()

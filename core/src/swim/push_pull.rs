@@ -275,7 +275,7 @@ fn is_known(ctx: &Ctx<'_>, slot: Slot, NodeState { alive, state }: &NodeState) -
             && member.state() == Some(*state)
             && member.incarnation == alive.incarnation
             && alive.is_of(&member.identity)
-            // Members without confirmed native support need a closer check (`note_native_marker`).
+            // Members without confirmed native support need a closer check (`record_native_marker`).
             && member.supports_native()
             && member.announces_native()
             && ctx.config.versions.accepts(alive.versions)

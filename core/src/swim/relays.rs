@@ -41,7 +41,7 @@ pub(super) struct RelayCache {
 
 impl RelayCache {
     /// Records that a proven member has pinged this node.
-    pub(super) const fn note_pinger(&mut self, slot: Slot) {
+    pub(super) const fn record_pinger(&mut self, slot: Slot) {
         self.pinger = Some(slot);
     }
 
@@ -71,7 +71,7 @@ impl RelayCache {
         let missing = count.saturating_sub(helpers.len());
         let draw = Draw {
             only_proven,
-            ..Draw::live(Purpose::Helpers, missing)
+            ..Draw::live(Purpose::IndirectProbe, missing)
         };
         let more = draw.among(ctx.table, ctx.rng, |slot, member| {
             slot != me && slot != target && !helpers.contains(&slot) && member.is_alive()
@@ -82,7 +82,7 @@ impl RelayCache {
 
     /// Lets up to `count` other members send the ping `seq` to the agent at `target` that has the
     /// name of the member in `slot`. The helpers receive `news` first.
-    pub(super) fn ask_helpers(
+    pub(super) fn ask_relays(
         &self,
         ctx: &mut Ctx<'_>,
         count: usize,
@@ -102,7 +102,7 @@ impl RelayCache {
         });
         let messages: Vec<Message> = news.into_iter().chain([ask]).collect();
         // Many packets must not go to the addresses of invented members.
-        let only_proven = count > 1 && ctx.table.proofs.is_misled();
+        let only_proven = count > 1 && ctx.table.proofs.distrusts_unproven();
         for helper in self.draw(ctx, slot, count, only_proven) {
             if let Some(to) = ctx.to_slot(helper) {
                 ctx.send(Activity::Probe, to, &messages);

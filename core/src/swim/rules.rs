@@ -197,7 +197,7 @@ impl Rules {
         } else if alive.incarnation > stored {
             return true;
         } else if let Some(state) = state {
-            note_native_marker(ctx, slot, alive, stored);
+            record_native_marker(ctx, slot, alive, stored);
             if state != SwimState::Alive {
                 _ = accuse_again(ctx, slot);
             }
@@ -354,7 +354,7 @@ impl Rules {
             None => Some(Reason::Silent),
             Some(_) => reason,
         };
-        ctx.evidence.note_exit(Exit {
+        ctx.evidence.record_exit(Exit {
             name: accused.node.clone(),
             at: ctx.now,
             reason,
@@ -447,7 +447,7 @@ impl Rules {
             self.on_suspect(ctx, shared, accused, SuspicionSource::Gossip);
             if let Some(probe) = refused {
                 self.suspects
-                    .note_refusal(ctx, &mut shared.pings, slot, probe);
+                    .record_refusal(ctx, &mut shared.pings, slot, probe);
             }
         }
     }
@@ -488,7 +488,7 @@ impl Rules {
     /// Handles a nack that arrives after the end of its probe.
     pub(super) fn on_late_nack(&mut self, shared: &Shared, seq: SeqNo) {
         if let Some(Asked::Suspect(slot)) = shared.pings.purpose(seq) {
-            self.suspects.second(slot);
+            self.suspects.corroborate(slot);
         }
     }
 
@@ -611,7 +611,7 @@ pub(crate) fn set_own_meta(ctx: &mut Ctx<'_>, meta: Meta) {
 /// is ignored as stale. If the message shows no native support, gossip switches to memberlist's
 /// encoding, which every agent understands. Only a message with the stored incarnation restores
 /// native support.
-fn note_native_marker(ctx: &mut Ctx<'_>, slot: Slot, alive: &Alive, stored: Incarnation) {
+fn record_native_marker(ctx: &mut Ctx<'_>, slot: Slot, alive: &Alive, stored: Incarnation) {
     let known = ctx
         .table
         .find(slot)

@@ -69,7 +69,7 @@ impl Schedule {
     fn interval(&self, ctx: &Ctx<'_>) -> Duration {
         // Count only proven members: invented ones would lengthen the interval, and gossip misses
         // some members when there is much of it.
-        let members = if ctx.table.proofs.is_misled() {
+        let members = if ctx.table.proofs.distrusts_unproven() {
             ctx.table
                 .live_others()
                 .filter(|member| member.is_proven)
@@ -176,7 +176,7 @@ impl Schedule {
         if let Err(error) = result {
             ctx.log(Log::PushPullFailed(exchange.to, alloc::format!("{error}")));
             // Retry soon, because gossip has missed some changes.
-            if ctx.table.proofs.is_misled() {
+            if ctx.table.proofs.distrusts_unproven() {
                 self.advance(ctx);
             }
         }

@@ -166,7 +166,7 @@ impl Shared {
     pub(super) fn verify_members(&mut self, ctx: &mut Ctx<'_>) {
         _ = self.pings.take_roll_call();
         let mut draw = |count, is_proven| {
-            ctx.draw_others(Purpose::Helpers, count, |member| {
+            ctx.draw_others(Purpose::IndirectProbe, count, |member| {
                 member.is_proven == is_proven
             })
         };

@@ -70,7 +70,7 @@ impl Stopping {
         {
             return;
         }
-        ctx.evidence.note_stop(ctx.now, announced.node.clone());
+        ctx.evidence.record_stop(ctx.now, announced.node.clone());
         self.0.insert(slot, stops);
         self.gossip(ctx, slot);
     }

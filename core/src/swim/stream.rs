@@ -564,7 +564,7 @@ impl Streams {
         let is_other_protocol = matches!(stream.received.start().first(), Some(0x16 | b' '..=b'~'));
         if matches!(stream.role, Role::Inbound) && !is_other_protocol {
             ctx.evidence
-                .note_unreadable(ctx.now, stream.peer.ip(), &error);
+                .record_unreadable(ctx.now, stream.peer.ip(), &error);
         }
         // These exchanges log the error when they end.
         let is_logged = !matches!(&stream.role, Role::Exchange(exchange) if exchange.kind.logs_errors())

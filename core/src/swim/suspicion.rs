@@ -92,7 +92,7 @@ impl Suspicion {
     }
 
     /// Records that the suspect did not answer direct pings even before.
-    pub(super) const fn note_silence(&mut self) {
+    pub(super) const fn record_silence(&mut self) {
         self.was_silent = true;
     }
 
@@ -294,14 +294,14 @@ impl Suspicion {
     }
 
     /// Records that a helper of the refused probe got no answer either.
-    pub(super) const fn second(&mut self) {
+    pub(super) const fn corroborate(&mut self) {
         if let Some(refusal) = self.refusal.as_mut() {
             refusal.seconded = true;
         }
     }
 
     /// Returns `true` if a member other than `me` got no answer from the suspect either.
-    pub(super) fn is_seconded(&self, me: &Name) -> bool {
+    pub(super) fn is_corroborated(&self, me: &Name) -> bool {
         self.refusal
             .as_ref()
             .is_some_and(|refusal| refusal.seconded)

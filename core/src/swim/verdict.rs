@@ -59,7 +59,7 @@ pub(super) struct RefusedProbe {
     pub(super) seq: SeqNo,
     pub(super) sent_at: Time,
     /// `true` if a helper got no answer either, or if no helper was asked.
-    pub(super) is_seconded: bool,
+    pub(super) is_corroborated: bool,
     /// See [`Suspects::refused_grace`].
     pub(super) grace: Duration,
 }
@@ -105,16 +105,16 @@ impl Suspects {
             suspicion.make_ours();
         }
         if ctx.table.find(slot).is_some_and(was_silent) {
-            suspicion.note_silence();
+            suspicion.record_silence();
         }
         time_suspicion(ctx, slot, &suspicion);
         self.0.insert(slot, Box::new(suspicion));
         // In a large cluster only some members ping the suspect, which refutes the suspicion for all.
         // Otherwise the pings after an outage would grow with the square of the cluster.
-        let askers = limits::SUSPECT_ASKERS as u64;
+        let askers = limits::SUSPECT_PINGERS as u64;
         if swim.lifeguard.ask_first
             && *accuser != ctx.config.name
-            && ctx.rng.ratio(Purpose::Helpers, askers, ctx.members())
+            && ctx.rng.ratio(Purpose::IndirectProbe, askers, ctx.members())
         {
             self.ask(ctx, shared, slot);
         }
@@ -142,7 +142,7 @@ impl Suspects {
 
     /// Records that the suspect refused a probe. The next probe is due `refused_grace` after the
     /// suspicion began, or after now if that has passed.
-    pub(super) fn note_refusal(
+    pub(super) fn record_refusal(
         &mut self,
         ctx: &Ctx<'_>,
         pings: &mut Pings,
@@ -167,22 +167,22 @@ impl Suspects {
     }
 
     /// Records that a helper got no answer from the suspect either.
-    pub(super) fn second(&mut self, slot: Slot) {
+    pub(super) fn corroborate(&mut self, slot: Slot) {
         if let Some(suspicion) = self.0.get_mut(slot) {
-            suspicion.second();
+            suspicion.corroborate();
         }
     }
 
     /// Returns the suspect whose probe after a refusal is most overdue, or `None` if none is due.
     /// Skips members that seem to be invented.
     pub(super) fn due_again(&mut self, ctx: &Ctx<'_>) -> Option<Slot> {
-        let is_misled = ctx.table.proofs.is_misled();
+        let distrusts_unproven = ctx.table.proofs.distrusts_unproven();
         let due = self
             .0
             .iter()
             .filter_map(|(slot, suspicion)| Some((suspicion.again()?, slot)));
         let due = due.filter(|&(again, slot)| {
-            again <= ctx.now && !(is_misled && ctx.table.is_doubted(slot))
+            again <= ctx.now && !(distrusts_unproven && ctx.table.is_unproven(slot))
         });
         let (_, slot) = due.min()?;
         self.0.get_mut(slot)?.probed_again();
@@ -197,10 +197,10 @@ impl Suspects {
         // A node in poor health waits longer for its probes. Its evidence is then too old, and the
         // fault may be its own.
         let is_recent = ctx.now.since(probe.sent_at) <= ping_timing(ctx).valid;
-        let is_seconded = probe.is_seconded || suspicion.is_seconded(&ctx.config.name);
+        let is_corroborated = probe.is_corroborated || suspicion.is_corroborated(&ctx.config.name);
         is_recent
             && probe.sent_at >= suspicion.started() + probe.grace
-            && is_seconded
+            && is_corroborated
             && suspicion.is_refusal_enough()
     }
 
@@ -360,13 +360,13 @@ impl Suspects {
             // The helper may know a refutation that this node has missed.
             let news = Some(accusation);
             let count = if tries_all {
-                limits::LAST_HELPERS_MAX
+                limits::LAST_PING_RELAYS_MAX
             } else {
                 1
             };
             shared
                 .relays
-                .ask_helpers(ctx, count, (slot, addr), seq, news);
+                .ask_relays(ctx, count, (slot, addr), seq, news);
         }
     }
 

@@ -37,7 +37,7 @@ fn in_a_plane(nodes: usize) -> Vec<Vivaldi> {
 fn simulate(nodes: &mut [Vivaldi], truth: &Truth, rng: &mut Rng, cycles: usize) {
     for _ in 0..cycles {
         for i in 0..nodes.len() {
-            let j = rng.index(Purpose::Helpers, nodes.len());
+            let j = rng.index(Purpose::IndirectProbe, nodes.len());
             if i != j {
                 let other = *nodes[j].own();
                 let slot = Slot(u32::try_from(j).expect("few nodes"));

@@ -26,11 +26,11 @@ pub const VERSION: u8 = 1;
 pub enum Message {
     /// Asks a member for an ack.
     Ping(Ping),
-    /// Asks a helper to ping a member.
+    /// Asks a relay to ping a member.
     IndirectPing(IndirectPing),
     /// Acknowledges a ping.
     Ack(Ack),
-    /// A helper's report that its ping was not answered.
+    /// A relay's report that its ping was not answered.
     Nack(SeqNo),
     /// Reports that a member does not respond.
     Suspect(Accused),
@@ -74,7 +74,7 @@ pub struct IndirectPing {
     pub node: Name,
     /// Its address.
     pub target: GossipAddr,
-    /// Whether the helper should send a nack if the ping fails.
+    /// Whether the relay should send a nack if the ping fails.
     pub nack: bool,
     /// The address for the ack. `None` means the packet's source.
     pub source: Option<ReplyTo>,

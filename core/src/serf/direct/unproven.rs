@@ -44,7 +44,7 @@ impl Unproven {
             .filter(|it| it.is_live() && slot != ctx.table.me())?;
         let to = ctx.to_slot(slot)?;
         // Heavy loss also makes members look invented, so polls and runs still go to them.
-        let is_skipped = is_for_all && ctx.table.proofs.is_misled();
+        let is_skipped = is_for_all && ctx.table.proofs.distrusts_unproven();
         if member.is_proven {
             return Some(to);
         }

@@ -448,7 +448,7 @@ pub(super) fn may_be_villein(wire: Wire, member: &Member) -> bool {
 
 /// Draws another alive member that is not likely to be invented.
 fn draw(ctx: &mut Ctx<'_>, fits: impl Fn(&Member) -> bool) -> Option<Slot> {
-    let any = !ctx.table.proofs.is_misled();
+    let any = !ctx.table.proofs.distrusts_unproven();
     let fits = |it: &Member| it.is_alive() && (any || it.is_proven) && fits(it);
     ctx.draw_others(Purpose::PushPullPeer, 1, fits).pop()
 }

@@ -31,7 +31,7 @@ pub(super) struct Coalescer {
 impl Coalescer {
     /// Passes an event to the program, through the window if it has the flag.
     pub(super) fn deliver(&mut self, ctx: &mut Ctx<'_>, log: &EventLog, event: Logged) {
-        ctx.note(&Line::EventClock(event.ltime));
+        ctx.append_to_snapshot(&Line::EventClock(event.ltime));
         let Some(windows) = ctx.config.serf.coalesce else {
             return ctx.emit(Event::User(event.into()));
         };

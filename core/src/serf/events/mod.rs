@@ -373,7 +373,7 @@ impl UserEvents {
             Past::SkipForNow => self.log.skip(min),
         }
         // The next process must not take the skipped events for missed ones.
-        ctx.note(&Line::EventClock(min.previous()));
+        ctx.append_to_snapshot(&Line::EventClock(min.previous()));
     }
 
     /// Processes the user events of a push/pull with `peer`. `is_repair` is `false` if they are the

@@ -381,7 +381,7 @@ impl Queries {
         if !self.seen.hear(ctx, query.ltime, query.id) {
             return false;
         }
-        ctx.note(&Line::QueryClock(query.ltime));
+        ctx.append_to_snapshot(&Line::QueryClock(query.ltime));
         let tags = &ctx.table.own().info().tags();
         match filter::match_node(
             &mut self.patterns,

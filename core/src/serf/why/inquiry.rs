@@ -158,11 +158,11 @@ impl Inquiry {
                 Part::Own(own, links) => {
                     (witness.subject.own, witness.announced) = (Some(own), links)
                 }
-                Part::Stranger(stranger) => {
-                    let strangers = &mut witness.subject.strangers;
-                    strangers.retain(|known| known.host != stranger.host);
-                    strangers.push(stranger);
-                    strangers.truncate(limits::STRANGERS_KEPT_MAX);
+                Part::UnreadableHost(stranger) => {
+                    let unreadable_hosts = &mut witness.subject.unreadable_hosts;
+                    unreadable_hosts.retain(|known| known.host != stranger.host);
+                    unreadable_hosts.push(stranger);
+                    unreadable_hosts.truncate(limits::UNREADABLE_HOSTS_KEPT_MAX);
                 }
                 Part::Links(links) => {
                     witness

@@ -200,11 +200,11 @@ impl Why {
             pauses: ctx.evidence.pauses(ctx.now, RECENT),
             has_send_errors: ctx.evidence.has_send_error(exam.started()),
         };
-        let strangers = ctx
+        let unreadable_hosts = ctx
             .evidence
-            .strangers(ctx.now)
+            .unreadable_hosts(ctx.now)
             .into_iter()
-            .map(Part::Stranger);
+            .map(Part::UnreadableHost);
         let pieces = links.iter().flat_map(|links| links.chunks(LINKS_PER_PART));
         let failed = ctx
             .table
@@ -219,7 +219,7 @@ impl Why {
                     ctx.now.since(member.status_since),
                 )
             });
-        strangers
+        unreadable_hosts
             .chain(failed)
             .chain(links.iter().flat_map(|_| observations(ctx, exam, asker)))
             .chain(pieces.map(|links| Part::Links(links.to_vec())))

@@ -16,7 +16,7 @@ use crate::base::types::{GossipAddr, Name};
 use crate::diagnosis::survey::{Link, Mark, Own};
 use crate::serf::carrier::carrier;
 use crate::state::ctx::Ctx;
-use crate::state::evidence::{Restarts, Stranger};
+use crate::state::evidence::{Restarts, UnreadableHost};
 use crate::state::members::{Member, Table};
 use crate::wire::{Message, Query, Received, SerfMessage, memberlist};
 
@@ -66,7 +66,7 @@ pub(super) enum Body {
 pub(super) enum Part {
     /// The sender's state, and the number of its links once the tests have run long enough.
     Own(Own, Option<usize>),
-    Stranger(Stranger),
+    UnreadableHost(UnreadableHost),
     /// A failed member and the time since its report. An asker that joined later does not list it.
     Failed(Name, GossipAddr, Duration),
     Links(Vec<(Id, Link)>),
@@ -84,7 +84,7 @@ impl Part {
     const fn is_of_first_release(&self) -> bool {
         matches!(
             self,
-            Self::Own(..) | Self::Stranger(_) | Self::Failed(..) | Self::Links(_)
+            Self::Own(..) | Self::UnreadableHost(_) | Self::Failed(..) | Self::Links(_)
         )
     }
 }

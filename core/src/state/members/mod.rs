@@ -386,7 +386,7 @@ impl Table {
     }
 
     /// Returns `true` if the member in `slot` is unproven.
-    pub(crate) fn is_doubted(&self, slot: Slot) -> bool {
+    pub(crate) fn is_unproven(&self, slot: Slot) -> bool {
         self.find(slot).is_some_and(|member| !member.is_proven)
     }
 
@@ -465,7 +465,7 @@ impl Table {
             recount(&mut self.proofs.live, was_live, is_live);
         }
         recount(&mut self.known, before.is_some(), state.is_some());
-        self.note_tombstone(slot);
+        self.record_tombstone(slot);
     }
 
     /// Returns the list that holds the members of a state.
@@ -501,7 +501,7 @@ impl Table {
             Status::Left => _ = self.left.insert(slot),
             Status::None | Status::Alive | Status::Leaving => (),
         }
-        self.note_tombstone(slot);
+        self.record_tombstone(slot);
     }
 
     /// Returns the members whose Serf status is failed.
@@ -516,7 +516,7 @@ impl Table {
 
     /// Registers the entry as a tombstone if both layers have forgotten it. Above the limit the
     /// oldest tombstone is dropped.
-    fn note_tombstone(&mut self, slot: Slot) {
+    fn record_tombstone(&mut self, slot: Slot) {
         let Some(member) = self.entry(slot) else {
             return;
         };

@@ -48,13 +48,13 @@ impl Proofs {
     /// Returns `true` if many members seem to be invented. Proven members are preferred then.
     /// Otherwise invented ones would replace real ones as relays and as targets of probes, gossip
     /// and push/pulls, and failures would go unnoticed.
-    pub(crate) const fn is_misled(&self) -> bool {
+    pub(crate) const fn distrusts_unproven(&self) -> bool {
         self.misled >= MISLED && self.has_proven_others()
     }
 
     /// Returns `true` if more unproven members were silent than answered lately. A push/pull with
     /// one of them would probably fail, and the next push/pull may be minutes away.
-    pub(crate) const fn may_be_misled(&self) -> bool {
+    pub(crate) const fn has_silent_unproven(&self) -> bool {
         self.misled > 0 && self.has_proven_others()
     }
 }

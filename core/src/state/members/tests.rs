@@ -55,7 +55,7 @@ fn a_draw_of_few_members_looks_at_no_others() {
     let (table, mut rng) = (table(1_000), Rng::new(Seed::simulated(1)));
     for count in [0, 1] {
         let looks = core::cell::Cell::new(0);
-        Draw::live(Purpose::Helpers, count).among(&table, &mut rng, |_, _| {
+        Draw::live(Purpose::IndirectProbe, count).among(&table, &mut rng, |_, _| {
             looks.set(looks.get() + 1);
             true
         });
@@ -108,7 +108,7 @@ fn a_draw_of_proven_members_has_the_result_of_a_search_among_all() {
             let draw = Draw {
                 with_dead,
                 only_proven,
-                ..Draw::live(Purpose::Helpers, 9)
+                ..Draw::live(Purpose::IndirectProbe, 9)
             };
             let eligible = |_, member: &Member| only_proven || member.is_proven;
             draw.among(&table, &mut Rng::new(Seed::simulated(seed)), eligible)

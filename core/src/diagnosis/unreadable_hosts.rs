@@ -15,7 +15,7 @@ use crate::base::compact_sort::CompactSort as _;
 use crate::base::limits;
 use crate::base::time::About;
 use crate::base::types::Name;
-use crate::state::evidence::{Mismatch, Stranger, Tcp};
+use crate::state::evidence::{Mismatch, Tcp, UnreadableHost};
 
 /// Blames the asker if it reaches nobody, and its join targets or several members turn it away.
 pub(super) fn asker_differs(case: &mut Case<'_>) {
@@ -58,9 +58,11 @@ pub(super) fn asker_differs(case: &mut Case<'_>) {
 }
 
 /// Returns the record of unreadable connections from a member's IP address.
-pub(super) fn at(survey: &Survey, member: usize) -> Option<&Stranger> {
+pub(super) fn at(survey: &Survey, member: usize) -> Option<&UnreadableHost> {
     let ip = survey.subjects[member].addr.ip();
-    survey.strangers().find(|stranger| stranger.host.ip() == ip)
+    survey
+        .unreadable_hosts()
+        .find(|stranger| stranger.host.ip() == ip)
 }
 
 /// Names the hosts whose packets cannot be read, unless a finding about a member does.
@@ -70,7 +72,7 @@ pub(super) fn outside(case: &mut Case<'_>) {
     if case.causes(ASKER).any(is_mismatch) {
         return;
     }
-    let mut latest: Vec<&Stranger> = survey.strangers().collect();
+    let mut latest: Vec<&UnreadableHost> = survey.unreadable_hosts().collect();
     latest.compact_sort_by_key(|stranger| (stranger.host.ip(), stranger.age));
     latest.dedup_by_key(|stranger| stranger.host.ip());
     for stranger in latest.into_iter().take(limits::PANEL_MAX) {
@@ -85,7 +87,7 @@ pub(super) fn outside(case: &mut Case<'_>) {
         }
         let has_seen = |member: &usize| {
             survey.subjects[*member]
-                .strangers
+                .unreadable_hosts
                 .iter()
                 .any(|seen| seen.host.ip() == ip)
         };
