@@ -5,5 +5,6 @@
 mod citations;
 mod layers;
 mod mutants;
+mod open_enums;
 mod systems;
 mod waits;

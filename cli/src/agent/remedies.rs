@@ -130,7 +130,16 @@ fn in_gossip(error: &ConfigError) -> Vec<(&'static str, String)> {
         ConfigError::Zero { what }
         | ConfigError::TooLong { what, .. }
         | ConfigError::Range { what, .. } => &[what],
-        _ => &[],
+        ConfigError::Name { .. }
+        | ConfigError::BadName(..)
+        | ConfigError::AdvertisePort
+        | ConfigError::AdvertiseUnspecified
+        | ConfigError::Label { .. }
+        | ConfigError::Keys { .. }
+        | ConfigError::Tags(..)
+        | ConfigError::UserEventBytes
+        | ConfigError::SimulatedSeedWithKeys
+        | _ => &[],
     };
     let cause = |setting: Setting| {
         let name = setting.place().1;

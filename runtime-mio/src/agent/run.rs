@@ -125,11 +125,17 @@ pub(super) fn start(controls: &Controls, run: Run) -> Pending<Feed<RunResult>> {
     let mut start = Some((started, feed));
     let mut left = None;
     let on_update = Box::new(move |update| {
-        match (update, start.take()) {
-            (RunUpdate::Refused(error), Some((started, _))) => started.send(Err(refusal(&error))),
-            (_, Some((started, feed))) => started.send(Ok(feed)),
-            (RunUpdate::Left(member), None) => left = Some(member),
-            (RunUpdate::Result(member, result), None) => results.send(RunResult {
+        if let Some((started, feed)) = start.take() {
+            if let RunUpdate::Refused(error) = update {
+                started.send(Err(refusal(&error)));
+            } else {
+                started.send(Ok(feed));
+            }
+            return results.is_read();
+        }
+        match update {
+            RunUpdate::Left(member) => left = Some(member),
+            RunUpdate::Result(member, result) => results.send(RunResult {
                 member: text(member.as_bytes()),
                 status: result.status,
                 reason: result.reason,
@@ -140,7 +146,14 @@ pub(super) fn start(controls: &Controls, run: Run) -> Pending<Feed<RunResult>> {
                 duration: result.duration,
                 has_left: left.take() == Some(member),
             }),
-            (_, None) => {}
+            RunUpdate::Refused(..)
+            | RunUpdate::Selected { .. }
+            | RunUpdate::Started(..)
+            | RunUpdate::Done
+            | RunUpdate::Restarting(..)
+            | RunUpdate::AskerIsNext
+            | RunUpdate::Fetching(..)
+            | _ => {}
         }
         results.is_read()
     });
@@ -154,6 +167,15 @@ fn refusal(error: &RunError) -> Error {
     match error {
         RunError::Busy => Error::Busy,
         RunError::PayloadTooLong => Error::TooLong(error.to_string()),
-        _ => Error::Refused(error.to_string()),
+        RunError::Name
+        | RunError::EmptyBatch
+        | RunError::Timeout
+        | RunError::Pattern(..)
+        | RunError::UnknownMembers(..)
+        | RunError::NoMatch
+        | RunError::NotMember
+        | RunError::WaitForRestart
+        | RunError::Pause
+        | _ => Error::Refused(error.to_string()),
     }
 }

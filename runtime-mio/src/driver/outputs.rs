@@ -48,18 +48,28 @@ impl Driver {
     /// Logs a note of the core, and passes it on.
     pub(crate) fn noted(&mut self, note: Note) {
         self.stirred = true;
-        // Of the updates only results are logged, which have their own note.
-        if let Note::Run(id, update) = note {
-            return self.updated(id, *update);
-        }
-        if let Note::SendFromNewPort(to, bytes) = &note {
-            if self.network.send_from_new_port(*to, bytes).is_ok() {
-                self.request(Asker::Nobody, Request::SentFromNewPort(*to));
+        match note {
+            // Of the updates only results are logged, which have their own note.
+            Note::Run(id, update) => return self.updated(id, *update),
+            Note::SendFromNewPort(to, bytes) => {
+                if self.network.send_from_new_port(to, &bytes).is_ok() {
+                    self.request(Asker::Nobody, Request::SentFromNewPort(to));
+                }
+                return;
             }
-            return;
-        }
-        if let Note::Missed(missed) = &note {
-            self.program.on_missed(missed);
+            Note::Missed(missed) => self.program.on_missed(&missed),
+            Note::Coalesced(..)
+            | Note::Unhandled(..)
+            | Note::RunOffered(..)
+            | Note::RunWithdrawn(..)
+            | Note::RunConfirmed(..)
+            | Note::RunEnded(..)
+            | Note::Undecided(..)
+            | Note::Undelivered(..)
+            | Note::Unsent
+            | Note::Unconfirmed
+            | Note::RunReported(..)
+            | _ => {}
         }
         self.journal.log(note.level(), format_args!("{note}"));
         self.call(self.last, |parts, context| parts.on_note(context, &note));

@@ -323,7 +323,19 @@ impl Process {
                     self.request(env, OWN, request);
                 }
             }
-            _ => {}
+            Note::Coalesced(..)
+            | Note::Unhandled(..)
+            | Note::RunOffered(..)
+            | Note::RunWithdrawn(..)
+            | Note::RunConfirmed(..)
+            | Note::RunEnded(..)
+            | Note::SendFromNewPort(..)
+            | Note::Undecided(..)
+            | Note::Undelivered(..)
+            | Note::Unsent
+            | Note::Unconfirmed
+            | Note::RunReported(..)
+            | _ => {}
         }
     }
 

@@ -65,9 +65,23 @@ pub(super) fn request(request: &Request) -> String {
         Request::Run(run) => named("run", &run.name, &run.payload),
         Request::RunEnded(id, result) => format!("run {id} ended: {}", result.status),
         Request::JoinDiscovered(targets) => format!("join {} (discovered)", join(targets, ", ")),
-        other => {
+        Request::Decline(..)
+        | Request::PauseResponses(..)
+        | Request::ResumeResponses(..)
+        | Request::RecordUnhandled { .. }
+        | Request::StopRun(..)
+        | Request::EndRun(..)
+        | Request::RunReady(..)
+        | Request::Trouble(..)
+        | Request::SentFromNewPort(..)
+        | Request::PauseEvents
+        | Request::ResumeEvents
+        | Request::EventDropped(..)
+        | Request::DrainEvents
+        | Request::RunsWaitFor(..)
+        | _ => {
             let mut text = "request:".to_owned();
-            for char in format!("{other:?}")
+            for char in format!("{request:?}")
                 .chars()
                 .take_while(char::is_ascii_alphabetic)
             {

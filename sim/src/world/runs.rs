@@ -133,7 +133,18 @@ impl<'a> Runs<'a> {
                     Request::RunEnded(offer.id, Box::new(result)),
                 )
             }
-            _ => return Ok(None),
+            Note::Coalesced(..)
+            | Note::Unhandled(..)
+            | Note::RunWithdrawn(..)
+            | Note::RunEnded(..)
+            | Note::SendFromNewPort(..)
+            | Note::Undecided(..)
+            | Note::Undelivered(..)
+            | Note::Unsent
+            | Note::Unconfirmed
+            | Note::Missed(..)
+            | Note::RunReported(..)
+            | _ => return Ok(None),
         };
         agenda.arrive(
             host,
@@ -177,7 +188,11 @@ impl<'a> Runs<'a> {
                     ", ",
                 )
             }
-            _ => return Ok(None),
+            RunUpdate::Left(..)
+            | RunUpdate::Restarting(..)
+            | RunUpdate::AskerIsNext
+            | RunUpdate::Fetching(..)
+            | _ => return Ok(None),
         };
         Ok(self
             .asked

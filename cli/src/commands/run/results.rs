@@ -134,7 +134,7 @@ impl Results {
         let code = |status: &RunStatus| match status {
             RunStatus::Ok => 0,
             RunStatus::Failed | RunStatus::Timeout | RunStatus::NoHandler | RunStatus::Skipped => 2,
-            _ => 3,
+            RunStatus::Unreachable | RunStatus::Unknown | _ => 3,
         };
         self.counts.keys().map(code).max().unwrap_or(0)
     }

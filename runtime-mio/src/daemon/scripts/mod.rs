@@ -103,7 +103,18 @@ impl Scripts {
             }
             Note::RunConfirmed(run) => self.handlers.confirm(run),
             Note::RunWithdrawn(run) => self.handlers.withdraw(run.id),
-            _ => return,
+            Note::Coalesced(..)
+            | Note::Unhandled(..)
+            | Note::Run(..)
+            | Note::RunEnded(..)
+            | Note::SendFromNewPort(..)
+            | Note::Undecided(..)
+            | Note::Undelivered(..)
+            | Note::Unsent
+            | Note::Unconfirmed
+            | Note::Missed(..)
+            | Note::RunReported(..)
+            | _ => return,
         }
         self.start_scripts(context, live);
     }

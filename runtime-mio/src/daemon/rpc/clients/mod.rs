@@ -62,10 +62,12 @@ impl Pending {
 
     /// Returns the silence of its client that pauses a run.
     const fn heartbeat(&self) -> Option<Duration> {
-        match &self.request {
-            Request::Run(run) if run.heartbeat > 0 => Some(Duration::from_nanos(run.heartbeat)),
-            _ => None,
+        if let Request::Run(run) = &self.request
+            && run.heartbeat > 0
+        {
+            return Some(Duration::from_nanos(run.heartbeat));
         }
+        None
     }
 }
 
