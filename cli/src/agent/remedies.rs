@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv6Addr};
 use std::path::Path;
 
-use villein::daemon::{EventKind, StartError, os_error};
+use villein::daemon::{EventKind, StartError};
 use villein_core::keyring::decode_base64;
 use villein_core::types::JoinTarget;
 use villein_core::{ConfigError, NameError};
@@ -68,7 +68,7 @@ impl Refusal {
     /// Names the settings behind an error of the driver or the core.
     pub(crate) fn of_start(error: &StartError, settings: &Settings) -> Self {
         let message = error.to_string();
-        let is_os_error = |kind: ErrorKind| message.ends_with(&os_error(&kind.into()));
+        let is_os_error = |kind: ErrorKind| error.listen_error() == Some(kind);
         let (key, remedy) = match error {
             StartError::NoPrivateAddress => {
                 return Self::with_advice(
@@ -269,9 +269,7 @@ pub(crate) fn port_in_use(error: &StartError) -> Option<String> {
         StartError::Http(_) => "-metrics-addr",
         _ => return None,
     };
-    let is_taken = error
-        .to_string()
-        .ends_with(&os_error(&ErrorKind::AddrInUse.into()));
+    let is_taken = error.listen_error() == Some(ErrorKind::AddrInUse);
     is_taken.then(|| {
         format!("is another agent running? Stop it, or choose another address with {flags}")
     })

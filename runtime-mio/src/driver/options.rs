@@ -88,10 +88,10 @@ pub enum StartError {
     Mdns(String),
     /// The RPC listener cannot be opened.
     #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
-    Rpc(String),
+    Rpc(io::Error),
     /// The HTTP server for monitoring cannot be started.
     #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
-    Http(String),
+    Http(io::Error),
     /// The recording cannot be started.
     #[cfg_attr(not(feature = "record"), expect(dead_code))]
     Record(String),
@@ -100,6 +100,16 @@ pub enum StartError {
 }
 
 impl StartError {
+    /// Returns the kind of the system's error if a listener could not be opened.
+    #[cfg(feature = "daemon")]
+    pub fn listen_error(&self) -> Option<ErrorKind> {
+        match self {
+            Self::Address(kind, _) => Some(*kind),
+            Self::Rpc(error) | Self::Http(error) => Some(error.kind()),
+            _ => None,
+        }
+    }
+
     /// Returns the cause, without the steps that upstream's message names before it.
     pub(crate) fn problem(&self) -> String {
         match self {

@@ -101,10 +101,11 @@ impl std::fmt::Display for ListenError {
 /// Listens on `addr`, which is `host:port`.
 #[expect(clippy::disallowed_methods, reason = "runs only at the start")]
 #[cfg(feature = "daemon")]
-pub(crate) fn tcp_listener(addr: &str) -> Result<TcpListener, String> {
+pub(crate) fn tcp_listener(addr: &str) -> io::Result<TcpListener> {
     let addr = crate::os::address::resolve_with_port(addr)
-        .map_err(|error| format!("listen tcp: {error}"))?;
-    listen(addr).map_err(|error| format!("listen tcp {addr}: {error}"))
+        .map_err(|error| io::Error::other(format!("listen tcp: {error}")))?;
+    listen(addr)
+        .map_err(|error| io::Error::new(error.1.kind(), format!("listen tcp {addr}: {error}")))
 }
 
 fn listen(addr: SocketAddr) -> Result<TcpListener, ListenError> {
@@ -196,14 +197,16 @@ mod tests {
     #[test]
     fn the_rpc_address_needs_a_port() {
         assert_eq!(
-            tcp_listener("127.0.0.1").err().as_deref(),
-            Some("listen tcp: address 127.0.0.1: missing port in address")
+            tcp_listener("127.0.0.1").unwrap_err().to_string(),
+            "listen tcp: address 127.0.0.1: missing port in address"
         );
         let first = tcp_listener("127.0.0.1:0").expect("opens");
         let taken = first.local_addr().expect("is bound").to_string();
+        let error = tcp_listener(&taken).unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::AddrInUse);
         assert_eq!(
-            tcp_listener(&taken).err(),
-            Some(format!("listen tcp {taken}: bind: address already in use"))
+            error.to_string(),
+            format!("listen tcp {taken}: bind: address already in use")
         );
     }
 

@@ -79,8 +79,8 @@ impl HttpServer {
     ///
     /// # Errors
     /// Returns the system's error, worded as in Go.
-    pub(crate) fn open(addr: &str, registry: &Registry) -> Result<Self, String> {
-        let failed = |error: io::Error| os_error(&error);
+    pub(crate) fn open(addr: &str, registry: &Registry) -> io::Result<Self> {
+        let failed = |error: io::Error| io::Error::new(error.kind(), os_error(&error));
         let socket = TcpListener::from_std(sockets::tcp_listener(addr)?);
         let addr = socket.local_addr().map_err(failed)?;
         let listener = Listener::new(socket, accept_tcp, registry, Source::HttpListener.token())

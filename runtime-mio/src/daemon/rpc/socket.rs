@@ -80,14 +80,15 @@ impl RpcListener {
     ///
     /// # Errors
     /// Returns the system's error, worded as in Go.
-    pub(crate) fn open(addr: &str, registry: &Registry) -> Result<Self, String> {
+    pub(crate) fn open(addr: &str, registry: &Registry) -> io::Result<Self> {
         let token = tokens::Source::RpcListener.token();
-        let failed = |error: io::Error| os_error(&error);
+        let failed = |error: io::Error| io::Error::new(error.kind(), os_error(&error));
         let (socket, addr, file) = if addr == OFF {
             (Ok(Listener::closed()), None, None)
         } else if let Some(path) = addr.strip_prefix(UNIX) {
-            let (socket, file) = listen_at(Path::new(path))
-                .map_err(|error| format!("listen unix {path}: {error}"))?;
+            let (socket, file) = listen_at(Path::new(path)).map_err(|error| {
+                io::Error::new(error.kind(), format!("listen unix {path}: {error}"))
+            })?;
             let accept = |socket: &_| {
                 let (client, peer) = socket_file::accept(socket)?;
                 Ok((Box::new(client) as Box<dyn Connection>, Peer::Process(peer)))

@@ -49,8 +49,12 @@ fn id_of(path: &Path) -> io::Result<(u64, u64)> {
 }
 
 /// Listens on a socket file. Replaces a stale file, which an agent leaves behind when it is killed.
-pub(crate) fn listen_at(path: &Path) -> Result<(UnixListener, SocketFile), String> {
-    let call = |name: &'static str| move |error: io::Error| format!("{name}: {}", os_error(&error));
+pub(crate) fn listen_at(path: &Path) -> io::Result<(UnixListener, SocketFile)> {
+    let call = |name: &'static str| {
+        move |error: io::Error| {
+            io::Error::new(error.kind(), format!("{name}: {}", os_error(&error)))
+        }
+    };
     let socket = match UnixListener::bind(path) {
         Err(error) if error.kind() == ErrorKind::AddrInUse && is_stale(path, CONNECT_TIMEOUT) => {
             fs::remove_file(path).map_err(call("unlink"))?;
@@ -195,13 +199,17 @@ mod tests {
         let first = listen_at(&path).expect("replaces it");
         let in_use = "bind: address already in use".to_owned();
         assert_eq!(
-            listen_at(&path).err(),
+            listen_at(&path).err().map(|it| it.to_string()),
             Some(in_use.clone()),
             "somebody listens"
         );
         drop(first);
         fs::write(&path, "precious").expect("writes");
-        assert_eq!(listen_at(&path).err(), Some(in_use), "that is no socket");
+        assert_eq!(
+            listen_at(&path).err().map(|it| it.to_string()),
+            Some(in_use),
+            "that is no socket"
+        );
         assert_eq!(fs::read(&path).expect("is there"), b"precious");
     }
 

@@ -13,8 +13,8 @@ use crate::os::sys::LocalPeer;
 
 pub(crate) enum SocketFile {}
 
-pub(crate) fn listen_at(_path: &Path) -> Result<(TcpListener, SocketFile), String> {
-    Err(NO_UNIX_SOCKETS.to_owned())
+pub(crate) fn listen_at(_path: &Path) -> io::Result<(TcpListener, SocketFile)> {
+    Err(io::Error::other(NO_UNIX_SOCKETS))
 }
 
 pub(crate) fn accept(_socket: &TcpListener) -> io::Result<(TcpStream, LocalPeer)> {
