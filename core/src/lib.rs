@@ -1,6 +1,7 @@
 //! Villein's core: cluster membership, failure detection and dissemination as a pure state machine.
 //!
-//! [`Node::handle`] takes one [`Input`] and returns every [`Output`] that follows from it. Nothing
+//! [`Node::handle`] takes one [`Input`] and returns every [`Output`] that follows from it. Newer
+//! commands go in through [`Node::request`], and newer outputs are in [`Node::notes`]. Nothing
 //! else goes in: no clock, no environment, no file, no socket, no global random number. Same
 //! configuration, seed and inputs give the same bytes out, on every machine.
 //!
@@ -77,6 +78,10 @@
 //!                 Output::Log(record) => eprintln!("[{}] {record}", record.level()),
 //!             }
 //!         }
+//!         // The next input clears the notes. A driver without runs only has to log them.
+//!         for note in node.notes() {
+//!             eprintln!("[{}] {note}", note.level());
+//!         }
 //!     }
 //! }
 //! ```
@@ -85,7 +90,7 @@
 //!
 //! - `std`: checksums use the instructions that the processor has.
 //! - `record`: checkpoints of a node, and recordings of its inputs.
-//! - `rpc`: Serf's RPC protocol, for the program `serf`.
+//! - `rpc`: has no effect. It exists for manifests that name it.
 
 #![no_std]
 #![deny(clippy::float_arithmetic, clippy::print_stdout)]

@@ -1,5 +1,5 @@
-//! The node: owns all state and passes each input to the layer that handles it. It contains no
-//! protocol rules.
+//! The node: owns all state and passes each input to the layer that handles it. The protocol
+//! rules are in those layers, except the ones for push/pulls, which need both (`push_pull.rs`).
 
 #[cfg(feature = "record")]
 mod checkpoint;
@@ -31,7 +31,7 @@ use crate::formats::snapshot::parse;
 pub(crate) use crate::node::checkpoint::CHECKPOINT_VERSION;
 #[cfg(feature = "record")]
 pub use crate::node::checkpoint::RestoreError;
-use crate::node::push_pull::{answer_state, merge, prove, send_state};
+use crate::node::push_pull::{answer_state, compare_digests, merge, prove, send_state};
 pub use crate::node::reach::Reach;
 pub use crate::node::views::{MemberView, Stats, Violation};
 use crate::serf::{DIRECT_MARK, Serf};
@@ -54,9 +54,9 @@ use crate::wire::{
 
 /// A cluster member as a pure state machine.
 ///
-/// [`Node::handle`] returns all outputs of an input at once. It first fires every timer that is
-/// due, in (deadline, insertion) order, then applies the stimulus. On return,
-/// [`Node::next_deadline`] is later than the input.
+/// [`Node::handle`] returns all outputs of an input at once, and leaves its notifications in
+/// [`Node::notes`]. It first fires every timer that is due, in (deadline, insertion) order, then
+/// applies the stimulus. On return, [`Node::next_deadline`] is later than the input.
 ///
 /// Bytes from the network never cause a panic, an unbounded allocation or an error.
 ///
@@ -86,6 +86,9 @@ use crate::wire::{
 ///    nonce.
 /// 10. Pass in source addresses in their canonical form: IPv4, not IPv6 with an IPv4 address
 ///     inside.
+/// 11. Read [`Node::notes`] after each [`Node::handle`] or [`Node::request`], because the next call
+///     clears them. They are the only report of lost user events, so at least log them. A driver
+///     that sets [`Options::run_handlers`] must also answer those about runs, as [`Note`] describes.
 ///
 /// [`SwimConfig::stream_timeout`]: crate::SwimConfig::stream_timeout
 /// [`StreamAction::Abort`]: crate::StreamAction::Abort
@@ -303,7 +306,7 @@ impl Node {
         })
     }
 
-    /// Handles one input and returns everything that follows from it.
+    /// Handles one input and returns its outputs. Read [`Node::notes`] before the next input.
     pub fn handle(&mut self, input: Input<'_>) -> Vec<Output> {
         let mut out = Vec::new();
         self.handle_into(input, &mut out);
@@ -326,7 +329,7 @@ impl Node {
         out
     }
 
-    /// Returns the notes of the last input.
+    /// Returns the notes of the last input or request. The next one clears them.
     pub fn notes(&self) -> &[Note] {
         &self.notes
     }
@@ -532,15 +535,7 @@ impl Node {
                     swim.streams().send(ctx, id, &StreamMessage::Digest(digest));
                 }
                 StreamStep::Compare(id, exchange, theirs) => {
-                    serf.delivery().witness_clocks(ctx, theirs.clocks, false);
-                    // Both digests must cover the same user events, so the peer's window applies.
-                    let ours = serf.digest(ctx, theirs.events_since);
-                    if (ours.members, ours.events) == (theirs.members, theirs.events) {
-                        ctx.trace(|| Log::PushPullAgreed(exchange.to));
-                        swim.streams().finish(ctx, id, exchange);
-                    } else {
-                        send_state(ctx, swim, serf, id, exchange);
-                    }
+                    compare_digests(ctx, swim, serf, id, exchange, theirs);
                 }
                 StreamStep::AnswerState(id, from, encoding, state) => {
                     let speaker = speaker(&state, encoding, from, false);

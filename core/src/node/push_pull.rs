@@ -18,8 +18,28 @@ use crate::state::members::Member;
 use crate::swim::push_pull::local_nodes;
 use crate::swim::{Exchange, ExchangeKind, Swim};
 use crate::wire::{
-    Alive, Intent, Message, NodeState, PushPull, SerfMessage, StreamMessage, SwimState,
+    Alive, Digest, Intent, Message, NodeState, PushPull, SerfMessage, StreamMessage, SwimState,
 };
+
+/// Ends an outbound exchange if the peer's digest equals ours, and otherwise sends the full state.
+pub(super) fn compare_digests(
+    ctx: &mut Ctx<'_>,
+    swim: &mut Swim,
+    serf: &mut Serf,
+    id: StreamId,
+    exchange: Exchange,
+    theirs: Digest,
+) {
+    serf.delivery().witness_clocks(ctx, theirs.clocks, false);
+    // Both digests must cover the same user events, so the peer's window applies.
+    let ours = serf.digest(ctx, theirs.events_since);
+    if ours.members == theirs.members && ours.events == theirs.events {
+        ctx.trace(|| Log::PushPullAgreed(exchange.to));
+        swim.streams().finish(ctx, id, exchange);
+    } else {
+        send_state(ctx, swim, serf, id, exchange);
+    }
+}
 
 /// Sends this node's full state to the peer of an outbound exchange.
 pub(super) fn send_state(
