@@ -52,7 +52,7 @@ const SCENARIOS: [&str; 4] = [
     include_str!("../../../scenarios/snapshot-rejoin.toml"),
 ];
 
-/// A question and an answer, as in `runtime-mio/src/mdns/message.rs`.
+/// A question and an answer, as in `runtime-mio/src/os/dns.rs`.
 const MDNS: [&[u8]; 2] = [
     b"\0\0\0\0\0\x01\0\0\0\0\0\0\x07_serf_c\x04_tcp\x05local\0\0\x0c\0\x01",
     b"\0\0\x84\0\0\0\0\x02\0\0\0\0\x02n1\x02_s\x05local\0\0\x21\x80\x01\0\0\0\x78\0\x0a\0\0\0\0\0\x09\x01h\xc0\x12\

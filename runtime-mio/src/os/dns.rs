@@ -496,15 +496,17 @@ mod tests {
     }
 
     #[test]
-    fn junk_is_refused_or_read_and_never_more() {
+    fn a_corrupted_message_is_refused_or_survives_encoding() {
         let good = answer().encode();
         for at in 0..good.len() {
             for byte in [0, 1, 0x3f, 0x40, 0xc0, 0xff] {
                 let mut bytes = good.clone();
                 bytes[at] = byte;
                 if let Some(message) = Message::parse(&bytes) {
-                    assert!(
-                        message.records.len() + message.questions.len() <= 2 * MDNS_ENTRIES_MAX
+                    assert_eq!(
+                        Message::parse(&message.encode()),
+                        Some(message),
+                        "{byte} at {at}"
                     );
                 }
             }
