@@ -61,31 +61,27 @@ pub(crate) fn log_level(text: &str) -> Result<Level, String> {
     })
 }
 
-/// Refuses the settings that this system cannot honour. Each key comes with its reason.
-fn check_supported(
-    settings: &Settings,
-    unsupported: &[(&'static str, &str)],
-) -> Result<(), Refusal> {
-    let used = [
-        ("enable_syslog", settings.enable_syslog),
-        ("rpc_addr", settings.rpc_addr.starts_with("unix:")),
-    ];
-    match unsupported
-        .iter()
-        .find(|(key, _)| used.contains(&(key, true)))
-    {
-        Some((key, reason)) => Err(Refusal::of(
-            key,
-            format!("Unsupported setting '{key}': {reason}"),
-        )),
-        None => Ok(()),
+/// Refuses the settings that this system cannot honour.
+fn check_supported(settings: &Settings) -> Result<(), Refusal> {
+    for (feature, reason) in sys::UNSUPPORTED {
+        let (key, is_used) = match feature {
+            sys::Feature::Syslog => ("enable_syslog", settings.enable_syslog),
+            sys::Feature::UnixSockets => ("rpc_addr", settings.rpc_addr.starts_with("unix:")),
+        };
+        if is_used {
+            return Err(Refusal::of(
+                key,
+                format!("Unsupported setting '{key}': {reason}"),
+            ));
+        }
     }
+    Ok(())
 }
 
 /// Performs the checks that come before `Starting Serf agent...`, in the original's order, and
 /// connects to syslog. The error is a complete message.
 pub(crate) fn plan(settings: &Settings) -> Result<StartPlan, Refusal> {
-    check_supported(settings, sys::UNSUPPORTED)?;
+    check_supported(settings)?;
     let log_level =
         log_level(&settings.log_level).map_err(|error| Refusal::of("log_level", error))?;
     let log_format = match settings.log_format.as_str() {

@@ -17,6 +17,7 @@ mod reload;
 pub mod rpc;
 mod scripts;
 pub mod settings;
+pub mod shell;
 mod signals;
 
 pub use crate::daemon::handlers::event_script::{EventKind, EventScript};

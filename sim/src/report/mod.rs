@@ -66,18 +66,15 @@ pub fn command<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
     format!("{program} {}", join(words.into_iter().map(quoted), " "))
 }
 
-/// Returns a word as a shell reads it.
+/// Quotes a word for the shell, but leaves `KEY=VALUE` and non-ASCII names as they were typed.
 fn quoted(word: &str) -> String {
     let is_plain = |byte: u8| {
         byte.is_ascii_alphanumeric() || b"/._-+=:,@%".contains(&byte) || !byte.is_ascii()
     };
     if word.bytes().all(is_plain) {
         word.to_owned()
-    } else if !villein::daemon::sys::HAS_POSIX_SHELL {
-        // `cmd` has no single quotes.
-        format!("\"{}\"", word.replace('"', "\"\""))
     } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
+        villein::daemon::shell::quote(word.as_bytes())
     }
 }
 

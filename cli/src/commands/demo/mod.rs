@@ -7,10 +7,10 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Parser;
+use villein::daemon::shell::quote;
 use villein::daemon::sys::shell_assignment;
 
 use self::cluster::{Cluster, Stop};
-use super::run::shell::quote;
 use super::{ClientCommand, Failure, agent, run_client};
 use crate::ui;
 

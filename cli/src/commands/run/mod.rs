@@ -7,7 +7,6 @@ mod own_restart;
 mod printer;
 mod report;
 mod results;
-pub(super) mod shell;
 mod stdout;
 
 use std::ffi::OsString;

@@ -4,12 +4,13 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use villein::daemon::escape_lines;
+use villein::daemon::shell;
 use villein_core::compact_sort::CompactSort as _;
 use villein_core::go_text::GoDuration;
 use villein_core::{Name, Run, RunResult, RunStatus};
 
 use super::results::Results;
-use super::{STDIN, node_set, shell};
+use super::{STDIN, node_set};
 use crate::output::shown;
 
 /// The beginnings of the lines that a member's output must not imitate.

@@ -21,6 +21,15 @@ pub use unix::*;
 #[cfg(windows)]
 pub use windows::*;
 
+/// A feature that not every system has. [`UNSUPPORTED`] lists those that this one lacks.
+#[derive(Clone, Copy, Debug)]
+pub enum Feature {
+    /// Logging to syslog.
+    Syslog,
+    /// RPC on a socket file.
+    UnixSockets,
+}
+
 /// A kind of access to a file or directory.
 #[derive(Clone, Copy, Debug)]
 pub enum Access {

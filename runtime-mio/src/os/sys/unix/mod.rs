@@ -47,8 +47,8 @@ pub const HAS_POSIX_SHELL: bool = true;
 /// Whether a terminal accepts bytes that are not UTF-8.
 pub const PRINTS_ANY_BYTES: bool = true;
 
-/// The settings that this system cannot honour, each with the reason.
-pub const UNSUPPORTED: &[(&str, &str)] = &[];
+/// The features that this system lacks, each with the message for its users.
+pub const UNSUPPORTED: &[(super::Feature, &str)] = &[];
 
 /// Returns the name of an interface, as in Go.
 pub(crate) fn interface_name(interface: &Interface) -> &str {

@@ -37,13 +37,13 @@ pub const HAS_SYSTEMD: bool = false;
 /// Whether a terminal accepts bytes that are not UTF-8. Rust refuses to write them to a console.
 pub const PRINTS_ANY_BYTES: bool = false;
 
-/// The settings that this system cannot honour, each with the reason.
-pub const UNSUPPORTED: &[(&str, &str)] = &[
+/// The features that this system lacks, each with the message for its users.
+pub const UNSUPPORTED: &[(super::Feature, &str)] = &[
     (
-        "enable_syslog",
+        super::Feature::Syslog,
         "Windows has no syslog. Redirect the agent's output instead",
     ),
-    ("rpc_addr", NO_UNIX_SOCKETS),
+    (super::Feature::UnixSockets, NO_UNIX_SOCKETS),
 ];
 const NO_UNIX_SOCKETS: &str =
     "Unix sockets are not supported on Windows. Use HOST:PORT and a token";

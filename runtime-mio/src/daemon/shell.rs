@@ -1,9 +1,10 @@
 //! Quotes words for a shell.
 
-use villein::daemon::{is_hidden, sys};
+use crate::log::text::is_hidden;
+use crate::os::sys;
 
 /// Returns a word as it must be typed in this system's shell.
-pub(crate) fn quote(word: &[u8]) -> String {
+pub fn quote(word: &[u8]) -> String {
     match str::from_utf8(word) {
         Ok(text) if !sys::HAS_POSIX_SHELL && !text.contains(is_hidden) => for_cmd(text),
         _ => for_posix(word),
@@ -67,6 +68,7 @@ mod tests {
 
     #[cfg_attr(windows, ignore = "bash may be the launcher of WSL")]
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "a test may wait")]
     fn a_shell_reads_the_same_bytes() {
         let Some(bash) = villein_testing::installed("bash") else {
             return;
