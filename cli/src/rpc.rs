@@ -295,7 +295,7 @@ impl Client {
     }
 
     /// Starts a run. Returns the number of its request, and its members.
-    pub(crate) fn run(&mut self, run: rpc::Run) -> Result<(u64, RunSelection), RpcError> {
+    pub(crate) fn run(&mut self, run: rpc::RunRequest) -> Result<(u64, RunSelection), RpcError> {
         let seq = self.send(&Request::Run(run))?;
         let Body::Run(selection) = self.reply(seq)? else {
             return Err(RpcError::Closed);

@@ -17,7 +17,7 @@ struct Args {
 
 #[derive(Subcommand)]
 enum Command {
-    Run(commands::run::Run),
+    Run(commands::run::RunArgs),
     Sweep(commands::sweep::Sweep),
     Merge(commands::merge::Merge),
     Shrink(commands::shrink::Shrink),

@@ -93,13 +93,13 @@ pub(crate) const ENTRIES: [Entry; 20] = [
 pub(crate) struct Entry {
     pub(crate) name: &'static str,
     pub(crate) table: fn() -> Command,
-    pub(crate) run: Run,
+    pub(crate) run: EntryPoint,
 }
 
 /// Runs a command with the arguments after its name.
-type Run = fn(&[OsString]) -> ExitCode;
+type EntryPoint = fn(&[OsString]) -> ExitCode;
 
-const fn entry(name: &'static str, table: fn() -> Command, run: Run) -> Entry {
+const fn entry(name: &'static str, table: fn() -> Command, run: EntryPoint) -> Entry {
     Entry { name, table, run }
 }
 

@@ -5,7 +5,7 @@ use std::net::UdpSocket;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use villein_sim::replay::{End, Plan, ReplayError, Run, replay, segments};
+use villein_sim::replay::{End, Plan, ReplayError, Replayed, replay, segments};
 use villein_testing::Folder;
 
 use crate::process::{Agent, Net, wait_for_members};
@@ -13,14 +13,14 @@ use crate::process::{Agent, Net, wait_for_members};
 const FIRST: &str = "AAECAwQFBgcICQoLDA0ODw==";
 const SECOND: &str = "Dw4NDAsKCQgHBgUEAwIBAA==";
 
-fn runs(directory: &Path, plan: &Plan) -> Result<Vec<Run>, ReplayError> {
+fn runs(directory: &Path, plan: &Plan) -> Result<Vec<Replayed>, ReplayError> {
     replay(plan, &segments(&[directory.to_owned()])?, &|_| {}).map(|(runs, _)| runs)
 }
 
 /// Replays a directory with the recording of a single run, and returns that run.
-fn life(directory: &Path, plan: &Plan) -> Run {
+fn life(directory: &Path, plan: &Plan) -> Replayed {
     let runs = runs(directory, plan).unwrap_or_else(|error| panic!("{error}"));
-    <[Run; 1]>::try_from(runs)
+    <[Replayed; 1]>::try_from(runs)
         .unwrap_or_else(|runs| panic!("{} lives", runs.len()))
         .into_iter()
         .next()

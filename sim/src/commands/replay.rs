@@ -9,7 +9,7 @@ use villein_core::Node;
 use villein_core::record::EXTENSION;
 use villein_sim::replay::incident::{Incident, Moment, Rehearsal};
 use villein_sim::replay::listing::{Line, list};
-use villein_sim::replay::{Difference, End, Plan, Run, replay, segments};
+use villein_sim::replay::{Difference, End, Plan, Replayed, replay, segments};
 use villein_sim::{Seconds, printable, report};
 
 use super::progress::Progress;
@@ -199,8 +199,8 @@ impl Replay {
         Ok(())
     }
 
-    fn text(&self, run: &Run) -> String {
-        let Run { name, build, .. } = run;
+    fn text(&self, run: &Replayed) -> String {
+        let Replayed { name, build, .. } = run;
         let mut text = format!("node      {name}, recorded by villein {build}\n");
         text += &format!("started   {} (Unix time)\n", Seconds(run.started));
         for (path, inputs) in &run.segments {
@@ -232,7 +232,7 @@ impl Replay {
         format!("{text}digest    {}\n{verdict}\n\n", run.digest())
     }
 
-    fn json(&self, run: &Run) -> String {
+    fn json(&self, run: &Replayed) -> String {
         let mut lines = vec![json!({
             "kind": "run",
             "node": run.name,
@@ -266,7 +266,7 @@ impl Replay {
     }
 
     /// Returns the node whose state is shown. After a panic it may be inconsistent, so it is not.
-    fn shown<'a>(&self, run: &'a Run) -> Option<&'a Node> {
+    fn shown<'a>(&self, run: &'a Replayed) -> Option<&'a Node> {
         let panicked = matches!(run.end, End::Panicked(_) | End::ChangedPanicked(_));
         (self.print && !panicked).then(|| run.changed.as_ref().unwrap_or(&run.node))
     }
@@ -280,18 +280,18 @@ const fn exit_code(end: &End) -> u8 {
     }
 }
 
-fn span(run: &Run) -> u64 {
+fn span(run: &Replayed) -> u64 {
     run.span
         .map_or(0, |(first, last)| last.as_nanos() - first.as_nanos())
 }
 
 /// Returns the time of the difference since the first input, in nanoseconds.
-fn since(run: &Run, difference: &Difference) -> u64 {
+fn since(run: &Replayed, difference: &Difference) -> u64 {
     let first = run.span.map_or(0, |(first, _)| first.as_nanos());
     difference.at.as_nanos().saturating_sub(first)
 }
 
-fn parting(run: &Run, difference: &Difference, names: &[&str]) -> String {
+fn parting(run: &Replayed, difference: &Difference, names: &[&str]) -> String {
     let (input, path) = (difference.input, difference.path.display());
     let at = Seconds(since(run, difference));
     let mut text = format!("differs   at {at}, input {input} of {path}\n");
@@ -322,7 +322,7 @@ fn short(text: &str) -> String {
     }
 }
 
-fn difference(run: &Run, difference: &Difference) -> Value {
+fn difference(run: &Replayed, difference: &Difference) -> Value {
     json!({
         "kind": "difference",
         "t_ns": since(run, difference),

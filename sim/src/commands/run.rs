@@ -40,7 +40,7 @@ const SEEDS: u64 = 100;
   sim run incident.toml --seeds 0..200 --against like=villein
   sim run incident.toml --seed 7 --set suspicion_mult=6 --node c --logs
   sim run tests/gossip --seeds 0..100")]
-pub(crate) struct Run {
+pub(crate) struct RunArgs {
     /// Scenario files, or directories to search for *.toml.
     #[arg(required_unless_present = "example")]
     files: Vec<PathBuf>,
@@ -84,7 +84,7 @@ fn seeds(text: &str) -> Result<Range<u64>, String> {
     super::range(text, "0..200")
 }
 
-impl Run {
+impl RunArgs {
     pub(crate) fn execute(self) -> Result<ExitCode, String> {
         if self.example {
             super::print(EXAMPLE);

@@ -46,7 +46,7 @@ fn refused(path: &Path, problem: impl fmt::Display) -> ReplayError {
 
 /// One run of an agent process, as far as its segments exist.
 #[derive(Debug)]
-pub struct Run {
+pub struct Replayed {
     /// The node's name.
     pub name: String,
     /// The build that recorded the run.
@@ -158,7 +158,7 @@ pub fn segments(paths: &[PathBuf]) -> Result<Vec<PathBuf>, ReplayError> {
 
 /// Replays segments in the given order. `each` is called after every finished file.
 ///
-/// Each run of the agent's process is one [`Run`]. It ends where the process ended, or where a
+/// Each run of the agent's process is one [`Replayed`]. It ends where the process ended, or where a
 /// segment is missing. Runs that another build recorded are skipped, and the first segment of each
 /// is returned with the reason.
 ///
@@ -168,8 +168,8 @@ pub fn replay(
     plan: &Plan,
     segments: &[PathBuf],
     each: &dyn Fn(&Path),
-) -> Result<(Vec<Run>, Vec<ReplayError>), ReplayError> {
-    let mut runs: Vec<Run> = Vec::new();
+) -> Result<(Vec<Replayed>, Vec<ReplayError>), ReplayError> {
+    let mut runs: Vec<Replayed> = Vec::new();
     let mut skipped: Vec<ReplayError> = Vec::new();
     let mut is_skipping = false;
     let mut last: Option<(u64, u64)> = None;
@@ -207,7 +207,7 @@ pub fn replay(
         last = Some((head.run, head.number));
         // The inputs after a cut are missing, so the next segment starts a new run.
         match runs.last_mut().filter(|run| follows && run.end != End::Cut) {
-            None => runs.push(Run::begin(plan, path, &head)?),
+            None => runs.push(Replayed::begin(plan, path, &head)?),
             Some(run) => run.go_on(path, &head),
         }
         if let Some(run) = runs.last_mut().filter(|run| !run.is_over) {
@@ -226,7 +226,7 @@ pub fn replay(
     }
 }
 
-impl Run {
+impl Replayed {
     fn begin(plan: &Plan, path: &Path, head: &Head) -> Result<Self, ReplayError> {
         let node = Node::restore_exact(&head.checkpoint).map_err(|error| refused(path, error))?;
         let changed = if plan.set.is_empty() {
@@ -486,7 +486,7 @@ mod tests {
             checkpoint: node.checkpoint_exact(),
         };
         let path = Path::new("x");
-        let mut run = Run::begin(&Plan::default(), path, &head).expect("a checkpoint");
+        let mut run = Replayed::begin(&Plan::default(), path, &head).expect("a checkpoint");
         run.segments.push((path.to_owned(), 0));
         // A node with a label of 300 bytes, which is too long, panics when it sends something.
         let place = head

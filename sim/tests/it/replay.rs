@@ -14,7 +14,7 @@ use villein_core::types::{GossipAddr, Name, Tags};
 use villein_core::wire::message::{Alive, Message};
 use villein_core::wire::{Encoding, Envelope, memberlist::PacketForm};
 use villein_core::{Config, Input, Node, Output, Saved, Seed, Stimulus, Time};
-use villein_sim::replay::{End, Plan, ReplayError, Run, replay, segments};
+use villein_sim::replay::{End, Plan, ReplayError, Replayed, replay, segments};
 
 /// Number of inputs per segment.
 const INPUTS: usize = 8;
@@ -166,7 +166,7 @@ fn eventful(directory: &Path, run: u64) -> Vec<PathBuf> {
     segments(&[directory.to_owned()]).expect("segments")
 }
 
-fn lives(plan: &Plan, segments: &[PathBuf]) -> Result<Vec<Run>, ReplayError> {
+fn lives(plan: &Plan, segments: &[PathBuf]) -> Result<Vec<Replayed>, ReplayError> {
     replay(plan, segments, &|_| {}).map(|(runs, _)| runs)
 }
 

@@ -129,7 +129,7 @@ fn execute(words: &[OsString]) -> Result<u8, String> {
     let signals = follow::listen(Arc::clone(&must_exit))?;
     let stdout = Stdout::open(must_exit).map_err(|error| printer::write_error(&error))?;
     let began = stopwatch();
-    let request = rpc::Run {
+    let request = rpc::RunRequest {
         heartbeat: nanos(HEARTBEAT_LIMIT),
         ..(&run).into()
     };
@@ -175,7 +175,7 @@ fn select(client: &mut Client, run: &Run) -> Result<RunSelection, String> {
 }
 
 fn dry_run(client: &mut Client, run: &Run) -> Result<RunSelection, RpcError> {
-    let request = rpc::Run {
+    let request = rpc::RunRequest {
         dry_run: true,
         ..run.into()
     };

@@ -8,7 +8,7 @@ use std::ops::Range;
 use villein_core::Name;
 
 use crate::record::words;
-use crate::replay::Run;
+use crate::replay::Replayed;
 use crate::replay::notes::{Dial, Note, PacketKind};
 use crate::scenario::HostId;
 use crate::units::{MILLISECOND, SECOND};
@@ -24,7 +24,7 @@ const CLOCK_SET: u64 = 1_000_000_000 * SECOND;
 
 /// A run with its host, on the common clock.
 pub(super) struct Witness<'a> {
-    pub(super) run: &'a Run,
+    pub(super) run: &'a Replayed,
     pub(super) host: HostId,
     /// The time at which the run's own clock showed zero.
     origin: u64,
@@ -75,16 +75,17 @@ pub(super) struct Merged<'a> {
 
 impl<'a> Merged<'a> {
     /// Returns `None` if no run has an input.
-    pub(super) fn new(runs: &'a [Run]) -> Option<Self> {
+    pub(super) fn new(runs: &'a [Replayed]) -> Option<Self> {
         // The same recording may be named twice.
         let mut seen = BTreeSet::new();
-        let is_new =
-            |run: &&'a Run| run.span.is_some() && seen.insert((&run.name, run.started, run.span));
-        let mut runs: Vec<&Run> = runs.iter().filter(is_new).collect();
+        let is_new = |run: &&'a Replayed| {
+            run.span.is_some() && seen.insert((&run.name, run.started, run.span))
+        };
+        let mut runs: Vec<&Replayed> = runs.iter().filter(is_new).collect();
         runs.sort_by_key(|run| (run.started, run.span));
         let skews = skews(&runs);
         let (names, places, hosts) = hosts(&runs);
-        let witness = |((run, host), skew): ((&&'a Run, HostId), &i64)| {
+        let witness = |((run, host), skew): ((&&'a Replayed, HostId), &i64)| {
             let origin = run.started.saturating_add_signed(-skew);
             let range = |(from, until): (u64, u64)| {
                 origin.saturating_add(from)..origin.saturating_add(until)
@@ -340,14 +341,14 @@ pub(super) fn median<T: Ord + Copy>(mut values: Vec<T>) -> Option<T> {
     values.get(values.len() / 2).copied()
 }
 
-fn span(run: &Run) -> (u64, u64) {
+fn span(run: &Replayed) -> (u64, u64) {
     run.span
         .map_or((0, 0), |(first, last)| (first.as_nanos(), last.as_nanos()))
 }
 
 /// Returns the names of all members, the host of each name, and the host of each run. An agent that
 /// runs beside another one of its name is a host of its own.
-fn hosts(runs: &[&Run]) -> (Vec<String>, BTreeMap<Name, HostId>, Vec<HostId>) {
+fn hosts(runs: &[&Replayed]) -> (Vec<String>, BTreeMap<Name, HostId>, Vec<HostId>) {
     let own = runs.iter().map(|run| &run.node.config().name);
     let others = runs
         .iter()
@@ -367,9 +368,9 @@ fn hosts(runs: &[&Run]) -> (Vec<String>, BTreeMap<Name, HostId>, Vec<HostId>) {
     let sorted = BTreeSet::from_iter(all).into_iter();
     let places = BTreeMap::from_iter(sorted.map(|name| (name.clone(), add(name.to_string()))));
     let mut doubles = BTreeMap::new();
-    let host = |(place, run): (usize, &&Run)| {
+    let host = |(place, run): (usize, &&Replayed)| {
         let (name, addr) = (&run.node.config().name, run.node.config().advertise);
-        let is_rival = |earlier: &&Run| {
+        let is_rival = |earlier: &&Replayed| {
             let config = earlier.node.config();
             let is_beside = earlier.started.saturating_add(span(earlier).1)
                 > run.started.saturating_add(span(run).0);
@@ -390,8 +391,8 @@ fn hosts(runs: &[&Run]) -> (Vec<String>, BTreeMap<Name, HostId>, Vec<HostId>) {
 
 /// Returns the nanoseconds by which the clock of each run is ahead of the median one. Pings and acks
 /// seem to take longer towards a clock that is ahead, and shorter from it.
-fn skews(runs: &[&Run]) -> Vec<i64> {
-    let time = |run: &Run, at: u64| run.started.saturating_add(at).cast_signed();
+fn skews(runs: &[&Replayed]) -> Vec<i64> {
+    let time = |run: &Replayed, at: u64| run.started.saturating_add(at).cast_signed();
     let mut senders = BTreeMap::new();
     for (place, run) in runs.iter().enumerate() {
         for sent in run

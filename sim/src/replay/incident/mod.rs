@@ -24,7 +24,7 @@ mod day;
 pub use day::Moment;
 pub use rehearsal::Rehearsal;
 
-use super::Run;
+use super::Replayed;
 use super::notes::{Note, PacketKind};
 use crate::record::clue::Clue;
 use crate::record::timeline::{Entry, Timeline};
@@ -74,7 +74,7 @@ impl<'a> Incident<'a> {
     /// # Errors
     /// Nothing was recorded between the moments.
     pub fn new(
-        runs: &'a [Run],
+        runs: &'a [Replayed],
         from: Option<Moment>,
         to: Option<Moment>,
     ) -> Result<Option<Self>, String> {

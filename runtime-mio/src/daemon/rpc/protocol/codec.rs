@@ -3,7 +3,7 @@
 
 use super::{
     Body, Coordinate, KeyOperation, KeyReport, Member, Query, QueryRecord, REQUEST_BYTES_MAX,
-    Request, Rings, Run, RunSelection, StreamEvent, WhyFinding, WhyReport,
+    Request, Rings, RunRequest, RunSelection, StreamEvent, WhyFinding, WhyReport,
 };
 use villein_core::msgpack::{
     Dialect, Encode, Limits, Optional, ReadError, Reader, Writer, WrittenBy, nil_if_empty,
@@ -82,7 +82,7 @@ macro_rules! commands {
                         Request::$variant $({ $($field),* })?
                     })*
                     Self::Query => Request::Query(Query::read(reader)?),
-                    Self::Run => Request::Run(Run::read(reader)?),
+                    Self::Run => Request::Run(RunRequest::read(reader)?),
                     Self::Key(operation) => {
                         let key = self.has_body().then(|| reader.only_field(b"Key", text));
                         let key = key.transpose()?.unwrap_or_default();
@@ -196,7 +196,7 @@ structure! {
 }
 
 structure! {
-    Run {
+    RunRequest {
         0 b"Batch" batch: text,
         1 b"DryRun" dry_run: Reader::boolean,
         8 b"Exclude" exclude: Reader::list(text),

@@ -26,7 +26,7 @@ mod tests;
 pub use client::{Client, Incoming};
 pub use codec::BodyKind;
 pub use filter::StreamFilter;
-pub use run::{Run, RunRecord, RunSelection};
+pub use run::{RunRecord, RunRequest, RunSelection};
 pub use session::{CloseReason, Dropped, Refusal, Session, SessionAction};
 
 /// The only protocol version.
@@ -184,7 +184,7 @@ pub enum Request {
         node: Vec<u8>,
     },
     /// Runs a handler on many members. Only our agents support this command.
-    Run(Run),
+    Run(RunRequest),
     /// Starts no more members of a run.
     StopRun {
         /// The number of the request that started it.

@@ -11,7 +11,7 @@ use villein_core::{Amount, RunResult, RunStatus};
 
 /// The parameters of a run. They are those of [`villein_core::Run`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Run {
+pub struct RunRequest {
     /// The name of the handlers.
     pub name: Vec<u8>,
     /// Their input.
@@ -38,7 +38,7 @@ pub struct Run {
     pub heartbeat: u64,
 }
 
-impl From<&villein_core::Run> for Run {
+impl From<&villein_core::Run> for RunRequest {
     fn from(run: &villein_core::Run) -> Self {
         let names = |names: &Vec<Name>| names.iter().map(|it| it.as_bytes().to_vec()).collect();
         Self {
@@ -62,10 +62,10 @@ impl From<&villein_core::Run> for Run {
     }
 }
 
-impl TryFrom<Run> for villein_core::Run {
+impl TryFrom<RunRequest> for villein_core::Run {
     type Error = String;
 
-    fn try_from(request: Run) -> Result<Self, String> {
+    fn try_from(request: RunRequest) -> Result<Self, String> {
         let amount = |field: &str, text: &[u8]| {
             let parsed =
                 (!text.is_empty()).then(|| String::from_utf8_lossy(text).parse::<Amount>());
