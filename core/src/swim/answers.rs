@@ -1,11 +1,25 @@
-//! The answering side of probes: acks, pings on behalf of others, nacks (protocol.md 1.4).
+//! The answering side of probes: pings, requests to act as a relay, and outdated accusations
+//! (protocol.md 1.4).
+//!
+//! A ping is answered only if it names this node or nobody. The answers differ from memberlist's in
+//! three ways:
+//!
+//! - **Requests may be forged or replayed.** Answers are rate-limited (`trust.rs`), and go to the
+//!   requested reply address only if that address is plausible ([`reply_route`]). Otherwise anyone
+//!   could aim this node's traffic at a third party.
+//! - **Answers carry what gossip may not deliver.** A member with few working links misses gossip.
+//!   So an ack tells the sender that it is accused, or carries this node's own refutation. An
+//!   accuser that has missed a refutation gets it directly ([`answer_accuser`]).
+//! - **A ping tells this node about its sender** ([`learn_from_sender`]). For example, a node that
+//!   has restarted with an empty member list finds its cluster through those who still probe it.
 
+use crate::api::config::SwimConfig;
 use crate::api::io::Activity;
 use crate::base::limits;
 use crate::base::types::{GossipAddr, Slot};
 use crate::state::ctx::{Ctx, Piggyback, To};
-use crate::state::members::Member;
-use crate::state::queues::BroadcastKey;
+use crate::state::members::{Member, Table};
+use crate::state::queues::{BroadcastKey, Queues};
 use crate::swim::rules::Rules;
 use crate::swim::shared::{Shared, SwimEvent};
 use crate::swim::trust::Detail;
@@ -19,7 +33,7 @@ pub(super) fn on_ping(
     from: To,
     ping: &Ping,
 ) {
-    let (to, piggyback) = answer_to(ctx, from, ping.source.as_ref());
+    let ReplyRoute { to, piggyback } = reply_route(ctx.table, from, ping.source.as_ref());
     let Some(detail) = shared
         .budgets
         .may_ask(ctx, from, piggyback, ping.source.as_ref())
@@ -33,57 +47,76 @@ pub(super) fn on_ping(
         })
     };
     if detail == Detail::Brief {
-        return ctx.send(Activity::Receiver, to, &[ack(None)]);
+        // This node is flooded with pings. A bare ack is enough to keep it from being suspected.
+        ctx.send(Activity::Receiver, to, &[ack(None)]);
+        return;
     }
     let ack = ack(ctx.coordinate());
-    let asker = GossipAddr::from(to.addr);
-    let named = ping
+    let sender_addr = GossipAddr::from(to.addr);
+    let named_sender = ping
         .source
         .as_ref()
-        .and_then(|source| Some(ctx.table.named_at(&source.node, asker)?.0));
-    match rules
+        .and_then(|source| ctx.table.named_at(&source.node, sender_addr))
+        .map(|(slot, _)| slot);
+    let news = match rules
         .suspects()
-        .accusation_of(ctx, to, named)
-        .or_else(|| own_news(ctx))
+        .accused_sender(ctx.table, to.addr, named_sender)
     {
+        // The sender is evidently running, but can refute only an accusation that it knows of. It
+        // may have been cut off during the gossip, and members that have left get no gossip.
+        Some(sender) => Some(Message::Suspect(sender.accused_by(&ctx.config.name))),
+        None => own_news(&ctx.config.swim, ctx.table, ctx.queues),
+    };
+    match news {
         Some(news) => ctx.send(Activity::Receiver, to, &[ack, news]),
         None => ctx.send_packet(Activity::Receiver, to, &[ack], piggyback),
     }
+    // Only a ping with this node's name shows that the sender knows this node as a member.
     if ping.node == ctx.config.name {
-        look_at_asker(ctx, shared, rules, asker, named);
+        learn_from_sender(ctx, shared, rules, sender_addr, named_sender);
     }
 }
 
-/// Looks up the member that pinged this node from this address. Serf contacts the address if
-/// there is none, or if this node has no other live members. Lookups are rate-limited, because
-/// each searches the whole table unless the ping has `named` its sender.
-fn look_at_asker(
+/// Looks up the sender of a ping. A proven sender becomes a preferred relay, an unproven one may be
+/// pinged back, and an unknown one is reported to the Serf layer, which contacts it.
+///
+/// `named_sender` is the sender's slot if the ping names a member at the address `from`.
+fn learn_from_sender(
     ctx: &mut Ctx<'_>,
     shared: &mut Shared,
     rules: &Rules,
     from: GossipAddr,
-    named: Option<Slot>,
+    named_sender: Option<Slot>,
 ) {
     let is_alone = !ctx.table.has_live_others();
-    // An address that claims the name of a member or of this node is handled as a name
-    // conflict.
-    if !is_alone && (!shared.budgets.may_search(ctx) || rules.claims().is_claimant(from)) {
-        return;
+    // A node that is alone takes every chance to find its cluster.
+    if !is_alone {
+        // A lookup by address may search the whole table.
+        if !shared.budgets.may_search(ctx) {
+            return;
+        }
+        // An address that claims a known name is handled as a name conflict (`claim.rs`).
+        if rules.claims().is_claimant(from) {
+            return;
+        }
     }
-    let named = named.and_then(|slot| Some((slot, ctx.table.entry(slot)?)));
-    let asker = named.or_else(|| ctx.table.at(from).next());
-    if let Some((slot, _)) = asker.filter(|(_, member)| member.is_proven && member.is_live()) {
+    let named = named_sender.and_then(|slot| Some((slot, ctx.table.entry(slot)?)));
+    let Some((slot, sender)) = named.or_else(|| ctx.table.at(from).next()) else {
+        shared.events.push(SwimEvent::PingedByUnknown(from));
+        return;
+    };
+    if sender.is_proven && sender.is_live() {
         shared.relays.record_pinger(slot);
     }
-    match asker.map(|(slot, member)| (slot, member.is_proven)) {
-        Some((slot, false)) if ctx.table.proofs.has_silent_unproven() => {
-            shared.ask_unproven(ctx, slot)
-        }
-        Some(_) if !is_alone => (),
-        _ => shared.events.push(SwimEvent::PingedByUnknown(from)),
+    if !sender.is_proven && ctx.table.proofs.has_silent_unproven() {
+        // This node is avoiding unproven members, but the sender is probably real.
+        shared.ask_unproven(ctx, slot);
+    } else if is_alone {
+        shared.events.push(SwimEvent::PingedByUnknown(from));
     }
 }
 
+/// Handles a request to ping a target on behalf of another member, the originator.
 pub(super) fn on_indirect_ping(
     ctx: &mut Ctx<'_>,
     shared: &mut Shared,
@@ -91,11 +124,16 @@ pub(super) fn on_indirect_ping(
     from: To,
     ask: &IndirectPing,
 ) {
-    if shared.pings.relays() >= limits::RELAYS_MAX {
-        return ctx.dropped("pings for others", limits::RELAYS_MAX, 1);
+    if shared.pings.relayed_count() >= limits::RELAYS_MAX {
+        ctx.dropped("pings for others", limits::RELAYS_MAX, 1);
+        return;
     }
     let target = ask.target.with_port_or(ctx.config.advertise.port());
-    let (originator, piggyback) = answer_to(ctx, from, ask.source.as_ref());
+    let ReplyRoute {
+        to: originator,
+        piggyback,
+    } = reply_route(ctx.table, from, ask.source.as_ref());
+    // A request causes traffic to both the originator and the target, so each has a budget.
     if shared
         .budgets
         .may_ask(ctx, from, piggyback, ask.source.as_ref())
@@ -105,25 +143,23 @@ pub(super) fn on_indirect_ping(
         return;
     }
     shared.pings.relay(ctx, ask, target, originator, piggyback);
-    // The originator may have restarted since the target announced its stop.
-    if let Some(announcement) = ctx
-        .table
-        .slot(&ask.node)
-        .and_then(|slot| rules.stopping().announcement(ctx, slot))
+    // The originator may have started after the target announced its stop, and would then take a
+    // refused connection for a failure.
+    if let Some(slot) = ctx.table.slot(&ask.node)
+        && let Some(announcement) = rules.stopping().announcement(ctx.table, slot)
     {
         ctx.send(Activity::Receiver, originator, &[announcement]);
     }
 }
 
-/// Returns this node's alive message while it is being gossiped. The other member may be the only
-/// one that this node reaches, and gossip would find it late.
-fn own_news(ctx: &Ctx<'_>) -> Option<Message> {
-    let is_news = ctx.config.swim.lifeguard.ask_first
-        && ctx
-            .queues
-            .swim
-            .contains(&BroadcastKey::state(ctx.table.me()));
-    is_news.then(|| Message::Alive(ctx.table.own().alive()))
+/// Returns this node's alive message while it is queued for gossip. The sender of a ping may be the
+/// only member that this node reaches, and random gossip would take long to pick that member.
+fn own_news(swim: &SwimConfig, table: &Table, queues: &Queues) -> Option<Message> {
+    if swim.lifeguard.ask_first && queues.swim.contains(&BroadcastKey::state(table.me())) {
+        Some(Message::Alive(table.own().alive()))
+    } else {
+        None
+    }
 }
 
 /// Returns `true` if a ping has this node's name or an empty name.
@@ -131,57 +167,67 @@ pub(crate) fn is_for_us(ctx: &Ctx<'_>, ping: &Ping) -> bool {
     ping.node == ctx.config.name || ping.node.as_bytes().is_empty()
 }
 
-/// Returns where to send an answer, and whether broadcasts are added.
-///
-/// The requested address counts only if it has the packet's source IP or belongs to the named
-/// member. Otherwise the answer goes to the packet's source, so that nobody can aim this node's
-/// traffic at a third party.
-///
-/// Broadcasts are added only if the named member is proven at that address. They do not count as
-/// transmissions, because a replayed request could otherwise use up all queued broadcasts.
-fn answer_to(ctx: &Ctx<'_>, from: To, source: Option<&ReplyTo>) -> (To, Piggyback) {
-    let Some(source) = source else {
-        return (from, Piggyback::None);
-    };
-    let to = To {
-        addr: source.addr.socket_addr(),
-        ..from
-    };
-    if let Some(member) = ctx
-        .table
-        .named(&source.node)
-        .filter(|member| member.socket_addr() == to.addr)
-    {
-        (
+/// Where an answer goes, and whether queued broadcasts are added to it.
+struct ReplyRoute {
+    to: To,
+    piggyback: Piggyback,
+}
+
+impl ReplyRoute {
+    const fn without_broadcasts(to: To) -> Self {
+        Self {
             to,
-            if member.is_proven {
-                Piggyback::Free
-            } else {
-                Piggyback::None
-            },
-        )
-    } else if to.addr.ip() == from.addr.ip() {
-        (to, Piggyback::None)
-    } else {
-        (from, Piggyback::None)
+            piggyback: Piggyback::None,
+        }
     }
 }
 
-/// Answers an outdated accusation with the member's alive message, at most once per member and
-/// probe interval. The accuser may have missed the refutation, because it reaches only a few
-/// members. Forwarded accusations are not answered.
+/// Decides how to answer a packet that came `from` one address and asks for a reply to `source`.
+///
+/// The requested address is used only if it belongs to the named member or has the packet's source
+/// IP. Broadcasts are added only for a member that is proven at the requested address.
+fn reply_route(table: &Table, from: To, source: Option<&ReplyTo>) -> ReplyRoute {
+    let Some(source) = source else {
+        return ReplyRoute::without_broadcasts(from);
+    };
+    let requested = To {
+        addr: source.addr.socket_addr(),
+        ..from
+    };
+    let member = table
+        .named(&source.node)
+        .filter(|member| member.socket_addr() == requested.addr);
+    match member {
+        // The broadcasts do not count as transmitted, or a replayed request could drain the queues.
+        Some(member) if member.is_proven => ReplyRoute {
+            to: requested,
+            piggyback: Piggyback::Free,
+        },
+        Some(_) => ReplyRoute::without_broadcasts(requested),
+        None if requested.addr.ip() == from.addr.ip() => ReplyRoute::without_broadcasts(requested),
+        None => ReplyRoute::without_broadcasts(from),
+    }
+}
+
+/// Answers an outdated accusation of another member with that member's alive message. The accuser
+/// has missed the refutation, and gossip may never reach an accuser that has few working links.
 pub(super) fn answer_accuser(ctx: &mut Ctx<'_>, from: To, accused: &Accused) {
-    let (now, interval, me) = (ctx.now, ctx.config.swim.probe_interval, ctx.table.me());
-    let is_accuser = |member: &Member| member.is_proven && member.socket_addr() == from.addr;
-    let is_outdated =
+    let swim = &ctx.config.swim;
+    let Some(slot) = ctx.table.slot(&accused.node) else {
+        return;
+    };
+    if slot == ctx.table.me() || !swim.lifeguard.ask_first {
+        return;
+    }
+    let has_refuted =
         |member: &Member| member.is_alive() && member.incarnation > accused.incarnation;
-    if let Some(slot) = ctx
-        .table
-        .slot(&accused.node)
-        .filter(|&slot| slot != me && ctx.config.swim.lifeguard.ask_first)
-        && ctx.table.find(slot).is_some_and(is_outdated)
-        && ctx.table.named(&accused.from).is_some_and(is_accuser)
-        && ctx.table.may_answer(slot, now, interval)
+    // Only the accuser itself gets an answer, and not a member that forwards the accusation.
+    let is_proven_sender = |member: &Member| member.is_proven && member.socket_addr() == from.addr;
+    // `may_answer` follows the other checks, because it uses up the one answer that is allowed per
+    // accused member and probe interval.
+    if ctx.table.find(slot).is_some_and(has_refuted)
+        && ctx.table.named(&accused.from).is_some_and(is_proven_sender)
+        && ctx.table.may_answer(slot, ctx.now, swim.probe_interval)
         && let Some(member) = ctx.table.entry(slot)
     {
         let alive = Message::Alive(member.alive());

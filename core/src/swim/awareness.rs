@@ -1,4 +1,8 @@
-//! Local health score of a node (protocol.md 1.5).
+//! Lifeguard's local health score, which memberlist calls awareness (protocol.md 1.5).
+//!
+//! A node that is overloaded or has a bad link misses acks, and would suspect healthy members. So
+//! signs of a local fault raise its score: missing nacks after a failed probe, and having to refute
+//! an accusation. Each successful probe lowers the score. A higher score gives probes more time.
 
 use core::time::Duration;
 
@@ -6,19 +10,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::state::ctx::Ctx;
 
-/// The local health score. 0 is healthy; a higher score gives probes more time.
+/// The local health score, in `0..awareness_max`. 0 is healthy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Awareness {
     score: u8,
 }
 
 impl Awareness {
-    /// Returns the score, in `0..max`.
     pub(super) const fn score(self) -> u8 {
         self.score
     }
 
-    /// Adds `delta` if `awareness` is on.
+    /// Adds `delta` to the score, unless the setting `awareness` is off.
     pub(super) fn judge(&mut self, ctx: &Ctx<'_>, delta: i32) {
         let lifeguard = &ctx.config.swim.lifeguard;
         if lifeguard.awareness {
@@ -44,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_score_follows_upstreams_vector_and_stays_in_range() {
+    fn score_matches_memberlist_test_vector() {
         let mut awareness = Awareness::default();
         for (delta, want) in [
             (0, 0),

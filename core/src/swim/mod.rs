@@ -1,4 +1,43 @@
-//! SWIM with the Lifeguard extensions: failure detection, membership and gossip (protocol.md 1).
+//! The membership layer: SWIM with the Lifeguard extensions, as in memberlist (protocol.md 1).
+//!
+//! This layer decides which members are alive, and reports changes to the Serf layer as
+//! [`SwimEvent`]s. Each node probes one member at a time, and gossips what it finds. Periodic
+//! exchanges of the whole member list (push/pulls) repair what gossip has missed.
+//!
+//! ```text
+//!        failed probe, or accusation            timeout, checked verdict, or refusal
+//! Alive ----------------------------> Suspect --------------------------------------> Dead
+//!   ^                                    |                                             |
+//!   +------------------------------------+---------------------------------------------+
+//!                  `alive` message with a higher incarnation (a refutation)
+//! ```
+//!
+//! A `dead` message that a member sends about itself makes the member `Left` instead. Only
+//! [`Rules`] moves members between these states. [`Swim`] routes each message and timer:
+//!
+//! | Job                                         | Modules                                    |
+//! |---------------------------------------------|--------------------------------------------|
+//! | Probing members, and answering their probes | `probe`, `answers`, `relays`, `awareness`  |
+//! | Applying `alive`, `suspect` and `dead`      | `rules`, and `own` for this node itself    |
+//! | Deciding when a suspect is dead             | `verdict`, `suspicion`, `suspect_ping`     |
+//! | Telling others why a member is gone         | `stopping`, `reason`                       |
+//! | Conflicts of names and addresses            | `claim`, `same_address`                    |
+//! | Spreading changes                           | `gossip`, `push_pull`, `schedule`          |
+//! | TCP connections (*streams*)                 | `stream`, `exchange`                       |
+//! | Outstanding pings, and rate limits          | `shared`, `pings`, `trust`                 |
+//!
+//! # Differences from memberlist
+//!
+//! Most differences serve one of four goals. Each module explains its own, and
+//! `docs/internals/terms.md` defines the terms.
+//!
+//! - **Do not report a healthy member.** A node pings a suspect itself before it declares the
+//!   suspect dead, and looks for a path around a broken link. The setting `ask_first`, which is on
+//!   by default, enables most of these rules.
+//! - **Report a killed process early.** Its host refuses connections, unlike that of a slow one.
+//! - **Follow a member to a new address**, once the old address has stopped answering.
+//! - **Contain forged messages.** A member is *proven* once it has answered at its address. Proven
+//!   members are preferred, and traffic to other addresses is rate-limited.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -8,19 +47,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::command::ExchangeError;
 use crate::api::io::Activity;
-use crate::api::measurement::Measurement;
-use crate::base::rng::Purpose;
-use crate::base::scale::gossip_targets;
 use crate::base::time::Time;
 use crate::base::types::{Incarnation, Meta, SeqNo, Slot};
 use crate::state::broadcasts::Waiter;
 use crate::state::ctx::{Ctx, To};
-use crate::state::members::{Draw, Member, Table};
+use crate::state::members::Table;
 use crate::state::timer::{SwimTimer, Timer};
 use crate::state::timers::Timers;
-use crate::wire::{Alive, Message, NodeState, Ping, SwimState};
+use crate::wire::{Alive, Message, NodeState, Ping};
 
 // Each module imports only from those that follow it. A test checks that.
+
+mod gossip;
 
 mod probe;
 
@@ -31,6 +69,8 @@ pub(crate) mod push_pull;
 pub(crate) mod rules;
 
 mod verdict;
+
+mod suspect_ping;
 
 mod suspicion;
 
@@ -65,15 +105,15 @@ pub(crate) use shared::{SwimEvent, phase};
 pub(crate) use stream::{Check, Streams};
 
 use pings::Asked;
-use probe::Probe;
+use probe::Prober;
 use rules::Rules;
 use shared::Shared;
 use verdict::SuspicionSource;
 
-/// The membership layer of one node. It passes each message and timer to one of its parts.
+/// The membership layer of one node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Swim {
-    probe: Probe,
+    prober: Prober,
     rules: Rules,
     pub(crate) shared: Shared,
     /// When another agent last pinged this node by datagram.
@@ -84,7 +124,7 @@ impl Swim {
     /// Creates the layer. `used` is the largest incarnation that the node used before it restarted.
     pub(crate) fn new(ctx: &mut Ctx<'_>, used: Incarnation) -> Self {
         Self {
-            probe: Probe::default(),
+            prober: Prober::default(),
             rules: Rules::new(used),
             shared: Shared::new(ctx),
             pinged_at: ctx.now,
@@ -106,13 +146,12 @@ impl Swim {
         self.shared.awareness.score()
     }
 
-    /// Returns the number of probes in a row whose direct ping was not answered by any member.
+    /// Returns the number of probes in a row, to any members, whose direct ping was not answered.
     pub(crate) const fn unanswered(&self) -> u8 {
         self.shared.pings.unanswered()
     }
 
-    /// Returns `true` if the last other member has left on purpose. It is `false` if that one
-    /// failed, or if there never was one.
+    /// Returns `true` if this node is alone because the last other member left on purpose.
     pub(crate) const fn is_left_alone(&self) -> bool {
         self.rules.is_left_alone()
     }
@@ -211,13 +250,15 @@ impl Swim {
                 self.pinged_at = ctx.now;
                 answers::on_ping(ctx, shared, rules, from, &ping);
             }
-            // It is not answered, because the address may have changed hands.
+            // A ping for another name gets no ack. This node may have taken over the address of a
+            // failed member, and must not keep that member alive.
             Message::Ping(Ping { node, .. }) => {
                 shared.same_address.on_stray_ping(ctx, from.addr, &node)
             }
             Message::IndirectPing(ask) => answers::on_indirect_ping(ctx, shared, rules, from, &ask),
-            Message::Ack(ack) => self.probe.on_ack(ctx, shared, rules, from.addr, ack),
-            Message::Nack(seq) => self.probe.on_nack(ctx, shared, rules, seq),
+            Message::Ack(ack) => self.prober.on_ack(ctx, shared, rules, from.addr, ack),
+            Message::Nack(seq) => self.prober.on_nack(ctx, shared, rules, seq),
+            // A member that accuses itself announces its stop (`stopping.rs`).
             Message::Suspect(stop) if stop.from == stop.node => rules.on_stop_announced(ctx, &stop),
             Message::Suspect(accused) => {
                 answers::answer_accuser(ctx, from, &accused);
@@ -225,10 +266,12 @@ impl Swim {
             }
             Message::Alive(alive) => {
                 if rules.on_alive(ctx, shared, alive, rules::Rebroadcast::Yes) {
+                    // The periodic timers are not armed while this node is alone.
                     shared.arm_periodic(ctx);
                 }
             }
             Message::Dead(mut accused) => {
+                // The mark is a suffix of the accuser's name, so remove it before any lookup.
                 let is_refused = reason::take_mark(&mut accused);
                 answers::answer_accuser(ctx, from, &accused);
                 rules.on_report(ctx, shared, accused, is_refused);
@@ -241,14 +284,14 @@ impl Swim {
     pub(crate) fn on_timer(&mut self, ctx: &mut Ctx<'_>, timer: SwimTimer) {
         let Self { shared, rules, .. } = self;
         match timer {
-            SwimTimer::ProbeTick => self.probe.on_tick(ctx, shared, rules),
-            SwimTimer::ProbeTimeout => self.probe.ask_relays(ctx, shared),
-            SwimTimer::ProbeDeadline => self.probe.on_deadline(ctx, shared, rules),
+            SwimTimer::ProbeTick => self.prober.on_tick(ctx, shared, rules),
+            SwimTimer::ProbeTimeout => self.prober.on_direct_ping_failed(ctx, shared),
+            SwimTimer::ProbeDeadline => self.prober.on_deadline(ctx, shared, rules),
             SwimTimer::RelayNack(seq) => shared.pings.on_relay_nack(ctx, seq),
             SwimTimer::RelayEnd(seq) => shared.pings.end_relay(ctx, seq),
             SwimTimer::Suspicion(slot) => rules.advance_suspicion(ctx, shared, slot),
             SwimTimer::Claim(slot) => rules.advance_claim(ctx, shared, slot),
-            SwimTimer::Gossip => on_gossip_tick(ctx),
+            SwimTimer::Gossip => gossip::on_tick(ctx),
             SwimTimer::PushPull => shared.schedule.on_tick(ctx, &mut shared.streams),
             SwimTimer::Stream(id) => shared.streams.on_deadline(ctx, id),
         }
@@ -258,24 +301,26 @@ impl Swim {
     /// 1.4).
     pub(crate) fn on_send_failed(&mut self, ctx: &mut Ctx<'_>, to: SocketAddr, activity: Activity) {
         if activity == Activity::Probe {
-            self.probe.on_send_failed(ctx, &mut self.shared, to);
+            self.prober.on_send_failed(ctx, &mut self.shared, to);
         }
     }
 
-    /// Handles the ack of a stream ping.
+    /// Handles the ack of a stream ping, which belongs either to a ping outside the probe cycle or
+    /// to the running probe.
     pub(crate) fn on_stream_ack(&mut self, ctx: &mut Ctx<'_>, seq: SeqNo) {
         if !self.rules.on_ack(ctx, &mut self.shared, None, seq) {
-            self.probe.on_stream_ack(seq);
+            self.prober.on_stream_ack(seq);
         }
     }
 
     /// Handles a stream ping that the target's host refused.
     pub(crate) fn on_stream_refused(&mut self, ctx: &mut Ctx<'_>, seq: SeqNo) {
-        self.probe
+        self.prober
             .on_stream_refused(ctx, &mut self.shared, &mut self.rules, seq);
     }
 
-    /// Handles a stream ping that the peer closed without an ack.
+    /// Handles a stream ping that the peer accepted but closed without an ack, for example because
+    /// it has another label or key.
     pub(crate) fn on_stream_rejected(&mut self, seq: SeqNo) {
         if let Some(Asked::Absent(addr)) = self.shared.pings.purpose(seq) {
             self.shared.events.push(SwimEvent::AbsentRejected(addr));
@@ -286,47 +331,9 @@ impl Swim {
     pub(crate) fn check(&self, table: &Table, timers: &Timers) -> Result<(), String> {
         self.rules.check(&self.shared, table, timers)?;
         self.shared.pings.check(timers)?;
-        if self.probe.is_running() != timers.is_armed(Timer::ProbeDeadline) {
+        if self.prober.is_running() != timers.is_armed(Timer::ProbeDeadline) {
             return Err("probe state and its deadline timer are inconsistent".into());
         }
         self.shared.streams.check(timers)
     }
-}
-
-/// Runs one gossip round (protocol.md 1.8): sends each target one packet of queued broadcasts,
-/// until none are left.
-///
-/// The targets are `gossip_nodes` random members, or all others in a cluster of up to 9
-/// members. A packet to a suspected or dead member, or to one that did not answer the last
-/// ping, does not count as a transmission while others answer. Otherwise a broadcast could be
-/// used up on members that this node does not reach.
-fn on_gossip_tick(ctx: &mut Ctx<'_>) {
-    let me = ctx.table.me();
-    let (now, window) = (ctx.now, ctx.config.swim.gossip_to_dead);
-    let draw = Draw {
-        purpose: Purpose::GossipTargets,
-        count: gossip_targets(ctx.config.swim.gossip_nodes, ctx.members()),
-        with_dead: true,
-        only_proven: ctx.table.proofs.distrusts_unproven(),
-    };
-    let targets = draw.among(ctx.table, ctx.rng, |slot, member| {
-        slot != me
-            && (member.state() != Some(SwimState::Dead) || now.since(member.state_since) <= window)
-    });
-    let any_counts = !ctx.config.swim.lifeguard.ask_first;
-    let answers = |member: &Member| member.is_alive() && (member.unanswered == 0 || any_counts);
-    // The targets come first, because thousands of suspects can precede the first that answers.
-    let drawn = targets.iter().filter_map(|&slot| ctx.table.find(slot));
-    let alone = !drawn.chain(ctx.table.live_others()).any(answers);
-    for slot in targets {
-        let Some(to) = ctx.to_slot(slot) else {
-            continue;
-        };
-        let counts = alone || ctx.table.find(slot).is_some_and(answers);
-        if !ctx.send_gossip(to, counts) {
-            break;
-        }
-    }
-    ctx.measure(Measurement::GossipRound);
-    ctx.arm_gossip();
 }

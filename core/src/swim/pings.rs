@@ -1,12 +1,34 @@
-//! Pings outside the probe cycle: to suspects, to the old address of a name that moves, to
-//! addresses without a live member, and to members that have never answered.
+//! The outstanding pings outside the probe cycle, by sequence number.
+//!
+//! An ack does not name its sender, so this node must remember why it sent each ping. The running
+//! probe keeps its own sequence number (`probe.rs`). [`Pings`] keeps the others:
+//!
+//! - This node's own pings, each with its purpose ([`Asked`]). They have no timer: a ping stays
+//!   until it is answered, or until the mechanism that sent it ends it.
+//! - Pings that this node sends as a relay for another member, the *originator*:
+//!
+//! ```text
+//! originator                  this node             target
+//!      --- IndirectPing(a) --->       --- Ping(b) --->
+//!      <-- Nack(a) ------------                          if requested, after `nack_delay`
+//!      <-- Ack(a) -------------       <-- Ack(b) -----   before or after the nack
+//! ```
+//!
+//! Unlike memberlist, a relay sends its nack early enough to arrive before the originator's
+//! deadline, and still forwards an ack after the nack (U-01).
+//!
+//! # Invariants
+//!
+//! - No two pings in [`Pings`] have the same sequence number.
+//! - A relayed ping ends with its ack, or after `probe_interval` at the latest.
+//! - A ping for a suspicion or a claim is listed exactly as long as that owner lists it too.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::config::{NackTiming, SwimConfig};
+use crate::api::config::{Config, NackTiming, SwimConfig};
 use crate::api::io::Activity;
 use crate::base::limits;
 use crate::base::rng::Purpose;
@@ -14,12 +36,13 @@ use crate::base::sorted::SortedMap;
 use crate::base::time::scaled;
 use crate::base::types::{GossipAddr, Name, SeqNo, Slot};
 use crate::state::ctx::{Ctx, Piggyback, To};
+use crate::state::members::Table;
 use crate::state::timer::Timer;
 use crate::state::timers::Timers;
 use crate::wire::{Ack, IndirectPing, Message, Ping, ReplyTo};
 
-/// Minimum number of pings in a row without a direct answer. If 5 percent of all pings are lost,
-/// this happens once in a month.
+/// Number of missed direct pings in a row after which UDP counts as blocked. With 5 percent of all
+/// pings lost, this happens by chance once in a month.
 pub(super) const UNANSWERED_MIN: u8 = 5;
 
 /// The purpose of a ping outside the probe cycle.
@@ -27,7 +50,8 @@ pub(super) const UNANSWERED_MIN: u8 = 5;
 pub(super) enum Asked {
     /// Checks whether a suspect is alive.
     Suspect(Slot),
-    /// Checks whether a member is alive whose name another address claims.
+    /// Checks whether a member still answers at its stored address, after another address has
+    /// claimed its name.
     Claimed(Slot),
     /// Checks whether there is an agent at the address that claims a member's name.
     Claimant(Slot),
@@ -35,13 +59,13 @@ pub(super) enum Asked {
     Absent(GossipAddr),
     /// Checks whether a member that has never answered is at its stated address.
     Unproven(Slot),
-    /// The same for a member of a roll call.
+    /// Checks a member as part of a roll call (`shared.rs`).
     Called(Slot),
 }
 
 impl Asked {
     /// Returns `true` if the ping belongs to a suspicion or a claim.
-    const fn is_of_member(self) -> bool {
+    const fn has_owner(self) -> bool {
         matches!(
             self,
             Self::Suspect(_) | Self::Claimed(_) | Self::Claimant(_)
@@ -49,11 +73,24 @@ impl Asked {
     }
 }
 
+/// Whether a ping or a probe got an ack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    Answered,
+    Missed,
+}
+
+/// How many of the members in a roll call answered, and how many did not.
+pub(super) struct RollCall {
+    pub(super) answered: usize,
+    pub(super) silent: usize,
+}
+
 /// A ping on behalf of another member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Relay {
-    /// The originator's sequence number.
-    seq: SeqNo,
+struct RelayedPing {
+    /// The sequence number of the request, which the ack or nack to the originator must have.
+    originator_seq: SeqNo,
     originator: To,
     /// The broadcasts that may be added to the answer.
     piggyback: Piggyback,
@@ -63,14 +100,13 @@ pub(super) struct Relay {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Pings {
     asked: SortedMap<SeqNo, Asked>,
-    /// Pings to members that have never answered, but joined through this node or pinged it. Oldest
-    /// first.
+    /// The [`Asked::Unproven`] pings, oldest first.
     unproven: VecDeque<SeqNo>,
-    /// Number of pings of the last roll call.
-    called: usize,
-    relays: SortedMap<SeqNo, Relay>,
-    /// Number of probes in a row whose direct ping was not answered, whichever members they went
-    /// to.
+    /// Number of pings in the current roll call, including those already answered.
+    roll_call_size: usize,
+    /// Keyed by the sequence number of this node's ping to the target.
+    relayed: SortedMap<SeqNo, RelayedPing>,
+    /// Number of probes in a row, to any members, whose direct ping was not answered.
     unanswered: u8,
 }
 
@@ -80,24 +116,26 @@ impl Pings {
         self.asked.get(&seq).copied()
     }
 
-    /// Returns the purpose of a ping that was answered. Further answers count only for suspicions
-    /// and claims, which end their pings themselves.
+    /// Handles an ack, and returns the purpose of its ping. The ping ends, unless it belongs to a
+    /// suspicion or a claim, which end their pings themselves.
     pub(super) fn answer(&mut self, seq: SeqNo) -> Option<Asked> {
         let asked = self.purpose(seq)?;
-        if !asked.is_of_member() {
+        if !asked.has_owner() {
             self.end(seq);
             self.unproven.retain(|&other| other != seq);
         }
         Some(asked)
     }
 
-    /// Waits for the answer to a ping that its caller sends.
+    /// Registers a ping so that its ack is recognized. The caller sends the ping.
     pub(super) fn expect(&mut self, seq: SeqNo, asked: Asked) {
         self.asked.insert(seq, asked);
-        self.called += usize::from(matches!(asked, Asked::Called(_)));
+        if matches!(asked, Asked::Called(_)) {
+            self.roll_call_size += 1;
+        }
     }
 
-    /// An answer to this ping no longer counts.
+    /// Forgets a ping, so that a later ack is ignored.
     pub(super) fn end(&mut self, seq: SeqNo) {
         self.asked.remove(&seq);
     }
@@ -107,9 +145,10 @@ impl Pings {
         self.unanswered
     }
 
-    /// Counts the direct ping of a probe.
-    pub(super) fn count_probe(&mut self, ctx: &mut Ctx<'_>, slot: Slot, answered: bool) {
-        ctx.table.count_ping(slot, answered);
+    /// Counts the direct ping of a probe, both for its target and across all targets.
+    pub(super) fn count_direct_ping(&mut self, table: &mut Table, target: Slot, outcome: Outcome) {
+        let answered = outcome == Outcome::Answered;
+        table.count_ping(target, answered);
         self.unanswered = if answered {
             0
         } else {
@@ -117,30 +156,30 @@ impl Pings {
         };
     }
 
-    /// Returns a random sequence number for a ping. An ack contains no name, so anyone who guesses
-    /// the number could answer for a failed member.
+    /// Returns an unused sequence number. The number is random, because anyone who could guess it
+    /// could forge an ack for a failed member.
     pub(super) fn new_seq(&self, ctx: &mut Ctx<'_>) -> SeqNo {
         loop {
             let seq = SeqNo(ctx.rng.next_u32(Purpose::Sequence));
-            if !self.asked.contains_key(&seq) && !self.relays.contains_key(&seq) {
+            if !self.asked.contains_key(&seq) && !self.relayed.contains_key(&seq) {
                 return seq;
             }
         }
     }
 
-    /// Returns `true` if no member has answered a direct ping for a while. A firewall may pass only
-    /// TCP.
+    /// Returns `true` if UDP seems blocked, for example by a firewall that passes only TCP. The
+    /// fallback to streams is part of `ask_first`.
     pub(super) fn has_only_streams(&self, ctx: &Ctx<'_>) -> bool {
         ctx.config.swim.lifeguard.ask_first && self.unanswered >= UNANSWERED_MIN
     }
 
-    /// Answers to earlier pings to addresses without a live member no longer count.
+    /// Forgets all [`Asked::Absent`] pings.
     pub(crate) fn forget_absent(&mut self) {
         self.asked
             .retain(|_, asked| !matches!(asked, Asked::Absent(_)));
     }
 
-    /// Ends the oldest ping to an unproven member if there are too many with this new one.
+    /// Counts a new [`Asked::Unproven`] ping. At the limit, the oldest is forgotten to make room.
     pub(super) fn limit_unproven(&mut self, seq: SeqNo) {
         if self.unproven.len() >= limits::UNPROVEN_ASKED_MAX
             && let Some(oldest) = self.unproven.pop_front()
@@ -150,24 +189,23 @@ impl Pings {
         self.unproven.push_back(seq);
     }
 
-    /// Ends the last roll call. Returns how many members answered and how many did not, or `None`
-    /// if nobody answered.
-    pub(super) fn take_roll_call(&mut self) -> Option<(usize, usize)> {
-        let called = core::mem::take(&mut self.called);
+    /// Forgets the pings of the current roll call, and returns its result.
+    pub(super) fn take_roll_call(&mut self) -> RollCall {
+        let called = core::mem::take(&mut self.roll_call_size);
         let before = self.asked.len();
         self.asked
             .retain(|_, asked| !matches!(asked, Asked::Called(_)));
+        // An ack removes its ping, so the pings that were left went unanswered.
         let silent = before.saturating_sub(self.asked.len());
         let answered = called.saturating_sub(silent);
-        (answered > 0).then_some((answered, silent))
+        RollCall { answered, silent }
     }
 
-    /// Returns the number of running pings for others.
-    pub(super) fn relays(&self) -> usize {
-        self.relays.len()
+    pub(super) fn relayed_count(&self) -> usize {
+        self.relayed.len()
     }
 
-    /// Pings a member for another one, and remembers who receives the answer.
+    /// Pings `target` on behalf of `originator`.
     pub(super) fn relay(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -177,10 +215,10 @@ impl Pings {
         piggyback: Piggyback,
     ) {
         let seq = self.new_seq(ctx);
-        self.relays.insert(
+        self.relayed.insert(
             seq,
-            Relay {
-                seq: ask.seq,
+            RelayedPing {
+                originator_seq: ask.seq,
                 originator,
                 piggyback,
             },
@@ -198,11 +236,11 @@ impl Pings {
 
     /// Forwards an ack without its payload to the originator of an indirect ping.
     pub(super) fn forward_ack(&mut self, ctx: &mut Ctx<'_>, seq: SeqNo) {
-        if let Some(relay) = self.relays.remove(&seq) {
+        if let Some(relay) = self.relayed.remove(&seq) {
             ctx.timers.disarm(Timer::RelayNack(seq));
             ctx.timers.disarm(Timer::RelayEnd(seq));
             let ack = Message::Ack(Ack {
-                seq: relay.seq,
+                seq: relay.originator_seq,
                 coordinate: None,
             });
             ctx.send_packet(
@@ -214,25 +252,27 @@ impl Pings {
         }
     }
 
+    /// Tells the originator that the target has not answered yet. The ping stays outstanding.
     pub(super) fn on_relay_nack(&self, ctx: &mut Ctx<'_>, seq: SeqNo) {
-        if let Some(relay) = self.relays.get(&seq) {
+        if let Some(relay) = self.relayed.get(&seq) {
             ctx.send_packet(
                 Activity::Nack,
                 relay.originator,
-                &[Message::Nack(relay.seq)],
+                &[Message::Nack(relay.originator_seq)],
                 relay.piggyback,
             );
         }
     }
 
+    /// Gives up on a relayed ping.
     pub(super) fn end_relay(&mut self, ctx: &mut Ctx<'_>, seq: SeqNo) {
-        self.relays.remove(&seq);
+        self.relayed.remove(&seq);
         ctx.timers.disarm(Timer::RelayNack(seq));
     }
 
-    /// Checks that each ping for others ends.
+    /// Checks that each relayed ping has a timer that ends it.
     pub(super) fn check(&self, timers: &Timers) -> Result<(), alloc::string::String> {
-        for seq in self.relays.keys() {
+        for seq in self.relayed.keys() {
             if !timers.is_armed(Timer::RelayEnd(*seq)) {
                 return Err(alloc::format!("relay {} has no end", seq.0));
             }
@@ -240,16 +280,19 @@ impl Pings {
         Ok(())
     }
 
-    /// Checks that the pings of suspicions and claims are exactly those that these have `owned`.
+    /// Checks that the pings registered for suspicions and claims are exactly those in `owned`.
     pub(super) fn check_owners(
         &self,
-        mut owned: impl Iterator<Item = (SeqNo, Asked)>,
+        owned: impl Iterator<Item = (SeqNo, Asked)>,
     ) -> Result<(), alloc::string::String> {
-        let count = owned.try_fold(0, |count, (seq, asked)| {
-            (self.purpose(seq) == Some(asked)).then(|| count + 1)
-        });
-        let waiting = self.asked.values().filter(|asked| asked.is_of_member());
-        if count == Some(waiting.count()) {
+        let mut count = 0;
+        let mut all_registered = true;
+        for (seq, asked) in owned {
+            count += 1;
+            all_registered &= self.purpose(seq) == Some(asked);
+        }
+        let waiting = self.asked.values().filter(|asked| asked.has_owner());
+        if all_registered && count == waiting.count() {
             return Ok(());
         }
         Err(alloc::format!(
@@ -259,36 +302,39 @@ impl Pings {
     }
 }
 
-/// Returns the address for answers to this node. Returns `None` if it is the source address of the
-/// node's packets.
-pub(super) fn source(ctx: &Ctx<'_>) -> Option<ReplyTo> {
-    (!ctx.config.sends_from_advertise).then(|| reply_to(ctx))
-}
-
-/// Returns the name and the address of this node.
-pub(super) fn reply_to(ctx: &Ctx<'_>) -> ReplyTo {
-    ReplyTo {
-        addr: ctx.config.advertise,
-        node: ctx.config.name.clone(),
+/// Returns the reply address for this node's pings, or `None` if its packets already have the
+/// advertised address as their source.
+pub(super) fn source(config: &Config) -> Option<ReplyTo> {
+    if config.sends_from_advertise {
+        None
+    } else {
+        Some(reply_to(config))
     }
 }
 
-/// Returns a ping that only the agent with the name `node` answers, or any if the name is empty.
+/// Returns the name and the advertised address of this node.
+pub(super) fn reply_to(config: &Config) -> ReplyTo {
+    ReplyTo {
+        addr: config.advertise,
+        node: config.name.clone(),
+    }
+}
+
+/// Returns a ping that only the agent named `node` answers. Any agent answers an empty name.
 pub(super) fn ping(ctx: &Ctx<'_>, seq: SeqNo, node: &Name) -> Ping {
     Ping {
         seq,
         node: node.clone(),
-        source: source(ctx),
+        source: source(ctx.config),
     }
 }
 
-/// Returns how long a helper waits before its nack (U-01).
-///
-/// `Fitted`: `min(probe_timeout, probe_interval - probe_timeout) * permille / 1000`. `OfTimeout`:
-/// `probe_timeout * permille / 1000`.
+/// Returns how long a relay waits for the target's ack before it sends a nack (U-01).
 pub(super) fn nack_delay(swim: &SwimConfig) -> Duration {
     match swim.lifeguard.nacks {
         NackTiming::Fitted { permille } => {
+            // The originator has already spent `probe_timeout` on its direct ping, and the nack
+            // must arrive within the rest of its probe interval.
             let room = swim.probe_interval.saturating_sub(swim.probe_timeout);
             scaled(swim.probe_timeout.min(room), u64::from(permille), 1000)
         }

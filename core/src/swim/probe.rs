@@ -1,8 +1,50 @@
-//! The probe cycle: direct ping, helpers, stream ping, verdict (protocol.md 1.4).
+//! The probe cycle: how this node notices that a member no longer answers (protocol.md 1.4).
+//!
+//! Once per `probe_interval` the node pings the next live member of a shuffled list. A missing ack
+//! may only mean a lost packet or a broken link. So before the node suspects the target, it asks
+//! other members (*relays*) to ping the target, and sends the ping over TCP (a *stream*). A relay
+//! forwards the target's ack, or sends a nack if none arrives. `answers.rs` is the other side.
+//!
+//! ```text
+//!        tick           probe timeout, or send error
+//! idle -------> Direct ------------------------------> Indirect (relays and a stream try)
+//! ```
+//!
+//! | A probe ends when                        | Result  | Local health score (0 is best)       |
+//! |------------------------------------------|---------|--------------------------------------|
+//! | a UDP ack arrives, direct or relayed     | success | -1                                   |
+//! | the deadline passes, after a stream ack  | success | -1                                   |
+//! | the deadline passes without any ack      | failure | +1 per missing nack (*)              |
+//! | the stream is refused, all relays nacked | failure | the same                             |
+//!
+//! (*) or +1 if no nack was expected. A failure goes to [`Rules::on_failed_probe`], which starts or
+//! confirms a suspicion, or declares the target dead if a refusal proves that (`verdict.rs`).
+//!
+//! # Invariants
+//!
+//! - At most one probe runs. Ticks during a probe merge into one, which runs when the probe ends.
+//! - `ProbeDeadline` is armed exactly while a probe runs, and `ProbeTimeout` only in the direct
+//!   stage. The deadline is `probe_interval` after the start, scaled by the health score.
+//! - The direct ping, the requests to relays and the stream ping share one sequence number. Only
+//!   acks, nacks and refusals with that number affect the probe.
+//! - A failed probe accuses the incarnation that the target had when the probe began, so a target
+//!   that has announced a higher one in the meantime is not suspected.
+//! - Two probes in a row are never both out of turn.
+//!
+//! # Differences from memberlist
+//!
+//! - A refused stream shows that nothing listens on the target's port. If that counts as evidence
+//!   (`verdict.rs`, rule 3), the probe may end before its deadline, and the suspect is probed again
+//!   *out of turn*. A killed process is thus reported before the suspicion timeout.
+//! - A nack is expected only if it can arrive before the deadline. Otherwise a dead target would
+//!   worsen the prober's own health score (U-01).
+//! - Relays that have worked before are asked first (`relays.rs`).
+//! - An *unproven* member, one that has never answered at its address, may be forged. Proven
+//!   members are preferred as relays, and also as targets once many unproven ones are silent.
 
 use alloc::sync::Arc;
-
 use core::net::SocketAddr;
+use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -14,310 +56,222 @@ use crate::base::coordinate::Coordinate;
 use crate::base::identity::Identity;
 use crate::base::limits;
 use crate::base::time::Time;
-use crate::base::types::{Incarnation, SeqNo, Slot};
+use crate::base::types::{Incarnation, Name, SeqNo, Slot};
 use crate::state::ctx::{Ctx, Piggyback, To};
-use crate::state::members::Member;
+use crate::state::members::{Member, Table};
 use crate::state::timer::Timer;
-use crate::swim::pings::{nack_delay, ping, source};
+use crate::swim::pings::{Outcome, nack_delay, ping, source};
+use crate::swim::relays::{RelayCache, RelayPool};
 use crate::swim::rules::Rules;
 use crate::swim::shared::Shared;
 use crate::swim::verdict::RefusedProbe;
 use crate::wire::{Accused, Ack, IndirectPing, Message};
 
-/// The prober: at most one probe runs at a time.
+/// While this node distrusts unproven members, only one in this many regular probes may go to an
+/// unproven member.
+const UNPROVEN_SHARE: u8 = 4;
+/// Lowest memberlist protocol version that answers pings over a stream.
+const STREAM_PING_PROTOCOL: u8 = 3;
+/// Lowest memberlist protocol version that sends nacks.
+const NACK_PROTOCOL: u8 = 4;
+
+/// Chooses the targets of probes, and runs one probe at a time.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Probe {
-    /// `true` if a tick arrived while a probe was running (D-07).
-    pending: bool,
-    /// `true` if the last probe was out of turn. The next one is then in turn, so that many
-    /// suspects do not block all other probes.
-    was_extra: bool,
-    run: Option<Run>,
-    /// Number of probes that were in turn. It wraps.
+pub(super) struct Prober {
+    /// Whether a tick arrived during the running probe (D-07).
+    tick_pending: bool,
+    /// Whether the latest probe went to a suspect out of turn, instead of following the list.
+    was_out_of_turn: bool,
+    running: Option<Probe>,
+    /// Wrapping count of regular probes, for [`UNPROVEN_SHARE`].
     turns: u8,
 }
 
-/// While many members seem to be invented, only one in this number of probes may go to an unproven
-/// member.
-const UNPROVEN_SHARE: u8 = 4;
-
-/// One running probe. The target's data is a copy from the start of the probe.
+/// A running probe. `identity` and `incarnation` are the target's at the start of the probe.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Run {
-    slot: Slot,
+struct Probe {
+    target: Slot,
     identity: Arc<Identity>,
     incarnation: Incarnation,
     seq: SeqNo,
     sent_at: Time,
     deadline: Time,
     stage: Stage,
-
+    /// The connection of the stream ping, which is aborted when the probe ends.
     stream: Option<StreamId>,
     stream_acked: bool,
-    /// `true` if the target's host refused the stream ping: nothing listens on the port.
-    refused: bool,
-}
-
-impl Run {
-    /// Returns the probe as evidence that the target's process is gone, or `None` if it is none.
-    fn refusal(&self, ctx: &Ctx<'_>, rules: &Rules) -> Option<RefusedProbe> {
-        let grace = rules
-            .suspects()
-            .refused_grace(ctx, rules.stopping(), self.slot)?;
-        let is_corroborated =
-            matches!(self.stage, Stage::Indirect { asked, nacks, .. } if asked == 0 || nacks > 0);
-        self.refused.then_some(RefusedProbe {
-            seq: self.seq,
-            sent_at: self.sent_at,
-            is_corroborated,
-            grace,
-        })
-    }
+    stream_refused: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Stage {
+    /// Only the direct ping has been sent.
     Direct,
-    Indirect {
-        asked: u32,
-        nacks_expected: u32,
-        nacks: u32,
-    },
+    /// Relays and a stream are trying. A late ack of the direct ping still counts.
+    Indirect(RelayTally),
 }
 
-impl Probe {
-    /// Returns `true` if a probe is running.
-    pub(super) const fn is_running(&self) -> bool {
-        self.run.is_some()
+/// Counts the relays of a probe and their nacks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct RelayTally {
+    asked: u32,
+    /// Number of asked relays that support nacks and have time to send one.
+    nacks_expected: u32,
+    nacks_received: u32,
+}
+
+impl Stage {
+    /// Returns `true` if every relay has reported that it cannot reach the target.
+    const fn all_relays_nacked(self) -> bool {
+        match self {
+            Self::Direct => false,
+            Self::Indirect(relays) => relays.nacks_received >= relays.asked,
+        }
     }
 
-    pub(super) fn on_stream_ack(&mut self, seq: SeqNo) {
-        if let Some(run) = self.run.as_mut().filter(|run| run.seq == seq) {
-            run.stream_acked = true;
+    /// Returns `true` if at least one relay has failed to reach the target too, or if there was no
+    /// relay to ask, as in a cluster of two.
+    const fn is_corroborated(self) -> bool {
+        match self {
+            Self::Direct => false,
+            Self::Indirect(relays) => relays.asked == 0 || relays.nacks_received > 0,
         }
+    }
+
+    /// Returns what a failed probe adds to the local health score (protocol.md 1.5).
+    fn health_penalty(self) -> i32 {
+        match self {
+            // A nack shows that this node's network works, so only missing nacks count against it.
+            Self::Indirect(relays) if relays.nacks_expected > 0 => {
+                let missing = relays.nacks_expected.saturating_sub(relays.nacks_received);
+                i32::try_from(missing).unwrap_or(i32::MAX)
+            }
+            // Without nacks, there is no way to tell whether this node or the target is at fault.
+            Self::Indirect(_) | Self::Direct => 1,
+        }
+    }
+}
+
+impl Prober {
+    pub(super) const fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+
+    /// Returns the running probe if it has the sequence number `seq`.
+    fn matching(&mut self, seq: SeqNo) -> Option<&mut Probe> {
+        self.running.as_mut().filter(|probe| probe.seq == seq)
     }
 
     pub(super) fn on_tick(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, rules: &mut Rules) {
+        // With nobody to probe the ticks stop, until `Shared::arm_periodic` restarts them.
         if ctx.table.probe_order.count() == 0 {
             return;
         }
-        ctx.arm(Timer::ProbeTick, shared.next_probe(ctx));
-        shared.learn_from_roll_call(ctx);
-        if self.run.is_some() {
-            self.pending = true;
+        ctx.arm(
+            Timer::ProbeTick,
+            shared.next_probe(ctx.now, &ctx.config.swim),
+        );
+        shared.finish_roll_call(ctx);
+        if self.is_running() {
+            self.tick_pending = true;
         } else {
             self.begin_probe(ctx, shared, rules);
         }
     }
 
-    /// Probes the next member in the probe order, or a suspect that is due out of turn. Gives up
-    /// after a full pass without a live member.
     fn begin_probe(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, rules: &mut Rules) {
-        let extra = if self.was_extra {
-            None
-        } else {
-            rules.due_again(ctx)
-        };
-        self.was_extra = extra.is_some();
-        if let Some(slot) = extra {
-            return self.ping(ctx, shared, rules, slot);
+        if let Some(target) = self.next_target(ctx, rules) {
+            self.running = Probe::start(ctx, shared, rules, target);
         }
+    }
+
+    /// Chooses a suspect that is due for a probe out of turn, or else the next member in turn.
+    fn next_target(&mut self, ctx: &mut Ctx<'_>, rules: &mut Rules) -> Option<Slot> {
+        // At least every other probe is a regular one, so that many suspects cannot keep this node
+        // from probing the other members.
+        if !self.was_out_of_turn
+            && let Some(suspect) = rules.due_again(ctx)
+        {
+            self.was_out_of_turn = true;
+            return Some(suspect);
+        }
+        self.was_out_of_turn = false;
+        self.next_in_turn(ctx)
+    }
+
+    /// Advances the probe order to the next live member. Returns `None` if a whole pass has no
+    /// suitable member.
+    fn next_in_turn(&mut self, ctx: &mut Ctx<'_>) -> Option<Slot> {
         self.turns = self.turns.wrapping_add(1);
-        // Invented members would otherwise get most probes, and real failures would go unnoticed.
-        let passes_over =
+        // Forged members would otherwise get most probes, and real failures would go unnoticed.
+        let skips_unproven =
             ctx.table.proofs.distrusts_unproven() && !self.turns.is_multiple_of(UNPROVEN_SHARE);
-        let mut passed_over = 0;
+        let mut skipped = 0;
         let mut wrapped = false;
+        // The search covers the rest of the current pass, and at most one new pass.
         for _ in 0..=ctx.table.probe_order.count().saturating_mul(2) {
             let Some(slot) = ctx.table.probe_order.advance() else {
                 if wrapped {
-                    return;
+                    return None;
                 }
-                // The rest of the old pass had no live member, so a whole new one is searched.
                 wrapped = true;
-                let before = ctx.now.earlier(ctx.config.swim.gossip_to_dead);
-                ctx.table.end_probe_pass(before, ctx.now, ctx.rng);
+                // As in memberlist, the end of a pass drops members that are long gone, and
+                // shuffles the rest.
+                let gone_before = ctx.now.earlier(ctx.config.swim.gossip_to_dead);
+                ctx.table.end_probe_pass(gone_before, ctx.now, ctx.rng);
                 continue;
             };
             let Some(member) = ctx.table.find(slot).filter(|member| member.is_live()) else {
                 continue;
             };
-            if !passes_over || member.is_proven || passed_over == limits::PASSED_OVER_MAX {
-                return self.ping(ctx, shared, rules, slot);
+            // The limit bounds the work of one tick in a table full of forged members.
+            if !skips_unproven || member.is_proven || skipped == limits::PASSED_OVER_MAX {
+                return Some(slot);
             }
-            passed_over += 1;
+            skipped += 1;
         }
+        None
     }
 
-    fn ping(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, rules: &Rules, slot: Slot) {
-        let seq = shared.pings.new_seq(ctx);
-        let Some(member) = ctx.table.entry(slot) else {
-            return;
-        };
-        let is_suspect = member.is_suspect();
-        let suspicion = (is_suspect && ctx.config.swim.lifeguard.buddy)
-            .then(|| Message::Suspect(member.accused_by(&ctx.config.name)));
-        let (identity, incarnation) = (Arc::clone(&member.identity), member.incarnation);
-        let swim = &ctx.config.swim;
-        let timeout = if swim.lifeguard.scale_timeout {
-            shared.awareness.scale(swim.probe_timeout)
-        } else {
-            swim.probe_timeout
-        };
-        let deadline = ctx.now + shared.awareness.scale(swim.probe_interval);
-        let Some(to) = ctx.to_slot(slot) else { return };
-        if shared.awareness.score() > 0 {
-            ctx.measure(Measurement::DegradedProbe);
-        }
-        let ping = Message::Ping(ping(ctx, seq, &identity.name));
-        ctx.arm_in(Timer::ProbeTimeout, timeout);
-        ctx.arm(Timer::ProbeDeadline, deadline);
-        if let Some(suspicion) = suspicion.or_else(|| rules.stopping().announcement(ctx, slot)) {
-            // The agent there may have been replaced by one that does not understand the native
-            // encoding.
-            let to = To {
-                encoding: ctx.opening(),
-                ..to
-            };
-            ctx.send(Activity::Probe, to, &[ping, suspicion]);
-        } else {
-            ctx.send_packet(Activity::Probe, to, &[ping], Piggyback::Counted);
-        }
-        let stage = Stage::Direct;
-        self.run = Some(Run {
-            slot,
-            identity,
-            incarnation,
-            seq,
-            sent_at: ctx.now,
-            deadline,
-            stage,
-
-            stream: None,
-            stream_acked: false,
-            refused: false,
-        });
-    }
-
-    /// Handles a local send error of the ping. Helpers are asked at once, because no ack can
-    /// arrive.
+    /// Handles a local send error. If the direct ping was not sent, there is no point in waiting
+    /// for its timeout.
     pub(super) fn on_send_failed(
         &mut self,
         ctx: &mut Ctx<'_>,
         shared: &mut Shared,
         to: SocketAddr,
     ) {
-        if self
-            .run
-            .as_ref()
-            .is_some_and(|run| run.identity.addr.socket_addr() == to)
+        if let Some(probe) = &self.running
+            && probe.addr() == to
         {
-            self.ask_relays(ctx, shared);
+            self.on_direct_ping_failed(ctx, shared);
         }
     }
 
-    /// Lets other members and a stream try, because the direct ping was not answered.
-    pub(super) fn ask_relays(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared) {
-        let has_silent_unproven = ctx.table.proofs.has_silent_unproven();
-        let Some(run) = self.run.as_mut().filter(|run| run.stage == Stage::Direct) else {
-            return;
-        };
-        ctx.timers.disarm(Timer::ProbeTimeout);
-        ctx.log(Log::PingFailed(run.identity.name.clone()));
-        shared.pings.count_probe(ctx, run.slot, false);
-        let (target, seq, deadline) = (run.slot, run.seq, run.deadline);
-        let (name, addr) = (run.identity.name.clone(), run.identity.addr);
-        let wanted = ctx.config.swim.indirect_checks as usize;
-        let is_proven = ctx
-            .table
-            .find(target)
-            .is_some_and(|member| member.is_proven);
-        // Prefer proven helpers: invented members send no nacks, and missing nacks raise this
-        // node's health score.
-        let is_proven_helper = |member: &&Member| member.is_proven && *member.name() != name;
-        let only_proven = has_silent_unproven
-            || ctx
-                .table
-                .live_others()
-                .filter(is_proven_helper)
-                .take(wanted)
-                .count()
-                == wanted;
-        let helpers = shared.relays.draw(ctx, target, wanted, only_proven);
-        let (mut asked, mut nacks_expected) = (0_u32, 0_u32);
-        for helper in helpers {
-            let Some(to) = ctx.to_slot(helper) else {
-                continue;
-            };
-            asked = asked.saturating_add(1);
-            let versions = ctx
-                .table
-                .find(helper)
-                .map(|member| member.identity.versions);
-            let nack = versions.is_some_and(|versions| versions.protocol_max() >= 4);
-            if nack && nack_in_time(&ctx.config.swim, ctx.now, deadline) {
-                nacks_expected = nacks_expected.saturating_add(1);
-            }
-            ctx.trace(|| Log::HelperAsked(to.addr, name.clone()));
-            let ask = IndirectPing {
-                seq,
-                node: name.clone(),
-                target: addr,
-                nack,
-                source: source(ctx),
-            };
-            ctx.send_packet(
-                Activity::Probe,
-                to,
-                &[Message::IndirectPing(ask)],
-                Piggyback::Counted,
-            );
-        }
-        let stream_ping = ctx.config.swim.stream_ping && run.identity.versions.protocol_max() >= 3;
-
-        run.stage = Stage::Indirect {
-            asked,
-            nacks_expected,
-            nacks: 0,
-        };
-        if stream_ping {
-            let ping = ping(ctx, seq, &name);
-            run.stream = shared
-                .streams
-                .open_ping(ctx, addr.socket_addr(), ping, deadline);
-        }
-        if !is_proven {
-            shared.verify_members(ctx);
+    /// Moves the running probe to the indirect stage, unless it is already there.
+    pub(super) fn on_direct_ping_failed(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared) {
+        if let Some(probe) = &mut self.running
+            && probe.stage == Stage::Direct
+        {
+            probe.start_indirect(ctx, shared);
         }
     }
 
+    /// Handles any UDP ack. It may belong to the running probe, to a ping outside the probe cycle,
+    /// or to a ping that this node sent as a relay.
     pub(super) fn on_ack(
         &mut self,
         ctx: &mut Ctx<'_>,
         shared: &mut Shared,
         rules: &mut Rules,
         from: SocketAddr,
-        Ack { seq, coordinate }: Ack,
+        ack: Ack,
     ) {
-        if let Some(run) = self.run.as_ref().filter(|run| run.seq == seq) {
-            // A helper forwards an ack without its coordinate.
-            if run.stage == Stage::Direct || coordinate.is_some() {
-                shared.pings.count_probe(ctx, run.slot, true);
-            }
-            // Only the direct ping measures a round trip (protocol.md 2.14).
-            if let Some(other) =
-                coordinate.filter(|_| run.stage == Stage::Direct && ctx.config.serf.coordinates)
-            {
-                update_coordinate(ctx, run, &other);
-            }
-            let time = ctx.now.since(run.sent_at);
-            ctx.trace(|| Log::PingAnswered(run.identity.name.clone(), time));
-            shared.relays.learn(ctx, run.slot, from);
-            shared.learn_from_probe(ctx, run.slot, true);
-            shared.awareness.judge(ctx, -1);
+        if let Some(probe) = self.matching(ack.seq) {
+            probe.succeed(ctx, shared, from, &ack);
             self.end_probe(ctx, shared, rules);
-        } else if !rules.on_ack(ctx, shared, Some(from), seq) {
-            shared.pings.forward_ack(ctx, seq);
+        } else if !rules.on_ack(ctx, shared, Some(from), ack.seq) {
+            shared.pings.forward_ack(ctx, ack.seq);
         }
     }
 
@@ -328,17 +282,28 @@ impl Probe {
         rules: &mut Rules,
         seq: SeqNo,
     ) {
-        let Some(run) = self.run.as_mut().filter(|run| run.seq == seq) else {
-            return rules.on_late_nack(shared, seq);
+        let Some(probe) = self.matching(seq) else {
+            // memberlist's relays nack after the deadline (U-01). A late nack can still corroborate
+            // a refused probe.
+            rules.on_late_nack(shared, seq);
+            return;
         };
-        if let Stage::Indirect { nacks, .. } = &mut run.stage {
-            *nacks = nacks.saturating_add(1);
+        if let Stage::Indirect(relays) = &mut probe.stage {
+            relays.nacks_received = relays.nacks_received.saturating_add(1);
         }
-        self.end_refused(ctx, shared, rules);
+        self.end_early_if_refused(ctx, shared, rules);
     }
 
-    /// Handles a stream ping that the target's host refused. A process that is merely slow does not
-    /// cause that.
+    /// Records the ack of the stream ping. The probe keeps running, to find out whether UDP works
+    /// too.
+    pub(super) fn on_stream_ack(&mut self, seq: SeqNo) {
+        if let Some(probe) = self.matching(seq) {
+            probe.stream_acked = true;
+        }
+    }
+
+    /// Handles a stream ping that the target's host refused. The host of a process that is merely
+    /// slow does not refuse connections.
     pub(super) fn on_stream_refused(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -346,104 +311,276 @@ impl Probe {
         rules: &mut Rules,
         seq: SeqNo,
     ) {
-        if let Some(run) = self.run.as_mut().filter(|run| run.seq == seq) {
-            run.refused = true;
-            self.end_refused(ctx, shared, rules);
+        if let Some(probe) = self.matching(seq) {
+            probe.stream_refused = true;
+            self.end_early_if_refused(ctx, shared, rules);
         }
     }
 
-    /// Ends a refused probe early once every helper has reported that it got no answer either.
-    fn end_refused(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, rules: &mut Rules) {
-        let is_over = self.run.as_ref().is_some_and(|run| {
-            let all_nacked =
-                matches!(run.stage, Stage::Indirect { asked, nacks, .. } if nacks >= asked);
-            all_nacked && run.refusal(ctx, rules).is_some()
-        });
-        if is_over {
+    /// Ends the probe before its deadline if the stream was refused and all relays have nacked.
+    fn end_early_if_refused(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, rules: &mut Rules) {
+        // A refusal alone is not enough: a firewall may refuse this node while a relay still
+        // reaches the target.
+        if let Some(probe) = &self.running
+            && probe.stage.all_relays_nacked()
+            && probe.refusal(&ctx.config.swim, ctx.table, rules).is_some()
+        {
             self.on_deadline(ctx, shared, rules);
         }
     }
 
+    /// Ends a probe that got no UDP ack.
     pub(super) fn on_deadline(
         &mut self,
         ctx: &mut Ctx<'_>,
         shared: &mut Shared,
         rules: &mut Rules,
     ) {
-        let Some(run) = self.run.clone() else {
+        let Some(probe) = &self.running else {
             return;
         };
-        shared.same_address.on_silence(ctx, &run.identity);
-        if run.stream_acked {
-            ctx.log(Log::TcpOnly(run.identity.name.clone()));
-            shared.awareness.judge(ctx, -1);
-            if shared.pings.has_only_streams(ctx) {
-                shared.schedule.replace_gossip(ctx);
-            }
-            // The agent there may have been replaced by one that does not understand the native
-            // encoding and lists no members. This ping makes it contact this node.
-            if ctx.active_encoding() != ctx.opening() {
-                let to = To::new(run.identity.addr.socket_addr(), ctx.opening());
-                let seq = shared.pings.new_seq(ctx);
-                let ping = ping(ctx, seq, &run.identity.name);
-                ctx.send(Activity::Probe, to, &[Message::Ping(ping)]);
-            }
+        shared.same_address.on_silence(ctx, &probe.identity);
+        if probe.stream_acked {
+            probe.succeed_by_stream(ctx, shared);
         } else {
-            // A helper that does not even send its nack shows a fault near this node.
-            let delta = match run.stage {
-                Stage::Indirect {
-                    nacks_expected: expected @ 1..,
-                    nacks,
-                    ..
-                } => i32::try_from(expected.saturating_sub(nacks)).unwrap_or(i32::MAX),
-                Stage::Indirect { .. } | Stage::Direct => 1,
-            };
-            shared.awareness.judge(ctx, delta);
-            shared.learn_from_probe(ctx, run.slot, false);
-            let from = ctx.config.name.clone();
-            let accused = Accused {
-                node: run.identity.name.clone(),
-                incarnation: run.incarnation,
-                from,
-            };
-            rules.on_failed_probe(ctx, shared, run.slot, accused, run.refusal(ctx, rules));
+            probe.fail(ctx, shared, rules);
         }
         self.end_probe(ctx, shared, rules);
     }
 
+    /// Removes the running probe with its timers and its stream, and runs a pending tick.
     fn end_probe(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, rules: &mut Rules) {
-        let Some(run) = self.run.take() else {
+        let Some(probe) = self.running.take() else {
             return;
         };
-        ctx.measure(Measurement::Probe(ctx.now.since(run.sent_at)));
+        ctx.measure(Measurement::Probe(ctx.now.since(probe.sent_at)));
         ctx.timers.disarm(Timer::ProbeTimeout);
         ctx.timers.disarm(Timer::ProbeDeadline);
-        if let Some(stream) = run.stream {
+        if let Some(stream) = probe.stream {
             shared.streams.abort(ctx, stream);
         }
-        if core::mem::take(&mut self.pending) {
+        if core::mem::take(&mut self.tick_pending) {
             self.begin_probe(ctx, shared, rules);
         }
     }
 }
 
-/// Returns `true` if a nack is expected from a helper that is asked now. Upstream expects all
-/// nacks, even late ones (U-01).
-fn nack_in_time(swim: &SwimConfig, now: Time, deadline: Time) -> bool {
-    match swim.lifeguard.nacks {
-        NackTiming::Fitted { .. } => now + nack_delay(swim) < deadline,
-        NackTiming::OfTimeout { .. } => true,
+impl Probe {
+    /// Sends the direct ping, and arms the timeout and the deadline.
+    fn start(ctx: &mut Ctx<'_>, shared: &Shared, rules: &Rules, target: Slot) -> Option<Self> {
+        let swim = &ctx.config.swim;
+        let seq = shared.pings.new_seq(ctx);
+        let member = ctx.table.entry(target)?;
+        let identity = Arc::clone(&member.identity);
+        let incarnation = member.incarnation;
+        // The ping carries anything that a running target should refute: a suspicion (Lifeguard's
+        // buddy system), or the stop that the target announced before a restart.
+        let to_refute = if member.is_suspect() && swim.lifeguard.buddy {
+            Some(Message::Suspect(member.accused_by(&ctx.config.name)))
+        } else {
+            rules.stopping().announcement(ctx.table, target)
+        };
+        // The Lifeguard paper scales the timeout too. memberlist scales only the deadline.
+        let timeout = if swim.lifeguard.scale_timeout {
+            shared.awareness.scale(swim.probe_timeout)
+        } else {
+            swim.probe_timeout
+        };
+        let deadline = ctx.now + shared.awareness.scale(swim.probe_interval);
+        let mut to = ctx.to_slot(target)?;
+        if shared.awareness.score() > 0 {
+            ctx.measure(Measurement::DegradedProbe);
+        }
+        let ping = Message::Ping(ping(ctx, seq, &identity.name));
+        ctx.arm_in(Timer::ProbeTimeout, timeout);
+        ctx.arm(Timer::ProbeDeadline, deadline);
+        if let Some(to_refute) = to_refute {
+            // The target may have been replaced by an agent that cannot read the native encoding.
+            to.encoding = ctx.opening();
+            ctx.send(Activity::Probe, to, &[ping, to_refute]);
+        } else {
+            ctx.send_packet(Activity::Probe, to, &[ping], Piggyback::Counted);
+        }
+        Some(Self {
+            target,
+            identity,
+            incarnation,
+            seq,
+            sent_at: ctx.now,
+            deadline,
+            stage: Stage::Direct,
+            stream: None,
+            stream_acked: false,
+            stream_refused: false,
+        })
+    }
+
+    fn addr(&self) -> SocketAddr {
+        self.identity.addr.socket_addr()
+    }
+
+    /// Counts the direct ping as missed, asks the relays and sends the stream ping.
+    fn start_indirect(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared) {
+        // After a send error, the timeout is still armed.
+        ctx.timers.disarm(Timer::ProbeTimeout);
+        ctx.log(Log::PingFailed(self.identity.name.clone()));
+        shared
+            .pings
+            .count_direct_ping(ctx.table, self.target, Outcome::Missed);
+        self.stage = Stage::Indirect(self.ask_relays(ctx, &shared.relays));
+        if ctx.config.swim.stream_ping
+            && self.identity.versions.protocol_max() >= STREAM_PING_PROTOCOL
+        {
+            let ping = ping(ctx, self.seq, &self.identity.name);
+            self.stream = shared
+                .streams
+                .open_ping(ctx, self.addr(), ping, self.deadline);
+        }
+        // A silent target that has never answered may be one of many forged members. Pinging a
+        // sample of the unproven members shows whether that is so.
+        let target = ctx.table.find(self.target);
+        if !target.is_some_and(|member| member.is_proven) {
+            shared.start_roll_call(ctx);
+        }
+    }
+
+    /// Asks up to `indirect_checks` relays to ping the target.
+    fn ask_relays(&self, ctx: &mut Ctx<'_>, relays: &RelayCache) -> RelayTally {
+        let name = &self.identity.name;
+        let wanted = ctx.config.swim.indirect_checks as usize;
+        let pool = relay_pool(ctx.table, name, wanted);
+        let mut tally = RelayTally::default();
+        for relay in relays.draw(ctx.table, ctx.rng, self.target, wanted, pool) {
+            let Some(to) = ctx.to_slot(relay) else {
+                continue;
+            };
+            tally.asked = tally.asked.saturating_add(1);
+            let supports_nacks = ctx
+                .table
+                .find(relay)
+                .is_some_and(|member| member.identity.versions.protocol_max() >= NACK_PROTOCOL);
+            if supports_nacks && expects_nack(&ctx.config.swim, ctx.now, self.deadline) {
+                tally.nacks_expected = tally.nacks_expected.saturating_add(1);
+            }
+            ctx.trace(|| Log::HelperAsked(to.addr, name.clone()));
+            let request = Message::IndirectPing(IndirectPing {
+                seq: self.seq,
+                node: name.clone(),
+                target: self.identity.addr,
+                nack: supports_nacks,
+                source: source(ctx.config),
+            });
+            ctx.send_packet(Activity::Probe, to, &[request], Piggyback::Counted);
+        }
+        tally
+    }
+
+    /// Records a success by a UDP ack. `from` is the address of the target or of a relay.
+    fn succeed(&self, ctx: &mut Ctx<'_>, shared: &mut Shared, from: SocketAddr, ack: &Ack) {
+        // Relays strip the coordinate, so an ack that has one came directly, even if it is late.
+        if self.stage == Stage::Direct || ack.coordinate.is_some() {
+            shared
+                .pings
+                .count_direct_ping(ctx.table, self.target, Outcome::Answered);
+        }
+        let elapsed = ctx.now.since(self.sent_at);
+        // Only an ack in the direct stage measures the round-trip time (protocol.md 2.14).
+        if self.stage == Stage::Direct
+            && ctx.config.serf.coordinates
+            && let Some(coordinate) = &ack.coordinate
+        {
+            self.update_coordinate(ctx, coordinate, elapsed);
+        }
+        ctx.trace(|| Log::PingAnswered(self.identity.name.clone(), elapsed));
+        shared.relays.learn(ctx, self.target, from);
+        shared.update_proofs(ctx, self.target, Outcome::Answered);
+        shared.awareness.judge(ctx, -1);
+    }
+
+    /// Records a success in which only the stream ping was answered.
+    fn succeed_by_stream(&self, ctx: &mut Ctx<'_>, shared: &mut Shared) {
+        ctx.log(Log::TcpOnly(self.identity.name.clone()));
+        shared.awareness.judge(ctx, -1);
+        // If UDP reaches no member at all, push/pulls have to do the work of gossip.
+        if shared.pings.has_only_streams(ctx) {
+            shared.schedule.replace_gossip(ctx);
+        }
+        // The target may have been replaced by an agent that cannot read the native encoding and
+        // knows no members. A ping that the new agent can read makes it contact this node.
+        if ctx.active_encoding() != ctx.opening() {
+            let to = To::new(self.addr(), ctx.opening());
+            let seq = shared.pings.new_seq(ctx);
+            let ping = ping(ctx, seq, &self.identity.name);
+            ctx.send(Activity::Probe, to, &[Message::Ping(ping)]);
+        }
+    }
+
+    /// Records a failure, and accuses the target.
+    fn fail(&self, ctx: &mut Ctx<'_>, shared: &mut Shared, rules: &mut Rules) {
+        shared.awareness.judge(ctx, self.stage.health_penalty());
+        shared.update_proofs(ctx, self.target, Outcome::Missed);
+        let accused = Accused {
+            node: self.identity.name.clone(),
+            incarnation: self.incarnation,
+            from: ctx.config.name.clone(),
+        };
+        let refusal = self.refusal(&ctx.config.swim, ctx.table, rules);
+        rules.on_failed_probe(ctx, shared, self.target, accused, refusal);
+    }
+
+    /// Returns the evidence that the target's process is gone. Returns `None` if the stream was not
+    /// refused, or if refusals prove nothing, for example because the target may be restarting.
+    fn refusal(&self, swim: &SwimConfig, table: &Table, rules: &Rules) -> Option<RefusedProbe> {
+        if !self.stream_refused {
+            return None;
+        }
+        let grace = rules
+            .suspects()
+            .refused_grace(swim, table, rules.stopping(), self.target)?;
+        Some(RefusedProbe {
+            seq: self.seq,
+            sent_at: self.sent_at,
+            is_corroborated: self.stage.is_corroborated(),
+            grace,
+        })
+    }
+
+    /// Updates this node's network coordinate from the target's coordinate and the round-trip time.
+    fn update_coordinate(&self, ctx: &mut Ctx<'_>, theirs: &Coordinate, rtt: Duration) {
+        let before = *ctx.coordinates.own();
+        if let Err(why) = ctx.coordinates.update(ctx.rng, self.target, theirs, rtt) {
+            let name = self.identity.name.clone();
+            ctx.measure(Measurement::CoordinateRejected);
+            ctx.log(Log::CoordinateRejected(name, alloc::format!("{why}")));
+            return;
+        }
+        let distance = before.distance(ctx.coordinates.own());
+        ctx.measure(Measurement::CoordinateMoved(distance));
     }
 }
 
-/// Moves this node's coordinate by the round trip of a probe to the member at `other`.
-fn update_coordinate(ctx: &mut Ctx<'_>, run: &Run, other: &Coordinate) {
-    let (before, rtt) = (*ctx.coordinates.own(), ctx.now.since(run.sent_at));
-    if let Err(why) = ctx.coordinates.update(ctx.rng, run.slot, other, rtt) {
-        let name = run.identity.name.clone();
-        ctx.measure(Measurement::CoordinateRejected);
-        return ctx.log(Log::CoordinateRejected(name, alloc::format!("{why}")));
+/// Decides from which members a probe draws its `wanted` relays.
+///
+/// Forged members send no nacks, which would worsen this node's health score. So unproven members
+/// are used only if there are too few proven ones, and nothing suggests forgery.
+fn relay_pool(table: &Table, target: &Name, wanted: usize) -> RelayPool {
+    if table.proofs.has_silent_unproven() {
+        return RelayPool::Proven;
     }
-    let distance = before.distance(ctx.coordinates.own());
-    ctx.measure(Measurement::CoordinateMoved(distance));
+    let is_candidate = |member: &&Member| member.is_proven && member.name() != target;
+    let proven = table.live_others().filter(is_candidate);
+    if proven.take(wanted).count() == wanted {
+        RelayPool::Proven
+    } else {
+        RelayPool::All
+    }
+}
+
+/// Returns `true` if a relay that is asked `now` is expected to nack before the `deadline`.
+fn expects_nack(swim: &SwimConfig, now: Time, deadline: Time) -> bool {
+    match swim.lifeguard.nacks {
+        NackTiming::Fitted { .. } => now + nack_delay(swim) < deadline,
+        // memberlist expects every nack, even one that cannot arrive in time (U-01).
+        NackTiming::OfTimeout { .. } => true,
+    }
 }

@@ -1,7 +1,11 @@
-//! The mark with which a dead message says that the member's host refuses connections.
+//! Marks a `dead` message to say that the member's host refused connections.
 //!
-//! The message has no field for a reason. So the mark follows the accuser's name, which all agents
-//! forward and only compare with the member's name. No rule depends on it.
+//! The mark lets every member tell its operator why the member failed. It never affects whether a
+//! member is declared dead. memberlist's message has no field for a reason, so the mark is a suffix
+//! of the accuser's name. Agents forward that name unchanged, and only compare it with the member's
+//! name: if the two are equal, the message is a leave.
+//!
+//! Adding or removing the mark must never turn a failure into a leave, or a leave into a failure.
 
 use crate::base::limits;
 use crate::base::types::Name;
@@ -19,17 +23,15 @@ pub(super) fn add_mark(accused: &mut Accused) {
 
 /// Removes the mark. Returns `true` if the message had it.
 pub(super) fn take_mark(accused: &mut Accused) -> bool {
-    let is_accuser = |name: &&[u8]| {
-        !name.is_empty() && *name != accused.node.as_bytes() && accused.from != accused.node
-    };
-    let Some(name) = accused
-        .from
-        .as_bytes()
-        .strip_suffix(MARK)
-        .filter(is_accuser)
-    else {
+    let Some(accuser) = accused.from.as_bytes().strip_suffix(MARK) else {
         return false;
     };
-    accused.from = Name::new(name);
+    // A real name may happen to end like the mark.
+    let is_leave = accused.from == accused.node;
+    let would_become_leave = accuser == accused.node.as_bytes();
+    if accuser.is_empty() || is_leave || would_become_leave {
+        return false;
+    }
+    accused.from = Name::new(accuser);
     true
 }

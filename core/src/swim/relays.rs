@@ -1,7 +1,14 @@
-//! Known relays: the helpers through which this node reaches members that do not answer it directly.
+//! The choice of relays: the members that ping a target on this node's behalf.
 //!
-//! Random helpers often have the same broken link, so a healthy member would be suspected again and
-//! again.
+//! memberlist draws relays at random. But a firewall that separates this node from a healthy member
+//! often blocks most other members too, and the member is then suspected again and again. So this
+//! node chooses relays in this order:
+//!
+//! 1. the relay that last reached the target, until the target answers directly again,
+//! 2. the member that last pinged this node, because the link to that member works,
+//! 3. random alive members.
+//!
+//! The cache holds only live members, both as targets and as relays.
 
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -11,31 +18,38 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::io::Activity;
 use crate::api::log::Log;
-use crate::base::rng::Purpose;
+use crate::base::rng::{Purpose, Rng};
 use crate::base::sorted::SortedMap;
 use crate::base::time::nanos;
 use crate::base::types::{GossipAddr, Name, SeqNo, Slot};
 use crate::state::ctx::Ctx;
-use crate::state::members::{Draw, Member};
+use crate::state::members::{Draw, Member, Table};
 use crate::state::reminders::Reminders;
 use crate::swim::pings::{UNANSWERED_MIN, source};
 use crate::wire::{IndirectPing, Message};
 
-/// How long something must be missing before it is reported. Restarts and lost packets are over
-/// before.
-const PATIENCE: Duration = Duration::from_secs(30);
-/// Lowest number of pings in a row that show a silent member. If 1 percent of all pings is lost, chance
-/// does that once in 11 days.
-const SILENT_MIN: u8 = 3;
+/// How long a member must miss direct pings before the operator is warned. Restarts and bursts of
+/// packet loss are shorter.
+const SILENCE_BEFORE_WARNING: Duration = Duration::from_secs(30);
+/// Minimum number of direct pings in a row that a member must miss before the operator is warned.
+/// With 1 percent of all pings lost, this happens by chance once in 11 days.
+const MISSES_BEFORE_WARNING: u8 = 3;
 
-/// The helpers that this node prefers. All of them are live members.
+/// The members from which random relays are drawn.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RelayPool {
+    All,
+    Proven,
+}
+
+/// The relays that this node prefers to random ones.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct RelayCache {
-    /// The helper that last reached each member without a direct answer.
-    helpers: SortedMap<Slot, Slot>,
-    /// The member that last pinged this node, so the network between them works.
+    /// For each member whose latest ack was forwarded, the relay that forwarded it.
+    by_target: SortedMap<Slot, Slot>,
+    /// The proven member that last pinged this node.
     pinger: Option<Slot>,
-    /// Members that were logged because only others reach them.
+    /// Members already logged as reachable only through relays.
     logged: Reminders<Name, ()>,
 }
 
@@ -45,43 +59,46 @@ impl RelayCache {
         self.pinger = Some(slot);
     }
 
-    /// Returns `true` if `target` was last reached through a helper.
+    /// Returns `true` if `target` was last reached through a relay.
     pub(super) fn has(&self, target: Slot) -> bool {
-        self.helpers.contains_key(&target)
+        self.by_target.contains_key(&target)
     }
 
-    /// Returns up to `count` members that can ping `target` for this node: the helper that last
-    /// reached it, the member that last pinged this node, and random ones.
+    /// Returns up to `count` distinct relays for `target`, in order of preference.
     pub(super) fn draw(
         &self,
-        ctx: &mut Ctx<'_>,
+        table: &Table,
+        rng: &mut Rng,
         target: Slot,
         count: usize,
-        only_proven: bool,
+        pool: RelayPool,
     ) -> Vec<Slot> {
-        let me = ctx.table.me();
-        let is_alive = |slot: Slot| ctx.table.find(slot).is_some_and(Member::is_alive);
-        // A known way is tried even while its helper is suspected: it may be the only one.
-        let mut helpers: Vec<Slot> = self.helpers.get(&target).copied().into_iter().collect();
-        let pinger = self
-            .pinger
-            .filter(|&slot| slot != target && !helpers.contains(&slot) && is_alive(slot));
-        helpers.extend(pinger);
-        helpers.truncate(count);
-        let missing = count.saturating_sub(helpers.len());
+        let me = table.me();
+        // The cached relay is used even while it is a suspect, because it may be the only member
+        // that reaches the target.
+        let mut relays = Vec::from_iter(self.by_target.get(&target).copied());
+        if let Some(pinger) = self.pinger
+            && pinger != target
+            && !relays.contains(&pinger)
+            && table.find(pinger).is_some_and(Member::is_alive)
+        {
+            relays.push(pinger);
+        }
+        relays.truncate(count);
+        let missing = count.saturating_sub(relays.len());
         let draw = Draw {
-            only_proven,
+            only_proven: pool == RelayPool::Proven,
             ..Draw::live(Purpose::IndirectProbe, missing)
         };
-        let more = draw.among(ctx.table, ctx.rng, |slot, member| {
-            slot != me && slot != target && !helpers.contains(&slot) && member.is_alive()
+        let more = draw.among(table, rng, |slot, member| {
+            slot != me && slot != target && !relays.contains(&slot) && member.is_alive()
         });
-        helpers.extend(more);
-        helpers
+        relays.extend(more);
+        relays
     }
 
-    /// Lets up to `count` other members send the ping `seq` to the agent at `target` that has the
-    /// name of the member in `slot`. The helpers receive `news` first.
+    /// Asks up to `count` relays to ping the member in `slot` at the address `target`, outside the
+    /// probe cycle and without nacks. `news` precedes the request in each packet.
     pub(super) fn ask_relays(
         &self,
         ctx: &mut Ctx<'_>,
@@ -98,70 +115,89 @@ impl RelayCache {
             node: member.name().clone(),
             target,
             nack: false,
-            source: source(ctx),
+            source: source(ctx.config),
         });
         let messages: Vec<Message> = news.into_iter().chain([ask]).collect();
-        // Many packets must not go to the addresses of invented members.
-        let only_proven = count > 1 && ctx.table.proofs.distrusts_unproven();
-        for helper in self.draw(ctx, slot, count, only_proven) {
-            if let Some(to) = ctx.to_slot(helper) {
+        // A forged member can have any address, so a burst of requests could hit third parties.
+        let pool = if count > 1 && ctx.table.proofs.distrusts_unproven() {
+            RelayPool::Proven
+        } else {
+            RelayPool::All
+        };
+        for relay in self.draw(ctx.table, ctx.rng, slot, count, pool) {
+            if let Some(to) = ctx.to_slot(relay) {
                 ctx.send(Activity::Probe, to, &messages);
             }
         }
     }
 
-    /// Records how an answer of `target` arrived: directly, or through the helper at `from`. Logs it
-    /// once if the member has not answered directly for a while.
+    /// Updates the cache after an ack of `target` arrived from the address `from`. Logs a warning
+    /// if the target has answered only through relays for a while.
     pub(super) fn learn(&mut self, ctx: &mut Ctx<'_>, target: Slot, from: SocketAddr) {
-        let is_sender = |slot: &Slot| {
-            ctx.table
-                .find(*slot)
-                .is_some_and(|member| member.socket_addr() == from)
-        };
-        let is_forwarded =
-            !is_sender(&target) && ctx.table.find(target).is_some_and(Member::is_live);
-        let known = self.helpers.get(&target).into_iter();
-        let helper = is_forwarded.then(|| known.chain(ctx.table.live()).copied().find(is_sender));
-        let Some(helper) = helper.flatten().filter(|&helper| helper != ctx.table.me()) else {
-            self.helpers.remove(&target);
+        let Some(relay) = self.forwarder(ctx.table, target, from) else {
+            self.by_target.remove(&target);
             return;
         };
-        self.helpers.insert(target, helper);
-        let least = unanswered_min(
+        self.by_target.insert(target, relay);
+        let misses_min = unanswered_min(
             ctx.config.swim.probe_interval,
             ctx.table.live().len().saturating_sub(1),
         );
-        if let (Some(member), Some(helper)) = (ctx.table.find(target), ctx.table.find(helper))
-            && member.unanswered >= least.max(UNANSWERED_MIN)
+        if let Some(member) = ctx.table.find(target)
+            && let Some(relay) = ctx.table.find(relay)
+            && member.unanswered >= misses_min.max(UNANSWERED_MIN)
             && self.logged.is_news(ctx.now, member.name(), &())
         {
             ctx.log(Log::OnlyThrough(
                 member.name().clone(),
-                helper.name().clone(),
+                relay.name().clone(),
             ));
         }
     }
 
-    /// Forgets a member that is gone, as a target and as a helper.
+    /// Returns the relay at `from` that forwarded an ack of `target`. Returns `None` if the ack
+    /// came directly, or if the target or the sender is not a live member.
+    fn forwarder(&self, table: &Table, target: Slot, from: SocketAddr) -> Option<Slot> {
+        let is_sender = |slot: &Slot| {
+            table
+                .find(*slot)
+                .is_some_and(|member| member.socket_addr() == from)
+        };
+        if is_sender(&target) || !table.find(target).is_some_and(Member::is_live) {
+            return None;
+        }
+        // Trying the cached relay first usually saves the scan of all live members.
+        let cached = self.by_target.get(&target).into_iter();
+        let sender = cached.chain(table.live()).copied().find(is_sender);
+        sender.filter(|&sender| sender != table.me())
+    }
+
+    /// Forgets a member that is gone, as a target and as a relay.
     pub(super) fn forget(&mut self, gone: Slot) {
-        self.helpers
-            .retain(|&target, &mut helper| target != gone && helper != gone);
+        self.by_target
+            .retain(|&target, &mut relay| target != gone && relay != gone);
         self.pinger = self.pinger.filter(|&pinger| pinger != gone);
     }
 
-    /// Returns the members to which or through which a way is known.
+    /// Returns all members in the cache, both targets and relays.
     pub(super) fn members(&self) -> impl Iterator<Item = Slot> {
-        self.helpers
+        self.by_target
             .iter()
-            .flat_map(|(&target, &helper)| [target, helper])
+            .flat_map(|(&target, &relay)| [target, relay])
             .chain(self.pinger)
     }
 }
 
-/// Returns how many pings in a row must be unanswered, if each of `others` is pinged in turn:
-/// `max(3, 30 s / (probe_interval * others))`.
+/// Returns how many direct pings in a row a member must miss before the operator is warned.
+///
+/// This node probes `others` members in turn. The result is the number of pings that each of them
+/// gets in [`SILENCE_BEFORE_WARNING`], but at least [`MISSES_BEFORE_WARNING`].
 pub(crate) fn unanswered_min(probe_interval: Duration, others: usize) -> u8 {
     let between = nanos(probe_interval).saturating_mul(others as u64);
-    let pings = nanos(PATIENCE).checked_div(between).unwrap_or(u64::MAX);
-    u8::try_from(pings).unwrap_or(u8::MAX).max(SILENT_MIN)
+    let pings = nanos(SILENCE_BEFORE_WARNING)
+        .checked_div(between)
+        .unwrap_or(u64::MAX);
+    u8::try_from(pings)
+        .unwrap_or(u8::MAX)
+        .max(MISSES_BEFORE_WARNING)
 }

@@ -1,4 +1,16 @@
-//! The parts that probes, answers and rules all use, and the pings that need several of them.
+//! The state that probes, answers and rules all use, and the sending of pings outside the probe
+//! cycle.
+//!
+//! # Roll calls
+//!
+//! Anyone who can gossip can forge thousands of members, which would then get most probes and
+//! gossip. Probes alone would take long to tell them from real members. So when an unproven member
+//! misses the direct ping of a probe, this node starts a *roll call*: it pings a sample of the
+//! unproven members at once, and a few proven ones as a control group.
+//!
+//! Each member that answers becomes proven. The next probe tick counts the silent members, and if
+//! there are many, this node distrusts unproven members (`state/members/proofs.rs`). A roll call
+//! never makes a member a suspect. memberlist has no roll calls.
 
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -6,6 +18,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::api::config::SwimConfig;
 use crate::api::io::Activity;
 use crate::base::limits;
 use crate::base::rng::{Purpose, Rng};
@@ -14,7 +27,7 @@ use crate::base::types::{GossipAddr, Name, SeqNo, Slot};
 use crate::state::ctx::{Ctx, To};
 use crate::state::timer::Timer;
 use crate::swim::awareness::Awareness;
-use crate::swim::pings::{Asked, Pings, ping};
+use crate::swim::pings::{Asked, Outcome, Pings, RollCall, ping};
 use crate::swim::relays::RelayCache;
 use crate::swim::same_address::SameAddress;
 use crate::swim::schedule::Schedule;
@@ -23,9 +36,9 @@ use crate::swim::trust::Budgets;
 use crate::wire::{Message, Ping};
 
 /// Number of proven members in a roll call.
-const CONTROLS: usize = 3;
+const ROLL_CALL_CONTROLS: usize = 3;
 
-/// The parts that the layer lends out during a call. Each of them has private fields.
+/// The parts that `Swim` lends to the handler of each message and timer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Shared {
     pub(crate) pings: Pings,
@@ -37,6 +50,7 @@ pub(crate) struct Shared {
     pub(super) same_address: SameAddress,
     /// Events that Serf has not processed yet.
     pub(super) events: Vec<SwimEvent>,
+    /// Probe ticks fall on this time plus multiples of `probe_interval`.
     probe_phase: Time,
 }
 
@@ -47,7 +61,7 @@ pub(crate) enum SwimEvent {
     Refuted,
     /// A member joined or came back.
     Join(Slot),
-    /// A member comes back at another address than this one. [`SwimEvent::Join`] follows.
+    /// A member came back at a new address. Holds the old address. [`SwimEvent::Join`] follows.
     Moved(Slot, GossipAddr),
     /// A member is dead or has left.
     Leave(Slot),
@@ -55,8 +69,8 @@ pub(crate) enum SwimEvent {
     Update(Slot),
     /// Another address claims a member's name.
     Conflict(Slot, GossipAddr),
-    /// The member at this address, which this node has contacted, lists this node's name at another
-    /// address.
+    /// This node contacted the member at this address, and found its own name listed there with a
+    /// different address.
     NamedElsewhere(GossipAddr),
     /// An agent pinged this node by name from this address. No member has the address, or this node
     /// has no other live members.
@@ -86,20 +100,19 @@ impl Shared {
     /// Arms the timers for probes, push/pull and gossip, each only if it has something to do.
     pub(super) fn arm_periodic(&mut self, ctx: &mut Ctx<'_>) {
         if ctx.table.probe_order.count() > 0 {
-            ctx.arm_if_idle(Timer::ProbeTick, self.next_probe(ctx));
+            ctx.arm_if_idle(Timer::ProbeTick, self.next_probe(ctx.now, &ctx.config.swim));
         }
         self.schedule.begin(ctx);
         ctx.arm_gossip();
     }
 
     /// Returns when the next probe is due.
-    pub(super) fn next_probe(&self, ctx: &Ctx<'_>) -> Time {
-        let interval = ctx.config.swim.probe_interval;
-        ctx.now.next_on_grid(self.probe_phase, interval)
+    pub(super) fn next_probe(&self, now: Time, swim: &SwimConfig) -> Time {
+        now.next_on_grid(self.probe_phase, swim.probe_interval)
     }
 
-    /// Sends a ping outside the probe cycle, and returns its sequence number. Too many pings to one
-    /// address are not sent, as if they were lost.
+    /// Sends a ping outside the probe cycle, and returns its sequence number. A ping beyond the
+    /// rate limit for its address is dropped, which looks like packet loss to the caller.
     pub(super) fn ping_at(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -119,13 +132,14 @@ impl Shared {
         seq
     }
 
-    /// Sends a ping over a stream, too. Its answer counts like that of the datagram.
+    /// Sends a copy of a UDP ping over a stream. Either ack answers the ping.
     pub(super) fn ping_by_stream(&mut self, ctx: &mut Ctx<'_>, to: SocketAddr, ping: Ping) {
         let deadline = ctx.now + ctx.config.swim.probe_interval;
         self.streams.open_ping(ctx, to, ping, deadline);
     }
 
-    /// Pings an address without a live member, by datagram or over a stream.
+    /// Pings an address without a live member, by datagram or over a stream. Without a `name`, any
+    /// agent at the address answers.
     pub(crate) fn ping_absent(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -146,9 +160,8 @@ impl Shared {
         }
     }
 
-    /// Pings a member that has never answered but seems to exist. It joined through this node from
-    /// another address than its stated one, or it pinged this node. An answer proves that it was
-    /// not invented.
+    /// Pings an unproven member that seems to exist, for example because it has pinged this node.
+    /// An ack makes the member proven.
     pub(crate) fn ask_unproven(&mut self, ctx: &mut Ctx<'_>, slot: Slot) {
         if let Some(seq) = self.ping_member(ctx, slot, Asked::Unproven(slot)) {
             self.pings.limit_unproven(seq);
@@ -156,56 +169,60 @@ impl Shared {
     }
 
     fn ping_member(&mut self, ctx: &mut Ctx<'_>, slot: Slot, asked: Asked) -> Option<SeqNo> {
-        let (name, to) = (ctx.table.entry(slot)?.name().clone(), ctx.to_slot(slot)?);
+        let name = ctx.table.entry(slot)?.name().clone();
+        let to = ctx.to_slot(slot)?;
         Some(self.ping_at(ctx, &name, to, asked))
     }
 
-    /// Starts a roll call: pings members that have never answered, because one of them did not
-    /// answer a probe. An attacker may have invented many of them. Those that answer are then used
-    /// as helpers and as targets of probes and gossip.
-    pub(super) fn verify_members(&mut self, ctx: &mut Ctx<'_>) {
+    /// Starts a roll call, and discards an unfinished one.
+    pub(super) fn start_roll_call(&mut self, ctx: &mut Ctx<'_>) {
         _ = self.pings.take_roll_call();
-        let mut draw = |count, is_proven| {
-            ctx.draw_others(Purpose::IndirectProbe, count, |member| {
-                member.is_proven == is_proven
-            })
-        };
-        // If the proven members do not answer either, the fault lies with this node.
-        for slot in [draw(CONTROLS, true), draw(limits::ROLL_CALL_MAX, false)].concat() {
+        let purpose = Purpose::IndirectProbe;
+        let controls = ctx.draw_others(purpose, ROLL_CALL_CONTROLS, |member| member.is_proven);
+        let sample = ctx.draw_others(purpose, limits::ROLL_CALL_MAX, |member| !member.is_proven);
+        for slot in controls.into_iter().chain(sample) {
             self.ping_member(ctx, slot, Asked::Called(slot));
         }
     }
 
-    /// Records whether a member that had never answered has answered this probe.
-    pub(super) fn learn_from_probe(&mut self, ctx: &mut Ctx<'_>, slot: Slot, answered: bool) {
-        let Some(member) = ctx.table.find(slot).filter(|member| !member.is_proven) else {
-            return;
-        };
-        let addr = member.identity.addr;
-        if answered {
-            ctx.prove(slot, addr);
-        }
-        self.count_unproven(ctx, usize::from(answered), usize::from(!answered));
-    }
-
-    /// Ends the last roll call and counts its answers.
-    pub(super) fn learn_from_roll_call(&mut self, ctx: &mut Ctx<'_>) {
-        if let Some((answered, silent)) = self.pings.take_roll_call() {
+    /// Ends the current roll call, if there is one, and counts its answers.
+    pub(super) fn finish_roll_call(&mut self, ctx: &mut Ctx<'_>) {
+        let RollCall { answered, silent } = self.pings.take_roll_call();
+        // If not even the control group answers, this node is probably cut off, and the silence
+        // says nothing about the unproven members.
+        if answered > 0 {
             self.count_unproven(ctx, answered, silent);
         }
     }
 
-    /// Updates the estimate of how many members are invented. Brings the next push/pull forward if
-    /// they now seem to be many.
+    /// Records the outcome of a probe if its target is unproven. An ack proves the target, and
+    /// silence is a sign of forged members.
+    pub(super) fn update_proofs(&mut self, ctx: &mut Ctx<'_>, target: Slot, outcome: Outcome) {
+        let Some(member) = ctx.table.find(target).filter(|member| !member.is_proven) else {
+            return;
+        };
+        let addr = member.identity.addr;
+        match outcome {
+            Outcome::Answered => {
+                ctx.prove(target, addr);
+                self.count_unproven(ctx, 1, 0);
+            }
+            Outcome::Missed => self.count_unproven(ctx, 0, 1),
+        }
+    }
+
+    /// Updates the estimate of how many members are forged.
     fn count_unproven(&mut self, ctx: &mut Ctx<'_>, answered: usize, silent: usize) {
-        if ctx.count_unproven(answered, silent) {
-            // Until now, gossip may have reached only invented members.
+        let distrust_began = ctx.count_unproven(answered, silent);
+        if distrust_began {
+            // Recent gossip may have gone only to forged members. An early push/pull repairs that.
             self.schedule.advance(ctx);
         }
     }
 }
 
-/// Returns a uniformly random time within one `interval` from `now` (U-09).
+/// Returns a uniformly random time within one `interval` from `now`, so that nodes that start
+/// together do not tick together (U-09).
 pub(crate) fn phase(rng: &mut Rng, interval: Duration, now: Time) -> Time {
     now + Duration::from_nanos(
         rng.below_inclusive(Purpose::Stagger, nanos(interval).saturating_sub(1)),

@@ -1,24 +1,28 @@
-//! Announced stops. An agent that is stopped without a leave announces that, because it may be
-//! restarting.
+//! Announced stops, which keep a restart from being reported as a failure.
 //!
-//! The members then do not take a refused connection as proof of a failure (`verdict.rs`, rule 3).
-//! The suspicion timeout applies.
+//! While an agent restarts, its host refuses connections, which normally gets the member declared
+//! dead early (`verdict.rs`, rule 3). So an agent that is stopped without a leave announces its
+//! stop. The other members then ignore refusals and wait for the suspicion timeout, as memberlist
+//! always does.
 //!
-//! The announcement is a suspicion of a member by itself. Its incarnation is one below the member's
-//! own, so that it works in both encodings: HashiCorp's agents ignore it as stale. They would start
-//! their suspicion timeout at once if it were current.
+//! An announcement does not change the member's state. It is kept only for a live member, until the
+//! member returns with a higher incarnation, is declared dead or leaves.
+//!
+//! On the wire, the announcement is a `suspect` message in which the member accuses itself, with an
+//! incarnation one below its own. HashiCorp's agents ignore this message as stale. With the current
+//! incarnation, they would start their suspicion timeout at once.
 
 use serde::{Deserialize, Serialize};
 
 use crate::base::sorted::SortedMap;
 use crate::base::types::{Incarnation, Slot};
 use crate::state::ctx::Ctx;
-use crate::state::members::Member;
+use crate::state::members::{Member, Table};
 use crate::state::queues::{BroadcastKey, BroadcastKind};
 use crate::swim::trust::is_far;
 use crate::wire::{Accused, Message};
 
-/// The live members that have announced their stop, each with the incarnation that stops.
+/// The members that have announced their stop, each with the incarnation of the stopped process.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Stopping(SortedMap<Slot, Incarnation>);
 
@@ -28,15 +32,14 @@ impl Stopping {
         self.0.contains_key(&slot)
     }
 
-    /// Ends the announcement of a member that runs with this incarnation, unless that is the one
-    /// that stops.
+    /// Forgets a member's announcement if the member has returned with a higher `incarnation`.
     pub(super) fn end_before(&mut self, slot: Slot, incarnation: Incarnation) {
         if self.0.get(&slot).is_some_and(|&stops| stops < incarnation) {
             self.0.remove(&slot);
         }
     }
 
-    /// Ends the announcement of a member that is gone.
+    /// Forgets the announcement of a member that is dead or has left.
     pub(super) fn end(&mut self, slot: Slot) {
         self.0.remove(&slot);
     }
@@ -46,21 +49,20 @@ impl Stopping {
         self.0.keys().copied()
     }
 
-    /// Returns the announcement of a member that has announced its stop. Each ping to the member
-    /// contains it, so that an agent that has returned with the same incarnation refutes it.
-    /// Members that ask this node to ping the member receive it too.
-    pub(super) fn announcement(&self, ctx: &Ctx<'_>, slot: Slot) -> Option<Message> {
+    /// Returns the member's announcement, if it has made one. Probes carry the announcement, so
+    /// that an agent that has restarted with the same incarnation can refute it.
+    pub(super) fn announcement(&self, table: &Table, slot: Slot) -> Option<Message> {
         let stops = *self.0.get(&slot)?;
-        ctx.table
-            .find(slot)
-            .map(|member| announcement(member, stops))
+        table.find(slot).map(|member| announcement(member, stops))
     }
 
-    /// Handles the announcement of the other member in `slot` that it stops.
+    /// Stores and gossips another member's announcement, unless it is a duplicate, stale or
+    /// implausible.
     pub(super) fn on_announced(&mut self, ctx: &mut Ctx<'_>, slot: Slot, announced: &Accused) {
         let Some(member) = ctx.table.entry(slot) else {
             return;
         };
+        // The message has the incarnation of the stopped process minus one.
         let stops = announced.incarnation.next();
         let is_known = self.0.get(&slot).is_some_and(|&known| known >= stops);
         if !member.is_live()
@@ -77,15 +79,14 @@ impl Stopping {
 
     /// Queues the announcement of a member, if it has made one.
     pub(super) fn gossip(&self, ctx: &mut Ctx<'_>, slot: Slot) {
-        if let Some(announcement) = self.announcement(ctx, slot) {
+        if let Some(announcement) = self.announcement(ctx.table, slot) {
             let kind = BroadcastKind::suspicion(Some(slot));
             ctx.push(BroadcastKey { slot, kind }, &announcement, None);
         }
     }
 }
 
-/// Returns the message with which the member announces that its process with this incarnation
-/// stops.
+/// Builds the announcement for the process of `member` that has the incarnation `stops`.
 pub(super) fn announcement(member: &Member, stops: Incarnation) -> Message {
     let name = member.name().clone();
     Message::Suspect(Accused {

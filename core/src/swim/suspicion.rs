@@ -1,5 +1,26 @@
-//! The suspicion of a member. It expires unless the suspect answers, and sooner with each new
-//! accuser (protocol.md 1.6).
+//! The evidence about one suspect, and the times that follow from it (protocol.md 1.6).
+//!
+//! A [`Suspicion`] sends nothing. `verdict.rs` states the rules, and acts on the results.
+//!
+//! ```text
+//! started                                              final ping     end
+//!    |---- interval ----|---- interval ----|-- ... --------|- timeout -|
+//!                     ping               ping
+//!               (only if this node's own probe failed)
+//! ```
+//!
+//! The *deadline* is Lifeguard's suspicion timeout: `max` after the start, shrinking to `min` as
+//! further accusers confirm the suspicion. The *end* is the deadline, or the arrival of another
+//! member's `dead` message (a *verdict*). The suspicion is *over* once the end has come and a ping
+//! has recently timed out.
+//!
+//! # Invariants
+//!
+//! - Each accuser counts once, and the accuser that started the suspicion is not a confirmation.
+//!   [`Suspicion::record_answer`] describes the one exception.
+//! - A ping is evidence only after its timeout, and then only for [`PingTiming::miss_lifetime`].
+//! - An answer restarts the timeout, and discards the confirmations, missed pings, refusals and
+//!   verdict. It does not end the suspicion: that takes a refutation.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -7,57 +28,71 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::api::config::SwimConfig;
 use crate::base::scale::suspicion_timeout;
 use crate::base::time::{Time, nanos};
 use crate::base::types::{Name, SeqNo};
 
-/// Timing of the direct pings to a suspect.
+/// Timing of the pings to a suspect.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PingTiming {
-    /// Timeout of a direct ping.
-    pub(super) patience: Duration,
-    /// Time for which a missed ping counts as evidence. After that the suspect may have recovered.
-    pub(super) valid: Duration,
-    /// Time between two direct pings if this node's own probe has failed.
-    pub(super) interval: Duration,
+    /// How long the suspect has to answer a ping.
+    timeout: Duration,
+    /// How long a missed ping counts as evidence. Later, the suspect may have recovered.
+    miss_lifetime: Duration,
+    /// Time between two pings if this node's own probe has failed.
+    interval: Duration,
+}
+
+impl PingTiming {
+    pub(super) const fn new(swim: &SwimConfig) -> Self {
+        Self {
+            timeout: swim.probe_timeout,
+            miss_lifetime: swim.probe_interval.saturating_mul(2),
+            interval: swim.probe_interval,
+        }
+    }
+
+    /// Returns `true` if a probe that began at `sent_at` is recent enough to count as evidence.
+    pub(super) fn is_recent(self, now: Time, sent_at: Time) -> bool {
+        now.since(sent_at) <= self.miss_lifetime
+    }
 }
 
 /// The running suspicion of one member.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Suspicion {
+    /// When the timeout began, or was last restarted.
     started: Time,
     /// The shortest and the longest duration, in nanoseconds.
     min: u64,
     max: u64,
     /// Confirmations that shorten the suspicion to `min`. With 0 it lasts `min` from the start.
     needed: u8,
-    /// Confirmations received so far.
     confirmations: u8,
-    /// The accusers so far. The first one started the suspicion and does not count as a
-    /// confirmation. Empty once enough members have confirmed.
+    /// The accusers so far, in order, to recognize duplicates. Emptied to save memory once enough
+    /// members have confirmed.
     accusers: Vec<Name>,
-    /// The last direct ping, until it is answered: its sequence number and when it was sent.
-    last_ping: Option<(SeqNo, Time)>,
-    /// When the last direct ping that timed out was sent.
-    missed: Option<Time>,
-    /// `true` if this node's own probe failed. The suspect is then pinged at each interval, because
-    /// its network may fail only for moments at a time. A ping that arrives in between informs it
-    /// of the suspicion.
-    ours: bool,
-    /// When the suspect last answered a direct ping.
-    answered: Option<Time>,
-    /// When another member declared the suspect dead. The next unanswered direct ping then ends the
-    /// suspicion.
-    condemned: Option<Time>,
-    /// The last probe by this node that the suspect's host refused. Few suspicions have one.
+    /// The latest ping, until the suspect answers.
+    last_ping: Option<SentPing>,
+    /// Send time of the latest ping before `last_ping` that timed out.
+    missed_ping_at: Option<Time>,
+    /// Whether a probe by this node started the suspicion, or failed while confirmations were still
+    /// needed.
+    own_probe_failed: bool,
+    /// When the suspect last answered a ping.
+    answered_at: Option<Time>,
+    /// When another member's verdict arrived.
+    verdict_at: Option<Time>,
+    /// This node's latest refused probe. Boxed because few suspicions have one.
     refusal: Option<Box<Refusal>>,
-    /// Number of direct pings since the last answer.
-    pings: u8,
-
-    /// `true` if the suspect did not answer direct pings even before. Only streams or other members
-    /// reached it.
-    was_silent: bool,
-    /// `true` if its host has refused another member since its last answer.
+    /// Number of pings since the suspicion began or the suspect last answered.
+    pings_sent: u8,
+    /// Whether the suspect was already missing direct pings before it was suspected, so that only
+    /// relays or streams reached it.
+    was_silent_before: bool,
+    /// Whether another member has reported a refusal. This affects only the reason that is given
+    /// for the failure.
     refused_other: bool,
 }
 
@@ -66,20 +101,25 @@ const _: () = assert!(
     "a simulation of a large outage has 10^7 of them"
 );
 
-/// A refused probe, kept until the suspect is probed again.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct SentPing {
+    seq: SeqNo,
+    sent_at: Time,
+}
+
+/// A failed probe whose TCP connection the suspect's host refused.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct Refusal {
-    /// Sequence number of the probe, to match nacks that arrive after its end.
+    /// Sequence number of the probe, to match acks and nacks that arrive after its end.
     seq: SeqNo,
     /// When to probe the suspect again out of turn. `None` once that probe has started.
-    again: Option<Time>,
-    /// `true` if a helper got no answer from the suspect either.
-    seconded: bool,
+    reprobe_at: Option<Time>,
+    /// Whether a relay's nack arrived after the end of this refused probe, or of an earlier one.
+    is_corroborated: bool,
 }
 
 impl Suspicion {
-    /// Starts a suspicion by `accuser`. It lasts `max`. Each confirmation shortens it, down to
-    /// `min` after `needed` of them.
+    /// Starts a suspicion whose timeout shrinks from `max` to `min` over `needed` confirmations.
     pub(super) fn new(now: Time, accuser: Name, needed: u8, min: Duration, max: Duration) -> Self {
         let mut suspicion = Self {
             min: nanos(min),
@@ -91,14 +131,12 @@ impl Suspicion {
         suspicion
     }
 
-    /// Records that the suspect did not answer direct pings even before.
-    pub(super) const fn record_silence(&mut self) {
-        self.was_silent = true;
+    pub(super) const fn record_earlier_silence(&mut self) {
+        self.was_silent_before = true;
     }
 
-    /// Returns `true` if the suspect did not answer direct pings even before.
-    pub(super) const fn was_silent(&self) -> bool {
-        self.was_silent
+    pub(super) const fn was_silent_before(&self) -> bool {
+        self.was_silent_before
     }
 
     /// Records that the suspect's host has refused a probe by another member.
@@ -111,9 +149,12 @@ impl Suspicion {
         self.refused_other || self.refusal.is_some()
     }
 
-    /// Records that a probe by this node failed.
-    pub(super) const fn make_ours(&mut self) {
-        self.ours = true;
+    pub(super) const fn record_own_failed_probe(&mut self) {
+        self.own_probe_failed = true;
+    }
+
+    pub(super) const fn own_probe_failed(&self) -> bool {
+        self.own_probe_failed
     }
 
     /// Counts a confirmation. Returns `false` if the accuser is not new or enough members have
@@ -137,117 +178,120 @@ impl Suspicion {
         self.confirmations >= self.needed
     }
 
-    /// Returns the number of confirmations so far.
     pub(super) const fn confirmations(&self) -> u8 {
         self.confirmations
     }
 
-    /// Returns the expiry time: `started + max - (max - min) * ln(confirmations + 1) / ln(needed +
-    /// 1)`. If `needed` is 0 it is `started + min`.
+    /// Returns when the suspicion timeout expires, given the confirmations so far.
     pub(super) fn deadline(&self) -> Time {
-        let [min, max] = [self.min, self.max].map(Duration::from_nanos);
+        let min = Duration::from_nanos(self.min);
+        let max = Duration::from_nanos(self.max);
         self.started + suspicion_timeout(self.confirmations(), self.needed, min, max)
     }
 
-    /// Returns when to ping the suspect next, or when the suspicion ends if no further ping is due.
-    /// The last ping is sent one ping timeout before the end, so that its answer is due when the
-    /// suspicion ends.
+    /// Returns when the next ping is due or, after the final ping, when the suspicion is over. A
+    /// time in the past means at once.
     pub(super) fn next_step(&self, timing: PingTiming) -> Time {
-        let deadline = self.end();
-        let again = self.last_ping.map_or(self.started, |(_, sent)| sent) + timing.interval;
-        if self.ours && again + timing.patience * 2 <= deadline {
-            return again;
+        let end = self.end();
+        let last_sent = self.last_ping.map(|ping| ping.sent_at);
+        // An accuser keeps pinging, because the suspect's network may work only for moments at a
+        // time. Any ping that gets through lets the suspect refute.
+        let periodic = last_sent.unwrap_or(self.started) + timing.interval;
+        if self.own_probe_failed && !self.is_final_ping(periodic, timing) {
+            return periodic;
         }
-        match self.last_ping {
-            Some((_, sent)) if deadline < sent + timing.patience * 2 => {
-                deadline.max(sent + timing.patience)
-            }
-            Some(_) | None => {
-                self.started + deadline.since(self.started).saturating_sub(timing.patience)
-            }
+        // The final ping gets its full timeout, even if a confirmation or a verdict has brought the
+        // end forward.
+        if let Some(sent_at) = last_sent
+            && self.is_final_ping(sent_at, timing)
+        {
+            return end.max(sent_at + timing.timeout);
         }
+        // The final ping is sent one timeout before the end, so that it does not delay detection.
+        self.started + end.since(self.started).saturating_sub(timing.timeout)
+    }
+
+    /// Returns `true` if a ping at `sent_at` is the final one: its own timeout and the timeout of a
+    /// further ping do not both fit before the end.
+    pub(super) fn is_final_ping(&self, sent_at: Time, timing: PingTiming) -> bool {
+        self.end() < sent_at + timing.timeout * 2
     }
 
     /// Returns when the suspicion ends if the suspect does not answer.
     fn end(&self) -> Time {
-        self.condemned.unwrap_or_else(|| self.deadline())
+        self.verdict_at.unwrap_or_else(|| self.deadline())
     }
 
-    /// Returns `true` if the suspicion has expired and the suspect did not answer a recent direct
+    /// Returns `true` if the suspicion has reached its end and the suspect has missed a recent
     /// ping.
     pub(super) fn is_over(&self, now: Time, timing: PingTiming) -> bool {
-        self.end() <= now && self.is_silent(now, timing)
+        self.end() <= now && self.has_recent_miss(now, timing)
     }
 
-    /// Returns `true` if the suspect did not answer a recent direct ping in time.
-    pub(super) fn is_silent(&self, now: Time, timing: PingTiming) -> bool {
-        let sent = self
-            .last_ping
-            .map(|(_, sent)| sent)
-            .into_iter()
-            .chain(self.missed);
-        let mut ends = sent.map(|sent| sent + timing.patience);
-        ends.any(|end| (end..=end + timing.valid).contains(&now))
+    /// Returns `true` if a ping has timed out, at most [`PingTiming::miss_lifetime`] ago.
+    pub(super) fn has_recent_miss(&self, now: Time, timing: PingTiming) -> bool {
+        let is_recent_miss = |sent_at: Time| {
+            let timed_out = sent_at + timing.timeout;
+            timed_out <= now && now <= timed_out + timing.miss_lifetime
+        };
+        // An earlier miss still counts while the latest ping is in flight.
+        self.last_ping
+            .is_some_and(|ping| is_recent_miss(ping.sent_at))
+            || self.missed_ping_at.is_some_and(is_recent_miss)
     }
 
-    /// Records a direct ping to the suspect. Returns the sequence number of the previous one if it
-    /// was not answered.
+    /// Records a ping to the suspect. Returns the unanswered ping that it replaces, if any.
     pub(super) fn record_ping(
         &mut self,
         seq: SeqNo,
         now: Time,
         timing: PingTiming,
     ) -> Option<SeqNo> {
-        self.pings = self.pings.saturating_add(1);
-        let (before, sent) = self.last_ping.replace((seq, now))?;
-        if sent + timing.patience <= now {
-            self.missed = Some(sent);
+        self.pings_sent = self.pings_sent.saturating_add(1);
+        let previous = self.last_ping.replace(SentPing { seq, sent_at: now })?;
+        // A ping that is replaced before its timeout has not been missed.
+        if previous.sent_at + timing.timeout <= now {
+            self.missed_ping_at = Some(previous.sent_at);
         }
-        Some(before)
+        Some(previous.seq)
     }
 
-    /// Returns `true` if another member should ping the suspect, too. That is the case for the last
-    /// ping, and for fewer and fewer pings to a silent suspect: the 1st (if this node's own probe
-    /// has failed), 2nd, 4th, 8th and so on.
-    pub(super) fn seeks_helper(&self, now: Time, timing: PingTiming) -> bool {
-        self.is_last(now, timing) || ((self.ours || self.pings > 1) && self.pings.is_power_of_two())
+    pub(super) const fn pings_sent(&self) -> u8 {
+        self.pings_sent
     }
 
-    /// Returns `true` if a direct ping has timed out since the suspect's last answer.
+    /// Returns `true` if a ping before the latest one has timed out, with no answer since.
     pub(super) const fn has_missed_ping(&self) -> bool {
-        self.missed.is_some()
+        self.missed_ping_at.is_some()
     }
 
-    /// Returns `true` if only others accuse the suspect, and it was pinged once since.
-    pub(super) const fn is_first_check(&self) -> bool {
-        !self.ours && self.pings == 1
+    /// Returns `true` if the suspect has answered a ping at any time during this suspicion.
+    pub(super) const fn has_answered(&self) -> bool {
+        self.answered_at.is_some()
     }
 
-    /// Returns `true` if no ping follows one that is sent now.
-    pub(super) fn is_last(&self, now: Time, timing: PingTiming) -> bool {
-        self.end() < now + timing.patience * 2
-    }
-
-    /// Restarts the suspicion because the suspect has answered. Returns `true` if it had answered
-    /// before and is still suspected.
-    pub(super) fn answer(&mut self, now: Time) -> bool {
+    /// Restarts the timeout and discards the evidence, because the suspect has answered a ping.
+    ///
+    /// Members that had confirmed may confirm again. So may the first accuser if the suspicion was
+    /// fully confirmed, because its name is no longer stored.
+    pub(super) fn record_answer(&mut self, now: Time) {
         self.started = now;
-        let again = self.answered.replace(now).is_some();
+        self.answered_at = Some(now);
         self.last_ping = None;
-        self.missed = None;
+        self.missed_ping_at = None;
         self.refusal = None;
         self.refused_other = false;
-        self.pings = 0;
-        self.condemned = None;
+        self.pings_sent = 0;
+        self.verdict_at = None;
         self.confirmations = 0;
         self.accusers.truncate(1);
-        again
     }
 
-    /// Restarts the suspicion by `accuser`, because the suspect has refuted the last one.
+    /// Restarts the timeout with `accuser` as the first accuser. The confirmations and the verdict
+    /// are discarded, because they were about an older incarnation. Pings and refusals are kept.
     pub(super) fn renew(&mut self, now: Time, accuser: &Name) {
         self.started = now;
-        self.condemned = None;
+        self.verdict_at = None;
         self.confirmations = 0;
         self.accusers = if self.needed > 0 {
             [accuser.clone()].into()
@@ -256,82 +300,97 @@ impl Suspicion {
         };
     }
 
-    /// Records that another member declared the suspect dead. Returns `true` if a recent unanswered
-    /// ping confirms that.
-    pub(super) fn condemn(&mut self, now: Time, timing: PingTiming) -> bool {
-        // Ignore verdicts for two ping timeouts after an answer, because copies of an old one may
-        // still arrive.
-        let has_answered = self
-            .answered
-            .is_some_and(|answered| now < answered + timing.patience + timing.patience);
-        if !has_answered && self.condemned.is_none() {
-            self.condemned = Some(now);
+    /// Records that another member has declared the suspect dead, which moves the end to `now`.
+    pub(super) fn record_verdict(&mut self, now: Time, timing: PingTiming) {
+        // Verdicts are ignored for two ping timeouts after an answer, because gossip may still
+        // deliver copies of the verdict that the answer has disproved.
+        let has_just_answered = self
+            .answered_at
+            .is_some_and(|answered_at| now < answered_at + timing.timeout + timing.timeout);
+        // Further copies of a verdict must not postpone the end.
+        if !has_just_answered && self.verdict_at.is_none() {
+            self.verdict_at = Some(now);
         }
-        self.is_silent(now, timing)
     }
 
     /// Returns `true` if another member has declared the suspect dead since its last answer.
-    pub(super) const fn is_condemned(&self) -> bool {
-        self.condemned.is_some()
+    pub(super) const fn has_verdict(&self) -> bool {
+        self.verdict_at.is_some()
     }
 
-    /// Returns when the suspicion started, or when the suspect last answered.
+    /// Returns when the timeout began, or was last restarted.
     pub(super) const fn started(&self) -> Time {
         self.started
     }
 
-    /// Records that the suspect's host refused the probe `seq`, and schedules the next probe for
-    /// `again`. Returns the sequence number of the previous refused probe.
-    pub(super) fn refuse(&mut self, seq: SeqNo, again: Time) -> Option<SeqNo> {
-        let seconded = self.refusal.as_ref().is_some_and(|before| before.seconded);
-        self.refusal
-            .replace(Box::new(Refusal {
-                seq,
-                again: Some(again),
-                seconded,
-            }))
-            .map(|before| before.seq)
+    /// Records that the suspect's host refused the probe `seq`, and schedules a probe out of turn.
+    /// Returns the refused probe that `seq` replaces, if any.
+    pub(super) fn record_refusal(
+        &mut self,
+        seq: SeqNo,
+        now: Time,
+        grace: Duration,
+    ) -> Option<SeqNo> {
+        // The next probe is due as soon as a refusal can prove the failure. If the grace period is
+        // already over, this refusal was not enough, and the suspect gets another period.
+        let grace_end = self.started + grace;
+        let reprobe_at = if grace_end > now {
+            grace_end
+        } else {
+            now + grace
+        };
+        let refusal = Refusal {
+            seq,
+            reprobe_at: Some(reprobe_at),
+            is_corroborated: self.has_late_nack(),
+        };
+        let previous = self.refusal.replace(Box::new(refusal))?;
+        Some(previous.seq)
     }
 
-    /// Records that a helper of the refused probe got no answer either.
+    /// Records a nack that arrived after the end of the refused probe.
     pub(super) const fn corroborate(&mut self) {
         if let Some(refusal) = self.refusal.as_mut() {
-            refusal.seconded = true;
+            refusal.is_corroborated = true;
         }
     }
 
-    /// Returns `true` if a member other than `me` got no answer from the suspect either.
-    pub(super) fn is_corroborated(&self, me: &Name) -> bool {
+    fn has_late_nack(&self) -> bool {
         self.refusal
             .as_ref()
-            .is_some_and(|refusal| refusal.seconded)
+            .is_some_and(|refusal| refusal.is_corroborated)
+    }
+
+    /// Returns `true` if another member has failed to reach the suspect too: a relay has sent a
+    /// late nack, there is a second accuser, or the first accuser is not `me`.
+    pub(super) fn is_corroborated(&self, me: &Name) -> bool {
+        self.has_late_nack()
             || self.confirmations > 0
             || self.accusers.first().is_some_and(|first| first != me)
     }
 
-    /// Returns `true` if the refused probe that has just ended is enough evidence. If the suspect
-    /// has answered before, an earlier refusal is needed too, because a firewall may refuse one.
-    pub(super) const fn is_refusal_enough(&self) -> bool {
-        self.refusal.is_some() || self.answered.is_none()
+    /// Returns `true` if a probe by this node was refused, and the suspect has not answered since.
+    pub(super) const fn has_own_refusal(&self) -> bool {
+        self.refusal.is_some()
     }
 
     /// Returns when to probe the suspect again out of turn, or `None` if no such probe is
     /// scheduled.
-    pub(super) fn again(&self) -> Option<Time> {
-        self.refusal.as_ref().and_then(|refusal| refusal.again)
+    pub(super) fn reprobe_at(&self) -> Option<Time> {
+        self.refusal.as_ref().and_then(|refusal| refusal.reprobe_at)
     }
 
     /// Records that the out-of-turn probe has started.
-    pub(super) const fn probed_again(&mut self) {
+    pub(super) const fn clear_reprobe(&mut self) {
         if let Some(refusal) = self.refusal.as_mut() {
-            refusal.again = None;
+            refusal.reprobe_at = None;
         }
     }
 
     /// Returns the sequence numbers of the pings whose acks restart this suspicion.
     pub(super) fn pings(&self) -> impl Iterator<Item = SeqNo> {
         self.last_ping
-            .map(|(seq, _)| seq)
+            .map(|ping| ping.seq)
             .into_iter()
             .chain(self.refusal.as_ref().map(|refusal| refusal.seq))
     }
@@ -345,7 +404,7 @@ mod tests {
     const MAX: Duration = Duration::from_secs(30);
 
     #[test]
-    fn only_new_accusers_shorten_it() {
+    fn only_new_accusers_shorten_the_timeout() {
         let mut suspicion = Suspicion::new(Time::ZERO, "first".into(), 3, MIN, MAX);
         assert_eq!(suspicion.deadline(), Time::ZERO + MAX);
         assert!(
@@ -355,7 +414,7 @@ mod tests {
         assert!(suspicion.confirm(&"b".into()));
         assert!(
             !suspicion.confirm(&"b".into()),
-            "a second word of one accuser is no news"
+            "an accuser counts only once"
         );
         assert_eq!(suspicion.deadline(), Time::ZERO + Duration::from_secs(16));
         assert!(suspicion.confirm(&"c".into()) && suspicion.confirm(&"d".into()));
@@ -364,7 +423,7 @@ mod tests {
     }
 
     #[test]
-    fn without_confirmations_it_is_short_from_the_start() {
+    fn timeout_is_minimal_if_no_confirmations_are_needed() {
         let mut suspicion = Suspicion::new(Time::ZERO, "first".into(), 0, MIN, MAX);
         assert_eq!(suspicion.deadline(), Time::ZERO + MIN);
         assert!(!suspicion.confirm(&"b".into()));

@@ -1,17 +1,48 @@
 //! Decides when a suspect is declared dead.
 //!
-//! Three rules differ from upstream:
+//! memberlist declares a suspect dead when its suspicion times out, and believes any other member's
+//! `dead` message (a *verdict*). So a node that was cut off for a moment can get healthy members
+//! reported as failed, while a killed process is reported no sooner than a slow one. Villein keeps
+//! Lifeguard's timeout and confirmations (protocol.md 1.6), and adds three rules:
 //!
-//! 1. **A suspect is pinged first.** A member that receives a suspicion pings the suspect directly
-//!    (in a large cluster, some do), and again before the suspicion ends. An answer restarts the
-//!    suspicion. This protects healthy members from an accuser that was itself cut off for a
-//!    moment.
-//! 2. **A verdict is checked.** A dead message from another member counts at once only if the
-//!    suspect did not answer a recent direct ping. Otherwise the suspect is pinged first.
-//! 3. **A refused probe is evidence.** A host refuses connections to the agent's port if the
-//!    process is gone. A refusal at least `refused_grace` after the suspicion began proves that the
-//!    process is gone, if another member got no answer either. A suspect that has answered must
-//!    refuse twice.
+//! 1. **A suspect is pinged first.** A timeout counts only if the suspect has missed a recent ping
+//!    from this node. The node pings when it hears of the suspicion (in a large cluster, only some
+//!    nodes do), periodically if its own probe failed, and just before the timeout. Each ping
+//!    carries the suspicion, so that the suspect can refute it.
+//! 2. **A verdict is checked.** A verdict counts at once only if the suspect has missed a recent
+//!    ping. Otherwise the member becomes or stays a suspect, and one ping decides.
+//! 3. **A refusal is evidence.** A host refuses TCP connections to the port of a process that is
+//!    gone. A failed probe with a refusal makes a suspect dead at once, if all of these hold:
+//!    - The member is not presumed to be restarting ([`Suspects::refused_grace`]).
+//!    - The probe is recent, and began at least `refused_grace` after the suspicion.
+//!    - The failure is *corroborated*: another member could not reach the suspect either, or there
+//!      was no relay to ask.
+//!    - If the suspect has answered during the suspicion, an earlier probe was refused since then.
+//!
+//!    If only the first holds, the suspect is probed again out of turn.
+//!
+//! Rules 1 and 2 need the setting `ask_first`, and rule 3 a `refused_grace` above zero.
+//!
+//! ```text
+//!        failed probe, suspicion or verdict           timeout and a missed ping (1)
+//!       ----------------------------------->          verdict and a missed ping (2)
+//! Alive                                      Suspect -------------------------------> Dead
+//!       <-----------------------------------  |   ^   refused probe (3)
+//!        refutation                           +---+
+//!                        an ack, or a suspicion of a higher incarnation, restarts the timeout
+//! ```
+//!
+//! `rules.rs` filters out stale accusations, calls [`Suspects`], and carries out the change to dead
+//! or alive. `suspicion.rs` keeps the evidence about one suspect and times its pings, and
+//! `suspect_ping.rs` chooses their paths.
+//!
+//! # Invariants
+//!
+//! - A member has a [`Suspicion`] and a suspicion timer exactly while it is a suspect.
+//! - A suspect's `Member::enough_accusers` equals [`Suspicion::is_confirmed`].
+//! - [`Pings`] waits for exactly the pings that [`Suspicion::pings`] lists, so that an ack for an
+//!   earlier suspicion cannot restart a later one.
+//! - A suspicion is gossiped when it starts or is renewed, and for each confirmation that counts.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -22,7 +53,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::config::Lifeguard;
+use crate::api::config::{Lifeguard, SwimConfig};
 use crate::api::io::Activity;
 use crate::api::log::Log;
 use crate::api::measurement::Measurement;
@@ -40,6 +71,7 @@ use crate::swim::exchange::ExchangeKind;
 use crate::swim::pings::{Asked, Pings, reply_to};
 use crate::swim::shared::Shared;
 use crate::swim::stopping::Stopping;
+use crate::swim::suspect_ping::SuspectPing;
 use crate::swim::suspicion::{PingTiming, Suspicion};
 use crate::wire::{Accused, Message, Ping, SwimState};
 
@@ -58,30 +90,20 @@ pub(crate) enum SuspicionSource {
 pub(super) struct RefusedProbe {
     pub(super) seq: SeqNo,
     pub(super) sent_at: Time,
-    /// `true` if a helper got no answer either, or if no helper was asked.
+    /// Whether a relay sent a nack, or there was no relay to ask.
     pub(super) is_corroborated: bool,
     /// See [`Suspects::refused_grace`].
     pub(super) grace: Duration,
 }
 
-/// Returns the timing of direct pings to suspects. A missed ping counts as evidence for two probe
-/// intervals.
-fn ping_timing(ctx: &Ctx<'_>) -> PingTiming {
-    let swim = &ctx.config.swim;
-    PingTiming {
-        patience: swim.probe_timeout,
-        valid: swim.probe_interval.saturating_mul(2),
-        interval: swim.probe_interval,
-    }
-}
-
-/// Returns `true` if the member did not answer the direct pings before the last one.
-const fn was_silent(member: &Member) -> bool {
+/// Returns `true` if the member has missed the direct pings of several probes in a row. A single
+/// miss says nothing about the past, because it may be the one that causes the suspicion.
+const fn was_silent_before(member: &Member) -> bool {
     member.unanswered > 1
 }
 
-/// The suspicions of members. Boxed to keep the map compact, so that a lookup touches little
-/// memory.
+/// The suspicion of each suspect. The values are boxed to keep the map compact, so that a lookup
+/// touches little memory.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Suspects(SlotMap<Box<Suspicion>>);
 
@@ -102,61 +124,72 @@ impl Suspects {
         let (min, max) = swim.suspicion_times(ctx.members());
         let mut suspicion = Suspicion::new(ctx.now, accuser.clone(), needed, min, max);
         if *accuser == ctx.config.name {
-            suspicion.make_ours();
+            suspicion.record_own_failed_probe();
         }
-        if ctx.table.find(slot).is_some_and(was_silent) {
-            suspicion.record_silence();
+        if ctx.table.find(slot).is_some_and(was_silent_before) {
+            suspicion.record_earlier_silence();
         }
-        time_suspicion(ctx, slot, &suspicion);
+        reschedule(ctx, slot, &suspicion);
         self.0.insert(slot, Box::new(suspicion));
-        // In a large cluster only some members ping the suspect, which refutes the suspicion for all.
-        // Otherwise the pings after an outage would grow with the square of the cluster.
-        let askers = limits::SUSPECT_PINGERS as u64;
+        // Rule 1. If this node is the accuser, its probe has just pinged the suspect. In a large
+        // cluster only a sample of the other members pings, because one refutation serves all.
+        // Otherwise the pings after an outage would grow with the square of the cluster size.
+        let pingers = limits::SUSPECT_PINGERS as u64;
         if swim.lifeguard.ask_first
             && *accuser != ctx.config.name
-            && ctx.rng.ratio(Purpose::IndirectProbe, askers, ctx.members())
+            && ctx
+                .rng
+                .ratio(Purpose::IndirectProbe, pingers, ctx.members())
         {
-            self.ask(ctx, shared, slot);
+            self.ping_suspect(ctx, shared, slot);
         }
+        // The suspicion supersedes the queued broadcasts about the member.
         ctx.queues.forget(slot);
         gossip(ctx, slot, accused);
     }
 
-    /// Returns the time between two refused probes that prove a member's failure. Returns `None` if
-    /// refusals prove nothing: the rule is off, or the member may be restarting. It has announced
-    /// its stop, or its announcement may be lost like earlier datagrams.
+    /// Returns how long the member must be a suspect before a refusal can prove its failure.
+    /// Returns `None` if refusals prove nothing: rule 3 is off, or the member may be restarting.
     pub(super) fn refused_grace(
         &self,
-        ctx: &Ctx<'_>,
+        swim: &SwimConfig,
+        table: &Table,
         stopping: &Stopping,
         slot: Slot,
     ) -> Option<Duration> {
-        let grace = ctx.config.swim.refused_grace;
-        let was_silent = match self.0.get(slot) {
-            Some(suspicion) => suspicion.was_silent(),
-            None => ctx.table.find(slot).is_some_and(was_silent),
+        if swim.refused_grace.is_zero() || stopping.contains(slot) {
+            return None;
+        }
+        // If the member's datagrams were already getting lost, the announcement of its stop may be
+        // lost too. Only misses from before the suspicion count, because a killed process misses
+        // all later pings anyway.
+        let may_have_announced = match self.0.get(slot) {
+            Some(suspicion) => suspicion.was_silent_before(),
+            None => table.find(slot).is_some_and(was_silent_before),
         };
-        let may_restart = was_silent || stopping.contains(slot);
-        (!grace.is_zero() && !may_restart).then_some(grace)
+        if may_have_announced {
+            return None;
+        }
+        Some(swim.refused_grace)
     }
 
-    /// Records that the suspect refused a probe. The next probe is due `refused_grace` after the
-    /// suspicion began, or after now if that has passed.
+    /// Records a refused probe that did not prove the failure, and schedules a probe out of turn.
     pub(super) fn record_refusal(
         &mut self,
         ctx: &Ctx<'_>,
         pings: &mut Pings,
         slot: Slot,
-        RefusedProbe { seq, grace, .. }: RefusedProbe,
+        probe: RefusedProbe,
     ) {
-        if let Some(suspicion) = self.0.get_mut(slot) {
-            let due = suspicion.started() + grace;
-            let again = if due > ctx.now { due } else { ctx.now + grace };
-            if let Some(before) = suspicion.refuse(seq, again) {
-                pings.end(before);
-            }
-            pings.expect(seq, Asked::Suspect(slot));
+        let Some(suspicion) = self.0.get_mut(slot) else {
+            return;
+        };
+        if let Some(replaced) = suspicion.record_refusal(probe.seq, ctx.now, probe.grace) {
+            pings.end(replaced);
         }
+        // The probe has ended, but a late ack still restarts the suspicion, and a late nack still
+        // corroborates the refusal.
+        pings.expect(probe.seq, Asked::Suspect(slot));
     }
 
     /// Records that the suspect's host has refused a probe by another member.
@@ -166,56 +199,61 @@ impl Suspects {
         }
     }
 
-    /// Records that a helper got no answer from the suspect either.
+    /// Records a relay's late nack for a refused probe of the suspect.
     pub(super) fn corroborate(&mut self, slot: Slot) {
         if let Some(suspicion) = self.0.get_mut(slot) {
             suspicion.corroborate();
         }
     }
 
-    /// Returns the suspect whose probe after a refusal is most overdue, or `None` if none is due.
-    /// Skips members that seem to be invented.
+    /// Returns the suspect whose probe out of turn is most overdue, and counts that probe as
+    /// started. Returns `None` if no probe is due.
     pub(super) fn due_again(&mut self, ctx: &Ctx<'_>) -> Option<Slot> {
+        // Forged members must not take these probes away from real suspects.
         let distrusts_unproven = ctx.table.proofs.distrusts_unproven();
-        let due = self
+        let is_distrusted = |slot| distrusts_unproven && ctx.table.is_unproven(slot);
+        let (_, slot) = self
             .0
             .iter()
-            .filter_map(|(slot, suspicion)| Some((suspicion.again()?, slot)));
-        let due = due.filter(|&(again, slot)| {
-            again <= ctx.now && !(distrusts_unproven && ctx.table.is_unproven(slot))
-        });
-        let (_, slot) = due.min()?;
-        self.0.get_mut(slot)?.probed_again();
+            .filter_map(|(slot, suspicion)| Some((suspicion.reprobe_at()?, slot)))
+            .filter(|&(due, slot)| due <= ctx.now && !is_distrusted(slot))
+            .min()?;
+        self.0.get_mut(slot)?.clear_reprobe();
         Some(slot)
     }
 
-    /// Returns `true` if a probe that has just failed proves that the process is gone.
+    /// Rule 3: returns `true` if a refused probe that has just ended proves that the process is
+    /// gone. Must be called before [`Self::record_refusal`] records the same probe.
     pub(super) fn is_gone(&self, ctx: &Ctx<'_>, slot: Slot, probe: RefusedProbe) -> bool {
+        // For a member that is not a suspect yet, the grace period has not even begun.
         let Some(suspicion) = self.0.get(slot) else {
             return false;
         };
-        // A node in poor health waits longer for its probes. Its evidence is then too old, and the
-        // fault may be its own.
-        let is_recent = ctx.now.since(probe.sent_at) <= ping_timing(ctx).valid;
+        // The probes of a node in poor health last longer. The refusal may then be out of date, and
+        // the fault may be the node's own.
+        let is_recent = PingTiming::new(&ctx.config.swim).is_recent(ctx.now, probe.sent_at);
+        // A process that restarts within the grace period must not be reported.
+        let is_after_grace = probe.sent_at >= suspicion.started() + probe.grace;
+        // A firewall may refuse this node while other members reach the suspect.
         let is_corroborated = probe.is_corroborated || suspicion.is_corroborated(&ctx.config.name);
-        is_recent
-            && probe.sent_at >= suspicion.started() + probe.grace
-            && is_corroborated
-            && suspicion.is_refusal_enough()
+        // An answer showed that the process was running, so it takes two refusals to outweigh it.
+        let has_enough_refusals = !suspicion.has_answered() || suspicion.has_own_refusal();
+        is_recent && is_after_grace && is_corroborated && has_enough_refusals
     }
 
-    /// Restarts a suspicion because the accusation has a higher incarnation: the suspect has
-    /// refuted the last one.
+    /// Restarts a suspicion for an accusation with a higher incarnation. The suspect was running
+    /// when it raised its incarnation, even though this node has missed the alive message.
     pub(super) fn renew(&mut self, ctx: &mut Ctx<'_>, slot: Slot, accused: Accused) {
         let Some(suspicion) = self.0.get_mut(slot) else {
             return;
         };
         suspicion.renew(ctx.now, &accused.from);
-        time_suspicion(ctx, slot, suspicion);
+        reschedule(ctx, slot, suspicion);
         ctx.queues.forget(slot);
         gossip(ctx, slot, accused);
     }
 
+    /// Handles a further accusation of a suspect. A new accuser shortens the timeout.
     pub(super) fn confirm(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -223,6 +261,7 @@ impl Suspects {
         accused: &Accused,
         source: SuspicionSource,
     ) {
+        // A member list repeats what the peer has heard, so it is no independent evidence (U-06).
         if source == SuspicionSource::PushPull && !ctx.config.swim.lifeguard.hearsay_confirms {
             return;
         }
@@ -230,50 +269,59 @@ impl Suspects {
             return;
         };
         if accused.from == ctx.config.name {
-            suspicion.make_ours();
+            suspicion.record_own_failed_probe();
         }
         if suspicion.confirm(&accused.from) {
-            time_suspicion(ctx, slot, suspicion);
+            reschedule(ctx, slot, suspicion);
             gossip(ctx, slot, accused.clone());
         }
     }
 
+    /// Removes a suspicion with its timer and its pings. The caller changes the member's state.
     pub(super) fn end(&mut self, ctx: &mut Ctx<'_>, pings: &mut Pings, slot: Slot) {
         if let Some(suspicion) = self.0.remove(slot) {
             ctx.timers.disarm(Timer::Suspicion(slot));
-            suspicion.pings().for_each(|seq| pings.end(seq));
+            for seq in suspicion.pings() {
+                pings.end(seq);
+            }
         }
     }
 
-    /// Returns an accusation for a member that pings this node but is suspected, dead or has left
-    /// here, so that it can refute it. It may have been cut off when that was gossiped, and members
-    /// that have left get no gossip. `named` is the member if its ping says who it is.
-    pub(super) fn accusation_of(
+    /// Returns the sender of a ping if this node lists it as suspect, dead or left.
+    ///
+    /// `named` is the sender's slot if the ping names it. Otherwise the sender is found by `addr`.
+    pub(super) fn accused_sender<'t>(
         &self,
-        ctx: &Ctx<'_>,
-        to: To,
+        table: &'t Table,
+        addr: SocketAddr,
         named: Option<Slot>,
-    ) -> Option<Message> {
-        let accuse = |member: &Member| Message::Suspect(member.accused_by(&ctx.config.name));
-        if let Some(member) = named.and_then(|slot| ctx.table.entry(slot)) {
-            return (member.state().is_some() && !member.is_alive()).then(|| accuse(member));
-        }
-        // The search reads the address of every member, so it is skipped while all are alive.
-        if self.0.is_empty() && ctx.table.known() == ctx.table.live().len() {
+    ) -> Option<&'t Member> {
+        let is_dead_or_left = |member: &Member| member.state().is_some() && !member.is_live();
+        if let Some(member) = named.and_then(|slot| table.entry(slot)) {
+            if member.is_suspect() || is_dead_or_left(member) {
+                return Some(member);
+            }
             return None;
         }
-        let is_accused = |&(slot, member): &(Slot, &Member)| {
+        // The search may read the address of every member, so it is skipped while all are alive.
+        if self.0.is_empty() && table.known() == table.live().len() {
+            return None;
+        }
+        // Several members can have the same address. A suspect among them takes priority.
+        let mut dead_or_left = None;
+        for (slot, member) in table.at(addr.into()) {
+            if member.socket_addr() != addr {
+                continue;
+            }
             let mut searched = self.0.slots().take(limits::SUSPECTS_SEARCHED_MAX);
-            let is_gone = member.state().is_some() && !member.is_live();
-            is_gone || (member.is_suspect() && searched.any(|other| other == slot))
-        };
-        let members = ctx.table.at(to.addr.into());
-        let there = members.filter(|(_, member)| member.socket_addr() == to.addr);
-        // The first suspect, or else the first member that is gone.
-        let accused = there.filter(is_accused).map(|(_, member)| member);
-        accused
-            .min_by_key(|member| !member.is_suspect())
-            .map(accuse)
+            if member.is_suspect() && searched.any(|suspect| suspect == slot) {
+                return Some(member);
+            }
+            if dead_or_left.is_none() && is_dead_or_left(member) {
+                dead_or_left = Some(member);
+            }
+        }
+        dead_or_left
     }
 
     /// Returns the pings whose acks restart a suspicion.
@@ -285,12 +333,11 @@ impl Suspects {
         })
     }
 
-    /// Returns the suspicion of a member.
     pub(super) fn get(&self, slot: Slot) -> Option<&Suspicion> {
         self.0.get(slot).map(|suspicion| &**suspicion)
     }
 
-    /// Runs the next step of a suspicion. Returns the dead message if the suspicion is over.
+    /// Pings the suspect or, if the suspicion is over, returns the contents of the `dead` message.
     pub(super) fn on_timer(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -298,8 +345,10 @@ impl Suspects {
         slot: Slot,
     ) -> Option<Accused> {
         let suspicion = self.0.get(slot)?;
-        if ctx.config.swim.lifeguard.ask_first && !suspicion.is_over(ctx.now, ping_timing(ctx)) {
-            self.ask(ctx, shared, slot);
+        let swim = &ctx.config.swim;
+        // Rule 1. Without `ask_first` the timer fires only at the deadline, and nothing is checked.
+        if swim.lifeguard.ask_first && !suspicion.is_over(ctx.now, PingTiming::new(swim)) {
+            self.ping_suspect(ctx, shared, slot);
             return None;
         }
         if !suspicion.is_confirmed() {
@@ -307,7 +356,7 @@ impl Suspects {
         }
         let accused = ctx.table.entry(slot)?.accused_by(&ctx.config.name);
         let name = accused.node.clone();
-        ctx.log(if suspicion.is_condemned() {
+        ctx.log(if suspicion.has_verdict() {
             Log::MarkConfirmed(name)
         } else {
             Log::MarkFailed(name, suspicion.confirmations())
@@ -315,63 +364,68 @@ impl Suspects {
         Some(accused)
     }
 
-    /// Pings a suspect directly and sends it the suspicion, so that it can refute it. If it was
-    /// silent, another member is asked to ping it, too. A ping beyond the limit for its address
-    /// counts as unanswered.
-    fn ask(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, slot: Slot) {
+    /// Sends a suspect a ping together with the suspicion. All paths use the same sequence number,
+    /// so an ack on any of them counts.
+    fn ping_suspect(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, slot: Slot) {
         let seq = shared.pings.new_seq(ctx);
-        let (Some(suspicion), Some(member)) = (self.0.get_mut(slot), ctx.table.entry(slot)) else {
+        let Some(member) = ctx.table.entry(slot) else {
             return;
         };
-        let (addr, is_unreached) = (member.identity.addr, member.unanswered > 0);
-        // Thousands may ask at once. Beyond its budget for strangers, the suspect answers those that
-        // it finds by name.
+        let Some(suspicion) = self.0.get_mut(slot) else {
+            return;
+        };
+        let timing = PingTiming::new(&ctx.config.swim);
+        let addr = member.identity.addr;
+        let missed_probe_ping = member.unanswered > 0;
         let ping = Ping {
             seq,
             node: member.name().clone(),
-            source: Some(reply_to(ctx)),
+            // Thousands of members may ping the suspect at once. Naming the sender lets the suspect
+            // answer from its larger budget for listed members (`trust.rs`).
+            source: Some(reply_to(ctx.config)),
         };
         let accusation = Message::Suspect(member.accused_by(&ctx.config.name));
-        if let Some(before) = suspicion.record_ping(seq, ctx.now, ping_timing(ctx)) {
-            shared.pings.end(before);
+
+        // The ping is recorded before the rate limit is checked. A ping that the limit drops thus
+        // counts as missed, and the suspicion still comes to an end.
+        if let Some(replaced) = suspicion.record_ping(seq, ctx.now, timing) {
+            shared.pings.end(replaced);
         }
-        time_suspicion(ctx, slot, suspicion);
+        reschedule(ctx, slot, suspicion);
         shared.pings.expect(seq, Asked::Suspect(slot));
-        // The agent there may have been replaced by one that does not understand the native
-        // encoding.
+        // The suspect may have been replaced by an agent that cannot read the native encoding.
         let to = To::new(addr.socket_addr(), ctx.opening());
         if !shared.budgets.may_ping(ctx, to.addr) {
             return;
         }
-        // A verdict of another member can make the first ping the last one.
-        let may_decide = is_unreached && suspicion.is_first_check();
-        let seeks_helper = may_decide || suspicion.seeks_helper(ctx.now, ping_timing(ctx));
-        let tries_all = (is_unreached || suspicion.has_missed_ping())
-            && !suspicion.is_confirmed()
-            && suspicion.is_last(ctx.now, ping_timing(ctx));
-        let needs_stream = suspicion.was_silent() || shared.pings.has_only_streams(ctx);
-        if may_decide || tries_all || (seeks_helper && needs_stream) {
+
+        let paths = SuspectPing {
+            number: suspicion.pings_sent(),
+            is_final: suspicion.is_final_ping(ctx.now, timing),
+            own_probe_failed: suspicion.own_probe_failed(),
+            is_confirmed: suspicion.is_confirmed(),
+            missed_probe_ping,
+            missed_suspect_ping: suspicion.has_missed_ping(),
+            is_udp_bad: suspicion.was_silent_before() || shared.pings.has_only_streams(ctx),
+            has_known_relay: shared.relays.has(slot),
+        }
+        .extra_paths();
+        if paths.has_stream() {
             shared.ping_by_stream(ctx, to.addr, ping.clone());
         }
-        // With the suspicion first, the ack can contain the refutation.
+        // The suspicion precedes the ping, so that the ack can already carry the refutation.
         let messages = [accusation.clone(), Message::Ping(ping)];
         ctx.send(Activity::Probe, to, &messages);
-        if seeks_helper || shared.relays.has(slot) {
-            // The helper may know a refutation that this node has missed.
-            let news = Some(accusation);
-            let count = if tries_all {
-                limits::LAST_PING_RELAYS_MAX
-            } else {
-                1
-            };
+        if paths.relays() > 0 {
+            // Relays get the suspicion too. A relay that knows of a refutation sends it back.
             shared
                 .relays
-                .ask_relays(ctx, count, (slot, addr), seq, news);
+                .ask_relays(ctx, paths.relays(), (slot, addr), seq, Some(accusation));
         }
     }
 
-    /// Handles a suspect's answer to [`Self::ask`], or its late answer to a refused probe. `from`
-    /// is `None` if it came over a stream.
+    /// Handles a suspect's ack for [`Self::ping_suspect`], or its late ack for a refused probe.
+    /// `from` is `None` if the ack came over a stream.
     pub(super) fn on_answer(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -379,26 +433,33 @@ impl Suspects {
         slot: Slot,
         from: Option<SocketAddr>,
     ) {
-        let (Some(suspicion), Some(member)) = (self.0.get_mut(slot), ctx.table.entry(slot)) else {
+        let Some(member) = ctx.table.entry(slot) else {
             return;
         };
-        let (name, to) = (member.name().clone(), member.socket_addr());
+        let Some(suspicion) = self.0.get_mut(slot) else {
+            return;
+        };
+        let name = member.name().clone();
+        let to = member.socket_addr();
         if let Some(from) = from {
             shared.relays.learn(ctx, slot, from);
         }
-        suspicion.pings().for_each(|seq| shared.pings.end(seq));
-        let again = suspicion.answer(ctx.now);
-        time_suspicion(ctx, slot, suspicion);
+        for seq in suspicion.pings() {
+            shared.pings.end(seq);
+        }
+        let had_answered = suspicion.has_answered();
+        suspicion.record_answer(ctx.now);
+        reschedule(ctx, slot, suspicion);
         ctx.log(Log::SuspectAnswered(name));
-        if again {
-            // The suspect answers but does not refute the suspicion. It may have restarted and have
-            // no members to gossip to.
+        if had_answered {
+            // The suspect keeps answering, but no refutation arrives. It may have restarted with no
+            // members to gossip to, which a push/pull repairs.
             shared.streams.contact(ctx, ExchangeKind::Reconnect, to);
         }
     }
 
-    /// Handles a dead message from another member about a live member. Returns `true` if it counts
-    /// at once.
+    /// Rule 2: handles another member's `dead` message about a live member. Returns `true` if the
+    /// member is to be declared dead at once.
     pub(super) fn on_verdict(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -415,14 +476,17 @@ impl Suspects {
         let Some(suspicion) = self.0.get_mut(slot) else {
             return false;
         };
-        let counts = suspicion.condemn(ctx.now, ping_timing(ctx));
-        if !counts {
-            time_suspicion(ctx, slot, suspicion);
+        let timing = PingTiming::new(&ctx.config.swim);
+        suspicion.record_verdict(ctx.now, timing);
+        if suspicion.has_recent_miss(ctx.now, timing) {
+            return true;
         }
-        counts
+        // The timer waits for a ping that is in flight, or else sends the ping that decides.
+        reschedule(ctx, slot, suspicion);
+        false
     }
 
-    /// Checks that exactly the suspects have a suspicion and its timer.
+    /// Checks the invariants about suspicions, their timers and `enough_accusers`.
     pub(super) fn check(&self, table: &Table, timers: &Timers) -> Result<(), String> {
         let suspects = || table.entries().filter(|(_, member)| member.is_suspect());
         let slots = || self.0.slots();
@@ -458,6 +522,7 @@ fn required_confirmations(lifeguard: &Lifeguard, mult: u32, members: u64) -> u8 
     }
     let derived = u8::try_from(mult.saturating_sub(2)).unwrap_or(u8::MAX);
     let needed = lifeguard.confirmations_needed.unwrap_or(derived);
+    // Neither the suspect nor the first accuser can confirm.
     if members.saturating_sub(2) < u64::from(needed) {
         0
     } else {
@@ -465,25 +530,30 @@ fn required_confirmations(lifeguard: &Lifeguard, mult: u32, members: u64) -> u8 
     }
 }
 
-/// Arms the timer for the next step of a suspicion, and updates the member's `enough_accusers`.
-fn time_suspicion(ctx: &mut Ctx<'_>, slot: Slot, suspicion: &Suspicion) {
+/// Brings the timer and the member's entry up to date after a suspicion has changed.
+fn reschedule(ctx: &mut Ctx<'_>, slot: Slot, suspicion: &Suspicion) {
     let ask_first = ctx.config.swim.lifeguard.ask_first;
     let step = if ask_first {
-        suspicion.next_step(ping_timing(ctx))
+        suspicion.next_step(PingTiming::new(&ctx.config.swim))
     } else {
         suspicion.deadline()
     };
     ctx.arm(Timer::Suspicion(slot), step);
     if let Some(member) = ctx.table.entry_mut(slot) {
+        // With this copy, `Rules` can drop further accusations without looking up the suspicion.
         member.enough_accusers = suspicion.is_confirmed();
     }
 }
 
-/// Queues a suspicion. With `confirmation_copies` the queue holds one per accuser, otherwise one per
-/// member as in upstream (U-11).
+/// Queues a `suspect` message for gossip.
 fn gossip(ctx: &mut Ctx<'_>, slot: Slot, accused: Accused) {
-    let copies = ctx.config.swim.lifeguard.confirmation_copies;
-    let accuser = copies.then(|| ctx.table.slot(&accused.from)).flatten();
+    // memberlist queues one suspicion per suspect, so confirmations replace each other before they
+    // have spread. With the accuser in the key, they are queued side by side (U-11).
+    let accuser = if ctx.config.swim.lifeguard.confirmation_copies {
+        ctx.table.slot(&accused.from)
+    } else {
+        None
+    };
     let kind = BroadcastKind::suspicion(accuser);
     let suspicion = Message::Suspect(accused);
     ctx.broadcast(BroadcastKey { slot, kind }, &suspicion, None);
