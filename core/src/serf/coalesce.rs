@@ -1,4 +1,15 @@
-//! Event coalescing (protocol.md 2.11). The member changes of one window become one event per kind.
+//! Coalescing of member events (protocol.md 2.11), so that a burst of changes runs each handler
+//! once instead of once per member.
+//!
+//! The first event opens a window, which closes after `period`, or after `quiet` without an event.
+//! Only each member's latest event is reported. It is dropped if it repeats the kind that was last
+//! reported for the member, unless it is an update.
+//!
+//! In Serf, these rules hide changes that handlers need. There are three exceptions here (U-29):
+//! - An update does not replace a join that handlers have not seen. Both are reported.
+//! - A repeated join with other tags or versions is reported as an update.
+//! - A member that came back at a new address is first reported as failed at the old address, if
+//!   handlers still consider it present there.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -17,11 +28,12 @@ pub(super) struct Coalescer {
     pending: SortedMap<Name, Pending>,
 }
 
+/// What has happened to one member in the open window.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Pending {
     /// The latest kind.
     kind: MemberEventKind,
-    /// Set if a join came before the update in this window (U-29).
+    /// Set if the member joined in this window, and only updates have followed.
     joined: bool,
     /// Set if tags or versions have changed in this window, so that a return is not skipped as a
     /// repeated join.
@@ -30,6 +42,51 @@ struct Pending {
     /// The member at its old address, if it had failed or left there and came back at a new one in
     /// this window.
     moved: Option<Box<MemberInfo>>,
+}
+
+/// What handlers are told about one member when the window closes.
+enum Report {
+    Nothing,
+    One(MemberEventKind),
+    JoinThenUpdate,
+}
+
+impl Pending {
+    /// Decides what to report, given the kind that was `last` reported for the member.
+    fn report(&self, last: Option<MemberEventKind>) -> Report {
+        if self.kind == MemberEventKind::Update {
+            if self.joined && !is_present(last) {
+                Report::JoinThenUpdate
+            } else {
+                Report::One(MemberEventKind::Update)
+            }
+        } else if last != Some(self.kind) {
+            Report::One(self.kind)
+        } else if self.kind == MemberEventKind::Join && self.changed {
+            Report::One(MemberEventKind::Update)
+        } else {
+            Report::Nothing
+        }
+    }
+
+    /// Returns the value of `moved` after a further event, which shows the member as `next`.
+    fn into_moved(self, next: &MemberInfo) -> Option<Box<MemberInfo>> {
+        // After several moves, handlers still know only the first address.
+        if self.moved.is_some() {
+            return self.moved;
+        }
+        let is_gone = matches!(self.kind, MemberEventKind::Leave | MemberEventKind::Failed);
+        if is_gone && !self.info.addr.is_same(next.addr) {
+            Some(Box::new(self.info))
+        } else {
+            None
+        }
+    }
+}
+
+/// Returns `true` if handlers consider a member present after its `last` reported event.
+const fn is_present(last: Option<MemberEventKind>) -> bool {
+    matches!(last, Some(MemberEventKind::Join | MemberEventKind::Update))
 }
 
 impl Coalescer {
@@ -54,18 +111,10 @@ impl Coalescer {
         let changed = kind == MemberEventKind::Update
             || before.as_ref().is_some_and(|before| {
                 before.changed
-                    || (&before.info.meta, before.info.versions) != (&info.meta, info.versions)
+                    || before.info.meta != info.meta
+                    || before.info.versions != info.versions
             });
-        // The first old address of the window is kept, because handlers have seen only that one.
-        let moved = before.and_then(|before| {
-            let is_gone = matches!(
-                before.kind,
-                MemberEventKind::Leave | MemberEventKind::Failed
-            );
-            before.moved.or_else(|| {
-                (is_gone && !before.info.addr.is_same(info.addr)).then(|| before.info.into())
-            })
-        });
+        let moved = before.and_then(|before| before.into_moved(&info));
         self.pending.insert(
             info.name.clone(),
             Pending {
@@ -79,55 +128,48 @@ impl Coalescer {
     }
 
     /// Closes the window and emits one event per kind, in a fixed order, with members sorted by
-    /// name.
-    ///
-    /// A kind that was already reported last for a member is skipped, except for updates. A member
-    /// that was gone for a moment and came back with other tags is reported as updated. A member
-    /// that moved is first reported as failed at its old address, because scripts may have to
-    /// remove that address.
+    /// name (D-04).
     pub(super) fn flush(&mut self, ctx: &mut Ctx<'_>) {
         ctx.timers.disarm(Timer::CoalescePeriod);
         ctx.timers.disarm(Timer::CoalesceQuiet);
         let mut kinds: SortedMap<MemberEventKind, Vec<MemberInfo>> = SortedMap::new();
         let mut moved = Vec::new();
-        for (name, pending) in core::mem::take(&mut self.pending) {
+        for (name, mut pending) in core::mem::take(&mut self.pending) {
             let slot = ctx.table.slot(&name);
             let mut last = slot
                 .and_then(|slot| ctx.table.find(slot))
                 .and_then(|member| member.last_event);
-            if let Some(old) = pending
-                .moved
-                .filter(|_| matches!(last, Some(MemberEventKind::Join | MemberEventKind::Update)))
+            if let Some(old) = pending.moved.take()
+                && is_present(last)
             {
                 moved.push(*old);
                 last = Some(MemberEventKind::Failed);
             }
-            let is_repeated = last == Some(pending.kind);
-            let returned_changed =
-                is_repeated && pending.changed && pending.kind == MemberEventKind::Join;
-            let kind = if returned_changed {
-                MemberEventKind::Update
-            } else {
-                pending.kind
-            };
-            let update = kind == MemberEventKind::Update;
-            let known = matches!(last, Some(MemberEventKind::Join | MemberEventKind::Update));
-            // An update must not hide the join that came before it in this window (U-29).
-            if update && pending.joined && !known {
-                kinds
-                    .get_or_insert_with(MemberEventKind::Join, Vec::new)
-                    .push(pending.info.clone());
-            }
-            if update || !is_repeated {
-                kinds.get_or_insert_with(kind, Vec::new).push(pending.info);
+            let mut push = |kind, info| kinds.get_or_insert_with(kind, Vec::new).push(info);
+            match pending.report(last) {
+                Report::Nothing => (),
+                Report::One(kind) => {
+                    push(kind, pending.info);
+                    last = Some(kind);
+                }
+                Report::JoinThenUpdate => {
+                    push(MemberEventKind::Join, pending.info.clone());
+                    push(MemberEventKind::Update, pending.info);
+                    last = Some(MemberEventKind::Update);
+                }
             }
             if let Some(member) = slot.and_then(|slot| ctx.table.find_mut(slot)) {
-                member.last_event = Some(kind);
+                member.last_event = last;
             }
         }
-        let moved =
-            Some((MemberEventKind::Failed, moved)).filter(|(_, members)| !members.is_empty());
-        for (kind, members) in moved.into_iter().chain(kinds) {
+        // Failures normally follow joins, but a member that moved must end up present.
+        if !moved.is_empty() {
+            ctx.emit(Event::Members {
+                kind: MemberEventKind::Failed,
+                members: moved,
+            });
+        }
+        for (kind, members) in kinds {
             ctx.emit(Event::Members { kind, members });
         }
     }
