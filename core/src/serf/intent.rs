@@ -1,6 +1,20 @@
-//! Join and leave intents (protocol.md 2.2, 2.6).
-
-use alloc::vec::Vec;
+//! Join and leave intents (protocol.md 2.2): gossiped statements that a member means to stay or go.
+//!
+//! Gossip reorders and repeats messages, so each intent has a Lamport time, and each member has the
+//! time of its last applied intent (`status_ltime`). `status.rs` shows the resulting transitions.
+//!
+//! Rules:
+//! - An intent is *new* if it is later than `status_ltime`. Only new intents are applied and
+//!   rebroadcast, which is what ends their gossip.
+//! - A gossiped join also wins a tie against the leave that made another member `Leaving`.
+//! - An intent can overtake the member's `alive` message. For a name that is not listed, the newest
+//!   intent waits in a bounded buffer, until `reap.rs` expires it.
+//! - Unless this node is leaving or has left, it never applies a leave about itself. It refutes the
+//!   leave with a later join, also in a tie.
+//! - An intent with an implausible time is dropped before the clock witnesses it (U-59).
+//!
+//! Serf drops all ties. They occur when a member restarts without its clock: a process always
+//! leaves later than it joined, so in a tie the leave belongs to an earlier process.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,24 +22,50 @@ use crate::api::event::{MemberEventKind, Status};
 use crate::api::log::Log;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
-use crate::base::sorted::SortedSet;
 use crate::base::time::Time;
 use crate::base::types::{Name, Slot};
 use crate::formats::snapshot::Line;
 use crate::serf::Serf;
-use crate::serf::events::END;
 use crate::state::ctx::Ctx;
-use crate::state::members::{Member, OrderedLookup};
-use crate::state::timer::Timer;
-use crate::wire::{Clocks, Digest, Intent, NodeState, SerfMessage, SerfState};
+use crate::state::members::{Member, Table};
+use crate::wire::{Intent, SerfMessage};
 
-/// An intent about an unknown member, or a leave of one that seems to be alive. Only the newest one
-/// per name is kept.
+/// An intent about a member that is not listed, or a merged leave of an `Alive` member
+/// (`merge.rs`).
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct BufferedIntent {
-    pub(super) leave: bool,
+    pub(super) is_leave: bool,
     pub(super) ltime: LamportTime,
     pub(super) arrived: Time,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum IntentKind {
+    Join,
+    Leave,
+}
+
+/// A member whose status is not `None`.
+pub(super) struct Listed {
+    pub(super) slot: Slot,
+    pub(super) status: Status,
+    /// The time of the last intent that was applied to the member.
+    pub(super) ltime: LamportTime,
+}
+
+impl Listed {
+    pub(super) fn find(table: &Table, name: &Name) -> Option<Self> {
+        let slot = table.slot(name)?;
+        let member = table.find(slot)?;
+        if member.status == Status::None {
+            return None;
+        }
+        Some(Self {
+            slot,
+            status: member.status,
+            ltime: member.status_ltime,
+        })
+    }
 }
 
 impl Serf {
@@ -42,38 +82,45 @@ impl Serf {
             adopt_join(ctx, intent.ltime);
             return false;
         }
-        self.on_join_intent(ctx, &intent.node, intent.ltime) || self.undoes_leave(ctx, intent)
+        self.on_join_intent(ctx, &intent.node, intent.ltime) || self.revert_tied_leave(ctx, intent)
     }
 
-    /// Applies a leave intent. Returns `true` if it is new. `record` is the Lamport time that is
-    /// stored; it may be lower than the intent's.
+    /// Applies a leave intent. Returns `true` if it is new.
+    ///
+    /// `intent.ltime` decides whether the leave is new, and `stored` becomes the member's Lamport
+    /// time. The two differ only in `merge.rs` (U-22).
     pub(super) fn on_leave_intent(
         &mut self,
         ctx: &mut Ctx<'_>,
         intent: &Intent,
-        record: LamportTime,
+        stored: LamportTime,
     ) -> bool {
-        if !believes(ctx, intent.ltime) {
+        if !check_plausible(ctx, intent.ltime) {
             return false;
         }
-        ctx.clock.witness(record);
+        ctx.clock.witness(stored);
         let &Intent {
             ltime,
             ref node,
             prune,
         } = intent;
-        let Some((slot, status, known)) = known_status(ctx, node) else {
+        let Some(Listed {
+            slot,
+            status,
+            ltime: known,
+        }) = Listed::find(ctx.table, node)
+        else {
+            // A member that is not listed may still be in the snapshot, as a former member.
             if prune && self.contacts.on_prune(node) {
                 ctx.append_to_snapshot(&Line::NotAlive(node.clone()));
             }
-            // A peer that missed a prune passes it on again.
+            // A peer that learns of a prune late gossips it again. That must not count as new
+            // (U-21).
             let pruned_at = ctx.table.named(node).and_then(Member::pruned_at);
             return pruned_at.is_none_or(|known| ltime > known)
-                && self.buffer(ctx, node, true, ltime);
+                && self.buffer_intent(ctx, node, IntentKind::Leave, ltime);
         };
-        // Refute a leave about this node with a later join, because the node is alive. A leave from
-        // an earlier run may have the Lamport time of our own join. Then each member keeps the
-        // intent that it receives first.
+        // A tie needs a refutation too, because a peer that got the leave first may drop our join.
         if slot == ctx.table.me() && ctx.is_member() && ltime >= known {
             ctx.clock.witness(ltime);
             self.refuted = true;
@@ -84,7 +131,7 @@ impl Serf {
             return false;
         }
         if let Some(member) = ctx.table.entry_mut(slot) {
-            member.status_ltime = record.max(known);
+            member.status_ltime = stored.max(known);
         }
         match status {
             Status::Alive => self.set_status(ctx, slot, Status::Leaving),
@@ -92,7 +139,8 @@ impl Serf {
                 self.set_status(ctx, slot, Status::Left);
                 self.contacts.on_forced_leave(ctx, slot);
                 if let Some(member) = ctx.table.entry(slot) {
-                    let (name, addr) = (member.name().clone(), member.identity.addr);
+                    let name = member.name().clone();
+                    let addr = member.identity.addr;
                     ctx.append_to_snapshot(&Line::NotAlive(name.clone()));
                     ctx.log(Log::MemberLeaveForced(name, addr));
                 }
@@ -113,18 +161,23 @@ impl Serf {
         node: &Name,
         ltime: LamportTime,
     ) -> bool {
-        if !believes(ctx, ltime) {
+        if !check_plausible(ctx, ltime) {
             return false;
         }
         ctx.clock.witness(ltime);
-        let Some((slot, status, known)) = known_status(ctx, node) else {
-            return self.buffer(ctx, node, false, ltime);
+        let Some(Listed {
+            slot,
+            status,
+            ltime: known,
+        }) = Listed::find(ctx.table, node)
+        else {
+            return self.buffer_intent(ctx, node, IntentKind::Join, ltime);
         };
         if ltime <= known {
             return false;
         }
-        // A peer has a later intent about this node than our last one, probably a leave from an
-        // earlier run. Refute it.
+        // A push/pull has a later intent about this node than our own. It is probably the leave of
+        // an earlier process, so refute it.
         if slot == ctx.table.me() && ctx.is_member() {
             announce_join(ctx);
             return false;
@@ -132,36 +185,45 @@ impl Serf {
         if let Some(member) = ctx.table.entry_mut(slot) {
             member.status_ltime = ltime;
         }
+        // Only SWIM can bring back a member that has failed or left.
         if status == Status::Leaving {
             self.set_status(ctx, slot, Status::Alive);
         }
         true
     }
 
-    /// Reverts a leave that has the same Lamport time as a join, and returns `true` if it did.
-    /// Within one run a leave is always later than the join. With equal times, the leave is from an
-    /// earlier run, and the member has lost its clock since.
-    fn undoes_leave(&mut self, ctx: &mut Ctx<'_>, join: &Intent) -> bool {
-        let Some((slot, Status::Leaving, known)) = known_status(ctx, &join.node) else {
+    /// Makes another `Leaving` member `Alive` if its leave has the same Lamport time as `join`.
+    /// Returns `true` if the status changed.
+    fn revert_tied_leave(&mut self, ctx: &mut Ctx<'_>, join: &Intent) -> bool {
+        let Some(member) = Listed::find(ctx.table, &join.node) else {
             return false;
         };
-        let undoes = known == join.ltime && slot != ctx.table.me();
-        if undoes {
-            self.set_status(ctx, slot, Status::Alive);
+        let is_tie = member.status == Status::Leaving
+            && member.ltime == join.ltime
+            && member.slot != ctx.table.me();
+        if is_tie {
+            self.set_status(ctx, member.slot, Status::Alive);
         }
-        undoes
+        is_tie
     }
 
-    /// Returns `true` if a peer has reported that a member left after its last known intent.
-    pub(super) fn has_reported_leave(&self, member: &Member) -> bool {
+    /// Returns `true` if the buffer has a leave that is later than the member's last applied
+    /// intent.
+    pub(super) fn has_buffered_leave(&self, member: &Member) -> bool {
         self.intents
             .get(member.name())
-            .is_some_and(|intent| intent.leave && intent.ltime > member.status_ltime)
+            .is_some_and(|intent| intent.is_leave && intent.ltime > member.status_ltime)
     }
 
-    /// Stores an intent about an unknown member, or a leave of one that seems to be alive. Returns
-    /// `true` if it is newer than the stored one.
-    fn buffer(&mut self, ctx: &mut Ctx<'_>, node: &Name, leave: bool, ltime: LamportTime) -> bool {
+    /// Buffers an intent. Returns `false` if it is not later than the buffered intent for that
+    /// name, or if the buffer is full.
+    pub(super) fn buffer_intent(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        node: &Name,
+        kind: IntentKind,
+        ltime: LamportTime,
+    ) -> bool {
         if self
             .intents
             .get(node)
@@ -176,7 +238,7 @@ impl Serf {
         self.intents.insert(
             node.clone(),
             BufferedIntent {
-                leave,
+                is_leave: kind == IntentKind::Leave,
                 ltime,
                 arrived: ctx.now,
             },
@@ -184,178 +246,6 @@ impl Serf {
         self.arm_reap(ctx);
         true
     }
-
-    /// Returns the Serf part of a push/pull that lists `nodes`. If `nodes` is truncated, the
-    /// statuses of the other members are left out too, because a peer refuses a state that is too
-    /// long.
-    pub(crate) fn local_state(&self, ctx: &Ctx<'_>, nodes: &[NodeState]) -> SerfState {
-        let is_cut = nodes.len() < ctx.table.known();
-        let listed: SortedSet<&Name> = if is_cut {
-            nodes.iter().map(|node| &node.alive.node).collect()
-        } else {
-            SortedSet::new()
-        };
-        let is_shown = |member: &&Member| !is_cut || listed.contains(member.name());
-        let shown = || ctx.table.listed().filter(is_shown);
-        let Clocks {
-            members,
-            events,
-            queries,
-        } = self.clocks(ctx);
-        SerfState {
-            ltime: members,
-            event_ltime: events,
-            query_ltime: queries,
-            statuses: shown()
-                .map(|member| (member.name().clone(), member.status_ltime))
-                .collect(),
-            left: shown()
-                .filter(|member| member.status == Status::Left)
-                .map(|member| member.name().clone())
-                .collect(),
-            events: self.events.log().window(),
-        }
-    }
-
-    fn clocks(&self, ctx: &Ctx<'_>) -> Clocks {
-        Clocks {
-            members: ctx.clock.time(),
-            events: self.events.log().time(),
-            queries: self.queries.seen().time(),
-        }
-    }
-
-    /// Returns the digest of this node's state. It covers the user events since `since` that are
-    /// still in this node's own window.
-    pub(crate) fn digest(&self, ctx: &mut Ctx<'_>, since: LamportTime) -> Digest {
-        let log = self.events.log();
-        let events_since = since.max(log.window_floor());
-        Digest {
-            clocks: self.clocks(ctx),
-            // Equal digests would skip the exchange that a first contact needs.
-            members: ctx.table.digest() ^ u64::from(!self.history.has_contact()),
-            events_since,
-            events: log.digest(events_since..END),
-        }
-    }
-
-    /// Merges the statuses of a peer's push/pull. None of them is rebroadcast. Leaves of members in
-    /// `returned` are outdated and ignored.
-    pub(crate) fn merge_statuses(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        state: &SerfState,
-        returned: &SortedSet<Name>,
-    ) {
-        let left: SortedSet<&Name> = state.left.iter().collect();
-        for &(ref node, ltime) in state
-            .statuses
-            .iter()
-            .filter(|(node, _)| left.contains(node) && !returned.contains(node))
-        {
-            let Some((slot, status, _)) = known_status(ctx, node) else {
-                // The member left before this node knew it. If it appears, it has come back, and no
-                // intent up to this time is new.
-                self.on_join_intent(ctx, node, ltime);
-                continue;
-            };
-            // The peer's side may have forced the member to leave while it could not reach it. The
-            // member itself refutes that.
-            if status == Status::Alive && slot != ctx.table.me() {
-                self.buffer(ctx, node, true, ltime);
-                continue;
-            }
-            // U-22: for a failed member the leave counts as one tick later, so that both sides
-            // agree that it left. For any other member, a leave that was applied already is not
-            // new, because the member may have come back since.
-            let said = if status == Status::Failed {
-                LamportTime(ltime.0.saturating_add(1))
-            } else {
-                ltime
-            };
-            self.on_leave_intent(
-                ctx,
-                &Intent {
-                    ltime: said,
-                    node: node.clone(),
-                    prune: false,
-                },
-                ltime,
-            );
-            // The member may have announced this leave. If not, the members that applied it first
-            // still ping it.
-            if status == Status::Failed {
-                self.contacts.on_reported_leave(slot);
-            }
-        }
-        let mut walk = OrderedLookup::default();
-        for &(ref node, ltime) in state
-            .statuses
-            .iter()
-            .filter(|(node, _)| !left.contains(node))
-        {
-            let member = walk
-                .slot(ctx.table, node)
-                .and_then(|slot| ctx.table.find(slot));
-            if member
-                .is_some_and(|member| member.status != Status::None && ltime <= member.status_ltime)
-            {
-                ctx.clock.witness(ltime);
-            } else {
-                self.on_join_intent(ctx, node, ltime);
-            }
-            self.repeat_refutation(ctx, node, ltime);
-        }
-    }
-
-    /// U-20: repeats the join intent that refuted a leave, if a peer has an older Lamport time for
-    /// this node.
-    fn repeat_refutation(&self, ctx: &mut Ctx<'_>, node: &Name, heard: LamportTime) {
-        let own = ctx.table.own().status_ltime;
-        if self.refuted && ctx.is_member() && *node == ctx.config.name && heard < own {
-            broadcast_join(ctx, own);
-        }
-    }
-
-    pub(super) fn arm_leaving_check(&self, ctx: &mut Ctx<'_>) {
-        match self.leaving.first() {
-            Some(&(since, _)) => ctx.arm(Timer::LeavingCheck, since + leaving_patience(ctx)),
-            None => ctx.timers.disarm(Timer::LeavingCheck),
-        }
-    }
-
-    /// U-20: marks members as alive that have been leaving for too long and still respond.
-    pub(super) fn on_leaving_check(&mut self, ctx: &mut Ctx<'_>) {
-        let patience = leaving_patience(ctx);
-        let is_due = |&&(since, _): &&(Time, Slot)| ctx.now.since(since) >= patience;
-        // The list is sorted by time, so only the members that are due are visited.
-        let due: Vec<(Time, Slot)> = self.leaving.iter().take_while(is_due).copied().collect();
-        for (since, slot) in due {
-            let Some(member) = ctx.table.entry(slot) else {
-                continue;
-            };
-            if member.is_alive() {
-                ctx.log(Log::LeavingReverted(member.name().clone()));
-                self.set_status(ctx, slot, Status::Alive);
-            } else {
-                // The member is suspected. Restart its wait, to check it again after the suspicion.
-                ctx.table.set_status(slot, Status::Leaving, ctx.now);
-                self.leaving.remove(&(since, slot));
-                self.leaving.insert((ctx.now, slot));
-            }
-        }
-        self.arm_leaving_check(ctx);
-    }
-}
-
-/// Returns how long a member may be leaving before it is checked (U-20):
-/// `broadcast_timeout + leave_propagate_delay + suspicion_min * suspicion_max_mult`.
-pub(super) fn leaving_patience(ctx: &Ctx<'_>) -> core::time::Duration {
-    let serf = &ctx.config.serf;
-    let (_, longest) = ctx.config.swim.suspicion_times(ctx.members());
-    serf.broadcast_timeout
-        .saturating_add(serf.leave_propagate_delay)
-        .saturating_add(longest)
 }
 
 /// Applies a new join intent to this node and broadcasts it (protocol.md 2.3).
@@ -366,18 +256,19 @@ pub(super) fn announce_join(ctx: &mut Ctx<'_>) {
     broadcast_join(ctx, ltime);
 }
 
-/// Adopts the time of an unknown join intent about this node, from an earlier run or from
-/// another node with our name. It is not answered with a newer one, because two nodes with the
-/// same name would outbid each other forever.
+/// Adopts the time of a gossiped join about this node, if it is later than our own.
+///
+/// The join then comes from an earlier process or from another node with our name. It is not
+/// refuted, because two nodes with the same name would outbid each other forever.
 fn adopt_join(ctx: &mut Ctx<'_>, ltime: LamportTime) {
-    if believes(ctx, ltime) {
+    if check_plausible(ctx, ltime) {
         ctx.clock.witness(ltime);
         let own = ctx.table.own_mut();
         own.status_ltime = own.status_ltime.max(ltime);
     }
 }
 
-fn broadcast_join(ctx: &mut Ctx<'_>, ltime: LamportTime) {
+pub(super) fn broadcast_join(ctx: &mut Ctx<'_>, ltime: LamportTime) {
     let node = ctx.config.name.clone();
     let intent = Intent {
         ltime,
@@ -387,17 +278,8 @@ fn broadcast_join(ctx: &mut Ctx<'_>, ltime: LamportTime) {
     ctx.broadcast_intent(node, SerfMessage::Join(intent), &[], None);
 }
 
-fn believes(ctx: &mut Ctx<'_>, ltime: LamportTime) -> bool {
+/// Returns `false`, and reports the drop, if `ltime` is implausibly far ahead (U-59).
+fn check_plausible(ctx: &mut Ctx<'_>, ltime: LamportTime) -> bool {
     let is_plausible = ctx.clock.believes(ctx.now, ltime);
     ctx.check_time(is_plausible, "Lamport time of a join or leave")
-}
-
-/// Returns slot, status and Lamport time of a member, or `None` if Serf does not list it.
-fn known_status(ctx: &Ctx<'_>, node: &Name) -> Option<(Slot, Status, LamportTime)> {
-    let slot = ctx.table.slot(node)?;
-    let member = ctx
-        .table
-        .find(slot)
-        .filter(|member| member.status != Status::None)?;
-    Some((slot, member.status, member.status_ltime))
 }

@@ -1,4 +1,26 @@
-//! Graceful leave, and force-leave of other members (protocol.md 2.3, 2.4).
+//! The commands leave, rejoin and force-leave (protocol.md 2.3, 2.4).
+//!
+//! A node that simply stops is reported as failed. A graceful leave tells the cluster first, and
+//! must not lose the user events that the node has accepted. It takes these steps in order:
+//!
+//! | [`Step`] | Waits for | At most |
+//! |---|---|---|
+//! | `Intent` | the broadcast of the leave intent | `broadcast_timeout` |
+//! | `Confirm` | members to confirm the last user events | [`DRAIN_MAX`] from the start |
+//! | `Dead` | the broadcast of the node's own `dead` message | `broadcast_timeout` |
+//! | `Linger` | both messages to spread | `leave_propagate_delay` |
+//! | `Drain` | the remaining user events to be sent | [`DRAIN_MAX`] from the start |
+//!
+//! `Confirm` and `Drain` are skipped if no events are outstanding. `Intent` and `Dead` end as soon
+//! as no other member is live.
+//!
+//! Invariants:
+//! - During all steps the phase is `Leaving` and `Timer::Leave` is armed. A timeout starts the next
+//!   step, so a leave that has begun cannot fail.
+//! - The command is answered only when the phase is `Left` and the snapshot's leave record has been
+//!   written or has failed, because the process may exit right after the reply.
+//!
+//! Serf has neither `Confirm` nor `Drain`, and cannot rejoin after a leave (U-15).
 
 use core::time::Duration;
 
@@ -12,7 +34,8 @@ use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::Name;
 use crate::serf::contacts::Contacts;
-use crate::serf::intent::leaving_patience;
+use crate::serf::intent::announce_join;
+use crate::serf::status::leaving_timeout;
 use crate::serf::{Serf, reply};
 use crate::state::broadcasts::Waiter;
 use crate::state::ctx::{Ctx, Phase};
@@ -20,18 +43,18 @@ use crate::state::timer::Timer;
 use crate::swim::Swim;
 use crate::wire::{Intent, SerfMessage};
 
-/// Maximum time for which a leave waits for user events to be sent. A member that takes no large
-/// ones would hold it up for ever.
+/// Time after the start of a leave at which it stops waiting for user events. Without a limit, a
+/// member that never fetches a large event would block the leave.
 const DRAIN_MAX: Duration = Duration::from_secs(30);
 
 /// A graceful leave in progress.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct LeaveRun {
+pub(super) struct Leave {
     step: Step,
     /// The command to answer at the end.
     request: RequestId,
     began: Time,
-    /// The number of user events that the program has tried to send since then.
+    /// The number of user event commands since `began`, including refused ones.
     events: usize,
 }
 
@@ -50,14 +73,17 @@ enum Step {
 }
 
 impl Serf {
-    /// Starts a graceful leave: broadcasts the leave intent, then the dead message, then answers
-    /// probes for `leave_propagate_delay`.
+    /// Starts a graceful leave. A node that has already left replies at once.
     pub(super) fn begin_leave(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, id: RequestId) {
         match *ctx.phase {
-            Phase::Left if self.leave.is_none() => return reply(ctx, id, Reply::Left),
-            // The snapshot record of the first leave may not be durable yet.
+            Phase::Left if self.leave.is_none() => {
+                reply(ctx, id, Reply::Left);
+                return;
+            }
+            // In phase `Left`, the first leave is still waiting for its snapshot record.
             Phase::Leaving | Phase::Left => {
-                return reply(ctx, id, Reply::Failed(CommandError::LeaveInProgress));
+                reply(ctx, id, Reply::Failed(CommandError::LeaveInProgress));
+                return;
             }
             Phase::Alive => *ctx.phase = Phase::Leaving,
         }
@@ -69,7 +95,7 @@ impl Serf {
         let me = ctx.table.me();
         ctx.table.own_mut().status_ltime = ltime;
         self.set_status(ctx, me, Status::Leaving);
-        self.leave = Some(LeaveRun {
+        self.leave = Some(Leave {
             step: Step::Intent,
             request: id,
             began: ctx.now,
@@ -84,62 +110,71 @@ impl Serf {
             ctx.arm_in(Timer::Leave, ctx.config.serf.broadcast_timeout);
             ctx.broadcast_intent(node, intent, &[], Some(Waiter::LeaveIntent));
         } else {
-            self.announce_leave(ctx, swim);
+            self.broadcast_dead(ctx, swim);
         }
+    }
+
+    fn leave_step(&self) -> Option<Step> {
+        self.leave.as_ref().map(|leave| leave.step)
     }
 
     fn end_intent(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
         if !self.events.holds_leave() {
-            return self.announce_leave(ctx, swim);
+            self.broadcast_dead(ctx, swim);
+            return;
         }
-        // After their patience, the members take the leave for cancelled.
-        let patience = leaving_patience(ctx).saturating_sub(ctx.config.serf.broadcast_timeout);
-        self.wait_for_events(ctx, Step::Confirm, DRAIN_MAX.min(patience));
+        // Peers revert this node to `Alive` after `leaving_timeout`. Stop waiting early enough to
+        // broadcast the `dead` message before then.
+        let limit = leaving_timeout(ctx).saturating_sub(ctx.config.serf.broadcast_timeout);
+        self.wait_for_events(ctx, Step::Confirm, DRAIN_MAX.min(limit));
     }
 
     /// Begins a step that ends at most `limit` after the start of the leave.
     fn wait_for_events(&mut self, ctx: &mut Ctx<'_>, step: Step, limit: Duration) {
-        let Some(run) = &mut self.leave else { return };
-        run.step = step;
-        ctx.arm(Timer::Leave, (run.began + limit).max(ctx.now.next()));
+        let Some(leave) = &mut self.leave else { return };
+        leave.step = step;
+        ctx.arm(Timer::Leave, (leave.began + limit).max(ctx.now.next()));
     }
 
-    fn announce_leave(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
-        let Some(run) = &mut self.leave else { return };
-        run.step = Step::Dead;
+    fn broadcast_dead(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
+        let Some(leave) = &mut self.leave else { return };
+        leave.step = Step::Dead;
         self.events.on_leave_announced(ctx);
-        let somebody_hears = ctx.table.has_live_others();
+        let has_peers = ctx.table.has_live_others();
         ctx.arm_in(Timer::Leave, ctx.config.serf.broadcast_timeout);
         swim.leave(ctx);
-        if !somebody_hears {
+        if !has_peers {
             self.linger(ctx);
         }
     }
 
     fn linger(&mut self, ctx: &mut Ctx<'_>) {
-        let Some(run) = &mut self.leave else { return };
-        run.step = Step::Linger;
+        let Some(leave) = &mut self.leave else { return };
+        leave.step = Step::Linger;
         ctx.arm_in(Timer::Leave, ctx.config.serf.leave_propagate_delay);
     }
 
     /// Starts the next step of the leave after a broadcast has been sent often enough.
-    pub(super) fn on_leave_step(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, waiter: Waiter) {
-        match (self.leave.as_ref().map(|run| run.step), waiter) {
+    pub(super) fn on_leave_broadcast_end(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
+        waiter: Waiter,
+    ) {
+        match (self.leave_step(), waiter) {
             (Some(Step::Intent), Waiter::LeaveIntent) => self.end_intent(ctx, swim),
             (Some(Step::Dead), Waiter::LeaveDead) => self.linger(ctx),
-            (
-                Some(Step::Intent | Step::Confirm | Step::Dead | Step::Linger | Step::Drain) | None,
-                _,
-            ) => (),
+            // The broadcast's step has already timed out or been skipped.
+            _ => (),
         }
     }
 
     /// Starts the next step of the leave if no member is left that could receive the broadcast.
     /// Otherwise the last of several members that leave together would wait for
     /// `broadcast_timeout`.
-    pub(super) fn hasten_leave(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
-        match self.leave.as_ref().map(|run| run.step) {
-            Some(Step::Intent) if !ctx.table.has_live_others() => self.announce_leave(ctx, swim),
+    pub(super) fn skip_leave_broadcast_if_alone(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
+        match self.leave_step() {
+            Some(Step::Intent) if !ctx.table.has_live_others() => self.broadcast_dead(ctx, swim),
             Some(Step::Dead) if !ctx.table.has_live_others() => self.linger(ctx),
             Some(Step::Intent | Step::Confirm | Step::Dead | Step::Linger | Step::Drain) | None => {
             }
@@ -148,9 +183,9 @@ impl Serf {
 
     /// Starts the next step of the leave after the current one has timed out.
     pub(super) fn on_leave_timer(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
-        match self.leave.as_ref().map(|run| run.step) {
+        match self.leave_step() {
             Some(Step::Intent) => self.end_intent(ctx, swim),
-            Some(Step::Confirm) => self.announce_leave(ctx, swim),
+            Some(Step::Confirm) => self.broadcast_dead(ctx, swim),
             Some(Step::Dead) => {
                 ctx.log(Log::LeaveTimedOut);
                 self.linger(ctx);
@@ -159,38 +194,38 @@ impl Serf {
                 self.events.drain(ctx, &mut self.direct);
                 self.wait_for_events(ctx, Step::Drain, DRAIN_MAX);
             }
-            Some(step @ (Step::Linger | Step::Drain)) => {
-                if step == Step::Drain {
-                    let seconds = usize::try_from(DRAIN_MAX.as_secs()).unwrap_or(usize::MAX);
-                    ctx.dropped("time in s to send user events during a leave", seconds, 1);
-                }
+            Some(Step::Linger) => self.become_left(ctx),
+            Some(Step::Drain) => {
+                let seconds = usize::try_from(DRAIN_MAX.as_secs()).unwrap_or(usize::MAX);
+                ctx.dropped("time in s to send user events during a leave", seconds, 1);
                 self.become_left(ctx);
             }
             None => (),
         }
     }
 
-    /// Returns `true` until the user events that this node has accepted are sent, and during a leave
-    /// until they are confirmed.
+    /// Returns `true` while accepted user events are unsent or, during a leave, unconfirmed.
     pub(crate) fn is_sending_events(&self) -> bool {
         self.events.has_unsent(&self.direct) || self.events.holds_leave()
     }
 
-    /// Counts a command for a user event. Returns `false` if a leave or stop takes no more.
+    /// Counts a user event command. Returns `false` if the event must be refused, because the leave
+    /// has reached its limit of events or the node is draining its queue.
     pub(super) const fn admit_event(&mut self) -> bool {
-        if let Some(run) = &mut self.leave {
-            run.events = run.events.saturating_add(1);
-            if run.events > limits::EVENTS_DURING_LEAVE_MAX {
+        if let Some(leave) = &mut self.leave {
+            leave.events = leave.events.saturating_add(1);
+            if leave.events > limits::EVENTS_DURING_LEAVE_MAX {
                 return false;
             }
         }
         !self.direct.is_draining
     }
 
-    /// Continues a leave that has waited for user events.
+    /// Ends the step `Confirm` or `Drain` early if no user events are outstanding.
     pub(super) fn resume_leave(&mut self, ctx: &mut Ctx<'_>) {
-        match self.leave.as_ref().map(|run| run.step) {
-            // The next input announces the leave, because this one has handled its events already.
+        match self.leave_step() {
+            // The `dead` message causes SWIM events, and it is too late in this input to handle
+            // them. Let the timer start the next step.
             Some(Step::Confirm) if !self.events.holds_leave() => {
                 ctx.arm(Timer::Leave, ctx.now.next())
             }
@@ -213,20 +248,16 @@ impl Serf {
     pub(super) fn end_leave(&mut self, ctx: &mut Ctx<'_>) {
         if *ctx.phase == Phase::Left
             && !self.snapshot.awaits_leave()
-            && let Some(run) = self.leave.take()
+            && let Some(leave) = self.leave.take()
         {
-            // The agent may stop after the reply, and the handlers for this node's own leave must
-            // run before.
+            // The agent may stop after the reply, so emit this node's own leave event first.
             self.coalescer.flush(ctx);
-            reply(ctx, run.request, Reply::Left);
+            reply(ctx, leave.request, Reply::Left);
         }
     }
 
-    /// Broadcasts a leave intent for another member; with `prune` it is also forgotten. The reply
-    /// is sent when the broadcast ends, or at once if no other member is live.
-    ///
-    /// Names longer than [`limits::NAME_BYTES_MAX`] are ignored, because no member has one. A
-    /// client may send a name of 1 MiB, which must not be buffered.
+    /// Broadcasts a leave intent on behalf of another member. With `prune`, the member is also
+    /// forgotten. The reply is sent when the broadcast ends, or at once if no other member is live.
     pub(super) fn force_leave(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -234,18 +265,22 @@ impl Serf {
         node: Name,
         prune: bool,
     ) {
+        // No member has a name this long, and a client's huge name must not be buffered.
         if node.as_bytes().len() > limits::NAME_BYTES_MAX {
             ctx.dropped("names of members to leave", limits::NAME_BYTES_MAX, 1);
-            return reply(ctx, id, Reply::ForceLeft);
+            reply(ctx, id, Reply::ForceLeft);
+            return;
         }
-        // Upstream broadcasts the leave and refutes it at once. The refutation can be lost, so
+        // Serf broadcasts the leave and refutes it at once. The refutation can be lost, so
         // nothing is sent here.
         if node == ctx.config.name && ctx.is_member() {
-            return reply(ctx, id, Reply::ForceLeft);
+            reply(ctx, id, Reply::ForceLeft);
+            return;
         }
-        let late = Reply::Failed(CommandError::ForceLeaveTimedOut);
-        let Some((number, waiter)) = self.waits.begin(ctx, id, Reply::ForceLeft, late) else {
-            return reply(ctx, id, Reply::Failed(CommandError::Busy));
+        let on_timeout = Reply::Failed(CommandError::ForceLeaveTimedOut);
+        let Some(number) = self.waits.begin(ctx, id, Reply::ForceLeft, on_timeout) else {
+            reply(ctx, id, Reply::Failed(CommandError::Busy));
+            return;
         };
         let intent = Intent {
             ltime: ctx.clock.time(),
@@ -259,10 +294,29 @@ impl Serf {
                 intent.node.clone(),
                 SerfMessage::Leave(intent),
                 &[],
-                Some(waiter),
+                Some(Waiter::Command(number)),
             );
         } else {
-            self.waits.end(ctx, number, false);
+            self.waits.complete(ctx, number);
         }
+    }
+
+    /// Makes this node a member again after its leave has ended (U-15).
+    pub(super) fn rejoin(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, id: RequestId) {
+        // A leave is not over until its record is durable.
+        if *ctx.phase != Phase::Left || self.leave.is_some() {
+            reply(ctx, id, Reply::Failed(CommandError::NotLeft));
+            return;
+        }
+        *ctx.phase = Phase::Alive;
+        ctx.snapshot.resume();
+        swim.rejoin(ctx);
+        // Apply SWIM's join event first, so that this node is `Alive` when it announces the join.
+        for event in swim.take_events() {
+            self.on_swim_event(ctx, swim, event);
+        }
+        announce_join(ctx);
+        self.contacts.resume(ctx);
+        reply(ctx, id, Reply::Rejoined);
     }
 }

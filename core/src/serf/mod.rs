@@ -1,25 +1,42 @@
-//! Serf: join and leave intents, member status and events, user events and queries (protocol.md 2).
+//! The Serf layer (protocol.md 2): member status, user events and queries on top of SWIM.
+//!
+//! SWIM finds out which members respond. This layer tells a leave from a failure, reports both to
+//! the application, finds lost members again, and carries the application's own messages. It orders
+//! messages with three Lamport clocks: one each for intents, user events and queries.
+//!
+//! | Job | Files |
+//! |---|---|
+//! | The status of each member, and member events | `status.rs` (start here), `coalesce.rs` |
+//! | Join and leave intents, by gossip and by push/pull | `intent.rs`, `merge.rs` |
+//! | Removing members | `prune.rs`, `reap.rs` |
+//! | Leave, force-leave and tag commands | `leave.rs`, `tags.rs`, `waits.rs` |
+//! | Joining and reconnecting | `contacts/` |
+//! | User events and queries | `events/`, `query/`, `history.rs`, `delivery.rs` |
+//! | Sending without gossip | `direct/`, `transfers.rs`, `carrier.rs` |
+//! | `serf run` and `serf why` | `run/`, `why/` |
+//! | Surviving a restart or an upgrade | `snapshot.rs`, `stable.rs` |
+//!
+//! This file routes commands, messages, timers and [`SwimEvent`]s to those parts. The parts call
+//! [`Swim`] directly, but SWIM never calls back: it queues events, which the node passes on. Direct
+//! sends and snapshot lines accumulate during an input, and [`Serf::end_input`] flushes them.
 
 use alloc::boxed::Box;
 use core::net::SocketAddr;
-use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::api::command::{Command, CommandError, Reply};
-use crate::api::event::{Event, MemberEventKind, QueryKey, Status};
+use crate::api::event::QueryKey;
 use crate::api::io::{Output, PersistError, PersistId, RequestId};
 use crate::api::log::Log;
-use crate::api::measurement::Measurement;
 use crate::api::open::Options;
 use crate::base::limits;
 use crate::base::sorted::{SortedMap, SortedSet};
 use crate::base::time::Time;
 use crate::base::types::{Name, Slot};
-use crate::formats::snapshot::{Line, Parsed};
+use crate::formats::snapshot::Parsed;
 use crate::state::broadcasts::Waiter;
-use crate::state::ctx::{Ctx, Phase};
-use crate::state::members::Member;
+use crate::state::ctx::Ctx;
 use crate::state::snapshot_lines::SnapshotLines;
 use crate::state::timer::{SerfTimer, Timer};
 use crate::state::timers::Timers;
@@ -35,6 +52,7 @@ mod events;
 mod history;
 mod intent;
 mod leave;
+mod merge;
 mod prune;
 mod query;
 mod reap;
@@ -42,6 +60,7 @@ mod run;
 mod snapshot;
 #[cfg(feature = "record")]
 pub(crate) mod stable;
+mod status;
 mod tags;
 mod transfers;
 mod waits;
@@ -57,8 +76,8 @@ use delivery::Delivery;
 use direct::Direct;
 use events::UserEvents;
 use history::History;
-use intent::{BufferedIntent, announce_join, leaving_patience};
-use leave::LeaveRun;
+use intent::BufferedIntent;
+use leave::Leave;
 use prune::Prunes;
 use query::Queries;
 use run::Runs;
@@ -67,22 +86,18 @@ use tags::{TagChange, TagChanges};
 use waits::Waits;
 use why::Why;
 
-/// A member that comes back within this time after it failed counts as flapping, as in upstream.
-const FLAP_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The Serf layer of one node: the status of all members, and intents about them. Parts with a type
-/// of their own do the rest.
+/// The Serf layer of one node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Serf {
-    /// Intents about members that are not known yet.
+    /// The newest intent per name that could not be applied to the member table.
     intents: SortedMap<Name, BufferedIntent>,
     /// Leaving members except this node, sorted by the time when they started to leave.
     leaving: SortedSet<(Time, Slot)>,
     /// Set once this node has refuted a leave about itself. Its join intent is then repeated to
     /// peers that do not have it (U-20).
     refuted: bool,
-    leave: Option<LeaveRun>,
-    /// Leaving members that are forgotten once they have left.
+    /// This node's own leave, until its command is answered.
+    leave: Option<Leave>,
     prunes: Prunes,
     coalescer: Coalescer,
     waits: Waits,
@@ -98,8 +113,8 @@ pub(crate) struct Serf {
 }
 
 impl Serf {
-    /// Creates the Serf layer. `snapshot` is the parsed snapshot file of an earlier run, and
-    /// `file_bytes` its length.
+    /// Creates the Serf layer. `snapshot` is the snapshot file of an earlier process, and
+    /// `file_bytes` is that file's length.
     pub(crate) fn new(
         ctx: &mut Ctx<'_>,
         options: &Options,
@@ -132,7 +147,8 @@ impl Serf {
             let numbers = parsed.book.numbers();
             *ctx.snapshot = SnapshotLines::new(numbers);
             ctx.clock.witness(numbers.clock);
-            // An event that arrived during a leave does not make the cleared snapshot count again.
+            // A leave clears the snapshot, but an event that arrives during the leave still writes
+            // its clock. That clock alone does not count as history.
             if has_snapshot {
                 layer.events.log_mut().recall(numbers.event_clock);
             }
@@ -162,25 +178,20 @@ impl Serf {
         id: RequestId,
         command: Command,
     ) {
-        if matches!(command, Command::Leave | Command::Stop) {
-            let stop = if matches!(command, Command::Leave) {
-                Runs::on_leave
-            } else {
-                Runs::stop_all
-            };
-            self.delivery().with_runs(ctx, swim, stop);
-            self.direct.hurry(ctx);
-        }
         match command {
             Command::Join { targets, replay } => {
                 self.delivery().join(ctx, swim, id, targets, Some(replay))
             }
             Command::Leave => {
+                self.delivery().with_runs(ctx, swim, Runs::on_leave);
+                self.direct.hurry(ctx);
                 self.events.on_leave(ctx);
                 self.begin_leave(ctx, swim, id);
             }
             Command::Stop => {
-                // Members that know of the leave do not report a failure.
+                self.delivery().with_runs(ctx, swim, Runs::stop_all);
+                self.direct.hurry(ctx);
+                // After a leave, peers report no failure, so the stop needs no announcement.
                 if ctx.is_member() {
                     swim.announce_stop(ctx);
                 }
@@ -209,11 +220,11 @@ impl Serf {
                 self.delivery().respond(ctx, swim, id, query, payload)
             }
             Command::SetTags { set, delete } => {
-                let change = TagChange::Some { set, delete };
+                let change = TagChange::Edit { set, delete };
                 self.tags.add(ctx, swim, &mut self.waits, id, change);
             }
             Command::ReplaceTags(tags) => {
-                let change = TagChange::All(tags);
+                let change = TagChange::Replace(tags);
                 self.tags.add(ctx, swim, &mut self.waits, id, change);
             }
             Command::Key(operation) => self.queries.change_keys(ctx, id, operation),
@@ -244,6 +255,7 @@ impl Serf {
                 }
             }
             SerfMessage::Event(event) => self.on_event(ctx, event, original, false),
+            // Carriers only look like queries, so they must be matched before real ones.
             SerfMessage::Query(query) if Control::is_in(&query) => {
                 self.delivery()
                     .on_control(ctx, swim, (source, false), &query);
@@ -254,7 +266,7 @@ impl Serf {
                 });
             }
             SerfMessage::Query(query) => self.queries.on_gossip(ctx, swim, query, original),
-            // This node handles its own responses locally, so it did not send this one.
+            // This node's own responses never cross the network, so another sender used our name.
             SerfMessage::Response(response) if response.from == ctx.config.name => {
                 ctx.log(Log::OwnResponse(QueryKey {
                     ltime: response.ltime,
@@ -272,9 +284,9 @@ impl Serf {
                     id: response.id,
                 };
                 // The announcement does not give the size.
-                let most = limits::RESPONSE_BYTES_MAX;
+                let max_bytes = limits::RESPONSE_BYTES_MAX;
                 self.queries
-                    .on_ready(ctx, &mut self.direct, key, response.from, most);
+                    .on_ready(ctx, &mut self.direct, key, response.from, max_bytes);
             }
             SerfMessage::Response(response) => self.queries.on_response(ctx, source, response),
             SerfMessage::Relay(relay) => {
@@ -308,7 +320,7 @@ impl Serf {
         }
     }
 
-    /// Handles a Serf message on a stream. Returns the encoded answer if it has one.
+    /// Handles a Serf message on a stream. Returns the encoded answer, if there is one.
     pub(crate) fn on_stream_message(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -316,8 +328,8 @@ impl Serf {
         source: SocketAddr,
         message: SerfMessage,
     ) -> Option<Box<[u8]>> {
-        if let Some(note) = why::payload(&message) {
-            return self.why.on_stream(ctx, self.queries.seen().time(), note);
+        if let Some(payload) = why::payload(&message) {
+            return self.why.on_stream(ctx, self.queries.seen().time(), payload);
         }
         if let SerfMessage::Query(query) = &message {
             if Control::is_in(query) {
@@ -341,17 +353,23 @@ impl Serf {
         id: PersistId,
         result: Result<(), PersistError>,
     ) {
-        let is_done = self.queries.on_persisted(ctx, id, &result)
-            || self
-                .tags
-                .on_persisted(ctx, swim, &mut self.waits, id, &result);
+        // Each record has one owner: the keyring, the tags file, or else the snapshot.
+        if self.queries.on_persisted(ctx, id, &result) {
+            return;
+        }
+        if self
+            .tags
+            .on_persisted(ctx, swim, &mut self.waits, id, &result)
+        {
+            return;
+        }
         let former = self.contacts.former();
-        if !is_done && self.snapshot.on_persisted(ctx, former, id, result) {
+        let was_leave_record = self.snapshot.on_persisted(ctx, former, id, result);
+        if was_leave_record {
             self.end_leave(ctx);
         }
     }
 
-    /// Handles a timer of the Serf layer.
     pub(crate) fn on_timer(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, timer: SerfTimer) {
         match timer {
             SerfTimer::Reap => self.on_reap(ctx),
@@ -361,13 +379,14 @@ impl Serf {
                 self.contacts.on_retry_join(ctx, swim, is_first);
             }
             SerfTimer::Leave => self.on_leave_timer(ctx, swim),
-            SerfTimer::BroadcastWait(number) => self.waits.end(ctx, number, true),
-            // The end of the input sends what is due.
+            SerfTimer::BroadcastWait(number) => self.waits.time_out(ctx, number),
+            // This timer only wakes the node. `end_input` does the sending.
             SerfTimer::DirectSend => (),
             SerfTimer::QueryRetry => self.queries.on_retry(ctx, &mut self.direct),
             SerfTimer::ResponsesEnd => self.queries.responder.expire_responses(ctx),
             SerfTimer::CatchUp => self.delivery().on_round(ctx),
             SerfTimer::Events => self.events.stir(),
+            // `with_runs` itself advances the runs that are due.
             SerfTimer::Runs => self.delivery().with_runs(ctx, swim, |_, _, _| ()),
             SerfTimer::LeavingCheck => self.on_leaving_check(ctx),
             SerfTimer::CoalescePeriod | SerfTimer::CoalesceQuiet => self.coalescer.flush(ctx),
@@ -386,11 +405,13 @@ impl Serf {
         }
     }
 
-    /// Handles the end of a broadcast.
+    /// Continues the leave or command that waited for a broadcast to end.
     pub(crate) fn on_broadcast_end(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, waiter: Waiter) {
         match waiter {
-            Waiter::LeaveIntent | Waiter::LeaveDead => self.on_leave_step(ctx, swim, waiter),
-            Waiter::Command(number) => self.waits.end(ctx, number, false),
+            Waiter::LeaveIntent | Waiter::LeaveDead => {
+                self.on_leave_broadcast_end(ctx, swim, waiter)
+            }
+            Waiter::Command(number) => self.waits.complete(ctx, number),
         }
     }
 
@@ -402,18 +423,9 @@ impl Serf {
             SwimEvent::Refuted => self.events.on_return(ctx, false),
             SwimEvent::Leave(slot) => {
                 self.on_member_gone(ctx, slot);
-                self.hasten_leave(ctx, swim);
+                self.skip_leave_broadcast_if_alone(ctx, swim);
             }
-            SwimEvent::Update(slot) => {
-                if let Some(member) = ctx
-                    .table
-                    .find(slot)
-                    .filter(|member| member.status != Status::None)
-                {
-                    ctx.log(Log::MemberUpdate(member.name().clone()));
-                    self.emit(ctx, slot, MemberEventKind::Update);
-                }
-            }
+            SwimEvent::Update(slot) => self.on_member_update(ctx, slot),
             SwimEvent::Conflict(slot, theirs) => self.queries.on_conflict(ctx, slot, theirs),
             SwimEvent::NamedElsewhere(addr) => self.queries.on_named_elsewhere(ctx, addr),
             SwimEvent::PingedByUnknown(addr) => self.contacts.on_unknown_sender(ctx, swim, addr),
@@ -422,139 +434,13 @@ impl Serf {
         }
     }
 
-    fn on_member_join(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, slot: Slot) {
-        let Some(member) = ctx.table.entry(slot) else {
-            return;
-        };
-        let (name, addr, known) = (
-            member.name().clone(),
-            member.identity.addr,
-            member.status != Status::None,
-        );
-        let (since, has_failed) = (member.status_since, member.status == Status::Failed);
-        // A known member keeps its Lamport time. A buffered join applies only to an unknown one,
-        // and a buffered leave when it is gone.
-        if !known
-            && let Some(&BufferedIntent {
-                leave: false,
-                ltime,
-                ..
-            }) = self.intents.get(&name)
-            && let Some(member) = ctx.table.entry_mut(slot)
-        {
-            member.status_ltime = ltime;
-            self.intents.remove(&name);
-        }
-        if has_failed && ctx.now.since(since) < FLAP_TIMEOUT {
-            ctx.measure(Measurement::Flap);
-        }
-        if self.contacts.on_arrival(slot, &name) || has_failed {
-            swim.shared.schedule.compare_soon(ctx);
-            self.events.on_return(ctx, true);
-        }
-        // A member that is known only from gossip shows that the cluster has found this node.
-        if !self.history.has_contact() && slot != ctx.table.me() && !swim.streams().exchanges() {
-            self.contacts.on_unknown_sender(ctx, swim, addr);
-        }
-        self.set_status(ctx, slot, Status::Alive);
-        ctx.append_to_snapshot(&Line::Alive(name.clone(), addr));
-        ctx.log(Log::MemberJoin(name, addr));
-        self.emit(ctx, slot, MemberEventKind::Join);
-    }
-
-    fn on_member_gone(&mut self, ctx: &mut Ctx<'_>, slot: Slot) {
-        let Some(member) = ctx.table.entry(slot) else {
-            return;
-        };
-        let (name, addr) = (member.name().clone(), member.identity.addr);
-        // U-19: a member that announced its own death has left, even if its leave intent was lost.
-        let on_purpose = member.state() == Some(crate::wire::SwimState::Left);
-        let left = match member.status {
-            Status::Leaving => true,
-            Status::Alive => on_purpose || self.has_reported_leave(member),
-            Status::None | Status::Left | Status::Failed => return,
-        };
-        if left {
-            self.set_status(ctx, slot, Status::Left);
-            if !on_purpose {
-                self.contacts.on_forced_leave(ctx, slot);
-            }
-            ctx.append_to_snapshot(&Line::NotAlive(name.clone()));
-            ctx.log(Log::MemberLeave(name, addr));
-            self.emit(ctx, slot, MemberEventKind::Leave);
-        } else {
-            self.set_status(ctx, slot, Status::Failed);
-            ctx.append_to_snapshot(&Line::NotAlive(name.clone()));
-            ctx.append_to_snapshot(&Line::Failed(name.clone(), addr));
-            ctx.log(Log::MemberFailed(name, addr));
-            self.emit(ctx, slot, MemberEventKind::Failed);
-            self.contacts.arm_reconnect(ctx);
-        }
-        self.contacts.on_gone(ctx, addr);
-    }
-
-    /// Sets the status of a member and updates the lists of failed, left and leaving members.
-    fn set_status(&mut self, ctx: &mut Ctx<'_>, slot: Slot, status: Status) {
-        let since = ctx
-            .table
-            .find(slot)
-            .map_or(Time::ZERO, |member| member.status_since);
-        ctx.table.set_status(slot, status, ctx.now);
-        self.leaving.remove(&(since, slot));
-        if status == Status::Leaving && slot != ctx.table.me() {
-            self.leaving.insert((ctx.now, slot));
-            // The newest entry is due last, so a timer that is armed already stays.
-            ctx.arm_if_idle(Timer::LeavingCheck, ctx.now + leaving_patience(ctx));
-        }
-        if matches!(status, Status::Failed | Status::Left) {
-            self.arm_reap(ctx);
-        }
-        if matches!(status, Status::Left | Status::None)
-            && let Some(addr) = ctx.table.find(slot).map(|member| member.identity.addr)
-        {
-            self.contacts.release(ctx, addr, status);
-        }
-    }
-
-    /// Emits a member event, through the coalescer if it is enabled.
-    fn emit(&mut self, ctx: &mut Ctx<'_>, slot: Slot, kind: MemberEventKind) {
-        let Some(info) = ctx.table.entry(slot).map(Member::info) else {
-            return;
-        };
-        ctx.measure(Measurement::Member(kind));
-        if ctx.config.serf.coalesce.is_some() {
-            self.coalescer.add(ctx, kind, info);
-            if self.coalescer.len() >= limits::COALESCED_MAX {
-                self.coalescer.flush(ctx);
-            }
-        } else {
-            let members = [info].into();
-            ctx.emit(Event::Members { kind, members });
-        }
-    }
-
-    fn rejoin(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, id: RequestId) {
-        // A leave is not over until its record is durable.
-        if *ctx.phase != Phase::Left || self.leave.is_some() {
-            return reply(ctx, id, Reply::Failed(CommandError::NotLeft));
-        }
-        *ctx.phase = Phase::Alive;
-        ctx.snapshot.resume();
-        swim.rejoin(ctx);
-        for event in swim.take_events() {
-            self.on_swim_event(ctx, swim, event);
-        }
-        announce_join(ctx);
-        self.contacts.resume(ctx);
-        reply(ctx, id, Reply::Rejoined);
-    }
-
-    /// Sends what is queued, and writes the snapshot file's pending lines.
+    /// Sends queued events and queries, and writes the snapshot file's pending lines.
     pub(crate) fn end_input(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
         if !self.direct.is_idle() || self.events.is_stirred() {
             self.delivery().advance(ctx, swim);
             self.resume_leave(ctx);
         }
+        // Last, because delivering events adds lines.
         self.snapshot.write(ctx, self.contacts.former());
     }
 
@@ -565,7 +451,7 @@ impl Serf {
     }
 }
 
-/// Logs broadcast queues that are too long.
+/// Warns about long broadcast queues, and repeats the check while any queue is long.
 fn check_queues(ctx: &mut Ctx<'_>) {
     for (queue, depth) in [
         ("Intent", ctx.queues.intents.len()),

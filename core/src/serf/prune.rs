@@ -1,4 +1,9 @@
-//! Pruning: makes all members forget a member (protocol.md 2.4, U-21).
+//! Pruning (protocol.md 2.4): a leave intent with `prune` makes each node forget the member without
+//! waiting for the reaper.
+//!
+//! A member that has failed or left is forgotten at once. A `Leaving` member may be healthy, so it
+//! first gets the time to leave or refute, and is then checked. A live member is never forgotten.
+//! Serf instead blocks for that time and then hides the member in any case (U-21).
 
 use alloc::vec::Vec;
 
@@ -10,12 +15,13 @@ use crate::base::sorted::{SortedMap, SortedSet};
 use crate::base::time::Time;
 use crate::base::types::Slot;
 use crate::serf::Serf;
+use crate::serf::reap::Removal;
 use crate::state::ctx::Ctx;
 use crate::state::timer::Timer;
 use crate::wire::SwimState;
 
-/// Leaving members that are forgotten once they have left, with the time of the next check. Indexed
-/// by member and by time.
+/// The time of the next check for each member with a pending prune. Both fields hold the same
+/// entries.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Prunes {
     times: SortedMap<Slot, Time>,
@@ -56,14 +62,13 @@ impl Prunes {
 }
 
 impl Serf {
-    /// Forgets a member that failed or left. A leaving member is checked after `broadcast_timeout +
-    /// leave_propagate_delay`.
+    /// Forgets a member that has failed or left, or schedules the check of a `Leaving` member.
     pub(super) fn prune(&mut self, ctx: &mut Ctx<'_>, slot: Slot) {
         let Some(status) = ctx.table.entry(slot).map(|member| member.status) else {
             return;
         };
         match status {
-            Status::Failed | Status::Left => self.erase(ctx, slot, true),
+            Status::Failed | Status::Left => self.erase(ctx, slot, Removal::Pruned),
             Status::Leaving => {
                 let serf = &ctx.config.serf;
                 let at = ctx.now
@@ -71,7 +76,7 @@ impl Serf {
                         .broadcast_timeout
                         .saturating_add(serf.leave_propagate_delay);
                 let at = self.prunes.insert(slot, at);
-                // The newest check is the last one, so a timer that is armed already stays.
+                // A new check is due last, so an armed timer need not move.
                 ctx.arm_if_idle(Timer::Prune, at);
             }
             Status::None | Status::Alive => (),
@@ -81,13 +86,14 @@ impl Serf {
     /// Checks the members that are due. Forgets those that are gone and keeps those that still
     /// respond. Suspected members are checked again later.
     pub(super) fn on_prune(&mut self, ctx: &mut Ctx<'_>) {
+        // Collect first, because the loop schedules new checks.
         let due: Vec<Slot> = core::iter::from_fn(|| self.prunes.pop_due(ctx.now)).collect();
         for slot in due {
             let Some(member) = ctx.table.find(slot) else {
                 continue;
             };
             match (member.status, member.state()) {
-                (Status::Failed | Status::Left, _) => self.erase(ctx, slot, true),
+                (Status::Failed | Status::Left, _) => self.erase(ctx, slot, Removal::Pruned),
                 (Status::Leaving, Some(SwimState::Suspect)) => self.prune(ctx, slot),
                 (Status::Leaving | Status::Alive, _) => {
                     ctx.log(Log::PruneRefused(member.name().clone()))

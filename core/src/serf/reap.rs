@@ -1,20 +1,48 @@
-//! Reaping: forgets failed members, members that left, old intents and tombstones (protocol.md
-//! 2.5).
+//! Reaping (protocol.md 2.5): forgets old entries, so that memory stays bounded as members come and
+//! go.
+//!
+//! | Entry | Expires after |
+//! |---|---|
+//! | failed member | `reconnect_timeout` |
+//! | member that left, old address of a member that moved | `tombstone_timeout` |
+//! | buffered intent | `recent_intent_timeout` |
+//! | SWIM tombstone | `swim.tombstone` |
+//!
+//! An entry expires when it is strictly older than its timeout. A member's age counts from its last
+//! change of status, whereas Serf keeps the time of the failure after a force-leave (U-36).
+//!
+//! Serf scans every `reap_interval`. Here that is the minimum time between scans, and the timer
+//! sleeps until the next expiry, so that an idle node does not wake up.
 
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use crate::api::config::Config;
 use crate::api::event::{MemberEventKind, Status};
 use crate::api::log::Log;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::time::Time;
-use crate::base::types::Slot;
+use crate::base::types::{Name, Slot};
 use crate::formats::snapshot::Line;
 use crate::serf::Serf;
 use crate::serf::intent::BufferedIntent;
 use crate::state::ctx::Ctx;
+use crate::state::members::Table;
 use crate::state::timer::Timer;
+
+/// Why a member is forgotten.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Removal {
+    Expired,
+    Pruned,
+}
+
+/// The last time at which an entry about a member is still kept.
+struct Expiry {
+    slot: Slot,
+    at: Time,
+}
 
 impl Serf {
     /// Arms the reap timer for `reap_interval` from now, unless it is due sooner.
@@ -28,8 +56,10 @@ impl Serf {
     /// Returns the time when the next entry expires.
     fn next_expiry(&self, ctx: &Ctx<'_>) -> Option<Time> {
         let serf = &ctx.config.serf;
-        let moved = expiries(ctx, self.contacts.moved(), serf.tombstone_timeout);
-        let members = gone(ctx).chain(moved).map(|(_, end)| end);
+        let moved = expiries(ctx.table, self.contacts.moved(), serf.tombstone_timeout);
+        let members = member_expiries(ctx.table, ctx.config)
+            .chain(moved)
+            .map(|expiry| expiry.at);
         let intents = self.intents.values();
         let intents = intents.map(|intent| intent.arrived + serf.recent_intent_timeout);
         let tombstone = ctx.table.tombstones.oldest();
@@ -38,11 +68,13 @@ impl Serf {
     }
 
     pub(super) fn on_reap(&mut self, ctx: &mut Ctx<'_>) {
-        let (now, serf) = (ctx.now, &ctx.config.serf);
+        let now = ctx.now;
+        let serf = &ctx.config.serf;
         // This node keeps its own entry after a leave, because it may rejoin.
-        let due = gone(ctx).filter(|&(slot, end)| end < now && slot != ctx.table.me());
-        for (slot, _) in due.collect::<Vec<_>>() {
-            self.erase(ctx, slot, false);
+        let due = member_expiries(ctx.table, ctx.config)
+            .filter(|expiry| expiry.at < now && expiry.slot != ctx.table.me());
+        for expiry in due.collect::<Vec<_>>() {
+            self.erase(ctx, expiry.slot, Removal::Expired);
         }
         self.contacts.expire(ctx);
         self.intents
@@ -53,31 +85,47 @@ impl Serf {
         }
     }
 
-    /// Forgets a member and emits a reap event. Its last Lamport time is kept for a while, so that
-    /// messages about it that are still in flight do not count as new (U-21).
-    pub(super) fn erase(&mut self, ctx: &mut Ctx<'_>, slot: Slot, pruned: bool) {
+    /// Forgets a member and emits a reap event.
+    pub(super) fn erase(&mut self, ctx: &mut Ctx<'_>, slot: Slot, removal: Removal) {
         let Some(member) = ctx.table.entry(slot) else {
             return;
         };
-        let (name, addr, ltime) = (
-            member.name().clone(),
-            member.identity.addr,
-            member.status_ltime,
-        );
-        let failed = member.status == Status::Failed;
-        ctx.log(if pruned {
-            Log::MemberReapForced(name.clone(), addr)
-        } else {
-            Log::MemberReap(name.clone())
+        let name = member.name().clone();
+        let addr = member.identity.addr;
+        let ltime = member.status_ltime;
+        // A failed member may only be cut off. As a former member it is still pinged (U-45), and
+        // keeps its line in the snapshot.
+        let may_return = member.status == Status::Failed && removal == Removal::Expired;
+        ctx.log(match removal {
+            Removal::Pruned => Log::MemberReapForced(name.clone(), addr),
+            Removal::Expired => Log::MemberReap(name.clone()),
         });
-        // The snapshot lists a failed member already, and keeps it while it is pinged.
-        if !self.contacts.forget(slot, &name, addr, failed && !pruned) {
+        let is_former = self.contacts.forget(slot, &name, addr, may_return);
+        if !is_former {
             ctx.append_to_snapshot(&Line::NotAlive(name.clone()));
         }
         ctx.coordinates.forget(slot);
         self.prunes.remove(slot);
-        // An attacker can fill the buffer with intents about names that do not exist. This entry
-        // replaces the oldest one, because it is more useful.
+        self.buffer_last_ltime(ctx, name, ltime);
+        self.arm_reap(ctx);
+        // Emit first, so that the event shows the member's last status.
+        self.emit(ctx, slot, MemberEventKind::Reap);
+        self.set_status(ctx, slot, Status::None);
+        if let Some(member) = ctx.table.find_mut(slot) {
+            // `Member::pruned_at` recognises a pruned member by its nonzero time.
+            member.status_ltime = match removal {
+                Removal::Pruned => ltime,
+                Removal::Expired => LamportTime(0),
+            };
+            member.last_event = None;
+        }
+    }
+
+    /// Buffers a forgotten member's last Lamport time as a join, so that intents that are still in
+    /// flight do not count as new (U-21).
+    fn buffer_last_ltime(&mut self, ctx: &mut Ctx<'_>, name: Name, ltime: LamportTime) {
+        // An attacker can fill the buffer with forged names. This entry is about a member that was
+        // listed, so it evicts the oldest entry instead of being dropped.
         if self.intents.len() >= limits::INTENTS_BUFFERED_MAX
             && let Some(oldest) = self
                 .intents
@@ -91,33 +139,29 @@ impl Serf {
         self.intents.insert(
             name,
             BufferedIntent {
-                leave: false,
+                is_leave: false,
                 ltime,
                 arrived: ctx.now,
             },
         );
-        self.arm_reap(ctx);
-        self.emit(ctx, slot, MemberEventKind::Reap);
-        self.set_status(ctx, slot, Status::None);
-        if let Some(member) = ctx.table.find_mut(slot) {
-            member.status_ltime = if pruned { ltime } else { LamportTime(0) };
-            member.last_event = None;
-        }
     }
 }
 
-/// Returns the members that have failed or left, each with the time after which it is forgotten.
-fn gone(ctx: &Ctx<'_>) -> impl Iterator<Item = (Slot, Time)> {
-    let serf = &ctx.config.serf;
-    let left = expiries(ctx, ctx.table.left().iter(), serf.tombstone_timeout);
-    expiries(ctx, ctx.table.failed().iter(), serf.reconnect_timeout).chain(left)
+/// Returns the expiries of the failed members, and then of the members that left.
+fn member_expiries(table: &Table, config: &Config) -> impl Iterator<Item = Expiry> {
+    let serf = &config.serf;
+    let left = expiries(table, table.left().iter(), serf.tombstone_timeout);
+    expiries(table, table.failed().iter(), serf.reconnect_timeout).chain(left)
 }
 
 /// Returns each member with the time at which its status is `timeout` old.
 fn expiries<'a>(
-    ctx: &Ctx<'_>,
+    table: &Table,
     slots: impl Iterator<Item = &'a Slot>,
     timeout: Duration,
-) -> impl Iterator<Item = (Slot, Time)> {
-    slots.filter_map(move |&slot| Some((slot, ctx.table.find(slot)?.status_since + timeout)))
+) -> impl Iterator<Item = Expiry> {
+    slots.filter_map(move |&slot| {
+        let at = table.find(slot)?.status_since + timeout;
+        Some(Expiry { slot, at })
+    })
 }

@@ -1,7 +1,22 @@
-//! Writes the state that a restart needs to the snapshot file (protocol.md 2.13, cli.md 3.9).
+//! Writes the snapshot file (protocol.md 2.13, cli.md 3.9), from which a restarted agent learns its
+//! peers, its Lamport clocks and its incarnation.
 //!
-//! Lines are written at the end of each input, so that a kill loses none of them. Upstream buffers
-//! them. Clocks that advance without an event are written within 500 ms.
+//! The file is a log. The driver performs each write and reports the result later. What happens to
+//! the new lines at the end of an input depends on the state of the file:
+//!
+//! | State | New lines |
+//! |---|---|
+//! | normal | are appended |
+//! | `stale`, or too long with no rewrite pending | cause a rewrite of the whole file |
+//! | `failed`, with no rewrite pending | are discarded |
+//!
+//! Invariants:
+//! - A rewrite is built from the node's current state, so it covers all discarded lines.
+//! - Only a successful rewrite clears `failed`. Until then, a rewrite is pending or the retry timer
+//!   is armed. A write error never stops the node.
+//!
+//! Serf buffers its newest lines, and loses them if it is killed (U-28). Here only the member clock
+//! is delayed, by up to [`CLOCK_INTERVAL`].
 
 use core::time::Duration;
 
@@ -11,7 +26,7 @@ use crate::api::event::Status;
 use crate::api::io::{Persist, PersistError, PersistId};
 use crate::api::log::Log;
 use crate::api::why::Cause;
-use crate::base::lamport::LamportTime;
+use crate::base::lamport::{LamportClock, LamportTime};
 use crate::base::sorted::SortedMap;
 use crate::base::time::Time;
 use crate::formats::snapshot::{Line, Parsed, SnapshotState, should_compact};
@@ -27,14 +42,16 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// The snapshot file. Its next lines are in [`Ctx::snapshot`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct SnapshotFile {
-    /// Set if the file ends in the middle of a line and must be rewritten before anything is
-    /// appended.
+    /// Set if appending is unsafe, because the file ends in the middle of a line or its content is
+    /// unknown.
     stale: bool,
     /// Set after a write error, until a rewrite succeeds.
     failed: bool,
     /// Time of the last rewrite after a write error.
     retried: Option<Time>,
+    /// Length of the file once all pending writes have succeeded.
     file_bytes: u64,
+    /// Length of the last successful rewrite.
     compacted_bytes: u64,
     /// Rewrites that are not known to be durable, with their length in bytes.
     rewrites: SortedMap<PersistId, u64>,
@@ -43,7 +60,7 @@ pub(super) struct SnapshotFile {
 }
 
 impl SnapshotFile {
-    /// Continues the file of an earlier run, which has `file_bytes`.
+    /// Continues the file of an earlier process, which is `file_bytes` long.
     pub(super) fn new(parsed: &Parsed, file_bytes: usize) -> Self {
         Self {
             stale: parsed.torn,
@@ -76,23 +93,24 @@ impl SnapshotFile {
         if ctx.config.serf.snapshot.is_none() {
             return;
         }
+        // This adds a line only if the incarnation has risen (U-04).
         ctx.append_to_snapshot(&Line::Incarnation(ctx.table.own().incarnation));
-        if last_time(ctx) > ctx.snapshot.numbers().clock {
+        if last_time(ctx.clock) > ctx.snapshot.numbers().clock {
             ctx.arm_if_idle(Timer::SnapshotClocks, ctx.now + CLOCK_INTERVAL);
         }
         if ctx.snapshot.len() == 0 {
             return;
         }
+        // The retry's rewrite will cover these lines. A pending rewrite was built without them, so
+        // in that case they are still appended.
         if self.failed && !self.is_rewriting() {
-            // The next rewrite will contain these lines. A rewrite that is already in progress does
-            // not.
             ctx.snapshot.take();
             return;
         }
         let grown = self.file_bytes.saturating_add(ctx.snapshot.len() as u64);
-        let full =
+        let is_too_long =
             should_compact(ctx.table.known(), grown, self.compacted_bytes) && !self.is_rewriting();
-        if self.stale || full {
+        if self.stale || is_too_long {
             self.rewrite(ctx, former);
         } else {
             self.append(ctx);
@@ -113,7 +131,7 @@ impl SnapshotFile {
         record_clock(ctx);
         // The complete file contains these lines too.
         ctx.snapshot.take();
-        let lines = book(ctx, former).compact();
+        let lines = current_state(ctx, former).compact();
         let bytes = lines.len() as u64;
         self.stale = false;
         self.file_bytes = bytes;
@@ -138,9 +156,8 @@ impl SnapshotFile {
         });
     }
 
-    /// Handles the result of a write. After an error the whole file is rewritten: at once if the
-    /// last retry was at least 30 s ago, otherwise after 30 s. The error is logged once, and the
-    /// node stays a member. Returns `true` if it was the record of our leave.
+    /// Handles the result of a write. Returns `true` if our leave was waiting for this write, and
+    /// need not wait any longer.
     pub(super) fn on_persisted(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -152,25 +169,19 @@ impl SnapshotFile {
         match result {
             Ok(()) => {
                 if let Some(bytes) = rewrite {
-                    self.compacted_bytes = bytes;
-                    if core::mem::take(&mut self.failed) {
-                        ctx.timers.disarm(Timer::SnapshotRetry);
-                        ctx.evidence.end_trouble(Cause::DiskError);
-                        ctx.log(Log::SnapshotWritten);
-                    }
+                    self.on_rewritten(ctx, bytes);
                 }
             }
-            Err(PersistError(why)) => {
-                let text = alloc::format!("the snapshot cannot be written: {why}. Check the disk.");
-                ctx.trouble(Cause::DiskError, &text, 2 * RETRY_INTERVAL);
-                if !core::mem::replace(&mut self.failed, true) {
-                    ctx.log(Log::SnapshotNotWritten(why));
-                }
-                let soon = self.retried.is_none_or(|at| ctx.now >= at + RETRY_INTERVAL);
-                if soon && rewrite.is_none() && !self.is_rewriting() {
-                    let again = self.retry(ctx, former);
-                    if let Some(leave) = self.leave.as_mut().filter(|leave| **leave == id) {
-                        *leave = again;
+            Err(error) => {
+                self.on_error(ctx, error);
+                // A rewrite may repair a failed append at once. After a failed rewrite or a recent
+                // retry, wait, so that a broken disk does not cause a busy loop.
+                let is_due = self.retried.is_none_or(|at| ctx.now >= at + RETRY_INTERVAL);
+                if is_due && rewrite.is_none() && !self.is_rewriting() {
+                    let retry = self.retry(ctx, former);
+                    // The rewrite also records the leave, so the leave waits for it instead.
+                    if self.leave == Some(id) {
+                        self.leave = Some(retry);
                     }
                 } else {
                     ctx.arm_if_idle(Timer::SnapshotRetry, ctx.now + RETRY_INTERVAL);
@@ -178,6 +189,27 @@ impl SnapshotFile {
             }
         }
         self.leave.take_if(|leave| *leave == id).is_some()
+    }
+
+    fn on_rewritten(&mut self, ctx: &mut Ctx<'_>, bytes: u64) {
+        self.compacted_bytes = bytes;
+        if self.failed {
+            self.failed = false;
+            ctx.timers.disarm(Timer::SnapshotRetry);
+            ctx.evidence.end_trouble(Cause::DiskError);
+            ctx.log(Log::SnapshotWritten);
+        }
+    }
+
+    fn on_error(&mut self, ctx: &mut Ctx<'_>, error: PersistError) {
+        let PersistError(why) = error;
+        let text = alloc::format!("the snapshot cannot be written: {why}. Check the disk.");
+        // The trouble must last until the next retry renews or ends it.
+        ctx.trouble(Cause::DiskError, &text, 2 * RETRY_INTERVAL);
+        if !self.failed {
+            self.failed = true;
+            ctx.log(Log::SnapshotNotWritten(why));
+        }
     }
 
     /// Rewrites the file after a write error.
@@ -195,42 +227,44 @@ impl SnapshotFile {
 
 /// Adds the member clock to the file if it has advanced.
 pub(super) fn record_clock(ctx: &mut Ctx<'_>) {
-    ctx.append_to_snapshot(&Line::Clock(last_time(ctx)));
+    ctx.append_to_snapshot(&Line::Clock(last_time(ctx.clock)));
 }
 
-/// Returns the last Lamport time that the member clock has given.
-const fn last_time(ctx: &Ctx<'_>) -> LamportTime {
-    LamportTime(ctx.clock.time().0.saturating_sub(1))
+/// Returns the last Lamport time that was used. The clock itself holds the next time.
+const fn last_time(clock: &LamportClock) -> LamportTime {
+    LamportTime(clock.time().0.saturating_sub(1))
 }
 
 /// Returns the complete content of the file.
-fn book(ctx: &Ctx<'_>, former: &FormerMembers) -> SnapshotState {
+fn current_state(ctx: &Ctx<'_>, former: &FormerMembers) -> SnapshotState {
     let rejoin = ctx
         .config
         .serf
         .snapshot
         .is_some_and(|snapshot| snapshot.rejoin_after_leave);
-    let mut book = SnapshotState::new(rejoin);
-    for (name, addr, alive) in former.all() {
-        let name = name.clone();
-        book.apply(&if alive {
-            Line::Alive(name, addr)
+    let mut state = SnapshotState::new(rejoin);
+    for (name, peer) in former.all() {
+        if peer.was_alive {
+            state.apply(&Line::Alive(name.clone(), peer.addr));
         } else {
-            Line::Failed(name, addr)
-        });
+            state.apply(&Line::Failed(name.clone(), peer.addr));
+        }
     }
     for (_, member) in ctx.table.entries() {
-        let (name, addr) = (member.name().clone(), member.identity.addr);
+        let name = member.name().clone();
+        let addr = member.identity.addr;
         match member.status {
-            Status::Alive | Status::Leaving => book.apply(&Line::Alive(name, addr)),
-            Status::Failed => book.apply(&Line::Failed(name, addr)),
+            Status::Alive | Status::Leaving => state.apply(&Line::Alive(name, addr)),
+            Status::Failed => state.apply(&Line::Failed(name, addr)),
             Status::Left | Status::None => (),
         }
     }
     if ctx.snapshot.has_left() {
-        book.apply(&Line::Leave);
+        state.apply(&Line::Leave);
     }
-    let lines = ctx.snapshot.numbers().lines();
-    lines.iter().for_each(|line| book.apply(line));
-    book
+    // The numbers come last, because a leave line may clear the clocks.
+    for line in &ctx.snapshot.numbers().lines() {
+        state.apply(line);
+    }
+    state
 }

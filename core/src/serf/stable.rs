@@ -1,4 +1,7 @@
 //! Saves and loads the state of the Serf layer that survives an upgrade.
+//!
+//! Another release can read only the stable part of a checkpoint (`state/stable.rs`). Indexes and
+//! timers are rebuilt from that part, and everything else starts as in a new node.
 
 use crate::api::event::Status;
 use crate::formats::snapshot::Line;
@@ -10,19 +13,18 @@ use crate::state::stable::{StableDelivery, StableJoins, StableSerf};
 
 /// Returns the state that survives an upgrade.
 pub(crate) fn save(serf: &Serf) -> StableSerf {
-    let (has_joined, former) = serf.contacts.save();
     let (events, held_events) = serf.events.save();
     StableSerf {
         held_members: serf.coalescer.save(),
-        has_joined,
-        former,
+        has_joined: serf.contacts.has_joined(),
+        former: serf.contacts.save_former(),
         events,
         held_events,
         queries: serf.queries.seen().save(),
     }
 }
 
-/// Returns the rest of that state.
+/// Returns the options for events and runs, and whether this node has had its first push/pull.
 pub(crate) const fn save_delivery(serf: &Serf) -> StableDelivery {
     StableDelivery {
         replay: serf.history.replays(),
@@ -40,16 +42,18 @@ pub(crate) const fn save_joins(serf: &Serf) -> StableJoins {
     }
 }
 
-/// Loads that state into a new layer. The member table is already filled.
+/// Loads the result of [`save`] into a new layer. The member table must be filled already.
 pub(crate) fn load(serf: &mut Serf, ctx: &mut Ctx<'_>, saved: StableSerf, has_contact: bool) {
     if has_contact {
         serf.delivery().assume_contact();
     }
     let me = ctx.table.me();
-    let leaving = ctx.table.entries().filter_map(|(slot, member)| {
-        (member.status == Status::Leaving && slot != me).then_some((member.status_since, slot))
-    });
-    serf.leaving = leaving.collect();
+    serf.leaving = ctx
+        .table
+        .entries()
+        .filter(|(slot, member)| member.status == Status::Leaving && *slot != me)
+        .map(|(slot, member)| (member.status_since, slot))
+        .collect();
     serf.arm_leaving_check(ctx);
     serf.arm_reap(ctx);
     serf.coalescer.load(ctx, saved.held_members);

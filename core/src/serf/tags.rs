@@ -1,4 +1,11 @@
 //! Changes to this node's own tags.
+//!
+//! A change is checked for size, written to the tags file if there is one, and only then applied
+//! and broadcast. A restart therefore finds the tags that the cluster has seen. Serf also writes
+//! tags that are too long, and then fails to start (U-52).
+//!
+//! Only one change is written at a time. The others wait in order, because each applies to the
+//! result of the previous change.
 
 #![deny(
     clippy::unwrap_used,
@@ -19,6 +26,7 @@ use crate::base::limits;
 use crate::base::types::{Meta, Tags};
 use crate::serf::reply;
 use crate::serf::waits::Waits;
+use crate::state::broadcasts::Waiter;
 use crate::state::ctx::Ctx;
 use crate::swim::Swim;
 use crate::swim::rules::set_own_meta;
@@ -27,32 +35,45 @@ use crate::swim::rules::set_own_meta;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum TagChange {
     /// Deletes tags, then sets tags (cli.md 2.7).
-    Some { set: Tags, delete: Vec<Vec<u8>> },
+    Edit { set: Tags, delete: Vec<Vec<u8>> },
     /// Replaces all tags.
-    All(Tags),
+    Replace(Tags),
 }
 
 impl TagChange {
     fn apply_to(self, mut tags: Tags) -> Tags {
         match self {
-            Self::Some { set, delete } => {
+            Self::Edit { set, delete } => {
                 tags.retain(|key, _| !delete.contains(key));
                 tags.extend(set);
                 tags
             }
-            Self::All(tags) => tags,
+            Self::Replace(tags) => tags,
         }
     }
 }
 
-/// The changes to this node's tags. They run one after the other: each waits until the one before
-/// it has been written to the tags file.
+/// The changes that have not been applied yet.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct TagChanges {
-    /// The change that is being written: its record, the command to answer, and the metadata to
-    /// broadcast.
-    writing: Option<(PersistId, RequestId, Meta)>,
-    next: VecDeque<(RequestId, TagChange)>,
+    writing: Option<Writing>,
+    /// Empty unless a change is being written.
+    queue: VecDeque<Queued>,
+}
+
+/// A change that is being written to the tags file.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Writing {
+    record: PersistId,
+    request: RequestId,
+    /// The encoded tags, to broadcast after the write.
+    meta: Meta,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Queued {
+    request: RequestId,
+    change: TagChange,
 }
 
 impl TagChanges {
@@ -67,12 +88,18 @@ impl TagChanges {
         change: TagChange,
     ) {
         if self.writing.is_none() {
-            return self.begin(ctx, swim, waits, id, change);
+            self.begin(ctx, swim, waits, id, change);
+            return;
         }
-        if self.next.len().saturating_add(1) >= limits::PERSISTS_MAX {
-            return reply(ctx, id, Reply::Failed(CommandError::Busy));
+        // The change that is being written counts towards the limit.
+        if self.queue.len().saturating_add(1) >= limits::PERSISTS_MAX {
+            reply(ctx, id, Reply::Failed(CommandError::Busy));
+            return;
         }
-        self.next.push_back((id, change));
+        self.queue.push_back(Queued {
+            request: id,
+            change,
+        });
     }
 
     fn begin(
@@ -86,12 +113,21 @@ impl TagChanges {
         let tags = change.apply_to(ctx.table.own().info().tags());
         let meta = match ctx.config.encode_tags(&tags) {
             Ok(meta) => meta,
-            Err(costs) => return reply(ctx, id, Reply::Failed(CommandError::TagsTooLong(costs))),
+            Err(costs) => {
+                reply(ctx, id, Reply::Failed(CommandError::TagsTooLong(costs)));
+                return;
+            }
         };
         if !ctx.config.serf.tags_file {
-            return announce(ctx, swim, waits, id, meta);
+            announce(ctx, swim, waits, id, meta);
+            return;
         }
-        self.writing = Some((ctx.persist(Persist::Tags(tags)), id, meta));
+        let record = ctx.persist(Persist::Tags(tags));
+        self.writing = Some(Writing {
+            record,
+            request: id,
+            meta,
+        });
     }
 
     /// Handles the result of writing the tags file, then starts the next change. Returns `false` if
@@ -104,7 +140,9 @@ impl TagChanges {
         id: PersistId,
         result: &Result<(), PersistError>,
     ) -> bool {
-        let Some((_, request, meta)) = self.writing.take_if(|(writing, ..)| *writing == id) else {
+        let Some(Writing { request, meta, .. }) =
+            self.writing.take_if(|writing| writing.record == id)
+        else {
             return false;
         };
         match result {
@@ -115,10 +153,11 @@ impl TagChanges {
                 Reply::Failed(CommandError::NotKept(why.clone())),
             ),
         }
+        // A refused change starts no write, so continue until a write is pending.
         while self.writing.is_none()
-            && let Some((id, change)) = self.next.pop_front()
+            && let Some(next) = self.queue.pop_front()
         {
-            self.begin(ctx, swim, waits, id, change);
+            self.begin(ctx, swim, waits, next.request, next.change);
         }
         true
     }
@@ -127,17 +166,22 @@ impl TagChanges {
 /// Broadcasts the new tags. The reply is sent when the broadcast ends or times out.
 fn announce(ctx: &mut Ctx<'_>, swim: &mut Swim, waits: &mut Waits, id: RequestId, meta: Meta) {
     if ctx.table.own().identity.meta == meta {
-        return reply(ctx, id, Reply::TagsSet);
+        reply(ctx, id, Reply::TagsSet);
+        return;
     }
+    // Tags travel in an `alive` message, which would undo the leave.
     if swim.is_leaving() {
         set_own_meta(ctx, meta);
-        return reply(ctx, id, Reply::TagsSet);
+        reply(ctx, id, Reply::TagsSet);
+        return;
     }
-    let Some((number, waiter)) = waits.begin(ctx, id, Reply::TagsSet, Reply::TagsSet) else {
-        return reply(ctx, id, Reply::Failed(CommandError::Busy));
+    // The tags are set even if the broadcast is slow, so a timeout is a success too.
+    let Some(number) = waits.begin(ctx, id, Reply::TagsSet, Reply::TagsSet) else {
+        reply(ctx, id, Reply::Failed(CommandError::Busy));
+        return;
     };
-    swim.update(ctx, meta, waiter);
+    swim.update(ctx, meta, Waiter::Command(number));
     if !ctx.table.has_live_others() {
-        waits.end(ctx, number, false);
+        waits.complete(ctx, number);
     }
 }

@@ -1,4 +1,7 @@
 //! Commands that are answered when their broadcast ends: force-leaves and tag changes.
+//!
+//! Each command gets exactly one reply, from the end of the broadcast or from its timeout,
+//! whichever comes first.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,61 +10,71 @@ use crate::api::io::RequestId;
 use crate::base::limits;
 use crate::base::sorted::SortedMap;
 use crate::serf::reply;
-use crate::state::broadcasts::Waiter;
 use crate::state::ctx::Ctx;
 use crate::state::timer::Timer;
+use crate::state::timers::Timers;
 
 /// The commands that wait, by the number of their broadcast.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Waits {
     commands: SortedMap<u64, Wait>,
-    begun: u64,
+    last_number: u64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Wait {
     request: RequestId,
-    done: Reply,
-    late: Reply,
+    on_complete: Reply,
+    on_timeout: Reply,
 }
 
 impl Waits {
-    /// Registers a command that waits for its broadcast. The reply is `done` when the broadcast
-    /// ends, or `late` after `broadcast_timeout`. Returns `None` if [`limits::BROADCAST_WAITS_MAX`]
-    /// commands wait already.
+    /// Registers a command that waits for up to `broadcast_timeout`. Returns the number for the
+    /// broadcast's `Waiter::Command`, or `None` if too many commands are waiting.
     pub(super) fn begin(
         &mut self,
         ctx: &mut Ctx<'_>,
         request: RequestId,
-        done: Reply,
-        late: Reply,
-    ) -> Option<(u64, Waiter)> {
+        on_complete: Reply,
+        on_timeout: Reply,
+    ) -> Option<u64> {
         if self.commands.len() >= limits::BROADCAST_WAITS_MAX {
             return None;
         }
-        self.begun = self.begun.saturating_add(1);
-        let number = self.begun;
+        self.last_number = self.last_number.saturating_add(1);
+        let number = self.last_number;
         self.commands.insert(
             number,
             Wait {
                 request,
-                done,
-                late,
+                on_complete,
+                on_timeout,
             },
         );
         ctx.arm_in(
             Timer::BroadcastWait(number),
             ctx.config.serf.broadcast_timeout,
         );
-        Some((number, Waiter::Command(number)))
+        Some(number)
     }
 
-    /// Answers a command whose broadcast has ended, or has timed out if `late`.
-    pub(super) fn end(&mut self, ctx: &mut Ctx<'_>, number: u64, late: bool) {
-        let Some(wait) = self.commands.remove(&number) else {
-            return;
-        };
-        ctx.timers.disarm(Timer::BroadcastWait(number));
-        reply(ctx, wait.request, if late { wait.late } else { wait.done });
+    /// Answers a command whose broadcast has ended.
+    pub(super) fn complete(&mut self, ctx: &mut Ctx<'_>, number: u64) {
+        if let Some(wait) = self.remove(ctx.timers, number) {
+            reply(ctx, wait.request, wait.on_complete);
+        }
+    }
+
+    /// Answers a command whose broadcast takes too long. The broadcast itself continues.
+    pub(super) fn time_out(&mut self, ctx: &mut Ctx<'_>, number: u64) {
+        if let Some(wait) = self.remove(ctx.timers, number) {
+            reply(ctx, wait.request, wait.on_timeout);
+        }
+    }
+
+    fn remove(&mut self, timers: &mut Timers, number: u64) -> Option<Wait> {
+        let wait = self.commands.remove(&number)?;
+        timers.disarm(Timer::BroadcastWait(number));
+        Some(wait)
     }
 }

@@ -1,55 +1,52 @@
-//! Agents that may still run although they are no longer listed, because they have not announced
-//! their leave.
+//! Departures: agents that the cluster has written off, but that may still run because they never
+//! announced a leave. Serf does not contact them (U-45).
 //!
-//! During an outage, both sides may remove the members of the other side with `serf force-leave`.
-//! No other rule would contact these members after the outage. So their addresses are pinged from
-//! time to time, with the member's name, as long as they are listed as left. After an answer the
-//! sides exchange their state (`reconnect.rs`).
-//!
-//! Each side may also start replacements for the members of the other side, under their names. Then
-//! two complete clusters remain. So each node also pings the addresses from which names have moved,
-//! one per `reconnect_interval`. An answer is only logged. The clusters stay apart, because no vote
-//! could decide which of them should stop.
+//! - *Forced* members. During a partition, each side may remove the other side's members with `serf
+//!   force-leave`. Nothing else would contact them afterwards, so they are pinged by name while
+//!   they are listed as left. An answer starts a push/pull (`reconnect.rs`).
+//! - *Moved* members. Each side may also start replacements under the names of the other side's
+//!   members, which leaves two complete clusters. Each node pings one old address per
+//!   `reconnect_interval`. While the replacement is alive, an answer is only logged, because no
+//!   vote could decide which cluster should stop.
 //!
 //! Most of these agents are really gone, so the pings are rare.
 
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::base::limits;
-use crate::base::rng::Purpose;
+use crate::base::rng::{Purpose, Rng};
 use crate::base::sorted::{SortedMap, SortedSet};
+use crate::base::time::Time;
 use crate::base::types::{GossipAddr, Slot};
 use crate::serf::contacts::reconnect::witnesses;
-use crate::state::ctx::Ctx;
+use crate::state::members::Table;
 
-/// Average number of reconnect attempts between two pings to one address. With the defaults that is
-/// 9 s.
-const ATTEMPTS: usize = 3;
+/// Average number of reconnect ticks between two pings to a forced member, over the whole cluster.
+const TICKS_PER_PING: usize = 3;
 
 /// The members whose agents may still run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Departures {
     /// Members that others forced to leave.
     forced: SortedSet<Slot>,
-    /// Members that failed and came back elsewhere, with their last address before.
+    /// The old addresses of failed or forced members that came back elsewhere.
     moved: SortedMap<Slot, GossipAddr>,
 }
 
 impl Departures {
-    /// Adds a member that was forced to leave.
-    pub(super) fn add(&mut self, slot: Slot) {
+    pub(super) fn add_forced(&mut self, slot: Slot) {
         self.forced.insert(slot);
     }
 
-    /// Adds the address from which the name of a failed or removed member moves.
     pub(super) fn add_moved(&mut self, slot: Slot, from: GossipAddr) {
         self.moved.insert(slot, from);
     }
 
     /// Removes a member that came back or announced its leave. Returns `true` if it was there.
-    pub(super) fn remove(&mut self, slot: Slot) -> bool {
+    pub(super) fn remove_forced(&mut self, slot: Slot) -> bool {
         self.forced.remove(&slot)
     }
 
@@ -59,11 +56,10 @@ impl Departures {
         self.moved.remove(&slot);
     }
 
-    /// Forgets the former addresses of members whose status has not changed for
-    /// `tombstone_timeout`.
-    pub(super) fn expire(&mut self, ctx: &Ctx<'_>) {
-        let since = |slot| ctx.table.find(slot).map(|member| member.status_since);
-        let is_recent = |since| ctx.now.since(since) <= ctx.config.serf.tombstone_timeout;
+    /// Forgets the old addresses of members whose status has not changed for `timeout`.
+    pub(super) fn expire(&mut self, now: Time, table: &Table, timeout: Duration) {
+        let since = |slot| table.find(slot).map(|member| member.status_since);
+        let is_recent = |since| now.since(since) <= timeout;
         self.moved
             .retain(|&slot, _| since(slot).is_some_and(is_recent));
     }
@@ -77,40 +73,39 @@ impl Departures {
         self.forced.first().is_none() && self.moved.first_key_value().is_none()
     }
 
-    /// Returns `true` if the member was forced to leave.
-    pub(super) fn contains(&self, slot: Slot) -> bool {
+    pub(super) fn is_forced(&self, slot: Slot) -> bool {
         self.forced.contains(&slot)
     }
 
-    /// Draws the members to ping with one reconnect attempt, at most
-    /// [`limits::DEPARTED_PINGED_MAX`].
+    /// Draws the forced members to ping in this tick, at most [`limits::DEPARTED_PINGED_MAX`].
     ///
-    /// If there are fewer than live members, all members together ping each of them at every
-    /// [`ATTEMPTS`]th attempt, on average. Otherwise each node pings one or more at every attempt.
-    /// After a split, this applies to the smaller side.
-    pub(super) fn draw(&self, ctx: &mut Ctx<'_>) -> Vec<Slot> {
+    /// The live members that know the addresses share the work. If they outnumber the forced
+    /// members, they ping each about once per [`TICKS_PER_PING`] ticks in total. Otherwise, as on
+    /// the smaller side of a partition, every node pings at least one member in every tick.
+    pub(super) fn draw_forced(&self, table: &Table, rng: &mut Rng) -> Vec<Slot> {
         let departed = self.forced.iter().count();
         if departed == 0 {
             return Vec::new();
         }
-        let start = ctx.rng.index(Purpose::Reconnect, departed);
+        let start = rng.index(Purpose::Reconnect, departed);
         let first = self
             .forced
             .iter()
             .nth(start)
-            .and_then(|&slot| ctx.table.find(slot));
+            .and_then(|&slot| table.find(slot));
         let Some(since) = first.map(|member| member.status_since) else {
             return Vec::new();
         };
-        let alive = witnesses(ctx, since).max(1);
-        let rest = ctx.rng.ratio(
+        let pingers = witnesses(table, since).max(1);
+        let one_more = rng.ratio(
             Purpose::Reconnect,
-            (departed % alive) as u64,
-            alive.saturating_mul(ATTEMPTS) as u64,
+            (departed % pingers) as u64,
+            pingers.saturating_mul(TICKS_PER_PING) as u64,
         );
-        let count = (departed / alive)
-            .saturating_add(usize::from(rest))
+        let count = (departed / pingers)
+            .saturating_add(usize::from(one_more))
             .min(limits::DEPARTED_PINGED_MAX);
+        // Take consecutive members from `start`, wrapping around at the end.
         self.forced
             .iter()
             .chain(self.forced.iter())
@@ -120,17 +115,13 @@ impl Departures {
             .collect()
     }
 
-    /// Draws a member that has moved, with its former address.
-    pub(super) fn draw_moved(&self, ctx: &mut Ctx<'_>) -> Option<(Slot, GossipAddr)> {
-        let moved = self.moved.iter().len();
-        let place = if moved == 0 {
+    /// Draws a member that has moved, with its old address.
+    pub(super) fn draw_moved(&self, rng: &mut Rng) -> Option<(Slot, GossipAddr)> {
+        if self.moved.is_empty() {
             return None;
-        } else {
-            ctx.rng.index(Purpose::Reconnect, moved)
-        };
-        self.moved
-            .iter()
-            .nth(place)
-            .map(|(&slot, &addr)| (slot, addr))
+        }
+        let index = rng.index(Purpose::Reconnect, self.moved.len());
+        let (&slot, &addr) = self.moved.iter().nth(index)?;
+        Some((slot, addr))
     }
 }

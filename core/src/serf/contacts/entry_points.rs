@@ -1,14 +1,13 @@
-//! Entry points: the addresses at which the joins of an operator have found a member.
+//! Entry points: the addresses at which join commands have found a member.
 //!
-//! The first agent of a cluster is often replaced by one with another name and without any state,
-//! for example when a container is created again. Nobody would find it, because pings to a failed
-//! member name that member. So while a member at an entry point is listed as failed, the address is
-//! also contacted without a name, like the targets of retry-join (U-113).
+//! The first agent of a cluster is often replaced by an agent with a new name and no state, for
+//! example when a container is recreated. The new agent ignores pings that name the failed member.
+//! So while the member at an entry point is listed as failed, its address is also contacted without
+//! a name, like a seed (U-113).
 //!
-//! An entry point lasts no longer than its member. It is forgotten when the member leaves, is
-//! forced to leave or is forgotten. A cluster that was split on purpose therefore stays split. A
-//! restart forgets all entry points, because the join may have been meant for that run only, and
-//! the targets of the configuration are joined again.
+//! An entry point is removed when its member leaves, is forced to leave or is forgotten, so a
+//! cluster that was split on purpose stays split. Entry points do not survive a restart: the join
+//! may have been meant for that process only, and configured targets are joined again anyway.
 
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -22,7 +21,7 @@ use crate::base::sorted::SortedMap;
 use crate::base::time::Time;
 use crate::base::types::{Addr, GossipAddr};
 use crate::state::ctx::Ctx;
-use crate::state::members::Member;
+use crate::state::members::{Member, Table};
 
 /// The entry points, each with the time of its last join.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -57,20 +56,26 @@ impl EntryPoints {
         self.0.contains_key(&addr)
     }
 
-    /// Removes the address of a member that has left or was forgotten, as `status` says, unless it
-    /// belongs to another member by now. Returns `true` if it was removed.
-    pub(super) fn release(&mut self, ctx: &Ctx<'_>, addr: GossipAddr, status: Status) -> bool {
-        // The operator may have moved the agent that left to another cluster, so a failed member
-        // there does not count.
-        let keeps = |member: &Member| match member.status {
+    /// Removes the address of a member whose new `status` is `Left` or `None`, unless another
+    /// member uses the address. Returns `true` if an entry point was removed.
+    pub(super) fn release(&mut self, table: &Table, addr: GossipAddr, status: Status) -> bool {
+        if !self.contains(Addr::from(addr)) {
+            return false;
+        }
+        let needs_entry_point = |member: &Member| match member.status {
             Status::Alive | Status::Leaving => true,
+            // An agent that left may have joined another cluster. Its address must not be contacted
+            // for the sake of a member that failed there earlier.
             Status::Failed => status == Status::None,
             Status::Left | Status::None => false,
         };
-        let is_there = |member: &Member| member.identity.addr.is_same(addr) && keeps(member);
-        self.contains(Addr::from(addr))
-            && !ctx.table.entries().any(|(_, member)| is_there(member))
-            && self.0.remove(&Addr::from(addr)).is_some()
+        let is_in_use = table
+            .entries()
+            .any(|(_, member)| member.identity.addr.is_same(addr) && needs_entry_point(member));
+        if is_in_use {
+            return false;
+        }
+        self.0.remove(&Addr::from(addr)).is_some()
     }
 
     /// Returns the entry points of these failed members, each once.

@@ -1,9 +1,16 @@
-//! Former members: those in the snapshot, and those that were forgotten after a long absence.
+//! Former members: members from the snapshot that have not been seen since the restart, and failed
+//! members that were reaped. A member is removed from this list when it comes back or is pruned.
 //!
-//! After a restart they are contacted one by one until one responds (protocol.md 2.13, U-49). An
-//! address without a host costs several seconds, and an attacker may have invented thousands of
-//! members, so all of them are also pinged, many at a time. Later they are pinged from time to time
-//! (`reconnect.rs`).
+//! A restarted node looks for them in two ways at once (protocol.md 2.13):
+//! - A *round* tries a push/pull with one member after the other, until one succeeds or another
+//!   member is live. A failed round is repeated with exponential backoff.
+//! - A *scan* pings all members in name order, one batch per tick of `reconnect.rs`. Rounds alone
+//!   can be too slow: an unreachable address costs seconds, and thousands of members may be forged.
+//!
+//! Afterwards `reconnect.rs` keeps pinging former members at random.
+//!
+//! Serf makes a single round, without failed members, so a node that starts during an outage stays
+//! alone (U-49).
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -14,63 +21,93 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::command::ExchangeError;
+use crate::api::config::Config;
 use crate::api::log::Log;
 use crate::base::limits;
 use crate::base::rng::Purpose;
 use crate::base::sorted::SortedMap;
 use crate::base::types::{GossipAddr, Name};
 use crate::formats::snapshot::{Notice, Parsed};
-use crate::serf::contacts::join::jitter;
+use crate::serf::contacts::retry_join::jitter;
 use crate::state::ctx::Ctx;
+use crate::state::members::Table;
 use crate::state::timer::Timer;
 use crate::swim::{ExchangeKind, Swim};
 
-/// Number of times that the delay between rounds doubles: 30 s, then 1, 2, 4 and 8 minutes, with
-/// the default `reconnect_interval`.
+/// Number of times that the delay between rounds doubles, starting from `reconnect_interval`.
 const DOUBLINGS_MAX: u32 = 4;
 /// First delay between rounds if `reconnect_interval` is 0.
-const INTERVAL: Duration = Duration::from_secs(30);
+const FALLBACK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Former members of the cluster. Those that left or were pruned are not included.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct FormerMembers {
     /// Indexed by name, because thousands of members may be forgotten at one time.
     peers: SortedMap<Name, Peer>,
-    /// Members to contact in this round. `trying` is the one being contacted.
-    round: VecDeque<(Name, GossipAddr)>,
-    trying: Option<(Name, GossipAddr)>,
-    rounds: u32,
-    /// The last member that was pinged in alphabetical order, or `None` after the last one.
-    called: Option<Name>,
+    /// The members that this round has not tried yet.
+    round: VecDeque<Candidate>,
+    /// The member with which a push/pull is in progress.
+    trying: Option<Candidate>,
+    failed_rounds: u32,
+    /// The scan continues after this name. Empty at the start of a scan, and `None` between scans.
+    scan_cursor: Option<Name>,
     /// Set if the snapshot listed a live member, even only this node. The outcome is then logged
     /// even if no member can be contacted.
-    named: bool,
-    notices: (Vec<Notice>, u64),
+    had_live_member: bool,
+    /// Problems in the snapshot file, until they are logged.
+    notices: Vec<Notice>,
+    /// Number of further problems that the parser did not keep.
+    notices_dropped: u64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Peer {
-    addr: GossipAddr,
-    /// Set if the member was alive according to the last information about it.
-    alive: bool,
+pub(in crate::serf) struct Peer {
+    pub(in crate::serf) addr: GossipAddr,
+    /// Set if the member was last known as alive, rather than failed.
+    pub(in crate::serf) was_alive: bool,
+}
+
+/// A former member that a round or scan has selected.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Candidate {
+    pub(super) name: Name,
+    pub(super) addr: GossipAddr,
+}
+
+impl Candidate {
+    fn new(name: &Name, peer: &Peer) -> Self {
+        Self {
+            name: name.clone(),
+            addr: peer.addr,
+        }
+    }
 }
 
 impl FormerMembers {
     /// Loads the members of the snapshot, except this node.
-    pub(super) fn new(ctx: &Ctx<'_>, parsed: &Parsed) -> Self {
+    pub(super) fn new(config: &Config, parsed: &Parsed) -> Self {
         let alive = parsed.book.alive().map(|peer| (peer, true));
         let failed = parsed.book.failed().map(|peer| (peer, false));
         Self {
             peers: failed
                 .chain(alive)
                 .filter(|((name, addr), _)| {
-                    **name != ctx.config.name && !addr.is_same(ctx.config.advertise)
+                    **name != config.name && !addr.is_same(config.advertise)
                 })
-                .map(|((name, addr), alive)| (name.clone(), Peer { addr: *addr, alive }))
+                .map(|((name, addr), was_alive)| {
+                    (
+                        name.clone(),
+                        Peer {
+                            addr: *addr,
+                            was_alive,
+                        },
+                    )
+                })
                 .collect(),
-            called: Some(Name::from("")),
-            named: parsed.book.alive().len() > 0,
-            notices: (parsed.notices.clone(), parsed.notices_dropped),
+            scan_cursor: Some(Name::from("")),
+            had_live_member: parsed.book.alive().len() > 0,
+            notices: parsed.notices.clone(),
+            notices_dropped: parsed.notices_dropped,
             ..Self::default()
         }
     }
@@ -81,27 +118,29 @@ impl FormerMembers {
         let peers = former.into_iter();
         Self {
             peers: peers
-                .map(|(name, addr, alive)| (name, Peer { addr, alive }))
+                .map(|(name, addr, was_alive)| (name, Peer { addr, was_alive }))
                 .collect(),
             ..Self::default()
         }
     }
 
-    /// Returns the next members to ping. After a restart all are pinged once, and again as long as
-    /// this node is alone.
-    pub(super) fn next_called(&mut self, ctx: &Ctx<'_>) -> Vec<(Name, GossipAddr)> {
-        if self.called.is_none() && !ctx.table.has_live_others() {
-            self.called = Some(Name::from(""));
+    /// Returns the next members to ping. The scan after a restart always runs to its end, and
+    /// further scans start only while this node is alone.
+    pub(super) fn next_scan_batch(&mut self, table: &Table) -> Vec<Candidate> {
+        if self.scan_cursor.is_none() && !table.has_live_others() {
+            self.scan_cursor = Some(Name::from(""));
         }
-        let Some(last) = self.called.take() else {
+        let Some(last) = self.scan_cursor.take() else {
             return Vec::new();
         };
         let next = self
             .peers
             .range((Bound::Excluded(last), Bound::Unbounded))
             .take(limits::FORMER_PINGED_MAX);
-        let next: Vec<_> = next.map(|(name, peer)| (name.clone(), peer.addr)).collect();
-        self.called = next.last().map(|(name, _)| name.clone());
+        let next: Vec<_> = next
+            .map(|(name, peer)| Candidate::new(name, peer))
+            .collect();
+        self.scan_cursor = next.last().map(|last| last.name.clone());
         next
     }
 
@@ -109,7 +148,13 @@ impl FormerMembers {
     pub(super) fn remember(&mut self, name: &Name, addr: GossipAddr) -> bool {
         let fits = self.peers.len() < limits::SNAPSHOT_FAILED_MAX;
         if fits {
-            self.peers.insert(name.clone(), Peer { addr, alive: false });
+            self.peers.insert(
+                name.clone(),
+                Peer {
+                    addr,
+                    was_alive: false,
+                },
+            );
         }
         fits
     }
@@ -124,8 +169,8 @@ impl FormerMembers {
     }
 
     /// Returns `true` if the snapshot listed a live member, even only this node.
-    pub(super) const fn is_named(&self) -> bool {
-        self.named
+    pub(super) const fn had_live_member(&self) -> bool {
+        self.had_live_member
     }
 
     pub(super) fn len(&self) -> usize {
@@ -136,17 +181,15 @@ impl FormerMembers {
         self.peers.contains_key(name)
     }
 
-    /// Returns name and address of each member, and whether it was alive according to the last
-    /// information about it.
-    pub(in crate::serf) fn all(&self) -> impl Iterator<Item = (&Name, GossipAddr, bool)> {
-        self.peers
-            .iter()
-            .map(|(name, peer)| (name, peer.addr, peer.alive))
+    /// Returns the members in name order.
+    pub(in crate::serf) fn all(&self) -> impl Iterator<Item = (&Name, &Peer)> {
+        self.peers.iter()
     }
 
     /// Logs the problems found in the snapshot file.
     pub(crate) fn log_notices(&mut self, ctx: &mut Ctx<'_>) {
-        let (notices, more) = core::mem::take(&mut self.notices);
+        let notices = core::mem::take(&mut self.notices);
+        let more = core::mem::take(&mut self.notices_dropped);
         for notice in notices {
             ctx.log(Log::Snapshot(notice));
         }
@@ -161,30 +204,38 @@ impl FormerMembers {
             return;
         }
         let (mut alive, mut failed): (Vec<_>, Vec<_>) =
-            self.all().partition(|&(_, _, alive)| alive);
+            self.all().partition(|(_, peer)| peer.was_alive);
         ctx.rng.shuffle(Purpose::SnapshotOrder, &mut alive);
         ctx.rng.shuffle(Purpose::SnapshotOrder, &mut failed);
         self.round = alive
             .into_iter()
             .chain(failed)
-            .map(|(name, addr, _)| (name.clone(), addr))
+            .map(|(name, peer)| Candidate::new(name, peer))
             .collect();
         self.try_next_peer(ctx, swim);
     }
 
     fn try_next_peer(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
         self.trying = self.round.pop_front();
-        if let Some((name, addr)) = self.trying.clone() {
+        if let Some(Candidate { name, addr }) = self.trying.clone() {
             ctx.log(Log::SnapshotPeer(name, addr.socket_addr()));
-            return swim
-                .streams()
+            swim.streams()
                 .contact(ctx, ExchangeKind::Snapshot, addr.socket_addr());
+        } else {
+            self.schedule_next_round(ctx);
         }
+    }
+
+    fn schedule_next_round(&mut self, ctx: &mut Ctx<'_>) {
         let base = ctx.config.serf.reconnect_interval;
-        let base = if base.is_zero() { INTERVAL } else { base };
-        let wait = base.saturating_mul(1 << self.rounds.min(DOUBLINGS_MAX));
-        let wait = wait.saturating_add(jitter(ctx, wait / 2));
-        self.rounds = self.rounds.saturating_add(1);
+        let base = if base.is_zero() {
+            FALLBACK_INTERVAL
+        } else {
+            base
+        };
+        let wait = base.saturating_mul(1 << self.failed_rounds.min(DOUBLINGS_MAX));
+        let wait = wait.saturating_add(jitter(ctx.rng, wait / 2));
+        self.failed_rounds = self.failed_rounds.saturating_add(1);
         ctx.log(Log::SnapshotRejoinFailed(Some(wait)));
         ctx.arm_in(Timer::SnapshotJoin, wait);
     }
@@ -197,7 +248,7 @@ impl FormerMembers {
         to: SocketAddr,
         result: &Result<(), ExchangeError>,
     ) {
-        let Some((name, _)) = self.trying.take() else {
+        let Some(Candidate { name, .. }) = self.trying.take() else {
             return;
         };
         match result {

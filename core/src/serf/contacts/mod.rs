@@ -1,5 +1,22 @@
-//! The addresses to contact next: the targets of joins, and agents that may still run although no
-//! live member has their address.
+//! Finds the cluster, and finds it again after a restart or a partition.
+//!
+//! SWIM soon stops talking to dead members, so it cannot heal a long partition. This module
+//! remembers addresses at which the rest of the cluster may be, and contacts them. An address is
+//! *absent* while no live member has it.
+//!
+//! | Addresses | Kept in | Contacted by |
+//! |---|---|---|
+//! | Targets of a join command | `join.rs` | `join.rs` |
+//! | *Seeds*: the retry-join targets | `seeds.rs` | `retry_join.rs`, `reconnect.rs` |
+//! | *Entry points*: where a join command found a member | `entry_points.rs` | `reconnect.rs` |
+//! | Failed members | the member table | `reconnect.rs` |
+//! | *Former members*: from the snapshot, or reaped | `former.rs` | `former.rs`, `reconnect.rs` |
+//! | *Departures*: members that were forced out or moved | `departures.rs` | `reconnect.rs` |
+//!
+//! Serf keeps trying only failed members, so two parts of a cluster that have forgotten each other
+//! stay apart (U-45). A member that announced its leave or was pruned is not pinged here either.
+//!
+//! This file keeps the lists up to date as members come and go.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,6 +25,7 @@ use crate::api::log::Log;
 use crate::base::types::{GossipAddr, Name, Slot};
 use crate::formats::snapshot::Parsed;
 use crate::state::ctx::Ctx;
+use crate::state::members::Table;
 use crate::state::timer::Timer;
 use crate::swim::Swim;
 
@@ -16,6 +34,7 @@ mod entry_points;
 pub(super) mod former;
 mod join;
 mod reconnect;
+mod retry_join;
 mod seeds;
 
 use departures::Departures;
@@ -30,7 +49,6 @@ use reconnect::Reconnects;
 pub(crate) struct Contacts {
     joins: Joins,
     entry_points: EntryPoints,
-    /// Agents that may still run although they are not listed.
     departures: Departures,
     former: FormerMembers,
     reconnects: Reconnects,
@@ -50,7 +68,7 @@ impl Contacts {
             entry_points: EntryPoints::default(),
             departures: Departures::default(),
             former: snapshot
-                .map(|parsed| FormerMembers::new(ctx, parsed))
+                .map(|parsed| FormerMembers::new(ctx.config, parsed))
                 .unwrap_or_default(),
             reconnects: Reconnects::new(ctx),
         }
@@ -65,26 +83,29 @@ impl Contacts {
         if !self.former.is_empty() {
             self.former.begin_round(ctx, swim);
             self.arm_reconnect(ctx);
-        } else if self.former.is_named() {
+        } else if self.former.had_live_member() {
             ctx.log(Log::SnapshotRejoinFailed(None));
         }
     }
 
-    /// Stops all joins to come, because this node leaves.
+    /// Cancels the scheduled automatic joins when this node leaves.
     pub(super) fn pause(ctx: &mut Ctx<'_>) {
         ctx.timers.disarm(Timer::RetryJoin);
         ctx.timers.disarm(Timer::SnapshotJoin);
     }
 
-    /// Handles a member that joined or came back. Returns `true` if its agent was believed to run
-    /// without being listed.
+    /// Handles a member that joined or came back. Returns `true` if it was a former member or had
+    /// been forced to leave.
     pub(super) fn on_arrival(&mut self, slot: Slot, name: &Name) -> bool {
-        self.departures.remove(slot) | self.former.forget(name)
+        let was_forced = self.departures.remove_forced(slot);
+        let was_former = self.former.forget(name);
+        was_forced || was_former
     }
 
-    /// Handles a member that comes back at another address than `from`.
+    /// Handles a member that comes back at a new address. `from` is the old address.
     pub(super) fn on_moved(&mut self, ctx: &mut Ctx<'_>, slot: Slot, from: GossipAddr) {
-        if ctx.table.failed().contains(&slot) || self.departures.contains(slot) {
+        // The agent at the old address never announced a leave, so it may still run.
+        if ctx.table.failed().contains(&slot) || self.departures.is_forced(slot) {
             self.departures.add_moved(slot, from);
             self.arm_reconnect(ctx);
         }
@@ -92,19 +113,19 @@ impl Contacts {
 
     /// Handles a member that others forced to leave.
     pub(super) fn on_forced_leave(&mut self, ctx: &mut Ctx<'_>, slot: Slot) {
-        self.departures.add(slot);
+        self.departures.add_forced(slot);
         self.arm_reconnect(ctx);
     }
 
-    /// Returns `true` if the member has left without announcing that.
+    /// Returns `true` if the member was forced to leave.
     pub(super) fn is_forced(&self, slot: Slot) -> bool {
-        self.departures.contains(slot)
+        self.departures.is_forced(slot)
     }
 
-    /// Handles a leave that the member may have announced. If it has not, the members that applied
-    /// the leave first still ping it.
+    /// Stops pinging a member whose leave came from a push/pull, because the member may have
+    /// announced it. If the leave was forced, the nodes that got the original intent keep pinging.
     pub(super) fn on_reported_leave(&mut self, slot: Slot) {
-        self.departures.remove(slot);
+        self.departures.remove_forced(slot);
     }
 
     /// Handles the prune of a member that this node does not list. Returns `true` if it was a
@@ -113,8 +134,8 @@ impl Contacts {
         self.former.forget(name)
     }
 
-    /// Forgets a member. With `may_return` it becomes a former member if there is room. Returns
-    /// `true` if it is one.
+    /// Handles a member that is reaped or pruned. Returns `true` if it is kept as a former member,
+    /// which requires `may_return` and room in that list.
     pub(super) fn forget(
         &mut self,
         slot: Slot,
@@ -130,16 +151,17 @@ impl Contacts {
         is_kept
     }
 
-    /// Handles a member that has left or was forgotten, as `status` says.
-    pub(super) fn release(&mut self, ctx: &Ctx<'_>, addr: GossipAddr, status: Status) {
-        if self.entry_points.release(ctx, addr, status) {
+    /// Drops the entry point of a member whose new `status` is `Left` or `None`.
+    pub(super) fn release(&mut self, table: &Table, addr: GossipAddr, status: Status) {
+        if self.entry_points.release(table, addr, status) {
             self.reconnects.forget(addr);
         }
     }
 
-    /// Forgets the former addresses of members that have moved long ago.
+    /// Forgets the old addresses of members that moved long ago.
     pub(super) fn expire(&mut self, ctx: &Ctx<'_>) {
-        self.departures.expire(ctx);
+        self.departures
+            .expire(ctx.now, ctx.table, ctx.config.serf.tombstone_timeout);
     }
 
     /// Returns the members that have moved.
@@ -150,26 +172,31 @@ impl Contacts {
 
 #[cfg(feature = "record")]
 impl Contacts {
-    /// Returns whether a retry-join has succeeded, and the former members.
-    pub(super) fn save(&self) -> (bool, alloc::vec::Vec<(Name, GossipAddr, bool)>) {
-        let former = self.former.all();
-        let former = former.map(|(name, addr, alive)| (name.clone(), addr, alive));
-        (self.joins.has_joined(), former.collect())
+    /// Returns `true` once a retry-join has succeeded.
+    pub(super) const fn has_joined(&self) -> bool {
+        self.joins.has_joined
     }
 
-    /// Returns the option `bind_port`.
+    /// Returns the former members in the format of the stable checkpoint.
+    pub(super) fn save_former(&self) -> alloc::vec::Vec<(Name, GossipAddr, bool)> {
+        self.former
+            .all()
+            .map(|(name, peer)| (name.clone(), peer.addr, peer.was_alive))
+            .collect()
+    }
+
     pub(super) const fn bind_port(&self) -> Option<u16> {
         self.joins.bind_port
     }
 
-    /// Loads the result of [`Self::save`], and starts to look for the members that are missing.
+    /// Continues after an upgrade, and starts to look for the members that are missing.
     pub(super) fn load(
         &mut self,
         ctx: &mut Ctx<'_>,
         has_joined: bool,
         former: alloc::vec::Vec<(Name, GossipAddr, bool)>,
     ) {
-        self.joins.resume(has_joined);
+        self.joins.has_joined = has_joined;
         self.former = FormerMembers::resumed(former);
         if !self.former.is_empty() {
             ctx.arm(Timer::SnapshotJoin, ctx.now);

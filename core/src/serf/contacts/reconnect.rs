@@ -1,19 +1,25 @@
-//! Reconnecting: contacts addresses that probably belong to this cluster although no live member
-//! has them.
+//! Reconnecting (protocol.md 2.5): heals partitions by contacting *absent* addresses, which
+//! probably belong to this cluster although no live member has them.
 //!
-//! The halves of a partitioned cluster stay apart unless one of them reconnects. Each node
-//! therefore pings absent addresses, once per [`ping_interval`] with probability `absent /
-//! alive`. Here `alive` counts only live members that know the address. The cluster thus tries each
-//! about once per interval, or less often if there are more than live members. A response is
-//! followed by a push/pull.
+//! A timer ticks [`TICKS_PER_INTERVAL`] times per `reconnect_interval`. In each tick, a node pings
+//! - at most one random failed member, former member, seed or entry point,
+//! - the next batch of the scan of former members (`former.rs`), and
+//! - its share of the departures (`departures.rs`).
 //!
-//! Every tenth ping uses a stream, because a network may lose all datagrams. Upstream starts a
-//! push/pull without a ping. That merges two clusters if a host of the first gets the address of a
-//! failed member of the second. A ping here names the member, so no other agent responds to it.
-//! Join targets have no known name, so every tenth try contacts them without a ping. They include
-//! the address of a failed member through which an operator has joined this node ([`EntryPoints`]).
+//! Rules:
+//! - The nodes share the random pings, so the whole cluster tries each address about once per tick,
+//!   whatever its size. Entry points are the exception, see [`Contacts::draw_absent`].
+//! - One tick per interval uses streams, except for the scan, because a network may drop all
+//!   datagrams.
+//! - A ping to a member carries the member's name, so no other agent answers. Seeds and entry
+//!   points, together called *join targets*, have no known name. In a stream tick they get a
+//!   push/pull without a ping, unless this node still awaits its first join.
+//! - Only the first answer of a tick can start a push/pull. Its sender probably knows the other
+//!   members, and a push/pull with each would overload a large cluster that restarts.
+//! - A node that is leaving or has left contacts nobody.
 //!
-//! [`EntryPoints`]: crate::serf::contacts::entry_points::EntryPoints
+//! Serf starts a push/pull with a failed member's address without a ping. That merges two clusters
+//! if a host of one gets the address of a failed member of the other (U-113).
 
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -22,6 +28,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::command::ExchangeError;
+use crate::api::config::Config;
 use crate::api::event::Status;
 use crate::api::io::StreamError;
 use crate::api::log::Log;
@@ -36,8 +43,8 @@ use crate::state::reminders::Reminders;
 use crate::state::timer::Timer;
 use crate::swim::{ExchangeKind, Swim, phase};
 
-/// Number of pings per `reconnect_interval`. The default of 30 s gives one ping every 3 s.
-const PINGS_PER_INTERVAL: u32 = 10;
+/// Number of timer ticks per `reconnect_interval`.
+const TICKS_PER_INTERVAL: u32 = 10;
 
 /// The state of this node's attempts to reach absent addresses.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -45,33 +52,33 @@ pub(super) struct Reconnects {
     /// Timer phase, random for each node. Otherwise all nodes that saw the same failure would ping
     /// at the same moment.
     phase: Time,
-    /// Counts the tries; each [`PINGS_PER_INTERVAL`]-th uses a stream.
-    tries: u32,
-    /// The addresses that were pinged last, and whether that was logged.
-    pinged: Vec<(Absent, bool)>,
+    /// Counts ticks from a random start. Multiples of [`TICKS_PER_INTERVAL`] use streams.
+    ticks: u32,
+    /// The pings of the current tick. The first answer clears them.
+    pinged: Vec<Pinged>,
     /// When this node last contacted an agent because that agent had pinged it.
     called_back: Option<Time>,
     /// Join targets that respond although no member advertises their address, such as load
     /// balancers. They get no datagram pings, because each response would start a push/pull.
     aliases: SortedSet<Addr>,
-    /// Join targets that accepted the connection and then refused the exchange. Each is logged
-    /// once.
-    refused: SortedSet<Addr>,
-    /// Failed members at whose address another agent may run.
+    /// Join targets that accepted the connection and then rejected the push/pull. They get no
+    /// datagram pings either, and each is logged once.
+    rejected: SortedSet<Addr>,
+    /// Limits the warnings that another agent may have taken a failed member's address.
     replaced: Reminders<Name, ()>,
-    /// Members whose name a second agent still uses, at the address from which it has moved.
+    /// Limits the warnings that a second agent still uses a member's name at its old address.
     duplicates: Reminders<Name, ()>,
 }
 
 impl Reconnects {
     pub(super) fn new(ctx: &mut Ctx<'_>) -> Self {
-        let interval = ping_interval(ctx);
-        let tries = ctx
+        let interval = tick_interval(ctx.config);
+        let ticks = ctx
             .rng
-            .index(Purpose::Reconnect, PINGS_PER_INTERVAL as usize);
+            .index(Purpose::Reconnect, TICKS_PER_INTERVAL as usize);
         Self {
             phase: phase(ctx.rng, interval, ctx.now),
-            tries: tries as u32,
+            ticks: ticks as u32,
             ..Self::default()
         }
     }
@@ -79,7 +86,7 @@ impl Reconnects {
     /// Forgets how a join target responded.
     pub(super) fn forget(&mut self, addr: GossipAddr) {
         self.aliases.remove(&Addr::from(addr));
-        self.refused.remove(&Addr::from(addr));
+        self.rejected.remove(&Addr::from(addr));
     }
 }
 
@@ -99,13 +106,36 @@ impl Absent {
         }
     }
 
-    fn log(&self, ctx: &mut Ctx<'_>, refused: &SortedSet<Addr>) {
+    const fn is_join_target(&self) -> bool {
+        self.name.is_none()
+    }
+
+    fn ping(&self, ctx: &mut Ctx<'_>, swim: &mut Swim, via: Via) {
+        swim.shared
+            .ping_absent(ctx, self.name.as_ref(), self.addr.0, via == Via::Stream);
+    }
+
+    fn log(&self, ctx: &mut Ctx<'_>, rejected: &SortedSet<Addr>) {
         match &self.name {
             Some(name) => ctx.log(Log::Reconnect(name.clone(), self.addr.0)),
-            None if !refused.contains(&self.addr) => ctx.log(Log::ReconnectTarget(self.addr.0)),
+            None if !rejected.contains(&self.addr) => ctx.log(Log::ReconnectTarget(self.addr.0)),
             None => (),
         }
     }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Pinged {
+    absent: Absent,
+    /// Set if the attempt was logged when it began. Other pings are logged only if answered.
+    is_logged: bool,
+}
+
+/// How a ping travels.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Via {
+    Datagram,
+    Stream,
 }
 
 /// Why an address counts as absent.
@@ -113,24 +143,25 @@ impl Absent {
 enum Kind {
     Failed,
     Former,
-    Target,
+    Seed,
     EntryPoint,
 }
 
 impl Contacts {
-    /// Arms the timer for the next try if there is an absent address.
+    /// Arms the timer for the next tick if there is an absent address.
     pub(in crate::serf) fn arm_reconnect(&self, ctx: &mut Ctx<'_>) {
-        let interval = ping_interval(ctx);
+        let interval = tick_interval(ctx.config);
         if interval.is_zero() || !ctx.is_member() || ctx.timers.is_armed(Timer::Reconnect) {
             return;
         }
-        let is_idle =
-            ctx.table.failed().is_empty() && self.departures.is_empty() && self.former.is_empty();
-        if !is_idle
+        // `absent_targets` comes last, because it scans the member table.
+        let has_absent = !ctx.table.failed().is_empty()
+            || !self.departures.is_empty()
+            || !self.former.is_empty()
             || !self
                 .absent_targets(ctx.table, ctx.config.advertise)
-                .is_empty()
-        {
+                .is_empty();
+        if has_absent {
             ctx.arm(
                 Timer::Reconnect,
                 ctx.now.next_on_grid(self.reconnects.phase, interval),
@@ -138,132 +169,163 @@ impl Contacts {
         }
     }
 
+    /// Runs one tick.
     pub(in crate::serf) fn on_reconnect(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
-        if !ctx.is_member() || (self.awaits_join(ctx) && !self.retries_join(ctx)) {
+        if !ctx.is_member() {
+            return;
+        }
+        // Before the first join, an answer only brings the next attempt forward. Without a next
+        // attempt, pings are useless.
+        if self.awaits_first_join(ctx.table) && !self.is_join_pending(ctx.timers) {
             return;
         }
         self.reconnects.pinged.clear();
         swim.shared.pings.forget_absent();
-        self.reconnects.tries = self.reconnects.tries.wrapping_add(1);
-        let by_stream = self.reconnects.tries.is_multiple_of(PINGS_PER_INTERVAL);
-        match self.draw_absent(ctx, by_stream) {
-            Some(absent) => {
-                let Addr(to) = absent.addr;
-                if by_stream {
-                    absent.log(ctx, &self.reconnects.refused);
-                }
-                if by_stream && absent.name.is_none() && !self.awaits_join(ctx) {
-                    swim.streams().contact(ctx, ExchangeKind::Reconnect, to);
-                } else {
-                    self.ping_absent(ctx, swim, absent, by_stream);
-                }
+        self.reconnects.ticks = self.reconnects.ticks.wrapping_add(1);
+        let via = if self.reconnects.ticks.is_multiple_of(TICKS_PER_INTERVAL) {
+            Via::Stream
+        } else {
+            Via::Datagram
+        };
+        self.contact_random(ctx, swim, via);
+        self.scan_former(ctx, swim);
+        self.ping_departed(ctx, swim, via);
+        self.arm_reconnect(ctx);
+    }
+
+    /// Contacts one random absent address, if it is this node's turn.
+    fn contact_random(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, via: Via) {
+        // Only stream ticks are logged, which gives one line per `reconnect_interval`.
+        let is_logged = via == Via::Stream;
+        let Some(absent) = self.draw_absent(ctx, via) else {
+            if is_logged {
+                ctx.log(Log::ReconnectThrottled);
             }
-            None if by_stream => ctx.log(Log::ReconnectThrottled),
-            None => (),
+            return;
+        };
+        if is_logged {
+            absent.log(ctx, &self.reconnects.rejected);
         }
-        for (name, addr) in self.former.next_called(ctx) {
-            let absent = Absent::new(Some(&name), addr);
+        if via == Via::Stream && absent.is_join_target() && !self.awaits_first_join(ctx.table) {
+            swim.streams()
+                .contact(ctx, ExchangeKind::Reconnect, absent.addr.0);
+        } else {
+            absent.ping(ctx, swim, via);
+            self.reconnects.pinged.push(Pinged { absent, is_logged });
+        }
+    }
+
+    /// Pings the next batch of former members.
+    fn scan_former(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
+        for former in self.former.next_scan_batch(ctx.table) {
+            let absent = Absent::new(Some(&former.name), former.addr);
+            // `contact_random` may have drawn the same member.
             if self
                 .reconnects
                 .pinged
                 .iter()
-                .all(|(pinged, _)| *pinged != absent)
+                .all(|pinged| pinged.absent != absent)
             {
-                self.ping_absent(ctx, swim, absent, false);
+                self.ping_unlogged(ctx, swim, absent, Via::Datagram);
             }
         }
-        self.ping_departed(ctx, swim, by_stream);
-        self.arm_reconnect(ctx);
     }
 
-    /// Pings members that others forced to leave, and with `by_stream` also a former address. These
-    /// pings use a stream, because a firewall may pass only TCP since the outage.
-    fn ping_departed(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, by_stream: bool) {
-        let forced = self.departures.draw(ctx).into_iter();
+    /// Pings members that were forced to leave. A stream tick also pings the old address of one
+    /// member that has moved.
+    fn ping_departed(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, via: Via) {
+        let forced = self.departures.draw_forced(ctx.table, ctx.rng).into_iter();
         let forced = forced.filter_map(|slot| Some((slot, ctx.table.find(slot)?.identity.addr)));
         let mut departed: Vec<(Slot, GossipAddr)> = forced.collect();
-        if by_stream {
-            departed.extend(self.departures.draw_moved(ctx));
+        if via == Via::Stream {
+            departed.extend(self.departures.draw_moved(ctx.rng));
         }
         for (slot, addr) in departed {
             if let Some(member) = ctx.table.find(slot)
-                && !is_live(ctx, Addr::from(addr))
+                && !is_live(ctx.table, Addr::from(addr))
             {
                 let absent = Absent::new(Some(member.name()), addr);
-                swim.shared
-                    .ping_absent(ctx, absent.name.as_ref(), absent.addr.0, by_stream);
-                self.reconnects.pinged.push((absent, false));
+                self.ping_unlogged(ctx, swim, absent, via);
             }
         }
     }
 
-    fn ping_absent(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, absent: Absent, by_stream: bool) {
-        swim.shared
-            .ping_absent(ctx, absent.name.as_ref(), absent.addr.0, by_stream);
-        self.reconnects.pinged.push((absent, by_stream));
+    fn ping_unlogged(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, absent: Absent, via: Via) {
+        absent.ping(ctx, swim, via);
+        self.reconnects.pinged.push(Pinged {
+            absent,
+            is_logged: false,
+        });
     }
 
-    /// Draws an absent address, or returns `None` if it is another member's turn. Each kind gets an
-    /// equal share, so that thousands of forgotten members do not delay the others. Each address of
-    /// a kind is drawn with probability `1 / alive`, or less if there are too many. For entry
-    /// points it is `1 / sqrt(alive)`, because only one member or all of them may have joined
-    /// there.
-    fn draw_absent(&self, ctx: &mut Ctx<'_>, by_stream: bool) -> Option<Absent> {
+    /// Draws an absent address, or returns `None` if it is not this node's turn.
+    ///
+    /// If `pingers` live members know an address, each draws it with probability `1 / pingers`, or
+    /// less if there are too many addresses. For an entry point, `pingers` is the square root of
+    /// the cluster size, because anything from one member to all of them may have joined there.
+    fn draw_absent(&self, ctx: &mut Ctx<'_>, via: Via) -> Option<Absent> {
         let mut targets = self.absent_targets(ctx.table, ctx.config.advertise);
         let mut entries = self.entry_points.of(ctx.table.failed_members());
         entries.retain(|addr| !targets.contains(addr));
-        if !by_stream {
-            let is_silent = |addr: &Addr| {
-                self.reconnects.aliases.contains(addr) || self.reconnects.refused.contains(addr)
+        if via == Via::Datagram {
+            let is_stream_only = |addr: &Addr| {
+                self.reconnects.aliases.contains(addr) || self.reconnects.rejected.contains(addr)
             };
-            targets.retain(|addr| !is_silent(addr));
-            entries.retain(|addr| !is_silent(addr));
+            targets.retain(|addr| !is_stream_only(addr));
+            entries.retain(|addr| !is_stream_only(addr));
         }
+        // Draw the kind first, so that thousands of former members do not crowd out a few seeds.
         let kinds = [
             (Kind::Failed, ctx.table.failed().len()),
             (Kind::Former, self.former.len()),
-            (Kind::Target, targets.len()),
+            (Kind::Seed, targets.len()),
             (Kind::EntryPoint, entries.len()),
         ];
         let kinds: Vec<(Kind, usize)> = kinds.into_iter().filter(|&(_, count)| count > 0).collect();
         let &(kind, count) = kinds.get(ctx.rng.index(Purpose::Reconnect, kinds.len()))?;
-        let place = ctx.rng.index(Purpose::Reconnect, count);
+        let index = ctx.rng.index(Purpose::Reconnect, count);
         let live = ctx.table.live().len();
-        let (absent, alive) = match kind {
+        let (absent, pingers) = match kind {
             Kind::Failed => {
-                let member = ctx.table.entry(*ctx.table.failed().iter().nth(place)?)?;
+                let member = ctx.table.entry(*ctx.table.failed().iter().nth(index)?)?;
                 let absent = Absent::new(Some(member.name()), member.identity.addr);
-                (absent, witnesses(ctx, member.status_since))
+                (absent, witnesses(ctx.table, member.status_since))
             }
             Kind::Former => {
-                let (name, addr, _) = self.former.all().nth(place)?;
-                (Absent::new(Some(name), addr), live)
+                let (name, peer) = self.former.all().nth(index)?;
+                (Absent::new(Some(name), peer.addr), live)
             }
-            Kind::Target => (Absent::new(None, *targets.get(place)?), live),
-            Kind::EntryPoint => (Absent::new(None, *entries.get(place)?), live.isqrt()),
+            Kind::Seed => (Absent::new(None, *targets.get(index)?), live),
+            Kind::EntryPoint => (Absent::new(None, *entries.get(index)?), live.isqrt()),
         };
-        // The kind was drawn with probability `1 / kinds`, which the first factor makes up for.
-        let (share, alive) = ((kinds.len() * count) as u64, alive.max(1) as u64);
-        let is_turn = ctx.rng.ratio(Purpose::Reconnect, share, alive);
-        (is_turn && !is_live(ctx, absent.addr)).then_some(absent)
+        // The address was drawn with probability `1 / choices`. Accepting it with probability
+        // `choices / pingers` gives `1 / pingers` overall.
+        let choices = (kinds.len() * count) as u64;
+        let pingers = pingers.max(1) as u64;
+        let is_turn = ctx.rng.ratio(Purpose::Reconnect, choices, pingers);
+        // A live member with another name may have taken over the address.
+        if !is_turn || is_live(ctx.table, absent.addr) {
+            return None;
+        }
+        Some(absent)
     }
 
-    /// Returns the addresses that a node without other members should have joined: absent join
-    /// targets, and members that were alive before its restart.
+    /// Returns the addresses that a node without other members should have joined: absent seeds,
+    /// and members that were alive before the restart.
     pub(crate) fn missed_addrs(&self, table: &Table, own: GossipAddr) -> SortedSet<Addr> {
         let former = self
             .former
             .all()
-            .filter(|&(.., alive)| alive)
-            .map(|(_, addr, _)| Addr::from(addr));
+            .filter(|(_, peer)| peer.was_alive)
+            .map(|(_, peer)| Addr::from(peer.addr));
         self.absent_targets(table, own)
             .into_iter()
             .chain(former)
             .collect()
     }
 
-    /// Returns the join targets whose address no live member has. Addresses of members that left or
-    /// were pruned are excluded.
+    /// Returns the seed addresses that no live member has. Addresses of members that left or were
+    /// pruned are excluded.
     pub(crate) fn absent_targets(&self, table: &Table, own: GossipAddr) -> Vec<Addr> {
         let mut targets = self.joins.target_addrs(own);
         if targets.is_empty() {
@@ -272,6 +334,7 @@ impl Contacts {
         for (_, member) in table.entries() {
             let is_absent = match member.status {
                 Status::Failed => true,
+                // A reaped member is a former member only if it had failed and was not pruned.
                 Status::None => self.former.has(member.name()),
                 Status::Alive | Status::Leaving | Status::Left => false,
             };
@@ -282,10 +345,7 @@ impl Contacts {
         targets.into_iter().collect()
     }
 
-    /// Handles the response of an absent address to a ping: starts a push/pull, or the next
-    /// retry-join if this node has not joined yet. One answer is enough, because its sender
-    /// probably knows the others. A push/pull with each of them would be too much if a large
-    /// cluster restarts.
+    /// Handles an absent address that has answered a ping, usually by starting a push/pull.
     pub(in crate::serf) fn on_absent_answer(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -293,65 +353,80 @@ impl Contacts {
         addr: GossipAddr,
     ) {
         let addr = Addr::from(addr);
-        if !ctx.is_member() || is_live(ctx, addr) {
+        if !ctx.is_member() || is_live(ctx.table, addr) {
             return;
         }
+        // Taking the whole list makes this the only answer that counts in this tick.
         let answered = core::mem::take(&mut self.reconnects.pinged)
             .into_iter()
-            .find(|(absent, _)| absent.addr == addr);
-        if let Some((absent, is_logged)) = answered {
-            let namesake = absent.name.as_ref().and_then(|name| ctx.table.named(name));
-            if let Some(member) = namesake.filter(|member| member.status == Status::Alive) {
-                let (name, known_at) = (member.name().clone(), member.identity.addr);
-                if self.reconnects.duplicates.is_news(ctx.now, &name, &()) {
-                    ctx.log(Log::NameInTwoClusters(
-                        name,
-                        known_at,
-                        GossipAddr::from(addr.0),
-                    ));
-                }
-                return;
+            .find(|pinged| pinged.absent.addr == addr);
+        let Some(Pinged { absent, is_logged }) = answered else {
+            return;
+        };
+        // The name is also alive at another address, so two agents use it. Their clusters must stay
+        // apart (`departures.rs`).
+        if let Some(name) = &absent.name
+            && let Some(member) = ctx.table.named(name)
+            && member.status == Status::Alive
+        {
+            let name = member.name().clone();
+            let known_at = member.identity.addr;
+            if self.reconnects.duplicates.is_news(ctx.now, &name, &()) {
+                ctx.log(Log::NameInTwoClusters(
+                    name,
+                    known_at,
+                    GossipAddr::from(addr.0),
+                ));
             }
-            if !is_logged {
-                absent.log(ctx, &self.reconnects.refused);
-            }
-            if absent.name.is_none() && self.awaits_join(ctx) {
-                if ctx.timers.is_armed(Timer::RetryJoin) {
-                    ctx.arm(Timer::RetryJoin, ctx.now);
-                }
-                return;
-            }
-            swim.streams().contact(ctx, ExchangeKind::Reconnect, addr.0);
+            return;
         }
+        if !is_logged {
+            absent.log(ctx, &self.reconnects.rejected);
+        }
+        if absent.is_join_target() && self.awaits_first_join(ctx.table) {
+            // Join at once. If the timer is not armed, an attempt is under way or none is left.
+            if ctx.timers.is_armed(Timer::RetryJoin) {
+                ctx.arm(Timer::RetryJoin, ctx.now);
+            }
+            return;
+        }
+        swim.streams().contact(ctx, ExchangeKind::Reconnect, addr.0);
     }
 
-    /// Contacts an agent that pinged this node but is not a member here. That agent lists this node
-    /// as a member. This node may have restarted too quickly to be noticed, or its peers cannot
-    /// reach that agent.
+    /// Starts a push/pull with an agent that lists this node, although this node did not know the
+    /// agent. This happens if this node restarted too quickly to be noticed, or if its peers cannot
+    /// reach the agent. At most one agent is called back per tick interval.
     pub(in crate::serf) fn on_unknown_sender(
         &mut self,
         ctx: &mut Ctx<'_>,
         swim: &mut Swim,
         addr: GossipAddr,
     ) {
-        let pause = ping_interval(ctx);
-        let is_due = self
-            .reconnects
-            .called_back
-            .is_none_or(|last| ctx.now.since(last) >= pause);
-        // The member that we are joining may ping us before its answer arrives. Unreachable targets
-        // can take a minute.
-        let is_free =
-            ctx.is_member() && !self.joins.is_fresh(ctx.now, ctx.config.swim.probe_interval);
-        if is_free && is_due && !pause.is_zero() && !addr.is_same(ctx.config.advertise) {
-            self.reconnects.called_back = Some(ctx.now);
-            ctx.log(Log::CallBack(addr.socket_addr()));
-            swim.streams()
-                .contact(ctx, ExchangeKind::Reconnect, addr.socket_addr());
+        let interval = tick_interval(ctx.config);
+        if interval.is_zero() || !ctx.is_member() || addr.is_same(ctx.config.advertise) {
+            return;
         }
+        if let Some(last) = self.reconnects.called_back
+            && ctx.now.since(last) < interval
+        {
+            return;
+        }
+        // A join's target may ping this node before its answer arrives. Only a recent step of the
+        // join counts, because unreachable targets can keep a join busy for a long time.
+        if self
+            .joins
+            .expects_answer(ctx.now, ctx.config.swim.probe_interval)
+        {
+            return;
+        }
+        self.reconnects.called_back = Some(ctx.now);
+        ctx.log(Log::CallBack(addr.socket_addr()));
+        swim.streams()
+            .contact(ctx, ExchangeKind::Reconnect, addr.socket_addr());
     }
 
-    /// Handles the end of a push/pull with an absent address. Success shows in the membership.
+    /// Logs the result of a push/pull with an absent address, and remembers how a join target
+    /// responded.
     pub(crate) fn on_reconnect_end(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -367,15 +442,16 @@ impl Contacts {
         match result {
             Ok(()) => {
                 self.log_successor(ctx, addr);
-                self.reconnects.refused.remove(&addr);
-                if is_target && !is_live(ctx, addr) {
+                self.reconnects.rejected.remove(&addr);
+                // The peer's state is merged already, so no live member at `addr` means an alias.
+                if is_target && !is_live(ctx.table, addr) {
                     self.reconnects.aliases.insert(addr);
                 }
             }
             Err(error) => {
                 self.reconnects.aliases.remove(&addr);
-                if is_target && is_refusal(error) {
-                    if self.reconnects.refused.insert(addr) {
+                if is_target && is_rejection(error) {
+                    if self.reconnects.rejected.insert(addr) {
                         ctx.log(Log::OtherCluster(to, alloc::format!("{error}")));
                     }
                 } else {
@@ -403,8 +479,8 @@ impl Contacts {
     /// the member's name.
     pub(in crate::serf) fn on_absent_rejected(&mut self, ctx: &mut Ctx<'_>, addr: GossipAddr) {
         let mut pinged = self.reconnects.pinged.iter();
-        if let Some((absent, _)) = pinged.find(|(absent, _)| absent.addr == Addr::from(addr))
-            && let Some(name) = absent.name.clone()
+        if let Some(ping) = pinged.find(|ping| ping.absent.addr == Addr::from(addr))
+            && let Some(name) = ping.absent.name.clone()
             && self.reconnects.replaced.is_news(ctx.now, &name, &())
         {
             ctx.log(Log::AddressTaken(name, addr.socket_addr()));
@@ -412,31 +488,30 @@ impl Contacts {
     }
 }
 
-/// Returns the time between two pings to absent addresses.
-fn ping_interval(ctx: &Ctx<'_>) -> Duration {
-    ctx.config.serf.reconnect_interval / PINGS_PER_INTERVAL
+fn tick_interval(config: &Config) -> Duration {
+    config.serf.reconnect_interval / TICKS_PER_INTERVAL
 }
 
-/// Returns the number of live members that were present when another one failed. Members that
-/// joined later do not know its address.
-pub(super) fn witnesses(ctx: &Ctx<'_>, failed: Time) -> usize {
-    ctx.table
+/// Returns the number of live members that were already present when a member failed or left at
+/// `gone_at`. Members that joined later do not know its address.
+pub(super) fn witnesses(table: &Table, gone_at: Time) -> usize {
+    table
         .live_members()
-        .filter(|member| member.status_since <= failed)
+        .filter(|member| member.status_since <= gone_at)
         .count()
 }
 
 /// Returns `true` if a live member has the address.
-fn is_live(ctx: &Ctx<'_>, addr: Addr) -> bool {
-    ctx.table
+fn is_live(table: &Table, addr: Addr) -> bool {
+    table
         .live_members()
         .any(|member| Addr::from(member.identity.addr) == addr)
 }
 
-/// Returns `true` if the peer accepted the connection and then refused the exchange. An agent with
-/// another label closes the connection without a response. The response of an agent with other keys
-/// cannot be decrypted.
-const fn is_refusal(error: &ExchangeError) -> bool {
+/// Returns `true` if the peer accepted the connection and then rejected the push/pull. An agent
+/// with another label closes the connection without a response. The response of an agent with other
+/// keys cannot be decrypted.
+const fn is_rejection(error: &ExchangeError) -> bool {
     match error {
         ExchangeError::Stream(StreamError::Closed | StreamError::Reset)
         | ExchangeError::Unread(StreamError::Closed | StreamError::Reset)

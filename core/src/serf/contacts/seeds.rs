@@ -1,9 +1,8 @@
-//! The last known addresses of the retry-join targets (U-48). They show whether a seed is still
-//! alive, and replace a name server that is unreachable.
+//! The last known addresses of the retry-join targets. They show whether a seed is still live, and
+//! are the fallback when a DNS lookup fails (U-48).
 //!
-//! A target without a port may be at the advertised or at the bound port. Both count as its
-//! addresses until one of them answers, and from then on only that one. Otherwise a live seed would
-//! look absent for ever.
+//! A target without a port may be at the advertised or at the bound port (U-138). Both addresses
+//! are kept until one answers. The other is then dropped, because it would look absent forever.
 
 use serde::{Deserialize, Serialize};
 
@@ -19,16 +18,16 @@ pub(super) struct Ports {
 
 impl Ports {
     /// Returns the same host at both ports.
-    pub(super) fn at(self, Addr(addr): Addr) -> [Addr; 2] {
+    pub(super) fn at(self, host: Addr) -> [Addr; 2] {
         [self.advertised, self.bound].map(|port| {
-            let mut addr = addr;
+            let Addr(mut addr) = host;
             addr.set_port(port);
             Addr(addr)
         })
     }
 }
 
-/// The addresses by target. The limits of a join bound their number.
+/// The addresses of each target. A join keeps at most `RESOLVED_MAX` hosts per target.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Seeds(SortedMap<JoinTarget, SortedSet<Addr>>);
 
@@ -52,7 +51,8 @@ impl Seeds {
         self.0.keys().any(is_name)
     }
 
-    /// Returns what the last lookup of a target has returned.
+    /// Returns the addresses from a target's last successful lookup. With `ports`, each has the
+    /// advertised port, which a join tries first.
     pub(super) fn last_lookup(&self, target: &JoinTarget, ports: Option<Ports>) -> SortedSet<Addr> {
         let addrs = self.0.get(target).into_iter().flat_map(SortedSet::iter);
         addrs

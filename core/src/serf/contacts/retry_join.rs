@@ -1,0 +1,218 @@
+//! Retry-join (cli.md 3.7): keeps this node connected to its configured targets, the *seeds*.
+//!
+//! | State | When the timer fires | Delay |
+//! |---|---|---|
+//! | No attempt has succeeded | join the seeds | `interval` |
+//! | Joined, no seed is live | join the seeds | `interval` plus jitter |
+//! | Joined, a seed is live | only resolve host names, if any | grows with the cluster |
+//!
+//! The retry limit applies only in the first state, where exceeding it shuts the agent down. No
+//! attempt starts after this node has begun to leave.
+//!
+//! Serf has only the first state. The other two let the halves of a cluster merge after they have
+//! forgotten each other, even if DNS has changed meanwhile (U-46).
+
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::api::command::{ExchangeError, JoinError};
+use crate::api::config::RetryJoin;
+use crate::api::event::{Event, ShutdownReason};
+use crate::api::log::Log;
+use crate::api::why::Cause;
+use crate::base::rng::{Purpose, Rng};
+use crate::base::time::nanos;
+use crate::base::types::{Addr, GossipAddr};
+use crate::serf::contacts::Contacts;
+use crate::serf::contacts::join::{JoinKind, Origin};
+use crate::state::ctx::Ctx;
+use crate::state::members::Table;
+use crate::state::timer::Timer;
+use crate::state::timers::Timers;
+use crate::swim::Swim;
+
+impl Contacts {
+    /// Starts an attempt to reach the retry-join targets. If a seed is alive, it only resolves
+    /// their names again. `is_first` is set before this node's first contact with its cluster.
+    pub(in crate::serf) fn on_retry_join(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
+        is_first: bool,
+    ) {
+        if !ctx.is_member() {
+            return;
+        }
+        let Some(retry) = &ctx.config.serf.retry_join else {
+            return;
+        };
+        let targets = retry.targets.clone();
+        let replay = retry.replay;
+        let kind = JoinKind {
+            replay,
+            is_automatic: true,
+            is_first,
+            is_initial: is_first && !self.joins.has_joined && self.joins.retries == 0,
+        };
+        // After an upgrade the addresses of the seeds are unknown, and a join finds them.
+        if self.joins.has_joined && !self.joins.seeds.is_empty() {
+            if self.has_live_seed(ctx.table, ctx.config.advertise) {
+                self.queue_join(ctx, swim, Origin::Refresh, targets, kind);
+                return;
+            }
+            ctx.log(Log::SeedsGone);
+        }
+        ctx.log(Log::RetryJoin(replay));
+        self.queue_join(ctx, swim, Origin::Retry, targets, kind);
+    }
+
+    /// Schedules the next attempt to reach the retry-join targets. A retry limit of N allows N + 1
+    /// attempts; 0 means no limit (cli.md 3.7).
+    pub(super) fn retry_later(&mut self, ctx: &mut Ctx<'_>, errors: Vec<JoinError>) {
+        let Some(&RetryJoin { interval, max, .. }) = ctx.config.serf.retry_join.as_ref() else {
+            return;
+        };
+        // A node that is alone has other health warnings, but a node with peers looks healthy.
+        if let Some(error) = errors.iter().find(|error| self.suggests_split(error))
+            && ctx.table.has_live_others()
+        {
+            let text = alloc::format!(
+                "joins fail, so the cluster may be split. {error}. Check 'retry_join', the keys and the labels."
+            );
+            ctx.trouble(Cause::JoinFailing, &text, interval.saturating_mul(3));
+        }
+        if self.joins.has_joined {
+            let jitter = jitter(ctx.rng, interval);
+            ctx.log(Log::RetryJoinFailed(errors, interval + jitter));
+            ctx.arm_in(Timer::RetryJoin, interval + jitter);
+            return;
+        }
+        self.joins.retries = self.joins.retries.saturating_add(1);
+        if max > 0 && self.joins.retries > max {
+            ctx.log(Log::RetryJoinExhausted);
+            ctx.emit(Event::Shutdown(ShutdownReason::RetryJoinExhausted));
+        } else {
+            ctx.log(Log::RetryJoinFailed(errors, interval));
+            ctx.arm_in(Timer::RetryJoin, interval);
+        }
+    }
+
+    /// Returns `true` if `error` suggests that a seed is up but cannot be joined.
+    fn suggests_split(&self, error: &JoinError) -> bool {
+        match error {
+            // A seed that is down may be restarting or retired.
+            JoinError::Resolve { .. }
+            | JoinError::Contact {
+                reason: ExchangeError::Dial { .. },
+                ..
+            } => false,
+            JoinError::Contact { reason, .. } => {
+                let has_always_failed = !self.joins.has_joined && self.joins.retries > 0;
+                reason.shows_other_key() || has_always_failed
+            }
+        }
+    }
+
+    /// Returns `true` if another live member has a seed's address, or if there is no other seed to
+    /// look for.
+    fn has_live_seed(&self, table: &Table, own: GossipAddr) -> bool {
+        let own = Addr::from(own);
+        let seeds = &self.joins.seeds;
+        if seeds.addrs().all(|seed| seed == own) {
+            // For the first agent of a service, a host name resolves only to its own address. Keep
+            // trying the name while this node is alone (U-47).
+            return table.has_live_others() || !seeds.has_names();
+        }
+        table
+            .live_others()
+            .any(|member| seeds.contains(Addr(member.socket_addr())))
+    }
+
+    /// Schedules the next check of the seeds, once a retry-join has succeeded (U-46).
+    pub(super) fn arm_seed_check(&self, ctx: &mut Ctx<'_>) {
+        let Some(&RetryJoin { interval, .. }) = ctx.config.serf.retry_join.as_ref() else {
+            return;
+        };
+        if !self.joins.has_joined || !ctx.is_member() {
+            return;
+        }
+        let spread = if !self.has_live_seed(ctx.table, ctx.config.advertise) {
+            interval
+        } else if self.joins.seeds.has_names() {
+            // A name may gain the addresses of unknown members. With a mean jitter of one
+            // `interval` per live member, the whole cluster resolves it about once per `interval`.
+            interval
+                .saturating_mul(u32::try_from(ctx.table.live().len()).unwrap_or(u32::MAX))
+                .saturating_mul(2)
+        } else {
+            return;
+        };
+        // Keep a timer that is due soon enough, so that repeated calls do not postpone the check.
+        let latest = ctx.now + interval.saturating_add(spread);
+        if ctx
+            .timers
+            .deadline(Timer::RetryJoin)
+            .is_none_or(|at| at > latest)
+        {
+            let jitter = jitter(ctx.rng, spread);
+            ctx.arm_in(Timer::RetryJoin, interval.saturating_add(jitter));
+        }
+    }
+
+    /// Handles a member at `addr` that has failed or left.
+    pub(in crate::serf) fn on_gone(&self, ctx: &mut Ctx<'_>, addr: GossipAddr) {
+        let addr = Addr(addr.socket_addr());
+        // The check scans all live members, and thousands may go at once. Skip it unless the result
+        // can have changed.
+        if self.joins.seeds.contains(addr) || !ctx.table.has_live_others() {
+            self.arm_seed_check(ctx);
+        }
+    }
+
+    /// Restarts reconnects and retry-join when this node rejoins after a leave.
+    pub(in crate::serf) fn resume(&self, ctx: &mut Ctx<'_>) {
+        self.arm_reconnect(ctx);
+        let Some(&RetryJoin { interval, .. }) = ctx.config.serf.retry_join.as_ref() else {
+            return;
+        };
+        if self.joins.has_joined {
+            self.arm_seed_check(ctx);
+            return;
+        }
+        ctx.arm_if_idle(Timer::RetryJoin, ctx.now + interval);
+    }
+
+    /// Returns the retry-join targets if an attempt has failed and none of them has ever resolved.
+    pub(crate) fn unresolved_targets(&self, retry_join: Option<&RetryJoin>) -> Vec<String> {
+        match retry_join {
+            Some(retry) if self.joins.retries > 0 && self.joins.seeds.is_empty() => {
+                retry.targets.iter().map(ToString::to_string).collect()
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    /// Returns `true` if no retry-join has succeeded and this node knows no member to contact.
+    ///
+    /// A push/pull with a seed must then be a join instead of a reconnect, because only a join
+    /// counts attempts and broadcasts the join intent.
+    pub(super) fn awaits_first_join(&self, table: &Table) -> bool {
+        let knows_members = table.has_live_others()
+            || !table.failed().is_empty()
+            || !self.former.is_empty()
+            || !self.departures.is_empty();
+        !self.joins.has_joined && !knows_members
+    }
+
+    /// Returns `true` if a join is under way or a retry is scheduled.
+    pub(super) fn is_join_pending(&self, timers: &Timers) -> bool {
+        self.joins.is_busy() || timers.is_armed(Timer::RetryJoin)
+    }
+}
+
+/// Returns a random duration from 0 to `interval`, so that nodes that lost a seed together do not
+/// retry together.
+pub(super) fn jitter(rng: &mut Rng, interval: Duration) -> Duration {
+    Duration::from_nanos(rng.below_inclusive(Purpose::Retry, nanos(interval)))
+}

@@ -1,0 +1,159 @@
+//! The Serf part of a push/pull (protocol.md 2.6), which repairs intents that gossip has lost.
+//!
+//! A push/pull carries the Lamport time of each member's last intent, and the names of the members
+//! that have left. The receiver treats those names as leave intents and the rest as join intents,
+//! and rebroadcasts neither. Leaves are merged first (D-04).
+//!
+//! Differences from Serf:
+//! - A merged leave never makes another `Alive` member `Leaving`. It is buffered, and counts once
+//!   the member is gone (U-20).
+//! - The stored Lamport time is the peer's. Serf adds one to each leave in every push/pull, so its
+//!   clock grows forever (U-22).
+
+use crate::api::event::Status;
+use crate::base::lamport::LamportTime;
+use crate::base::sorted::SortedSet;
+use crate::base::types::Name;
+use crate::serf::Serf;
+use crate::serf::events::END;
+use crate::serf::intent::{IntentKind, Listed, broadcast_join};
+use crate::state::ctx::Ctx;
+use crate::state::members::{Member, OrderedLookup};
+use crate::wire::{Clocks, Digest, Intent, NodeState, SerfState};
+
+impl Serf {
+    /// Returns the Serf part of a push/pull that lists `nodes`. If `nodes` is truncated, the
+    /// statuses of the other members are left out too, because a peer refuses a state that is too
+    /// long.
+    pub(crate) fn local_state(&self, ctx: &Ctx<'_>, nodes: &[NodeState]) -> SerfState {
+        let is_truncated = nodes.len() < ctx.table.known();
+        let listed: SortedSet<&Name> = if is_truncated {
+            nodes.iter().map(|node| &node.alive.node).collect()
+        } else {
+            SortedSet::new()
+        };
+        let is_shown = |member: &&Member| !is_truncated || listed.contains(member.name());
+        let shown = || ctx.table.listed().filter(is_shown);
+        let Clocks {
+            members,
+            events,
+            queries,
+        } = self.clocks(ctx);
+        SerfState {
+            ltime: members,
+            event_ltime: events,
+            query_ltime: queries,
+            statuses: shown()
+                .map(|member| (member.name().clone(), member.status_ltime))
+                .collect(),
+            left: shown()
+                .filter(|member| member.status == Status::Left)
+                .map(|member| member.name().clone())
+                .collect(),
+            events: self.events.log().window(),
+        }
+    }
+
+    fn clocks(&self, ctx: &Ctx<'_>) -> Clocks {
+        Clocks {
+            members: ctx.clock.time(),
+            events: self.events.log().time(),
+            queries: self.queries.seen().time(),
+        }
+    }
+
+    /// Returns the digest of this node's state. It covers the user events since `since` that are
+    /// still in this node's own window.
+    pub(crate) fn digest(&self, ctx: &mut Ctx<'_>, since: LamportTime) -> Digest {
+        let log = self.events.log();
+        let events_since = since.max(log.window_floor());
+        Digest {
+            clocks: self.clocks(ctx),
+            // Equal digests skip the full exchange, which a node needs for its first contact. So
+            // the digest differs on purpose until then.
+            members: ctx.table.digest() ^ u64::from(!self.history.has_contact()),
+            events_since,
+            events: log.digest(events_since..END),
+        }
+    }
+
+    /// Merges the statuses of a peer's push/pull. The members in `returned` have come back, so
+    /// their leaves are outdated and ignored.
+    pub(crate) fn merge_statuses(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        state: &SerfState,
+        returned: &SortedSet<Name>,
+    ) {
+        let left: SortedSet<&Name> = state.left.iter().collect();
+        for &(ref node, ltime) in state
+            .statuses
+            .iter()
+            .filter(|(node, _)| left.contains(node) && !returned.contains(node))
+        {
+            self.merge_leave(ctx, node, ltime);
+        }
+        let mut lookup = OrderedLookup::default();
+        for &(ref node, ltime) in state
+            .statuses
+            .iter()
+            .filter(|(node, _)| !left.contains(node))
+        {
+            let member = lookup
+                .slot(ctx.table, node)
+                .and_then(|slot| ctx.table.find(slot));
+            // Most intents are known already. Skip `on_join_intent` and its lookup by name for
+            // those.
+            if member
+                .is_some_and(|member| member.status != Status::None && ltime <= member.status_ltime)
+            {
+                ctx.clock.witness(ltime);
+            } else {
+                self.on_join_intent(ctx, node, ltime);
+            }
+            self.repeat_refutation(ctx, node, ltime);
+        }
+    }
+
+    /// Merges a peer's statement that `node` left at `ltime`.
+    fn merge_leave(&mut self, ctx: &mut Ctx<'_>, node: &Name, ltime: LamportTime) {
+        let Some(Listed { slot, status, .. }) = Listed::find(ctx.table, node) else {
+            // The member left before this node knew it, so if it appears, it has come back. A
+            // buffered join makes all intents up to `ltime` stale.
+            self.on_join_intent(ctx, node, ltime);
+            return;
+        };
+        // The peer's side of a partition may have forced a healthy member to leave.
+        if status == Status::Alive && slot != ctx.table.me() {
+            self.buffer_intent(ctx, node, IntentKind::Leave, ltime);
+            return;
+        }
+        // For a failed member the leave also wins a tie, so that both sides agree that it left. Any
+        // other member may have come back since the leave was applied (U-22).
+        let compared = if status == Status::Failed {
+            LamportTime(ltime.0.saturating_add(1))
+        } else {
+            ltime
+        };
+        let intent = Intent {
+            ltime: compared,
+            node: node.clone(),
+            prune: false,
+        };
+        self.on_leave_intent(ctx, &intent, ltime);
+        // `on_leave_intent` treats a failed member's leave as forced, but a push/pull does not say
+        // who started the leave.
+        if status == Status::Failed {
+            self.contacts.on_reported_leave(slot);
+        }
+    }
+
+    /// U-20: repeats the join intent that refuted a leave, if a peer has an older Lamport time for
+    /// this node.
+    fn repeat_refutation(&self, ctx: &mut Ctx<'_>, node: &Name, heard: LamportTime) {
+        let own = ctx.table.own().status_ltime;
+        if self.refuted && ctx.is_member() && *node == ctx.config.name && heard < own {
+            broadcast_join(ctx, own);
+        }
+    }
+}

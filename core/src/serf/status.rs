@@ -1,0 +1,218 @@
+//! The status of each member, and the member events that report it (protocol.md 2.2).
+//!
+//! Applications need to know whether a member is gone on purpose. The status therefore combines
+//! SWIM's events, which this file applies, with join and leave intents (`intent.rs`).
+//!
+//! ```text
+//!       SWIM join            leave intent
+//! None ----------> Alive ------------------> Leaving
+//!                    |   <------------------    |
+//!          SWIM dead |  join intent, timeout    | SWIM dead
+//!                    v                          v
+//!                  Failed -----------------> Left
+//!                            leave intent
+//! ```
+//!
+//! A SWIM join makes a member `Alive` from any status. `reap.rs` takes `Failed` and `Left` members
+//! back to `None`, which means not listed. Changes between `Alive` and `Leaving` that come from an
+//! intent or the timeout emit no event.
+//!
+//! Invariant: `Serf::leaving` holds exactly the other members that are `Leaving`, each under its
+//! `status_since`.
+//!
+//! Differences from Serf:
+//! - An `Alive` member goes straight to `Left` if it sent its own `dead` message (U-19), or if a
+//!   newer leave intent about it is buffered. In Serf, a lost intent turns a leave into a failure.
+//! - A member that keeps responding becomes `Alive` again after [`leaving_timeout`]. In Serf, a
+//!   lost refutation can keep it `Leaving` forever (U-20).
+
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::api::event::{Event, MemberEventKind, Status};
+use crate::api::log::Log;
+use crate::api::measurement::Measurement;
+use crate::base::limits;
+use crate::base::time::Time;
+use crate::base::types::Slot;
+use crate::formats::snapshot::Line;
+use crate::serf::Serf;
+use crate::state::ctx::Ctx;
+use crate::state::members::Member;
+use crate::state::timer::Timer;
+use crate::swim::Swim;
+use crate::wire::SwimState;
+
+/// A member that comes back within this time after it failed counts as flapping, as in Serf.
+const FLAP_TIMEOUT: Duration = Duration::from_secs(60);
+
+impl Serf {
+    /// Handles a member that SWIM has seen for the first time, or that has come back.
+    pub(super) fn on_member_join(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, slot: Slot) {
+        let Some(member) = ctx.table.entry(slot) else {
+            return;
+        };
+        let name = member.name().clone();
+        let addr = member.identity.addr;
+        let since = member.status_since;
+        let has_failed = member.status == Status::Failed;
+        // A new member starts at the Lamport time of its buffered join. A buffered leave may be
+        // stale, so it counts only once the member is gone (U-20).
+        if member.status == Status::None
+            && let Some(intent) = self.intents.get(&name)
+            && !intent.is_leave
+            && let Some(member) = ctx.table.entry_mut(slot)
+        {
+            member.status_ltime = intent.ltime;
+            self.intents.remove(&name);
+        }
+        if has_failed && ctx.now.since(since) < FLAP_TIMEOUT {
+            ctx.measure(Measurement::Flap);
+        }
+        // A returning member may mean that a partition has healed, so look for the members and user
+        // events that this node has missed.
+        if self.contacts.on_arrival(slot, &name) || has_failed {
+            swim.shared.schedule.compare_soon(ctx);
+            self.events.on_return(ctx, true);
+        }
+        // Gossip has reached this node before its first push/pull, so the cluster already lists it.
+        // Fetch the full state from this member, unless a push/pull is under way.
+        if !self.history.has_contact() && slot != ctx.table.me() && !swim.streams().exchanges() {
+            self.contacts.on_unknown_sender(ctx, swim, addr);
+        }
+        self.set_status(ctx, slot, Status::Alive);
+        ctx.append_to_snapshot(&Line::Alive(name.clone(), addr));
+        ctx.log(Log::MemberJoin(name, addr));
+        self.emit(ctx, slot, MemberEventKind::Join);
+    }
+
+    /// Handles a member whose metadata has changed.
+    pub(super) fn on_member_update(&mut self, ctx: &mut Ctx<'_>, slot: Slot) {
+        if let Some(member) = ctx.table.find(slot)
+            && member.status != Status::None
+        {
+            ctx.log(Log::MemberUpdate(member.name().clone()));
+            self.emit(ctx, slot, MemberEventKind::Update);
+        }
+    }
+
+    /// Handles a member that SWIM has declared dead, and decides whether it left or failed.
+    pub(super) fn on_member_gone(&mut self, ctx: &mut Ctx<'_>, slot: Slot) {
+        let Some(member) = ctx.table.entry(slot) else {
+            return;
+        };
+        let name = member.name().clone();
+        let addr = member.identity.addr;
+        // U-19: a member that announced its own death has left, even if its leave intent was lost.
+        let is_announced = member.state() == Some(SwimState::Left);
+        let left = match member.status {
+            Status::Leaving => true,
+            Status::Alive => is_announced || self.has_buffered_leave(member),
+            Status::None | Status::Left | Status::Failed => return,
+        };
+        if left {
+            self.set_status(ctx, slot, Status::Left);
+            // The member's own `dead` message has not arrived, so its agent may still run.
+            if !is_announced {
+                self.contacts.on_forced_leave(ctx, slot);
+            }
+            ctx.append_to_snapshot(&Line::NotAlive(name.clone()));
+            ctx.log(Log::MemberLeave(name, addr));
+            self.emit(ctx, slot, MemberEventKind::Leave);
+        } else {
+            self.set_status(ctx, slot, Status::Failed);
+            ctx.append_to_snapshot(&Line::NotAlive(name.clone()));
+            // Serf ignores this second line. It lets a restart find failed members too (U-28).
+            ctx.append_to_snapshot(&Line::Failed(name.clone(), addr));
+            ctx.log(Log::MemberFailed(name, addr));
+            self.emit(ctx, slot, MemberEventKind::Failed);
+            self.contacts.arm_reconnect(ctx);
+        }
+        self.contacts.on_gone(ctx, addr);
+    }
+
+    /// Sets the status of a member and updates the lists of failed, left and leaving members.
+    pub(super) fn set_status(&mut self, ctx: &mut Ctx<'_>, slot: Slot, status: Status) {
+        let since = ctx
+            .table
+            .find(slot)
+            .map_or(Time::ZERO, |member| member.status_since);
+        ctx.table.set_status(slot, status, ctx.now);
+        self.leaving.remove(&(since, slot));
+        if status == Status::Leaving && slot != ctx.table.me() {
+            self.leaving.insert((ctx.now, slot));
+            // The newest entry is due last, so an armed timer need not move.
+            ctx.arm_if_idle(Timer::LeavingCheck, ctx.now + leaving_timeout(ctx));
+        }
+        if matches!(status, Status::Failed | Status::Left) {
+            self.arm_reap(ctx);
+        }
+        if matches!(status, Status::Left | Status::None)
+            && let Some(addr) = ctx.table.find(slot).map(|member| member.identity.addr)
+        {
+            self.contacts.release(ctx.table, addr, status);
+        }
+    }
+
+    /// Emits a member event, through the coalescer if it is enabled.
+    pub(super) fn emit(&mut self, ctx: &mut Ctx<'_>, slot: Slot, kind: MemberEventKind) {
+        let Some(info) = ctx.table.entry(slot).map(Member::info) else {
+            return;
+        };
+        ctx.measure(Measurement::Member(kind));
+        if ctx.config.serf.coalesce.is_some() {
+            self.coalescer.add(ctx, kind, info);
+            if self.coalescer.len() >= limits::COALESCED_MAX {
+                self.coalescer.flush(ctx);
+            }
+        } else {
+            let members = [info].into();
+            ctx.emit(Event::Members { kind, members });
+        }
+    }
+
+    /// Arms the timer for the member that has been leaving the longest.
+    pub(super) fn arm_leaving_check(&self, ctx: &mut Ctx<'_>) {
+        match self.leaving.first() {
+            Some(&(since, _)) => ctx.arm(Timer::LeavingCheck, since + leaving_timeout(ctx)),
+            None => ctx.timers.disarm(Timer::LeavingCheck),
+        }
+    }
+
+    /// Reverts members to `Alive` if they still respond after [`leaving_timeout`] (U-20).
+    pub(super) fn on_leaving_check(&mut self, ctx: &mut Ctx<'_>) {
+        let timeout = leaving_timeout(ctx);
+        // The list is sorted by time, so only the members that are due are visited.
+        let due: Vec<(Time, Slot)> = self
+            .leaving
+            .iter()
+            .take_while(|(since, _)| ctx.now.since(*since) >= timeout)
+            .copied()
+            .collect();
+        for (since, slot) in due {
+            let Some(member) = ctx.table.entry(slot) else {
+                continue;
+            };
+            if member.is_alive() {
+                ctx.log(Log::LeavingReverted(member.name().clone()));
+                self.set_status(ctx, slot, Status::Alive);
+            } else {
+                // The member is suspected. Restart its wait, to check it again after the suspicion.
+                ctx.table.set_status(slot, Status::Leaving, ctx.now);
+                self.leaving.remove(&(since, slot));
+                self.leaving.insert((ctx.now, slot));
+            }
+        }
+        self.arm_leaving_check(ctx);
+    }
+}
+
+/// Returns how long a member may be `Leaving`: the time to announce a leave, plus the longest
+/// suspicion (U-20).
+pub(super) fn leaving_timeout(ctx: &Ctx<'_>) -> Duration {
+    let serf = &ctx.config.serf;
+    let (_, longest) = ctx.config.swim.suspicion_times(ctx.members());
+    serf.broadcast_timeout
+        .saturating_add(serf.leave_propagate_delay)
+        .saturating_add(longest)
+}
