@@ -266,19 +266,19 @@ impl Delivery<'_> {
     /// queries. That comes before its members, so that a snapshot with members has the decision too.
     pub(crate) fn meet(&mut self, ctx: &mut Ctx<'_>, peer: Peer, state: &SerfState) -> Meeting {
         let before = self.events.log().time();
-        let past = self.history.decide(ctx, self.contacts, peer, before);
+        let past = self.history.decide(ctx.config, self.contacts, peer, before);
         let clocks = Clocks {
             members: state.ltime,
             events: state.event_ltime,
             queries: state.query_ltime,
         };
-        self.witness_clocks(ctx, clocks, peer.is_joined());
+        self.witness_clocks(ctx, clocks, peer.is_join_target());
         if !self.history.has_snapshot() && self.history.is_first(self.contacts, peer, before) {
             self.events.begin(ctx.now);
         }
         if past == Past::Replay {
             self.events.deliver_deferred(ctx);
-        } else if peer.is_joined() && peer.is_member {
+        } else if peer.is_join_target() && peer.is_member {
             self.events.skip_deferred(ctx);
         }
         self.events.apply(ctx, past, clocks.events);
@@ -291,7 +291,7 @@ impl Delivery<'_> {
             early = self.history.make_contact();
             self.queries
                 .on_first_contact(peer.is_our_cluster().then_some(clocks.queries));
-            if !peer.is_joined() {
+            if !peer.is_join_target() {
                 self.contacts.overtake_joins();
             }
         }

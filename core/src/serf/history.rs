@@ -1,27 +1,38 @@
 //! Decides which past user events and queries a process handles.
 //!
-//! Events are past if they were sent before the first push/pull with another member, whichever side
-//! starts it:
+//! A push/pull carries recent events. A new member should not run their handlers, but a member that
+//! has restarted may want the events that it has missed.
 //!
-//! | The process starts with | Past events |
+//! The *first contact* is a process's first push/pull with another member, whichever side starts
+//! it. Events that were sent before it are *past* events. The first row that matches applies:
+//!
+//! | Situation | Past events |
 //! |---|---|
-//! | no snapshot, no replay | skipped, unless a member that did not know its name joins it |
-//! | a snapshot, no replay, and a first join attempt that reaches another member | skipped |
-//! | a snapshot otherwise, or replay | delivered, if they are newer than the snapshot's clock |
+//! | Replay is requested | delivered |
+//! | No snapshot, and a member that does not know this node contacts it | delivered |
+//! | No snapshot | skipped |
+//! | A snapshot, and the first join attempt reaches another member | skipped |
+//! | A snapshot | delivered |
 //!
-//! A member from the snapshot often answers before the join target does. In Serf, the faster one
-//! decides. Here the events wait for the result of the attempt (`events/mod.rs`), so that the outcome
-//! does not depend on timing.
+//! Events up to the snapshot's clock are never delivered again.
 //!
-//! From then on only an operator's join without replay skips events, as in Serf.
+//! In Serf the outcome depends on which push/pull happens to be first. Here it does not:
+//! - Without a snapshot, past events are also skipped if the cluster finds the restarted node
+//!   before the node joins (U-134).
+//! - If a member from the snapshot answers before the join target, past events are *deferred* until
+//!   the join attempt has a result (U-137).
+//!
+//! After the first contact, only an operator's join without replay skips events, as in Serf.
+//! [`History::is_first`] has the one exception.
 
 use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+use crate::api::config::Config;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
-use crate::serf::contacts::Contacts;
+use crate::serf::contacts::{Contacts, JoinKind};
 use crate::state::ctx::Ctx;
 use crate::swim::ExchangeKind;
 use crate::wire::UserEvent;
@@ -33,16 +44,18 @@ pub(crate) struct Peer {
     pub(crate) kind: Option<ExchangeKind>,
     /// `false` for this node itself, and for a tool that lists no member.
     pub(crate) is_member: bool,
-    /// Whether its state lists this node's name.
+    /// Whether the peer's member list has this node's name.
     pub(crate) lists_us: bool,
 }
 
 impl Peer {
-    pub(super) fn is_joined(self) -> bool {
+    /// Returns `true` if this node has started the push/pull in order to join the peer.
+    pub(super) fn is_join_target(self) -> bool {
         self.kind.is_some_and(ExchangeKind::is_join)
     }
 
-    /// Returns `true` unless it joins a node that it has never known.
+    /// Returns `true` if an earlier process of this node may have been in the peer's cluster: this
+    /// node has contacted the peer, or the peer knows this node's name.
     pub(super) const fn is_our_cluster(self) -> bool {
         self.kind.is_some() || self.lists_us
     }
@@ -51,26 +64,26 @@ impl Peer {
 /// How a push/pull treats the user events below the peer's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Past {
-    /// Those that this node lacks are delivered.
+    /// Deliver the events that this node lacks.
     Deliver,
-    /// The same, also for those that [`Past::SkipForNow`] has skipped.
+    /// Deliver the events that this node lacks, even after a [`Past::SkipForNow`].
     Replay,
-    /// They are never delivered.
+    /// Never deliver the events.
     Skip,
-    /// They are delivered only if an operator joins with replay.
+    /// Skip the events, unless an operator later joins with replay.
     SkipForNow,
-    /// They wait for the result of the first join attempt.
+    /// Keep the events until the first join attempt has a result.
     Defer,
 }
 
-/// The state of that decision.
+/// How this process has started, and whether it has had its first contact.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct History {
     replay: bool,
     has_snapshot: bool,
     has_contact: bool,
-    /// Events that arrived by datagram before the first contact. They may be past ones, because
-    /// gossip goes on for a moment, and this process may replace one that has handled them.
+    /// Events that have arrived before the first contact. Gossip repeats an event for a while, so
+    /// they may be past events that the previous process has already handled.
     early: Vec<UserEvent>,
 }
 
@@ -94,16 +107,21 @@ impl History {
         self.replay
     }
 
-    /// Returns `true` if past events may be skipped.
-    fn skips(&self, ctx: &Ctx<'_>, contacts: &Contacts) -> bool {
+    /// Returns `true` if the settings and the pending joins call for skipping past events.
+    fn wants_skip(&self, config: &Config, contacts: &Contacts) -> bool {
+        if self.replay {
+            return false;
+        }
+        if let Some(join) = contacts.join_kinds().find(|join| !join.is_automatic) {
+            return !join.replay;
+        }
         // With a snapshot, only the first attempt of a retry-join counts.
-        let counts = !self.has_snapshot || contacts.has_initial_join();
-        let retry = ctx.config.serf.retry_join.as_ref().filter(|_| counts);
-        let by_operator = contacts.join_kinds().find(|join| !join.is_automatic);
-        let join = by_operator
-            .map(|join| join.replay)
-            .or_else(|| retry.map(|retry| retry.replay));
-        !self.replay && join.map_or(!self.has_snapshot, |replay| !replay)
+        if let Some(retry) = &config.serf.retry_join
+            && (!self.has_snapshot || contacts.has_initial_join())
+        {
+            return !retry.replay;
+        }
+        !self.has_snapshot
     }
 
     /// Returns a gossiped event if it can be handled now, or keeps it for the first contact.
@@ -113,45 +131,60 @@ impl History {
         contacts: &Contacts,
         event: UserEvent,
     ) -> Option<UserEvent> {
-        if self.has_contact || !self.skips(ctx, contacts) {
+        if self.has_contact || !self.wants_skip(ctx.config, contacts) {
             return Some(event);
         }
+        // Events beyond the limit are not lost, because a push/pull brings them again.
         if self.early.len() < limits::EARLY_EVENTS_MAX && !self.early.contains(&event) {
             self.early.push(event);
         }
         None
     }
 
-    /// Decides about the past events of a push/pull. `clock` is this node's event clock before it.
+    /// Decides how a push/pull treats the events below the peer's clock. `clock` is this node's
+    /// event clock before the push/pull.
     pub(super) fn decide(
         &self,
-        ctx: &Ctx<'_>,
+        config: &Config,
         contacts: &Contacts,
         peer: Peer,
         clock: LamportTime,
     ) -> Past {
-        let join = contacts.join_kinds().next().filter(|_| peer.is_joined());
-        if let Some(join) = join.filter(|join| !join.is_automatic) {
-            return match (join.replay, peer.is_member) {
-                (true, _) => Past::Replay,
-                (false, true) => Past::Skip,
-                // A seed has joined itself.
-                (false, false) => Past::Deliver,
+        // An operator's join decides for itself, also after the first contact.
+        if let Some(join) = join_with(contacts, peer)
+            && !join.is_automatic
+        {
+            return if join.replay {
+                Past::Replay
+            } else if peer.is_member {
+                Past::Skip
+            } else {
+                // A seed has joined its own address, and so has not reached the cluster.
+                Past::Deliver
             };
         }
-        let is_ours = self.has_snapshot || peer.is_our_cluster();
-        match self.is_first(contacts, peer, clock) && is_ours && self.skips(ctx, contacts) {
-            true if peer.is_joined() => Past::Skip,
-            true if self.has_snapshot => Past::Defer,
-            true => Past::SkipForNow,
-            false => Past::Deliver,
+        if !self.is_first(contacts, peer, clock) || !self.wants_skip(config, contacts) {
+            Past::Deliver
+        } else if peer.is_join_target() {
+            Past::Skip
+        } else if self.has_snapshot {
+            // This push/pull has overtaken the first join attempt, which may still fail.
+            Past::Defer
+        } else if peer.is_our_cluster() {
+            Past::SkipForNow
+        } else {
+            // The peer is joining this node. As in Serf, only the joining side skips events.
+            Past::Deliver
         }
     }
 
-    /// Returns `true` if a push/pull counts as the first contact. `clock` is as for [`Self::decide`].
+    /// Returns `true` if a push/pull counts as the first contact. `clock` is this node's event
+    /// clock before the push/pull.
     pub(super) fn is_first(&self, contacts: &Contacts, peer: Peer, clock: LamportTime) -> bool {
-        let join = contacts.join_kinds().next().filter(|_| peer.is_joined());
-        // Agents that restart together may reach each other before a target that knows the events.
+        let join = join_with(contacts, peer);
+        // Agents that restart together may reach each other before any target that knows the past
+        // events. So a join that began before the first contact keeps counting as the first contact
+        // while the event clock has its initial value.
         let is_first = !self.has_contact || (join.is_some_and(|it| it.is_first) && clock.0 <= 1);
         is_first && peer.is_member
     }
@@ -166,4 +199,13 @@ impl History {
         self.has_contact = true;
         core::mem::take(&mut self.early)
     }
+}
+
+/// Returns the join that the push/pull with `peer` is part of. A join has no effect on other
+/// push/pulls that happen meanwhile (U-35).
+fn join_with(contacts: &Contacts, peer: Peer) -> Option<JoinKind> {
+    if !peer.is_join_target() {
+        return None;
+    }
+    contacts.join_kinds().next()
 }
