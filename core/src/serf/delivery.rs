@@ -1,5 +1,14 @@
-//! Connects the parts that deliver user events and queries: the first contact, direct sends,
-//! retries, catching up and runs.
+//! Connects the parts that deliver user events, queries and runs.
+//!
+//! The parts own their state, but share the direct queue, the streams for transfers and the first
+//! contact (`history.rs`). [`Delivery`] borrows all of them, and routes the driver's requests,
+//! carrier messages and transfers to the right part.
+//!
+//! A push/pull is merged in three steps:
+//! 1. [`Delivery::meet`] follows the peer's clocks, and decides about past events and queries. This
+//!    comes first, so that a snapshot that lists the peer's members also has the decision.
+//! 2. The caller merges the members.
+//! 3. [`Delivery::merge_events`] merges the user events.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -14,7 +23,7 @@ use crate::base::types::{JoinTarget, Name};
 use crate::serf::carrier::Control;
 use crate::serf::contacts::{Contacts, JoinKind};
 use crate::serf::direct::Direct;
-use crate::serf::events::UserEvents;
+use crate::serf::events::{Merge, UserEvents};
 use crate::serf::history::{History, Past, Peer};
 use crate::serf::query::{Queries, Reaction};
 use crate::serf::reply;
@@ -26,12 +35,12 @@ use crate::state::evidence::TROUBLE_KEPT;
 use crate::swim::Swim;
 use crate::wire::{Clocks, EventsAt, Query, SerfState, UserEvent};
 
-/// The work that remains of a push/pull once its members are merged.
+/// What [`Delivery::meet`] passes on to [`Delivery::merge_events`].
 #[must_use]
 pub(crate) struct Meeting {
+    /// The gossiped events that have waited for the first contact.
     early: Vec<UserEvent>,
-    /// Set if new events are ones that were missed, and not the history of a cluster just joined.
-    is_repair: bool,
+    merge: Merge,
     /// Set if the peer's event clock was ahead of ours.
     is_behind: bool,
 }
@@ -59,12 +68,13 @@ impl Delivery<'_> {
         match request {
             Request::JoinDiscovered(targets) => self.join(ctx, swim, id, targets, None),
             Request::Decline(query) => self.queries.responder.decline(query),
-            Request::PauseResponses(query) => self.pause(ctx, swim, query, true),
-            Request::ResumeResponses(query) => self.pause(ctx, swim, query, false),
+            Request::PauseResponses(query) => self.set_paused(ctx, swim, query, true),
+            Request::ResumeResponses(query) => self.set_paused(ctx, swim, query, false),
             Request::RecordUnhandled { started, waiting } => {
                 self.events.record_unhandled(ctx, started, &waiting);
-                ctx.notes
-                    .extend(self.events.has_unsent(self.direct).then_some(Note::Unsent));
+                if self.events.has_unsent(self.direct) {
+                    ctx.notes.push(Note::Unsent);
+                }
             }
             Request::Run(run) => {
                 self.with_runs(ctx, swim, |runs, ctx, net| runs.start(ctx, net, id, *run))
@@ -90,15 +100,15 @@ impl Delivery<'_> {
             }),
             Request::Trouble(cause, Some(text)) => ctx.trouble(cause, &text, TROUBLE_KEPT),
             Request::Trouble(cause, None) => ctx.evidence.end_trouble(cause),
-            Request::PauseEvents => self.events.pause(true),
-            Request::ResumeEvents => self.events.pause(false),
+            Request::PauseEvents => self.events.set_paused(true),
+            Request::ResumeEvents => self.events.set_paused(false),
             Request::DrainEvents => self.events.drain(ctx, self.direct),
             Request::EventDropped(ltime, loss) => self.events.on_dropped(ltime, loss),
             Request::SentFromNewPort(to) => self.why.on_sent_from_new_port(to),
         }
     }
 
-    /// Calls `act` with the runs, and then does the work that follows from it.
+    /// Calls `act` with the runs and their transport, and then advances the runs.
     pub(super) fn with_runs<T>(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -111,9 +121,10 @@ impl Delivery<'_> {
         result
     }
 
-    /// Sends what the parts have queued. A transfer that starts can make room for the next event,
-    /// and an event that leaves for the next command.
+    /// Sends what the parts have queued.
     pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
+        // Each step can unblock another: starting a transfer makes room for a queued event, and
+        // sending an event makes room for a waiting command.
         loop {
             if self.events.is_stirred() {
                 let transfers = for_fetches(self.history, self.direct);
@@ -132,6 +143,7 @@ impl Delivery<'_> {
         }
     }
 
+    /// Starts queued transfers, and tells each part which of its transfers have ended.
     fn advance_transfers(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
         let need = |Transfer { job, member, .. }: &Transfer| match *job {
             Job::Event(_) | Job::Repair => Need::Now,
@@ -146,8 +158,9 @@ impl Delivery<'_> {
                 Job::Fetch(key) => self.queries.on_fetch_end(key, &member),
                 Job::Run(id) => self.runs.on_transfer_end(id, &member),
                 Job::Repair => {
-                    let ways = (swim.streams(), &mut self.direct.transfers);
-                    self.events.on_stream_end(ctx, ways, &member);
+                    let transfers = &mut self.direct.transfers;
+                    self.events
+                        .on_stream_end(ctx, swim.streams(), transfers, &member);
                 }
                 Job::Event(_) | Job::Query(..) => (),
             }
@@ -176,12 +189,13 @@ impl Delivery<'_> {
         });
         match request {
             Some(request) => swim.streams().send_request(ctx, stream, request),
+            // The transfer became obsolete while its stream was connecting.
             None => swim.streams().abort(ctx, stream),
         }
     }
 
     /// Pauses or resumes the query or the run with this id.
-    fn pause(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, id: RequestId, is_paused: bool) {
+    fn set_paused(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, id: RequestId, is_paused: bool) {
         self.queries.pause(id, is_paused);
         self.with_runs(ctx, swim, |runs, _, _| {
             if let Some(run) = runs.asked(id) {
@@ -190,7 +204,7 @@ impl Delivery<'_> {
         });
     }
 
-    /// Answers a query, or a run that the program has seen as one.
+    /// Responds to a query, or to a run that was presented to the program as a query.
     pub(super) fn respond(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -200,7 +214,8 @@ impl Delivery<'_> {
         payload: Box<[u8]>,
     ) {
         if !self.runs.offers.has_query(key) {
-            return self.queries.respond(ctx, id, key, payload);
+            self.queries.respond(ctx, id, key, payload);
+            return;
         }
         let sent = self.with_runs(ctx, swim, |runs, ctx, net| {
             runs.offers.respond(ctx, net, key, payload)
@@ -212,7 +227,8 @@ impl Delivery<'_> {
         );
     }
 
-    /// Queues a join. Only an operator's join has its own value of `replay`.
+    /// Queues a join. `replay` is the flag of an operator's join. It is `None` for an automatic
+    /// join, which follows the node's setting.
     pub(super) fn join(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -246,12 +262,12 @@ impl Delivery<'_> {
         self.queries.on_first_contact(None);
     }
 
-    /// Advances our clocks to those of a peer. With `is_join` there is no limit, because this node
-    /// knows no other clocks yet.
+    /// Advances our clocks to those of a peer. The advance is rate-limited against forged times
+    /// (U-59), except in a join, where this node can be any distance behind the cluster.
     pub(crate) fn witness_clocks(&mut self, ctx: &mut Ctx<'_>, clocks: Clocks, is_join: bool) {
         for (clock, remote) in [
             (&mut *ctx.clock, clocks.members),
-            (self.events.log_mut().clock(), clocks.events),
+            (self.events.log_mut().clock_mut(), clocks.events),
             (self.queries.seen_mut().clock(), clocks.queries),
         ] {
             if is_join {
@@ -262,8 +278,8 @@ impl Delivery<'_> {
         }
     }
 
-    /// Begins to merge a peer's push/pull: follows its clocks, and decides about its past events and
-    /// queries. That comes before its members, so that a snapshot with members has the decision too.
+    /// Begins to merge a push/pull: follows the peer's clocks, and decides about past events and
+    /// queries.
     pub(crate) fn meet(&mut self, ctx: &mut Ctx<'_>, peer: Peer, state: &SerfState) -> Meeting {
         let before = self.events.log().time();
         let past = self.history.decide(ctx.config, self.contacts, peer, before);
@@ -276,6 +292,7 @@ impl Delivery<'_> {
         if !self.history.has_snapshot() && self.history.is_first(self.contacts, peer, before) {
             self.events.begin(ctx.now);
         }
+        // A join that succeeds is the result that deferred events have been waiting for.
         if past == Past::Replay {
             self.events.deliver_deferred(ctx);
         } else if peer.is_join_target() && peer.is_member {
@@ -289,20 +306,30 @@ impl Delivery<'_> {
         let mut early = Vec::new();
         if is_first {
             early = self.history.make_contact();
-            self.queries
-                .on_first_contact(peer.is_our_cluster().then_some(clocks.queries));
+            let query_clock = if peer.is_our_cluster() {
+                Some(clocks.queries)
+            } else {
+                None
+            };
+            self.queries.on_first_contact(query_clock);
             if !peer.is_join_target() {
+                // The pending joins must not skip events that are sent after this contact.
                 self.contacts.overtake_joins();
             }
         }
+        let merge = if !is_first && past == Past::Deliver {
+            Merge::Missed
+        } else {
+            Merge::History
+        };
         Meeting {
             early,
-            is_repair: !is_first && past == Past::Deliver,
+            merge,
             is_behind: before < self.events.log().time(),
         }
     }
 
-    /// Ends that merge with the peer's user events.
+    /// Finishes the merge of a push/pull with the peer's user events.
     pub(crate) fn merge_events(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -310,30 +337,33 @@ impl Delivery<'_> {
         peer: Option<&Name>,
         events: Vec<EventsAt>,
     ) {
-        self.events.merge(ctx, events, peer, met.is_repair);
+        self.events.merge(ctx, events, peer, met.merge);
         if met.is_behind {
             self.events.look_for_missed(ctx);
         }
+        // The decision about past events is in place, so the log rejects those that are skipped.
         for event in met.early {
             self.events.on_message(ctx, event, &[], false);
         }
     }
 
-    /// Ends a round of catching up.
+    /// Ends a round of event repair.
     pub(super) fn on_round(&mut self, ctx: &mut Ctx<'_>) {
         let transfers = for_fetches(self.history, self.direct);
         self.events
             .on_round(ctx, self.queries.seen().time(), transfers);
     }
 
-    /// Handles the control message in a carrier. Returns the encoded answer for a stream.
+    /// Handles the control message in a carrier. `arrival` is the source address, and whether the
+    /// carrier came on a stream. Returns the encoded answer to send on that stream.
     pub(super) fn on_control(
         &mut self,
         ctx: &mut Ctx<'_>,
         swim: &mut Swim,
-        (source, is_stream): (SocketAddr, bool),
+        arrival: (SocketAddr, bool),
         carrier: &Query,
     ) -> Option<Box<[u8]>> {
+        let (source, is_stream) = arrival;
         let (from, control) = Control::read(carrier)?;
         let clock = self.queries.seen().time();
         match control {
@@ -343,21 +373,12 @@ impl Delivery<'_> {
             Control::Page(page) if is_stream => self.events.on_page(ctx, &from, &page),
             Control::Summary(_) | Control::Check(..) | Control::Reached(_) => {
                 let (slot, member) = ctx.table.named_at(&from, carrier.origin)?;
-                // Nobody may aim our streams at a third party.
-                let is_there = member.is_proven || member.socket_addr() == source;
-                let is_answer = matches!(control, Control::Reached(_));
-                if is_there
-                    && member.is_live()
-                    && (ctx.is_member() || !matches!(control, Control::Summary(_)))
-                    && (is_answer || self.queries.responder.may_react(ctx, Reaction::Summary))
-                {
+                // A forged message must not make this node open streams to a third party.
+                let is_at_address = member.is_proven || member.socket_addr() == source;
+                if is_at_address && member.is_live() && self.admit_event_control(ctx, &control) {
                     let transfers = for_fetches(self.history, self.direct);
-                    self.events.on_control(
-                        ctx,
-                        (swim.streams(), transfers),
-                        clock,
-                        (slot, control),
-                    );
+                    self.events
+                        .on_control(ctx, swim.streams(), transfers, clock, slot, control);
                 }
             }
             Control::Unseen(key, process, _) if self.runs.polling_for(key).is_some() => {
@@ -365,6 +386,7 @@ impl Delivery<'_> {
                     runs.on_process(ctx, net, key, &from, process);
                 });
             }
+            // Fetches use only streams.
             Control::Wanted(_) | Control::Page(_) => (),
             Control::Poll(..)
             | Control::Unseen(..)
@@ -378,10 +400,26 @@ impl Delivery<'_> {
         }
         None
     }
+
+    /// Returns `true` if a summary or a message of the flow control may be handled. Messages that
+    /// can cause a reply are charged to a budget.
+    fn admit_event_control(&mut self, ctx: &mut Ctx<'_>, control: &Control) -> bool {
+        if matches!(control, Control::Reached(_)) {
+            return true;
+        }
+        // A node that is leaving takes no part in repair rounds, but still answers checks.
+        if matches!(control, Control::Summary(_)) && !ctx.is_member() {
+            return false;
+        }
+        self.queries.responder.may_react(ctx, Reaction::Summary)
+    }
 }
 
-/// Returns the queue for fetches of user events. Before the first contact there are none, because
-/// that decides which past events this process handles.
+/// Returns the queue for fetches of user events. Returns `None` until the first contact has decided
+/// which past events this process handles.
 fn for_fetches<'a>(history: &History, direct: &'a mut Direct) -> Option<&'a mut Transfers> {
-    history.has_contact().then_some(&mut direct.transfers)
+    if !history.has_contact() {
+        return None;
+    }
+    Some(&mut direct.transfers)
 }

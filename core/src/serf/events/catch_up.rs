@@ -1,14 +1,46 @@
-//! Finds and fetches the user events that a member has missed.
+//! Event repair: finds out that user events are missing, and decides whom to fetch them from.
 //!
-//! For a few rounds after a new event, and after a member was unreachable, a node sends a digest of
-//! its events, a *summary*, to one random member per round. If their digests differ, each fetches
-//! from the other (`fetch.rs`). A node that sees a hole in its own log fetches without asking. A
-//! round takes a probe interval, or less if the load would replace the log sooner. Slow rounds
-//! follow until push/pulls cover the whole log. Then an idle cluster sends nothing.
+//! Direct sends and gossip have no acks, so packet loss or a partition leaves members without some
+//! events. Serf repairs that only at the next push/pull, and only within the window. Villein
+//! repairs the whole log, within seconds (U-135, U-139). `log.rs` defines *window*, *floor* and
+//! *hole*.
 //!
-//! A member that was away learns of the newest events first. Handling them at once would make the
-//! repair end on older ones. So a *hold* keeps them waiting until the older ones are there, or
-//! until fetches stop making progress.
+//! # Rounds
+//!
+//! ```text
+//!       trigger               ROUNDS rounds               no event or hole
+//! idle --------> fast rounds --------------> slow rounds ------------------> idle
+//!                     ^                           |       below the window
+//!                     +--------- trigger ---------+
+//! ```
+//!
+//! A trigger is a new event, the return of a member, or a push/pull that shows that this node is
+//! behind. Each trigger restarts the count. A fast round lasts a probe interval, or less under
+//! load. Slow rounds cover the part of the log that push/pulls do not carry. An idle node sends
+//! nothing. At the end of a round, a node
+//!
+//! 1. sends a *summary*, the digest of its events in a range of Lamport times, to a random member.
+//!    If the digests differ, the member replies with its own summary, and each fetches from the
+//!    other. This finds missing events that leave no hole.
+//! 2. fetches from a random member if its own log has a hole.
+//!
+//! # Fetches
+//!
+//! A fetch gets the missing events from one member, in pages, with one stream per page
+//! (`fetch.rs`). Older Villein releases do not answer fetches, so an unanswered fetch falls back to
+//! a push/pull. During a large repair, a *hold* delays the delivery of newer events (`hold.rs`),
+//! and starts fetches without waiting for a round.
+//!
+//! # Invariants
+//!
+//! - A round ignores the Lamport times that the clock has passed during that round, because their
+//!   events may still be in flight.
+//! - A summary is compared only if it starts at or above the floor. A reply is never answered.
+//! - There is at most one fetch per member, and at most [`limits::EVENT_FETCHES_MAX`] in total.
+//! - Each page of a fetch starts later than the previous page. Otherwise the fetch ends.
+//! - Rounds and summaries start no fetch while a running fetch is bringing new events.
+//! - No fetch starts until this process has decided which past events it handles (`history.rs`).
+//!   Until then, the methods here get `None` for `transfers`, the queue of outgoing streams.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -17,168 +49,232 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::config::Wire;
+use crate::api::config::{Config, SwimConfig, Wire};
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::rng::Purpose;
 use crate::base::time::Time;
 use crate::base::types::{Name, Slot};
 use crate::serf::carrier::{Control, Summary};
-use crate::serf::events::fetch::Page;
-use crate::serf::events::log::{END, EventLog};
+use crate::serf::events::fetch::{Page, Progress};
+use crate::serf::events::hold::{self, Hold};
+use crate::serf::events::log::EventLog;
 use crate::serf::transfers::{Job, Transfers};
 use crate::state::ctx::Ctx;
-use crate::state::members::Member;
+use crate::state::members::{Member, Table};
 use crate::state::timer::Timer;
 use crate::swim::{ExchangeKind, Streams};
 
-/// Rounds after each cause. They outlast a partition that is too short for a suspicion.
+/// The number of fast rounds after a trigger. They outlast a partition that is too short for a
+/// suspicion, and whose end is therefore no trigger.
 const ROUNDS: u8 = 8;
-/// Rounds in which a hole causes a fetch. Nobody may have its event, and summaries go on anyway.
+/// The number of fast rounds in which a new hole causes a fetch. The attempts are limited because
+/// the event may be lost everywhere. Summaries can still find it later.
 const HOLE_ROUNDS: usize = 4;
-/// Probe intervals of each further round, while there are events or holes that no push/pull covers.
-const SLOW_ROUND: u32 = 10;
-/// Bytes of new events after which a round ends early.
+/// The length of a slow round, in probe intervals.
+const SLOW_ROUND_INTERVALS: u32 = 10;
+/// A fast round ends early after this many bytes of new events, so that a loss is found before the
+/// load has pushed the event out of the other members' logs.
 const ROUND_BYTES: usize = limits::EVENTS_KEPT_BYTES_MAX / 8;
-/// The pause between the fetches of a hold, and between those that summaries cause.
+/// The time after the start of a fetch in which summaries and a running hold start no other fetch.
 const FETCH_PAUSE: Duration = Duration::from_millis(200);
-/// Probe intervals without progress after which a hold ends.
-const HOLD_INTERVALS: u32 = 3;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct CatchUp {
-    rounds: u8,
-    /// The event clock at the end of the last rounds, oldest first. Events that are newer than the
-    /// last of these may still be on their way.
-    clocks: [LamportTime; HOLE_ROUNDS + 1],
-    /// The floor at the end of the last round, and how far it has risen in that round.
-    floor: (LamportTime, u64),
-    /// Bytes of the new events in this round.
-    bytes: usize,
-    /// When this node last got a new event.
-    news_at: Option<Time>,
-    /// The ends of the pauses after a fetch and after a push/pull.
+    /// Includes the current round. 0 while idle and during slow rounds.
+    fast_rounds_left: u8,
+    /// The event clock at the start of the latest rounds, oldest first. The last is for the current
+    /// round.
+    round_clocks: [LamportTime; HOLE_ROUNDS + 1],
+    /// The floor at the start of the current round.
+    round_floor: LamportTime,
+    /// How far the floor rose during the previous round.
+    floor_rise: u64,
+    /// Counts towards [`ROUND_BYTES`].
+    round_bytes: usize,
+    last_new_event_at: Option<Time>,
+    /// The end of the current [`FETCH_PAUSE`].
     next_fetch: Time,
-    next_exchange: Time,
+    /// The end of the current [`push_pull_pause`].
+    next_push_pull: Time,
     fetches: Vec<Fetch>,
-    /// The members that have last sent a page, and the time below which their events are here.
-    fetched: VecDeque<(Name, LamportTime)>,
+    /// The progress with the members that sent the latest pages, newest first. A sender asks for it
+    /// for its flow control (`flow.rs`), also after the fetch has ended.
+    fetched: VecDeque<Progress>,
     hold: Option<Hold>,
 }
 
-/// A fetch from one member, which takes one stream per page.
+/// A running fetch from one member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Fetch {
     member: Name,
     /// The start of the page that is being fetched.
     since: LamportTime,
-    /// The start of the page after it.
+    /// The start of the following page, once the member has announced one.
     next: Option<LamportTime>,
-    /// Set if a push/pull follows unless the member answers. Older agents do not.
+    /// Set if a push/pull follows when the fetch ends. The first page clears it.
     falls_back: bool,
-    /// Set if it has brought new events in this round.
-    has_news: bool,
+    /// Set if the fetch has brought a new event in the current round.
+    has_new_events: bool,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
-struct Hold {
-    /// The times whose holes must be filled.
-    gap: Range<LamportTime>,
-    /// A member that may have more events from this time on. Events of several senders share
-    /// Lamport times, so they can be missing without a hole.
-    source: Option<(Name, LamportTime)>,
-    /// The highest time up to which events could be delivered, and when it has last risen.
-    reached: LamportTime,
-    progress_at: Time,
+/// What follows if a member does not answer a fetch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fallback {
+    Nothing,
+    PushPull,
 }
 
+impl Fallback {
+    /// Only a member that is known to run Villein gets a push/pull.
+    fn for_member(member: &Member) -> Self {
+        if member.supports_native() {
+            Self::PushPull
+        } else {
+            Self::Nothing
+        }
+    }
+}
+
+/// The state that a member has returned from.
+#[derive(Clone, Copy)]
+pub(super) enum Absence {
+    Suspected,
+    Failed,
+}
+
+/// The result of comparing a member's summary with the local log.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Comparison {
+    Equal,
+    Different,
+    /// The summary starts below our floor, so it may cover events that this node does not accept.
+    BelowFloor,
+}
+
+/// The effect of a hold that continues.
+pub(super) struct Holding {
+    /// Events at or above this Lamport time must wait.
+    pub(super) limit: LamportTime,
+    /// When to call [`CatchUp::advance_hold`] again.
+    pub(super) wake_at: Time,
+}
+
+// Rounds and summaries.
 impl CatchUp {
-    /// Handles a new event. `bytes` is 0 if it was fetched.
-    pub(super) fn on_news(&mut self, ctx: &mut Ctx<'_>, log: &EventLog, bytes: usize) {
-        self.news_at = Some(ctx.now);
-        self.begin(ctx, log);
-        self.bytes = self.bytes.saturating_add(bytes);
-        if self.bytes >= ROUND_BYTES && self.rounds > 0 {
-            self.bytes = 0;
+    /// Handles an event that was added to the log. `bytes` is 0 if a repair has brought it.
+    pub(super) fn on_new_event(&mut self, ctx: &mut Ctx<'_>, log: &EventLog, bytes: usize) {
+        self.last_new_event_at = Some(ctx.now);
+        self.trigger(ctx, log);
+        self.round_bytes = self.round_bytes.saturating_add(bytes);
+        if self.round_bytes >= ROUND_BYTES && self.fast_rounds_left > 0 {
+            self.round_bytes = 0;
             ctx.arm(Timer::CatchUp, ctx.now);
         }
     }
 
-    /// Handles a member that has returned after it had failed, or has only been suspected.
-    pub(super) fn on_return(&mut self, ctx: &mut Ctx<'_>, log: &EventLog, has_failed: bool) {
-        let (_, longest) = ctx.config.swim.suspicion_times(ctx.members());
-        let may_have_missed = |at| has_failed || ctx.now.since(at) <= longest.saturating_mul(2);
-        if self.news_at.is_some_and(may_have_missed) {
-            self.begin(ctx, log);
-        }
-    }
-
-    /// Starts the rounds, or makes them last longer.
-    pub(super) fn begin(&mut self, ctx: &mut Ctx<'_>, log: &EventLog) {
-        if ctx.table.has_live_others()
-            && is_enabled(ctx)
-            && core::mem::replace(&mut self.rounds, ROUNDS) == 0
-        {
-            self.floor.0 = log.floor();
-            self.end_round(log);
-            ctx.arm_in(Timer::CatchUp, ctx.config.swim.probe_interval);
-        }
-    }
-
-    fn end_round(&mut self, log: &EventLog) {
-        self.clocks.rotate_left(1);
-        self.clocks[HOLE_ROUNDS] = log.time();
-        self.floor = (log.floor(), log.floor().0.saturating_sub(self.floor.0.0));
-        self.bytes = 0;
-    }
-
-    /// Ends a round. `clock` is the time of the query clock. `transfers` is `None` while this node
-    /// has not decided which past events it handles.
-    pub(super) fn on_timer(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        (log, clock): (&EventLog, LamportTime),
-        transfers: Option<&mut Transfers>,
-    ) {
-        let [recent, .., settled] = self.clocks;
-        let searched = match self.rounds {
-            0 => LamportTime(0)..settled.window_start(),
-            _ => recent..settled,
+    /// Triggers rounds if a member that has returned may have missed one of the logged events.
+    pub(super) fn on_return(&mut self, ctx: &mut Ctx<'_>, log: &EventLog, absence: Absence) {
+        let Some(event_at) = self.last_new_event_at else {
+            return;
         };
-        self.end_round(log);
-        if !ctx.is_member() || !ctx.table.has_live_others() {
-            self.rounds = 0;
+        let may_have_missed = match absence {
+            Absence::Failed => true,
+            // A suspect has not been away for long, or it would have been declared dead.
+            Absence::Suspected => {
+                let (_, longest) = ctx.config.swim.suspicion_times(ctx.members());
+                ctx.now.since(event_at) <= longest.saturating_mul(2)
+            }
+        };
+        if may_have_missed {
+            self.trigger(ctx, log);
+        }
+    }
+
+    /// Starts the fast rounds, or restarts their count.
+    pub(super) fn trigger(&mut self, ctx: &mut Ctx<'_>, log: &EventLog) {
+        if !ctx.table.has_live_others() || !is_enabled(&ctx.config.swim) {
             return;
         }
-        self.rounds = self.rounds.saturating_sub(1);
-        if let Some(slot) = draw(ctx, |_| true) {
-            let summary = self.summary(log, log.floor()..settled, false);
-            Control::Summary(summary).send(ctx, slot, clock);
+        // A fast round keeps its deadline, or a steady stream of events would keep postponing it.
+        if self.fast_rounds_left == 0 {
+            // There is no previous fast round, so `floor_rise` starts at 0.
+            self.round_floor = log.floor();
+            self.start_round(log);
+            ctx.arm_in(Timer::CatchUp, ctx.config.swim.probe_interval);
         }
-        // A member that does not answer must not keep the others from being asked.
-        let mut is_advancing = false;
+        self.fast_rounds_left = ROUNDS;
+    }
+
+    fn start_round(&mut self, log: &EventLog) {
+        self.round_clocks.rotate_left(1);
+        self.round_clocks[HOLE_ROUNDS] = log.time();
+        self.floor_rise = log.floor().0.saturating_sub(self.round_floor.0);
+        self.round_floor = log.floor();
+        self.round_bytes = 0;
+    }
+
+    /// Sends a summary, fetches if there is a hole, and schedules the end of the next round.
+    /// `query_clock` is needed only because a summary travels inside a query (`carrier.rs`).
+    pub(super) fn end_round(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        log: &EventLog,
+        query_clock: LamportTime,
+        transfers: Option<&mut Transfers>,
+    ) {
+        // Events below `settled` have had the whole round to arrive.
+        let [oldest, .., settled] = self.round_clocks;
+        let searched = if self.fast_rounds_left > 0 {
+            oldest..settled
+        } else {
+            // A slow round leaves the holes in the window to push/pulls.
+            LamportTime(0)..settled.window_start()
+        };
+        self.start_round(log);
+        if !ctx.is_member() || !ctx.table.has_live_others() {
+            self.fast_rounds_left = 0;
+            return;
+        }
+        self.fast_rounds_left = self.fast_rounds_left.saturating_sub(1);
+
+        if let Some(slot) = draw_peer(ctx, |_| true) {
+            let summary = self.summary(log, log.floor()..settled);
+            Control::Summary(summary).send(ctx, slot, query_clock);
+        }
+
+        // A fetch has to bring events in every round to count as productive. Otherwise a member
+        // that stops answering would keep the others from being asked.
+        let was_productive = self.has_productive_fetch();
         for fetch in &mut self.fetches {
-            is_advancing |= core::mem::take(&mut fetch.has_news);
+            fetch.has_new_events = false;
         }
         if let Some(transfers) = transfers
-            && !is_advancing
+            && !was_productive
             && log.holes(searched).next().is_some()
         {
             self.fetch_from_any(ctx, transfers);
         }
+
         let interval = ctx.config.swim.probe_interval;
-        if self.rounds > 0 {
+        if self.fast_rounds_left > 0 {
             ctx.arm_in(Timer::CatchUp, interval);
         } else if log.expiry().is_some() {
-            ctx.arm_in(Timer::CatchUp, interval.saturating_mul(SLOW_ROUND));
+            // The log has an event or a hole below the window.
+            ctx.arm_in(
+                Timer::CatchUp,
+                interval.saturating_mul(SLOW_ROUND_INTERVALS),
+            );
         }
     }
 
-    fn summary(&self, log: &EventLog, range: Range<LamportTime>, is_reply: bool) -> Summary {
-        // While floors rise, the receiver's may be above ours by the time that it compares.
-        let ahead = LamportTime(log.floor().0.saturating_add(self.floor.1));
-        let since = if range.contains(&ahead) {
-            ahead
+    /// Returns a summary of `range` that is not marked as a reply.
+    fn summary(&self, log: &EventLog, range: Range<LamportTime>) -> Summary {
+        // Under load all floors keep rising, and the receiver cannot compare a summary that starts
+        // below its floor. So start where our floor will probably be in one round.
+        let predicted_floor = LamportTime(log.floor().0.saturating_add(self.floor_rise));
+        let since = if range.contains(&predicted_floor) {
+            predicted_floor
         } else {
             range.start
         };
@@ -187,189 +283,245 @@ impl CatchUp {
             since,
             until,
             digest: log.digest(since..until),
-            is_reply,
+            is_reply: false,
         }
     }
 
-    /// Compares the summary of the member in `slot` with our events. Returns `true` if they differ.
+    /// Compares a member's summary with the log, and sends our own summary back if needed. If the
+    /// result is [`Comparison::Different`], the caller goes on with [`Self::repair_from`].
     pub(super) fn on_summary(
         &self,
         ctx: &mut Ctx<'_>,
-        (log, clock): (&EventLog, LamportTime),
-        (slot, theirs): (Slot, Summary),
-    ) -> bool {
-        let is_comparable = theirs.since >= log.floor();
-        let differs = is_comparable && log.digest(theirs.since..theirs.until) != theirs.digest;
-        let [.., settled, _] = self.clocks;
-        let range = theirs.since.max(log.floor())..theirs.until.max(settled);
-        // Either side may be the one that lacks events, so each must get a summary that it can
-        // compare. One that begins later starts the exchange anew.
-        if !theirs.is_reply && (differs || !is_comparable) && !range.is_empty() {
-            Control::Summary(self.summary(log, range, differs)).send(ctx, slot, clock);
+        log: &EventLog,
+        query_clock: LamportTime,
+        from: Slot,
+        theirs: Summary,
+    ) -> Comparison {
+        let comparison = compare(log, theirs);
+        if theirs.is_reply {
+            return comparison;
         }
-        differs
+        let is_reply = match comparison {
+            Comparison::Equal => return comparison,
+            // A digest does not show which side lacks events, so the sender has to compare too.
+            Comparison::Different => true,
+            // Start over from our floor. Only the sender's reply can tell us of a difference.
+            Comparison::BelowFloor => false,
+        };
+        // Only events from before the start of the previous round have had a whole round to arrive.
+        let [.., settled, _] = self.round_clocks;
+        let range = theirs.since.max(log.floor())..theirs.until.max(settled);
+        if !range.is_empty() {
+            let mut ours = self.summary(log, range);
+            ours.is_reply = is_reply;
+            Control::Summary(ours).send(ctx, from, query_clock);
+        }
+        comparison
     }
+}
 
-    /// Returns the time below which the last fetch has brought all events of a member.
-    pub(super) fn fetched_from(&self, ctx: &Ctx<'_>, slot: Slot) -> LamportTime {
-        let name = ctx.table.find(slot).map(Member::name);
-        let last = self.fetched.iter().find(|it| Some(&it.0) == name);
-        last.map(|it| it.1).unwrap_or_default()
-    }
-
-    /// Fetches from a member that seems to have more events.
-    pub(super) fn repair(&mut self, ctx: &Ctx<'_>, transfers: &mut Transfers, slot: Slot) {
-        let is_advancing = self.fetches.iter().any(|it| it.has_news);
+// Fetches.
+impl CatchUp {
+    /// Asks a member for its events, after it has sent a digest that differs from ours.
+    pub(super) fn repair_from(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        streams: &mut Streams,
+        transfers: Option<&mut Transfers>,
+        slot: Slot,
+    ) {
+        let Some(transfers) = transfers else {
+            self.push_pull(ctx, streams, slot);
+            return;
+        };
         if ctx.now >= self.next_fetch
-            && !is_advancing
+            && !self.has_productive_fetch()
             && let Some(member) = ctx.table.find(slot)
         {
-            self.fetch(ctx, transfers, member.name().clone(), true);
+            // Only Villein sends digests, so the fallback applies whatever the member announces.
+            self.start_fetch(ctx.now, transfers, member.name(), Fallback::PushPull);
         }
     }
 
-    /// Starts a push/pull with a member that may have more events, if no fetch is possible.
-    pub(super) fn exchange(&mut self, ctx: &mut Ctx<'_>, streams: &mut Streams, slot: Slot) {
-        if ctx.now >= self.next_exchange
+    fn has_productive_fetch(&self) -> bool {
+        self.fetches.iter().any(|fetch| fetch.has_new_events)
+    }
+
+    /// Starts a push/pull in place of a fetch, unless the previous one is too recent.
+    fn push_pull(&mut self, ctx: &mut Ctx<'_>, streams: &mut Streams, slot: Slot) {
+        if ctx.now >= self.next_push_pull
             && let Some(to) = ctx.to_slot(slot)
         {
-            // Under load, each round may need one before its events leave the peer's window.
-            let [.., before, last] = self.clocks;
-            let interval = ctx.config.swim.probe_interval;
-            let is_urgent = last.0.saturating_sub(before.0) >= limits::SEEN_TIMES / 4;
-            let pause = if is_urgent {
-                interval / 2
-            } else {
-                interval.saturating_mul(2)
-            };
-            self.next_exchange = ctx.now + pause;
+            let [.., previous, current] = self.round_clocks;
+            let times_per_round = current.0.saturating_sub(previous.0);
+            self.next_push_pull = ctx.now + push_pull_pause(&ctx.config.swim, times_per_round);
             streams.contact(ctx, ExchangeKind::Reconnect, to.addr);
         }
     }
 
     fn fetch_from_any(&mut self, ctx: &mut Ctx<'_>, transfers: &mut Transfers) {
         let wire = ctx.config.wire;
-        let is_asked = |member: &Member| self.fetches.iter().any(|it| it.member == *member.name());
-        let slot = draw(ctx, |it| may_be_villein(wire, it) && !is_asked(it));
-        if let Some(member) = slot.and_then(|slot| ctx.table.find(slot)) {
-            self.fetch(
-                ctx,
-                transfers,
-                member.name().clone(),
-                member.supports_native(),
-            );
+        let fits = |it: &Member| may_be_villein(wire, it) && !self.is_fetching_from(it.name());
+        if let Some(slot) = draw_peer(ctx, fits)
+            && let Some(member) = ctx.table.find(slot)
+        {
+            let fallback = Fallback::for_member(member);
+            self.start_fetch(ctx.now, transfers, member.name(), fallback);
         }
     }
 
-    fn fetch(&mut self, ctx: &Ctx<'_>, transfers: &mut Transfers, member: Name, falls_back: bool) {
-        if self.fetches.len() < limits::EVENT_FETCHES_MAX && self.find(&member).is_none() {
-            self.next_fetch = ctx.now + FETCH_PAUSE;
+    fn start_fetch(
+        &mut self,
+        now: Time,
+        transfers: &mut Transfers,
+        member: &Name,
+        fallback: Fallback,
+    ) {
+        if self.fetches.len() >= limits::EVENT_FETCHES_MAX || self.is_fetching_from(member) {
+            return;
+        }
+        self.next_fetch = now + FETCH_PAUSE;
+        transfers.add(Job::Repair, member.clone(), 0);
+        self.fetches.push(Fetch {
+            member: member.clone(),
+            // Every fetch covers the whole log. The request raises this to the floor.
+            since: LamportTime(0),
+            next: None,
+            falls_back: fallback == Fallback::PushPull,
+            has_new_events: false,
+        });
+    }
+
+    pub(super) fn is_fetching_from(&self, member: &Name) -> bool {
+        self.fetches.iter().any(|it| it.member == *member)
+    }
+
+    /// Returns the start of the page that is being fetched from `member`.
+    pub(super) fn page_start(&self, member: &Name) -> Option<LamportTime> {
+        let fetch = self.fetches.iter().find(|it| it.member == *member)?;
+        Some(fetch.since)
+    }
+
+    /// Returns the Lamport time below which all of a member's events were fetched, or 0 if unknown.
+    pub(super) fn fetched_from(&self, table: &Table, slot: Slot) -> LamportTime {
+        let name = table.find(slot).map(Member::name);
+        let progress = self.fetched.iter().find(|it| Some(&it.member) == name);
+        progress.map_or(LamportTime(0), |it| it.fetched_until)
+    }
+
+    /// Records the progress of a fetch. The caller has already added the page's events to the log.
+    pub(super) fn on_page(&mut self, now: Time, member: &Name, page: &Page, has_new_events: bool) {
+        let Some(fetch) = self.fetches.iter_mut().find(|it| it.member == *member) else {
+            return;
+        };
+        // A member that is out of budget points back at the requested page. Following that pointer
+        // would be a busy loop.
+        fetch.next = page.next.filter(|&next| next > fetch.since);
+        fetch.falls_back = false;
+        fetch.has_new_events |= has_new_events;
+
+        self.fetched.retain(|it| it.member != *member);
+        self.fetched.push_front(Progress {
+            member: member.clone(),
+            // The last page covers everything up to the member's clock.
+            fetched_until: page.next.unwrap_or(page.clock),
+        });
+        self.fetched.truncate(2 * limits::EVENT_FETCHES_MAX);
+
+        // The remaining pages probably have missed events too, so newer events wait for them.
+        if has_new_events && let Some(next) = page.next {
+            let hold = self.hold.get_or_insert_with(|| Hold::new(now, next..next));
+            hold.offer_source(member, next);
+        }
+        if let Some(hold) = &mut self.hold {
+            match page.next {
+                Some(next) => hold.on_fetch_progress(member, next),
+                None => hold.on_fetch_end(member),
+            }
+        }
+    }
+
+    /// Requests the next page or ends the fetch, after its stream has closed or failed.
+    pub(super) fn on_stream_end(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        streams: &mut Streams,
+        transfers: &mut Transfers,
+        member: &Name,
+    ) {
+        let Some(index) = self.fetches.iter().position(|it| it.member == *member) else {
+            return;
+        };
+        let mut fetch = self.fetches.remove(index);
+        // `next` is cleared, so that the fetch ends if the next stream brings no page.
+        if let Some(next) = fetch.next.take() {
+            fetch.since = next;
             transfers.add(Job::Repair, member.clone(), 0);
-            self.fetches.push(Fetch {
-                member,
-                since: LamportTime(0),
-                next: None,
-                falls_back,
-                has_news: false,
-            });
+            self.fetches.push(fetch);
+            return;
+        }
+        if let Some(hold) = &mut self.hold {
+            hold.on_fetch_end(member);
+        }
+        if fetch.falls_back
+            && let Some(slot) = ctx.table.slot(member)
+        {
+            self.push_pull(ctx, streams, slot);
+        }
+    }
+}
+
+// The hold.
+impl CatchUp {
+    /// Starts or extends a hold for the holes in `gap`. `source` is the peer of a push/pull that
+    /// probably has more events than it has sent.
+    pub(super) fn hold(&mut self, ctx: &Ctx<'_>, gap: Range<LamportTime>, source: Option<&Name>) {
+        // If no fetch can fill the gap, a hold would only delay events.
+        if self.hold.is_none()
+            && is_enabled(&ctx.config.swim)
+            && ctx.is_member()
+            && may_have_villein_peer(ctx.config, ctx.table)
+        {
+            self.hold = Some(Hold::new(ctx.now, gap.clone()));
+            // Events are waiting, so the first fetch skips the pause.
+            self.next_fetch = ctx.now;
+        }
+        if let Some(hold) = &mut self.hold {
+            hold.extend_gap(gap.end);
+            if let Some(source) = source {
+                hold.offer_source(source, LamportTime(0));
+            }
         }
     }
 
-    fn find(&self, member: &Name) -> Option<usize> {
-        self.fetches.iter().position(|it| it.member == *member)
-    }
-
-    /// Returns the start of the page that is being fetched from this member.
-    pub(super) fn next_page(&self, member: &Name) -> Option<LamportTime> {
-        Some(self.fetches.get(self.find(member)?)?.since)
-    }
-
-    /// Fetches the events of a push/pull from its peer, unless that is known not to answer fetches.
+    /// Tries to get the events of a push/pull again by a fetch, which includes their coalesce
+    /// flags. Returns `true` if the caller can discard the events of the push/pull.
     pub(super) fn fetch_instead(
         &mut self,
         ctx: &mut Ctx<'_>,
         log: &EventLog,
         peer: Option<&Name>,
     ) -> bool {
+        // If the push/pull is itself the fallback of a fetch, another fetch would fail too.
+        let may_be_fallback = ctx.now < self.next_push_pull;
         let member = peer.and_then(|name| ctx.table.named(name));
-        if ctx.now < self.next_exchange || !member.is_some_and(Member::supports_native) {
+        if may_be_fallback || !member.is_some_and(Member::supports_native) {
             return false;
         }
-        self.begin(ctx, log);
+        self.trigger(ctx, log);
+        // No hole is known, so the gap is empty. The hold starts the fetch from its source.
         self.hold(ctx, log.end()..log.end(), peer);
-        self.holds()
+        self.is_holding()
     }
 
-    /// Handles a page whose events are in the log now. `has_news` tells if any was new.
-    pub(super) fn on_page(&mut self, now: Time, member: &Name, page: &Page, has_news: bool) {
-        let Some(fetch) = self.find(member).and_then(|at| self.fetches.get_mut(at)) else {
-            return;
-        };
-        fetch.next = page.next.filter(|&next| next > fetch.since);
-        fetch.falls_back = false;
-        fetch.has_news |= has_news;
-        self.fetched.retain(|it| it.0 != *member);
-        self.fetched
-            .push_front((member.clone(), page.next.unwrap_or(page.clock)));
-        self.fetched.truncate(2 * limits::EVENT_FETCHES_MAX);
-        if let Some(next) = page.next.filter(|_| has_news) {
-            let hold = self.hold.get_or_insert_with(|| Hold::new(now, next..next));
-            hold.source.get_or_insert_with(|| (member.clone(), next));
-        }
-        let Some(hold) = &mut self.hold else { return };
-        if hold.source.as_ref().is_some_and(|it| it.0 == *member) {
-            hold.source = page.next.map(|next| (member.clone(), next));
-        }
-    }
-
-    /// Handles the end of a stream of a fetch.
-    pub(super) fn on_stream_end(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        (streams, transfers): (&mut Streams, &mut Transfers),
-        member: &Name,
-    ) {
-        let Some(mut fetch) = self.find(member).map(|at| self.fetches.remove(at)) else {
-            return;
-        };
-        if let Some(next) = fetch.next.take() {
-            fetch.since = next;
-            transfers.add(Job::Repair, member.clone(), 0);
-            return self.fetches.push(fetch);
-        }
-        if let Some(hold) = &mut self.hold {
-            hold.source.take_if(|it| it.0 == *member);
-        }
-        if let Some(slot) = ctx.table.slot(member).filter(|_| fetch.falls_back) {
-            self.exchange(ctx, streams, slot);
-        }
-    }
-
-    /// Holds the events from the start of `gap` on, if some member may be able to fill it. `source`
-    /// is the member whose push/pull has shown that.
-    pub(super) fn hold(&mut self, ctx: &Ctx<'_>, gap: Range<LamportTime>, source: Option<&Name>) {
-        let is_villein = |it: &Member| it.supports_native() && *it.name() != ctx.config.name;
-        let may_help = || ctx.config.wire == Wire::Memberlist || ctx.table.listed().any(is_villein);
-        if self.hold.is_none() && is_enabled(ctx) && ctx.is_member() && may_help() {
-            self.hold = Some(Hold::new(ctx.now, gap.clone()));
-            self.next_fetch = ctx.now;
-        }
-        if let Some(hold) = &mut self.hold {
-            hold.gap.end = hold.gap.end.max(gap.end);
-            if hold.source.is_none() {
-                hold.source = source.map(|name| (name.clone(), LamportTime(0)));
-            }
-        }
-    }
-
-    pub(super) const fn holds(&self) -> bool {
+    pub(super) const fn is_holding(&self) -> bool {
         self.hold.is_some()
     }
 
-    /// Starts the time of a hold again, because no fetch was allowed until now.
+    /// Gives the hold its full timeout again, after a period in which fetches were not allowed.
     pub(super) const fn restart_hold(&mut self, now: Time) {
         if let Some(hold) = &mut self.hold {
-            hold.progress_at = now;
+            hold.restart_timeout(now);
         }
     }
 
@@ -377,78 +529,87 @@ impl CatchUp {
         self.hold = None;
     }
 
-    /// Continues or ends a hold. Returns the Lamport time from which events must wait, and when to
-    /// call this again.
-    pub(super) fn advance(
+    /// Ends the hold, or keeps a fetch running for it. Returns `None` if no hold remains.
+    pub(super) fn advance_hold(
         &mut self,
         ctx: &mut Ctx<'_>,
         log: &EventLog,
         transfers: Option<&mut Transfers>,
-    ) -> (LamportTime, Option<Time>) {
-        let Some(hold) = &mut self.hold else {
-            return (END, None);
-        };
-        let hole = log.holes(hold.gap.clone()).next().map(|hole| hole.start);
-        hold.gap.start = hole.unwrap_or(hold.gap.end);
-        let limit = hold.source.iter().map(|it| it.1).chain(hole).min();
-        if let Some(limit) = limit.filter(|&it| it > hold.reached) {
-            (hold.reached, hold.progress_at) = (limit, ctx.now);
-        }
-        let swim = &ctx.config.swim;
-        let mut deadline = hold.progress_at + swim.probe_interval.saturating_mul(HOLD_INTERVALS);
-        if !self.fetches.is_empty() {
-            deadline = deadline + swim.stream_timeout;
-        }
-        let Some(limit) = limit.filter(|_| ctx.now < deadline) else {
+    ) -> Option<Holding> {
+        let hold = self.hold.as_mut()?;
+        let timeout = hold::timeout(&ctx.config.swim, self.fetches.len());
+        let Some(limit) = hold.advance(ctx.now, log, timeout) else {
             self.hold = None;
-            return (END, None);
+            return None;
         };
         if ctx.now >= self.next_fetch {
+            // This is also the time to wake up, so it has to advance even if no fetch starts.
             self.next_fetch = ctx.now + FETCH_PAUSE;
-            let source = hold.source.as_ref().and_then(|it| ctx.table.named(&it.0));
-            match (transfers, source.filter(|it| it.is_live())) {
-                (Some(transfers), Some(source)) => {
-                    self.fetch(
-                        ctx,
-                        transfers,
-                        source.name().clone(),
-                        source.supports_native(),
-                    );
-                }
-                (Some(transfers), None) if self.fetches.is_empty() => {
-                    self.fetch_from_any(ctx, transfers)
-                }
-                _ => (),
+            if let Some(transfers) = transfers {
+                self.fetch_for_hold(ctx, transfers);
             }
         }
-        (limit, Some(self.next_fetch))
+        Some(Holding {
+            limit,
+            wake_at: self.next_fetch,
+        })
     }
-}
 
-impl Hold {
-    const fn new(progress_at: Time, gap: Range<LamportTime>) -> Self {
-        Self {
-            gap,
-            source: None,
-            reached: LamportTime(0),
-            progress_at,
+    /// Fetches from the hold's source if that is live, and else from one random member at a time.
+    fn fetch_for_hold(&mut self, ctx: &mut Ctx<'_>, transfers: &mut Transfers) {
+        if let Some(name) = self.hold.as_ref().and_then(Hold::source)
+            && let Some(source) = ctx.table.named(name)
+            && source.is_live()
+        {
+            let fallback = Fallback::for_member(source);
+            self.start_fetch(ctx.now, transfers, source.name(), fallback);
+        } else if self.fetches.is_empty() {
+            self.fetch_from_any(ctx, transfers);
         }
     }
 }
 
-/// Without push/pulls, the operator has chosen to rely on gossip alone.
-const fn is_enabled(ctx: &Ctx<'_>) -> bool {
-    !ctx.config.swim.push_pull_interval.is_zero()
+fn compare(log: &EventLog, theirs: Summary) -> Comparison {
+    if theirs.since < log.floor() {
+        Comparison::BelowFloor
+    } else if log.digest(theirs.since..theirs.until) == theirs.digest {
+        Comparison::Equal
+    } else {
+        Comparison::Different
+    }
 }
 
-/// With `-wire=memberlist`, Villein's agents look like HashiCorp's.
+/// Returns the minimum time between two push/pulls that replace fetches. `times_per_round` is how
+/// far the event clock has advanced in the previous round.
+fn push_pull_pause(config: &SwimConfig, times_per_round: u64) -> Duration {
+    if times_per_round >= limits::SEEN_TIMES / 4 {
+        // A missed event soon leaves the peer's window, so every round may need a push/pull.
+        config.probe_interval / 2
+    } else {
+        config.probe_interval.saturating_mul(2)
+    }
+}
+
+/// Returns `false` if the operator has turned push/pulls off, and so chosen to do without repairs.
+const fn is_enabled(config: &SwimConfig) -> bool {
+    !config.push_pull_interval.is_zero()
+}
+
+/// Returns `true` if `member` may run Villein. With `-wire=memberlist` any member may, because
+/// Villein's agents then look like HashiCorp's.
 pub(super) fn may_be_villein(wire: Wire, member: &Member) -> bool {
     wire == Wire::Memberlist || member.supports_native()
 }
 
-/// Draws another alive member that is not likely to be invented.
-fn draw(ctx: &mut Ctx<'_>, fits: impl Fn(&Member) -> bool) -> Option<Slot> {
-    let any = !ctx.table.proofs.distrusts_unproven();
-    let fits = |it: &Member| it.is_alive() && (any || it.is_proven) && fits(it);
+fn may_have_villein_peer(config: &Config, table: &Table) -> bool {
+    let is_villein_peer = |it: &Member| it.supports_native() && *it.name() != config.name;
+    config.wire == Wire::Memberlist || table.listed().any(is_villein_peer)
+}
+
+/// Draws another alive member that `fits`. Unproven members may be forged, so they are left out
+/// while this node distrusts them.
+fn draw_peer(ctx: &mut Ctx<'_>, fits: impl Fn(&Member) -> bool) -> Option<Slot> {
+    let trusts_all = !ctx.table.proofs.distrusts_unproven();
+    let fits = |it: &Member| it.is_alive() && (trusts_all || it.is_proven) && fits(it);
     ctx.draw_others(Purpose::PushPullPeer, 1, fits).pop()
 }

@@ -1,7 +1,8 @@
-//! Passes user events to the program, and coalesces those that have the flag.
+//! Passes user events to the program, and coalesces those that have the coalesce flag.
 //!
-//! A coalescing event stands for a state, such as the version to deploy. So it is never handled
-//! after a newer event of its name, whichever way the two have arrived.
+//! A coalescing event stands for a state, such as the version to deploy. It waits in a coalescing
+//! window, where a newer event of the same name replaces it. Unlike in Serf, it is also skipped if
+//! the newer event was delivered earlier, so that handlers end on the newest state (U-140).
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -20,33 +21,40 @@ use crate::state::ctx::Ctx;
 use crate::state::timer::Timer;
 use crate::wire::UserEvent;
 
-/// The open coalescing window. It has the same durations as that of member events.
+/// The open coalescing window. Its durations are the same as for member events.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Coalescer {
-    /// The events by name. Only those with the highest Lamport time are kept.
+    /// For each name, the events with the highest Lamport time.
     held: SortedMap<Box<[u8]>, Vec<UserEvent>>,
+    /// The number of events in `held`.
     len: usize,
 }
 
 impl Coalescer {
-    /// Passes an event to the program, through the window if it has the flag.
+    /// Passes an event to the program, or adds it to the window if it coalesces.
     pub(super) fn deliver(&mut self, ctx: &mut Ctx<'_>, log: &EventLog, event: Logged) {
         ctx.append_to_snapshot(&Line::EventClock(event.ltime));
         let Some(windows) = ctx.config.serf.coalesce else {
-            return ctx.emit(Event::User(event.into()));
+            ctx.emit(Event::User(event.into()));
+            return;
         };
         let is_outdated = log.is_outdated(&event);
         let event = UserEvent::from(event);
         if event.coalesce {
+            // The period counts from the first event of the window, the quiet time from the last.
             ctx.arm_if_idle(Timer::UserCoalescePeriod, ctx.now + windows.period);
             ctx.arm_in(Timer::UserCoalesceQuiet, windows.quiet);
         }
         if is_outdated {
-            return ctx.notes.push(Note::Coalesced(event.name, event.ltime));
+            ctx.notes.push(Note::Coalesced(event.name, event.ltime));
+            return;
         }
+        // Even an event that does not coalesce replaces older ones, which would otherwise follow
+        // it.
         self.skip_older(ctx, &event.name, event.ltime);
         if !event.coalesce {
-            return ctx.emit(Event::User(event));
+            ctx.emit(Event::User(event));
+            return;
         }
         let latest = self.held.get_or_insert_with(event.name.clone(), Vec::new);
         latest.push(event);

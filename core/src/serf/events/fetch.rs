@@ -1,8 +1,27 @@
-//! The request and the answer with which a member fetches user events from another, on a stream.
+//! The request and the answer with which a node fetches missed user events over a stream.
 //!
-//! The request has digests of what the member remembers. The answer has the events of the ranges
-//! that differ, oldest first, up to the size of a page. So neither side keeps state for the other,
-//! and a request that finds no difference costs a few kilobytes.
+//! A node cannot list the events that it lacks: events of different senders can share a Lamport
+//! time, so a missing one may leave no hole. Instead it describes the events that it has.
+//!
+//! ```text
+//! requester                           server
+//!           -- Wanted(digests) ---->         compares each range of times with its own log
+//!           <- Page(events, next) --         all its events in the ranges that differ
+//! ```
+//!
+//! The requester drops the duplicates. If the page has a `next`, it asks again from there on a new
+//! stream (`catch_up.rs`), so the server keeps no state per requester. Serf has no such exchange.
+//!
+//! Invariants:
+//! - The ranges of a request are consecutive. They start no lower than the requester's floor, and
+//!   the last one is open-ended, so that it covers events newer than any that the requester has.
+//! - A page has the oldest events first, and has all or none of the events of a Lamport time. So
+//!   the requester has nothing more to get from this server below `next`.
+//! - Every request that is served is charged to a budget, even if no range differs, because an
+//!   attacker can replay it.
+//!
+//! A fetch also tells a requester with a *blank contact* (`log.rs`) which events predate it. The
+//! request says how long ago that contact was, and the page estimates the event clock at that time.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -14,112 +33,145 @@ use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::token_bucket::TokenBucket;
-use crate::serf::events::log::{EventLog, Logged, cost};
+use crate::base::types::Name;
+use crate::serf::events::log::{EventLog, Logged, RangeDigest, cost};
 use crate::state::ctx::Ctx;
 use crate::wire::native::fields;
 
-/// Bytes that a request counts for besides its answer, for the work of comparing digests.
-const REQUEST_BYTES: usize = 32 << 10;
+/// The bytes charged for the work of comparing the digests of one request.
+const REQUEST_COST: usize = 32 << 10;
 
-/// The events that a member has.
+/// The request: a description of the events that the requester already has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Wanted {
+    /// The start of the first range.
     since: LamportTime,
-    /// The end and the digest of consecutive ranges.
-    ranges: Vec<(LamportTime, u64)>,
-    /// The time since its first contact, if it does not know which events are older than that.
-    age: Option<Duration>,
+    ranges: Vec<RangeDigest>,
+    /// The time since the requester's first contact, if that was a blank contact.
+    contact_age: Option<Duration>,
 }
 
-/// Events that it may lack.
+/// The answer: events that the requester may lack.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Page {
-    /// The events below this time are beyond the limits of the sender's memory.
+    /// The server has forgotten the events below this time, so the requester gives up on them.
     pub(super) forgotten: LamportTime,
-    /// The event clock at that first contact, or 0.
-    pub(super) contact: LamportTime,
-    /// The sender's event clock.
+    /// The event clock at the requester's blank contact, or 0 if unknown or not requested.
+    pub(super) contact_clock: LamportTime,
+    /// The server's current event clock.
     pub(super) clock: LamportTime,
-    /// Where the next page begins, if there is one.
+    /// The start of the next page, or `None` if this page is the last.
     pub(super) next: Option<LamportTime>,
-    /// The events in Lamport order. They are decoded one by one, which bounds the memory.
+    /// The encoded events. They are decoded one at a time, which bounds the memory.
     #[serde(with = "fields::bytes")]
     events: Box<[u8]>,
 }
 
+/// How far this node has got with fetching from a member.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Progress {
+    pub(super) member: Name,
+    /// The member's events below this Lamport time have been fetched.
+    pub(super) fetched_until: LamportTime,
+}
+
 impl Wanted {
-    /// Describes the events of a log from `since` on.
+    /// Returns the request for the page that starts at `since`.
     pub(super) fn new(now: Time, log: &EventLog, since: LamportTime) -> Self {
+        // The log would reject events below its floor.
         let since = since.max(log.floor());
-        let ranges = log.divide(since, limits::FETCH_RANGES_MAX);
-        let age = log.blank_contact().map(|at| now.since(at));
-        Self { since, ranges, age }
+        Self {
+            since,
+            ranges: log.range_digests(since, limits::FETCH_RANGES_MAX),
+            contact_age: log.blank_contact().map(|at| now.since(at)),
+        }
     }
 
-    /// Returns the answer. It is empty and makes no progress if the `budget` of bytes is used up.
+    /// Returns the server's answer, which is empty if `budget` has too few bytes for a full page.
     pub(super) fn answer(
         &self,
         ctx: &mut Ctx<'_>,
         log: &EventLog,
         budget: &mut TokenBucket,
     ) -> Page {
-        let (mut events, mut next) = (Vec::new(), Some(self.since));
-        let mut contact = LamportTime(0);
+        let mut page = Page {
+            forgotten: log.forgotten(),
+            contact_clock: LamportTime(0),
+            clock: log.time(),
+            next: None,
+            events: Box::default(),
+        };
         if budget.left(ctx.now) < limits::FETCH_PAGE_BYTES {
             let limit = budget.per_second() as usize;
             ctx.dropped("bytes per second of fetched user events", limit, 1);
-        } else {
-            let mut bytes = REQUEST_BYTES;
-            let mut last = None;
-            // The request may have taken this long, and events of that time are not in the past.
-            let delay = ctx.config.swim.stream_timeout;
-            if let Some(age) = self.age {
-                contact = log.time_ago(ctx.now, age.saturating_add(delay));
-            }
-            // A page ends between two Lamport times.
-            next = self
-                .differing(log, contact.window_start())
-                .find_map(|event| {
-                    if bytes >= limits::FETCH_PAGE_BYTES && last != Some(event.ltime) {
-                        return Some(event.ltime);
-                    }
-                    (bytes, last) = (bytes.saturating_add(cost(&event.fired)), Some(event.ltime));
-                    events.extend(postcard::to_allocvec(&event).unwrap_or_default());
-                    None
-                });
-            budget.take(ctx.now, bytes);
+            // Without a `next`, the requester would conclude that it has all of our events.
+            page.next = Some(self.since);
+            return page;
         }
-        Page {
-            forgotten: log.forgotten(),
-            contact,
-            clock: log.time(),
-            next,
-            events: events.into(),
+        if let Some(age) = self.contact_age {
+            // The request has aged in transit. Err towards an earlier contact, so that no event
+            // from after the contact is mistaken for a past one.
+            let age = age.saturating_add(ctx.config.swim.stream_timeout);
+            page.contact_clock = log.time_ago(ctx.now, age);
         }
+        // The requester will raise its floor to this time (`EventLog::begin_at`).
+        let floor = page.contact_clock.window_start();
+        let spent = page.fill(self.differing_events(log, floor));
+        budget.take(ctx.now, spent);
+        page
     }
 
-    fn differing(&self, log: &EventLog, floor: LamportTime) -> impl Iterator<Item = Logged> {
+    /// Returns the server's events in the ranges whose digests differ, except those below `floor`.
+    fn differing_events(&self, log: &EventLog, floor: LamportTime) -> impl Iterator<Item = Logged> {
         let mut start = self.since;
         let ranges = self.ranges.iter().take(limits::FETCH_RANGES_MAX);
-        let ranges = ranges.filter_map(move |&(end, digest)| {
-            let range = start..end;
-            start = start.max(end);
-            (log.digest(range.clone()) != digest).then_some(range)
+        let differing = ranges.filter_map(move |theirs| {
+            let range = start..theirs.end;
+            // Never go back, or a forged request could have the log scanned once per range.
+            start = start.max(theirs.end);
+            if log.digest(range.clone()) == theirs.digest {
+                return None;
+            }
+            Some(range)
         });
-        ranges.flat_map(move |range| log.events(range.start.max(floor)..range.end))
+        differing.flat_map(move |range| log.events(range.start.max(floor)..range.end))
     }
 }
 
 impl Page {
-    /// Returns the events, up to the first one that is not valid.
+    /// Encodes `events` until the page is full, and points `next` at the first one that is left
+    /// out. Returns the bytes to charge for the request and the events.
+    fn fill(&mut self, events: impl Iterator<Item = Logged>) -> usize {
+        let mut encoded = Vec::new();
+        let mut spent = REQUEST_COST;
+        let mut last_ltime = None;
+        for event in events {
+            // `next` cannot point between two events of one Lamport time, so even a full page
+            // takes the remaining events of its last time.
+            if spent >= limits::FETCH_PAGE_BYTES && last_ltime != Some(event.ltime) {
+                self.next = Some(event.ltime);
+                break;
+            }
+            spent = spent.saturating_add(cost(&event.fired));
+            last_ltime = Some(event.ltime);
+            encoded.extend(postcard::to_allocvec(&event).unwrap_or_default());
+        }
+        self.events = encoded.into();
+        spent
+    }
+
+    /// Decodes the events, and stops at the first that is malformed or too large.
     pub(super) fn events(&self) -> impl Iterator<Item = Logged> {
-        let mut rest = &*self.events;
+        let mut unread = &*self.events;
         let events = core::iter::from_fn(move || {
-            let event: Logged;
-            (event, rest) = postcard::take_from_bytes(rest).ok()?;
-            let most = limits::USER_EVENT_BYTES_MAX + limits::EVENT_OVERHEAD_BYTES;
-            (cost(&event.fired) <= most).then_some(event)
+            let (event, rest) = postcard::take_from_bytes::<Logged>(unread).ok()?;
+            unread = rest;
+            if cost(&event.fired) > limits::USER_EVENT_BYTES_MAX + limits::EVENT_OVERHEAD_BYTES {
+                return None;
+            }
+            Some(event)
         });
+        // An honest server cannot have more events than fit into a log.
         events.take(limits::EVENTS_KEPT_BYTES_MAX / limits::EVENT_OVERHEAD_BYTES)
     }
 }

@@ -1,16 +1,35 @@
-//! The user events that a node remembers: to recognise duplicates, to serve members that were away,
-//! and as the buffer for events that wait for their delivery.
+//! The user events that a node remembers. The log detects duplicates, serves members that were
+//! away, and buffers the events that are *waiting* for their delivery.
 //!
-//! A node cannot tell a forgotten event from a new one. So it has a floor, below which it accepts
-//! and fetches nothing.
+//! An event is identified by its Lamport time, name and payload together, because different senders
+//! can use the same time.
+//!
+//! ```text
+//!           floor                     window start                clock
+//! -----------|-----------------------------|------------------------|--> Lamport time
+//!  rejected    kept for EVENTS_KEPT_FOR      kept whatever its age
+//! ```
+//!
+//! - The *window* is the last [`limits::SEEN_TIMES`] Lamport times. It is all that Serf remembers,
+//!   and all that a push/pull carries. Villein also keeps older events, so that a member can catch
+//!   up after a burst or a long absence (U-139).
+//! - The *floor* is the oldest time that is accepted. A node cannot tell a forgotten event from a
+//!   new one, so without a floor it would deliver events twice. The floor also excludes the past
+//!   events that a process skips (`history.rs`), and can lie inside the window.
+//! - A *hole* is a time without an event, at or above [`EventLog::first_expected`]. It counts as a
+//!   missed event: Villein leaves no time out, and Serf only if two clients send at once.
+//! - The *first contact* is a process's first push/pull. The peer's clock tells it which events
+//!   predate it, and so are no losses. A *blank contact* is a first contact with a peer that knew
+//!   no events. That peer may have been new itself, so the cluster's clock remains unknown until a
+//!   fetch supplies it (`fetch.rs`).
 //!
 //! Invariants:
-//! - The floor only rises, and is above every event that was forgotten.
-//! - The last [`limits::SEEN_TIMES`] Lamport times, *the window*, are what all agents remember and
-//!   what a push/pull carries. Older events stay for [`limits::EVENTS_KEPT_FOR`], while all events
-//!   together take at most [`limits::EVENTS_KEPT_BYTES_MAX`].
-//! - A time without an event, *a hole*, counts as a missed event. Villein's agents leave no time out,
-//!   and HashiCorp's only if two clients send at the same moment.
+//! - [`EventLog::insert`] accepts an event at most once.
+//! - The clock is above every logged event, and the floor is above every forgotten event.
+//! - The floor never falls, except when [`EventLog::unskip`] undoes a temporary skip.
+//! - Events are forgotten oldest first, a whole Lamport time at once, and never while waiting. The
+//!   log only says what is due ([`EventLog::required_floor`]), so that its owner can first deliver
+//!   the waiting events and report the holes.
 
 use alloc::vec::Vec;
 use core::ops::{Bound, Range};
@@ -30,26 +49,32 @@ use crate::wire::{EventsAt, Fired, UserEvent};
 /// A Lamport time above all others.
 pub(crate) const END: LamportTime = LamportTime(u64::MAX);
 
-/// Missing Lamport times that show that this node was away. Packet loss leaves smaller gaps.
+/// A jump of at least this many Lamport times shows that this node was away. Packet loss leaves
+/// smaller gaps.
 pub(super) const GAP_MIN: u64 = 64;
-/// The time in which a node that was away fetches the events of the others.
-const AFTER_JUMP: Duration = Duration::from_secs(60);
+/// How long nothing expires after the clock has jumped by [`GAP_MIN`] or more.
+const KEPT_AFTER_JUMP: Duration = Duration::from_secs(60);
+/// The fewest events per digest that [`EventLog::range_digests`] aims for.
+const RANGE_EVENTS_MIN: usize = 4;
 
 /// A user event as the log takes and returns it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Logged {
     pub(super) ltime: LamportTime,
+    /// The name and the payload.
     pub(super) fired: Fired,
-    /// `None` if it came with a push/pull, which has no such flag.
+    /// `None` if unknown, because a push/pull does not carry the coalesce flag.
     pub(super) coalesce: Option<bool>,
 }
 
 impl From<UserEvent> for Logged {
     fn from(event: UserEvent) -> Self {
-        let (name, payload) = (event.name, event.payload);
         Self {
             ltime: event.ltime,
-            fired: Fired { name, payload },
+            fired: Fired {
+                name: event.name,
+                payload: event.payload,
+            },
             coalesce: Some(event.coalesce),
         }
     }
@@ -66,47 +91,74 @@ impl From<Logged> for UserEvent {
     }
 }
 
-type Key = (LamportTime, Fired);
+/// The digest of a range of Lamport times that starts where the previous range ends.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct RangeDigest {
+    pub(super) end: LamportTime,
+    pub(super) digest: u64,
+}
+
+/// The local state of a logged event.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Flags {
+    /// Set if this node has sent the event.
+    pub(super) is_own: bool,
+    /// Set until [`EventLog::take_waiting`] hands the event out for delivery.
+    pub(super) is_waiting: bool,
+}
+
+/// The identity of an event. `ltime` comes first, so that keys sort in Lamport order.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Key {
+    ltime: LamportTime,
+    fired: Fired,
+}
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Entry {
     digest: u64,
     received: Time,
     coalesce: Option<bool>,
-    is_own: bool,
-    is_waiting: bool,
+    flags: Flags,
 }
 
-/// The remembered user events, in Lamport order.
+/// The newest event of one name. Among events of the same time, a coalescing one sorts highest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Newest {
+    ltime: LamportTime,
+    coalesce: Option<bool>,
+}
+
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct EventLog {
     clock: LamportClock,
     entries: SortedMap<Key, Entry>,
-    /// The Lamport time and the coalesce flag of the newest event, by the digest of its name.
-    newest: SortedMap<u64, (LamportTime, Option<bool>)>,
+    /// Keyed by the digest of the event's name.
+    newest: SortedMap<u64, Newest>,
     /// The bytes of all names and payloads.
     bytes: usize,
-    floor: LamportTime,
-    /// A higher floor, until [`Self::unskip`].
-    skipped: LamportTime,
-    /// Holes below it are from before the start of this process, or have been reported.
-    expected: LamportTime,
-    /// The time of a first contact with a member that knew no events. It may have been as new as
-    /// this node, in a cluster that has many.
+    permanent_floor: LamportTime,
+    /// Set by [`Self::skip`]. The higher of the two floors applies.
+    temporary_floor: LamportTime,
+    /// Missing events below this time are no holes: they predate this process, or were given up.
+    expected_from: LamportTime,
+    /// When the first contact took place, if it was blank.
     blank_contact: Option<Time>,
-    /// The clock just before the first event arrived.
-    before_first: Option<LamportTime>,
-    /// The floor that the limits have caused, as opposed to the start of this process.
+    clock_before_first_event: Option<LamportTime>,
+    /// The highest floor that [`Self::forget`] has set. Skipping does not raise it, because other
+    /// members may well have the events that this process skips.
     forgotten: LamportTime,
-    /// The clock at the last [`Self::watch_clock`], and the time before which nothing expires.
-    watched: LamportTime,
+    /// The clock at the last call of [`Self::watch_clock`].
+    watched_clock: LamportTime,
+    /// Nothing expires before this time.
     kept_until: Time,
-    /// The number of events that wait for their delivery, and a Lamport time not above the first.
+    /// The number of waiting events.
     waiting: usize,
-    first_waiting: LamportTime,
+    /// No waiting event is below this time, so the search for one starts here.
+    waiting_from: LamportTime,
 }
 
-/// Returns the memory that an event counts for.
+/// Returns the bytes that an event is charged in memory limits and budgets.
 pub(super) fn cost(fired: &Fired) -> usize {
     bytes(fired).saturating_add(limits::EVENT_OVERHEAD_BYTES)
 }
@@ -115,151 +167,171 @@ fn bytes(fired: &Fired) -> usize {
     fired.name.len().saturating_add(fired.payload.len())
 }
 
-fn logged(((ltime, fired), entry): (&Key, &Entry)) -> Logged {
+fn logged(key: &Key, entry: &Entry) -> Logged {
     Logged {
-        ltime: *ltime,
-        fired: fired.clone(),
+        ltime: key.ltime,
+        fired: key.fired.clone(),
         coalesce: entry.coalesce,
     }
 }
 
 impl EventLog {
-    /// Returns the Lamport time of the next event.
+    /// Returns the event clock: the Lamport time that this node would give its next event.
     pub(crate) const fn time(&self) -> LamportTime {
         self.clock.time()
     }
 
-    pub(in crate::serf) const fn clock(&mut self) -> &mut LamportClock {
+    pub(in crate::serf) const fn clock_mut(&mut self) -> &mut LamportClock {
         &mut self.clock
     }
 
+    pub(super) const fn window_start(&self) -> LamportTime {
+        self.clock.window_start()
+    }
+
     fn range(&self, range: Range<LamportTime>) -> impl Iterator<Item = (&Key, &Entry)> {
-        let (name, payload) = ([].into(), [].into());
-        let start = (range.start, Fired { name, payload });
+        // An empty name and payload sort before all other events of the same time.
+        let start = Key {
+            ltime: range.start,
+            fired: Fired {
+                name: [].into(),
+                payload: [].into(),
+            },
+        };
         let entries = self.entries.since(Bound::Included(&start));
-        entries.take_while(move |(key, _)| key.0 < range.end)
+        entries.take_while(move |(key, _)| key.ltime < range.end)
     }
 
     /// Returns the oldest Lamport time that is accepted.
     pub(super) fn floor(&self) -> LamportTime {
-        self.floor.max(self.skipped)
+        self.permanent_floor.max(self.temporary_floor)
     }
 
-    /// Returns the oldest Lamport time that is accepted and that older agents remember too.
+    /// Returns the oldest Lamport time in the window that is accepted.
     pub(in crate::serf) fn window_floor(&self) -> LamportTime {
-        self.floor().max(self.clock.window_start())
+        self.floor().max(self.window_start())
     }
 
-    /// Returns the oldest Lamport time at which a hole is a loss.
+    /// Returns the oldest Lamport time at which a missing event counts as a hole.
     pub(super) fn first_expected(&self) -> LamportTime {
-        self.floor().max(self.expected).max(LamportTime(1))
+        // Clocks start at 1, so time 0 never has an event.
+        self.floor().max(self.expected_from).max(LamportTime(1))
     }
 
     pub(super) const fn forgotten(&self) -> LamportTime {
         self.forgotten
     }
 
-    /// Returns the Lamport time that follows the newest event, or else the first expected one.
+    /// Returns the Lamport time after the newest event, but at least [`Self::first_expected`].
     pub(super) fn end(&self) -> LamportTime {
-        let newest = self.entries.last_key_value().map(|(key, _)| key.0.next());
+        let newest = self
+            .entries
+            .last_key_value()
+            .map(|(key, _)| key.ltime.next());
         newest.unwrap_or_default().max(self.first_expected())
     }
 
-    /// Sets the floor of a process that has no snapshot, at its first contact.
+    /// Handles the first contact of a process without a snapshot. The clock must already have been
+    /// advanced to that of the peer.
     pub(super) fn begin(&mut self, now: Time) {
-        self.blank_contact = (self.time() <= LamportTime(1)).then_some(now);
+        let is_blank = self.time() <= LamportTime(1);
+        self.blank_contact = if is_blank { Some(now) } else { None };
         self.begin_at(self.time());
     }
 
-    /// The same, once a member has told what the event clock was at that contact.
+    /// Records that the events below `clock` predate this process, so that none of them counts as
+    /// missed. One window of them is still accepted, for a join with replay.
     pub(super) fn begin_at(&mut self, clock: LamportTime) {
         self.raise_floor(clock.window_start());
-        self.expected = self.expected.max(clock);
+        self.expected_from = self.expected_from.max(clock);
     }
 
     pub(super) const fn blank_contact(&self) -> Option<Time> {
         self.blank_contact
     }
 
-    /// Returns the Lamport time after the newest event that is older than `age`.
+    /// Estimates what the clock was `age` ago, from the events that had arrived by then. Returns 0
+    /// if the log has none of them.
     pub(super) fn time_ago(&self, now: Time, age: Duration) -> LamportTime {
-        let older = self
-            .entries
-            .iter()
-            .filter(|it| now.since(it.1.received) > age);
+        let is_older = |entry: &Entry| now.since(entry.received) > age;
+        let older = self.entries.iter().filter(|(_, entry)| is_older(entry));
         older
             .last()
-            .map(|(key, _)| key.0.next())
-            .unwrap_or_default()
+            .map_or(LamportTime(0), |(key, _)| key.ltime.next())
     }
 
-    /// Continues after an earlier run, which saw `last`.
+    /// Resumes from a snapshot: an earlier process has handled the events up to and including
+    /// `last`.
     pub(in crate::serf) fn recall(&mut self, last: LamportTime) {
         self.clock.witness(last);
         self.raise_floor(last.next());
     }
 
-    /// Skips the events below `floor` on purpose.
+    /// Rejects the events below `floor` for good. Events that are already logged stay.
     pub(super) fn raise_floor(&mut self, floor: LamportTime) {
-        self.floor = self.floor.max(floor);
+        self.permanent_floor = self.permanent_floor.max(floor);
     }
 
-    /// Skips the events below `floor` until [`Self::unskip`].
+    /// Rejects the events below `floor` until [`Self::unskip`].
     pub(super) fn skip(&mut self, floor: LamportTime) {
-        self.skipped = self.skipped.max(floor);
+        self.temporary_floor = self.temporary_floor.max(floor);
     }
 
-    /// Accepts those of the skipped events again that are still in the window.
+    /// Undoes [`Self::skip`] within the window. Skipped events below the window stay rejected.
     pub(super) fn unskip(&mut self) {
-        let skipped = core::mem::take(&mut self.skipped);
-        self.raise_floor(skipped.min(self.clock.window_start()));
+        let skipped = core::mem::take(&mut self.temporary_floor);
+        self.raise_floor(skipped.min(self.window_start()));
     }
 
-    /// Adds an event, and returns it if it is new. A waiting one stays for [`Self::take_waiting`].
-    pub(super) fn insert(
-        &mut self,
-        now: Time,
-        event: Logged,
-        is_own: bool,
-        is_waiting: bool,
-    ) -> Option<Logged> {
-        let key = (event.ltime, event.fired);
-        self.before_first.get_or_insert_with(|| self.clock.time());
-        self.clock.witness(key.0);
+    /// Adds an event and returns it. Returns `None` if it is a duplicate or below the floor.
+    pub(super) fn insert(&mut self, now: Time, event: Logged, flags: Flags) -> Option<Logged> {
+        let key = Key {
+            ltime: event.ltime,
+            fired: event.fired,
+        };
+        self.clock_before_first_event
+            .get_or_insert_with(|| self.clock.time());
+        self.clock.witness(key.ltime);
         if let Some(entry) = self.entries.get_mut(&key) {
+            // The first copy may have come with a push/pull, without the flag.
             entry.coalesce = entry.coalesce.or(event.coalesce);
             return None;
         }
-        if key.0 < self.floor() {
+        if key.ltime < self.floor() {
             return None;
         }
-        if is_waiting {
-            if self.waiting == 0 || key.0 < self.first_waiting {
-                self.first_waiting = key.0;
+        if flags.is_waiting {
+            if self.waiting == 0 || key.ltime < self.waiting_from {
+                self.waiting_from = key.ltime;
             }
             self.waiting = self.waiting.saturating_add(1);
         }
-        self.bytes = self.bytes.saturating_add(bytes(&key.1));
-        let this = (key.0, event.coalesce);
+        self.bytes = self.bytes.saturating_add(bytes(&key.fired));
+        let this = Newest {
+            ltime: key.ltime,
+            coalesce: event.coalesce,
+        };
         let newest = self
             .newest
-            .get_or_insert_with(digest::of_name(&key.1.name), || this);
+            .get_or_insert_with(digest::of_name(&key.fired.name), || this);
         *newest = this.max(*newest);
         let entry = Entry {
-            digest: digest::of_event(key.0, &key.1),
+            digest: digest::of_event(key.ltime, &key.fired),
             received: now,
             coalesce: event.coalesce,
-            is_own,
-            is_waiting,
+            flags,
         };
-        let event = logged((&key, &entry));
+        let event = logged(&key, &entry);
         self.entries.insert(key, entry);
         Some(event)
     }
 
     /// Returns `true` if an event would be accepted as new.
     pub(super) fn is_new(&self, event: &Logged) -> bool {
-        let key = (event.ltime, event.fired.clone());
+        let key = Key {
+            ltime: event.ltime,
+            fired: event.fired.clone(),
+        };
         event.ltime >= self.floor() && !self.entries.contains_key(&key)
     }
 
@@ -268,97 +340,122 @@ impl EventLog {
         self.waiting
     }
 
-    /// Takes the oldest waiting event below `until`.
+    /// Returns the oldest waiting event if it is below `until`. The event stops waiting, but stays
+    /// in the log.
     pub(super) fn take_waiting(&mut self, until: LamportTime) -> Option<Logged> {
-        let from = (self.waiting > 0).then_some(self.first_waiting)?;
-        let (key, _) = self.range(from..END).find(|(_, it)| it.is_waiting)?;
-        let (ltime, key) = (key.0, (key.0 < until).then(|| key.clone()));
-        self.first_waiting = ltime;
-        let key = key?;
+        if self.waiting == 0 {
+            return None;
+        }
+        let (key, _) = self
+            .range(self.waiting_from..END)
+            .find(|(_, entry)| entry.flags.is_waiting)?;
+        let ltime = key.ltime;
+        if ltime >= until {
+            self.waiting_from = ltime;
+            return None;
+        }
+        let key = key.clone();
+        // The next search includes this time, because more of its events may be waiting.
+        self.waiting_from = ltime;
         let entry = self.entries.get_mut(&key)?;
-        entry.is_waiting = false;
+        entry.flags.is_waiting = false;
         self.waiting = self.waiting.saturating_sub(1);
         Some(Logged {
             ltime,
-            fired: key.1,
+            fired: key.fired,
             coalesce: entry.coalesce,
         })
     }
 
-    /// Returns the holes in a range, as far as they are losses.
+    /// Returns the holes in `range`, oldest first, with adjacent holes merged.
     pub(super) fn holes(
         &self,
         range: Range<LamportTime>,
     ) -> impl Iterator<Item = Range<LamportTime>> {
         let mut start = range.start.max(self.first_expected());
-        let times = self.range(start..range.end).map(|(key, _)| key.0);
+        let times = self.range(start..range.end).map(|(key, _)| key.ltime);
+        // Each event ends the gap before it, and `range.end` ends the gap after the last event.
         let gaps = times.chain([range.end]).map(move |ltime| {
-            let before = core::mem::replace(&mut start, ltime.next());
-            before..ltime
+            let gap = start..ltime;
+            start = ltime.next();
+            gap
         });
         gaps.filter(|gap| !gap.is_empty())
     }
 
-    /// Returns the Lamport time from which holes are certain to be losses. After a blank contact,
-    /// those that a peer's clock has shown before the first event may be older than this process.
-    pub(super) fn first_certain(&self) -> LamportTime {
-        let first = self.before_first.unwrap_or(END);
-        self.blank_contact.map_or(LamportTime(0), |_| first)
+    /// Returns the Lamport time from which holes are certain to be losses.
+    pub(super) fn first_certain_loss(&self) -> LamportTime {
+        if self.blank_contact.is_none() {
+            return LamportTime(0);
+        }
+        // Until the first event arrived, only the clocks of peers advanced ours. The times that it
+        // passed in that way may predate this process.
+        self.clock_before_first_event.unwrap_or(END)
     }
 
-    /// Stops looking for the events below `until`. They are still accepted.
+    /// Stops counting the times below `until` as holes. Their events are still accepted.
     pub(super) fn give_up(&mut self, until: LamportTime) {
-        self.expected = self.expected.max(until);
+        self.expected_from = self.expected_from.max(until);
     }
 
-    /// Returns `true` if there are more events than the window alone may have.
+    /// Returns `true` if the log has more events than the window is allowed to hold.
     pub(super) const fn is_crowded(&self) -> bool {
         self.entries.len() > limits::EVENTS_SEEN_MAX
     }
 
-    /// Returns the floor that the limits demand next, if they are exceeded.
-    pub(super) fn excess(&self, now: Time) -> Option<LamportTime> {
-        let oldest = self.entries.first_key_value()?.0.0;
-        let window = self.clock.window_start();
+    /// Returns the floor to pass to [`Self::forget`] if the log is too large or its oldest part has
+    /// expired. One step forgets the events of at most one Lamport time, so call this in a loop.
+    pub(super) fn required_floor(&self, now: Time) -> Option<LamportTime> {
+        let (key, _) = self.entries.first_key_value()?;
+        let oldest = key.ltime;
+        let window = self.window_start();
         let overhead = limits::EVENT_OVERHEAD_BYTES.saturating_mul(self.entries.len());
         let is_full = if oldest < window {
             self.bytes.saturating_add(overhead) > limits::EVENTS_KEPT_BYTES_MAX
         } else {
+            // Only the window is left, which has limits of its own.
             self.is_crowded() || self.bytes > limits::EVENTS_SEEN_BYTES_MAX
         };
         if is_full {
             return Some(oldest.next());
         }
-        let has_expired = self.expiry().is_some_and(|at| at <= now);
-        has_expired.then(|| oldest.next().min(window))
-    }
-
-    /// Returns when the oldest event or hole below the window expires. A hole is at least as old as
-    /// the event after it.
-    pub(super) fn expiry(&self) -> Option<Time> {
-        let ((oldest, _), entry) = self.entries.first_key_value()?;
-        let first = self.first_expected().min(*oldest);
-        let at = (entry.received + limits::EVENTS_KEPT_FOR).max(self.kept_until);
-        (first < self.clock.window_start()).then_some(at)
-    }
-
-    /// Delays the expiry if the clock has jumped. That moves old events out of the window, and the
-    /// floor must not pass them before the other side's events with the same times are fetched.
-    pub(super) fn watch_clock(&mut self, now: Time) {
-        if self.time().0.saturating_sub(self.watched.0) >= GAP_MIN {
-            self.kept_until = now + AFTER_JUMP;
+        if self.expiry().is_some_and(|at| at <= now) {
+            // If only a hole has expired, the oldest event is in the window and has to stay.
+            return Some(oldest.next().min(window));
         }
-        self.watched = self.time();
+        None
+    }
+
+    /// Returns when the oldest event or hole expires. Returns `None` if the log is empty or has
+    /// neither below the window.
+    pub(super) fn expiry(&self) -> Option<Time> {
+        let (oldest, entry) = self.entries.first_key_value()?;
+        let first_event_or_hole = self.first_expected().min(oldest.ltime);
+        if first_event_or_hole >= self.window_start() {
+            return None;
+        }
+        // A hole has no arrival time, but is at least as old as the event after it.
+        Some((entry.received + limits::EVENTS_KEPT_FOR).max(self.kept_until))
+    }
+
+    /// Postpones the expiry if the clock has jumped since the last call.
+    pub(super) fn watch_clock(&mut self, now: Time) {
+        // When a partition heals, the jump moves our old events out of the window. If they expired
+        // at once, the floor would reject what the other side has sent with the same Lamport times.
+        if self.time().0.saturating_sub(self.watched_clock.0) >= GAP_MIN {
+            self.kept_until = now + KEPT_AFTER_JUMP;
+        }
+        self.watched_clock = self.time();
     }
 
     /// Forgets the events below `floor`, none of which may be waiting. Returns their number.
     pub(super) fn forget(&mut self, floor: LamportTime) -> usize {
         let before = self.entries.len();
         while self.range(LamportTime(0)..floor).next().is_some()
-            && let Some(((_, fired), _)) = self.entries.pop_first()
+            && let Some((Key { fired, .. }, _)) = self.entries.pop_first()
         {
             let name = digest::of_name(&fired.name);
-            if self.newest.get(&name).is_some_and(|it| it.0 < floor) {
+            if self.newest.get(&name).is_some_and(|it| it.ltime < floor) {
                 self.newest.remove(&name);
             }
             self.bytes = self.bytes.saturating_sub(bytes(&fired));
@@ -368,34 +465,41 @@ impl EventLog {
         before.saturating_sub(self.entries.len())
     }
 
-    /// Returns the digest of the events with these Lamport times.
+    /// Returns the digest of the events in `range`. It covers only their identities, so it is equal
+    /// on all members that have the same events.
     pub(in crate::serf) fn digest(&self, range: Range<LamportTime>) -> u64 {
         let digests = self.range(range).map(|(_, entry)| entry.digest);
         digests.fold(0, u64::wrapping_add)
     }
 
-    /// Divides the times from `since` on into at most `count` ranges with equally many events.
-    /// Returns the end and the digest of each.
-    pub(super) fn divide(&self, since: LamportTime, count: usize) -> Vec<(LamportTime, u64)> {
+    /// Divides `since..END` into at most `count` ranges with about equally many events.
+    pub(super) fn range_digests(&self, since: LamportTime, count: usize) -> Vec<RangeDigest> {
+        // One range is reserved for the remainder up to `END`.
         let step = self.entries.len().div_ceil(count.saturating_sub(1).max(1));
-        let step = step.max(4);
-        let times = self.range(since..END).map(|(key, _)| key.0);
+        let step = step.max(RANGE_EVENTS_MIN);
+        let times = self.range(since..END).map(|(key, _)| key.ltime);
         let mut ends = Vec::from_iter(times.skip(step).step_by(step).chain([END]));
+        // More than `step` events can share a Lamport time.
         ends.dedup();
+        let mut ranges = Vec::with_capacity(ends.len());
         let mut start = since;
-        let digest = |end| (end, self.digest(core::mem::replace(&mut start, end)..end));
-        ends.into_iter().map(digest).collect()
+        for end in ends {
+            let digest = self.digest(start..end);
+            ranges.push(RangeDigest { end, digest });
+            start = end;
+        }
+        ranges
     }
 
-    /// Returns the events with these Lamport times.
+    /// Returns the events in `range`, oldest first, including the waiting ones.
     pub(super) fn events(&self, range: Range<LamportTime>) -> impl Iterator<Item = Logged> {
-        self.range(range).map(logged)
+        self.range(range).map(|(key, entry)| logged(key, entry))
     }
 
     /// Returns the events of the window, for a push/pull (U-39).
     pub(in crate::serf) fn window(&self) -> Vec<EventsAt> {
         let mut times = Vec::<EventsAt>::new();
-        for ((ltime, fired), _) in self.range(self.clock.window_start()..END) {
+        for (Key { ltime, fired }, _) in self.range(self.window_start()..END) {
             match times.last_mut().filter(|at| at.ltime == *ltime) {
                 Some(at) => at.events.push(fired.clone()),
                 None => times.push(EventsAt {
@@ -409,35 +513,43 @@ impl EventLog {
 
     /// Returns the bytes of the events in the window.
     pub(in crate::serf) fn window_bytes(&self) -> usize {
-        let entries = self.range(self.clock.window_start()..END);
-        entries.fold(0, |sum, (key, _)| sum.saturating_add(bytes(&key.1)))
+        let entries = self.range(self.window_start()..END);
+        entries.fold(0, |sum, (key, _)| sum.saturating_add(bytes(&key.fired)))
     }
 
-    /// Returns this node's first event with one of these Lamport times.
-    pub(super) fn own(&self, range: Range<LamportTime>) -> Option<Logged> {
+    /// Returns the oldest event in `range` that this node has sent.
+    pub(super) fn first_own(&self, range: Range<LamportTime>) -> Option<Logged> {
         let mut entries = self.range(range);
-        entries.find(|(_, entry)| entry.is_own).map(logged)
+        entries
+            .find(|(_, entry)| entry.flags.is_own)
+            .map(|(key, entry)| logged(key, entry))
     }
 
-    /// Returns `true` if an event coalesces and a newer one has its name. Without a flag of its own,
-    /// it is taken to be like the newest one.
+    /// Returns `true` if `event` coalesces and the log has a newer event of the same name (U-140).
     pub(super) fn is_outdated(&self, event: &Logged) -> bool {
-        let newest = || self.newest.get(&digest::of_name(&event.fired.name));
-        let outdates =
-            |&(ltime, flag): &(_, _)| ltime > event.ltime && event.coalesce.or(flag) == Some(true);
-        event.coalesce != Some(false) && newest().is_some_and(outdates)
+        if event.coalesce == Some(false) {
+            return false;
+        }
+        let Some(newest) = self.newest.get(&digest::of_name(&event.fired.name)) else {
+            return false;
+        };
+        // An unknown flag is assumed to equal that of the newest event.
+        let coalesces = event.coalesce.or(newest.coalesce) == Some(true);
+        coalesces && newest.ltime > event.ltime
     }
 
     /// Checks the counters and the limits.
     pub(in crate::serf) fn check(&self) -> Result<(), alloc::string::String> {
-        let mut sums = (0_usize, 0_usize);
-        for ((ltime, fired), entry) in self.entries.iter() {
-            if *ltime >= self.time() || (entry.is_waiting && *ltime < self.first_waiting) {
+        let mut total_bytes = 0_usize;
+        let mut waiting = 0_usize;
+        for (Key { ltime, fired }, entry) in self.entries.iter() {
+            if *ltime >= self.time() || (entry.flags.is_waiting && *ltime < self.waiting_from) {
                 return Err(alloc::format!("a user event has the wrong time {ltime}"));
             }
-            sums.0 = sums.0.saturating_add(bytes(fired));
-            sums.1 = sums.1.saturating_add(entry.is_waiting.into());
+            total_bytes = total_bytes.saturating_add(bytes(fired));
+            waiting = waiting.saturating_add(entry.flags.is_waiting.into());
         }
+        let sums = (total_bytes, waiting);
         let counted = (self.bytes, self.waiting);
         if sums != counted || self.bytes > limits::EVENTS_SEEN_BYTES_MAX {
             return Err(alloc::format!(
@@ -450,11 +562,13 @@ impl EventLog {
 
 #[cfg(feature = "record")]
 impl EventLog {
-    /// Returns the state that survives an upgrade: the window. The other release takes waiting
-    /// events for unseen, and gets them again.
+    /// Returns the state that survives an upgrade: the delivered events of the window. Waiting
+    /// events are left out, so that the next release accepts them as new when they arrive again.
     pub(super) fn save(&self) -> StableSeen<StableEvent> {
-        let entries = self.range(self.clock.window_start()..END);
-        let delivered = entries.filter(|(_, entry)| !entry.is_waiting).map(logged);
+        let entries = self.range(self.window_start()..END);
+        let delivered = entries
+            .filter(|(_, entry)| !entry.flags.is_waiting)
+            .map(|(key, entry)| logged(key, entry));
         let item = |it: Logged| (it.ltime, (it.fired.name, it.fired.payload));
         StableSeen {
             clock: self.time(),
@@ -463,7 +577,7 @@ impl EventLog {
         }
     }
 
-    /// Loads that state.
+    /// Loads the result of [`Self::save`].
     pub(super) fn load(&mut self, now: Time, saved: StableSeen<StableEvent>) {
         self.clock.witness(saved.clock.previous());
         self.begin_at(self.time());
@@ -474,18 +588,25 @@ impl EventLog {
                 coalesce: None,
             };
             if ltime < self.time() {
-                self.insert(now, event, false, false);
+                let flags = Flags {
+                    is_own: false,
+                    is_waiting: false,
+                };
+                self.insert(now, event, flags);
             }
         }
-        while let Some(floor) = self.excess(now) {
+        while let Some(floor) = self.required_floor(now) {
             self.forget(floor);
         }
+        // This comes last, because `insert` would reject the saved events below the saved floor.
         self.raise_floor(saved.min);
     }
 
-    /// Returns the highest Lamport time that was delivered or is rejected.
+    /// Returns the highest Lamport time that has an event or is rejected for good.
     pub(in crate::serf) fn last(&self) -> LamportTime {
-        let newest = self.entries.last_key_value().map(|(key, _)| key.0);
-        newest.unwrap_or_default().max(self.floor.previous())
+        let newest = self.entries.last_key_value().map(|(key, _)| key.ltime);
+        newest
+            .unwrap_or_default()
+            .max(self.permanent_floor.previous())
     }
 }

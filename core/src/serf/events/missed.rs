@@ -1,7 +1,8 @@
-//! Reports the user events that this node has missed, at most once per second.
+//! Reports the user events that this node has missed. Serf loses events silently (U-139).
 //!
-//! A hole in the log is reported when the floor passes it. In a quiet cluster that may never happen,
-//! so it is also reported once it has stayed for as long as members keep their events.
+//! A hole in the log is reported when the floor passes it. In a quiet cluster that may never
+//! happen, so a hole is also reported once it has stayed open for [`limits::EVENTS_KEPT_FOR`].
+//! Events that the program drops from its own queues are reported in the same way.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -18,19 +19,32 @@ use crate::base::time::Time;
 use crate::serf::events::log::EventLog;
 use crate::state::ctx::Ctx;
 
-const PAUSE: Duration = Duration::from_secs(1);
+/// The minimum time between two reports. The losses in between are added up.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long `serf health` warns. Most monitoring systems check at least once in that time.
-const WARNING: Duration = Duration::from_secs(600);
+const WARNING_DURATION: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Reports {
-    /// At most one per kind of loss.
+    /// The losses since the last report, with one entry per kind of loss.
     unreported: Vec<Missed>,
-    next: Time,
-    /// The kinds of loss that the warning names, and until when.
-    warned: Vec<(Loss, Time)>,
-    /// When the holes below this Lamport time are given up.
-    overdue: Option<(Time, LamportTime)>,
+    next_report: Time,
+    warnings: Vec<Warning>,
+    deadline: Option<HoleDeadline>,
+}
+
+/// A kind of loss that `serf health` warns of.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Warning {
+    loss: Loss,
+    until: Time,
+}
+
+/// When to give up on the holes below a Lamport time.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct HoleDeadline {
+    at: Time,
+    below: LamportTime,
 }
 
 impl Reports {
@@ -44,49 +58,63 @@ impl Reports {
         };
         match self.unreported.iter_mut().find(|it| it.loss == missed.loss) {
             Some(sum) => {
-                (sum.first, sum.last) = (sum.first.min(missed.first), sum.last.max(missed.last));
+                sum.first = sum.first.min(missed.first);
+                sum.last = sum.last.max(missed.last);
                 sum.count = sum.count.saturating_add(missed.count);
             }
             None => self.unreported.push(missed),
         }
     }
 
-    /// Starts the time for the current holes, unless older ones are still open.
+    /// Sets a deadline for the current holes, unless a hole of the running deadline is still open.
     pub(super) fn watch_holes(&mut self, now: Time, log: &EventLog) {
-        let Some(hole) = log.holes(log.first_certain()..log.time()).next() else {
-            return self.overdue = None;
+        let Some(hole) = log.holes(log.first_certain_loss()..log.time()).next() else {
+            self.deadline = None;
+            return;
         };
-        if self.overdue.is_none_or(|(_, until)| until <= hole.start) {
-            self.overdue = Some((now + limits::EVENTS_KEPT_FOR, log.time()));
+        if self.deadline.is_none_or(|it| it.below <= hole.start) {
+            self.deadline = Some(HoleDeadline {
+                at: now + limits::EVENTS_KEPT_FOR,
+                below: log.time(),
+            });
         }
     }
 
     /// Reports the losses that are due. Returns when to call this again.
     pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>, log: &mut EventLog) -> Option<Time> {
-        if let Some((_, until)) = self.overdue.take_if(|it| it.0 <= ctx.now) {
-            for hole in log.holes(log.first_certain()..until) {
+        if let Some(deadline) = self.deadline.take_if(|it| it.at <= ctx.now) {
+            for hole in log.holes(log.first_certain_loss()..deadline.below) {
                 self.add(hole, Loss::Unavailable);
             }
-            log.give_up(until);
+            // Otherwise the same holes would be reported again when the floor passes them.
+            log.give_up(deadline.below);
             self.watch_holes(ctx.now, log);
         }
-        if ctx.now >= self.next {
+        if ctx.now >= self.next_report {
             self.flush(ctx);
         }
-        let report_at = (!self.unreported.is_empty()).then_some(self.next);
-        report_at.or_else(|| self.overdue.map(|it| it.0))
+        if self.unreported.is_empty() {
+            self.deadline.map(|it| it.at)
+        } else {
+            Some(self.next_report)
+        }
     }
 
+    /// Reports all recorded losses at once.
     pub(super) fn flush(&mut self, ctx: &mut Ctx<'_>) {
         for missed in core::mem::take(&mut self.unreported) {
-            self.next = ctx.now + PAUSE;
-            self.warned
-                .retain(|&(loss, until)| loss != missed.loss && ctx.now < until);
-            self.warned.push((missed.loss, ctx.now + WARNING));
-            let reasons = Vec::from_iter(self.warned.iter().map(|it| format!("{}", it.0)));
+            self.next_report = ctx.now + REPORT_INTERVAL;
+            self.warnings
+                .retain(|it| it.loss != missed.loss && ctx.now < it.until);
+            self.warnings.push(Warning {
+                loss: missed.loss,
+                until: ctx.now + WARNING_DURATION,
+            });
+            // All kinds of loss share one `Cause`, so its text lists every recent kind.
+            let reasons = Vec::from_iter(self.warnings.iter().map(|it| format!("{}", it.loss)));
             let reasons = reasons.join(", and ");
             let text = format!("this agent has missed user events: {reasons}. See its log.");
-            ctx.trouble(Cause::EventsMissed, &text, WARNING);
+            ctx.trouble(Cause::EventsMissed, &text, WARNING_DURATION);
             ctx.notes.push(Note::Missed(missed));
         }
     }

@@ -1,7 +1,8 @@
 //! Commands that wait to send a user event.
 //!
-//! An event that was accepted is never dropped, so its command gets a reply only once the direct
-//! queue has room. Until then the event has no Lamport time.
+//! An accepted event is never dropped, so a command gets its reply only once the direct queue and
+//! the flow control have room. The event gets its final Lamport time at that point too, so a
+//! refused command leaves no hole.
 
 use alloc::collections::VecDeque;
 
@@ -16,8 +17,15 @@ use crate::wire::{UserEvent, memberlist};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Outbox {
-    commands: VecDeque<(RequestId, UserEvent)>,
+    commands: VecDeque<Queued>,
+    /// The bytes of all queued names and payloads.
     bytes: usize,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Queued {
+    pub(super) id: RequestId,
+    pub(super) event: UserEvent,
 }
 
 fn bytes(event: &UserEvent) -> usize {
@@ -25,7 +33,7 @@ fn bytes(event: &UserEvent) -> usize {
 }
 
 impl Outbox {
-    /// Queues a command, or refuses it.
+    /// Queues a command, or replies with an error if the event is too large or the outbox is full.
     pub(super) fn push(&mut self, ctx: &mut Ctx<'_>, id: RequestId, event: UserEvent) {
         let limit = ctx.config.serf.user_event_bytes;
         let total = self.bytes.saturating_add(bytes(&event));
@@ -40,7 +48,8 @@ impl Outbox {
             CommandError::Busy
         } else {
             self.bytes = total;
-            return self.commands.push_back((id, event));
+            self.commands.push_back(Queued { id, event });
+            return;
         };
         reply(ctx, id, Reply::Failed(error));
     }
@@ -49,12 +58,13 @@ impl Outbox {
         self.commands.is_empty()
     }
 
-    pub(super) fn pop(&mut self) -> Option<(RequestId, UserEvent)> {
-        let (id, event) = self.commands.pop_front()?;
-        self.bytes = self.bytes.saturating_sub(bytes(&event));
+    pub(super) fn pop(&mut self) -> Option<Queued> {
+        let queued = self.commands.pop_front()?;
+        self.bytes = self.bytes.saturating_sub(bytes(&queued.event));
         if self.commands.is_empty() {
+            // Free the memory that a burst has taken.
             self.commands.shrink_to(4);
         }
-        Some((id, event))
+        Some(queued)
     }
 }

@@ -1,9 +1,13 @@
 //! The pace at which waiting events are delivered.
 //!
-//! A repair can bring more events than the program's queues hold, so they leave in small groups,
-//! and not while a reader is behind. That delays the other readers too. So pauses are ignored if the
-//! backlog shrinks too slowly to be worked off before the log forgets it. To measure that rate for a
-//! slow reader, the groups start with a single event after each pause.
+//! A repair can bring more events than the program's queues hold. So the backlog is delivered in
+//! small groups, and the program pauses the delivery while one of its readers (a handler or an RPC
+//! client) is behind.
+//!
+//! A pause delays the other readers too, so a reader that is too slow must not pause for ever. A
+//! pause starts a *period* of [`limits::EVENTS_PAUSE_MAX`], over which progress is measured. If at
+//! that rate the backlog would outlast [`limits::EVENTS_KEPT_FOR`], pauses are ignored until the
+//! backlog is cleared.
 
 use core::time::Duration;
 
@@ -14,66 +18,78 @@ use crate::base::time::Time;
 
 /// The time between two groups.
 const STEP: Duration = Duration::from_millis(1);
-/// The periods of [`limits::EVENTS_PAUSE_MAX`] in which a backlog must be worked off.
+/// The number of periods in which a backlog must be cleared.
 const PERIODS: usize =
     (limits::EVENTS_KEPT_FOR.as_secs() / limits::EVENTS_PAUSE_MAX.as_secs()) as usize;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Pace {
-    next: Time,
+    next_group: Time,
     is_paused: bool,
-    /// The number of events that have left since the last pause.
+    /// The number of events delivered in full groups since the last pause.
     released: usize,
-    /// The end of the current period, and the backlog with which it would show no progress.
-    period: Option<(Time, usize)>,
+    period: Option<Period>,
     ignores_pauses: bool,
 }
 
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Period {
+    end: Time,
+    /// The backlog that progress is measured against.
+    baseline: usize,
+}
+
 impl Pace {
-    pub(super) const fn pause(&mut self, is_paused: bool) {
+    pub(super) const fn set_paused(&mut self, is_paused: bool) {
         self.is_paused = is_paused;
     }
 
-    /// Records that a repair has added an event to the backlog, which is not the reader's fault.
-    pub(super) const fn on_repaired(&mut self) {
-        if let Some((_, before)) = &mut self.period {
-            *before = before.saturating_add(1);
+    /// Records an event that has arrived in a burst, such as a repair. The growth of the backlog is
+    /// not the reader's fault, so it does not count against the progress.
+    pub(super) const fn on_burst_event(&mut self) {
+        if let Some(period) = &mut self.period {
+            period.baseline = period.baseline.saturating_add(1);
         }
     }
 
-    /// Returns when the next group of the `waiting` events may leave.
-    pub(super) fn due(&mut self, now: Time, waiting: usize) -> Time {
-        if let Some((_, before)) = self.period.take_if(|it| it.0 <= now) {
-            self.ignores_pauses |= before.saturating_sub(waiting) <= waiting / PERIODS;
+    /// Returns when the next group may be delivered. During a pause, returns the end of the period.
+    pub(super) fn due(&mut self, now: Time, backlog: usize) -> Time {
+        if let Some(period) = self.period.take_if(|it| it.end <= now) {
+            let progress = period.baseline.saturating_sub(backlog);
+            self.ignores_pauses |= progress <= backlog / PERIODS;
         }
-        if !self.is_paused || waiting == 0 || self.ignores_pauses {
-            return self.next;
+        if !self.is_paused || backlog == 0 || self.ignores_pauses {
+            return self.next_group;
         }
         // The reader still has to work off the last group, which counts as progress.
-        let last = core::mem::take(&mut self.released).min(limits::EVENTS_RELEASED_PER_STEP);
-        let period = (now + limits::EVENTS_PAUSE_MAX, waiting.saturating_add(last));
-        self.next.max(self.period.get_or_insert(period).0)
+        let last_group = core::mem::take(&mut self.released).min(limits::EVENTS_RELEASED_PER_STEP);
+        let period = self.period.get_or_insert_with(|| Period {
+            end: now + limits::EVENTS_PAUSE_MAX,
+            baseline: backlog.saturating_add(last_group),
+        });
+        self.next_group.max(period.end)
     }
 
-    /// Returns the size of the next group.
-    pub(super) fn group(&self) -> usize {
+    /// Returns the size of the next group. After a pause, groups grow again from a single event, so
+    /// that even a slow reader shows progress within a period.
+    pub(super) fn group_size(&self) -> usize {
         self.released.clamp(1, limits::EVENTS_RELEASED_PER_STEP)
     }
 
-    /// Records that a group has left. Returns when the next one may, if it was full.
-    pub(super) fn on_group(&mut self, now: Time, is_full: bool, waiting: usize) -> Option<Time> {
-        if waiting == 0 {
-            (self.period, self.ignores_pauses) = (None, false);
-        }
-        if is_full {
-            self.released = self.released.saturating_add(self.group());
-            self.next = now + STEP;
-        }
-        is_full.then_some(self.next)
+    /// Records the delivery of [`Self::group_size`] events. Returns when the next group is due.
+    pub(super) fn on_full_group(&mut self, now: Time) -> Time {
+        self.released = self.released.saturating_add(self.group_size());
+        self.next_group = now + STEP;
+        self.next_group
     }
 
-    /// Delivers nothing more, because the process ends.
+    pub(super) const fn on_backlog_cleared(&mut self) {
+        self.period = None;
+        self.ignores_pauses = false;
+    }
+
+    /// Postpones the next group beyond the end of a process that is shutting down.
     pub(super) fn stop(&mut self, now: Time) {
-        self.next = now + limits::EVENTS_KEPT_FOR;
+        self.next_group = now + limits::EVENTS_KEPT_FOR;
     }
 }

@@ -1,0 +1,226 @@
+//! Adds the events of push/pulls and fetches to the log, and routes the messages of event repair.
+//! `catch_up.rs` explains the mechanism.
+
+use alloc::vec::Vec;
+
+use crate::base::compact_sort::CompactSort as _;
+use crate::base::lamport::LamportTime;
+use crate::base::limits;
+use crate::base::time::Time;
+use crate::base::types::{Name, Slot};
+use crate::serf::carrier::Control;
+use crate::serf::direct::gossip_if_idle;
+use crate::serf::events::catch_up::{Absence, Comparison};
+use crate::serf::events::fetch::{Page, Wanted};
+use crate::serf::events::log::Logged;
+use crate::serf::events::{UserEvents, Via};
+use crate::serf::transfers::Transfers;
+use crate::state::ctx::Ctx;
+use crate::swim::Streams;
+use crate::wire::EventsAt;
+
+/// What the new events of a push/pull or a page are to this node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::serf) enum Merge {
+    /// The past events of a cluster that this node has just joined.
+    History,
+    /// Events that this node should have received as a member.
+    Missed,
+}
+
+impl UserEvents {
+    /// Merges the user events of a push/pull with `peer`.
+    pub(in crate::serf) fn merge(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        mut times: Vec<EventsAt>,
+        peer: Option<&Name>,
+        merge: Merge,
+    ) {
+        // Past events are delivered in Lamport order (U-39).
+        times.compact_sort_by_key(|at| at.ltime);
+        let events = times.into_iter().flat_map(|EventsAt { ltime, events }| {
+            events.into_iter().map(move |fired| Logged {
+                ltime,
+                fired,
+                coalesce: None,
+            })
+        });
+        let events = Vec::from_iter(events);
+        // A push/pull has no coalesce flags, so `is_outdated` can only guess. Rather than skip an
+        // event on a guess, fetch it with its flag.
+        let needs_flag = |it: &Logged| self.log.is_outdated(it) && self.log.is_new(it);
+        if ctx.config.serf.coalesce.is_some()
+            && events.iter().any(needs_flag)
+            && self.catch_up.fetch_instead(ctx, &self.log, peer)
+        {
+            return;
+        }
+        // A push/pull carries only the window. If this node has missed an event in the older half,
+        // it has probably also missed events below the window, which should be delivered first.
+        if let Some(first) = events.iter().find(|it| self.log.is_new(it))
+            && self.log.time().0.saturating_sub(first.ltime.0) >= limits::SEEN_TIMES / 2
+            && first.ltime > self.log.first_expected()
+        {
+            self.catch_up.hold(ctx, self.log.end()..first.ltime, peer);
+        }
+        // With several senders, a window can have more events than the program's queues hold.
+        let is_large = events.len() as u64 > limits::SEEN_TIMES;
+        let via = if is_large { Via::Repair } else { Via::Peer };
+        self.receive_all(ctx, events.into_iter(), via, merge);
+    }
+
+    /// Receives the events of a push/pull or a page. Returns `true` if any was new.
+    fn receive_all(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        events: impl Iterator<Item = Logged>,
+        via: Via,
+        merge: Merge,
+    ) -> bool {
+        let mut count = 0_usize;
+        let mut last = None;
+        // An honest peer never sends Lamport time 0.
+        for event in events.filter(|it| it.ltime > LamportTime(0)) {
+            if let Some(event) = self.receive(ctx, event, via) {
+                count = count.saturating_add(1);
+                last = Some(event);
+            }
+        }
+        // Other members have probably missed the same events, so a single one is gossiped again.
+        // Gossip would reorder several events, so members have to fetch those.
+        if merge == Merge::Missed
+            && count == 1
+            && let Some(event) = last
+            && event.ltime >= self.log.window_start()
+        {
+            gossip_if_idle(ctx, event, &[]);
+        }
+        count > 0
+    }
+
+    /// Starts repair rounds after a push/pull has advanced the event clock. The peer may have
+    /// skipped the events below its clock, so other members have to be asked.
+    pub(in crate::serf) fn look_for_missed(&mut self, ctx: &mut Ctx<'_>) {
+        // Nothing can be missing if this node skips all events up to the clock.
+        if self.log.floor() < self.log.time() {
+            self.catch_up.trigger(ctx, &self.log);
+        }
+    }
+
+    /// Handles a member that is alive again after a failure or a suspicion.
+    pub(in crate::serf) fn on_return(&mut self, ctx: &mut Ctx<'_>, has_failed: bool) {
+        let absence = if has_failed {
+            Absence::Failed
+        } else {
+            Absence::Suspected
+        };
+        self.catch_up.on_return(ctx, &self.log, absence);
+    }
+
+    /// Ends a repair round. `transfers` is `None` before the first contact.
+    pub(in crate::serf) fn on_round(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        query_clock: LamportTime,
+        transfers: Option<&mut Transfers>,
+    ) {
+        // Fetches also wait for the decision about deferred events.
+        let transfers = transfers.filter(|_| self.deferred_below.is_none());
+        self.catch_up
+            .end_round(ctx, &self.log, query_clock, transfers);
+        self.missed.watch_holes(ctx.now, &self.log);
+        self.needs_advance = true;
+    }
+
+    /// Handles a summary, or a message of the flow control (`flow.rs`). `transfers` is `None`
+    /// before the first contact.
+    pub(in crate::serf) fn on_control(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        streams: &mut Streams,
+        transfers: Option<&mut Transfers>,
+        query_clock: LamportTime,
+        from: Slot,
+        control: Control,
+    ) {
+        let may_lack_events = match control {
+            Control::Summary(theirs) => {
+                let comparison =
+                    self.catch_up
+                        .on_summary(ctx, &self.log, query_clock, from, theirs);
+                comparison == Comparison::Different
+            }
+            Control::Check(range, digest) => {
+                let reached = if self.log.digest(range.clone()) == digest {
+                    range.end
+                } else {
+                    // The digests also differ if this node has more events than the sender.
+                    self.catch_up.fetched_from(ctx.table, from)
+                };
+                Control::Reached(reached).send(ctx, from, query_clock);
+                reached < range.end
+            }
+            Control::Reached(reached) => {
+                self.needs_advance = true;
+                self.flow
+                    .on_answer(ctx.now, &ctx.config.swim, from, reached);
+                false
+            }
+            Control::Poll(..)
+            | Control::Unseen(..)
+            | Control::Repeat(..)
+            | Control::Declined(_)
+            | Control::Ready(..)
+            | Control::Fetch(_)
+            | Control::Wanted(_)
+            | Control::Page(_) => false,
+        };
+        if may_lack_events {
+            let transfers = transfers.filter(|_| self.deferred_below.is_none());
+            self.catch_up.repair_from(ctx, streams, transfers, from);
+        }
+    }
+
+    /// Returns the request for the current page, if a fetch from `member` is running.
+    pub(in crate::serf) fn request(&self, now: Time, member: &Name) -> Option<Wanted> {
+        let since = self.catch_up.page_start(member)?;
+        Some(Wanted::new(now, &self.log, since))
+    }
+
+    /// Answers the request of a member's fetch.
+    pub(in crate::serf) fn serve(&mut self, ctx: &mut Ctx<'_>, wanted: &Wanted) -> Page {
+        wanted.answer(ctx, &self.log, &mut self.serve_budget)
+    }
+
+    /// Handles the answer to our fetch.
+    pub(in crate::serf) fn on_page(&mut self, ctx: &mut Ctx<'_>, member: &Name, page: &Page) {
+        if !self.catch_up.is_fetching_from(member) {
+            return;
+        }
+        self.needs_advance = true;
+        let has_new_events = self.receive_all(ctx, page.events(), Via::Repair, Merge::Missed);
+        // The page's times are capped at our clock, so that a forged page cannot block future
+        // events.
+        self.log.begin_at(page.contact_clock.min(self.log.time()));
+        // All members have the same limits, so what the server has forgotten is gone everywhere.
+        // Give up on those holes.
+        let forgotten = page.forgotten.min(self.log.time());
+        if let Some(hole) = self.log.holes(LamportTime(0)..forgotten).last() {
+            self.forget(ctx, hole.end);
+        }
+        self.catch_up.on_page(ctx.now, member, page, has_new_events);
+    }
+
+    /// Handles the end of a stream on which a page was requested from `member`.
+    pub(in crate::serf) fn on_stream_end(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        streams: &mut Streams,
+        transfers: &mut Transfers,
+        member: &Name,
+    ) {
+        self.needs_advance = true;
+        self.catch_up.on_stream_end(ctx, streams, transfers, member);
+    }
+}
