@@ -1,7 +1,12 @@
-//! Messages between Villein agents that other agents must ignore.
+//! Carriers: queries that only transport a message between Villein agents (U-133).
 //!
-//! Such a message travels as the payload of a query that is not gossiped and whose filter selects
-//! nobody. So it fits into both encodings, and agents that do not know it drop it without a warning.
+//! Villein has messages that Serf's protocol lacks, and HashiCorp's agents may receive them too. So
+//! each travels as the payload of a query that is not gossiped and whose filter selects nobody.
+//! Both encodings can express such a query, and other agents drop it without a warning. Villein
+//! recognises a carrier by its name, before the duplicate detection and the filters of queries.
+//!
+//! This file also defines [`Control`], the carried messages that repair queries and user events.
+//! `run/` and `why/` have their own messages, under other names.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -19,8 +24,8 @@ use crate::serf::events::{Page, Wanted};
 use crate::state::ctx::Ctx;
 use crate::wire::{Filter, Message, Query, SerfMessage, memberlist};
 
-/// The name of the query that carries a [`Control`]. Agents ignore variants that they do not know,
-/// but a change of a field needs a new name.
+/// The name of the query that carries a [`Control`]. Variants may be appended, because agents
+/// ignore those that they do not know. Changing a field needs a new name.
 const NAME: &[u8] = b"_serf_delivery1";
 
 /// Returns a query that carries `payload`. `clock` is the time of this node's query clock.
@@ -31,7 +36,8 @@ pub(super) fn carrier(
     payload: &impl Serialize,
 ) -> Query {
     Query {
-        // This time advances no clock, and is not logged as too old.
+        // HashiCorp's agents treat a carrier as a query. The time before `clock` does not advance
+        // their clocks beyond ours, and is recent enough not to be logged as too old.
         ltime: LamportTime(clock.0.saturating_sub(1)),
         id: QueryId(0),
         origin: ctx.config.advertise,
@@ -46,30 +52,34 @@ pub(super) fn carrier(
     }
 }
 
-/// A message that repairs the delivery of a query or of user events.
+/// A message that repairs the delivery of a query (`query/retry.rs`) or of user events
+/// (`events/catch_up.rs`, `events/flow.rs`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Control {
-    /// The asker lacks the response to this query, and with `true` also the ack.
+    /// Asks a member to send its response again. If the flag is set, the asker also wants the ack.
     Poll(QueryKey, bool),
-    /// The member has not seen the query. It names its process, and how long that has run.
+    /// Answers a poll for a query that the member has not seen, with the id and the uptime of the
+    /// member's process.
     Unseen(QueryKey, u64, Duration),
-    /// The query again, in memberlist's encoding. Only the process with this id runs it.
+    /// Answers `Unseen` with the id of the only process that may handle the query, and the query in
+    /// memberlist's encoding.
     Repeat(u64, Box<[u8]>),
-    /// The member will not respond.
+    /// Answers a poll for a query to which the member will not respond.
     Declined(QueryKey),
-    /// The member's response has this many bytes, too many for a datagram.
+    /// Announces a response that is too large for a datagram, with the length of its payload.
     Ready(QueryKey, usize),
-    /// The asker's request for such a response, on a stream.
+    /// Requests the response that `Ready` has announced. Only valid on a stream.
     Fetch(QueryKey),
-    /// The user events that the sender has.
+    /// Lets the receiver compare its user events with those of the sender.
     Summary(Summary),
-    /// The request for the user events that the sender lacks, on a stream.
+    /// Requests the user events that the sender lacks. Only valid on a stream.
     Wanted(Wanted),
-    /// The answer to it.
+    /// Answers `Wanted`.
     Page(Page),
-    /// Asks a member to confirm the sender's user events in this range, which have this digest.
+    /// Asks a member to confirm that it has the sender's user events in a range of Lamport times.
+    /// The number is the digest of those events.
     Check(Range<LamportTime>, u64),
-    /// The answer: it has those below this time.
+    /// Answers `Check`: the member has the checked events below this Lamport time.
     Reached(LamportTime),
 }
 
@@ -80,17 +90,18 @@ pub(crate) struct Summary {
     pub(crate) until: LamportTime,
     #[serde(with = "postcard::fixint::le")]
     pub(crate) digest: u64,
-    /// Set if it gets no answer, because it is one.
+    /// Set if this summary answers another summary. A reply is never answered, which ends the
+    /// exchange.
     pub(crate) is_reply: bool,
 }
 
 impl Control {
-    /// Returns it as a message of this node. `clock` is the time of its query clock.
+    /// Returns the carrier as a Serf message. `clock` is the time of this node's query clock.
     pub(super) fn message(&self, ctx: &Ctx<'_>, clock: LamportTime) -> SerfMessage {
         SerfMessage::Query(Box::new(self.query(ctx, clock)))
     }
 
-    /// Sends it to a member in a datagram.
+    /// Sends this message to a member in a datagram.
     pub(super) fn send(&self, ctx: &mut Ctx<'_>, slot: Slot, clock: LamportTime) {
         if let Some(to) = ctx.to_slot(slot) {
             let message = Message::Serf(self.message(ctx, clock));
@@ -98,24 +109,28 @@ impl Control {
         }
     }
 
-    /// Returns the query inside that message.
+    /// Returns the carrier, whose payload is this node's name followed by this message.
     pub(super) fn query(&self, ctx: &Ctx<'_>, clock: LamportTime) -> Query {
         carrier(ctx, clock, NAME, &(&ctx.config.name, self))
     }
 
-    /// Returns it as a stream carries it.
+    /// Returns the carrier for a stream, which always uses memberlist's encoding.
     pub(super) fn encoded(&self, ctx: &Ctx<'_>, clock: LamportTime) -> Box<[u8]> {
         memberlist::query(&self.query(ctx, clock)).into()
     }
 
-    /// Returns `true` if a query is a carrier of such a message.
+    /// Returns `true` if `query` is the carrier of a [`Control`].
     pub(crate) fn is_in(query: &Query) -> bool {
         *query.name == *NAME
     }
 
-    /// Returns the sender's name and the message in a carrier.
+    /// Decodes a carrier into the sender's name and the message. Returns `None` if the payload is
+    /// malformed or has an unknown variant.
     pub(crate) fn read(query: &Query) -> Option<(Name, Self)> {
         let (from, control): (Name, Self) = postcard::from_bytes(&query.payload).ok()?;
-        (from.as_bytes().len() <= limits::NAME_BYTES_MAX).then_some((from, control))
+        if from.as_bytes().len() > limits::NAME_BYTES_MAX {
+            return None;
+        }
+        Some((from, control))
     }
 }
