@@ -1,4 +1,5 @@
-//! This node's responses, kept until their queries end so that they can be sent again or fetched.
+//! This node's responses, kept until their queries end so that the asker can poll for them or fetch
+//! them. One timer drops expired responses, and is due no later than the earliest deadline.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -25,7 +26,8 @@ struct Cached {
 }
 
 impl Cache {
-    /// Keeps a response. Those to the oldest queries make room, because they have probably arrived.
+    /// Keeps a response until `until`. A full cache drops the responses to the oldest queries,
+    /// which are the most likely to have arrived.
     pub(super) fn insert(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -56,11 +58,15 @@ impl Cache {
         Some(&self.responses.get(&key)?.payload)
     }
 
-    /// Returns a response for a stream, unless it was fetched too often.
+    /// Returns a response to send on a stream. The number of fetches is limited, because an
+    /// attacker can replay the request.
     pub(super) fn fetch(&mut self, key: QueryKey) -> Option<&[u8]> {
         let cached = self.responses.get_mut(&key)?;
         cached.fetches = cached.fetches.saturating_add(1);
-        (cached.fetches <= limits::FETCHES_PER_RESPONSE_MAX).then_some(&cached.payload)
+        if cached.fetches > limits::FETCHES_PER_RESPONSE_MAX {
+            return None;
+        }
+        Some(&cached.payload)
     }
 
     /// Drops the responses to queries that are over.

@@ -1,5 +1,19 @@
-//! Name conflicts: when two nodes have the same name, the other members vote (protocol.md 2.9,
-//! U-27).
+//! Name conflicts: when two agents use the same name, the other members vote (protocol.md 2.9).
+//!
+//! A node that sees its name at another address asks all members where they list that name. Each
+//! response is a ballot for this node or against it. At the query's timeout, a node that has lost
+//! shuts down. Otherwise it repeats the vote up to [`REPEATS_MAX`] times, and then starts no new
+//! vote for [`BACK_OFF`].
+//!
+//! Serf counts every response, and stops a node that lacks a majority of them. So silence or a tie
+//! stops both agents, and forged responses stop any agent. The rules here are stricter (U-27,
+//! U-58):
+//! - Only one vote runs at a time, and a node that is leaving starts none.
+//! - A ballot counts only if it comes from the host of an alive member, and only once per host.
+//! - A ballot against this node counts only if the voter lists the rival as alive or leaving.
+//! - This node loses only if more ballots are against it than for it, and those against it are more
+//!   than half of the hosts with other live members.
+//! - If no ballot counts, the member lists from push/pulls take the place of ballots.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -11,7 +25,8 @@ use serde::{Deserialize, Serialize};
 
 use super::internal;
 use super::key_payload::read_map;
-use super::{Asker, Queries, default_timeout};
+use super::{Origin, Owner, Queries, default_timeout};
+use crate::api::config::Config;
 use crate::api::event::{Event, ShutdownReason, Status};
 use crate::api::log::Log;
 use crate::base::sorted::{SortedMap, SortedSet};
@@ -19,37 +34,99 @@ use crate::base::time::Time;
 use crate::base::types::{GossipAddr, Name, Slot};
 use crate::formats::msgpack::{Dialect, Limits, ReadError, Reader, Writer};
 use crate::state::ctx::Ctx;
+use crate::state::members::{Member, Table};
 
 /// First byte of a response to the conflict query (gossip-wire.md 6.6).
-const TESTIMONY: u8 = 6;
-/// How often a vote is repeated at once, unless this node loses. After an outage, the first contact
-/// reports the conflict before this node and the other members list each other again.
+const CONFLICT_RESPONSE: u8 = 6;
+/// How often a vote that this node has not lost is repeated. After an outage, the conflict is
+/// noticed before this node and the voters list each other again, so the first vote may miss them.
 const REPEATS_MAX: u8 = 3;
-/// Pause after the last repetition. While the other node stays, every exchange reports the conflict
-/// again.
+/// The pause after the last repeat. Without it, votes would never stop while both agents run,
+/// because every push/pull can report the conflict again.
 const BACK_OFF: Duration = Duration::from_secs(60);
 
 /// The vote about this node's own name.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Vote {
-    running: bool,
-    next: Time,
-    /// How often it was repeated.
+    is_running: bool,
+    /// A conflict starts no new vote before this time.
+    not_before: Time,
+    /// Number of earlier votes in the current series.
     repeats: u8,
-    /// Number of votes.
-    answers: u32,
-    /// Number of votes for this node.
-    ours: u32,
+    tally: Tally,
     /// The hosts that have voted.
     hosts: SortedSet<IpAddr>,
-    /// The hosts whose member lists have the name at another address, and when this node last saw
-    /// that.
-    lists: SortedMap<IpAddr, Time>,
+    /// The hosts whose push/pull listed our name at another address, each with the time of its
+    /// latest such push/pull.
+    named_elsewhere: SortedMap<IpAddr, Time>,
+}
+
+/// The ballots that have counted.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+struct Tally {
+    total: u32,
+    for_us: u32,
+}
+
+enum Outcome {
+    Won,
+    Lost,
+    Undecided,
+}
+
+impl Tally {
+    /// Decides the vote. `hosts` is the number of hosts with other live members.
+    fn outcome(self, hosts: usize) -> Outcome {
+        let against = self.total.saturating_sub(self.for_us);
+        match self.for_us.cmp(&against) {
+            Ordering::Greater => Outcome::Won,
+            // A majority of the ballots is not enough: an attacker must not win just because the
+            // real members are silent.
+            Ordering::Less if against as usize * 2 > hosts => Outcome::Lost,
+            Ordering::Equal | Ordering::Less => Outcome::Undecided,
+        }
+    }
+}
+
+impl Vote {
+    /// Counts a response to our conflict query. `host` is the source address of its packet.
+    pub(super) fn count(
+        &mut self,
+        config: &Config,
+        table: &Table,
+        voter: &Name,
+        host: IpAddr,
+        payload: &[u8],
+    ) {
+        let host = host.to_canonical();
+        let may_vote = table
+            .named(voter)
+            .is_some_and(|member| member.is_alive() && member.identity.addr.ip() == host);
+        let Some(ballot) = read_ballot(payload) else {
+            return;
+        };
+        if !may_vote || ballot.name != config.name {
+            return;
+        }
+        let is_for_us = ballot.addr.socket_addr() == config.advertise.socket_addr();
+        // This node must not shut down in favour of an agent that is gone.
+        if !is_for_us && !ballot.is_live {
+            return;
+        }
+        // Count hosts, because an attacker can forge any number of members at its own address.
+        if !self.hosts.insert(host) {
+            return;
+        }
+        self.tally.total = self.tally.total.saturating_add(1);
+        if is_for_us {
+            self.tally.for_us = self.tally.for_us.saturating_add(1);
+        }
+    }
 }
 
 impl Queries {
-    /// Handles a claim of another address to a member's name. If the name is this node's own, a
-    /// vote starts.
+    /// Handles a claim to a member's name from the address `theirs`. Only a conflict about our own
+    /// name can start a vote. Other conflicts are just logged.
     pub(in crate::serf) fn on_conflict(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -68,28 +145,28 @@ impl Queries {
         }
         let resolve = ctx.config.serf.resolve_conflicts;
         ctx.log(Log::OwnNameConflict(theirs, resolve));
-        if !resolve || self.vote.running || ctx.now < self.vote.next || !ctx.is_member() {
+        if !resolve || self.vote.is_running || ctx.now < self.vote.not_before || !ctx.is_member() {
             return;
         }
         self.begin_vote(ctx, 0);
     }
 
     fn begin_vote(&mut self, ctx: &mut Ctx<'_>, repeats: u8) {
-        let timeout = default_timeout(ctx);
+        let timeout = default_timeout(ctx.config, ctx.table);
         let question = internal::question(
             internal::CONFLICT,
             ctx.config.name.as_bytes().into(),
             Vec::new(),
         );
         self.vote = Vote {
-            running: true,
-            next: ctx.now + timeout + BACK_OFF,
+            is_running: true,
+            not_before: ctx.now + timeout + BACK_OFF,
             repeats,
-            lists: core::mem::take(&mut self.vote.lists),
+            named_elsewhere: core::mem::take(&mut self.vote.named_elsewhere),
             ..Vote::default()
         };
-        if let Err(error) = self.ask(ctx, Asker::Conflict, question, timeout) {
-            self.vote.running = false;
+        if let Err(error) = self.start_internal(ctx, Owner::Conflict, question, timeout) {
+            self.vote.is_running = false;
             ctx.log(Log::InternalQueryFailed(
                 b"conflict".as_slice().into(),
                 alloc::format!("{error}"),
@@ -97,92 +174,77 @@ impl Queries {
         }
     }
 
-    /// Counts a response to the conflict query. It must come from the host of a live member. Each
-    /// host has one vote, because an attacker can invent any number of members at its own address.
-    /// A vote for another agent counts only if the voter lists that one as live. Otherwise this
-    /// node would stop for one that is gone.
-    pub(super) fn on_vote(&mut self, ctx: &Ctx<'_>, voter: &Name, host: IpAddr, payload: &[u8]) {
-        let host = host.to_canonical();
-        let is_member = ctx
-            .table
-            .named(voter)
-            .is_some_and(|member| member.is_alive() && member.identity.addr.ip() == host);
-        let Some(Ballot {
-            name,
-            addr,
-            is_live,
-        }) = read_ballot(payload).filter(|_| is_member)
-        else {
+    /// Votes in the conflict of two other agents about `name`.
+    pub(super) fn on_conflict_query(&mut self, ctx: &mut Ctx<'_>, origin: &Origin, name: &[u8]) {
+        // The agents that share the name have no vote.
+        if name == ctx.config.name.as_bytes() {
             return;
-        };
-        let is_ours = addr.socket_addr() == ctx.config.advertise.socket_addr();
-        if name == ctx.config.name && (is_ours || is_live) && self.vote.hosts.insert(host) {
-            self.vote.answers = self.vote.answers.saturating_add(1);
-            self.vote.ours = self.vote.ours.saturating_add(u32::from(is_ours));
+        }
+        ctx.log(Log::ConflictQuery(Name::new(name)));
+        if let Err(error) = self.send_response(ctx, origin, write_ballot(ctx.table, name)) {
+            ctx.log(Log::TaskFailed(
+                "respond to conflict query",
+                alloc::format!("{error}"),
+            ));
         }
     }
 
-    /// Records that a member, which this node has contacted, lists the name at another address.
+    /// Records that the member at `by` listed our name at another address, in a push/pull that this
+    /// node started.
     pub(in crate::serf) fn on_named_elsewhere(&mut self, ctx: &Ctx<'_>, by: GossipAddr) {
-        self.vote.lists.insert(by.ip().to_canonical(), ctx.now);
         self.vote
-            .lists
+            .named_elsewhere
+            .insert(by.ip().to_canonical(), ctx.now);
+        self.vote
+            .named_elsewhere
             .retain(|_, since| ctx.now.since(*since) <= BACK_OFF);
     }
 
-    /// Ends the vote. This node shuts down if `theirs > ours` and `2 * theirs > other live hosts`.
-    /// Otherwise both nodes keep running (U-27), because an attacker must not win when the members
-    /// do not respond.
-    ///
-    /// If there is no answer, datagrams may not pass. The member lists that came over streams then
-    /// decide.
-    ///
-    /// The vote is repeated up to [`REPEATS_MAX`] times while other members are listed.
+    /// Decides the vote when its query ends.
     pub(super) fn end_vote(&mut self, ctx: &mut Ctx<'_>) {
-        self.vote.running = false;
-        let others = other_hosts(ctx);
-        if self.vote.answers == 0 {
-            let lists = self.vote.lists.keys().filter(|host| others.contains(host));
-            self.vote.answers = u32::try_from(lists.count()).unwrap_or(u32::MAX);
-        }
-        let Vote {
-            answers,
-            ours,
-            repeats,
-            ..
-        } = self.vote;
+        self.vote.is_running = false;
         self.vote.hosts.clear();
-        let theirs = answers.saturating_sub(ours);
-        let others = others.iter().count();
-        match ours.cmp(&theirs) {
-            Ordering::Greater => ctx.log(Log::ConflictWon(ours, answers)),
-            Ordering::Less if theirs as usize * 2 > others => {
-                ctx.log(Log::ConflictLost(ours, answers));
-                return ctx.emit(Event::Shutdown(ShutdownReason::NameConflict));
-            }
-            Ordering::Equal | Ordering::Less => ctx.log(Log::ConflictUndecided(ours, answers)),
+        let hosts = other_hosts(ctx.table);
+        if self.vote.tally.total == 0 {
+            // UDP may be blocked while TCP works. Each of these member lists counts against us.
+            let against = self
+                .vote
+                .named_elsewhere
+                .keys()
+                .filter(|host| hosts.contains(host));
+            self.vote.tally.total = u32::try_from(against.count()).unwrap_or(u32::MAX);
         }
-        if others > 0 && repeats < REPEATS_MAX && ctx.is_member() {
+        let Vote { tally, repeats, .. } = self.vote;
+        match tally.outcome(hosts.len()) {
+            Outcome::Won => ctx.log(Log::ConflictWon(tally.for_us, tally.total)),
+            Outcome::Undecided => ctx.log(Log::ConflictUndecided(tally.for_us, tally.total)),
+            Outcome::Lost => {
+                ctx.log(Log::ConflictLost(tally.for_us, tally.total));
+                ctx.emit(Event::Shutdown(ShutdownReason::NameConflict));
+                return;
+            }
+        }
+        if !hosts.is_empty() && repeats < REPEATS_MAX && ctx.is_member() {
             self.begin_vote(ctx, repeats.saturating_add(1));
         }
     }
 }
 
 /// Returns the hosts that run other live members.
-fn other_hosts(ctx: &Ctx<'_>) -> SortedSet<IpAddr> {
-    ctx.table
+fn other_hosts(table: &Table) -> SortedSet<IpAddr> {
+    table
         .live_others()
         .map(|member| member.identity.addr.ip().to_canonical())
         .collect()
 }
 
 /// Encodes the response to a conflict query: the member record for the name, or nil.
-pub(super) fn conflict_response(ctx: &Ctx<'_>, name: &[u8]) -> Box<[u8]> {
-    let mut writer = Writer::append_to(Dialect::Gossip, [TESTIMONY].into());
-    let member = ctx.table.named(&Name::new(name));
+fn write_ballot(table: &Table, name: &[u8]) -> Box<[u8]> {
+    let mut writer = Writer::append_to(Dialect::Gossip, [CONFLICT_RESPONSE].into());
+    let member = table.named(&Name::new(name));
     let Some(info) = member
         .filter(|member| member.status != Status::None)
-        .map(crate::state::members::Member::info)
+        .map(Member::info)
     else {
         writer.nil();
         return writer.finish().into();
@@ -235,13 +297,14 @@ const fn status_number(status: Status) -> u64 {
 struct Ballot {
     name: Name,
     addr: GossipAddr,
-    /// `false` if it has failed or left.
+    /// `false` if the voter lists the member as failed or left.
     is_live: bool,
 }
 
-/// Decodes a member record. Returns `None` if the response has none.
+/// Decodes a response to the conflict query. Returns `None` if the response is malformed, or if the
+/// voter does not know the name.
 fn read_ballot(payload: &[u8]) -> Option<Ballot> {
-    let (&TESTIMONY, rest) = payload.split_first()? else {
+    let (&CONFLICT_RESPONSE, rest) = payload.split_first()? else {
         return None;
     };
     let mut reader = Reader::new(
@@ -254,7 +317,10 @@ fn read_ballot(payload: &[u8]) -> Option<Ballot> {
     if reader.nil().ok()? {
         return None;
     }
-    let (mut name, mut ip, mut port, mut is_live) = (Vec::new(), Vec::new(), 0, true);
+    let mut name = Vec::new();
+    let mut ip = Vec::new();
+    let mut port = 0;
+    let mut is_live = true;
     read_map(&mut reader, |key, reader| {
         match key {
             b"Name" => name = reader.text()?.to_vec(),

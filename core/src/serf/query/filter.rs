@@ -1,4 +1,11 @@
 //! Query filters: decide which nodes a query is for (protocol.md 2.8).
+//!
+//! A node must match all filters. Each is a list of names, or a regular expression for one tag.
+//!
+//! Any peer can send expensive patterns, hundreds in one packet. So, unlike in Serf, compiling and
+//! matching are charged to a budget, whose unit is a byte of compiled pattern. Patterns without
+//! special characters are free, so that most queries still work while an attacker drains the
+//! budget.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -11,7 +18,7 @@ use crate::formats::go_regex::{ErrorCode, GoRegex, GoRegexError};
 use crate::wire::Filter;
 
 /// A query filter with its pattern compiled.
-enum Ready<'a> {
+enum Compiled<'a> {
     Nodes(&'a [Name]),
     Tag(&'a [u8], Box<GoRegex>),
     Unreadable,
@@ -23,9 +30,9 @@ pub(super) struct BadPattern {
     pub(super) error: GoRegexError,
 }
 
-impl<'a> Ready<'a> {
-    /// Compiles a filter. The cost of its pattern is subtracted from `bytes`, the remaining budget.
-    fn new(filter: &'a Filter, bytes: &mut usize) -> Result<Self, BadPattern> {
+impl<'a> Compiled<'a> {
+    /// Compiles a filter, and subtracts the cost from `budget`.
+    fn new(filter: &'a Filter, budget: &mut usize) -> Result<Self, BadPattern> {
         Ok(match filter {
             Filter::Nodes(names) => Self::Nodes(names),
             Filter::Tag { key, pattern } => {
@@ -33,7 +40,10 @@ impl<'a> Ready<'a> {
                     pattern: pattern.clone(),
                     error,
                 };
-                Self::Tag(key, Box::new(GoRegex::within(pattern, bytes).map_err(bad)?))
+                Self::Tag(
+                    key,
+                    Box::new(GoRegex::within(pattern, budget).map_err(bad)?),
+                )
             }
             Filter::Unreadable => Self::Unreadable,
         })
@@ -43,14 +53,14 @@ impl<'a> Ready<'a> {
     /// counts as empty.
     ///
     /// Matching costs `program bytes * text bytes / FILTER_TEXT_BYTES`, which is subtracted from
-    /// `bytes`. Returns `None` if `bytes` is too small for that.
-    fn matches(&self, name: &Name, tags: &Tags, bytes: &mut usize) -> Option<bool> {
+    /// `budget`. Returns `None` if `budget` is too small for that.
+    fn matches(&self, name: &Name, tags: &Tags, budget: &mut usize) -> Option<bool> {
         Some(match self {
             Self::Nodes(names) => names.contains(name),
             Self::Tag(key, regex) => {
                 let text = tags.get(*key).map_or(&[][..], Vec::as_slice);
                 let cost = regex.memory().saturating_mul(text.len()) / limits::FILTER_TEXT_BYTES;
-                *bytes = bytes.checked_sub(cost)?;
+                *budget = budget.checked_sub(cost)?;
                 regex.is_match(text)
             }
             Self::Unreadable => false,
@@ -58,28 +68,27 @@ impl<'a> Ready<'a> {
     }
 }
 
-/// Returns `true` if all filters match a node with this name and these tags.
+/// Returns `true` if all filters match a node with this name and these tags. `rate_limit` is shared
+/// by all queries that this node handles.
 ///
-/// Filters are checked in order, up to the first mismatch. As in upstream, later filters cost
-/// nothing and their errors are not reported. `allowance` is a budget in bytes per second for all
-/// gossiped queries, because one packet has room for hundreds. Patterns without special characters
-/// cost nothing, so that most queries still work while an attacker uses the budget up.
+/// As in Serf, the first mismatch ends the check, so errors in later filters are not reported.
 pub(super) fn match_node(
-    allowance: &mut TokenBucket,
+    rate_limit: &mut TokenBucket,
     now: Time,
     filters: &[Filter],
     name: &Name,
     tags: &Tags,
 ) -> Result<bool, BadPattern> {
     for filter in filters {
-        let left = allowance.left(now);
-        let mut bytes = left;
-        let matched = Ready::new(filter, &mut bytes).and_then(|ready| {
-            ready
-                .matches(name, tags, &mut bytes)
+        let left = rate_limit.left(now);
+        let mut budget = left;
+        let matched = Compiled::new(filter, &mut budget).and_then(|compiled| {
+            compiled
+                .matches(name, tags, &mut budget)
                 .ok_or_else(|| too_costly(filter))
         });
-        allowance.take(now, left.saturating_sub(bytes));
+        // Charge for the work even if the pattern has failed.
+        rate_limit.take(now, left.saturating_sub(budget));
         if !matched? {
             return Ok(false);
         }
@@ -100,22 +109,22 @@ fn too_costly(filter: &Filter) -> BadPattern {
 }
 
 /// The compiled filters of one of our own queries, to be matched against many members.
-pub(super) struct Filters<'a>(Vec<Ready<'a>>);
+pub(super) struct Filters<'a>(Vec<Compiled<'a>>);
 
 impl<'a> Filters<'a> {
     pub(super) fn new(filters: &'a [Filter]) -> Result<Self, BadPattern> {
-        let mut bytes = limits::FILTERS_PROGRAM_BYTES_MAX as usize;
+        let mut budget = limits::FILTERS_PROGRAM_BYTES_MAX as usize;
         filters
             .iter()
-            .map(|filter| Ready::new(filter, &mut bytes))
+            .map(|filter| Compiled::new(filter, &mut budget))
             .collect::<Result<_, _>>()
             .map(Self)
     }
 
-    /// Returns whether all filters match. Costs and `None` are as in [`Ready::matches`].
-    pub(super) fn match_node(&self, name: &Name, tags: &Tags, bytes: &mut usize) -> Option<bool> {
+    /// Returns whether all filters match. Costs and `None` are as in [`Compiled::matches`].
+    pub(super) fn match_node(&self, name: &Name, tags: &Tags, budget: &mut usize) -> Option<bool> {
         for filter in &self.0 {
-            if !filter.matches(name, tags, bytes)? {
+            if !filter.matches(name, tags, budget)? {
                 return Some(false);
             }
         }

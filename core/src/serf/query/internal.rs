@@ -1,15 +1,13 @@
-//! Internal queries, which members send to each other (protocol.md 2.9). The application never sees
+//! Internal queries, which agents answer themselves (protocol.md 2.9). The application never sees
 //! them.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-use super::conflict;
 use super::keys::KeyTask;
 use super::{Origin, Queries};
 use crate::api::command::Question;
 use crate::api::log::Log;
-use crate::base::types::Name;
 use crate::state::ctx::Ctx;
 use crate::wire::Filter;
 
@@ -19,15 +17,12 @@ pub(super) const PREFIX: &[u8] = b"_serf_";
 pub(super) const PING: &[u8] = b"_serf_ping";
 /// Only advances the query clock. Its filter selects nobody.
 pub(super) const CLOCK: &[u8] = b"_serf_clock";
-/// Asks which member has a name.
+/// Asks at which address a member lists a name.
 pub(super) const CONFLICT: &[u8] = b"_serf_conflict";
-/// Adds a key.
 pub(super) const INSTALL_KEY: &[u8] = b"_serf_install-key";
 /// Makes a key the primary one.
 pub(super) const USE_KEY: &[u8] = b"_serf_use-key";
-/// Removes a key.
 pub(super) const REMOVE_KEY: &[u8] = b"_serf_remove-key";
-/// Lists the keys.
 pub(super) const LIST_KEYS: &[u8] = b"_serf_list-keys";
 
 impl Queries {
@@ -40,26 +35,10 @@ impl Queries {
         payload: &[u8],
     ) {
         match kind {
+            // The caller has already sent the ack.
             b"ping" => (),
-            b"conflict" => {
-                // The nodes that share the name have no vote.
-                if payload == ctx.config.name.as_bytes() {
-                    return;
-                }
-                ctx.log(Log::ConflictQuery(Name::new(payload)));
-                if let Err(error) = self.send_response(
-                    ctx,
-                    &origin,
-                    false,
-                    conflict::conflict_response(ctx, payload),
-                ) {
-                    ctx.log(Log::TaskFailed(
-                        "respond to conflict query",
-                        alloc::format!("{error}"),
-                    ));
-                }
-            }
-            _ => match KeyTask::of(kind) {
+            b"conflict" => self.on_conflict_query(ctx, &origin, payload),
+            _ => match KeyTask::from_name(kind) {
                 Some(task) => self.on_key_query(ctx, origin, task, payload),
                 None => ctx.log(Log::UnknownInternalQuery(Box::from(kind))),
             },
@@ -67,7 +46,7 @@ impl Queries {
     }
 }
 
-/// Returns an internal query, which needs neither acks nor relays.
+/// Builds an internal query without acks or relays.
 pub(super) fn question(name: &[u8], payload: Box<[u8]>, filters: Vec<Filter>) -> Question {
     Question {
         name: name.into(),

@@ -18,7 +18,9 @@ use zeroize::Zeroizing;
 use crate::base::limits;
 use crate::formats::msgpack::{Dialect, Limits, ReadError, Reader, Writer, nil_if_empty};
 
+/// First byte of the payload of a key query.
 const REQUEST: u8 = 7;
+/// First byte of the payload of a response.
 const RESPONSE: u8 = 8;
 /// Maximum length of a key in a request, in bytes. Keys that are too long for a keyring are read
 /// too, so that they can be refused with a message.
@@ -63,7 +65,7 @@ pub(super) fn read_request(payload: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
     Some(key)
 }
 
-/// Encodes a response.
+/// Encodes the payload of a response.
 pub(super) fn write_answer(answer: &KeyAnswer) -> Box<[u8]> {
     let mut writer = Writer::append_to(Dialect::Gossip, [RESPONSE].into());
     writer
@@ -83,14 +85,15 @@ pub(super) fn read_answer(payload: &[u8]) -> Option<KeyAnswer> {
         match name {
             b"Keys" => {
                 for _ in 0..reader.array()? {
-                    let key = lossy(reader)?;
+                    // Read surplus keys too, to get to the fields that follow.
+                    let key = read_lossy_text(reader)?;
                     if answer.keys.len() < limits::KEYS_MAX {
                         answer.keys.push(key);
                     }
                 }
             }
-            b"Message" => answer.message = lossy(reader)?,
-            b"PrimaryKey" => answer.primary = lossy(reader)?,
+            b"Message" => answer.message = read_lossy_text(reader)?,
+            b"PrimaryKey" => answer.primary = read_lossy_text(reader)?,
             b"Result" => answer.result = reader.boolean()?,
             _ => reader.skip()?,
         }
@@ -100,13 +103,13 @@ pub(super) fn read_answer(payload: &[u8]) -> Option<KeyAnswer> {
     Some(answer)
 }
 
-fn lossy(reader: &mut Reader<'_>) -> Result<String, ReadError> {
+fn read_lossy_text(reader: &mut Reader<'_>) -> Result<String, ReadError> {
     reader
         .text()
         .map(|text| String::from_utf8_lossy(text).into_owned())
 }
 
-/// Reads a map and calls `each` with the name of each entry.
+/// Reads a map. `each` gets the name of every entry, and must read or skip its value.
 pub(super) fn read_map<'a>(
     reader: &mut Reader<'a>,
     mut each: impl FnMut(&'a [u8], &mut Reader<'a>) -> Result<(), ReadError>,

@@ -1,4 +1,12 @@
-//! Queries that this node may still answer.
+//! The queries that this node has passed to its application.
+//!
+//! A query is *pending* until the application responds or declines, and *finished* afterwards. A
+//! finished query is kept to answer polls and to refuse a second response. No timer removes
+//! entries, so callers must check the deadline.
+//!
+//! A full table first drops all expired queries. If there are none, it drops the oldest finished
+//! query, and as a last resort the pending query with the latest deadline. Askers choose the
+//! deadlines, so dropping the earliest would let long queries crowd out all ordinary ones.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,14 +16,32 @@ use crate::base::limits;
 use crate::base::sorted::{SortedMap, SortedSet};
 use crate::base::time::Time;
 
-/// A query that this node may still answer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Open {
     pub(super) origin: Origin,
     pub(super) until: Time,
-    pub(super) answered: bool,
+    pub(super) is_answered: bool,
     /// Set if the application has said that it will not respond.
     pub(super) is_declined: bool,
+}
+
+impl Open {
+    pub(super) const fn is_pending(&self) -> bool {
+        !self.is_answered && !self.is_declined
+    }
+
+    /// Returns `true` if the time to respond has passed.
+    pub(super) fn is_over(&self, now: Time) -> bool {
+        now > self.until
+    }
+}
+
+/// What it cost to make room for a query.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Inserted {
+    WithoutLoss,
+    /// Another query was dropped before the application could respond to it.
+    EvictedPending,
 }
 
 /// The open queries, at most [`limits::QUERIES_OPEN_MAX`].
@@ -24,7 +50,7 @@ pub(super) struct OpenQueries {
     queries: SortedMap<QueryKey, Open>,
     /// Deadline and key of each query, earliest first.
     ends: SortedSet<(Time, QueryKey)>,
-    /// The queries that were answered or declined, oldest first. They only serve polls.
+    /// The keys of the finished queries, oldest first.
     finished: SortedSet<QueryKey>,
 }
 
@@ -33,15 +59,13 @@ impl OpenQueries {
         self.queries.get(&key)
     }
 
-    /// Marks a query as answered.
     pub(super) fn set_answered(&mut self, key: QueryKey) {
         if let Some(open) = self.queries.get_mut(&key) {
-            open.answered = true;
+            open.is_answered = true;
             self.finished.insert(key);
         }
     }
 
-    /// Marks a query as one that will get no response.
     pub(super) fn set_declined(&mut self, key: QueryKey) {
         if let Some(open) = self.queries.get_mut(&key) {
             open.is_declined = true;
@@ -49,52 +73,53 @@ impl OpenQueries {
         }
     }
 
-    /// Adds a query. A full table evicts expired queries, then the oldest finished one, and then the
-    /// one with the latest deadline, because the asker picks the deadline. Returns `false` if a live query was evicted.
-    pub(super) fn insert(&mut self, now: Time, key: QueryKey, origin: Origin, until: Time) -> bool {
-        let mut fits = true;
-        if self.queries.len() >= limits::QUERIES_OPEN_MAX {
-            while self.ends.first().is_some_and(|&(end, _)| end <= now) {
-                self.forget_end(false);
-            }
-        }
-        while self.queries.len() >= limits::QUERIES_OPEN_MAX {
-            if let Some(&oldest) = self.finished.first() {
-                self.forget(oldest);
-            } else {
-                self.forget_end(true);
-                fits = false;
-            }
-        }
+    /// Adds a pending query with the deadline `until`.
+    pub(super) fn insert(&mut self, now: Time, origin: Origin, until: Time) -> Inserted {
+        let inserted = self.make_room(now);
+        let key = origin.key;
         self.forget(key);
         let open = Open {
             origin,
             until,
-            answered: false,
+            is_answered: false,
             is_declined: false,
         };
         self.queries.insert(key, open);
         self.ends.insert((until, key));
-        fits
+        inserted
     }
 
-    /// Shortens the deadline of a query to `until` if it is later.
-    pub(super) fn end_by(&mut self, key: QueryKey, until: Time) {
+    fn make_room(&mut self, now: Time) -> Inserted {
+        if self.is_full() {
+            while let Some(&(end, expired)) = self.ends.first()
+                && end <= now
+            {
+                self.ends.pop_first();
+                self.forget(expired);
+            }
+        }
+        let mut inserted = Inserted::WithoutLoss;
+        while self.is_full() {
+            if let Some(&oldest) = self.finished.first() {
+                self.forget(oldest);
+            } else if let Some((_, latest)) = self.ends.pop_last() {
+                self.forget(latest);
+                inserted = Inserted::EvictedPending;
+            }
+        }
+        inserted
+    }
+
+    fn is_full(&self) -> bool {
+        self.queries.len() >= limits::QUERIES_OPEN_MAX
+    }
+
+    /// Makes a query end no later than `until`.
+    pub(super) fn shorten_deadline(&mut self, key: QueryKey, until: Time) {
         if let Some(open) = self.queries.get_mut(&key).filter(|open| open.until > until) {
             self.ends.remove(&(open.until, key));
             open.until = until;
             self.ends.insert((until, key));
-        }
-    }
-
-    fn forget_end(&mut self, last: bool) {
-        let end = if last {
-            self.ends.pop_last()
-        } else {
-            self.ends.pop_first()
-        };
-        if let Some((_, key)) = end {
-            self.forget(key);
         }
     }
 
@@ -105,7 +130,7 @@ impl OpenQueries {
         }
     }
 
-    /// Checks that the queries and their deadlines match.
+    /// Checks the size limit, and that `ends` has exactly one entry for each query.
     pub(super) fn check(&self) -> Result<(), alloc::string::String> {
         let agree = self
             .ends

@@ -1,9 +1,11 @@
-//! Accepts this node's responses to queries, and queries that their asker repeats.
+//! Accepts or refuses this node's response to a query.
+//!
+//! The application may respond once, until the query's deadline, and within the size limit. A
+//! refused response does not count, so the application may try again with a shorter one.
 
 use alloc::boxed::Box;
 
-use super::open::Open;
-use super::responder::{limit, own_response};
+use super::responder::{own_response, response_limit};
 use super::{Origin, Queries, can_retry};
 use crate::api::command::{CommandError, Reply};
 use crate::api::event::QueryKey;
@@ -11,10 +13,10 @@ use crate::api::io::RequestId;
 use crate::base::limits;
 use crate::serf::reply;
 use crate::state::ctx::Ctx;
-use crate::wire::{SerfMessage, memberlist};
+use crate::wire::{QueryResponse, memberlist};
 
 impl Queries {
-    /// Answers a query for the application, at most once and only before its deadline.
+    /// Handles the application's command to respond to a query.
     pub(in crate::serf) fn respond(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -22,49 +24,59 @@ impl Queries {
         key: QueryKey,
         payload: Box<[u8]>,
     ) {
-        let answer = match self.responder.open.get(key).cloned() {
-            None => Err(CommandError::UnknownQuery),
-            Some(Open {
-                answered: true,
-                until,
-                ..
-            }) => Err(CommandError::AlreadyResponded {
-                is_over: ctx.now > until,
-            }),
-            Some(Open { until, .. }) if ctx.now > until => Err(CommandError::PastDeadline),
-            Some(Open { origin, until, .. }) => {
-                let is_remote = !origin.addr.is_same(ctx.config.advertise);
-                let copy = (can_retry(key) && is_remote).then(|| payload.clone());
-                let sent = self.send_response(ctx, &origin, false, payload);
-                if let Some(copy) = copy.filter(|_| sent.is_ok()) {
-                    self.responder.cache.insert(ctx, key, copy, until);
-                }
-                sent
-            }
-        };
-        match answer {
-            Ok(()) => {
-                self.responder.open.set_answered(key);
-                reply(ctx, id, Reply::Responded);
-            }
+        match self.try_respond(ctx, key, payload) {
+            Ok(()) => reply(ctx, id, Reply::Responded),
             Err(error) => reply(ctx, id, Reply::Failed(error)),
         }
     }
 
-    /// Checks the size of an ack or response, and passes it to the asker, which may be this node.
+    fn try_respond(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        key: QueryKey,
+        payload: Box<[u8]>,
+    ) -> Result<(), CommandError> {
+        let Some(open) = self.responder.open.get(key).cloned() else {
+            return Err(CommandError::UnknownQuery);
+        };
+        let is_over = open.is_over(ctx.now);
+        if open.is_answered {
+            return Err(CommandError::AlreadyResponded { is_over });
+        }
+        if is_over {
+            return Err(CommandError::PastDeadline);
+        }
+        // Keep a copy only if the asker may poll for the response, or fetch it.
+        if can_retry(key) && !open.origin.addr.is_same(ctx.config.advertise) {
+            self.send_response(ctx, &open.origin, payload.clone())?;
+            self.responder.cache.insert(ctx, key, payload, open.until);
+        } else {
+            self.send_response(ctx, &open.origin, payload)?;
+        }
+        self.responder.open.set_answered(key);
+        Ok(())
+    }
+
+    /// Sends this node's response to a query. Fails only if the response is too long.
     pub(super) fn send_response(
         &mut self,
         ctx: &mut Ctx<'_>,
         origin: &Origin,
-        ack: bool,
         payload: Box<[u8]>,
     ) -> Result<(), CommandError> {
-        let response = own_response(ctx, origin.key, ack, payload);
-        let limit = limit(ctx, origin.key);
-        let is_payload_limit = limit > limits::QUERY_BYTES_MAX;
-        if response.payload.len() > limit
-            || (!is_payload_limit && memberlist::response(&response).len() > limit)
-        {
+        let response = own_response(&ctx.config.name, origin.key, payload);
+        self.send_to_asker(ctx, origin, response)
+    }
+
+    /// Checks the size of an ack or response, and passes it to the asker, which may be this node.
+    pub(super) fn send_to_asker(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        origin: &Origin,
+        response: QueryResponse,
+    ) -> Result<(), CommandError> {
+        let limit = response_limit(ctx.config, origin.key);
+        if is_too_long(&response, limit) {
             return Err(CommandError::ResponseTooLong { limit });
         }
         if origin.addr.is_same(ctx.config.advertise) {
@@ -74,14 +86,11 @@ impl Queries {
         }
         Ok(())
     }
+}
 
-    /// Runs a query that the asker repeats for this process, if it is still new.
-    pub(super) fn on_repeat(&mut self, ctx: &mut Ctx<'_>, process: u64, bytes: &[u8]) {
-        if self.responder.process() == process
-            && let Ok(SerfMessage::Query(query)) = memberlist::decode_serf(bytes)
-            && !query.name.starts_with(super::internal::PREFIX)
-        {
-            self.on_query(ctx, &query);
-        }
-    }
+/// Compares a response with its size limit. A limit up to [`limits::QUERY_BYTES_MAX`] applies to
+/// the encoded message, as in Serf. A higher limit applies to the payload alone.
+fn is_too_long(response: &QueryResponse, limit: usize) -> bool {
+    response.payload.len() > limit
+        || (limit <= limits::QUERY_BYTES_MAX && memberlist::response(response).len() > limit)
 }

@@ -1,5 +1,20 @@
-//! The responder's side of a query: sends acks and responses within their budgets, relays those of
-//! others, and sends them again when the asker polls for them.
+//! The responder's side of a query: sends acks and responses, relays those of other members, and
+//! answers the asker's polls (see `retry.rs`).
+//!
+//! An ack or response goes directly to the asker. In case that link is broken, copies also go
+//! through as many random members, the *relays*, as the query's `relay_factor` asks for.
+//!
+//! A query names the address for its responses, so one forged query could aim the whole cluster's
+//! traffic at a victim. Unlike Serf (U-61, U-64), this node therefore checks whether the asker is
+//! *proven*: a ping or a connection has shown that the member is at that address.
+//!
+//! Invariants:
+//! - Every datagram to an unproven asker is charged to a rate limit.
+//! - A response to an unproven asker uses at most [`UNPROVEN_RELAY_FACTOR_MAX`] relays. These must
+//!   be proven, unless no other member is proven yet.
+//! - As a relay, this node forwards only to the address of a known member.
+//! - If the asker can fetch, a response that exceeds a packet is announced instead of being sent
+//!   directly.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -7,8 +22,10 @@ use alloc::string::String;
 use serde::{Deserialize, Serialize};
 
 use super::cache::Cache;
-use super::open::OpenQueries;
+use super::open::{Open, OpenQueries};
+use super::seen::Seen;
 use super::{Origin, can_retry};
+use crate::api::config::Config;
 use crate::api::event::QueryKey;
 use crate::api::io::Activity;
 use crate::api::log::Log;
@@ -20,7 +37,6 @@ use crate::base::token_bucket::TokenBucket;
 use crate::base::types::{GossipAddr, Name};
 use crate::serf::carrier::Control;
 use crate::serf::direct::fits_datagram;
-use crate::serf::query::seen::Seen;
 use crate::state::ctx::Ctx;
 use crate::swim::Swim;
 use crate::wire::{Message, QueryResponse, Relay, SerfMessage, memberlist};
@@ -29,19 +45,38 @@ use crate::wire::{Message, QueryResponse, Relay, SerfMessage, memberlist};
 const RELAY_PROTOCOL: u8 = 5;
 /// Number of members that can be scanned in the time that it takes to relay one response.
 const MEMBERS_PER_RELAY: usize = 64;
-/// Maximum relay factor for a response to an address where no member has been proven to be.
-const STRANGER_RELAYS_MAX: u8 = 3;
-/// The payload of an ack whose sender answers polls. Other agents send none.
+/// Maximum relay factor for a response to an unproven asker.
+const UNPROVEN_RELAY_FACTOR_MAX: u8 = 3;
+/// The payload of an ack that tells the asker that this node answers polls. The acks of HashiCorp's
+/// agents are empty.
 const RETRY_MARK: &[u8] = &[1];
-/// The payload of an ack that stands for [`Control::Ready`]. Relays forward only acks and responses.
+/// The payload of an ack that announces a large response. Relays do not forward a
+/// [`Control::Ready`], so the relayed announcement takes this form.
 const READY_MARK: &[u8] = &[2];
 
-/// The kinds of control messages. Each has its own budget, so that load on one does not fail another.
+/// The kinds of carried messages that this node reacts to. Each kind has its own rate limit, so
+/// that a flood of one kind does not block the others.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::serf) enum Reaction {
     Retry,
     Summary,
     Run,
+}
+
+/// What the asker lacks from the member that it polls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Missing {
+    Response,
+    /// The ack, and possibly the response too.
+    Ack,
+}
+
+/// The rate limit of each [`Reaction`]. An attacker can replay these messages even without the key.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct ReactionLimits {
+    retries: TokenBucket,
+    summaries: TokenBucket,
+    runs: TokenBucket,
 }
 
 /// The state of this node as a responder.
@@ -51,18 +86,17 @@ pub(in crate::serf) struct Responder {
     pub(super) open: OpenQueries,
     /// Rate limit for responses that other members relay for us.
     relayed: TokenBucket,
-    /// Rate limit for acks and responses to addresses where no member has been proven to be.
+    /// Rate limit for our own datagrams to unproven askers.
     to_unproven: TokenBucket,
-    /// Rate limit for relaying the responses of others to addresses where no member has been proven
-    /// to be.
+    /// Rate limit for the messages that we relay to unproven members.
     relayed_to_unproven: TokenBucket,
     /// Rate limit for relaying to an address without a member name.
     nameless: TokenBucket,
-    /// A random id of this process, and when it started.
+    /// A random id that distinguishes this process from others that had the same node name.
     process: u64,
+    /// When this process started.
     started: Time,
-    /// Rate limits for each kind of [`Reaction`], because an attacker can replay the messages.
-    controls: [TokenBucket; 3],
+    reactions: ReactionLimits,
     pub(super) cache: Cache,
 }
 
@@ -76,7 +110,11 @@ impl Responder {
             nameless: TokenBucket::new(limits::NAMELESS_RELAYS_PER_SECOND_MAX),
             process: ctx.rng.next_u64(Purpose::QueryId),
             started: ctx.now,
-            controls: [limits::CONTROLS_PER_SECOND_MAX; 3].map(TokenBucket::new),
+            reactions: ReactionLimits {
+                retries: TokenBucket::new(limits::CONTROLS_PER_SECOND_MAX),
+                summaries: TokenBucket::new(limits::CONTROLS_PER_SECOND_MAX),
+                runs: TokenBucket::new(limits::CONTROLS_PER_SECOND_MAX),
+            },
             cache: Cache::default(),
         }
     }
@@ -91,9 +129,13 @@ impl Responder {
         self.cache.check()
     }
 
-    /// Takes one reaction to a control message from the budget.
+    /// Charges one reaction to its rate limit. Returns `false` if the limit is exhausted.
     pub(in crate::serf) fn may_react(&mut self, ctx: &mut Ctx<'_>, kind: Reaction) -> bool {
-        let [retries, summaries, runs] = &mut self.controls;
+        let ReactionLimits {
+            retries,
+            summaries,
+            runs,
+        } = &mut self.reactions;
         match kind {
             Reaction::Retry => ctx.take_one(retries, "retries of queries"),
             Reaction::Summary => ctx.take_one(summaries, "summaries of events"),
@@ -101,8 +143,8 @@ impl Responder {
         }
     }
 
-    /// Pings an asker that no probe has reached yet, before a series of its queries uses up the
-    /// budget for unproven addresses.
+    /// Pings an unproven asker once more than half of the budget for unproven askers is spent. The
+    /// ack proves the asker before a series of its queries can exhaust the budget.
     pub(in crate::serf) fn prove_asker(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -119,12 +161,8 @@ impl Responder {
         }
     }
 
-    /// Sends an ack or response to the asker, directly and through `relay_factor` members. `clock`
-    /// is the time of the query clock.
-    ///
-    /// A response that is too large for a packet is announced instead, if the asker can fetch it.
-    /// Relays get the announcement, because the network may drop IP fragments. They also get the
-    /// whole response if UDP can carry it, as in Serf, because the asker may have no TCP to this node.
+    /// Sends an ack or response to the asker, directly and through relays. `clock` is the time of
+    /// the query clock.
     pub(super) fn send(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -135,11 +173,14 @@ impl Responder {
         let is_large = can_retry(origin.key)
             && !response.ack
             && !fits_packet(ctx, origin.key, &response.payload);
-        if !self.may_send(ctx, (&origin.node, origin.addr)) {
+        if !self.may_send(ctx, &origin.node, origin.addr) {
             return;
         }
+        // Relays get even a large response if UDP can carry it, as in Serf, because the asker may
+        // be unable to reach this node over TCP.
         self.relay(ctx, origin, &response);
         let message = if is_large {
+            // The relayed response is lost if the network drops IP fragments.
             self.relay_ready(ctx, origin);
             Control::Ready(origin.key, response.payload.len()).message(ctx, clock)
         } else {
@@ -149,9 +190,10 @@ impl Responder {
         ctx.send(Activity::Serf, to, &[Message::Serf(message)]);
     }
 
-    /// Sends an ack or response through the relays that the asker wants, unless it is too large.
+    /// Sends an ack or response through relays. Does nothing if the relay message would exceed the
+    /// size limit for responses, or what UDP can carry.
     fn relay(&mut self, ctx: &mut Ctx<'_>, origin: &Origin, response: &QueryResponse) {
-        let limit = limit(ctx, origin.key).min(limits::QUERY_BYTES_MAX);
+        let limit = response_limit(ctx.config, origin.key).min(limits::QUERY_BYTES_MAX);
         if origin.relay_factor == 0 || response.payload.len() > limit {
             return;
         }
@@ -163,30 +205,29 @@ impl Responder {
         if memberlist::relay(&relay).len() > limit {
             return;
         }
-        let is_proven = ctx.is_proven(&origin.node, origin.addr);
-        let helpers = if is_proven {
-            origin.relay_factor
-        } else {
-            origin.relay_factor.min(STRANGER_RELAYS_MAX)
-        };
-        self.relay_response(ctx, usize::from(helpers), &relay, is_proven);
+        self.send_to_relays(ctx, &relay, origin.relay_factor);
     }
 
     /// Tells the asker through relays that it can fetch a response.
     fn relay_ready(&mut self, ctx: &mut Ctx<'_>, origin: &Origin) {
-        let ready = own_response(ctx, origin.key, true, READY_MARK.into());
+        let ready = ack_with(&ctx.config.name, origin.key, READY_MARK);
         self.relay(ctx, origin, &ready);
     }
 
-    /// Sends a response through up to `wanted` other members, within the rate limit. If the asker
-    /// is not proven, only proven members relay it, because an attacker may have invented a
-    /// thousand members at a victim's address.
-    fn relay_response(&mut self, ctx: &mut Ctx<'_>, wanted: usize, relay: &Relay, is_proven: bool) {
+    /// Sends a relay message to up to `factor` random members, within the rate limit.
+    fn send_to_relays(&mut self, ctx: &mut Ctx<'_>, relay: &Relay, factor: u8) {
+        let is_asker_proven = ctx.is_proven(&relay.node, relay.to);
+        let wanted = usize::from(if is_asker_proven {
+            factor
+        } else {
+            factor.min(UNPROVEN_RELAY_FACTOR_MAX)
+        });
+        // As in Serf, a cluster with fewer than `wanted` other members uses no relays at all.
         if wanted == 0 || ctx.table.known() <= wanted {
             return;
         }
-        let helpers = wanted.min(self.relayed.left(ctx.now));
-        let lost = wanted.saturating_sub(helpers) as u64;
+        let allowed = wanted.min(self.relayed.left(ctx.now));
+        let lost = wanted.saturating_sub(allowed) as u64;
         if lost > 0 {
             ctx.dropped(
                 "relayed answers",
@@ -194,26 +235,27 @@ impl Responder {
                 lost,
             );
         }
-        if helpers == 0 {
+        if allowed == 0 {
             return;
         }
-        let any = is_proven || !ctx.table.proofs.has_proven_others();
-        // U-25: the asker does not relay responses to itself.
-        let picked = ctx.draw_others(Purpose::Relay, helpers, |member| {
+        // Whoever has forged the asker may also have forged many members at the victim's address.
+        let accepts_unproven = is_asker_proven || !ctx.table.proofs.has_proven_others();
+        // The asker is useless as a relay, because its copy would take the direct link too (U-25).
+        let picked = ctx.draw_others(Purpose::Relay, allowed, |member| {
             !member.identity.addr.is_same(relay.to)
                 && member.is_alive()
-                && (any || member.is_proven)
+                && (accepts_unproven || member.is_proven)
                 && member.identity.versions.protocol_max() >= RELAY_PROTOCOL
         });
-        // If too few members were found, all of them were scanned. That work counts against the
-        // rate limit.
-        let searched = if picked.len() < helpers {
+        // A draw that finds too few relays has scanned the whole table. That work counts against
+        // the rate limit.
+        let scan_cost = if picked.len() < allowed {
             ctx.table.live().len() / MEMBERS_PER_RELAY
         } else {
             0
         };
         self.relayed
-            .take(ctx.now, picked.len().saturating_add(searched));
+            .take(ctx.now, picked.len().saturating_add(scan_cost));
         let message = Message::Serf(SerfMessage::Relay(relay.clone()));
         for slot in picked {
             if let Some(to) = ctx.to_slot(slot) {
@@ -222,8 +264,8 @@ impl Responder {
         }
     }
 
-    /// Relays a response or a ping to the member that it names. Unknown addresses get nothing, so that peers
-    /// cannot aim our traffic at a third party.
+    /// Acts as a relay: forwards another member's response or ping query to the member `node` at
+    /// the address `to`.
     pub(in crate::serf) fn forward(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -231,7 +273,7 @@ impl Responder {
         message: SerfMessage,
     ) {
         let member = if node.as_bytes().is_empty() {
-            // Without a name, the address must be searched among all members.
+            // Old releases send no name, so the member must be looked up by its address.
             if !ctx.take_one(&mut self.nameless, "relays without a name") {
                 return;
             }
@@ -240,14 +282,13 @@ impl Responder {
             ctx.table.named_at(&node, to)
         };
         let is_proven = member.is_some_and(|(_, member)| member.is_proven);
-        match member.and_then(|(slot, _)| ctx.to_slot(slot)) {
-            Some(to) => {
-                let budget = &mut self.relayed_to_unproven;
-                if is_proven || ctx.take_one(budget, "relays to unproven addresses") {
-                    ctx.send(Activity::Serf, to, &[Message::Serf(message)]);
-                }
-            }
-            None => ctx.log(Log::RelayRefused(node, to)),
+        let Some(destination) = member.and_then(|(slot, _)| ctx.to_slot(slot)) else {
+            ctx.log(Log::RelayRefused(node, to));
+            return;
+        };
+        let budget = &mut self.relayed_to_unproven;
+        if is_proven || ctx.take_one(budget, "relays to unproven addresses") {
+            ctx.send(Activity::Serf, destination, &[Message::Serf(message)]);
         }
     }
 
@@ -256,63 +297,68 @@ impl Responder {
         self.open.set_declined(key);
     }
 
-    /// Sends again what the asker lacks of a query, or says why there is nothing.
+    /// Answers a poll with the missing ack or response, or with the reason why there is none.
     pub(super) fn on_poll(
         &mut self,
         ctx: &mut Ctx<'_>,
         seen: &Seen,
         asker: &Origin,
-        wants_ack: bool,
+        missing: Missing,
     ) {
-        let (key, clock) = (asker.key, seen.time());
-        let open = self.open.get(key).filter(|it| ctx.now <= it.until).cloned();
-        // While a handler runs, a poll gets no answer and costs nothing.
-        let is_pending = open
-            .as_ref()
-            .is_some_and(|it| !it.answered && !it.is_declined);
-        if (is_pending && !wants_ack) || !self.may_react(ctx, Reaction::Retry) {
+        let key = asker.key;
+        let clock = seen.time();
+        let open = self
+            .open
+            .get(key)
+            .filter(|open| !open.is_over(ctx.now))
+            .cloned();
+        // There is nothing to send while the handler runs. Checking this first keeps the polls for
+        // a slow handler from draining the rate limit.
+        if missing == Missing::Response && open.as_ref().is_some_and(Open::is_pending) {
+            return;
+        }
+        if !self.may_react(ctx, Reaction::Retry) {
             return;
         }
         let Some(open) = open else {
             let control = if seen.is_new(key.ltime, key.id) {
                 Control::Unseen(key, self.process, ctx.now.since(self.started))
             } else {
+                // The filters did not select this node, or the query is over, evicted or too old.
                 Control::Declined(key)
             };
-            return self.send_control(ctx, clock, asker, &control);
+            self.send_control(ctx, clock, asker, &control);
+            return;
         };
-        if wants_ack {
-            self.send(
-                ctx,
-                clock,
-                &open.origin,
-                own_response(ctx, key, true, ack_payload(key)),
-            );
+        // Use the address and the relay factor of the query itself, not those of the poll.
+        let origin = &open.origin;
+        if missing == Missing::Ack {
+            self.send(ctx, clock, origin, own_ack(&ctx.config.name, key));
         }
-        match self.cache.get(key) {
-            // The relayed copies are not repeated: they may be lost because of their size.
-            Some(payload) if !fits_packet(ctx, key, payload) => {
-                let (origin, ready) = (&open.origin, Control::Ready(key, payload.len()));
-                self.send_control(ctx, clock, origin, &ready);
-                if origin.relay_factor > 0 && self.may_send(ctx, (&origin.node, origin.addr)) {
-                    self.relay_ready(ctx, origin);
-                }
+        let Some(payload) = self.cache.get(key) else {
+            // `Declined` stops the polls, so it must wait until the asker has the ack.
+            if missing == Missing::Response {
+                self.send_control(ctx, clock, origin, &Control::Declined(key));
             }
-            Some(payload) => {
-                let response = own_response(ctx, key, false, payload.into());
-                self.send(ctx, clock, &open.origin, response);
+            return;
+        };
+        if fits_packet(ctx, key, payload) {
+            let response = own_response(&ctx.config.name, key, payload.into());
+            self.send(ctx, clock, origin, response);
+        } else {
+            // Repeat only the announcement. The relayed copies of the response may have been lost
+            // because of their size.
+            let ready = Control::Ready(key, payload.len());
+            self.send_control(ctx, clock, origin, &ready);
+            if origin.relay_factor > 0 && self.may_send(ctx, &origin.node, origin.addr) {
+                self.relay_ready(ctx, origin);
             }
-            // This ends the polls, so it waits until the ack has arrived.
-            None if !wants_ack => {
-                self.send_control(ctx, clock, &open.origin, &Control::Declined(key));
-            }
-            None => (),
         }
     }
 
     /// Returns the encoded response that an asker fetches.
-    pub(super) fn on_fetch(&mut self, ctx: &Ctx<'_>, key: QueryKey) -> Option<Box<[u8]>> {
-        let response = own_response(ctx, key, false, self.cache.fetch(key)?.into());
+    pub(super) fn on_fetch(&mut self, own_name: &Name, key: QueryKey) -> Option<Box<[u8]>> {
+        let response = own_response(own_name, key, self.cache.fetch(key)?.into());
         Some(memberlist::response(&response).into())
     }
 
@@ -339,39 +385,50 @@ impl Responder {
         (name, addr): (&Name, GossipAddr),
         message: SerfMessage,
     ) {
-        if self.may_send(ctx, (name, addr)) {
+        if self.may_send(ctx, name, addr) {
             let to = ctx.to_named(name, addr);
             ctx.send(Activity::Serf, to, &[Message::Serf(message)]);
         }
     }
 
-    /// Returns `true` if a datagram may go to an asker. An attacker may have invented a member
-    /// there, to make the whole cluster send packets to a victim.
-    fn may_send(&mut self, ctx: &mut Ctx<'_>, (name, addr): (&Name, GossipAddr)) -> bool {
+    /// Returns `true` if a datagram may go to this asker, and charges the rate limit if the asker
+    /// is unproven.
+    fn may_send(&mut self, ctx: &mut Ctx<'_>, name: &Name, addr: GossipAddr) -> bool {
         ctx.is_proven(name, addr)
             || ctx.take_one(&mut self.to_unproven, "responses to unproven addresses")
     }
 }
 
-pub(super) fn own_response(
-    ctx: &Ctx<'_>,
-    key: QueryKey,
-    ack: bool,
-    payload: Box<[u8]>,
-) -> QueryResponse {
+pub(super) fn own_response(own_name: &Name, key: QueryKey, payload: Box<[u8]>) -> QueryResponse {
     QueryResponse {
         ltime: key.ltime,
         id: key.id,
-        from: ctx.config.name.clone(),
-        ack,
+        from: own_name.clone(),
+        ack: false,
         payload,
+    }
+}
+
+pub(super) fn own_ack(own_name: &Name, key: QueryKey) -> QueryResponse {
+    let mark = if can_retry(key) { RETRY_MARK } else { &[] };
+    ack_with(own_name, key, mark)
+}
+
+fn ack_with(own_name: &Name, key: QueryKey, mark: &[u8]) -> QueryResponse {
+    QueryResponse {
+        ack: true,
+        ..own_response(own_name, key, mark.into())
     }
 }
 
 /// Returns `true` if this node's response with this payload fits into a packet.
 fn fits_packet(ctx: &Ctx<'_>, key: QueryKey, payload: &[u8]) -> bool {
-    let encoded = || memberlist::response(&own_response(ctx, key, false, payload.into()));
-    payload.len() <= ctx.config.swim.packet_bytes && fits_datagram(ctx, encoded().len())
+    // Avoid copying and encoding a payload that cannot fit.
+    if payload.len() > ctx.config.swim.packet_bytes {
+        return false;
+    }
+    let response = own_response(&ctx.config.name, key, payload.into());
+    fits_datagram(ctx, memberlist::response(&response).len())
 }
 
 /// Returns `true` if an ack announces a large response.
@@ -379,17 +436,13 @@ pub(in crate::serf) fn is_announcement(response: &QueryResponse) -> bool {
     response.ack && *response.payload == *READY_MARK
 }
 
-/// Returns the payload of this node's ack to a query.
-pub(super) fn ack_payload(key: QueryKey) -> Box<[u8]> {
-    if can_retry(key) { RETRY_MARK } else { &[] }.into()
-}
-
 /// Returns the size limit for a response to a query.
-pub(super) fn limit(ctx: &Ctx<'_>, key: QueryKey) -> usize {
-    let limit = ctx.config.serf.query_response_bytes;
+pub(super) fn response_limit(config: &Config, key: QueryKey) -> usize {
+    let limit = config.serf.query_response_bytes;
     if can_retry(key) {
         limit
     } else {
+        // This asker cannot fetch, so the response must fit into one UDP datagram.
         limit.min(limits::QUERY_BYTES_MAX)
     }
 }

@@ -1,9 +1,29 @@
-//! The asker's side of a complete query: polls for lost acks and responses, repeats a lost query, and
-//! fetches responses that are too large for a datagram.
+//! Retries: the asker repairs lost queries, acks and responses, and fetches large responses.
 //!
-//! A member that has not seen the query may have run it before a restart. So it answers a poll with
-//! the id and the age of its process. The asker repeats the query only for a process that is older
-//! than the query, and only that process runs it.
+//! In Serf, a lost message stays lost. Here the asker of an application query polls the members
+//! that it still awaits, at growing intervals, until the query ends (U-133). Responders never
+//! retransmit on their own. They answer a [`Control::Poll`] according to their state
+//! (`Responder::on_poll`):
+//!
+//! | State of the member | Answer | The asker then |
+//! |---|---|---|
+//! | Has not seen the query | `Unseen` | sends a `Repeat` if that is safe, or else stops polling |
+//! | Its handler is still running | none | polls again |
+//! | Has responded | the response | counts the response |
+//! | Has a response that exceeds a packet | `Ready` | sends a `Fetch` on a stream |
+//! | Will not respond | `Declined` | stops polling |
+//!
+//! A member that has the query also sends its ack again if the poll asks for that.
+//!
+//! Invariants:
+//! - A repeat never runs a handler twice. A member that has not seen the query may have handled it
+//!   before a restart, so `Unseen` gives the id and the uptime of its process. The asker repeats
+//!   the query only for a process that is older than the query, and only that process accepts the
+//!   repeat.
+//! - A repeat carries the remaining timeout, and is not gossiped.
+//! - A member is not polled while its copy of the query waits for a stream, or while its response
+//!   is being fetched. The polls resume if the fetch fails.
+//! - A member that is no longer polled is still awaited, so its response still counts.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -11,7 +31,9 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Asker, Origin, Queries, Reaction, Running};
+use super::ask::Running;
+use super::responder::Missing;
+use super::{Origin, Owner, Queries, Reaction, key_of};
 use crate::api::event::QueryKey;
 use crate::api::io::RequestId;
 use crate::base::limits;
@@ -22,12 +44,16 @@ use crate::serf::carrier::Control;
 use crate::serf::direct::{Direct, GOSSIP_QUEUE_LONG, round_time};
 use crate::serf::transfers::{Job, Need};
 use crate::state::ctx::Ctx;
+use crate::state::members::Table;
 use crate::state::timer::Timer;
 use crate::wire::{Query, SerfMessage, memberlist};
 
-/// The pause between two polls grows to this part of the query's timeout. If 20 percent of all
-/// packets are lost, that many polls leave fewer than one in a billion responses missing.
-const POLLS: u32 = 24;
+/// The poll interval stops growing at the query's timeout divided by this number. If 20 percent of
+/// all packets are lost, this many polls leave fewer than one in a billion responses missing.
+const POLLS_PER_TIMEOUT: u32 = 24;
+/// Under load, one query per this many Lamport times goes to all members, whatever its filters.
+/// That keeps their clocks well within the window of [`limits::SEEN_TIMES`].
+const CLOCK_SYNC_PERIOD: u64 = limits::SEEN_TIMES / 4;
 
 /// The retries of one of our queries.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -36,69 +62,97 @@ pub(super) struct Retry {
     query: Box<[u8]>,
     started: Time,
     timeout: Duration,
-    next: Time,
-    pause: Duration,
-    /// Members that will not respond, or ignore polls.
-    given_up: SortedSet<Name>,
-    /// Members whose large response is queued for a transfer. They are not polled meanwhile.
+    next_poll: Time,
+    poll_interval: Duration,
+    /// Members that are no longer polled, because they will not respond or they ignore polls.
+    unpolled: SortedSet<Name>,
+    /// Members for which a fetch is queued or in progress.
     fetching: SortedSet<Name>,
+    /// Set while the driver wants no further large responses. Polls continue.
     is_paused: bool,
 }
 
 impl Retry {
-    /// Stops polling a member.
-    pub(super) fn give_up(&mut self, member: &Name) {
-        self.given_up.insert(member.clone());
+    pub(super) fn stop_polling(&mut self, member: &Name) {
+        self.unpolled.insert(member.clone());
     }
+}
+
+/// Returns the next poll interval: half as long again, up to the limit that [`POLLS_PER_TIMEOUT`]
+/// sets. An interval that starts above the limit stays as it is.
+fn back_off(interval: Duration, timeout: Duration) -> Duration {
+    let longer = interval.saturating_add(interval / 2);
+    longer.min(timeout / POLLS_PER_TIMEOUT).max(interval)
+}
+
+/// Returns `true` if a process with this uptime was already running when the query started.
+fn predates_query(uptime: Duration, query_age: Duration) -> bool {
+    // Two hosts have measured these durations. The margin allows for clocks that differ in speed.
+    uptime >= query_age.saturating_add(query_age / 4)
+}
+
+/// A member's answer that it has not seen a query: the fields of [`Control::Unseen`].
+struct Unseen {
+    key: QueryKey,
+    process: u64,
+    uptime: Duration,
 }
 
 type AllRunning = SortedMap<QueryKey, Running>;
 
 impl Queries {
-    /// Sends one of our queries directly, and schedules its first poll. Returns `false` if only
-    /// gossip will carry it.
-    pub(super) fn begin_retries(
+    /// Queues one of our queries for direct sends, and schedules the first poll. Returns `false` if
+    /// direct sends are disabled or their queue is full. The caller must then gossip the query.
+    pub(super) fn send_with_retries(
         &mut self,
         ctx: &mut Ctx<'_>,
         direct: &mut Direct,
         query: &Query,
     ) -> bool {
-        let key = QueryKey {
-            ltime: query.ltime,
-            id: query.id,
-        };
+        let key = key_of(query);
         let Some(running) = self.running.get_mut(&key) else {
             return false;
         };
         let awaited = running.awaited.as_ref();
-        // Under load, gossip tells the other members of the query clock too late, and their own
-        // queries would be rejected as too old. So some filtered queries go to all of them.
+        // Members that the filters exclude learn the query clock from gossip. Under load, gossip is
+        // so slow that their own queries would be rejected as too old.
         let is_loaded = ctx.queues.queries.len() >= GOSSIP_QUEUE_LONG || direct.is_backed_up();
-        let shares_clock = is_loaded && query.ltime.0.is_multiple_of(limits::SEEN_TIMES / 4);
-        let targets = awaited.filter(|_| !query.filters.is_empty() && !shares_clock);
-        let targets = targets.map(|names| live_slots(ctx, names.iter()));
+        let syncs_clocks = is_loaded && query.ltime.0.is_multiple_of(CLOCK_SYNC_PERIOD);
+        // `None` stands for all live members.
+        let targets = if query.filters.is_empty() || syncs_clocks {
+            None
+        } else {
+            awaited.map(|names| other_live_slots(ctx.table, names.iter()))
+        };
         let message = SerfMessage::Query(Box::new(query.clone()));
-        let is_sent =
+        let is_queued =
             direct.is_enabled() && direct.add_query(ctx, Job::Query(key, None), message, targets);
         let members = awaited.map_or(0, SortedSet::len);
-        let pause = (ctx.config.swim.gossip_interval / 2).saturating_add(round_time(members));
-        // Gossip needs several rounds to reach all members.
-        let next = ctx.now + if is_sent { pause } else { query.timeout / 4 };
+        // Direct sends are paced, so allow for the time that it takes to send to every member.
+        let poll_interval =
+            (ctx.config.swim.gossip_interval / 2).saturating_add(round_time(members));
+        let first_wait = if is_queued {
+            poll_interval
+        } else {
+            // Gossip needs several rounds to reach all members.
+            query.timeout / 4
+        };
         running.retry = Some(Box::new(Retry {
             query: memberlist::query(query).into(),
             started: ctx.now,
             timeout: query.timeout,
-            next,
-            pause,
-            given_up: SortedSet::new(),
+            next_poll: ctx.now + first_wait,
+            poll_interval,
+            unpolled: SortedSet::new(),
             fetching: SortedSet::new(),
             is_paused: false,
         }));
         arm_retry(ctx, &self.running);
-        is_sent
+        is_queued
     }
 
-    /// Handles the end of one of our queries.
+    /// Reports the large responses that were not fetched before their query ended. The caller has
+    /// already removed the query from `self.running`.
     pub(super) fn end_retries(&self, ctx: &mut Ctx<'_>, running: &Running) {
         let Some(retry) = &running.retry else { return };
         let unfetched = retry
@@ -113,45 +167,59 @@ impl Queries {
         arm_retry(ctx, &self.running);
     }
 
-    /// Polls the members whose acks or responses are missing.
+    /// Sends the polls of all queries that are due.
     pub(in crate::serf) fn on_retry(&mut self, ctx: &mut Ctx<'_>, direct: &mut Direct) {
-        let (clock, is_backed_up) = (self.seen.time(), direct.is_backed_up());
-        let due = |(&key, running): (&QueryKey, &Running)| {
-            (running.retry.as_ref()?.next <= ctx.now).then_some(key)
-        };
-        for key in Vec::from_iter(self.running.iter().filter_map(due)) {
-            let Some(running) = self.running.get_mut(&key) else {
+        // Read once, so that the polls for one query do not hold back those for the next.
+        let is_backed_up = direct.is_backed_up();
+        let mut due = Vec::new();
+        for (&key, running) in &self.running {
+            if running
+                .retry
+                .as_ref()
+                .is_some_and(|retry| retry.next_poll <= ctx.now)
+            {
+                due.push(key);
+            }
+        }
+        for key in due {
+            let Some(retry) = self.retry_mut(key) else {
                 continue;
             };
-            let Some(retry) = &mut running.retry else {
-                continue;
-            };
-            retry.next = ctx.now + retry.pause;
+            retry.next_poll = ctx.now + retry.poll_interval;
+            // More polls would only delay the queued ones. A skipped round does not back off.
             if is_backed_up {
                 continue;
             }
-            let longer = retry.pause.saturating_add(retry.pause / 2);
-            retry.pause = longer.min(retry.timeout / POLLS).max(retry.pause);
-            // A member whose large query still waits in our queue would only say that it lacks it.
-            let unsent: SortedSet<&Name> =
-                direct.transfers.waiting(Job::Query(key, None)).collect();
-            let awaited = running.awaited.iter().flat_map(SortedSet::iter);
-            let (unacked, acked): (Vec<&Name>, Vec<&Name>) = awaited
-                .filter(|name| {
-                    !retry.given_up.contains(name)
-                        && !retry.fetching.contains(name)
-                        && !unsent.contains(name)
-                })
-                .partition(|name| running.acks_wanted && !running.acks.contains(name));
-            for (names, wants_ack) in [(unacked, true), (acked, false)] {
-                let poll = Control::Poll(key, wants_ack).message(ctx, clock);
-                direct.add_poll(poll, live_slots(ctx, names.into_iter()));
-            }
+            retry.poll_interval = back_off(retry.poll_interval, retry.timeout);
+            self.poll(ctx, direct, key);
         }
         arm_retry(ctx, &self.running);
     }
 
-    /// Handles a control message about a query. Returns the encoded answer if it came on a stream.
+    /// Polls the members whose ack or response to one query is missing.
+    fn poll(&self, ctx: &Ctx<'_>, direct: &mut Direct, key: QueryKey) {
+        let Some(running) = self.running.get(&key) else {
+            return;
+        };
+        let Some(retry) = &running.retry else { return };
+        // These members could only answer `Unseen`: their copy of a large query is still queued.
+        let unsent: SortedSet<&Name> = direct.transfers.waiting(Job::Query(key, None)).collect();
+        let awaited = running.awaited.iter().flat_map(SortedSet::iter);
+        let (unacked, acked): (Vec<&Name>, Vec<&Name>) = awaited
+            .filter(|name| {
+                !retry.unpolled.contains(name)
+                    && !retry.fetching.contains(name)
+                    && !unsent.contains(name)
+            })
+            .partition(|name| running.lacks_ack(name));
+        for (names, wants_ack) in [(unacked, true), (acked, false)] {
+            let poll = Control::Poll(key, wants_ack).message(ctx, self.seen.time());
+            direct.add_poll(poll, other_live_slots(ctx.table, names));
+        }
+    }
+
+    /// Handles a control message about a query, as its asker or as a responder. Returns the encoded
+    /// response if the message is a valid fetch.
     pub(in crate::serf) fn on_control(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -167,20 +235,37 @@ impl Queries {
                     node: from,
                     relay_factor: 0,
                 };
-                self.responder.on_poll(ctx, &self.seen, &asker, wants_ack);
+                let missing = if wants_ack {
+                    Missing::Ack
+                } else {
+                    Missing::Response
+                };
+                self.responder.on_poll(ctx, &self.seen, &asker, missing);
             }
             Control::Repeat(process, query) => self.on_repeat(ctx, process, &query),
-            Control::Fetch(key) if is_stream => return self.responder.on_fetch(ctx, key),
-            Control::Unseen(key, process, uptime) => {
-                self.on_unseen(ctx, direct, (key, &from), process, uptime);
+            Control::Fetch(key) if is_stream => {
+                return self.responder.on_fetch(&ctx.config.name, key);
             }
-            Control::Declined(key) => awaiting(&mut self.running, key, &from)?.give_up(&from),
+            Control::Unseen(key, process, uptime) => {
+                let unseen = Unseen {
+                    key,
+                    process,
+                    uptime,
+                };
+                self.on_unseen(ctx, direct, &from, unseen);
+            }
+            Control::Declined(key) => {
+                if let Some(retry) = retry_awaiting(&mut self.running, key, &from) {
+                    retry.stop_polling(&from);
+                }
+            }
             Control::Ready(key, bytes) if bytes <= limits::RESPONSE_BYTES_MAX => {
                 self.on_ready(ctx, direct, key, from, bytes);
             }
-            Control::Fetch(_)
-            | Control::Ready(..)
-            | Control::Summary(_)
+            // A fetch in a datagram, or a size that no response can have.
+            Control::Fetch(_) | Control::Ready(..) => (),
+            // These are about user events, and `delivery.rs` handles them.
+            Control::Summary(_)
             | Control::Check(..)
             | Control::Reached(_)
             | Control::Wanted(_)
@@ -189,7 +274,7 @@ impl Queries {
         None
     }
 
-    /// Queues the fetch of a member's large response. Returns `None` if there is nothing new to fetch.
+    /// Queues the fetch of a large response that a live member has announced.
     pub(in crate::serf) fn on_ready(
         &mut self,
         ctx: &Ctx<'_>,
@@ -197,49 +282,56 @@ impl Queries {
         key: QueryKey,
         from: Name,
         bytes: usize,
-    ) -> Option<()> {
-        let running = self.running.get_mut(&key)?;
-        let is_new = ctx.table.named(&from)?.is_live() && !running.responses.contains(&from);
-        let retry = running.retry.as_mut().filter(|_| is_new)?;
-        let is_first = retry.fetching.insert(from.clone());
-        is_first.then(|| direct.transfers.add(Job::Fetch(key), from, bytes))
+    ) {
+        let Some(running) = self.running.get_mut(&key) else {
+            return;
+        };
+        let is_live = ctx
+            .table
+            .named(&from)
+            .is_some_and(|member| member.is_live());
+        // A relay may already have delivered the whole response.
+        if !is_live || running.responses.contains(&from) {
+            return;
+        }
+        // Relays and polls duplicate the announcement, but one fetch at a time is enough.
+        if let Some(retry) = &mut running.retry
+            && retry.fetching.insert(from.clone())
+        {
+            direct.transfers.add(Job::Fetch(key), from, bytes);
+        }
     }
 
-    /// Repeats a query for a member that has not seen it, unless its process may be a successor of
-    /// one that has.
-    fn on_unseen(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        direct: &mut Direct,
-        (key, from): (QueryKey, &Name),
-        process: u64,
-        uptime: Duration,
-    ) -> Option<()> {
-        let retry = awaiting(&mut self.running, key, from)?;
-        let age = ctx.now.since(retry.started);
-        // The two clocks may differ in speed.
-        if uptime < age.saturating_add(age / 4) {
-            retry.give_up(from);
-            return None;
+    /// Repeats a query for a member that has not seen it, unless the member may have restarted
+    /// since the query began.
+    fn on_unseen(&mut self, ctx: &mut Ctx<'_>, direct: &mut Direct, from: &Name, unseen: Unseen) {
+        let Some(retry) = retry_awaiting(&mut self.running, unseen.key, from) else {
+            return;
+        };
+        if !predates_query(unseen.uptime, ctx.now.since(retry.started)) {
+            retry.stop_polling(from);
+            return;
         }
-        let job = Job::Query(key, Some(process));
+        let job = Job::Query(unseen.key, Some(unseen.process));
+        // An earlier poll may already have led to a large repeat that is still on its way.
         if direct.transfers.has(job, from) || !self.responder.may_react(ctx, Reaction::Retry) {
-            return None;
+            return;
         }
-        let repeat = SerfMessage::Query(self.own_query(ctx, key, Some(process))?);
-        direct.add_query(ctx, job, repeat, Some(live_slots(ctx, [from].into_iter())));
-        Some(())
+        if let Some(repeat) = self.own_query(ctx, unseen.key, Some(unseen.process)) {
+            let targets = other_live_slots(ctx.table, [from]);
+            direct.add_query(ctx, job, SerfMessage::Query(repeat), Some(targets));
+        }
     }
 
-    /// Returns one of our queries for a single member, with the time that remains. With the id of a
-    /// process, it is wrapped in a repeat for that process.
+    /// Returns a copy of one of our queries for a single member, with the remaining timeout. If
+    /// `process` is given, the copy is wrapped in a [`Control::Repeat`] for that process.
     fn own_query(&self, ctx: &Ctx<'_>, key: QueryKey, process: Option<u64>) -> Option<Box<Query>> {
         let retry = self.running.get(&key)?.retry.as_ref()?;
         let SerfMessage::Query(mut query) = memberlist::decode_serf(&retry.query).ok()? else {
             return None;
         };
         query.timeout = retry.timeout.saturating_sub(ctx.now.since(retry.started));
-        // HashiCorp's agent would keep a query that fits no packet in its gossip queue for ever.
+        // If the query exceeds a packet, HashiCorp's agent would keep it queued for gossip forever.
         query.no_broadcast = true;
         let Some(process) = process else {
             return Some(query);
@@ -263,60 +355,71 @@ impl Queries {
         Control::Fetch(key).encoded(ctx, self.seen.time())
     }
 
-    /// Returns whether a transfer of the query with this key is still needed.
+    /// Returns whether a queued transfer is still needed. It is not once the query has ended or the
+    /// member has responded.
     pub(in crate::serf) fn need(&self, key: QueryKey, job: Job, member: &Name) -> Need {
         let running = self
             .running
             .get(&key)
-            .filter(|it| !it.responses.contains(member));
-        match running.and_then(|it| it.retry.as_ref()) {
+            .filter(|running| !running.responses.contains(member));
+        match running.and_then(|running| running.retry.as_ref()) {
             None => Need::Never,
             Some(retry) if retry.is_paused && job == Job::Fetch(key) => Need::Later,
             Some(_) => Need::Now,
         }
     }
 
-    /// Handles the end of a fetch. If it has failed, the member is polled again.
+    /// Handles the end of a fetch. If the response is still missing, the member is polled again.
     pub(in crate::serf) fn on_fetch_end(&mut self, key: QueryKey, member: &Name) {
-        if let Some(retry) = self.running.get_mut(&key).and_then(|it| it.retry.as_mut()) {
+        if let Some(retry) = self.retry_mut(key) {
             retry.fetching.remove(member);
         }
     }
 
-    /// Pauses or resumes the fetching of large responses to an operator's query.
+    /// Pauses or resumes the fetching of large responses to the query of the command `id`.
     pub(in crate::serf) fn pause(&mut self, id: RequestId, is_paused: bool) {
-        if let Some(key) = self.find(|running| running.asker == Asker::Command(id))
-            && let Some(retry) = self.running.get_mut(&key).and_then(|it| it.retry.as_mut())
+        if let Some(key) = self.find_running(|running| running.owner == Owner::Command(id))
+            && let Some(retry) = self.retry_mut(key)
         {
             retry.is_paused = is_paused;
         }
     }
+
+    fn retry_mut(&mut self, key: QueryKey) -> Option<&mut Retry> {
+        self.running.get_mut(&key)?.retry.as_deref_mut()
+    }
 }
 
+/// Arms the timer that all queries share for the earliest poll.
 fn arm_retry(ctx: &mut Ctx<'_>, running: &AllRunning) {
-    let retries = running.values().filter_map(|it| it.retry.as_ref());
-    match retries.map(|retry| retry.next).min() {
+    let retries = running
+        .values()
+        .filter_map(|running| running.retry.as_ref());
+    match retries.map(|retry| retry.next_poll).min() {
         Some(at) => ctx.arm(Timer::QueryRetry, at),
         None => ctx.timers.disarm(Timer::QueryRetry),
     }
 }
 
-/// Returns the retries of a query if it still waits for this member.
-fn awaiting<'a>(
+/// Returns the retry state of a query, if the query still awaits this member.
+fn retry_awaiting<'a>(
     running: &'a mut AllRunning,
     key: QueryKey,
     member: &Name,
 ) -> Option<&'a mut Retry> {
     let running = running.get_mut(&key)?;
-    let is_awaited = running.awaited.as_ref()?.contains(member);
-    running.retry.as_deref_mut().filter(|_| is_awaited)
+    if !running.awaited.as_ref()?.contains(member) {
+        return None;
+    }
+    running.retry.as_deref_mut()
 }
 
-/// Returns the slots of those members that are live.
-fn live_slots<'a>(ctx: &Ctx<'_>, names: impl Iterator<Item = &'a Name>) -> Vec<Slot> {
-    let is_live = |slot: &Slot| ctx.table.find(*slot).is_some_and(|member| member.is_live());
-    let slots = names.filter_map(|name| ctx.table.slot(name));
-    slots
-        .filter(|slot| is_live(slot) && *slot != ctx.table.me())
+/// Returns the slots of the named members, without this node and members that are not live.
+fn other_live_slots<'a>(table: &Table, names: impl IntoIterator<Item = &'a Name>) -> Vec<Slot> {
+    let is_live = |slot: Slot| table.find(slot).is_some_and(|member| member.is_live());
+    names
+        .into_iter()
+        .filter_map(|name| table.slot(name))
+        .filter(|&slot| is_live(slot) && slot != table.me())
         .collect()
 }

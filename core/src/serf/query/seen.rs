@@ -1,4 +1,8 @@
-//! Duplicate detection for queries, by Lamport time (protocol.md 2.8).
+//! The query clock, and duplicate detection for queries (protocol.md 2.8).
+//!
+//! No query is admitted twice: an admitted query is either still remembered, or older than a
+//! minimum Lamport time that never decreases. So whenever queries are forgotten, because of their
+//! age or their number, the minimum rises past them.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +19,7 @@ use crate::state::stable::StableSeen;
 pub(crate) struct Seen {
     clock: LamportClock,
     queries: SortedSet<(LamportTime, QueryId)>,
-    /// Older queries are rejected.
+    /// Queries below this time are rejected.
     min: LamportTime,
 }
 
@@ -29,31 +33,33 @@ impl Seen {
         &mut self.clock
     }
 
-    /// Handles a query from a peer or from this node. Returns `false` if it is a duplicate, or if
-    /// its Lamport time is too old or not plausible.
-    pub(super) fn hear(&mut self, ctx: &mut Ctx<'_>, ltime: LamportTime, id: QueryId) -> bool {
+    /// Records a query and advances the clock past it. Returns `false` if the query is a duplicate,
+    /// or if its Lamport time is too old or implausibly far ahead.
+    pub(super) fn admit(&mut self, ctx: &mut Ctx<'_>, ltime: LamportTime, id: QueryId) -> bool {
         let is_plausible = self.clock.believes(ctx.now, ltime);
         if !ctx.check_time(is_plausible, "Lamport time of a query") {
             return false;
         }
         self.clock.witness(ltime);
-        if ltime < self.oldest() || !self.queries.insert((ltime, id)) {
+        if ltime < self.oldest_accepted() || !self.queries.insert((ltime, id)) {
             return false;
         }
-        self.forget(self.clock.window_start());
+        self.forget_below(self.clock.window_start());
+        // Any number of queries can share a Lamport time, so the window alone does not limit
+        // memory.
         if self.queries.len() > limits::QUERIES_SEEN_MAX
             && let Some(&(oldest, _)) = self.queries.first()
         {
-            let lost = self.forget(oldest.next());
+            let lost = self.forget_below(oldest.next());
             ctx.dropped("query memory", limits::QUERIES_SEEN_MAX, lost as u64);
         }
         true
     }
 
     /// Drops the queries below `min`, and rejects them from now on. Returns their number.
-    fn forget(&mut self, min: LamportTime) -> usize {
+    fn forget_below(&mut self, min: LamportTime) -> usize {
         let before = self.queries.len();
-        while self.queries.first().is_some_and(|it| it.0 < min) {
+        while self.queries.first().is_some_and(|&(ltime, _)| ltime < min) {
             self.queries.pop_first();
         }
         self.raise_min(min);
@@ -65,16 +71,17 @@ impl Seen {
         self.min = self.min.max(min);
     }
 
-    fn oldest(&self) -> LamportTime {
+    fn oldest_accepted(&self) -> LamportTime {
         self.min.max(self.clock.window_start())
     }
 
-    /// Returns `true` if a query would be accepted as new.
+    /// Returns `true` if a query is neither a duplicate nor too old.
     pub(super) fn is_new(&self, ltime: LamportTime, id: QueryId) -> bool {
-        ltime >= self.oldest() && !self.queries.contains(&(ltime, id))
+        ltime >= self.oldest_accepted() && !self.queries.contains(&(ltime, id))
     }
 
-    /// Continues after an earlier run, which saw `last`. Zero means that it saw none.
+    /// Rejects the queries up to `last`, the latest Lamport time in the previous process's
+    /// snapshot. Zero means that the snapshot records no query.
     pub(in crate::serf) fn recall(&mut self, last: LamportTime) {
         self.clock.witness(last);
         if last > LamportTime(0) {
@@ -94,17 +101,20 @@ impl Seen {
         }
     }
 
-    /// Loads that state.
+    /// Restores the result of [`Self::save`].
     pub(in crate::serf) fn load(&mut self, saved: StableSeen<QueryId>) {
         self.clock.witness(saved.clock.previous());
-        let items = saved.items.into_iter().filter(|it| it.0 < saved.clock);
+        let items = saved
+            .items
+            .into_iter()
+            .filter(|&(ltime, _)| ltime < saved.clock);
         self.queries.extend(items.take(limits::QUERIES_SEEN_MAX));
         self.raise_min(saved.min);
     }
 
-    /// Returns the highest Lamport time that was delivered or is rejected.
+    /// Returns the time to write to a snapshot: the highest that was admitted or is below `min`.
     pub(in crate::serf) fn last(&self) -> LamportTime {
-        let times = self.queries.iter().map(|it| it.0);
+        let times = self.queries.iter().map(|&(ltime, _)| ltime);
         times.fold(self.min.previous(), Ord::max)
     }
 }

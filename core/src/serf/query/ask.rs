@@ -1,0 +1,443 @@
+//! The asker's side of a query: starts it, collects acks and responses, and ends it.
+//!
+//! A query is [`Running`] until its timeout expires, the driver cancels it, or it is complete. Serf
+//! always waits for the timeout. To finish sooner (U-56), the asker lists the live members that
+//! match the filters at the start. Each is *awaited* until its response has arrived, and its ack if
+//! acks are wanted. The query is complete when no awaited member is left. A query without such a
+//! list (see [`Expected`]) is never complete.
+//!
+//! Invariants:
+//! - Every running query has a timer, and its [`Owner`] is told of the end exactly once.
+//! - At most one ack and one response count per member name, whether the member is awaited or not.
+//! - Responses are matched by Lamport time and id. Serf keeps one query per Lamport time, and can
+//!   lose the responses to a concurrent query (U-24).
+
+use alloc::boxed::Box;
+use core::net::SocketAddr;
+use core::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::filter::Filters;
+use super::retry::Retry;
+use super::{Owner, Queries, RETRY_BIT, default_timeout, internal};
+use crate::api::command::{CommandError, Question, Reply};
+use crate::api::event::QueryKey;
+use crate::api::io::RequestId;
+use crate::api::log::Log;
+use crate::api::measurement::Measurement;
+use crate::base::lamport::LamportTime;
+use crate::base::limits;
+use crate::base::rng::Purpose;
+use crate::base::sorted::SortedSet;
+use crate::base::types::{Name, QueryId};
+use crate::serf::carrier::carrier;
+use crate::serf::direct::{Direct, fits_datagram};
+use crate::serf::reply;
+use crate::state::ctx::Ctx;
+use crate::state::members::Table;
+use crate::state::timer::Timer;
+use crate::wire::{Query, QueryResponse, SerfMessage, memberlist};
+
+/// Oldest Serf protocol version with queries (gossip-wire.md 5.3).
+const QUERY_PROTOCOL: u8 = 4;
+/// How many more responders a query accepts than there were live members at its start. This leaves
+/// room for members that join while the query runs.
+const LATE_JOINERS_MAX: usize = 64;
+
+/// One of our own queries, waiting for acks and responses.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Running {
+    /// Identifies the query's [`Timer::QueryEnd`].
+    pub(super) number: u64,
+    pub(super) owner: Owner,
+    acks: SortedSet<Name>,
+    pub(super) responses: SortedSet<Name>,
+    /// Members whose ack or response is missing. `None` if the responders are not known in advance.
+    pub(super) awaited: Option<SortedSet<Name>>,
+    acks_wanted: bool,
+    /// The size limit of `acks`, and of `responses`.
+    senders_max: usize,
+    /// `None` for internal queries, which are only gossiped.
+    pub(super) retry: Option<Box<Retry>>,
+}
+
+/// The result of recording an ack or response.
+enum Recorded {
+    New,
+    /// The sender is already counted. This is normal with relays and polls.
+    Duplicate,
+    TooManySenders,
+}
+
+impl Running {
+    /// Returns `true` if the query asks for acks, and this member's ack has not arrived.
+    pub(super) fn lacks_ack(&self, member: &Name) -> bool {
+        self.acks_wanted && !self.acks.contains(member)
+    }
+
+    fn is_complete(&self) -> bool {
+        self.awaited.as_ref().is_some_and(SortedSet::is_empty)
+    }
+
+    fn record(&mut self, response: &QueryResponse) -> Recorded {
+        let from = &response.from;
+        let senders = if response.ack {
+            &mut self.acks
+        } else {
+            &mut self.responses
+        };
+        if senders.contains(from) {
+            return Recorded::Duplicate;
+        }
+        if senders.len() >= self.senders_max {
+            return Recorded::TooManySenders;
+        }
+        senders.insert(from.clone());
+        // An ack without a payload is from HashiCorp's agent or Villein 0.1.0. Both ignore polls.
+        if response.ack
+            && response.payload.is_empty()
+            && let Some(retry) = &mut self.retry
+        {
+            retry.stop_polling(from);
+        }
+        // The ack and the response can arrive in either order.
+        if self.responses.contains(from)
+            && !self.lacks_ack(from)
+            && let Some(awaited) = &mut self.awaited
+        {
+            awaited.remove(from);
+        }
+        Recorded::New
+    }
+}
+
+impl Queries {
+    /// Starts a query for a command. The ping of `serf reachability` is the only internal query
+    /// that a command may send.
+    pub(in crate::serf) fn send(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        direct: &mut Direct,
+        id: RequestId,
+        question: Question,
+    ) {
+        let is_ping = *question.name == *internal::PING && question.payload.is_empty();
+        if question.name.starts_with(internal::PREFIX) && !is_ping {
+            reply(ctx, id, Reply::Failed(CommandError::ReservedQuery));
+            return;
+        }
+        let timeout = question
+            .timeout
+            .unwrap_or_else(|| default_timeout(ctx.config, ctx.table))
+            .min(limits::DURATION_MAX);
+        // The ping tests the gossip, so only gossip may carry it.
+        let direct = if is_ping { None } else { Some(direct) };
+        if let Err(error) = self.start(ctx, direct, Owner::Command(id), question, timeout) {
+            reply(ctx, id, Reply::Failed(error));
+        }
+    }
+
+    /// Starts a query that travels only by gossip.
+    pub(super) fn start_internal(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        owner: Owner,
+        question: Question,
+        timeout: Duration,
+    ) -> Result<(), CommandError> {
+        self.start(ctx, None, owner, question, timeout)
+    }
+
+    /// Starts a query. If `direct` is given, the query also uses direct sends and retries.
+    fn start(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        direct: Option<&mut Direct>,
+        owner: Owner,
+        question: Question,
+        timeout: Duration,
+    ) -> Result<(), CommandError> {
+        if ctx.config.versions.delegate_current() < QUERY_PROTOCOL {
+            return Err(CommandError::Unsupported);
+        }
+        if self.running.len() >= running_max(owner) || question.filters.len() > limits::FILTERS_MAX
+        {
+            return Err(CommandError::Busy);
+        }
+        // The random part of the id stays below `RETRY_BIT`.
+        let id = ctx
+            .rng
+            .below_inclusive(Purpose::QueryId, u64::from(u32::MAX >> 1));
+        let id = u32::try_from(id).unwrap_or_default();
+        let key = QueryKey {
+            ltime: self.seen.time(),
+            id: QueryId(if direct.is_some() { id | RETRY_BIT } else { id }),
+        };
+        let query = Query {
+            ltime: key.ltime,
+            id: key.id,
+            origin: ctx.config.advertise,
+            node: ctx.config.name.clone(),
+            filters: question.filters,
+            ack: question.ack,
+            no_broadcast: false,
+            relay_factor: question.relay_factor,
+            timeout,
+            name: question.name,
+            payload: question.payload,
+        };
+        let limit = ctx.config.serf.query_bytes;
+        let length = memberlist::query(&query).len();
+        if length > limit {
+            return Err(CommandError::QueryTooLong { limit });
+        }
+        self.seen.clock().increment();
+        if let Owner::Command(id) = owner {
+            reply(ctx, id, Reply::QueryStarted);
+        }
+        // Register the query before handling it locally, because our own ack arrives at once.
+        self.register(ctx, key, owner, &query);
+        let is_queued = match direct {
+            Some(direct) => self.send_with_retries(ctx, direct, &query),
+            None => false,
+        };
+        self.on_query(ctx, &query);
+        // `Direct` gossips the queries in its queue after it has sent them.
+        if !is_queued {
+            ctx.broadcast_unique(SerfMessage::Query(Box::new(query)), &[], false);
+        }
+        // Gossip cannot carry a query that exceeds a datagram. The extra byte is the message type.
+        if !fits_datagram(ctx, length.saturating_add(1)) {
+            self.gossip_clock(ctx, key.ltime);
+        }
+        self.end_if_complete(ctx, key);
+        Ok(())
+    }
+
+    /// Advances every member's query clock past `ltime`, by gossiping a query that selects nobody.
+    ///
+    /// This is needed if the real query with that time reaches only some members. The clocks of the
+    /// others would fall behind, until their own queries were rejected as too old.
+    pub(in crate::serf) fn gossip_clock(&mut self, ctx: &mut Ctx<'_>, ltime: LamportTime) {
+        let query = Query {
+            ltime,
+            // Other carriers have id 0. HashiCorp's agents may have seen one with this Lamport
+            // time, and would drop this query as a duplicate.
+            id: QueryId(1),
+            no_broadcast: false,
+            ..carrier(ctx, ltime, internal::CLOCK, &())
+        };
+        if self.on_query(ctx, &query) {
+            ctx.broadcast_unique(SerfMessage::Query(Box::new(query)), &[], false);
+        }
+    }
+
+    /// Adds a query to the running ones, and arms its timeout.
+    fn register(&mut self, ctx: &mut Ctx<'_>, key: QueryKey, owner: Owner, query: &Query) {
+        self.last_number = self.last_number.saturating_add(1);
+        let number = self.last_number;
+        let awaited = match expected_responders(ctx.table, owner, query, self.awaited_room(owner)) {
+            Expected::Members(names) => Some(names),
+            Expected::Unknown => None,
+            Expected::OverLimit(limit) => {
+                ctx.dropped("early ends of queries", limit, 1);
+                None
+            }
+        };
+        let running = Running {
+            number,
+            owner,
+            acks: SortedSet::new(),
+            responses: SortedSet::new(),
+            awaited,
+            acks_wanted: query.ack,
+            senders_max: ctx.table.live().len().saturating_add(LATE_JOINERS_MAX),
+            retry: None,
+        };
+        self.running.insert(key, running);
+        ctx.arm_in(Timer::QueryEnd(number), query.timeout);
+    }
+
+    /// Returns how many members a new query may await.
+    fn awaited_room(&self, owner: Owner) -> usize {
+        match owner {
+            Owner::Command(_) => {
+                let sets = self
+                    .running
+                    .values()
+                    .filter_map(|running| running.awaited.as_ref());
+                let used = sets.map(SortedSet::len).fold(0, usize::saturating_add);
+                limits::AWAITED_MAX.saturating_sub(used)
+            }
+            // Only a few internal queries run at a time.
+            Owner::Keys | Owner::Conflict => usize::MAX,
+        }
+    }
+
+    /// Ends one of our own queries at its timeout.
+    pub(in crate::serf) fn on_query_end(&mut self, ctx: &mut Ctx<'_>, number: u64) {
+        if let Some(key) = self.find_running(|running| running.number == number) {
+            self.end_query(ctx, key);
+        }
+    }
+
+    pub(super) fn find_running(&self, matches: impl Fn(&Running) -> bool) -> Option<QueryKey> {
+        let mut running = self.running.iter();
+        running
+            .find(|(_, running)| matches(running))
+            .map(|(&key, _)| key)
+    }
+
+    fn end_if_complete(&mut self, ctx: &mut Ctx<'_>, key: QueryKey) {
+        if self.running.get(&key).is_some_and(Running::is_complete) {
+            self.end_query(ctx, key);
+        }
+    }
+
+    /// Cancels the query that the command `query` has started.
+    ///
+    /// This node's application may still respond, but for no longer than the default timeout.
+    pub(in crate::serf) fn end_early(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        id: RequestId,
+        query: RequestId,
+    ) {
+        if let Some(key) = self.find_running(|running| running.owner == Owner::Command(query)) {
+            let until = ctx.now + default_timeout(ctx.config, ctx.table);
+            self.responder.open.shorten_deadline(key, until);
+            self.end_query(ctx, key);
+        }
+        reply(ctx, id, Reply::QueryEnded);
+    }
+
+    fn end_query(&mut self, ctx: &mut Ctx<'_>, key: QueryKey) {
+        let Some(running) = self.running.remove(&key) else {
+            return;
+        };
+        ctx.timers.disarm(Timer::QueryEnd(running.number));
+        self.end_retries(ctx, &running);
+        match running.owner {
+            Owner::Command(id) => reply(ctx, id, Reply::QueryDone),
+            Owner::Keys => self.end_key_query(ctx),
+            Owner::Conflict => self.end_vote(ctx),
+        }
+    }
+
+    /// Handles an ack or response to one of our own queries.
+    pub(in crate::serf) fn on_response(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        source: SocketAddr,
+        response: QueryResponse,
+    ) {
+        ctx.log(Log::Message(
+            "messageQueryResponseType",
+            response.from.clone(),
+        ));
+        let key = QueryKey {
+            ltime: response.ltime,
+            id: response.id,
+        };
+        let Some(running) = self.running.get_mut(&key) else {
+            ctx.log(Log::StrayResponse(response.from, key));
+            return;
+        };
+        let recorded = running.record(&response);
+        let QueryResponse {
+            from, ack, payload, ..
+        } = response;
+        match recorded {
+            Recorded::New => (),
+            Recorded::Duplicate => {
+                ctx.measure(if ack {
+                    Measurement::QueryAckAgain
+                } else {
+                    Measurement::QueryResponseAgain
+                });
+                return;
+            }
+            Recorded::TooManySenders => {
+                ctx.dropped("words on one query", running.senders_max, 1);
+                return;
+            }
+        }
+        if ack {
+            ctx.measure(Measurement::QueryAck);
+            if let Owner::Command(id) = running.owner {
+                reply(ctx, id, Reply::QueryAck { from });
+            }
+        } else {
+            ctx.measure(Measurement::QueryResponse);
+            match running.owner {
+                Owner::Command(id) => reply(ctx, id, Reply::QueryResponse { from, payload }),
+                Owner::Keys => self.on_key_response(ctx, from, &payload),
+                Owner::Conflict => {
+                    self.vote
+                        .count(ctx.config, ctx.table, &from, source.ip(), &payload)
+                }
+            }
+        }
+        self.end_if_complete(ctx, key);
+    }
+}
+
+/// Returns the number of running queries at which `owner` may not start another.
+const fn running_max(owner: Owner) -> usize {
+    match owner {
+        // A command chooses its own timeout, so commands could otherwise block key operations and
+        // votes for as long as `DURATION_MAX`.
+        Owner::Command(_) => limits::QUERIES_RUNNING_MAX.saturating_sub(limits::QUERIES_RESERVED),
+        Owner::Keys | Owner::Conflict => limits::QUERIES_RUNNING_MAX,
+    }
+}
+
+/// The members that are expected to respond to a new query.
+enum Expected {
+    /// These members, at least one.
+    Members(SortedSet<Name>),
+    /// The query has no fixed set of responders.
+    Unknown,
+    /// Listing the members would exceed this limit on memory or work.
+    OverLimit(usize),
+}
+
+/// Lists the live members that match a query's filters, if there are at most `room`.
+fn expected_responders(table: &Table, owner: Owner, query: &Query, room: usize) -> Expected {
+    // Not every member responds to the other internal queries: a ping gets only acks, and this node
+    // has no vote about its own name.
+    if owner != Owner::Keys && query.name.starts_with(internal::PREFIX) {
+        return Expected::Unknown;
+    }
+    if query.filters.is_empty() && table.live().len() > room {
+        return Expected::OverLimit(limits::AWAITED_MAX);
+    }
+    let Ok(filters) = Filters::new(&query.filters) else {
+        return Expected::Unknown;
+    };
+    let mut budget = limits::FILTERS_AWAITED_BYTES_MAX;
+    let mut names = SortedSet::new();
+    for member in table.live_members() {
+        // Without filters, there is no need to decode the member's tags.
+        if !query.filters.is_empty() {
+            let Some(is_match) =
+                filters.match_node(member.name(), &member.info().tags(), &mut budget)
+            else {
+                return Expected::OverLimit(limits::FILTERS_AWAITED_BYTES_MAX);
+            };
+            if !is_match {
+                continue;
+            }
+        }
+        if names.len() >= room {
+            return Expected::OverLimit(limits::AWAITED_MAX);
+        }
+        names.insert(member.name().clone());
+    }
+    // A filter that matches no known member may match a member that is not known yet.
+    if names.is_empty() {
+        return Expected::Unknown;
+    }
+    Expected::Members(names)
+}

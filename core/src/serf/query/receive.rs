@@ -1,0 +1,142 @@
+//! Decides whether this node handles a query that it receives.
+//!
+//! A query arrives many times, but the application must get it at most once. There are three
+//! checks, in this order:
+//!
+//! - Could this node have handled the query before a restart? A process without a snapshot cannot
+//!   know. So, unlike Serf, it ignores application queries until its first contact with a cluster.
+//!   If it may have been in that cluster before, it keeps ignoring the queries from before the
+//!   contact. The asker repeats an ignored query if that is safe (`retry.rs`).
+//! - Is the query new (`seen.rs`)? Only a new query is gossiped on.
+//! - Do the filters select this node (`filter.rs`)? If not, the query is still gossiped on, so that
+//!   it reaches the members that they do select.
+
+use alloc::boxed::Box;
+
+use super::open::Inserted;
+use super::responder::own_ack;
+use super::{Origin, Queries, filter, internal, key_of};
+use crate::api::event::{Event, QueryEvent};
+use crate::api::log::Log;
+use crate::base::lamport::LamportTime;
+use crate::base::limits;
+use crate::base::types::Name;
+use crate::formats::snapshot::Line;
+use crate::state::ctx::Ctx;
+use crate::swim::Swim;
+use crate::wire::{Query, SerfMessage, memberlist};
+
+impl Queries {
+    /// Rejects all queries older than the latest one that a peer has seen. `clock` is the peer's
+    /// query clock. Otherwise an attacker could replay recorded queries after a restart, for
+    /// example to change our keys back (U-62).
+    pub(in crate::serf) fn skip_old(&mut self, clock: LamportTime) {
+        // Our clock follows a peer's only as far as is plausible. A minimum beyond our clock would
+        // reject our own queries.
+        let last = clock.min(self.seen.time()).0.saturating_sub(1);
+        self.seen.raise_min(LamportTime(last));
+    }
+
+    /// Starts to accept application queries. `clock` is the cluster's query clock if a previous
+    /// process of this node may have been a member. With `None`, older queries are accepted too.
+    pub(in crate::serf) fn on_first_contact(&mut self, clock: Option<LamportTime>) {
+        let first = clock.unwrap_or_default().min(self.seen.time());
+        self.first_trusted.get_or_insert(first);
+    }
+
+    /// Handles a query that has arrived by gossip or by a direct send. `original` is its encoding
+    /// as received, or empty.
+    pub(in crate::serf) fn on_gossip(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
+        query: Box<Query>,
+        original: &[u8],
+    ) {
+        ctx.log(Log::Message("messageQueryType", Name::new(&query.name)));
+        // The query must stay unseen here, so that a repeat by the asker is still accepted.
+        if self.may_predate_restart(query.ltime) && !query.name.starts_with(internal::PREFIX) {
+            return;
+        }
+        let is_new = self.on_query(ctx, &query);
+        if !is_new {
+            return;
+        }
+        self.responder
+            .prove_asker(ctx, swim, (&query.node, query.origin));
+        if !query.no_broadcast {
+            ctx.broadcast_unique(SerfMessage::Query(query), original, true);
+        }
+    }
+
+    fn may_predate_restart(&self, ltime: LamportTime) -> bool {
+        self.first_trusted.is_none_or(|first| ltime < first)
+    }
+
+    /// Handles an application query that the asker repeats for the process with the id `process`.
+    pub(super) fn on_repeat(&mut self, ctx: &mut Ctx<'_>, process: u64, bytes: &[u8]) {
+        // `first_trusted` does not apply: the asker has checked that the named process is older
+        // than the query.
+        if self.responder.process() == process
+            && let Ok(SerfMessage::Query(query)) = memberlist::decode_serf(bytes)
+            && !query.name.starts_with(internal::PREFIX)
+        {
+            self.on_query(ctx, &query);
+        }
+    }
+
+    /// Handles a query from any source, including this node. Returns `true` if the query is new,
+    /// whether or not its filters select this node.
+    pub(super) fn on_query(&mut self, ctx: &mut Ctx<'_>, query: &Query) -> bool {
+        if !self.seen.admit(ctx, query.ltime, query.id) {
+            return false;
+        }
+        ctx.append_to_snapshot(&Line::QueryClock(query.ltime));
+        if self.is_selected(ctx, query) {
+            self.deliver(ctx, query);
+        }
+        true
+    }
+
+    /// Returns `true` if this node matches the query's filters.
+    fn is_selected(&mut self, ctx: &mut Ctx<'_>, query: &Query) -> bool {
+        let tags = &ctx.table.own().info().tags();
+        let budget = &mut self.filter_budget;
+        match filter::match_node(budget, ctx.now, &query.filters, &ctx.config.name, tags) {
+            Ok(is_match) => is_match,
+            Err(bad) => {
+                ctx.log(Log::BadFilter(bad.pattern, alloc::format!("{}", bad.error)));
+                false
+            }
+        }
+    }
+
+    /// Acks a query if the asker wants that, and passes it to `internal.rs` or the application.
+    fn deliver(&mut self, ctx: &mut Ctx<'_>, query: &Query) {
+        let key = key_of(query);
+        let origin = Origin {
+            key,
+            addr: query.origin,
+            node: query.node.clone(),
+            relay_factor: query.relay_factor,
+        };
+        if query.ack {
+            _ = self.send_to_asker(ctx, &origin, own_ack(&ctx.config.name, key));
+        }
+        if let Some(kind) = query.name.strip_prefix(internal::PREFIX) {
+            self.on_internal_query(ctx, origin, kind, &query.payload);
+            return;
+        }
+        // Members share no clock, so the timeout counts from the query's arrival.
+        let until = ctx.now + query.timeout;
+        if self.responder.open.insert(ctx.now, origin, until) == Inserted::EvictedPending {
+            ctx.dropped("open queries", limits::QUERIES_OPEN_MAX, 1);
+        }
+        ctx.emit(Event::Query(QueryEvent {
+            key,
+            from: query.node.clone(),
+            name: query.name.clone(),
+            payload: query.payload.clone(),
+        }));
+    }
+}
