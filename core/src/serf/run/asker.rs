@@ -1,8 +1,14 @@
 //! The asker's side of a run: decides which member is next, and reports the results.
 //!
+//! A selected member is `waiting` until a *place* in the batch is free, and then `active` until its
+//! result is reported. It *settles* when its status is known, which can be before its output has
+//! been fetched, so that a slow fetch does not hold up the batch.
+//!
 //! Invariants:
-//! - At most `batch` members hold a slot. A member holds one from its offer until its outcome is
-//!   known, and then for the pause. An `unknown` one holds it until its timeout.
+//! - A member gets its offer only while fewer than `batch` places are taken. It holds its place
+//!   until it settles, and then for as long as [`place_after_settling`] says.
+//! - A member settles at most once. Any status but `ok` then counts as an error. Members that have
+//!   left before their start, or were absent when the run began, do not settle.
 //! - Every stop goes through [`Asking::stop`], after which no member gets its first confirmation.
 //! - Each selected member gets exactly one result.
 
@@ -13,8 +19,9 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::select::{LEFT, absence, has_left};
-use super::target::{Env, Step, Target};
+use super::env::Env;
+use super::select::{Absence, has_left};
+use super::target::{Step, Target};
 use super::transport::Transport;
 use crate::api::io::RequestId;
 use crate::api::open::Note;
@@ -26,29 +33,66 @@ use crate::base::types::Name;
 use crate::serf::direct::Pace;
 use crate::state::ctx::Ctx;
 
-/// The time that a program has to save the results, or to pause the run, before this node restarts.
+/// The time that the program gets to save the results or pause the run, before this node restarts.
 const OWN_START_DELAY: Duration = Duration::from_secs(2);
 
 /// A run that this node has asked for.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Asking {
     pub(in crate::serf) shared: Shared,
-    /// Set if the members were selected by name, so that those that leave are not excused.
+    /// Set if the operator has named the members. A member that leaves then stays selected.
     is_by_name: bool,
+    /// The number of places. Without a batch size, every selected member has one.
     batch: usize,
     /// The errors that are still allowed.
     errors_left: usize,
-    /// The members that have had no offer yet, in their order.
+    /// The members that have had no offer yet, in the order in which they start.
     waiting: VecDeque<Name>,
     /// This node, while its restart has to wait for the results of all others.
     last: Option<Name>,
     /// The members that have had an offer, until their result is reported.
     active: SortedMap<Name, Target>,
-    due: SortedSet<(Time, Name)>,
-    /// The active members that have given up their slot, because only their output is missing.
+    /// The active members, ordered by the time of their next poll.
+    due: SortedSet<Poll>,
+    /// The active members that have settled, and whose output is still being fetched.
     settled: SortedSet<Name>,
-    /// When the slots of finished members become free.
+    /// For each place that is held without a running member, the time at which it becomes free.
     held: Vec<Time>,
+}
+
+/// The next poll of an active member. `at` always equals [`Target::due`].
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Poll {
+    at: Time,
+    member: Name,
+}
+
+impl Poll {
+    fn of(member: &Name, target: &Target) -> Self {
+        Self {
+            at: target.due,
+            member: member.clone(),
+        }
+    }
+}
+
+enum Place {
+    Free,
+    HeldUntil(Time),
+}
+
+/// Decides what becomes of the place of a member that has started, and settles with `status`.
+fn place_after_settling(now: Time, run: &Run, status: RunStatus, deadline: Time) -> Place {
+    // A restarted member is `ok` only after the pause, which must not apply twice.
+    let has_paused = status == RunStatus::Ok && run.wait_for_restart.is_some();
+    if run.batch.is_none() || has_paused {
+        Place::Free
+    } else if status == RunStatus::Unknown && now < deadline {
+        // The handler may be running until its deadline.
+        Place::HeldUntil(deadline + run.pause)
+    } else {
+        Place::HeldUntil(now + run.pause)
+    }
 }
 
 /// The state that all members of a run share.
@@ -59,19 +103,20 @@ pub(in crate::serf) struct Shared {
     pub(super) request: Option<RequestId>,
     pub(super) id: RunId,
     pub(super) run: Run,
-    /// The newest Lamport time that an agent without runs has acked. All members share it, because
-    /// every new one advances the query clock of the whole cluster.
+    /// The newest Lamport time that a legacy agent has seen from this run. Queries to other members
+    /// reuse it, because every new time advances the query clock of the whole cluster.
     pub(super) ltime: Option<LamportTime>,
-    /// The output of the members that have yet to restart.
+    /// The size of the output that is kept for members that have yet to restart.
     pub(super) kept_bytes: usize,
-    /// Set while the reader of the results is behind or silent.
+    /// Set while the reader of the results is behind or silent. No member starts meanwhile.
+    /// Unrelated to [`Run::pause`].
     pub(in crate::serf) is_paused: bool,
 }
 
 impl Shared {
-    pub(super) fn update(&self, ctx: &mut Ctx<'_>, update: RunUpdate) {
+    pub(super) fn update(&self, notes: &mut Vec<Note>, update: RunUpdate) {
         if let Some(request) = self.request {
-            super::update(ctx, request, update);
+            super::update(notes, request, update);
         }
     }
 }
@@ -85,10 +130,12 @@ impl Asking {
         mut run: Run,
         members: Vec<Name>,
     ) -> Self {
-        let (selected, restarts) = (members.len(), run.wait_for_restart.is_some());
+        let selected = members.len();
+        let restarts = run.wait_for_restart.is_some();
         let mut asking = Self {
             is_by_name: run.nodes.take().is_some(),
             batch: run.batch_size(selected).unwrap_or(selected),
+            // The error limit applies only with a batch size.
             errors_left: run.batch.map_or(selected, |_| run.max_errors.of(selected)),
             shared: Shared {
                 request: Some(request),
@@ -106,8 +153,9 @@ impl Asking {
             held: Vec::new(),
         };
         for name in members {
-            if let Some(absence) = absence(ctx, &name) {
-                asking.report(ctx, name, RunResult::new(RunStatus::Unreachable, absence));
+            if let Some(absence) = Absence::of(ctx.now, ctx.table, &name) {
+                let result = RunResult::new(RunStatus::Unreachable, absence.reason());
+                asking.report(ctx.notes, name, result);
             } else if restarts && name == ctx.config.name {
                 asking.last = Some(name);
             } else {
@@ -137,21 +185,23 @@ impl Asking {
         names.extend(self.waiting.drain(..).chain(self.last.take()));
         for name in names {
             self.release(ctx, net, &name);
-            if has_left(ctx, &name) {
-                self.report_left(ctx, name);
+            if has_left(ctx.table, &name) {
+                self.report_left(ctx.notes, name);
             } else {
-                self.report(ctx, name, RunResult::new(RunStatus::Skipped, why));
+                self.report(ctx.notes, name, RunResult::new(RunStatus::Skipped, why));
             }
         }
     }
 
     /// Stops the run, and sends no more updates.
     pub(in crate::serf) fn abandon(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>) {
-        (self.shared.request, self.shared.is_paused) = (None, false);
+        self.shared.request = None;
+        // No reader is left who could resume the run.
+        self.shared.is_paused = false;
         self.stop(ctx, net, "interrupted");
     }
 
-    /// Lets an active member handle an input, and carries out the step that it returns.
+    /// Passes an input to the [`Target`] of an active member, and carries out the resulting step.
     pub(super) fn step(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -162,8 +212,8 @@ impl Asking {
         let Some(target) = self.active.get_mut(name) else {
             return;
         };
-        self.due.remove(&(target.due, name.clone()));
-        target.discount_stall(ctx);
+        self.due.remove(&Poll::of(name, target));
+        target.discount_stall(ctx.now, &ctx.config.swim);
         let shared = &mut self.shared;
         let step = handle(
             target,
@@ -174,8 +224,8 @@ impl Asking {
                 name,
             },
         );
-        self.due.insert((target.due, name.clone()));
-        let deadline = target.has_started().then_some(target.deadline);
+        self.due.insert(Poll::of(name, target));
+        let deadline = target.deadline_if_started();
         match step {
             Step::Continue => (),
             Step::Settle(status) => {
@@ -185,20 +235,21 @@ impl Asking {
             Step::Finish(result) => {
                 let status = result.status;
                 self.release(ctx, net, name);
-                self.report(ctx, name.clone(), result);
+                self.report(ctx.notes, name.clone(), result);
+                // A member whose output had to be fetched may have settled already.
                 if !self.settled.remove(name) {
                     self.settle(ctx, net, status, deadline);
                 }
             }
             Step::Left => {
                 self.release(ctx, net, name);
-                self.report_left(ctx, name.clone());
+                self.report_left(ctx.notes, name.clone());
             }
         }
     }
 
-    /// Decides when a member's slot becomes free, and counts an error. Only a member that has
-    /// started has a `deadline`.
+    /// Frees or holds a member's place, and counts its error, if any. `deadline` is `None` if the
+    /// member has not started, in which case its place is free at once.
     fn settle(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -206,13 +257,11 @@ impl Asking {
         status: RunStatus,
         deadline: Option<Time>,
     ) {
-        let run = &self.shared.run;
-        // A restarted member is `ok` only after the pause.
-        let has_paused = status == RunStatus::Ok && run.wait_for_restart.is_some();
-        if let Some(deadline) = deadline.filter(|_| run.batch.is_some() && !has_paused) {
-            let may_still_run = status == RunStatus::Unknown && ctx.now < deadline;
-            let end = if may_still_run { deadline } else { ctx.now };
-            self.held.push(end + run.pause);
+        if let Some(deadline) = deadline {
+            match place_after_settling(ctx.now, &self.shared.run, status, deadline) {
+                Place::Free => (),
+                Place::HeldUntil(until) => self.held.push(until),
+            }
         }
         if status != RunStatus::Ok {
             match self.errors_left.checked_sub(1) {
@@ -222,9 +271,10 @@ impl Asking {
         }
     }
 
+    /// Removes a member from `active`, and tells it to forget the run.
     fn release(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>, name: &Name) {
         if let Some(target) = self.active.remove(name) {
-            self.due.remove(&(target.due, name.clone()));
+            self.due.remove(&Poll::of(name, &target));
             let shared = &mut self.shared;
             target.release(&mut Env {
                 ctx,
@@ -235,28 +285,30 @@ impl Asking {
         }
     }
 
-    fn report(&self, ctx: &mut Ctx<'_>, name: Name, result: RunResult) {
+    /// Logs a member's result, and passes it to the program.
+    fn report(&self, notes: &mut Vec<Note>, name: Name, result: RunResult) {
         let logged = (self.shared.id, name.clone(), result.summary());
-        ctx.notes.push(Note::RunReported(Box::new(logged)));
-        self.shared.update(ctx, RunUpdate::Result(name, result));
+        notes.push(Note::RunReported(Box::new(logged)));
+        self.shared.update(notes, RunUpdate::Result(name, result));
     }
 
-    fn report_left(&self, ctx: &mut Ctx<'_>, name: Name) {
+    fn report_left(&self, notes: &mut Vec<Note>, name: Name) {
         if !self.is_by_name {
-            self.shared.update(ctx, RunUpdate::Left(name.clone()));
+            self.shared.update(notes, RunUpdate::Left(name.clone()));
         }
-        self.report(ctx, name, RunResult::new(RunStatus::Unreachable, LEFT));
+        let result = RunResult::new(RunStatus::Unreachable, Absence::Left.reason());
+        self.report(notes, name, result);
     }
 
     /// Polls the members that are due, and fills the batch.
     pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>, pace: &mut Pace) {
-        while let Some((_, name)) = self.due.first().filter(|(at, _)| *at <= ctx.now).cloned()
+        while let Some(poll) = self.due.first().filter(|it| it.at <= ctx.now).cloned()
             && pace.take(ctx.now, 1)
         {
-            self.step(ctx, net, &name, Target::poll);
+            self.step(ctx, net, &poll.member, Target::poll);
         }
         self.held.retain(|&until| until > ctx.now);
-        while self.has_place()
+        while self.can_offer()
             && pace.take(ctx.now, 1)
             && let Some(name) = self.waiting.pop_front()
         {
@@ -269,15 +321,16 @@ impl Asking {
             && !self.shared.is_paused
             && let Some(own) = self.last.take()
         {
-            self.shared.update(ctx, RunUpdate::AskerIsNext);
+            self.shared.update(ctx.notes, RunUpdate::AskerIsNext);
             self.waiting.push_back(own);
+            // With a single place, holding that place delays the offer to this node.
             self.batch = 1;
             self.held.push(ctx.now + OWN_START_DELAY);
         }
     }
 
     /// Returns `true` if the next member can get its offer.
-    fn has_place(&self) -> bool {
+    fn can_offer(&self) -> bool {
         let running = self.active.len().saturating_sub(self.settled.len());
         let taken = running.saturating_add(self.held.len());
         !self.waiting.is_empty() && !self.shared.is_paused && taken < self.batch
@@ -285,11 +338,9 @@ impl Asking {
 
     /// Returns when [`Self::advance`] has work.
     pub(super) fn next_due(&self, now: Time) -> Option<Time> {
-        let times = [
-            self.due.first().map(|&(at, _)| at),
-            self.held.iter().min().copied(),
-            self.has_place().then_some(now),
-        ];
-        times.into_iter().flatten().min()
+        let poll = self.due.first().map(|it| it.at);
+        let free_place = self.held.iter().min().copied();
+        let offer = if self.can_offer() { Some(now) } else { None };
+        [poll, free_place, offer].into_iter().flatten().min()
     }
 }

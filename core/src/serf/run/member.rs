@@ -1,4 +1,18 @@
-//! The member's side of a run: the offers that it has accepted, until their results have arrived.
+//! The member's side of a run, from the offer until the asker has the result.
+//!
+//! ```text
+//! Offer -> Queued --driver: RunReady--> Ready --Confirm--> Running --driver: RunEnded--> Ended
+//! ```
+//!
+//! The driver owns the queue of handlers. If it has no handlers, a run is `Ready` at once, the
+//! program sees it as a query, and the program's response is the result.
+//!
+//! Invariants:
+//! - Only a `Confirm` with the run's nonce starts the run, and only in the state `Ready`.
+//! - A `Running` run is never dropped. In any other state, a run is dropped when the asker releases
+//!   it or when it expires. An `Ended` run may also have to make room for a new offer.
+//! - A `Ready` run blocks the driver's queue, so polls do not postpone its expiry.
+//! - When the core drops or declines a run in the driver's queue, it sends [`Note::RunWithdrawn`].
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -7,10 +21,11 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::message::{Message, Tag, leaving};
+use super::message::{Message, Nonce, QueryIds, leaving};
 use super::patience;
 use super::transport::{Transport, fits};
 use crate::api::command::CommandError;
+use crate::api::config::SwimConfig;
 use crate::api::event::{Event, QueryEvent, QueryKey};
 use crate::api::open::{Note, Options};
 use crate::api::run::{RunId, RunOffer, RunResult, RunStatus, is_run_name};
@@ -24,7 +39,7 @@ use crate::state::ctx::Ctx;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Offers {
     pub(in crate::serf) accepts_runs: bool,
-    /// Without handlers, a run is a query to the program.
+    /// Set if the driver starts handlers. Otherwise the program sees each run as a query.
     pub(in crate::serf) has_handlers: bool,
     /// The handler that queued runs wait for, if the driver has named one.
     blocker: Option<String>,
@@ -34,27 +49,32 @@ pub(crate) struct Offers {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Accepted {
     offer: RunOffer,
-    nonce: u64,
+    nonce: Nonce,
     state: State,
-    /// When the run is dropped. `None` while it waits for the driver's result.
+    /// When the run is dropped or, if it is `Running`, ends as `unknown`. `None` while the driver's
+    /// handlers run, because the driver enforces their timeout.
     expires: Option<Time>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 enum State {
+    /// The run waits behind other handlers.
     Queued,
-    /// The nonce was sent.
+    /// The nonce was sent, and the run waits for the confirmation.
     Ready,
-    /// The handlers started at this time.
-    Running(Time),
-    /// The result, and how often it was fetched.
-    Ended(RunResult, u8),
+    Running {
+        since: Time,
+    },
+    Ended {
+        result: RunResult,
+        fetches: u8,
+    },
 }
 
-/// Returns until when a queued run is kept without news from its asker, whose probe interval may be longer
-/// than ours.
-fn keep_until(ctx: &Ctx<'_>) -> Time {
-    ctx.now + patience(ctx).saturating_mul(3)
+/// Returns until when a run is kept without a poll. The margin allows for an asker whose probe
+/// interval, and so its time between polls, is longer than ours.
+fn keep_until(now: Time, config: &SwimConfig) -> Time {
+    now + patience(config).saturating_mul(3)
 }
 
 impl Offers {
@@ -85,71 +105,95 @@ impl Offers {
         from: Name,
         message: Message,
     ) {
+        // A release gets no answer, so it needs no budget.
         if let Message::Release = message {
-            return self.drop_where(ctx, |it| it.offer.id == id && !it.is_running());
+            self.drop_where(ctx.notes, |it| it.offer.id == id && !it.is_running());
+            return;
         }
         if from != ctx.config.name && !net.may_react(ctx) {
             return;
         }
-        let (accepts_runs, has_handlers) = (self.accepts_runs, self.has_handlers);
-        match (self.find(id), message) {
-            (Some(run), Message::Confirm(nonce, remaining)) if run.nonce == nonce => {
-                if let State::Ready = run.state {
-                    run.start(ctx, remaining, has_handlers);
-                } else {
-                    run.on_poll(ctx, net);
-                }
+        if let Message::Confirm { nonce, timeout } = message {
+            self.on_confirm(ctx, net, id, &from, nonce, timeout);
+            return;
+        }
+        let Message::Offer {
+            ltime,
+            name,
+            payload,
+            remaining,
+        } = message
+        else {
+            return;
+        };
+        if !ctx.is_member() {
+            net.answer(ctx, &from, id, Message::Declined(leaving()));
+            return;
+        }
+        // A repeated offer is a poll.
+        if let Some(run) = self.find(id) {
+            run.on_poll(ctx, net);
+            if matches!(run.state, State::Queued)
+                && let Some(handler) = self.blocker.clone()
+            {
+                net.answer(ctx, &from, id, Message::Behind(handler));
             }
-            (_, Message::Confirm(nonce, _)) => net.answer(ctx, &from, id, Message::Lost(nonce)),
-            (_, Message::Offer { .. }) if !ctx.is_member() => {
-                net.answer(ctx, &from, id, Message::Declined(leaving()));
-            }
-            (Some(run), Message::Offer { .. }) => {
-                run.on_poll(ctx, net);
-                if matches!(run.state, State::Queued)
-                    && let Some(handler) = self.blocker.clone()
-                {
-                    net.answer(ctx, &from, id, Message::Behind(handler));
-                }
-            }
-            (None, Message::Offer { .. }) if !accepts_runs => {
-                let result = RunResult::new(RunStatus::NoHandler, "runs are disabled");
-                net.answer(ctx, &from, id, Message::Declined(result));
-            }
-            (None, Message::Offer { payload: None, .. }) => {
-                net.answer(ctx, &from, id, Message::NeedsPayload);
-            }
-            (
-                None,
-                Message::Offer {
-                    ltime,
-                    name,
-                    payload: Some(payload),
-                    remaining,
-                },
-            ) if is_run_name(&name) && payload.len() <= limits::RUN_PAYLOAD_BYTES_MAX => {
-                let offer = RunOffer {
-                    id,
-                    from,
-                    ltime,
-                    name,
-                    payload,
-                    until: ctx.now + remaining.min(limits::DURATION_MAX),
-                };
-                self.accept(ctx, net, offer);
-            }
-            _ => (),
+            return;
+        }
+        if !self.accepts_runs {
+            let result = RunResult::new(RunStatus::NoHandler, "runs are disabled");
+            net.answer(ctx, &from, id, Message::Declined(result));
+            return;
+        }
+        let Some(payload) = payload else {
+            net.answer(ctx, &from, id, Message::NeedsPayload);
+            return;
+        };
+        // An asker checks the same limits (`Run::check`), so a violation gets no answer.
+        if is_run_name(&name) && payload.len() <= limits::RUN_PAYLOAD_BYTES_MAX {
+            let offer = RunOffer {
+                id,
+                from,
+                ltime,
+                name,
+                payload,
+                until: ctx.now + remaining.min(limits::DURATION_MAX),
+            };
+            self.accept(ctx, net, offer);
         }
     }
 
+    fn on_confirm(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        net: &mut Transport<'_>,
+        id: RunId,
+        from: &Name,
+        nonce: Nonce,
+        timeout: Duration,
+    ) {
+        let has_handlers = self.has_handlers;
+        // The id is not enough: after a restart, a duplicate of the offer brings the same run back.
+        let Some(run) = self.find(id).filter(|it| it.nonce == nonce) else {
+            net.answer(ctx, from, id, Message::Lost(nonce));
+            return;
+        };
+        if let State::Ready = run.state {
+            run.start(ctx, timeout, has_handlers);
+        } else {
+            run.on_poll(ctx, net);
+        }
+    }
+
+    /// Queues a new run. At the limit, the run replaces the oldest one that has ended.
     fn accept(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>, offer: RunOffer) {
         let id = offer.id;
         if self.accepted.len() >= limits::RUNS_ACCEPTED_MAX {
-            let has_ended = |it: &Accepted| matches!(it.state, State::Ended(..));
-            let Some(oldest) = self.accepted.iter().position(has_ended) else {
+            let Some(oldest) = self.accepted.iter().position(Accepted::has_ended) else {
                 ctx.dropped("accepted runs", limits::RUNS_ACCEPTED_MAX, 1);
                 let result = RunResult::new(RunStatus::Unreachable, "it has too many other runs");
-                return net.answer(ctx, &offer.from, id, Message::Declined(result));
+                net.answer(ctx, &offer.from, id, Message::Declined(result));
+                return;
             };
             self.accepted.remove(oldest);
         }
@@ -157,10 +201,10 @@ impl Offers {
             ctx.notes.push(Note::RunOffered(Box::new(offer.clone())));
         }
         self.accepted.push(Accepted {
-            expires: Some(keep_until(ctx).min(offer.until)),
+            expires: Some(keep_until(ctx.now, &ctx.config.swim).min(offer.until)),
             offer,
-            // Drivers mix fresh entropy into this stream.
-            nonce: ctx.rng.next_u64(Purpose::Nonce),
+            // Drivers mix fresh entropy into this generator, so a new process draws other nonces.
+            nonce: Nonce(ctx.rng.next_u64(Purpose::Nonce)),
             state: State::Queued,
         });
         if !self.has_handlers {
@@ -177,7 +221,11 @@ impl Offers {
     /// flight gets a definite answer.
     pub(super) fn on_leave(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>) {
         for run in self.accepted.iter_mut().filter(|it| it.is_waiting()) {
-            (run.state, run.expires) = (State::Ended(leaving(), 0), Some(keep_until(ctx)));
+            run.state = State::Ended {
+                result: leaving(),
+                fetches: 0,
+            };
+            run.expires = Some(keep_until(ctx.now, &ctx.config.swim));
             run.offer.until = ctx.now;
             net.answer(
                 ctx,
@@ -201,12 +249,12 @@ impl Offers {
     ) {
         if let Some(run) = self.find(id).filter(|it| matches!(it.state, State::Queued)) {
             run.state = State::Ready;
-            run.expires = Some(ctx.now + patience(ctx));
+            run.expires = Some(ctx.now + patience(&ctx.config.swim));
             run.report(ctx, net);
         }
     }
 
-    /// Sends the result of a run. One that has not started is declined.
+    /// Sends the result of a run to its asker. A result before the start declines the run.
     pub(in crate::serf) fn on_end(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -216,30 +264,28 @@ impl Offers {
     ) {
         result.limit();
         self.make_room(result.bytes());
-        let Some(run) = self
-            .find(id)
-            .filter(|it| !matches!(it.state, State::Ended(..)))
-        else {
+        let Some(run) = self.find(id).filter(|it| !it.has_ended()) else {
             return;
         };
-        let State::Running(started) = run.state else {
+        let State::Running { since: started } = run.state else {
             let result = result.summary();
-            let (offer, declined) = (run.offer.clone(), Message::Declined(result.clone()));
+            let offer = run.offer.clone();
             self.accepted.retain(|it| it.offer.id != id);
-            net.answer(ctx, &offer.from, id, declined);
-            return ctx.notes.push(Note::RunEnded(Box::new((offer, result))));
+            net.answer(ctx, &offer.from, id, Message::Declined(result.clone()));
+            ctx.notes.push(Note::RunEnded(Box::new((offer, result))));
+            return;
         };
         result.duration = ctx.now.since(started);
         let ended = (run.offer.clone(), result.summary());
         ctx.notes.push(Note::RunEnded(Box::new(ended)));
-        run.state = State::Ended(result, 0);
+        run.state = State::Ended { result, fetches: 0 };
         run.on_poll(ctx, net);
     }
 
-    /// Drops the oldest outputs until `bytes` more fit.
+    /// Drops the oldest outputs until `bytes` more fit into [`limits::RUN_OUTPUTS_KEPT_BYTES_MAX`].
     fn make_room(&mut self, mut bytes: usize) {
         for run in self.accepted.iter_mut().rev() {
-            if let State::Ended(result, _) = &mut run.state {
+            if let State::Ended { result, .. } = &mut run.state {
                 bytes = bytes.saturating_add(result.bytes());
                 if bytes > limits::RUN_OUTPUTS_KEPT_BYTES_MAX && result.bytes() > 0 {
                     result.lose_output("the member needed the room for newer runs");
@@ -248,12 +294,12 @@ impl Offers {
         }
     }
 
-    /// Returns `true` if the program has seen a run as this query.
+    /// Returns `true` if `key` belongs to a run that the program sees as a query.
     pub(in crate::serf) fn has_query(&self, key: QueryKey) -> bool {
         !self.has_handlers && self.accepted.iter().any(|it| it.key() == key)
     }
 
-    /// Ends such a run with the program's response.
+    /// Ends a run that the program sees as a query, with the program's response as its output.
     pub(in crate::serf) fn respond(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -265,38 +311,42 @@ impl Offers {
         let run = run.ok_or(CommandError::UnknownQuery)?;
         let limit = limits::RUN_OUTPUT_BYTES_MAX;
         match &run.state {
-            State::Running(_) if payload.len() > limit => {
+            State::Running { .. } if payload.len() > limit => {
                 Err(CommandError::ResponseTooLong { limit })
             }
-            State::Running(_) => {
+            State::Running { .. } => {
                 let mut result = RunResult::new(RunStatus::Ok, "");
                 result.stdout = payload.into();
                 self.on_end(ctx, net, run.offer.id, result);
                 Ok(())
             }
-            State::Ended(result, _) if result.status == RunStatus::Ok => {
+            State::Ended { result, .. } if result.status == RunStatus::Ok => {
                 let is_over = ctx.now > run.offer.until;
                 Err(CommandError::AlreadyResponded { is_over })
             }
-            State::Ended(..) => Err(CommandError::PastDeadline),
+            State::Ended { .. } => Err(CommandError::PastDeadline),
             State::Queued | State::Ready => Err(CommandError::UnknownQuery),
         }
     }
 
-    /// Returns a whole result for a stream, unless it was fetched too often.
-    pub(super) fn fetch(&mut self, id: RunId, nonce: u64) -> Option<RunResult> {
+    /// Returns a result with its output. Fetches are limited, because an attacker can replay them.
+    pub(super) fn fetch(&mut self, id: RunId, nonce: Nonce) -> Option<RunResult> {
         let run = self.find(id).filter(|it| it.nonce == nonce)?;
-        let State::Ended(result, fetches) = &mut run.state else {
+        let State::Ended { result, fetches } = &mut run.state else {
             return None;
         };
         *fetches = fetches.saturating_add(1);
-        (*fetches <= limits::FETCHES_PER_RESPONSE_MAX).then(|| result.clone())
+        if *fetches > limits::FETCHES_PER_RESPONSE_MAX {
+            return None;
+        }
+        Some(result.clone())
     }
 
     /// Drops the runs whose time is up, and ends the queries that the program has not answered.
     pub(super) fn expire(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>) {
         let now = ctx.now;
         let is_due = |it: &Accepted| it.expires.is_some_and(|at| at <= now);
+        // Ending a run postpones its expiry, so the result is not dropped below.
         while let Some(run) = self
             .accepted
             .iter()
@@ -310,13 +360,13 @@ impl Offers {
                 RunResult::new(RunStatus::Unknown, reason),
             );
         }
-        self.drop_where(ctx, is_due);
+        self.drop_where(ctx.notes, is_due);
     }
 
-    fn drop_where(&mut self, ctx: &mut Ctx<'_>, is_dropped: impl Fn(&Accepted) -> bool) {
+    fn drop_where(&mut self, notes: &mut Vec<Note>, is_dropped: impl Fn(&Accepted) -> bool) {
         for run in self.accepted.extract_if(.., |it| is_dropped(it)) {
             if self.has_handlers && run.is_waiting() {
-                ctx.notes.push(Note::RunWithdrawn(Box::new(run.offer)));
+                notes.push(Note::RunWithdrawn(Box::new(run.offer)));
             }
         }
     }
@@ -332,22 +382,31 @@ impl Accepted {
     }
 
     const fn is_running(&self) -> bool {
-        matches!(self.state, State::Running(_))
+        matches!(self.state, State::Running { .. })
+    }
+
+    const fn has_ended(&self) -> bool {
+        matches!(self.state, State::Ended { .. })
     }
 
     /// Returns the key of the query that a program without handlers sees.
     const fn key(&self) -> QueryKey {
-        let (ltime, id) = (self.offer.ltime, Tag::of(self.offer.id).query());
-        QueryKey { ltime, id }
+        QueryKey {
+            ltime: self.offer.ltime,
+            id: QueryIds::of(self.offer.id).plain_query(),
+        }
     }
 
-    fn start(&mut self, ctx: &mut Ctx<'_>, remaining: Duration, has_handlers: bool) {
-        self.offer.until = self.offer.until.min(ctx.now + remaining);
-        self.state = State::Running(ctx.now);
-        self.expires = (!has_handlers).then_some(self.offer.until);
+    fn start(&mut self, ctx: &mut Ctx<'_>, timeout: Duration, has_handlers: bool) {
+        self.offer.until = self.offer.until.min(ctx.now + timeout);
+        self.state = State::Running { since: ctx.now };
         let offer = self.offer.clone();
+        // The payload can be large, and is not needed after the start.
         self.offer.payload = Box::default();
-        if !has_handlers {
+        if has_handlers {
+            self.expires = None;
+        } else {
+            self.expires = Some(self.offer.until);
             ctx.emit(Event::Query(QueryEvent {
                 key: self.key(),
                 from: offer.from.clone(),
@@ -358,34 +417,42 @@ impl Accepted {
         ctx.notes.push(Note::RunConfirmed(Box::new(offer)));
     }
 
+    /// Keeps the run for an asker that still waits, and reports the state.
     fn on_poll(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>) {
+        let keep_until = keep_until(ctx.now, &ctx.config.swim);
         match self.state {
-            State::Queued => self.expires = Some(keep_until(ctx).min(self.offer.until)),
-            // An asker that is cut off asks until the timeout, or for `RUN_SILENCE_MAX`.
-            State::Ended(..) => {
-                self.expires =
-                    Some(keep_until(ctx).max(self.offer.until) + limits::RUN_SILENCE_MAX);
+            State::Queued => self.expires = Some(keep_until.min(self.offer.until)),
+            // The result has to outlast a partition: an asker that is cut off keeps polling until
+            // the timeout, or for `RUN_SILENCE_MAX`.
+            State::Ended { .. } => {
+                self.expires = Some(keep_until.max(self.offer.until) + limits::RUN_SILENCE_MAX);
             }
-            State::Ready | State::Running(_) => (),
+            State::Ready | State::Running { .. } => (),
         }
         self.report(ctx, net);
     }
 
     /// Tells the asker the state of the run.
     fn report(&self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>) {
-        let (RunOffer { id, from, .. }, nonce) = (&self.offer, self.nonce);
+        let RunOffer { id, from, .. } = &self.offer;
+        let nonce = self.nonce;
         let message = match &self.state {
             State::Queued => Message::Queued,
             State::Ready => Message::Ready(nonce),
-            State::Running(_) => Message::Running(nonce),
-            State::Ended(result, _) => {
-                let whole = || Message::Ended(nonce, result.clone(), 0);
+            State::Running { .. } => Message::Running(nonce),
+            State::Ended { result, .. } => {
+                let whole = || Message::whole_result(nonce, result.clone());
+                // The first test avoids encoding a large output only to measure it.
                 let is_small = result.bytes() <= ctx.config.swim.packet_bytes
                     && fits(ctx, &net.carrier(ctx, *id, whole()));
                 if is_small || *from == ctx.config.name {
                     whole()
                 } else {
-                    Message::Ended(nonce, result.summary(), result.bytes())
+                    Message::Ended {
+                        nonce,
+                        result: result.summary(),
+                        missing_bytes: result.bytes(),
+                    }
                 }
             }
         };

@@ -1,4 +1,4 @@
-//! The messages of a run. They travel in carriers, which other agents ignore.
+//! The messages of a run. They travel in carriers (`serf/carrier.rs`).
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -23,7 +23,11 @@ pub(super) struct Envelope {
     pub(super) message: Message,
 }
 
-/// A message of a run. The numbers of type `u64` are the member's nonce.
+/// The random number that a member draws for an offer, and that the asker returns to start the run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Nonce(pub(super) u64);
+
+/// A message of a run. The order of variants and fields is part of the wire format.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Message {
     /// The asker offers the run. A payload that does not fit into the datagram is left out.
@@ -31,29 +35,36 @@ pub(super) enum Message {
         ltime: LamportTime,
         name: Box<[u8]>,
         payload: Option<Box<[u8]>>,
+        /// The limit for the wait in the queue and the handlers together.
         remaining: Duration,
     },
     /// The asker lets the member start, and says how long its handlers may take.
-    Confirm(u64, Duration),
+    Confirm { nonce: Nonce, timeout: Duration },
     /// The asker requests the whole result, on a stream.
-    Fetch(u64),
+    Fetch(Nonce),
     /// The asker no longer waits for the member.
     Release,
     /// The member needs the offer with its payload, on a stream.
     NeedsPayload,
     /// The run waits behind other handlers.
     Queued,
-    /// The member will not run it.
+    /// The member will not start the run.
     Declined(RunResult),
     /// The member can start.
-    Ready(u64),
+    Ready(Nonce),
     /// The handlers are running.
-    Running(u64),
-    /// The member does not have this nonce.
-    Lost(u64),
-    /// The result, and the bytes of output that it lacks because they need a stream.
-    Ended(u64, RunResult, usize),
-    /// The handler that the run waits for. It follows `Queued`, because 0.2.0 knows only that.
+    Running(Nonce),
+    /// The member does not know the confirmed nonce: it has restarted, or dropped the run.
+    Lost(Nonce),
+    /// The result of the handlers.
+    Ended {
+        nonce: Nonce,
+        result: RunResult,
+        /// The size of the output if it was left out and has to be fetched, otherwise zero.
+        missing_bytes: usize,
+    },
+    /// Names the handler that the run waits for. Sent in addition to `Queued`, because an asker
+    /// that runs 0.2.0 ignores this variant.
     Behind(String),
 }
 
@@ -63,20 +74,30 @@ pub(super) fn leaving() -> RunResult {
 }
 
 impl Message {
+    /// Returns an `Ended` that leaves nothing to fetch.
+    pub(super) const fn whole_result(nonce: Nonce, result: RunResult) -> Self {
+        Self::Ended {
+            nonce,
+            result,
+            missing_bytes: 0,
+        }
+    }
+
     pub(super) const fn is_for_asker(&self) -> bool {
         !matches!(
             self,
-            Self::Offer { .. } | Self::Confirm(..) | Self::Fetch(_) | Self::Release
+            Self::Offer { .. } | Self::Confirm { .. } | Self::Fetch(_) | Self::Release
         )
     }
 }
 
-/// The part of a query id that names a run. Agents without runs repeat the id in their acks and
-/// responses. Its highest bit is clear, because it would promise retries.
+/// The query ids that a run uses. They differ only in the lowest byte. A legacy agent's acks and
+/// responses carry no run id, so the asker finds the run by the query id.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) struct Tag(u32);
+pub(super) struct QueryIds(u32);
 
-impl Tag {
+impl QueryIds {
+    /// Leaves the highest bit clear, which would announce a query with retries (U-133).
     const MASK: u32 = 0x7fff_ff00;
 
     #[expect(clippy::cast_possible_truncation, reason = "takes the low bits")]
@@ -84,17 +105,18 @@ impl Tag {
         Self(run.0 as u32 & Self::MASK)
     }
 
-    /// Returns the id of the plain query that replaces the run.
-    pub(super) const fn query(self) -> QueryId {
+    pub(super) const fn plain_query(self) -> QueryId {
         QueryId(self.0)
     }
 
-    /// Returns the id of an offer. Each has its own, because an agent acks an id only once.
+    /// Returns the id of the offer with this number. A repeated offer needs a new id, because a
+    /// legacy agent acks each id only once.
     pub(super) fn offer(self, number: u8) -> QueryId {
+        // Zero belongs to the plain query.
         QueryId(self.0 | u32::from(number.max(1)))
     }
 
-    pub(super) const fn is_in(self, id: QueryId) -> bool {
+    pub(super) const fn contains(self, id: QueryId) -> bool {
         id.0 & !0xff == self.0
     }
 }
@@ -107,10 +129,15 @@ pub(in crate::serf) fn is_in(query: &Query) -> bool {
 /// Returns the message in a carrier, unless it is invalid or for another member.
 pub(super) fn read(carrier: &Query, me: &Name) -> Option<Envelope> {
     let envelope: Envelope = postcard::from_bytes(&carrier.payload).ok()?;
-    let is_for_me = match (&envelope.message, &carrier.filters[..]) {
-        (Message::Offer { .. }, [Filter::Nodes(names)]) => names.contains(me),
-        (message, _) => !matches!(message, Message::Offer { .. }),
-    };
-    // This node passes its own messages on locally.
-    (is_for_me && envelope.from != *me).then_some(envelope)
+    // This node's messages to itself never use the network.
+    if envelope.from == *me {
+        return None;
+    }
+    // Only an offer names its recipient. It may reach another agent at the recipient's address.
+    if matches!(envelope.message, Message::Offer { .. })
+        && !matches!(&carrier.filters[..], [Filter::Nodes(names)] if names.contains(me))
+    {
+        return None;
+    }
+    Some(envelope)
 }

@@ -1,5 +1,8 @@
 //! Runs: one handler on many members, at most once on each, with a result for each.
 //!
+//! Serf has only queries, which cannot tell a failed handler from a dead host (U-136), and which a
+//! frozen member may still handle after the operator has given up. A run adds a handshake:
+//!
 //! ```text
 //! asker                    member
 //!       --- Offer ------->        queues the run behind its other handlers
@@ -15,9 +18,17 @@
 //! clocks are compared.
 //!
 //! Only the asker retransmits: it repeats the offer, and later the confirmation, and the member
-//! answers each with its state.
+//! answers each with its state. Each repetition is called a *poll*.
+//!
+//! A *legacy agent* (HashiCorp's Serf or Villein 0.1.0) does not know runs. It acks the offer like
+//! any other query, and then gets a *plain query* with the run's name and payload instead.
+//!
+//! On the asker, `select.rs` chooses the members, `asker.rs` schedules them, and `target.rs` does
+//! the handshake with each. `member.rs` is the other side.
 
 mod asker;
+mod env;
+mod give_up;
 mod member;
 mod message;
 mod restart;
@@ -31,6 +42,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::api::config::SwimConfig;
 use crate::api::event::QueryKey;
 use crate::api::io::RequestId;
 use crate::api::open::{Note, Options};
@@ -45,7 +57,8 @@ use crate::state::timer::Timer;
 use crate::wire::{Query, QueryResponse, memberlist};
 use asker::Asking;
 use member::Offers;
-use message::{Envelope, Message, Tag};
+use message::{Envelope, Message, QueryIds};
+use select::Selection;
 use target::Step;
 
 pub(super) use message::is_in;
@@ -55,18 +68,19 @@ pub(super) use transport::Transport;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Runs {
     asked: Vec<Asking>,
+    /// Limits the polls of all runs in `asked` together.
     pace: Pace,
     pub(super) offers: Offers,
 }
 
-/// Returns the silence after which one side gives up on the other, before the start.
-fn patience(ctx: &Ctx<'_>) -> Duration {
-    ctx.config.swim.probe_interval.saturating_mul(5)
+/// Returns how long one side waits for a silent peer before the handlers have started.
+const fn patience(config: &SwimConfig) -> Duration {
+    config.probe_interval.saturating_mul(5)
 }
 
 /// Reports the progress of a run to the driver.
-fn update(ctx: &mut Ctx<'_>, request: RequestId, update: RunUpdate) {
-    ctx.notes.push(Note::Run(request, Box::new(update)));
+fn update(notes: &mut Vec<Note>, request: RequestId, update: RunUpdate) {
+    notes.push(Note::Run(request, Box::new(update)));
 }
 
 impl Runs {
@@ -94,17 +108,22 @@ impl Runs {
         run: Run,
     ) {
         let is_full = self.asked.len() >= limits::RUNS_ASKED_MAX;
+        // An abandoned run only logs results, so it gives way to a new run if room is short.
         let abandoned = self.asked.iter().position(|it| it.shared.request.is_none());
         let selection = if !ctx.is_member() {
             Err(RunError::NotMember)
         } else if is_full && abandoned.is_none() {
             Err(RunError::Busy)
         } else {
-            run.check().and_then(|()| select::select(ctx, &run))
+            run.check()
+                .and_then(|()| select::select(ctx.table, &ctx.config.name, &run))
         };
-        let (members, left) = match selection {
+        let Selection { members, left } = match selection {
             Ok(selection) => selection,
-            Err(error) => return update(ctx, request, RunUpdate::Refused(error)),
+            Err(error) => {
+                update(ctx.notes, request, RunUpdate::Refused(error));
+                return;
+            }
         };
         let id = RunId(ctx.rng.next_u64(Purpose::Nonce));
         let selected = RunUpdate::Selected {
@@ -113,17 +132,18 @@ impl Runs {
             left,
             process: net.process(),
         };
-        update(ctx, request, selected);
+        update(ctx.notes, request, selected);
         if run.dry_run {
-            return update(ctx, request, RunUpdate::Done);
+            update(ctx.notes, request, RunUpdate::Done);
+            return;
         }
-        if let Some(oldest) = abandoned.filter(|_| is_full) {
+        if is_full && let Some(oldest) = abandoned {
             self.asked.remove(oldest);
         }
         self.asked.push(Asking::new(ctx, request, id, run, members));
     }
 
-    /// Returns the run of a request if it is in progress.
+    /// Returns the run that `request` started, unless the run is over or abandoned.
     pub(super) fn asked(&mut self, request: RequestId) -> Option<&mut Asking> {
         self.asked
             .iter_mut()
@@ -143,7 +163,8 @@ impl Runs {
         self.offers.on_leave(ctx, net);
     }
 
-    /// Handles the message in a carrier. Returns the encoded answer if it came on a stream.
+    /// Handles the message in a carrier. Returns the encoded answer to a `Fetch` on a stream. All
+    /// other messages are answered in datagrams.
     pub(super) fn on_carrier(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -152,14 +173,18 @@ impl Runs {
         is_stream: bool,
     ) -> Option<Box<[u8]>> {
         let envelope = message::read(carrier, &ctx.config.name)?;
-        // A live asker releases a replayed offer at once, so that it cannot hold up other handlers.
         let sender = ctx.table.named(&envelope.from)?;
+        // An offer may be a replay. A live asker releases it at once, but without one the offer
+        // would hold up this node's other handlers until it expires.
         if matches!(envelope.message, Message::Offer { .. }) && !sender.is_live() {
             return None;
         }
         if let Message::Fetch(nonce) = envelope.message {
-            let result = is_stream.then(|| self.offers.fetch(envelope.id, nonce))??;
-            return Some(net.encode(ctx, envelope.id, Message::Ended(nonce, result, 0)));
+            if !is_stream {
+                return None;
+            }
+            let result = self.offers.fetch(envelope.id, nonce)?;
+            return Some(net.encode(ctx, envelope.id, Message::whole_result(nonce, result)));
         }
         self.on_message(ctx, net, envelope);
         None
@@ -168,12 +193,14 @@ impl Runs {
     fn on_message(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>, envelope: Envelope) {
         let Envelope { from, id, message } = envelope;
         if !message.is_for_asker() {
-            return self.offers.on_message(ctx, net, id, from, message);
+            self.offers.on_message(ctx, net, id, from, message);
+            return;
         }
         let run = self.asked.iter_mut().find(|run| run.shared.id == id);
         match run.filter(|run| run.awaits(&from)) {
             Some(run) => run.step(ctx, net, &from, |it, env| it.on_message(env, message)),
-            // The member would keep its other handlers waiting.
+            // No confirmation will follow, and until its release the member keeps its other
+            // handlers waiting.
             None if matches!(message, Message::Ready(_)) && net.may_react(ctx) => {
                 net.answer(ctx, &from, id, Message::Release);
             }
@@ -181,14 +208,14 @@ impl Runs {
         }
     }
 
-    /// Returns `true` if an ack or a response comes from an agent that does not know runs.
+    /// Returns `true` if `response` is a legacy agent's ack or response for one of our runs.
     pub(super) fn expects(&self, response: &QueryResponse) -> bool {
         self.asked
             .iter()
-            .any(|run| Tag::of(run.shared.id).is_in(response.id))
+            .any(|run| QueryIds::of(run.shared.id).contains(response.id))
     }
 
-    /// Handles such an ack or response.
+    /// Handles an ack or response for which [`Self::expects`] holds.
     pub(super) fn on_response(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -196,20 +223,20 @@ impl Runs {
         response: QueryResponse,
     ) {
         let mut runs = self.asked.iter_mut();
-        if let Some(run) = runs.find(|run| Tag::of(run.shared.id).is_in(response.id)) {
+        if let Some(run) = runs.find(|run| QueryIds::of(run.shared.id).contains(response.id)) {
             let from = response.from.clone();
             run.step(ctx, net, &from, |it, env| it.on_response(env, response));
         }
     }
 
-    /// Returns the run that polls for this query to learn the ids of processes.
+    /// Returns the run that uses `key` to ask for process ids (see `restart.rs`).
     pub(super) fn polling_for(&mut self, key: QueryKey) -> Option<&mut Asking> {
         self.asked
             .iter_mut()
             .find(|run| restart::poll_key(run.shared.id) == key)
     }
 
-    /// Handles the answer to such a poll.
+    /// Handles a member's answer to a request for its process id.
     pub(super) fn on_process(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -236,7 +263,8 @@ impl Runs {
         }
     }
 
-    /// Returns the request of a transfer that has connected, unless it has no purpose any more.
+    /// Returns the request to send on a stream that has just connected, or `None` if the run no
+    /// longer needs the stream.
     pub(super) fn request(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -253,7 +281,7 @@ impl Runs {
         Some(memberlist::query(&request?).into())
     }
 
-    /// Handles the end of a transfer. If it has failed, the next poll leads to another.
+    /// Handles the end of a transfer. After a failure, the next poll leads to a new attempt.
     pub(super) fn on_transfer_end(&mut self, id: RunId, member: &Name) {
         let run = self.asked.iter_mut().find(|run| run.shared.id == id);
         if let Some(target) = run.and_then(|run| run.target(member)) {
@@ -263,6 +291,7 @@ impl Runs {
 
     /// Does the work that is due, and arms the timer for the rest.
     pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>) {
+        // If this node is a member of its own run, each side can produce messages for the other.
         loop {
             while let Some(envelope) = net.take_local() {
                 self.on_message(ctx, net, envelope);
@@ -276,7 +305,7 @@ impl Runs {
             }
         }
         for run in self.asked.extract_if(.., |run| run.is_over()) {
-            run.shared.update(ctx, RunUpdate::Done);
+            run.shared.update(ctx.notes, RunUpdate::Done);
         }
         let asked = self.asked.iter().filter_map(|run| run.next_due(ctx.now));
         let asked = asked.min().map(|at| self.pace.delay(ctx.now, at));

@@ -1,15 +1,17 @@
-//! Decides whether a member has restarted.
+//! Decides whether a member has restarted, for runs with `wait_for_restart`.
 //!
-//! Membership cannot tell: a quick restart is never noticed, and a refuted suspicion raises the
-//! incarnation without one. A `Lost` may only mean that the member has dropped the run. So the
-//! asker polls for a query that cannot exist, and every agent since 0.2.0 answers that with the
-//! random id of its process.
+//! Membership cannot tell: a quick restart is never noticed, and a refutation raises the
+//! incarnation without a restart. A `Lost` may only mean that the member has dropped the run. So
+//! the asker polls for a query that cannot exist. Every agent since 0.2.0 answers with
+//! `Control::Unseen`, which contains the random id of its process.
+//!
+//! The asker first waits for a new process id. The new process then has to survive the run's pause.
 //!
 //! Invariants:
 //! - The old id is requested after `Ready` and before the confirmation, so an earlier restart never
 //!   counts.
 //! - A member is `ok` only if the same new process has answered before and after the pause, both
-//!   times while it was listed as alive.
+//!   times while the member was listed as alive.
 
 use alloc::format;
 use alloc::string::String;
@@ -29,13 +31,17 @@ const SHUTDOWN_DELAY_MAX: Duration = Duration::from_secs(5);
 
 /// Returns the key of the query that a run polls for. No clock reaches its Lamport time.
 pub(super) const fn poll_key(run: RunId) -> QueryKey {
-    let (ltime, id) = (LamportTime(run.0 | 0b11 << 62), QueryId(0));
-    QueryKey { ltime, id }
+    QueryKey {
+        ltime: LamportTime(run.0 | 0b11 << 62),
+        id: QueryId(0),
+    }
 }
 
-/// Returns `true` if a handler has succeeded, or was killed by a signal that a shutdown sends.
+/// Returns `true` if a restart may follow this result: the handler has succeeded, or was killed by
+/// a signal that a shutdown sends.
 pub(super) fn may_follow(result: &RunResult) -> bool {
-    // A result has the signal only in its reason. A shell exits with 128 plus that of its child.
+    // A result names the signal only in its reason. If the signal hit a child of the shell, the
+    // shell exits with 128 plus the number of the signal.
     let signal = result
         .reason
         .strip_prefix("signal: ")
@@ -58,12 +64,20 @@ pub(super) fn not_back(wait: Duration) -> RunResult {
 /// The wait for a new process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Restart {
+    /// When the wait began.
     since: Time,
+    /// The id of the process that got the confirmation.
     old: u64,
-    /// The new process, and the end of the pause that it has to survive.
-    new: Option<(u64, Time)>,
+    new: Option<NewProcess>,
     /// The result of the handlers, if the old process has reported one.
     handlers: Option<RunResult>,
+}
+
+/// The first process that has answered with a new id.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct NewProcess {
+    id: u64,
+    end_of_pause: Time,
 }
 
 impl Restart {
@@ -76,58 +90,72 @@ impl Restart {
         }
     }
 
+    /// Returns the size of the output that is kept during the wait.
     pub(super) fn bytes(&self) -> usize {
         self.handlers.as_ref().map_or(0, RunResult::bytes)
     }
 
     pub(super) fn end_of_pause(&self) -> Option<Time> {
-        self.new.map(|(_, until)| until)
+        self.new.map(|new| new.end_of_pause)
     }
 
-    /// Handles the answer of a process. Returns the member's result once that is certain.
+    /// Handles the process id of a member that is listed as alive. Returns the member's result, or
+    /// `None` to keep waiting.
     pub(super) fn on_answer(
         &mut self,
         now: Time,
         process: u64,
-        is_alive: bool,
         pause: Duration,
     ) -> Option<RunResult> {
-        if !is_alive {
+        if process == self.old {
+            // If the old process stays up, a killed handler has simply failed. After a successful
+            // handler, the restart may still come until the deadline.
+            if self.new.is_none() && now.since(self.since) >= SHUTDOWN_DELAY_MAX {
+                return self.failure().cloned();
+            }
             return None;
         }
-        if process == self.old {
-            let stays = self.new.is_none() && now.since(self.since) >= SHUTDOWN_DELAY_MAX;
-            return self.failure().filter(|_| stays).cloned();
-        }
-        let (new, until) = *self.new.get_or_insert((process, now + pause));
-        if process != new {
+        let new = *self.new.get_or_insert(NewProcess {
+            id: process,
+            end_of_pause: now + pause,
+        });
+        if process != new.id {
             return Some(self.result(RunStatus::Failed, "it restarted again during the pause"));
         }
-        (now >= until).then(|| match &self.handlers {
+        if now < new.end_of_pause {
+            return None;
+        }
+        Some(match &self.handlers {
             Some(result) if result.status == RunStatus::Ok => result.clone(),
             Some(_) | None => self.result(RunStatus::Ok, "restarted before the handler finished"),
         })
     }
 
-    /// Returns the result at the end of the wait or of the pause, unless the next answer decides.
-    pub(super) fn at_deadline(&self, wait: Duration, is_down: bool) -> Option<RunResult> {
-        match (self.new, is_down) {
-            (Some(_), false) => None,
-            (Some(_), true) => self.relapse(),
-            (None, true) => Some(self.result(RunStatus::Timeout, not_back(wait).reason)),
-            (None, false) => Some(self.failure().cloned().unwrap_or_else(|| {
-                let reason = format!("it did not restart within {}", GoDuration(wait));
-                self.result(RunStatus::Timeout, reason)
-            })),
+    /// Returns `true` once a new process has answered.
+    pub(super) const fn has_returned(&self) -> bool {
+        self.new.is_some()
+    }
+
+    /// Returns the result of a member that is still down at the end of the wait.
+    pub(super) fn stayed_down(&self, wait: Duration) -> RunResult {
+        self.result(RunStatus::Timeout, not_back(wait).reason)
+    }
+
+    /// Returns the result of a member whose old process is still up at the end of the wait.
+    pub(super) fn stayed_up(&self, wait: Duration) -> RunResult {
+        if let Some(failure) = self.failure() {
+            return failure.clone();
         }
+        let reason = format!("it did not restart within {}", GoDuration(wait));
+        self.result(RunStatus::Timeout, reason)
     }
 
-    /// Returns the result of a member that is down, if it had already returned.
-    pub(super) fn relapse(&self) -> Option<RunResult> {
-        self.new
-            .map(|_| self.result(RunStatus::Failed, "it went down again during the pause"))
+    /// Returns the result of a member whose new process has not survived the pause.
+    pub(super) fn went_down_again(&self) -> RunResult {
+        self.result(RunStatus::Failed, "it went down again during the pause")
     }
 
+    /// Returns the result of the handlers if they have failed.
     fn failure(&self) -> Option<&RunResult> {
         self.handlers
             .as_ref()

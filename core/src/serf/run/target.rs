@@ -1,64 +1,50 @@
-//! The asker's exchange with one member of a run, from the offer to the result.
+//! The asker's handshake with one member of a run, from the offer to the result.
 //!
 //! ```text
-//! Offered -> Queued -> (Identifying) -> Confirmed -> (Fetching) -> (Restarting)
-//!    '-----> Plain --> Queried          for agents that do not know runs
+//!           not started                  |      started
+//! Offered -> (Queued) -> (Identifying) --|-> Confirmed -> (Fetching) -> (Restarting)
+//!    '-----> Legacy ---------------------|-> Queried
 //! ```
 //!
+//! Phases in parentheses may be skipped. Answers of the member advance the phase. Between answers,
+//! [`Target::poll`] repeats the message of the phase until `give_up.rs` ends the wait.
+//!
 //! Invariants:
-//! - One nonce is confirmed, and none while the run is paused. After that, only the process with
-//!   that nonce can say that it has not started.
+//! - At most one nonce is confirmed, and none while the run is paused. From then on, messages with
+//!   any other nonce are ignored.
+//! - `unreachable` promises that the handlers never start. A started member gets that status only
+//!   if it answers the confirmed nonce by saying that it is leaving.
 //! - The wait in the member's queue, the handler and the restart each have their own deadline.
-//! - Delays of this node (a stall, a pause, its queue of streams) are not charged to the member.
+//! - Delays of this node (a stall, a paused run, its queue of transfers) are not charged to the
+//!   member.
 
 use alloc::string::String;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::asker::Shared;
-use super::message::{Message, Tag, leaving};
+use super::env::{Env, Payload};
+use super::give_up::{Decision, NO_CONNECTION, NO_OUTPUT, NO_PAYLOAD, TOO_OLD, Wait};
+use super::message::{Message, Nonce, QueryIds, leaving};
 use super::patience;
 use super::restart::{self, Restart};
-use super::select::{absence, has_left};
-use super::transport::{Transport, fits};
-use crate::api::event::QueryKey;
+use crate::api::config::SwimConfig;
 use crate::api::run::{RunResult, RunStatus, RunUpdate};
-use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::time::Time;
-use crate::base::types::{Name, QueryId};
-use crate::state::ctx::Ctx;
 use crate::wire::{Query, QueryResponse};
 
-/// Polls per probe interval while an answer is missing. If 20 percent of all packets are lost, fewer
-/// than one in ten million healthy members is given up.
+/// Polls per probe interval while an answer is missing. At 20 percent packet loss, the asker then
+/// gives up on fewer than one in ten million healthy members.
 const POLLS: u32 = 4;
 /// Attempts to send a payload or to fetch an output over TCP.
 const TRANSFER_ATTEMPTS: u8 = 3;
-
-const NO_PAYLOAD: &str = "the payload could not be sent over TCP";
-const NO_CONNECTION: &str = "it could not be reached over TCP";
-const NO_OUTPUT: &str = "it could not be fetched over TCP";
-const NO_CONTACT: &str = "contact was lost";
-const NO_PLAIN_ANSWER: &str = "no answer to a plain query (Serf or Villein 0.1.0): it has no handler, or that failed, \
-                               was slow, or printed nothing or too much";
-const TOO_OLD: &str =
-    "its agent (HashiCorp's Serf or Villein 0.1.0) is too old for -wait-for-restart";
-
-/// What a [`Target`] may use while it handles one input.
-pub(super) struct Env<'a, 'c, 't> {
-    pub(super) ctx: &'a mut Ctx<'c>,
-    pub(super) net: &'a mut Transport<'t>,
-    pub(super) shared: &'a mut Shared,
-    pub(super) name: &'a Name,
-}
 
 /// The effect of an input on the run.
 #[must_use]
 pub(super) enum Step {
     Continue,
-    /// The outcome is known, and only the output is missing.
+    /// The status is known, and only the output is missing.
     Settle(RunStatus),
     Finish(RunResult),
     /// The member has left before its start.
@@ -69,40 +55,46 @@ pub(super) enum Step {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Target {
     phase: Phase,
-    pub(super) deadline: Time,
+    /// The end of the current wait: for the start, for the handlers, for the restart, or for the
+    /// end of the pause after the restart.
+    deadline: Time,
     /// The time of the next poll.
     pub(super) due: Time,
-    /// The sum of the pauses between polls since the last answer.
+    /// The time since the last answer, as of the next poll. It adds up the scheduled delays between
+    /// polls instead of reading the clock, so that a stall of this node does not count.
     silence: Duration,
+    /// The number of offers sent in datagrams.
     offers: u8,
-    /// Set while it needs or has a stream.
+    /// Set while a transfer to the member is queued or open.
     pub(super) is_in_transfer: bool,
+    /// The number of transfers requested since the last [`Self::reset_to`].
     transfers: u8,
     /// The handler that the run waits for, if the member has named one.
     blocker: Option<String>,
-    /// The id of the process that was confirmed, if it has to restart.
+    /// The id of the member's process before the start. Only set if the run waits for restarts.
     process: Option<u64>,
 }
 
-/// The numbers are the member's nonce.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-enum Phase {
+pub(super) enum Phase {
     Offered,
     /// The run waits behind other handlers of the member.
     Queued,
-    /// The member has sent an ack, so it does not know runs and gets a plain query.
-    Plain,
-    /// That query was sent at this time.
+    /// The member has acked the offer, so it is a legacy agent. Its plain query waits for a stream.
+    Legacy,
+    /// The plain query was sent at this time.
     Queried(Time),
     /// The member is ready, and was asked for the id of its process.
-    Identifying(u64),
-    Confirmed(u64),
+    Identifying(Nonce),
+    /// The confirmation was sent, so the handlers may be running.
+    Confirmed(Nonce),
     /// The result has arrived without its output.
-    Fetching(u64, RunResult),
+    Fetching(Nonce, RunResult),
+    /// The handlers have ended or the member has lost the run, and a new process is expected.
     Restarting(Restart),
 }
 
-fn unreachable(reason: impl Into<String>) -> Step {
+fn unreachable(reason: &str) -> Step {
     Step::Finish(RunResult::new(RunStatus::Unreachable, reason))
 }
 
@@ -125,10 +117,20 @@ impl Target {
         }
     }
 
+    /// Returns `true` once the member was allowed to start, even if it has not got that message.
     pub(super) const fn has_started(&self) -> bool {
-        !(self.is_offered() || matches!(self.phase, Phase::Plain))
+        !(self.is_offered() || matches!(self.phase, Phase::Legacy))
     }
 
+    pub(super) const fn deadline_if_started(&self) -> Option<Time> {
+        if self.has_started() {
+            Some(self.deadline)
+        } else {
+            None
+        }
+    }
+
+    /// Returns `true` in the phases that lead up to a confirmation.
     const fn is_offered(&self) -> bool {
         matches!(
             self.phase,
@@ -136,21 +138,23 @@ impl Target {
         )
     }
 
-    const fn is_confirmed(&self, nonce: u64) -> bool {
+    fn is_confirmed(&self, nonce: Nonce) -> bool {
         matches!(self.phase, Phase::Confirmed(it) | Phase::Fetching(it, _) if it == nonce)
     }
 
-    /// Extends the deadline if this node has missed the time of the poll by far.
-    pub(super) fn discount_stall(&mut self, ctx: &Ctx<'_>) {
-        let stall = ctx.now.since(self.due);
-        if stall > ctx.config.swim.probe_interval {
-            (self.deadline, self.due) = (self.deadline + stall, ctx.now);
+    /// Extends the deadline by the time for which this node was stalled, as shown by a poll that is
+    /// overdue by more than a probe interval.
+    pub(super) fn discount_stall(&mut self, now: Time, config: &SwimConfig) {
+        let stall = now.since(self.due);
+        if stall > config.probe_interval {
+            self.deadline = self.deadline + stall;
+            self.due = now;
         }
     }
 
     /// Schedules the next poll, at the deadline at the latest.
-    fn poll_after(&mut self, now: Time, pause: Duration) -> Step {
-        self.due = (now + pause).max(now.next());
+    fn poll_after(&mut self, now: Time, delay: Duration) -> Step {
+        self.due = (now + delay).max(now.next());
         if now < self.deadline {
             self.due = self.due.min(self.deadline);
         }
@@ -159,14 +163,20 @@ impl Target {
     }
 
     /// Schedules the next poll of a member that has just answered.
-    fn heard(&mut self, ctx: &Ctx<'_>) -> Step {
+    fn heard(&mut self, now: Time, config: &SwimConfig) -> Step {
         self.silence = Duration::ZERO;
-        self.poll_after(ctx.now, ctx.config.swim.probe_interval)
+        self.poll_after(now, config.probe_interval)
+    }
+
+    fn reset_to(&mut self, phase: Phase) {
+        self.phase = phase;
+        self.silence = Duration::ZERO;
+        self.transfers = 0;
     }
 
     /// Enters a phase, and sends its first message.
     fn enter(&mut self, env: &mut Env<'_, '_, '_>, phase: Phase) -> Step {
-        (self.phase, self.silence, self.transfers) = (phase, Duration::ZERO, 0);
+        self.reset_to(phase);
         self.poll(env)
     }
 
@@ -184,7 +194,8 @@ impl Target {
             Message::Ready(nonce) if is_offered => return self.on_ready(env, nonce),
             Message::Running(nonce) if self.is_confirmed(nonce) => {
                 // The confirmation may have arrived late, and the handler may ignore SIGTERM.
-                let limit = self.deadline + patience(env.ctx) + limits::HANDLER_KILL_DELAY;
+                let limit =
+                    self.deadline + patience(&env.ctx.config.swim) + limits::HANDLER_KILL_DELAY;
                 if env.ctx.now >= limit && matches!(self.phase, Phase::Confirmed(_)) {
                     return unknown("still running after the timeout");
                 }
@@ -192,11 +203,16 @@ impl Target {
             Message::Lost(nonce) if self.is_confirmed(nonce) => {
                 return self.lose(env, "the agent restarted, or gave up waiting for this one");
             }
-            Message::Ended(nonce, result, missing) if self.is_confirmed(nonce) => {
-                return self.on_end(env, nonce, result, missing);
+            Message::Ended {
+                nonce,
+                result,
+                missing_bytes,
+            } if self.is_confirmed(nonce) => {
+                return self.on_end(env, nonce, result, missing_bytes);
             }
+            // A message for another phase or nonce does not count as an answer.
             Message::Offer { .. }
-            | Message::Confirm(..)
+            | Message::Confirm { .. }
             | Message::Fetch(_)
             | Message::Release
             | Message::NeedsPayload
@@ -206,34 +222,36 @@ impl Target {
             | Message::Ready(_)
             | Message::Running(_)
             | Message::Lost(_)
-            | Message::Ended(..) => return Step::Continue,
+            | Message::Ended { .. } => return Step::Continue,
         }
-        self.heard(env.ctx)
+        self.heard(env.ctx.now, &env.ctx.config.swim)
     }
 
-    fn on_ready(&mut self, env: &mut Env<'_, '_, '_>, nonce: u64) -> Step {
+    fn on_ready(&mut self, env: &mut Env<'_, '_, '_>, nonce: Nonce) -> Step {
         if env.shared.run.wait_for_restart.is_none() {
             return self.confirm(env, nonce);
         }
+        // A duplicate `Ready` must not reset the silence: the process id is still missing.
         if matches!(self.phase, Phase::Identifying(it) if it == nonce) {
             return Step::Continue;
         }
         self.enter(env, Phase::Identifying(nonce))
     }
 
-    /// Lets the member start, unless the next poll has a reason to hold it back or to give up.
-    fn confirm(&mut self, env: &mut Env<'_, '_, '_>, nonce: u64) -> Step {
-        if env.shared.is_paused || has_left(env.ctx, env.name) {
+    /// Lets the member start. If the run is paused or the member has left, [`Self::poll`] handles
+    /// that instead.
+    fn confirm(&mut self, env: &mut Env<'_, '_, '_>, nonce: Nonce) -> Step {
+        if env.shared.is_paused || env.has_left() {
             return self.poll(env);
         }
         self.start(env);
         self.enter(env, Phase::Confirmed(nonce))
     }
 
+    /// Begins the handlers' timeout, and reports the start to the program.
     fn start(&mut self, env: &mut Env<'_, '_, '_>) {
         self.deadline = env.ctx.now + env.shared.run.timeout;
-        env.shared
-            .update(env.ctx, RunUpdate::Started(env.name.clone()));
+        env.update(RunUpdate::Started(env.name.clone()));
     }
 
     /// Handles the id of the member's process.
@@ -245,59 +263,63 @@ impl Target {
         let Phase::Restarting(restart) = &mut self.phase else {
             return Step::Continue;
         };
-        let (now, pause) = (env.ctx.now, env.shared.run.pause);
-        let is_alive = absence(env.ctx, env.name).is_none();
-        match restart.on_answer(now, process, is_alive, pause) {
-            Some(result) => Step::Finish(result),
-            None => {
-                self.deadline = restart.end_of_pause().unwrap_or(self.deadline);
-                self.heard(env.ctx)
-            }
+        // A new process counts only once the member is back in the cluster.
+        if env.absence().is_none()
+            && let Some(result) = restart.on_answer(env.ctx.now, process, env.shared.run.pause)
+        {
+            return Step::Finish(result);
         }
+        self.deadline = restart.end_of_pause().unwrap_or(self.deadline);
+        self.heard(env.ctx.now, &env.ctx.config.swim)
     }
 
-    /// Handles a result that lacks `missing` bytes of output.
+    /// Handles the result of the handlers, and fetches the output if that was left out.
     fn on_end(
         &mut self,
         env: &mut Env<'_, '_, '_>,
-        nonce: u64,
+        nonce: Nonce,
         mut result: RunResult,
-        missing: usize,
+        missing_bytes: usize,
     ) -> Step {
+        // The member repeats its result for every poll during the fetch.
         let is_first = matches!(self.phase, Phase::Confirmed(_));
+        // The member began to leave before the confirmation arrived, so nothing has started.
         if is_first && result == leaving() {
             return Step::Left;
         }
         result.limit();
-        // The handlers were allowed to start, whatever the member's driver says.
+        // These statuses promise that nothing has run, but the handlers were allowed to start.
         if matches!(result.status, RunStatus::Unreachable | RunStatus::Skipped) {
             result.status = RunStatus::Unknown;
         }
-        if missing == 0 || env.shared.request.is_none() {
+        // Nobody would read the output of an abandoned run.
+        if missing_bytes == 0 || env.shared.request.is_none() {
             return self.conclude(env, result);
         }
-        if !self.request_transfer(env, missing) {
+        if !self.request_transfer(env, missing_bytes) {
             result.lose_output(NO_OUTPUT);
             return self.conclude(env, result);
         }
         self.phase = Phase::Fetching(nonce, result.summary());
-        let step = self.heard(env.ctx);
-        let keeps_slot = self.process.is_some() && restart::may_follow(&result);
-        if is_first && !keeps_slot {
+        let step = self.heard(env.ctx.now, &env.ctx.config.swim);
+        // If a restart has to follow, the final status is still open.
+        let keeps_place = self.process.is_some() && restart::may_follow(&result);
+        if is_first && !keeps_place {
             let update = RunUpdate::Fetching(env.name.clone(), result.summary());
-            env.shared.update(env.ctx, update);
+            env.update(update);
             return Step::Settle(result.status);
         }
         step
     }
 
-    /// Handles a confirmed member that will say no more about its handlers.
+    /// Handles a confirmed member whose result or output will never arrive.
     fn lose(&mut self, env: &mut Env<'_, '_, '_>, why: &str) -> Step {
         if let Phase::Fetching(_, result) = &self.phase {
             let mut result = result.clone();
             result.lose_output(why);
             return self.conclude(env, result);
         }
+        // An expected restart may have ended the process before it could send a result.
         self.await_restart(env, None)
             .unwrap_or_else(|| unknown(why))
     }
@@ -320,13 +342,15 @@ impl Target {
         let (process, wait) = self.process.zip(env.shared.run.wait_for_restart)?;
         let mut kept = result.cloned();
         if let Some(result) = &mut kept {
-            match env.shared.kept_bytes.saturating_add(result.bytes()) {
-                bytes @ ..=limits::RUN_OUTPUTS_KEPT_BYTES_MAX => env.shared.kept_bytes = bytes,
-                _ => result.lose_output("too many members were restarting"),
+            let bytes = env.shared.kept_bytes.saturating_add(result.bytes());
+            if bytes <= limits::RUN_OUTPUTS_KEPT_BYTES_MAX {
+                env.shared.kept_bytes = bytes;
+            } else {
+                result.lose_output("too many members were restarting");
             }
-            // The program keeps this copy too, so the limit applies to it.
+            // The program also keeps the result in memory, so the limit is applied first.
             let update = RunUpdate::Restarting(env.name.clone(), result.clone());
-            env.shared.update(env.ctx, update);
+            env.update(update);
         }
         self.deadline = env.ctx.now + wait;
         let restart = Restart::new(env.ctx.now, process, kept);
@@ -341,44 +365,55 @@ impl Target {
         env.ask(Message::Release);
     }
 
-    /// Handles the ack of an offer, or the response to the plain query that follows it.
+    /// Handles a legacy agent's ack of an offer, or its response to the plain query.
     pub(super) fn on_response(
         &mut self,
         env: &mut Env<'_, '_, '_>,
         response: QueryResponse,
     ) -> Step {
         if response.ack && self.is_offered() {
+            // No offer had a time beyond our clock, whatever the ack says.
             let acked = response.ltime.min(env.net.clock());
             env.shared.ltime = env.shared.ltime.max(Some(acked));
             env.net.witness(env.ctx, response.ltime);
+            // A legacy agent reports no process id, so its restart cannot be detected.
             if env.shared.run.wait_for_restart.is_some() {
                 return unreachable(TOO_OLD);
             }
-            return self.enter(env, Phase::Plain);
+            return self.enter(env, Phase::Legacy);
         }
-        let (false, &Phase::Queried(sent)) = (response.ack, &self.phase) else {
+        if response.ack {
+            return Step::Continue;
+        }
+        let Phase::Queried(sent) = self.phase else {
             return Step::Continue;
         };
         let mut result = RunResult::new(RunStatus::Ok, "");
-        (result.stdout, result.duration) = (response.payload.into(), env.ctx.now.since(sent));
+        result.stdout = response.payload.into();
+        result.duration = env.ctx.now.since(sent);
         result.limit();
         Step::Finish(result)
     }
 
     /// Repeats the message of the current phase, or gives up on the member.
     pub(super) fn poll(&mut self, env: &mut Env<'_, '_, '_>) -> Step {
-        let (now, interval) = (env.ctx.now, env.ctx.config.swim.probe_interval);
-        if !self.has_started() && has_left(env.ctx, env.name) {
+        let now = env.ctx.now;
+        let interval = env.ctx.config.swim.probe_interval;
+        if !self.has_started() && env.has_left() {
             return Step::Left;
         }
         if !self.has_started() && env.shared.is_paused {
-            // Without polls the member drops the offer, which would block its other handlers.
-            (self.phase, self.silence, self.transfers) = (Phase::Offered, Duration::ZERO, 0);
+            // Send nothing, so that the offer expires and stops blocking the member's other
+            // handlers. The handshake starts over with a full timeout when the run resumes.
+            self.reset_to(Phase::Offered);
             self.deadline = now + interval + env.shared.run.timeout;
             return self.poll_after(now, interval / POLLS);
         }
-        if let Some(step) = self.give_up(env) {
-            return step;
+        match self.wait(env).decide(&self.phase) {
+            Decision::KeepWaiting => (),
+            Decision::ResetSilence => self.silence = Duration::ZERO,
+            Decision::LoseOutput(why) => return self.lose(env, why),
+            Decision::Finish(result) => return Step::Finish(result),
         }
         match self.phase {
             Phase::Offered | Phase::Queued => self.send_offer(env),
@@ -389,105 +424,58 @@ impl Target {
                 env.net.ask_process(env.ctx, env.name, env.shared.id);
             }
             Phase::Confirmed(nonce) | Phase::Fetching(nonce, _) => {
-                env.ask(Message::Confirm(nonce, env.shared.run.timeout));
+                let timeout = env.shared.run.timeout;
+                env.ask(Message::Confirm { nonce, timeout });
             }
-            Phase::Plain => {
+            Phase::Legacy => {
                 if !self.request_transfer(env, 0) {
                     return unreachable(NO_CONNECTION);
                 }
             }
+            // A plain query has no nonce, so a repetition could start the handlers twice.
             Phase::Queried(_) => (),
         }
-        // A silence this long is no packet loss, and may last for the minutes of a reboot.
-        let is_down = self.silence >= patience(env.ctx);
+        // Poll less often once packet loss no longer explains the silence. A reboot takes minutes.
+        let is_down = self.silence >= patience(&env.ctx.config.swim);
         self.poll_after(now, if is_down { interval } else { interval / POLLS })
+    }
+
+    /// Collects the facts from which `give_up.rs` decides.
+    fn wait<'a>(&'a self, env: &'a Env<'_, '_, '_>) -> Wait<'a> {
+        Wait {
+            run: &env.shared.run,
+            now: env.ctx.now,
+            deadline: self.deadline,
+            silence: self.silence,
+            patience: patience(&env.ctx.config.swim),
+            absence: env.absence(),
+            is_in_transfer: self.is_in_transfer,
+            transfers: self.transfers,
+            blocker: self.blocker.as_deref(),
+            expects_restart: self.process.is_some(),
+        }
     }
 
     fn send_offer(&mut self, env: &mut Env<'_, '_, '_>) {
         if env.is_local() {
-            return env.ask(env.offer(true));
+            env.ask(env.offer(Payload::Included));
+            return;
         }
         self.offers = self.offers.wrapping_add(1);
-        // An agent that has just restarted ignores the shared time, so repeats take a new one.
-        let shared = env.shared.ltime.filter(|_| self.offers == 1);
-        let key = env.key(shared, Tag::of(env.shared.id).offer(self.offers));
-        let carrier = |whole| env.carrier(key, env.offer(whole));
-        let is_small = env.shared.run.payload.len() <= env.ctx.config.swim.packet_bytes;
-        let whole = is_small
-            .then(|| carrier(true))
-            .filter(|it| fits(env.ctx, it));
-        let carrier = whole.unwrap_or_else(|| carrier(false));
+        // A legacy agent that has just restarted ignores the run's shared Lamport time, so repeated
+        // offers use the current time.
+        let ltime = if self.offers == 1 {
+            env.shared.ltime
+        } else {
+            None
+        };
+        let key = env.key(ltime, QueryIds::of(env.shared.id).offer(self.offers));
+        let carrier = env.offer_for_datagram(key);
         env.net.send(env.ctx, env.name, carrier);
     }
 
-    /// Returns the next step if there is no point in waiting longer.
-    fn give_up(&mut self, env: &mut Env<'_, '_, '_>) -> Option<Step> {
-        let is_late = env.ctx.now >= self.deadline;
-        let is_silent = self.silence >= patience(env.ctx);
-        let is_gone = is_silent && self.silence >= limits::RUN_SILENCE_MAX;
-        // The first attempt may still wait in our own queue.
-        let has_tried = self.transfers > 1;
-        let absence = || absence(env.ctx, env.name);
-        let no_answer = || unreachable(absence().unwrap_or_else(|| "no answer".into()));
-        let run = &env.shared.run;
-        match &self.phase {
-            Phase::Offered | Phase::Queued | Phase::Identifying(_) if is_silent => {
-                Some(no_answer())
-            }
-            Phase::Offered if self.is_in_transfer || self.transfers > 0 => {
-                (is_late && has_tried).then(|| unreachable(NO_PAYLOAD))
-            }
-            Phase::Offered => is_late.then(no_answer),
-            Phase::Queued => is_late.then(|| unreachable(still_queued(self.blocker.as_deref()))),
-            Phase::Plain if is_late && has_tried => {
-                Some(unreachable("no connection before the timeout"))
-            }
-            Phase::Plain => absence().map(unreachable),
-            Phase::Queried(_) if is_late => Some(unknown(NO_PLAIN_ANSWER)),
-            // Such agents do not answer polls, so the failure detector decides.
-            Phase::Queried(_) if absence().is_none() => {
-                self.silence = Duration::ZERO;
-                None
-            }
-            Phase::Queried(_) => (is_gone && run.batch.is_none()).then(|| unknown(NO_CONTACT)),
-            Phase::Confirmed(_) if is_silent => self.give_up_on_handler(env),
-            Phase::Identifying(_) | Phase::Confirmed(_) => None,
-            Phase::Fetching(..) if is_late && has_tried => Some(self.lose(env, NO_OUTPUT)),
-            Phase::Fetching(..) => is_gone.then(|| self.lose(env, NO_CONTACT)),
-            Phase::Restarting(restart) => self.give_up_on_restart(env, restart).map(Step::Finish),
-        }
-    }
-
-    /// Decides about a member that has fallen silent after its confirmation.
-    fn give_up_on_handler(&self, env: &Env<'_, '_, '_>) -> Option<Step> {
-        let run = &env.shared.run;
-        let may_still_run = env.ctx.now < self.deadline + limits::HANDLER_KILL_DELAY;
-        let has_left_to_restart = self.process.is_some() && has_left(env.ctx, env.name);
-        // It holds its slot anyway while its handler may be running.
-        if run.batch.is_some() && may_still_run && !has_left_to_restart {
-            return None;
-        }
-        if let Some(wait) = run.wait_for_restart {
-            return (self.silence >= wait).then(|| Step::Finish(restart::not_back(wait)));
-        }
-        (run.batch.is_some() || self.silence >= limits::RUN_SILENCE_MAX)
-            .then(|| unknown(NO_CONTACT))
-    }
-
-    /// Decides about a member whose new process is awaited, or has to survive the pause.
-    fn give_up_on_restart(&self, env: &Env<'_, '_, '_>, restart: &Restart) -> Option<RunResult> {
-        let is_silent = self.silence >= patience(env.ctx);
-        let is_absent = absence(env.ctx, env.name).is_some();
-        if env.ctx.now >= self.deadline {
-            restart.at_deadline(env.shared.run.wait_for_restart?, is_silent || is_absent)
-        } else if has_left(env.ctx, env.name) || (is_silent && is_absent) {
-            restart.relapse()
-        } else {
-            None
-        }
-    }
-
-    /// Queues the member for a stream, unless it has one. Returns `false` after too many attempts.
+    /// Queues a transfer unless one is queued or open. `bytes` is the expected size of the answer.
+    /// Returns `false` once [`TRANSFER_ATTEMPTS`] are exceeded.
     fn request_transfer(&mut self, env: &mut Env<'_, '_, '_>, bytes: usize) -> bool {
         if !self.is_in_transfer {
             self.is_in_transfer = true;
@@ -497,18 +485,22 @@ impl Target {
         self.transfers <= TRANSFER_ATTEMPTS
     }
 
-    /// Returns the message for a stream to this member that has just connected.
+    /// Returns the message for a stream that has just connected, if the phase still needs one.
     pub(super) fn transfer_request(&mut self, env: &mut Env<'_, '_, '_>) -> Option<Query> {
-        let tag = Tag::of(env.shared.id);
+        let ids = QueryIds::of(env.shared.id);
         match self.phase {
             Phase::Offered | Phase::Queued => {
+                // The wait in the member's queue begins only when the member has the payload.
                 self.deadline = env.ctx.now + env.shared.run.timeout;
-                Some(env.carrier(env.key(env.shared.ltime, tag.offer(0)), env.offer(true)))
+                let key = env.key(env.shared.ltime, ids.offer(0));
+                Some(env.carrier(key, env.offer(Payload::Included)))
             }
-            // A stream delivers it once. Repeated datagrams could reach two processes.
-            Phase::Plain if !env.shared.is_paused => {
-                (self.phase, self.silence) = (Phase::Queried(env.ctx.now), Duration::ZERO);
-                let key = env.key(env.shared.ltime, tag.query());
+            // The plain query uses a stream, which delivers it once. Datagrams would have to be
+            // repeated, and could reach the agent both before and after a restart.
+            Phase::Legacy if !env.shared.is_paused => {
+                self.phase = Phase::Queried(env.ctx.now);
+                self.silence = Duration::ZERO;
+                let key = env.key(env.shared.ltime, ids.plain_query());
                 env.shared.ltime = Some(key.ltime);
                 env.net.witness(env.ctx, key.ltime);
                 self.start(env);
@@ -519,7 +511,7 @@ impl Target {
                 env.shared.id,
                 Message::Fetch(nonce),
             )),
-            Phase::Plain
+            Phase::Legacy
             | Phase::Queried(_)
             | Phase::Identifying(_)
             | Phase::Confirmed(_)
@@ -528,71 +520,15 @@ impl Target {
     }
 }
 
+/// Returns the step for a member that has declined the offer.
 fn declined(env: &Env<'_, '_, '_>, mut result: RunResult) -> Step {
-    if result == leaving() || has_left(env.ctx, env.name) {
+    if result == leaving() || env.has_left() {
         return Step::Left;
     }
     result.limit();
+    // Nothing has started, so the member cannot report a status such as `ok` or `failed`.
     if result.status != RunStatus::NoHandler {
         result.status = RunStatus::Unreachable;
     }
     Step::Finish(result)
-}
-
-fn still_queued(blocker: Option<&str>) -> String {
-    let behind = blocker.map(|handler| alloc::format!(", behind '{handler:.160}'"));
-    alloc::format!(
-        "still waiting for other handlers at the timeout{}",
-        behind.unwrap_or_default()
-    )
-}
-
-impl Env<'_, '_, '_> {
-    fn is_local(&self) -> bool {
-        *self.name == self.ctx.config.name
-    }
-
-    fn ask(&mut self, message: Message) {
-        self.net.ask(self.ctx, self.name, self.shared.id, message);
-    }
-
-    /// Returns the offer of the run, with its payload if it is `whole`.
-    fn offer(&self, whole: bool) -> Message {
-        let run = &self.shared.run;
-        Message::Offer {
-            ltime: self.net.clock(),
-            name: run.name.clone(),
-            payload: whole.then(|| run.payload.clone()),
-            // Members apply the lower of this limit and that of the confirmation. How long a run
-            // may wait is decided here, and must not shorten the handler's time.
-            remaining: limits::DURATION_MAX,
-        }
-    }
-
-    fn carrier(&self, key: QueryKey, offer: Message) -> Query {
-        self.net
-            .offer(self.ctx, (self.name, key), self.shared.id, offer)
-    }
-
-    /// Returns the query that replaces the run for an agent without runs.
-    fn plain_query(&self, key: QueryKey) -> Query {
-        let run = &self.shared.run;
-        Query {
-            node: self.ctx.config.name.clone(),
-            ack: false,
-            timeout: run.timeout,
-            name: run.name.clone(),
-            payload: run.payload.clone(),
-            ..self.carrier(key, Message::Release)
-        }
-    }
-
-    /// Returns the key of a query for an agent without runs: with the `shared` Lamport time of the
-    /// run, unless that is missing or will soon be rejected as too old.
-    fn key(&self, shared: Option<LamportTime>, id: QueryId) -> QueryKey {
-        let clock = self.net.clock();
-        let is_recent = |it: &LamportTime| clock.0.saturating_sub(it.0) < limits::SEEN_TIMES / 2;
-        let ltime = shared.filter(is_recent).unwrap_or(clock);
-        QueryKey { ltime, id }
-    }
 }

@@ -17,12 +17,12 @@ use crate::state::ctx::Ctx;
 use crate::swim::Swim;
 use crate::wire::{Filter, Query, SerfMessage, memberlist};
 
-/// The parts that send, lent for one input.
+/// The parts of the node through which runs send, borrowed for one input.
 pub(in crate::serf) struct Transport<'a> {
     swim: &'a mut Swim,
     direct: &'a mut Direct,
     queries: &'a mut Queries,
-    /// Messages of this node to itself.
+    /// Messages from this node to itself. `Runs::advance` handles them within the same input.
     local: VecDeque<Envelope>,
 }
 
@@ -45,30 +45,36 @@ impl<'a> Transport<'a> {
         self.queries.seen().time()
     }
 
-    /// Follows the clock of an agent that has taken our message for a query. After a restart, it
-    /// rejects queries with the same time.
+    /// Advances the query clock after a legacy agent has seen a query of ours at `ltime`. Once that
+    /// agent restarts, it rejects further queries with the same Lamport time.
     pub(super) fn witness(&mut self, ctx: &mut Ctx<'_>, ltime: LamportTime) {
         if ltime >= self.clock() {
             self.queries.gossip_clock(ctx, self.clock());
         }
     }
 
-    /// Takes one reaction to a message from the budget, because an attacker can replay it.
+    /// Takes from the budget for answering run messages, which an attacker can replay. Returns
+    /// `false` if the budget is used up.
     pub(super) fn may_react(&mut self, ctx: &mut Ctx<'_>) -> bool {
         self.queries.responder.may_react(ctx, Reaction::Run)
     }
 
-    /// Returns the carrier of a message.
     pub(super) fn carrier(&self, ctx: &Ctx<'_>, id: RunId, message: Message) -> Query {
-        carrier(ctx, self.clock(), NAME, &envelope(ctx, id, message))
+        carrier(
+            ctx,
+            self.clock(),
+            NAME,
+            &envelope(&ctx.config.name, id, message),
+        )
     }
 
-    /// Returns the carrier of an offer. It is a query for one member that requests an ack, which
-    /// only agents without runs send.
+    /// Returns the carrier of an offer. Unlike other carriers, it selects its recipient and
+    /// requests an ack. Only legacy agents send the ack, which is how the asker recognises them.
     pub(super) fn offer(
         &self,
         ctx: &Ctx<'_>,
-        (to, key): (&Name, QueryKey),
+        to: &Name,
+        key: QueryKey,
         id: RunId,
         offer: Message,
     ) -> Query {
@@ -87,14 +93,14 @@ impl<'a> Transport<'a> {
     }
 
     /// Passes a message to this node itself.
-    fn loop_back(&mut self, ctx: &Ctx<'_>, id: RunId, message: Message) {
-        self.local.push_back(envelope(ctx, id, message));
+    fn loop_back(&mut self, me: &Name, id: RunId, message: Message) {
+        self.local.push_back(envelope(me, id, message));
     }
 
     /// Sends a message of the asker.
     pub(super) fn ask(&mut self, ctx: &mut Ctx<'_>, to: &Name, id: RunId, message: Message) {
         if *to == ctx.config.name {
-            self.loop_back(ctx, id, message);
+            self.loop_back(&ctx.config.name, id, message);
         } else {
             self.send(ctx, to, self.carrier(ctx, id, message));
         }
@@ -111,8 +117,8 @@ impl<'a> Transport<'a> {
         self.send(ctx, to, poll);
     }
 
-    /// Sends a carrier of the asker. It is never queued, because that delay would count as the
-    /// member's silence.
+    /// Sends a carrier of the asker. It bypasses the queues of [`Direct`], where a delay would
+    /// count as silence of the member.
     pub(super) fn send(&mut self, ctx: &mut Ctx<'_>, to: &Name, carrier: Query) {
         if let Some(slot) = ctx.table.slot(to) {
             self.direct
@@ -123,7 +129,8 @@ impl<'a> Transport<'a> {
     /// Sends a message of a member, within the budget for responses to unproven addresses.
     pub(super) fn answer(&mut self, ctx: &mut Ctx<'_>, to: &Name, id: RunId, message: Message) {
         if *to == ctx.config.name {
-            return self.loop_back(ctx, id, message);
+            self.loop_back(&ctx.config.name, id, message);
+            return;
         }
         if let Some(addr) = ctx.table.named(to).map(|member| member.identity.addr) {
             let message = SerfMessage::Query(Box::new(self.carrier(ctx, id, message)));
@@ -133,7 +140,7 @@ impl<'a> Transport<'a> {
         }
     }
 
-    /// Queues a stream to a member, whose answer will have about this many bytes.
+    /// Queues a transfer to a member. `bytes` is the expected size of the answer.
     pub(super) fn transfer(&mut self, to: &Name, id: RunId, bytes: usize) {
         self.direct.transfers.add(Job::Run(id), to.clone(), bytes);
     }
@@ -147,8 +154,8 @@ impl<'a> Transport<'a> {
     }
 }
 
-fn envelope(ctx: &Ctx<'_>, id: RunId, message: Message) -> Envelope {
-    let from = ctx.config.name.clone();
+fn envelope(me: &Name, id: RunId, message: Message) -> Envelope {
+    let from = me.clone();
     Envelope { from, id, message }
 }
 

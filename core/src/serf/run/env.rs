@@ -1,0 +1,108 @@
+//! The context of the asker's handshake with one member, and the queries that are built from it.
+
+use super::asker::Shared;
+use super::message::Message;
+use super::select::{Absence, has_left};
+use super::transport::{Transport, fits};
+use crate::api::event::QueryKey;
+use crate::api::run::RunUpdate;
+use crate::base::lamport::LamportTime;
+use crate::base::limits;
+use crate::base::types::{Name, QueryId};
+use crate::state::ctx::Ctx;
+use crate::wire::Query;
+
+/// What a [`Target`](super::target::Target) may use while it handles one input.
+pub(super) struct Env<'a, 'c, 't> {
+    pub(super) ctx: &'a mut Ctx<'c>,
+    pub(super) net: &'a mut Transport<'t>,
+    pub(super) shared: &'a mut Shared,
+    /// The name of the member.
+    pub(super) name: &'a Name,
+}
+
+/// Whether an offer contains the payload of the run.
+#[derive(Clone, Copy)]
+pub(super) enum Payload {
+    Included,
+    Omitted,
+}
+
+impl Env<'_, '_, '_> {
+    /// Returns `true` if the member is this node.
+    pub(super) fn is_local(&self) -> bool {
+        *self.name == self.ctx.config.name
+    }
+
+    pub(super) fn has_left(&self) -> bool {
+        has_left(self.ctx.table, self.name)
+    }
+
+    pub(super) fn absence(&self) -> Option<Absence> {
+        Absence::of(self.ctx.now, self.ctx.table, self.name)
+    }
+
+    pub(super) fn update(&mut self, update: RunUpdate) {
+        self.shared.update(self.ctx.notes, update);
+    }
+
+    pub(super) fn ask(&mut self, message: Message) {
+        self.net.ask(self.ctx, self.name, self.shared.id, message);
+    }
+
+    pub(super) fn offer(&self, payload: Payload) -> Message {
+        let run = &self.shared.run;
+        Message::Offer {
+            ltime: self.net.clock(),
+            name: run.name.clone(),
+            payload: match payload {
+                Payload::Included => Some(run.payload.clone()),
+                Payload::Omitted => None,
+            },
+            // A member applies the earlier of this limit and the confirmation's timeout. Time in
+            // its queue must not shorten the handlers' time, so the asker limits that wait itself.
+            remaining: limits::DURATION_MAX,
+        }
+    }
+
+    /// Returns the carrier of an offer, which includes the payload if that fits into a datagram.
+    pub(super) fn offer_for_datagram(&self, key: QueryKey) -> Query {
+        // This test avoids encoding a large payload only to measure it.
+        if self.shared.run.payload.len() <= self.ctx.config.swim.packet_bytes {
+            let carrier = self.carrier(key, self.offer(Payload::Included));
+            if fits(self.ctx, &carrier) {
+                return carrier;
+            }
+        }
+        self.carrier(key, self.offer(Payload::Omitted))
+    }
+
+    pub(super) fn carrier(&self, key: QueryKey, offer: Message) -> Query {
+        self.net
+            .offer(self.ctx, self.name, key, self.shared.id, offer)
+    }
+
+    /// Returns the query that a legacy agent gets instead of the run.
+    pub(super) fn plain_query(&self, key: QueryKey) -> Query {
+        let run = &self.shared.run;
+        Query {
+            node: self.ctx.config.name.clone(),
+            ack: false,
+            timeout: run.timeout,
+            name: run.name.clone(),
+            payload: run.payload.clone(),
+            // Supplies the key and the filter. The message is a placeholder that `payload`
+            // replaces.
+            ..self.carrier(key, Message::Release)
+        }
+    }
+
+    /// Returns the key for an offer or a plain query. It reuses the run's `shared` Lamport time, if
+    /// any, unless a legacy agent would soon reject that time as too old.
+    pub(super) fn key(&self, shared: Option<LamportTime>, id: QueryId) -> QueryKey {
+        let clock = self.net.clock();
+        let is_recent = |it: &LamportTime| clock.0.saturating_sub(it.0) < limits::SEEN_TIMES / 2;
+        let ltime = shared.filter(is_recent).unwrap_or(clock);
+        QueryKey { ltime, id }
+    }
+}

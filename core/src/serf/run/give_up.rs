@@ -1,0 +1,193 @@
+//! Decides before each poll whether the asker keeps waiting for a member.
+//!
+//! Before the start, giving up is safe: the member is `unreachable`, and never gets a confirmation.
+//! So the asker gives up after a short silence ([`super::patience`]), or at the deadline.
+//!
+//! After the start, giving up loses the result and leaves the member `unknown`. So the asker waits
+//! longer for a silent member: for [`limits::RUN_SILENCE_MAX`], or, in a run with a batch size, for
+//! as long as the handler may be running. An expected restart has its own time limit. Once the
+//! result has arrived, giving up on the fetch loses only the output.
+
+use alloc::string::String;
+use core::time::Duration;
+
+use super::restart::{self, Restart};
+use super::select::Absence;
+use super::target::Phase;
+use crate::api::run::{Run, RunResult, RunStatus};
+use crate::base::limits;
+use crate::base::time::Time;
+
+pub(super) const NO_PAYLOAD: &str = "the payload could not be sent over TCP";
+pub(super) const NO_CONNECTION: &str = "it could not be reached over TCP";
+pub(super) const NO_OUTPUT: &str = "it could not be fetched over TCP";
+const NO_CONTACT: &str = "contact was lost";
+const NO_PLAIN_ANSWER: &str = "no answer to a plain query (Serf or Villein 0.1.0): it has no handler, or that failed, \
+                               was slow, or printed nothing or too much";
+pub(super) const TOO_OLD: &str =
+    "its agent (HashiCorp's Serf or Villein 0.1.0) is too old for -wait-for-restart";
+
+/// The state of the wait for one member. Most fields are copies from its
+/// [`Target`](super::target::Target).
+pub(super) struct Wait<'a> {
+    pub(super) run: &'a Run,
+    pub(super) now: Time,
+    pub(super) deadline: Time,
+    pub(super) silence: Duration,
+    pub(super) patience: Duration,
+    pub(super) absence: Option<Absence>,
+    pub(super) is_in_transfer: bool,
+    pub(super) transfers: u8,
+    pub(super) blocker: Option<&'a str>,
+    pub(super) expects_restart: bool,
+}
+
+pub(super) enum Decision {
+    KeepWaiting,
+    /// Keep waiting, as if the member had just answered.
+    ResetSilence,
+    /// Keep the result of the handlers, but give up on their output for this reason.
+    LoseOutput(&'static str),
+    Finish(RunResult),
+}
+
+impl Wait<'_> {
+    pub(super) fn decide(&self, phase: &Phase) -> Decision {
+        match phase {
+            Phase::Offered => self.while_offered(),
+            Phase::Queued | Phase::Identifying(_) if self.is_silent() => self.no_answer(),
+            Phase::Queued if self.is_late() => unreachable(still_queued(self.blocker)),
+            Phase::Queued | Phase::Identifying(_) => Decision::KeepWaiting,
+            Phase::Legacy => self.while_legacy(),
+            Phase::Queried(_) => self.while_queried(),
+            Phase::Confirmed(_) => self.while_confirmed(),
+            Phase::Fetching(..) if self.is_transfer_late() => Decision::LoseOutput(NO_OUTPUT),
+            Phase::Fetching(..) if self.has_lost_contact() => Decision::LoseOutput(NO_CONTACT),
+            Phase::Fetching(..) => Decision::KeepWaiting,
+            Phase::Restarting(restart) => self.while_restarting(restart),
+        }
+    }
+
+    fn while_offered(&self) -> Decision {
+        let needs_payload = self.is_in_transfer || self.transfers > 0;
+        if self.is_silent() || (self.is_late() && !needs_payload) {
+            self.no_answer()
+        } else if self.is_transfer_late() {
+            unreachable(NO_PAYLOAD)
+        } else {
+            Decision::KeepWaiting
+        }
+    }
+
+    fn while_legacy(&self) -> Decision {
+        if self.is_transfer_late() {
+            unreachable("no connection before the timeout")
+        } else if let Some(absence) = self.absence {
+            unreachable(absence.reason())
+        } else {
+            Decision::KeepWaiting
+        }
+    }
+
+    fn while_queried(&self) -> Decision {
+        if self.is_late() {
+            unknown(NO_PLAIN_ANSWER)
+        } else if self.absence.is_none() {
+            // A legacy agent cannot be polled, so being listed as alive counts as its answer.
+            Decision::ResetSilence
+        } else if self.has_lost_contact() && self.run.batch.is_none() {
+            unknown(NO_CONTACT)
+        } else {
+            Decision::KeepWaiting
+        }
+    }
+
+    fn while_confirmed(&self) -> Decision {
+        // For a member that still answers, `Target::on_message` checks the deadline.
+        if !self.is_silent() {
+            return Decision::KeepWaiting;
+        }
+        let has_batch = self.run.batch.is_some();
+        let may_still_run = self.now < self.deadline + limits::HANDLER_KILL_DELAY;
+        let has_left_to_restart = self.expects_restart && self.has_left();
+        // Giving up would gain nothing: the member holds its place while its handler may run.
+        if has_batch && may_still_run && !has_left_to_restart {
+            return Decision::KeepWaiting;
+        }
+        match self.run.wait_for_restart {
+            // The silence may be the restart itself, so the time limit of the restart applies.
+            Some(wait) if self.silence >= wait => Decision::Finish(restart::not_back(wait)),
+            None if has_batch || self.has_lost_contact() => unknown(NO_CONTACT),
+            Some(_) | None => Decision::KeepWaiting,
+        }
+    }
+
+    fn while_restarting(&self, restart: &Restart) -> Decision {
+        let Some(wait) = self.run.wait_for_restart else {
+            return Decision::KeepWaiting;
+        };
+        let seems_down = self.is_silent() || self.absence.is_some();
+        if restart.has_returned() {
+            // The deadline is the end of the pause. Until then, silence alone or a reported failure
+            // alone is not enough. A member that is up becomes `ok` in `Restart::on_answer`.
+            let is_down = self.has_left() || (self.is_silent() && self.absence.is_some());
+            if is_down || (seems_down && self.is_late()) {
+                return Decision::Finish(restart.went_down_again());
+            }
+            return Decision::KeepWaiting;
+        }
+        if !self.is_late() {
+            Decision::KeepWaiting
+        } else if seems_down {
+            Decision::Finish(restart.stayed_down(wait))
+        } else {
+            Decision::Finish(restart.stayed_up(wait))
+        }
+    }
+
+    fn is_late(&self) -> bool {
+        self.now >= self.deadline
+    }
+
+    /// The deadline applies to transfers only from the second attempt on, because the first may
+    /// still be waiting in this node's own queue.
+    fn is_transfer_late(&self) -> bool {
+        self.is_late() && self.transfers > 1
+    }
+
+    fn is_silent(&self) -> bool {
+        self.silence >= self.patience
+    }
+
+    fn has_lost_contact(&self) -> bool {
+        // With a long probe interval, the patience is the higher of the two limits.
+        self.is_silent() && self.silence >= limits::RUN_SILENCE_MAX
+    }
+
+    fn has_left(&self) -> bool {
+        self.absence == Some(Absence::Left)
+    }
+
+    fn no_answer(&self) -> Decision {
+        match self.absence {
+            Some(absence) => unreachable(absence.reason()),
+            None => unreachable("no answer"),
+        }
+    }
+}
+
+fn unreachable(reason: impl Into<String>) -> Decision {
+    Decision::Finish(RunResult::new(RunStatus::Unreachable, reason))
+}
+
+fn unknown(reason: &str) -> Decision {
+    Decision::Finish(RunResult::new(RunStatus::Unknown, reason))
+}
+
+fn still_queued(blocker: Option<&str>) -> String {
+    let behind = blocker.map(|handler| alloc::format!(", behind '{handler:.160}'"));
+    alloc::format!(
+        "still waiting for other handlers at the timeout{}",
+        behind.unwrap_or_default()
+    )
+}
