@@ -1,11 +1,17 @@
 //! Brings user events that are too large for a datagram to HashiCorp's agents.
 //!
-//! Such an agent would keep an event from a stream in its gossip queue for ever, because no packet
-//! has room for it. It does not queue the events of a push/pull. But it answers each push/pull with
-//! all events that it remembers, so one per event would make the traffic quadratic.
+//! Serf would keep an event from a transfer in its gossip queue for ever, because no packet has
+//! room for the event. Serf does not queue the events of a push/pull, but it answers each push/pull
+//! with all events that it remembers. One push/pull per event would make the traffic quadratic.
 //!
-//! So one push/pull per member carries all new events. The first starts at once, and the pause
-//! until the next grows with the size of the answer.
+//! So events are collected, and a *push round* sends all of them in one push/pull per member. The
+//! first round starts at once, and the pause until the next grows with the size of the answer.
+//!
+//! Invariants:
+//! - Only live, proven members get a push/pull.
+//! - A round begins only when the previous round has opened all its streams.
+//! - A push/pull carries only the last [`limits::SEEN_TIMES`] Lamport times. Events that are about
+//!   to leave that window skip the pause, and then hold back newer events for at most [`SLOW`].
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -21,35 +27,40 @@ use crate::base::types::Slot;
 use crate::serf::events::EventLog;
 use crate::serf::transfers::SLOW;
 use crate::state::ctx::Ctx;
-use crate::swim::Swim;
+use crate::swim::{Streams, Swim};
 
 const PAUSE_MIN: Duration = Duration::from_secs(1);
-/// The pause per byte of remembered events. It limits a member's answers to 100 kB per second.
+/// The pause per byte of remembered events, which limits the bandwidth of a member's answers.
 const PAUSE_PER_BYTE: Duration = Duration::from_micros(10);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct EventPush {
-    /// The members that lack events, and the Lamport time of the oldest.
+    /// The members that wait for the next round.
     lacking: SortedSet<Slot>,
+    /// The Lamport time of the oldest event that waits for the next round.
     since: Option<LamportTime>,
-    /// The same for the round that is in progress.
-    round: Vec<Slot>,
-    round_since: LamportTime,
-    /// When that round began.
-    round_at: Time,
+    /// The round that is in progress, or else the last one.
+    round: PushRound,
     /// The push/pulls that have not ended.
     open: Vec<StreamId>,
-    /// The end of the pause.
-    next: Time,
+    end_of_pause: Time,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct PushRound {
+    /// The members whose push/pull has not started.
+    members: Vec<Slot>,
+    /// The Lamport time of the oldest event to send. Zero before the first round.
+    since: LamportTime,
+    began: Time,
 }
 
 impl EventPush {
     pub(super) const fn is_empty(&self) -> bool {
-        self.lacking.is_empty() && self.round.is_empty() && self.open.is_empty()
+        self.lacking.is_empty() && self.round.members.is_empty() && self.open.is_empty()
     }
 
-    /// Records that a member lacks the event with this Lamport time. One that has not proved its
-    /// address may be invented, so it gets a ping now and the event only if it has answered in time.
+    /// Records that a member lacks the event with this Lamport time.
     pub(super) fn add(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -58,47 +69,69 @@ impl EventPush {
         ltime: LamportTime,
     ) {
         self.since.get_or_insert(ltime);
+        // An unproven member may be forged. Ping it, and delay the round until its ack can arrive.
         if self.lacking.insert(slot) && ctx.table.find(slot).is_some_and(|it| !it.is_proven) {
             swim.shared.ask_unproven(ctx, slot);
-            self.next = self.next.max(ctx.now + ctx.config.swim.probe_timeout);
+            self.end_of_pause = self
+                .end_of_pause
+                .max(ctx.now + ctx.config.swim.probe_timeout);
         }
     }
 
-    /// Returns until when further events must wait, because they would push those of the last round
-    /// out of the window before its streams have connected.
-    pub(super) fn blocks(&self, now: Time, swim: &mut Swim, log: &EventLog) -> Option<Time> {
+    /// Returns until when new events must wait. They could otherwise push the events of the current
+    /// round out of the window before the round's streams have connected.
+    pub(super) fn blocks_until(
+        &self,
+        now: Time,
+        streams: &Streams,
+        log: &EventLog,
+    ) -> Option<Time> {
         let is_sending =
-            !self.round.is_empty() || self.open.iter().any(|&id| swim.streams().is_open(id));
-        let blocks =
-            is_sending && self.round_since > LamportTime(0) && is_urgent(log, self.round_since);
-        Some(self.round_at + SLOW).filter(|&until| blocks && now < until)
+            !self.round.members.is_empty() || self.open.iter().any(|&id| streams.is_open(id));
+        let is_at_risk = is_sending
+            && self.round.since > LamportTime(0)
+            && is_urgent(log.time(), self.round.since);
+        // A slow member must not hold up the events for all others.
+        let until = self.round.began + SLOW;
+        if is_at_risk && now < until {
+            Some(until)
+        } else {
+            None
+        }
     }
 
     /// Ends the pause, because this node leaves or stops.
     pub(super) const fn hurry(&mut self) {
-        self.next = Time::ZERO;
+        self.end_of_pause = Time::ZERO;
     }
 
-    /// Starts the push/pulls that are due. Returns the end of the pause if members wait for that.
+    /// Starts the push/pulls that are due. Returns when the next round can begin, or `None` if no
+    /// events wait for one or the current round still waits for streams.
     pub(super) fn advance(
         &mut self,
         ctx: &mut Ctx<'_>,
-        swim: &mut Swim,
+        streams: &mut Streams,
         log: &EventLog,
     ) -> Option<Time> {
-        self.open.retain(|&id| swim.streams().is_open(id));
-        if let Some(since) = self.since.filter(|_| self.round.is_empty()) {
-            if ctx.now < self.next && !is_urgent(log, since) {
-                return Some(self.next);
+        self.open.retain(|&id| streams.is_open(id));
+        if self.round.members.is_empty()
+            && let Some(since) = self.since
+        {
+            if ctx.now < self.end_of_pause && !is_urgent(log.time(), since) {
+                return Some(self.end_of_pause);
             }
+            // This node's own window of events is the estimate for the size of each answer.
             let bytes = u32::try_from(log.window_bytes()).unwrap_or(u32::MAX);
-            self.next = ctx.now + PAUSE_PER_BYTE.saturating_mul(bytes).max(PAUSE_MIN);
-            self.round = core::mem::take(&mut self.lacking).iter().copied().collect();
-            (self.round_since, self.round_at, self.since) = (since, ctx.now, None);
+            self.end_of_pause = ctx.now + PAUSE_PER_BYTE.saturating_mul(bytes).max(PAUSE_MIN);
+            self.round = PushRound {
+                members: core::mem::take(&mut self.lacking).iter().copied().collect(),
+                since,
+                began: ctx.now,
+            };
+            self.since = None;
         }
-        let streams = swim.streams();
         while streams.has_spare()
-            && let Some(slot) = self.round.pop()
+            && let Some(slot) = self.round.members.pop()
         {
             let member = ctx
                 .table
@@ -106,16 +139,19 @@ impl EventPush {
                 .filter(|it| it.is_live() && it.is_proven);
             if let Some(to) = member.map(|it| it.socket_addr()) {
                 self.open
-                    .extend(streams.push_events(ctx, to, self.round_since));
+                    .extend(streams.push_events(ctx, to, self.round.since));
             }
         }
-        let waits = self.round.is_empty() && self.since.is_some();
-        waits.then(|| self.next.max(ctx.now.next()))
+        if self.round.members.is_empty() && self.since.is_some() {
+            Some(self.end_of_pause.max(ctx.now.next()))
+        } else {
+            None
+        }
     }
 }
 
-/// Returns `true` if events must go out now, before either side rejects them as too old. The direct
-/// queue can take [`limits::DIRECT_EVENTS_MAX`] more meanwhile.
-const fn is_urgent(log: &EventLog, since: LamportTime) -> bool {
-    log.time().0.saturating_sub(since.0) >= limits::SEEN_TIMES / 2
+/// Returns `true` if the events from `since` on must go out before they leave the window. The
+/// margin allows for the [`limits::DIRECT_EVENTS_MAX`] events that the lane can accept meanwhile.
+const fn is_urgent(clock: LamportTime, since: LamportTime) -> bool {
+    clock.0.saturating_sub(since.0) >= limits::SEEN_TIMES / 2
 }

@@ -1,9 +1,8 @@
-//! A queue of rounds. A round sends one batch of messages to each of its members, a few datagrams
-//! per millisecond, so that neither probes nor the responses have to wait.
+//! A lane is a queue of rounds. A round sends one batch of messages to each of its members, as fast
+//! as the lane's [`Pace`] allows. A member gets the whole batch at once.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -13,21 +12,25 @@ use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::Slot;
 use crate::serf::direct::DIRECT_MARK;
-use crate::serf::direct::unproven::Unproven;
+use crate::serf::direct::pace::Pace;
+use crate::serf::direct::unproven::{Audience, Unproven};
 use crate::state::ctx::Ctx;
 use crate::state::queues::transcode;
 use crate::wire::{Encoding, Message, SerfMessage, memberlist};
 
-/// Time between two groups of [`limits::DIRECT_PER_STEP`] datagrams.
-pub(super) const STEP: Duration = Duration::from_millis(1);
-/// Bytes that a round counts for besides its messages.
+/// The overhead that [`Round::bytes`] adds to the size of the messages.
 const ROUND_BYTES: usize = 64;
+
+/// The encoded messages of one datagram.
+type Packet = Vec<Vec<u8>>;
 
 /// Rounds that leave in order. The first one may be in progress.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Lane {
     pub(super) rounds: VecDeque<Round>,
+    /// The sum of [`Round::bytes`] over all rounds.
     pub(super) bytes: usize,
+    /// The number of messages in all rounds.
     pub(super) messages: usize,
     pub(super) pace: Pace,
 }
@@ -36,55 +39,17 @@ pub(super) struct Lane {
 pub(super) struct Round {
     /// The messages in memberlist's encoding.
     pub(super) messages: Vec<Vec<u8>>,
-    /// `true` if it is for all members, which gossip reaches too.
+    /// Set if the round was queued for all members.
     is_for_all: bool,
-    /// Set if its packets begin with [`DIRECT_MARK`].
+    /// Set if the round's packets begin with [`DIRECT_MARK`].
     pub(super) is_marked: bool,
-    /// The members that remain. `None` for all live members, until the round begins.
-    pub(super) targets: Option<Vec<Slot>>,
-}
-
-/// Limits the datagrams per step, so that neither they nor their answers arrive all at once.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(in crate::serf) struct Pace {
-    pub(super) until: Time,
-    left: usize,
-}
-
-impl Pace {
-    /// Returns a pace whose first step has room for this many datagrams.
-    pub(super) fn with_burst(now: Time, left: usize) -> Self {
-        let until = now + STEP;
-        Self { until, left }
-    }
-
-    fn has_room(&mut self, now: Time) -> bool {
-        self.take(now, 0)
-    }
-
-    /// Takes datagrams from the budget of this step. Returns `false` if it was used up before.
-    pub(in crate::serf) fn take(&mut self, now: Time, count: usize) -> bool {
-        if now >= self.until {
-            (self.until, self.left) = (now + STEP, limits::DIRECT_PER_STEP);
-        }
-        let before = self.left;
-        self.left = before.saturating_sub(count);
-        before > 0
-    }
-
-    /// Returns when to do work that is due `at`. Overdue work has found no room, and waits a step.
-    pub(in crate::serf) fn delay(&self, now: Time, at: Time) -> Time {
-        if at > now {
-            at
-        } else if self.until > now {
-            self.until
-        } else {
-            now + STEP
-        }
-    }
+    /// The members that have yet to get the batch, the next one last. `None` until a round for all
+    /// members begins.
+    targets: Option<Vec<Slot>>,
 }
 
 impl Lane {
+    /// Queues a new round for `targets`, or with `None` for all members.
     pub(super) fn push(&mut self, message: Vec<u8>, targets: Option<Vec<Slot>>) {
         let round = Round::new(message, targets);
         self.bytes = self.bytes.saturating_add(round.bytes());
@@ -92,13 +57,22 @@ impl Lane {
         self.rounds.push_back(round);
     }
 
-    /// Returns `false` if the lane is longer than all running queries can make it.
+    /// Like [`Self::push`], but returns `false` if the lane is full. It has room for one message
+    /// per query that can be running.
     pub(super) fn push_if_room(&mut self, message: Vec<u8>, targets: Option<Vec<Slot>>) -> bool {
         let has_room = self.messages < limits::QUERIES_RUNNING_MAX;
         if has_room {
             self.push(message, targets);
         }
         has_room
+    }
+
+    pub(super) fn add_to_last_round(&mut self, message: Vec<u8>) {
+        if let Some(round) = self.rounds.back_mut() {
+            self.bytes = self.bytes.saturating_add(message.len());
+            self.messages = self.messages.saturating_add(1);
+            round.messages.push(message);
+        }
     }
 
     pub(super) fn pop(&mut self) -> Option<Round> {
@@ -108,9 +82,11 @@ impl Lane {
         Some(round)
     }
 
-    /// Sends as many rounds of queries as the pace allows, and gossips them. Returns when to continue.
+    /// Sends rounds of queries or polls as far as the pace allows, and gossips each query after its
+    /// round. Returns when to continue, or `None` if the lane is empty.
     pub(super) fn send(&mut self, ctx: &mut Ctx<'_>, unproven: &mut Unproven) -> Option<Time> {
         while self.rounds.front_mut()?.send(ctx, unproven, &mut self.pace) {
+            // These rounds have one message each. Polls are carriers, which set `no_broadcast`.
             if let Some(SerfMessage::Query(query)) = decode(self.pop()?.messages.first()?)
                 && !query.no_broadcast
             {
@@ -131,6 +107,11 @@ impl Round {
         }
     }
 
+    /// Returns `true` once a round for all members has taken its list of members.
+    pub(super) const fn has_begun(&self) -> bool {
+        self.targets.is_some()
+    }
+
     pub(super) fn bytes(&self) -> usize {
         let lengths = self.messages.iter().map(Vec::len);
         lengths.fold(ROUND_BYTES, usize::saturating_add)
@@ -148,12 +129,19 @@ impl Round {
         if !pace.has_room(ctx.now) {
             return false;
         }
-        let packets = self.pack(ctx, ctx.active_encoding());
+        // The encoding can change during a round, so each step packs the batch again.
+        let encoding = ctx.active_encoding();
+        let packets = self.pack(encoding, ctx.broadcast_room(encoding));
+        let audience = if self.is_for_all {
+            Audience::All
+        } else {
+            Audience::Selected
+        };
         let targets = self.targets.get_or_insert_default();
         while pace.has_room(ctx.now)
             && let Some(slot) = targets.pop()
         {
-            let Some(to) = unproven.admit(ctx, slot, self.is_for_all, packets.len()) else {
+            let Some(to) = unproven.admit(ctx, slot, audience, packets.len()) else {
                 continue;
             };
             pace.take(ctx.now, packets.len());
@@ -166,20 +154,26 @@ impl Round {
         targets.is_empty()
     }
 
-    /// Encodes the messages and groups them into packets.
-    fn pack(&self, ctx: &Ctx<'_>, encoding: Encoding) -> Vec<Vec<Vec<u8>>> {
+    /// Encodes the messages, and groups them into packets with `packet_room` bytes for messages.
+    fn pack(&self, encoding: Encoding, packet_room: usize) -> Vec<Packet> {
         let convert = |message: &Vec<u8>| match encoding {
             Encoding::Memberlist => Some(message.clone()),
             Encoding::Native => transcode(message, Encoding::Memberlist, encoding).map(Vec::from),
         };
         let size = |part: &Vec<u8>| part.len().saturating_add(encoding.part_overhead());
-        let mark = self.is_marked.then(|| encode(&DIRECT_MARK));
-        let mark = mark.as_ref().and_then(convert);
-        let (mut packets, mut room) = (Vec::<Vec<Vec<u8>>>::new(), 0_usize);
+        let mark = if self.is_marked {
+            convert(&encode(&DIRECT_MARK))
+        } else {
+            None
+        };
+        let mut packets: Vec<Packet> = Vec::new();
+        // The length of the longest message that still fits into the last packet.
+        let mut room = 0;
         for part in self.messages.iter().filter_map(convert) {
-            let is_full = |parts: &Vec<_>| part.len() > room || parts.len() == limits::PARTS_MAX;
+            let is_full = |parts: &Packet| part.len() > room || parts.len() == limits::PARTS_MAX;
             if packets.last().is_none_or(is_full) {
-                room = ctx.broadcast_room(encoding);
+                room = packet_room;
+                // The mark only saves gossip, so it is left out if the message needs the room.
                 let mark = mark
                     .as_ref()
                     .filter(|it| size(it).saturating_add(part.len()) <= room);

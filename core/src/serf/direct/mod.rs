@@ -1,17 +1,33 @@
-//! Sends this node's own events and queries directly to each member. Gossip then only repairs losses.
+//! Direct send: sends this node's own events and queries to each member, ahead of gossip.
 //!
-//! A single event starts a round (`lane.rs`) at once. In a burst the pause between rounds grows, and
-//! events share packets.
+//! Serf spreads them by gossip alone, which carries only a few dozen events per second and loses
+//! most of a burst (U-133). Here gossip only covers losses, and a sender that dies half way.
+//!
+//! A *round* sends one batch of messages to each of its members, and a *lane* is a queue of rounds
+//! (`lane.rs`). A single event starts a round at once. In a burst the pause between rounds grows,
+//! so that events share packets. A message is *large* if it does not fit into a datagram:
+//!
+//! ```text
+//! event -> lane -+- small -> datagrams, then gossip
+//!                '- large -> transfers to Villein agents, push/pulls to others (event_push.rs)
+//! query -+- small -> lane -> datagrams, then gossip
+//!        '- large -> transfers
+//! poll  -> lane -> datagrams      (asks for a missing response, see query/retry.rs)
+//! ```
 //!
 //! Invariants:
 //! - Events, queries and polls each have their own lane and pace, so that none waits for another.
-//! - An event that was accepted is never dropped. The caller waits for [`Direct::has_room`].
-//! - Older agents reject events that are 512 behind the newest. So an event is gossiped only after its
-//!   round, and at most half that many wait here, because a push/pull can still overtake them.
-//! - All agents reject queries that are 512 behind, so these too are gossiped after their round.
+//! - The lane never drops or reorders events. Instead, the caller waits for [`Direct::has_room`].
+//! - A message is gossiped only after its round, so that gossip cannot overtake the lane. All
+//!   agents reject queries that are [`limits::SEEN_TIMES`] behind the newest, and older agents do
+//!   the same with events.
+//! - A push/pull can still overtake the lane, so at most [`limits::DIRECT_EVENTS_MAX`] events wait,
+//!   which is well within that window.
+//! - Datagrams and streams to unproven members are charged to a budget (`unproven.rs`).
 
 mod event_push;
 mod lane;
+mod pace;
 mod unproven;
 
 use alloc::vec::Vec;
@@ -31,19 +47,21 @@ use crate::swim::Swim;
 use crate::wire::{Encoding, Message, SerfMessage, UserEvent};
 
 use event_push::EventPush;
-pub(super) use lane::Pace;
-use lane::{Lane, Round, STEP};
-use unproven::Unproven;
+use lane::{Lane, Round};
+pub(super) use pace::Pace;
+use pace::STEP;
+use unproven::{Audience, Unproven};
 
-/// Begins a packet of user events that all members get directly, so that a receiver with a long
-/// gossip queue can leave them out. Other agents ignore a nack for a probe that they have not sent.
+/// The first message in a packet of user events that all members get directly. A receiver with a
+/// long gossip queue need not gossip these events. Agents that do not know the mark ignore it, as a
+/// nack for a probe that they have not sent.
 pub(crate) const DIRECT_MARK: Message = Message::Nack(SeqNo(0));
-/// The length of such a queue.
+/// The number of messages from which a gossip queue counts as long.
 pub(super) const GOSSIP_QUEUE_LONG: usize = 48;
 /// The shortest and the longest pause between two rounds of events.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(100);
-/// Events in a full batch. The next batch fills while it is sent.
+/// Events in a full batch. The lane has room to fill the next batch while one is being sent.
 const BATCH_EVENTS: usize = limits::DIRECT_EVENTS_MAX / 2;
 
 /// The messages that wait to be sent directly.
@@ -53,17 +71,48 @@ pub(crate) struct Direct {
     events: Lane,
     queries: Lane,
     polls: Lane,
-    /// When the last round of events began, and the pause after it.
-    last: Option<(Time, Duration)>,
+    pause: Option<Pause>,
     /// The time of the last [`Self::hurry`].
     hurried: Option<Time>,
-    /// Set while no events are accepted, because this node waits for the last ones to be sent.
+    /// Set while this node accepts no new events, and waits for the queued events to be sent.
     pub(super) is_draining: bool,
-    /// The last large event, and for how many members it may still wait when the next event leaves.
-    large: Option<(Job, usize)>,
+    large: Option<LargeEvent>,
     unproven: Unproven,
     push: EventPush,
     pub(super) transfers: Transfers,
+}
+
+/// The minimum time from the start of one round of events to the start of the next.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct Pause {
+    began: Time,
+    length: Duration,
+}
+
+impl Pause {
+    /// Returns the pause after a round that begins `now`. The length doubles during a burst, which
+    /// is over once no round has begun for [`PAUSE_MAX`] after the end of the `last` pause.
+    fn next(last: Option<Self>, now: Time) -> Self {
+        let length = match last {
+            Some(last) if now.since(last.began) < PAUSE_MAX.saturating_add(last.length) => {
+                last.length.saturating_mul(2).min(PAUSE_MAX)
+            }
+            Some(_) | None => PAUSE_MIN,
+        };
+        Self { began: now, length }
+    }
+
+    fn end(self) -> Time {
+        self.began + self.length
+    }
+}
+
+/// The last large event, for as long as it holds back the next event.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct LargeEvent {
+    job: Job,
+    /// The next event may leave once at most this many responsive members wait for a stream.
+    waiting_max: usize,
 }
 
 /// Returns the time that a round to this many members takes.
@@ -91,11 +140,9 @@ impl Direct {
 
     /// Returns `true` if nothing waits or is being transferred.
     pub(super) fn is_idle(&self) -> bool {
-        (
-            self.events.messages,
-            self.queries.messages,
-            self.polls.messages,
-        ) == (0, 0, 0)
+        self.events.messages == 0
+            && self.queries.messages == 0
+            && self.polls.messages == 0
             && self.transfers.is_empty()
             && self.push.is_empty()
     }
@@ -105,7 +152,8 @@ impl Direct {
         self.has_rounds() || self.transfers.count_events() > 0
     }
 
-    /// The same without the transfers, which go only to members that can catch up.
+    /// Like [`Self::has_events`], but ignores transfers. Those go only to Villein agents, which can
+    /// fetch a missed event from another member.
     pub(super) const fn has_rounds(&self) -> bool {
         self.events.messages > 0 || !self.push.is_empty()
     }
@@ -124,34 +172,21 @@ impl Direct {
     /// Queues a user event for all members, and afterwards for gossip.
     pub(super) fn add_event(&mut self, ctx: &mut Ctx<'_>, event: UserEvent) {
         if !self.is_enabled {
-            return ctx.broadcast_unique(SerfMessage::Event(event), &[], false);
+            ctx.broadcast_unique(SerfMessage::Event(event), &[], false);
+            return;
         }
         let event = encode(SerfMessage::Event(event));
-        // An event that needs a stream has a round of its own.
-        let has_room = |round: &&mut Round| {
-            let mut lengths = round
-                .messages
-                .first()
-                .into_iter()
-                .chain([&event])
-                .map(Vec::len);
-            round.targets.is_none()
-                && round.messages.len() < BATCH_EVENTS
-                && round.bytes().saturating_add(event.len()) <= limits::DIRECT_BATCH_BYTES_MAX
-                && lengths.all(|length| fits_datagram(ctx, length))
-        };
-        let lane = &mut self.events;
-        if let Some(round) = lane.rounds.back_mut().filter(has_room) {
-            lane.bytes = lane.bytes.saturating_add(event.len());
-            lane.messages = lane.messages.saturating_add(1);
-            round.messages.push(event);
+        if let Some(round) = self.events.rounds.back()
+            && can_join_batch(round, &event, ctx.broadcast_room(Encoding::Memberlist))
+        {
+            self.events.add_to_last_round(event);
         } else {
-            lane.push(event, None);
+            self.events.push(event, None);
         }
     }
 
-    /// Queues a query for some members, or for all, and afterwards for gossip. `job` sends it if it is
-    /// too large for a datagram. Returns `false` if there is no room.
+    /// Queues a query for `targets`, or with `None` for all members. A large query becomes one
+    /// transfer of `job` per member. Returns `false` if the lane has no room for the query.
     pub(super) fn add_query(
         &mut self,
         ctx: &Ctx<'_>,
@@ -163,48 +198,54 @@ impl Direct {
         if fits_datagram(ctx, message.len()) {
             return self.queries.push_if_room(message, targets);
         }
-        let is_for_all = targets.is_none();
-        for slot in targets.unwrap_or_else(|| live_slots(ctx)) {
-            if let Some(name) = self.admit_stream(ctx, slot, is_for_all) {
+        let audience = match targets {
+            Some(_) => Audience::Selected,
+            None => Audience::All,
+        };
+        for slot in targets.unwrap_or_else(|| ctx.table.live().to_vec()) {
+            if let Some(name) = self.admit_stream(ctx, slot, audience) {
                 self.transfers.add(job, name, 0);
             }
         }
         true
     }
 
-    /// Returns the name of a member if it may get a stream.
-    fn admit_stream(&mut self, ctx: &Ctx<'_>, slot: Slot, is_for_all: bool) -> Option<Name> {
-        self.unproven.admit(ctx, slot, is_for_all, 1)?;
+    /// Returns the name of a member that may get a stream. A stream is charged as one datagram.
+    fn admit_stream(&mut self, ctx: &Ctx<'_>, slot: Slot, audience: Audience) -> Option<Name> {
+        self.unproven.admit(ctx, slot, audience, 1)?;
         Some(ctx.table.find(slot)?.name().clone())
     }
 
-    /// Queues a poll. It is dropped if there is no room, because the next one follows.
+    /// Queues a poll. A full lane drops the poll, which is harmless because polls are repeated.
     pub(super) fn add_poll(&mut self, message: SerfMessage, targets: Vec<Slot>) {
         if !targets.is_empty() {
             self.polls.push_if_room(encode(message), Some(targets));
         }
     }
 
-    /// Returns `true` if the waiting queries or polls fill a step. More polls would only add delay.
+    /// Returns `true` if the waiting queries or polls need at least a whole [`STEP`], so that more
+    /// polls would only add delay.
     pub(super) fn is_backed_up(&self) -> bool {
         self.polls.messages.max(self.queries.messages) >= limits::DIRECT_PER_STEP
     }
 
-    /// Sends a small message to one member without queueing it. One that is listed as failed gets
-    /// it too, because a link can be back long before the membership has recovered.
+    /// Sends a small message to one member, bypassing the lanes.
     pub(super) fn send_now(&mut self, ctx: &mut Ctx<'_>, slot: Slot, message: SerfMessage) {
+        // A round skips members that are not live, but a link can be back long before the
+        // membership has recovered. Such a member is charged like an unproven one.
         if ctx.table.find(slot).is_some_and(|it| !it.is_live())
             && let Some(to) = ctx.to_slot(slot)
-            && self.unproven.take(ctx, to, 1).is_some()
+            && self.unproven.take(ctx.now, ctx.table, to, 1).is_some()
         {
-            return ctx.send(Activity::Serf, to, &[Message::Serf(message)]);
+            ctx.send(Activity::Serf, to, &[Message::Serf(message)]);
+            return;
         }
         let mut round = Round::new(encode(message), Some([slot].into()));
         round.send(ctx, &mut self.unproven, &mut Pace::default());
     }
 
-    /// Sends the waiting events without pauses, because this node leaves or stops. Of a stop, only
-    /// the outputs of this input are certain to be performed.
+    /// Lets the waiting events leave in one burst, because this node leaves or stops. When it
+    /// stops, the driver may not perform the outputs of any later input.
     pub(super) fn hurry(&mut self, ctx: &Ctx<'_>) {
         self.hurried = Some(ctx.now);
         self.push.hurry();
@@ -213,7 +254,7 @@ impl Direct {
 
     /// Sends the next datagrams of each lane, and arms the timer for the rest.
     pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, log: &EventLog) {
-        // The timer is only overdue while the driver cannot send.
+        // The timer is overdue only while the driver cannot send. Sending resumes when it fires.
         let armed = ctx.timers.deadline(Timer::DirectSend);
         if armed.is_some_and(|at| at <= ctx.now) {
             return;
@@ -221,11 +262,17 @@ impl Direct {
         let queries = self.queries.send(ctx, &mut self.unproven);
         let polls = self.polls.send(ctx, &mut self.unproven);
         let events = self.send_events(ctx, swim, log);
+        // No further event can join the next push/pulls, so their pause has no purpose.
         if self.is_draining && self.events.messages == 0 {
             self.push.hurry();
         }
         self.unproven.ping_busy(ctx, swim);
-        let times = [queries, polls, events, self.push.advance(ctx, swim, log)];
+        let times = [
+            queries,
+            polls,
+            events,
+            self.push.advance(ctx, swim.streams(), log),
+        ];
         match times.into_iter().flatten().min() {
             next if next == armed => (),
             Some(at) => ctx.arm(Timer::DirectSend, at),
@@ -233,22 +280,24 @@ impl Direct {
         }
     }
 
-    /// Sends rounds of events. Returns when to continue, unless that depends on transfers.
+    /// Sends rounds of events. Returns when to continue, or `None` if the lane is empty or waits
+    /// for transfers.
     fn send_events(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, log: &EventLog) -> Option<Time> {
         loop {
-            // A batch is full if another has begun behind it.
+            // A pause lets the batch fill, which it cannot once another round is queued behind it.
             let may_pause = self.events.rounds.len() == 1 && self.hurried != Some(ctx.now);
             let round = self.events.rounds.front_mut()?;
             let first = round.messages.first()?;
-            if round.targets.is_none() {
-                // The sender keeps pace with most members that respond. The others fall behind.
-                let is_waiting =
-                    |&(job, most)| self.transfers.count_responsive(ctx.now, job) > most;
-                if self.large.as_ref().is_some_and(is_waiting) {
+            if !round.has_begun() {
+                // The sender keeps pace with most of the responsive members. Slow members fall
+                // behind, so that they cannot hold up the cluster.
+                if let Some(large) = self.large
+                    && self.transfers.count_responsive(ctx.now, large.job) > large.waiting_max
+                {
                     return None;
                 }
                 self.large = None;
-                if let Some(at) = self.push.blocks(ctx.now, swim, log) {
+                if let Some(at) = self.push.blocks_until(ctx.now, swim.streams(), log) {
                     return Some(at);
                 }
                 if !fits_datagram(ctx, first.len()) {
@@ -257,10 +306,13 @@ impl Direct {
                     self.begin_large(ctx, swim, &event?);
                     continue;
                 }
-                if let Some(at) = pause(&mut self.last, ctx.now).filter(|_| may_pause) {
-                    return Some(at);
+                match self.pause.filter(|pause| ctx.now < pause.end()) {
+                    Some(pause) if may_pause => return Some(pause.end()),
+                    // A round that skips the pause does not start a new one.
+                    Some(_) => (),
+                    None => self.pause = Some(Pause::next(self.pause, ctx.now)),
                 }
-                // A lone event is gossiped in any case.
+                // A single event of an idle sender is not marked, so every receiver gossips it.
                 round.is_marked = round.messages.len() > 1 || !ctx.queues.events.is_empty();
             }
             if !round.send(ctx, &mut self.unproven, &mut self.events.pace) {
@@ -274,7 +326,8 @@ impl Direct {
 
     /// Queues the streams of an event that is too large for a datagram.
     fn begin_large(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, event: &UserEvent) {
-        let (ltime, job) = (event.ltime, Job::Event(event.ltime));
+        let job = Job::Event(event.ltime);
+        // Members whose transfers are dropped have to catch up (`events/catch_up.rs`).
         let lost = self.transfers.shorten(job, limits::TRANSFERS_BEHIND_MAX) as u64;
         if lost > 0 {
             ctx.dropped(
@@ -283,31 +336,43 @@ impl Direct {
                 lost,
             );
         }
-        for slot in live_slots(ctx) {
-            let Some(name) = self.admit_stream(ctx, slot, true) else {
+        for slot in ctx.table.live().to_vec() {
+            let Some(name) = self.admit_stream(ctx, slot, Audience::All) else {
                 continue;
             };
             if ctx.table.find(slot).is_some_and(|it| it.supports_native()) {
                 self.transfers.add(job, name, 0);
             } else {
-                self.push.add(ctx, swim, slot, ltime);
+                self.push.add(ctx, swim, slot, event.ltime);
             }
         }
         let count = self.transfers.count_responsive(ctx.now, job);
-        self.large = Some((job, (count / 2).min(limits::TRANSFERS_MAX)));
+        self.large = Some(LargeEvent {
+            job,
+            waiting_max: (count / 2).min(limits::TRANSFERS_MAX),
+        });
     }
 }
 
-fn live_slots(ctx: &Ctx<'_>) -> Vec<Slot> {
-    ctx.table.live().to_vec()
+/// Returns `true` if an encoded event can be added to the batch of `round`. `datagram_room` is the
+/// length of the longest message that fits into a datagram.
+fn can_join_batch(round: &Round, event: &[u8], datagram_room: usize) -> bool {
+    // A large event has a round of its own, so only the first message of a round can be large.
+    let is_small = |message: &[u8]| message.len() <= datagram_room;
+    !round.has_begun()
+        && round.messages.len() < BATCH_EVENTS
+        && round.bytes().saturating_add(event.len()) <= limits::DIRECT_BATCH_BYTES_MAX
+        && round.messages.first().is_none_or(|first| is_small(first))
+        && is_small(event)
 }
 
 fn encode(message: SerfMessage) -> Vec<u8> {
     lane::encode(&Message::Serf(message))
 }
 
-/// Gossips an event that the members get in another way too, unless the queue is long. Gossip
-/// carries few events, and some senders have nothing else.
+/// Gossips an event that members also get in another way, unless the gossip queue is long. That
+/// leaves the small capacity of gossip to senders that only gossip. `original` holds the received
+/// bytes of a forwarded event, and is otherwise empty.
 pub(super) fn gossip_if_idle(ctx: &mut Ctx<'_>, event: UserEvent, original: &[u8]) {
     if ctx.queues.events.len() < GOSSIP_QUEUE_LONG {
         ctx.broadcast_unique(SerfMessage::Event(event), original, true);
@@ -319,18 +384,4 @@ fn decode_event(message: &[u8]) -> Option<UserEvent> {
         return None;
     };
     Some(event)
-}
-
-/// Returns the time at which the next round of events may begin, or records that it begins now. The
-/// pause doubles with each round that closely follows the last one.
-fn pause(last: &mut Option<(Time, Duration)>, now: Time) -> Option<Time> {
-    let next = match *last {
-        Some((began, pause)) if now < began + pause => return Some(began + pause),
-        Some((began, pause)) if now.since(began) < PAUSE_MAX.saturating_add(pause) => {
-            pause.saturating_mul(2).min(PAUSE_MAX)
-        }
-        Some(_) | None => PAUSE_MIN,
-    };
-    *last = Some((now, next));
-    None
 }

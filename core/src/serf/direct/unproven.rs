@@ -1,4 +1,14 @@
-//! Limits what direct sends can aim at a third party.
+//! Limits direct sends to unproven members.
+//!
+//! An attacker can forge many members at a victim's address, and each round would then flood the
+//! victim (threat-model.md). But unproven members cannot simply be skipped, because a node that has
+//! just joined has proven few members. So they have two budgets per second:
+//!
+//! - All of them together get [`limits::DIRECT_UNPROVEN_PER_SECOND_MAX`] datagrams.
+//! - One host gets [`limits::DIRECT_UNPROVEN_PER_HOST_MAX`], unless it also has a proven member.
+//!
+//! When a round for all members makes a host busy, the recipient also gets a ping. A real member
+//! answers, and is then proven and exempt from the budgets.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -11,31 +21,43 @@ use crate::base::time::Time;
 use crate::base::types::Slot;
 use crate::state::ctx::{Ctx, To};
 use crate::state::junk::network;
+use crate::state::members::Table;
 use crate::swim::Swim;
 
-/// Datagrams to a host in one second from which it may run out of its budget.
+/// The number of datagrams in one second at which a host counts as busy.
 const BUSY: usize = 3;
 
-/// The datagrams of the current second to hosts on which no member has proved its address. Anybody
-/// can invent members at the address of a victim.
+/// The members that a message is meant for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Audience {
+    All,
+    /// Particular members, as for a poll or a message of a run.
+    Selected,
+}
+
+/// Counts the datagrams to unproven members in the current second.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Unproven {
+    /// The start of the current second.
     since: Time,
     total: usize,
+    /// The keys are those of [`network`].
     by_host: SortedMap<u128, usize>,
-    /// The hosts of proven members, once they were needed in this second.
+    /// The hosts of proven members. Finding them scans the table, so that is done on demand, and at
+    /// most once per second.
     proven: Option<SortedSet<u128>>,
-    /// The members that get a ping next.
+    /// The members that [`Self::ping_busy`] will ping.
     busy: Vec<Slot>,
 }
 
 impl Unproven {
-    /// Returns the address of another live member that may get `count` datagrams.
+    /// Returns where to send `count` datagrams for a member, and charges them if it is unproven.
+    /// Returns `None` if the member has to be skipped.
     pub(super) fn admit(
         &mut self,
         ctx: &Ctx<'_>,
         slot: Slot,
-        is_for_all: bool,
+        audience: Audience,
         count: usize,
     ) -> Option<To> {
         let member = ctx
@@ -43,23 +65,24 @@ impl Unproven {
             .find(slot)
             .filter(|it| it.is_live() && slot != ctx.table.me())?;
         let to = ctx.to_slot(slot)?;
-        // Heavy loss also makes members look invented, so polls and runs still go to them.
-        let is_skipped = is_for_all && ctx.table.proofs.distrusts_unproven();
         if member.is_proven {
             return Some(to);
         }
-        if is_skipped {
+        // Heavy packet loss also causes distrust, so polls and runs must still reach their members.
+        if audience == Audience::All && ctx.table.proofs.distrusts_unproven() {
             return None;
         }
-        let before = self.take(ctx, to, count)?;
-        if is_for_all && before < BUSY && before.saturating_add(count) >= BUSY {
+        let before = self.take(ctx.now, ctx.table, to, count)?;
+        let becomes_busy = before < BUSY && before.saturating_add(count) >= BUSY;
+        if audience == Audience::All && becomes_busy {
+            // The ping is a datagram too.
             self.total = self.total.saturating_add(1);
             self.busy.push(slot);
         }
         Some(to)
     }
 
-    /// Pings the members that may run out of their budget. An ack lifts it.
+    /// Pings the members whose hosts have become busy. An ack proves the member.
     pub(super) fn ping_busy(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
         for slot in core::mem::take(&mut self.busy) {
             if ctx.table.find(slot).is_some() {
@@ -68,12 +91,13 @@ impl Unproven {
         }
     }
 
-    /// Takes `count` datagrams to an unproven member from the budgets. Returns how many its host has
-    /// had before. A used-up budget is not logged, because a repair or the next poll follows.
-    pub(super) fn take(&mut self, ctx: &Ctx<'_>, to: To, count: usize) -> Option<usize> {
-        if ctx.now.since(self.since) >= Duration::from_secs(1) {
+    /// Takes `count` datagrams from both budgets. Returns how many the host has already had in this
+    /// second, or `None` if a budget is too small. That is not logged, because a repair or the next
+    /// poll makes up for the message.
+    pub(super) fn take(&mut self, now: Time, table: &Table, to: To, count: usize) -> Option<usize> {
+        if now.since(self.since) >= Duration::from_secs(1) {
             *self = Self {
-                since: ctx.now,
+                since: now,
                 ..Self::default()
             };
         }
@@ -83,15 +107,20 @@ impl Unproven {
         }
         let host = network(to.addr.ip());
         let sent = self.by_host.get_or_insert_with(host, || 0);
-        // Many agents may share one host, which is no victim if one of them has answered there.
         let proven = || {
-            let members = ctx.table.live_others().filter(|member| member.is_proven);
+            let members = table.live_others().filter(|member| member.is_proven);
             members.map(|it| network(it.identity.addr.ip())).collect()
         };
-        let may = sent.saturating_add(count) <= limits::DIRECT_UNPROVEN_PER_HOST_MAX
-            || self.proven.get_or_insert_with(proven).contains(&host);
-        let before = may.then_some(*sent)?;
-        (*sent, self.total) = (before.saturating_add(count), total);
+        let before = *sent;
+        let after = before.saturating_add(count);
+        // Many agents may share a host. If one of them has answered, the host is not a third party.
+        if after > limits::DIRECT_UNPROVEN_PER_HOST_MAX
+            && !self.proven.get_or_insert_with(proven).contains(&host)
+        {
+            return None;
+        }
+        *sent = after;
+        self.total = total;
         Some(before)
     }
 }
