@@ -1,17 +1,27 @@
-//! One queue for all streams that carry a large event, query, response, payload or output.
+//! Schedules *transfers*: the streams that carry a large event, query, response, payload or output.
 //!
-//! Streams are few, and a peer may be slow, frozen or behind a firewall that drops TCP. So the
-//! queue has to keep one owner, and one peer, from taking the streams of the others.
+//! Serf sends events, queries and responses only in datagrams. Villein also uses streams, but these
+//! are few, and a member may be slow, frozen or behind a firewall that drops TCP. So no member, and
+//! no *owner*, may take the streams of all others. Each [`Job`] is an owner, except that all events
+//! together are one.
+//!
+//! ```text
+//! add -> waiting --start--> open --take_ended--> ended
+//!           '--> dropped: not needed, member not live, or queue too long
+//! ```
 //!
 //! Invariants:
-//! - Owners take turns, and the transfers of one owner to one member start in order.
-//! - An owner has at most one stream per member, and some streams are reserved for owners with few.
-//! - Members whose last transfer was slow share a third of the streams. That also lowers the number
-//!   of streams that compete for a narrow link.
-//! - A transfer ends when its owner no longer wants it, or when it makes no progress
-//!   (`swim/stream.rs`). It has no total time limit.
+//! - Owners take turns. An owner has at most one stream per member, and its transfers to one member
+//!   start in order.
+//! - Beyond [`limits::TRANSFERS_MAX`] streams, or [`limits::TRANSFER_BYTES_MAX`] of expected
+//!   answers, only [`limits::TRANSFERS_RESERVED`] streams are opened, for owners that have few.
+//! - A member has at most [`SHARE`] streams. A slow member gets another stream only while it has
+//!   fewer than [`SLOW_MEMBER_MAX`], and all slow members together have fewer than [`SHARE`]. This
+//!   also lowers the number of streams that compete for a narrow link.
+//! - A transfer has no total time limit. It is aborted when its owner no longer needs it, or when
+//!   it makes no progress (`swim/stream.rs`).
 //! - The owner builds the request only once the stream is connected, so that time spent in this
-//!   queue is not charged to the peer.
+//!   queue is not charged to the member.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -30,14 +40,14 @@ use crate::base::types::Name;
 use crate::state::ctx::Ctx;
 use crate::swim::Streams;
 
-/// The time from which a transfer counts as slow. It allows for a lost segment.
+/// A transfer that takes this long is slow. The value allows for a lost TCP segment.
 pub(super) const SLOW: Duration = Duration::from_millis(1_500);
 
 /// Maximum streams to one member, and to all slow members together.
 const SHARE: usize = limits::TRANSFERS_MAX / 3;
 /// Maximum streams to one slow member.
 const SLOW_MEMBER_MAX: usize = 2;
-/// An owner with fewer streams than this may take reserved ones.
+/// An owner may take a reserved stream while it has fewer streams than this.
 const FEW: usize = 4;
 
 /// The purpose of a transfer.
@@ -47,7 +57,7 @@ pub(super) enum Job {
     Event(LamportTime),
     /// Fetches user events that this node has missed.
     Repair,
-    /// Sends one of our queries. With the id of a process, it is a repeat for that process.
+    /// Sends one of our queries. With a process id, repeats the query for that process only.
     Query(QueryKey, Option<u64>),
     /// Fetches the response to one of our queries.
     Fetch(QueryKey),
@@ -57,7 +67,7 @@ pub(super) enum Job {
 
 impl Job {
     /// All events have one owner, so that each member gets them in order.
-    fn has_owner_of(self, other: Self) -> bool {
+    fn has_same_owner(self, other: Self) -> bool {
         self == other || matches!((self, other), (Self::Event(_), Self::Event(_)))
     }
 }
@@ -69,17 +79,25 @@ pub(super) struct Transfer {
     pub(super) member: Name,
     /// The expected size of the answer.
     bytes: usize,
-    /// When its stream was opened.
+    /// When the stream was opened. Zero while the transfer waits.
     opened: Time,
+    /// Set if the stream is one of the [`limits::TRANSFERS_RESERVED`].
     is_reserved: bool,
 }
 
-/// What an owner says about one of its transfers.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Open {
+    stream: StreamId,
+    transfer: Transfer,
+}
+
+/// Whether an owner still needs one of its transfers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Need {
     Now,
     /// The reader of the results is behind. Open streams continue, but no others start.
     Later,
+    /// A waiting transfer is dropped, and an open stream is aborted.
     Never,
 }
 
@@ -87,8 +105,8 @@ pub(super) enum Need {
 pub(super) struct Transfers {
     /// The waiting transfers of each owner. No queue is empty, and the first has the next turn.
     queues: VecDeque<VecDeque<Transfer>>,
-    open: Vec<(StreamId, Transfer)>,
-    /// The members whose last transfer took [`SLOW`]. They are forgotten when no transfer is left.
+    open: Vec<Open>,
+    /// The members whose last transfer took at least [`SLOW`]. Cleared when no transfer is left.
     slow: SortedSet<Name>,
 }
 
@@ -97,8 +115,8 @@ impl Transfers {
         self.queues.is_empty() && self.open.is_empty()
     }
 
-    /// Queues a transfer whose answer will have about this many bytes. The owner bounds their
-    /// number.
+    /// Queues a transfer. `bytes` is the expected size of the answer. The queue has no limit of its
+    /// own, so each owner has to bound its transfers.
     pub(super) fn add(&mut self, job: Job, member: Name, bytes: usize) {
         let transfer = Transfer {
             job,
@@ -113,9 +131,10 @@ impl Transfers {
         }
     }
 
+    /// Returns the position in `queues` of the owner of `job`.
     fn queue_of(&self, job: Job) -> Option<usize> {
         let mut firsts = self.queues.iter().map(VecDeque::front);
-        firsts.position(|first| first.is_some_and(|it| it.job.has_owner_of(job)))
+        firsts.position(|first| first.is_some_and(|it| it.job.has_same_owner(job)))
     }
 
     /// Returns the members for which a job has no stream yet.
@@ -125,41 +144,48 @@ impl Transfers {
         transfers.map(|it| &it.member)
     }
 
-    /// Returns the number of members that wait for an event, without those that have stalled.
+    /// Counts the members that wait for a stream for `event`. Leaves out slow members, and members
+    /// whose open transfer of an event has already taken [`SLOW`].
     pub(super) fn count_responsive(&self, now: Time, event: Job) -> usize {
-        let open = || self.open.iter().map(|(_, it)| it);
-        let is_stalled = |it: &Transfer| it.job.has_owner_of(event) && now.since(it.opened) >= SLOW;
-        let stalled = Vec::from_iter(open().filter(|it| is_stalled(it)).map(|it| &it.member));
+        let is_stalled =
+            |it: &Transfer| it.job.has_same_owner(event) && now.since(it.opened) >= SLOW;
+        let stalled = Vec::from_iter(
+            self.open_transfers()
+                .filter(|it| is_stalled(it))
+                .map(|it| &it.member),
+        );
         let is_responsive = |name: &&Name| !self.slow.contains(name) && !stalled.contains(name);
         self.waiting(event).filter(is_responsive).count()
     }
 
     /// Returns `true` if a job has a waiting or open transfer to this member.
     pub(super) fn has(&self, job: Job, member: &Name) -> bool {
-        let mut open = self.open.iter().map(|(_, it)| it);
+        let mut open = self.open_transfers();
         open.any(|it| it.job == job && it.member == *member)
             || self.waiting(job).any(|name| name == member)
     }
 
     /// Returns the number of waiting and open transfers of user events.
     pub(super) fn count_events(&self) -> usize {
-        let open = self.open.iter().map(|(_, it)| it);
+        let open = self.open_transfers();
         let all = open.chain(self.queues.iter().flatten());
         all.filter(|it| matches!(it.job, Job::Event(_))).count()
     }
 
-    /// Drops the oldest waiting transfers of the owner of `job` beyond `most`. Returns their number.
-    pub(super) fn shorten(&mut self, job: Job, most: usize) -> usize {
+    /// Drops the oldest waiting transfers of the owner of `job`, so that at most `keep` remain.
+    /// Returns how many were dropped.
+    pub(super) fn shorten(&mut self, job: Job, keep: usize) -> usize {
         let Some(queue) = self.queue_of(job).and_then(|at| self.queues.get_mut(at)) else {
             return 0;
         };
-        queue.drain(..queue.len().saturating_sub(most.max(1))).len()
+        // No queue may be empty, because its first transfer identifies the owner.
+        queue.drain(..queue.len().saturating_sub(keep.max(1))).len()
     }
 
     /// Returns the transfer on a stream.
     pub(super) fn on_stream(&self, stream: StreamId) -> Option<&Transfer> {
-        let mut open = self.open.iter();
-        open.find(|(id, _)| *id == stream).map(|(_, it)| it)
+        let open = self.open.iter().find(|it| it.stream == stream)?;
+        Some(&open.transfer)
     }
 
     /// Removes the transfers whose stream has ended or is no longer needed, and returns them.
@@ -169,13 +195,13 @@ impl Transfers {
         streams: &mut Streams,
         need: impl Fn(&Transfer) -> Need,
     ) -> Vec<Transfer> {
-        let ended = self.open.extract_if(.., |(id, transfer)| {
-            if need(transfer) == Need::Never {
-                streams.abort(ctx, *id);
+        let ended = self.open.extract_if(.., |open| {
+            if need(&open.transfer) == Need::Never {
+                streams.abort(ctx, open.stream);
             }
-            !streams.is_open(*id)
+            !streams.is_open(open.stream)
         });
-        let ended = Vec::from_iter(ended.map(|(_, transfer)| transfer));
+        let ended = Vec::from_iter(ended.map(|open| open.transfer));
         for transfer in &ended {
             if ctx.now.since(transfer.opened) >= SLOW {
                 self.slow.insert(transfer.member.clone());
@@ -183,6 +209,7 @@ impl Transfers {
                 self.slow.remove(&transfer.member);
             }
         }
+        // While transfers never stop, the names of forgotten members would otherwise pile up.
         if self.is_empty() || self.slow.len() > ctx.table.known() {
             self.slow.clear();
         }
@@ -204,24 +231,23 @@ impl Transfers {
             && streams.has_spare()
             && let Some(mut queue) = self.queues.pop_front()
         {
-            let next = self.next_of(&queue, &need);
-            passed = if next.is_some() {
-                0
-            } else {
-                passed.saturating_add(1)
-            };
-            if let Some(mut transfer) = next.and_then(|at| queue.remove(at)) {
-                let member = ctx.table.named(&transfer.member);
-                let to = member.filter(|it| it.is_live() && need(&transfer) == Need::Now);
-                let to = to.map(|it| it.socket_addr());
-                match to.and_then(|to| streams.open_transfer(ctx, to)) {
-                    Some(id) => {
-                        transfer.opened = ctx.now;
-                        transfer.is_reserved = !self.has_room(&transfer);
-                        self.open.push((id, transfer));
-                    }
-                    None => dropped.push(transfer),
+            if let Some(at) = self.next_of(&queue, &need)
+                && let Some(mut transfer) = queue.remove(at)
+            {
+                passed = 0;
+                let member = ctx.table.named(&transfer.member).filter(|it| it.is_live());
+                if let Some(to) = member.map(|it| it.socket_addr())
+                    && need(&transfer) == Need::Now
+                    && let Some(stream) = streams.open_transfer(ctx, to)
+                {
+                    transfer.opened = ctx.now;
+                    transfer.is_reserved = !self.has_room(&transfer);
+                    self.open.push(Open { stream, transfer });
+                } else {
+                    dropped.push(transfer);
                 }
+            } else {
+                passed = passed.saturating_add(1);
             }
             if !queue.is_empty() {
                 self.queues.push_back(queue);
@@ -238,22 +264,24 @@ impl Transfers {
     ) -> Option<usize> {
         let owner = queue.front()?.job;
         let may_reserve = self.count_open(|it| it.is_reserved) < limits::TRANSFERS_RESERVED
-            && self.count_open(|it| it.job.has_owner_of(owner)) < FEW;
+            && self.count_open(|it| it.job.has_same_owner(owner)) < FEW;
         let has_slow_room = self.count_open(|it| self.slow.contains(&it.member)) < SHARE;
         for (at, transfer) in queue.iter().enumerate() {
             match need(transfer) {
                 Need::Never => return Some(at),
                 Need::Now if may_reserve || self.has_room(transfer) => (),
+                // The owner passes its turn.
                 Need::Now | Need::Later => return None,
             }
-            let most = match self.slow.contains(&transfer.member) {
-                false => SHARE,
-                true if has_slow_room => SLOW_MEMBER_MAX,
-                true => continue,
-            };
+            // A member at its limit is skipped, so that it does not hold up the members behind it.
+            let is_slow = self.slow.contains(&transfer.member);
+            if is_slow && !has_slow_room {
+                continue;
+            }
+            let member_max = if is_slow { SLOW_MEMBER_MAX } else { SHARE };
             let is_to_member = |it: &Transfer| it.member == transfer.member;
-            if self.count_open(is_to_member) < most
-                && self.count_open(|it| it.job.has_owner_of(owner) && is_to_member(it)) == 0
+            if self.count_open(is_to_member) < member_max
+                && self.count_open(|it| it.job.has_same_owner(owner) && is_to_member(it)) == 0
             {
                 return Some(at);
             }
@@ -263,13 +291,18 @@ impl Transfers {
 
     /// Returns `true` if a transfer needs no reserved stream.
     fn has_room(&self, transfer: &Transfer) -> bool {
-        let sizes = self.open.iter().map(|(_, it)| it.bytes);
+        let sizes = self.open_transfers().map(|it| it.bytes);
         let expected = sizes.fold(0, usize::saturating_add);
+        // The limit on bytes holds back only transfers that expect a large answer.
         self.open.len() < limits::TRANSFERS_MAX
             && (transfer.bytes == 0 || expected < limits::TRANSFER_BYTES_MAX)
     }
 
     fn count_open(&self, counts: impl Fn(&Transfer) -> bool) -> usize {
-        self.open.iter().filter(|(_, it)| counts(it)).count()
+        self.open_transfers().filter(|it| counts(it)).count()
+    }
+
+    fn open_transfers(&self) -> impl Iterator<Item = &Transfer> {
+        self.open.iter().map(|it| &it.transfer)
     }
 }
