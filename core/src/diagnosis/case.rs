@@ -123,8 +123,9 @@ impl<'a> Case<'a> {
 
     /// Returns the findings, worst first.
     pub(super) fn into_findings(mut self) -> Vec<Finding> {
+        let rank = |finding: &Finding| (!finding.cause.is_fault(), finding.cause);
         self.findings
-            .compact_sort_by_key(|it| (!it.cause.is_fault(), it.cause, it.text.clone()));
+            .compact_sort_by(|one, other| (rank(one), &one.text).cmp(&(rank(other), &other.text)));
         self.findings
     }
 }

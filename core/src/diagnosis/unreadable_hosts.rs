@@ -62,7 +62,7 @@ pub(super) fn at(survey: &Survey, member: usize) -> Option<&UnreadableHost> {
     let ip = survey.subjects[member].addr.ip();
     survey
         .unreadable_hosts()
-        .find(|stranger| stranger.host.ip() == ip)
+        .find(|unreadable| unreadable.host.ip() == ip)
 }
 
 /// Names the hosts whose packets cannot be read, unless a finding about a member does.
@@ -73,13 +73,13 @@ pub(super) fn outside(case: &mut Case<'_>) {
         return;
     }
     let mut latest: Vec<&UnreadableHost> = survey.unreadable_hosts().collect();
-    latest.compact_sort_by_key(|stranger| (stranger.host.ip(), stranger.age));
-    latest.dedup_by_key(|stranger| stranger.host.ip());
-    for stranger in latest.into_iter().take(limits::PANEL_MAX) {
-        let ip = stranger.host.ip();
+    latest.compact_sort_by_key(|unreadable| (unreadable.host.ip(), unreadable.age));
+    latest.dedup_by_key(|unreadable| unreadable.host.ip());
+    for unreadable in latest.into_iter().take(limits::PANEL_MAX) {
+        let ip = unreadable.host.ip();
         let is_settled = |member: usize| {
             let subject = &survey.subjects[member];
-            let has_joined_since = survey.is_reached(member) && subject.status_age < stranger.age;
+            let has_joined_since = survey.is_reached(member) && subject.status_age < unreadable.age;
             subject.addr.ip() == ip && (has_joined_since || case.causes(member).any(is_mismatch))
         };
         if survey.all().any(is_settled) {
@@ -92,7 +92,7 @@ pub(super) fn outside(case: &mut Case<'_>) {
                 .any(|seen| seen.host.ip() == ip)
         };
         let witnesses = names(survey, &survey.all().filter(has_seen).collect::<Vec<_>>());
-        let (cause, setting, advice) = difference(survey, &stranger.mismatch);
+        let (cause, setting, advice) = difference(survey, &unreadable.mismatch);
         let headline = format!(
             "An agent or a 'serf xray' at {ip} has connected to {witnesses} with {setting}."
         );
@@ -106,7 +106,7 @@ pub(super) fn outside(case: &mut Case<'_>) {
             facts,
             evidence: [format!(
                 "Its last unreadable connection arrived {} ago.",
-                About(stranger.age)
+                About(unreadable.age)
             )]
             .into(),
         });

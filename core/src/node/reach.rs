@@ -12,7 +12,7 @@ use crate::swim::relays::unanswered_min;
 /// per interval.
 const UNPINGED_INTERVALS: u32 = 60;
 
-/// Signs that a node and the other live members do not reach each other. Helpers and streams keep
+/// Signs that a node and the other live members do not reach each other. Relays and streams keep
 /// such members alive, so their status does not show it. All fields are empty or `false` in a
 /// healthy cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
