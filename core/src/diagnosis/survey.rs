@@ -140,11 +140,11 @@ impl Mark {
 }
 
 impl Subject {
-    pub(crate) const fn new(name: Name, addr: GossipAddr, can_report: bool) -> Self {
+    pub(crate) const fn new(name: Name, addr: GossipAddr) -> Self {
         Self {
             name,
             addr,
-            can_report,
+            can_report: false,
             listed_by: ASKER,
             status: Status::None,
             status_age: Duration::ZERO,

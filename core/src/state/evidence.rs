@@ -1,7 +1,16 @@
-//! The past events that explain a fault: reports and restarts of members, pauses and troubles of this
-//! process, and packets of other clusters.
+//! A short history of the events that can explain a fault.
 //!
-//! No rule of the protocol reads them, and a healthy node stores none.
+//! By the time an operator runs `serf why` or `serf health`, the cause is often gone, and the
+//! member table holds only the current state. So a node records:
+//!
+//! - failures, leaves, announced stops and unannounced restarts of other members,
+//! - its own *pauses*, in which the process was stalled,
+//! - *troubles*, which are faults that the node or its driver has noticed without any test,
+//! - hosts that connect with another key or label.
+//!
+//! Every list is bounded. Records need no timer to expire, because readers filter them by age.
+//! Failure detection and membership never depend on these records. The only protocol code that
+//! does is the delivery of user events, which checks for a recent pause.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -13,17 +22,19 @@ use serde::{Deserialize, Serialize};
 use crate::api::why::{Cause, Failure, Reason, Trouble};
 use crate::base::faults::{PAUSE_MIN, QUEUED_MAX};
 use crate::base::limits;
+use crate::base::sorted::SortedMap;
 use crate::base::time::Time;
 use crate::base::types::{GossipAddr, Name};
 use crate::state::members::{Member, Table};
 use crate::state::queues::Queues;
 use crate::wire::WireError;
 
-/// Time for which a packet of another cluster counts: three default intervals of a retry-join.
-const STRANGER_KEPT: Duration = Duration::from_secs(90);
-/// Bytes that are kept of a stranger's label.
-const LABEL_KEPT: usize = 64;
-/// Time for which a trouble counts, unless it is known to end sooner or later.
+/// Time for which an unreadable host is reported. It spans several default retry-join intervals, so
+/// a host that keeps retrying stays listed.
+const UNREADABLE_HOST_KEPT: Duration = Duration::from_secs(90);
+/// Maximum bytes that are stored of an unreadable host's label.
+const LABEL_BYTES_MAX: usize = 64;
+/// Default time for which a trouble is reported.
 pub(crate) const TROUBLE_KEPT: Duration = Duration::from_secs(30);
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -32,19 +43,47 @@ const HOUR: Duration = Duration::from_secs(3_600);
 pub(crate) struct Evidence {
     started: Time,
     exits: VecDeque<Exit>,
-    /// The end and the length of each pause.
-    pauses: VecDeque<(Time, Duration)>,
-    unreadable_hosts: VecDeque<(Time, GossipAddr, Mismatch)>,
+    pauses: VecDeque<Pause>,
+    /// The latest unreadable stream from each host.
+    unreadable_hosts: VecDeque<UnreadableStream>,
+    /// When the driver last failed to send a datagram.
     send_failed: Option<Time>,
-    /// The members that came back with an empty table, without having announced their end.
-    restarts: VecDeque<(Time, Name)>,
-    /// The members that have announced that their process stops.
-    stops: VecDeque<(Time, Name)>,
-    /// The last trouble of each cause, and until when it counts.
-    troubles: Vec<(Time, Trouble)>,
+    /// Joins of known members that came back with an empty table, without an announced stop or
+    /// leave.
+    restarts: VecDeque<Sighting>,
+    /// The latest announced stop of each member.
+    stops: VecDeque<Sighting>,
+    /// The latest trouble of each cause.
+    troubles: Vec<ExpiringTrouble>,
 }
 
-/// The restarts of one member that it did not announce.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Pause {
+    end: Time,
+    length: Duration,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct UnreadableStream {
+    at: Time,
+    host: GossipAddr,
+    mismatch: Mismatch,
+}
+
+/// When this node learned of a member's restart or stop.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Sighting {
+    at: Time,
+    name: Name,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct ExpiringTrouble {
+    until: Time,
+    trouble: Trouble,
+}
+
+/// A summary of one member's unannounced restarts.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Restarts {
     pub(crate) count: usize,
@@ -52,21 +91,21 @@ pub(crate) struct Restarts {
     pub(crate) since_last: Duration,
 }
 
-/// A member that failed or left.
+/// A failure or leave of a member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Exit {
     pub(crate) name: Name,
     pub(crate) at: Time,
-    /// `None` if it announced its leave.
+    /// Why the member failed, or `None` for a leave.
     pub(crate) reason: Option<Reason>,
     pub(crate) reporter: Name,
     pub(crate) suspected_at: Time,
-    /// When it got the status that it had before.
+    /// When the member entered the status that this exit ended.
     pub(crate) listed_at: Time,
 }
 
-/// The times in which a process did not run. Each may have begun up to a probe interval earlier,
-/// because only late timers show it.
+/// A summary of a process's pauses. Only late timers reveal a pause, so each may have begun up to a
+/// probe interval earlier than measured.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Pauses {
     pub(crate) count: usize,
@@ -75,17 +114,17 @@ pub(crate) struct Pauses {
     pub(crate) since_last: Duration,
 }
 
-/// A host whose packets cannot be read.
+/// A host whose streams cannot be read, because its key or label differs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct UnreadableHost {
-    /// Its address with the port 0.
+    /// The host's IP address, with port 0.
     pub(crate) host: GossipAddr,
     pub(crate) mismatch: Mismatch,
-    /// Time since its last packet.
+    /// Time since the host's latest unreadable stream.
     pub(crate) age: Duration,
 }
 
-/// The setting in which another agent differs from this one.
+/// How another agent's encryption or label differs from this node's.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Mismatch {
     OtherKey,
@@ -94,7 +133,7 @@ pub(crate) enum Mismatch {
     Label(Name),
 }
 
-/// The result of a ping over TCP. Those that show more about the peer come first.
+/// The result of a TCP ping, ordered from the most to the least informative.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum Tcp {
     Answered,
@@ -124,10 +163,10 @@ impl Evidence {
     }
 
     pub(crate) fn record_exit(&mut self, exit: Exit) {
-        push(&mut self.exits, exit, limits::EXITS_KEPT_MAX);
+        push_bounded(&mut self.exits, exit, limits::EXITS_KEPT_MAX);
     }
 
-    /// Returns since when a member was listed before it first failed or left.
+    /// Returns [`Exit::listed_at`] of the member's oldest recorded exit.
     pub(crate) fn first_listed(&self, name: &Name) -> Option<Time> {
         let exit = self.exits.iter().find(|exit| exit.name == *name);
         exit.map(|exit| exit.listed_at)
@@ -154,47 +193,66 @@ impl Evidence {
     }
 
     pub(crate) fn record_stop(&mut self, now: Time, name: Name) {
-        self.stops.retain(|(_, known)| *known != name);
-        push(&mut self.stops, (now, name), limits::RESTARTS_KEPT_MAX);
+        self.stops.retain(|stop| stop.name != name);
+        push_bounded(
+            &mut self.stops,
+            Sighting { at: now, name },
+            limits::RESTARTS_KEPT_MAX,
+        );
     }
 
     /// Returns when a member last announced its stop or its leave.
     pub(crate) fn announced_end(&self, name: &Name) -> Option<Time> {
-        let stop = self.stops.iter().find(|(_, known)| known == name);
+        let stop = self.stops.iter().find(|stop| stop.name == *name);
         let leave = self.last_exit(name).filter(|exit| exit.reason.is_none());
-        stop.map(|&(at, _)| at).max(leave.map(|exit| exit.at))
+        stop.map(|stop| stop.at).max(leave.map(|exit| exit.at))
     }
 
     pub(crate) fn record_restart(&mut self, now: Time, name: Name) {
-        // One process can join by several addresses of this node.
-        let is_same = |(at, known): &(Time, Name)| *known == name && now.since(*at) < PAUSE_MIN;
+        // A process that joins several addresses of this node at once has restarted only once.
+        let is_same = |known: &Sighting| known.name == name && now.since(known.at) < PAUSE_MIN;
         if !self.restarts.iter().any(is_same) {
-            push(&mut self.restarts, (now, name), limits::RESTARTS_KEPT_MAX);
+            push_bounded(
+                &mut self.restarts,
+                Sighting { at: now, name },
+                limits::RESTARTS_KEPT_MAX,
+            );
         }
     }
 
-    /// Returns the restarts of a member `within` this time. Each node sees some by the refusals in
-    /// between, and the join target sees all.
-    pub(crate) fn restarts(&self, now: Time, name: &Name, within: Duration) -> Option<Restarts> {
-        let joins = self.restarts.iter().filter(|(_, known)| known == name);
-        let is_crash = |exit: &&Exit| exit.name == *name && exit.reason == Some(Reason::Refused);
-        let crashes = self.exits.iter().filter(is_crash);
-        let count = |times: Vec<Time>| {
-            let ages = times.iter().map(|&at| now.since(at));
-            let ages = ages.filter(|&age| age <= within);
-            Some(Restarts {
-                count: ages.clone().count(),
-                since_first: ages.clone().max()?,
-                since_last: ages.min()?,
-            })
-        };
-        let seen = [
-            count(crashes.map(|exit| exit.at).collect()),
-            count(joins.map(|&(at, _)| at).collect()),
-        ];
-        seen.into_iter().flatten().max_by_key(|it| it.count)
+    /// Returns each member's unannounced restarts that are at most `within` old.
+    ///
+    /// A restart can show as a refusal while the process is down, and as a join of the new process.
+    /// Any node may see the refusal, but only the join target sees the join. Adding both could
+    /// count a restart twice, so the higher count is used.
+    pub(crate) fn restarts(&self, now: Time, within: Duration) -> SortedMap<Name, Restarts> {
+        let mut by_refusals = SortedMap::new();
+        for exit in &self.exits {
+            let age = now.since(exit.at);
+            if exit.reason == Some(Reason::Refused) && age <= within {
+                count_restart(&mut by_refusals, &exit.name, age);
+            }
+        }
+        let mut by_joins = SortedMap::new();
+        for join in &self.restarts {
+            let age = now.since(join.at);
+            if age <= within {
+                count_restart(&mut by_joins, &join.name, age);
+            }
+        }
+        let mut highest = by_joins;
+        for (name, refusals) in by_refusals.iter() {
+            if highest
+                .get(name)
+                .is_none_or(|joins| joins.count < refusals.count)
+            {
+                highest.insert(name.clone(), *refusals);
+            }
+        }
+        highest
     }
 
+    /// Records a trouble that expires at `until`, and replaces any trouble with the same cause.
     pub(crate) fn record_trouble(&mut self, until: Time, cause: Cause, member: Name, text: &str) {
         self.end_trouble(cause);
         let text = text[..text.floor_char_boundary(limits::TROUBLE_BYTES_MAX)].into();
@@ -203,63 +261,71 @@ impl Evidence {
             member,
             text,
         };
-        self.troubles.push((until, trouble));
+        self.troubles.push(ExpiringTrouble { until, trouble });
     }
 
     pub(crate) fn end_trouble(&mut self, cause: Cause) {
-        self.troubles.retain(|(_, trouble)| trouble.cause != cause);
+        self.troubles.retain(|it| it.trouble.cause != cause);
     }
 
-    /// Returns the troubles that last.
+    /// Returns the current troubles. An event flood is not recorded, but derived from the queues.
     pub(crate) fn troubles(&self, now: Time, table: &Table, queues: &Queues) -> Vec<Trouble> {
-        let queued = queues.events.len().max(queues.queries.len());
-        let flood = (queued > QUEUED_MAX && table.has_live_others()).then(|| Trouble {
-            cause: Cause::EventFlood,
-            member: table.own().name().clone(),
-            text: "events or queries arrive faster than gossip spreads them. Find their sender in 'serf monitor', and send fewer.".into(),
-        });
-        // A doubt about a member that has left ends when it is back.
+        // `Undecided` is a pending claim to the name of a member that is gone (`swim/claim.rs`).
+        // The claim is settled once the member is live again.
         let is_back = |name: &Name| table.named(name).is_some_and(Member::is_live);
         let is_over = |it: &Trouble| it.cause == Cause::Undecided && is_back(&it.member);
-        let lasting = self
+        let mut troubles: Vec<Trouble> = self
             .troubles
             .iter()
-            .filter(|(until, it)| now < *until && !is_over(it));
-        lasting.map(|(_, it)| it.clone()).chain(flood).collect()
+            .filter(|it| now < it.until && !is_over(&it.trouble))
+            .map(|it| it.trouble.clone())
+            .collect();
+        let queued = queues.events.len().max(queues.queries.len());
+        // A lone node has nobody to gossip to, so its long queue is no sign of a flood.
+        if queued > QUEUED_MAX && table.has_live_others() {
+            troubles.push(Trouble {
+                cause: Cause::EventFlood,
+                member: table.own().name().clone(),
+                text: "events or queries arrive faster than gossip spreads them. Find their sender in 'serf monitor', and send fewer.".into(),
+            });
+        }
+        troubles
     }
 
-    /// Records a pause if a timer that was `due` fires much too late.
+    /// Records a pause if a timer fires at least [`PAUSE_MIN`] after it was `due`.
     pub(crate) fn record_timer(&mut self, now: Time, due: Time) {
-        if now.since(due) >= PAUSE_MIN {
-            push(
-                &mut self.pauses,
-                (now, now.since(due)),
-                limits::PAUSES_KEPT_MAX,
-            );
+        let length = now.since(due);
+        if length >= PAUSE_MIN {
+            let pause = Pause { end: now, length };
+            push_bounded(&mut self.pauses, pause, limits::PAUSES_KEPT_MAX);
         }
     }
 
-    /// Returns the pauses that ended `within` this time. A single short one does not count.
+    /// Summarizes the pauses that ended at most `within` ago. A single short pause is ignored.
     pub(crate) fn pauses(&self, now: Time, within: Duration) -> Option<Pauses> {
         let recent = self
             .pauses
             .iter()
-            .filter(|(end, _)| now.since(*end) <= within);
-        let (first, last) = (recent.clone().next()?, self.pauses.back()?);
+            .filter(|pause| now.since(pause.end) <= within);
+        let first = recent.clone().next()?;
+        let last = self.pauses.back()?;
         let pauses = Pauses {
             count: recent.clone().count(),
-            longest: recent.map(|&(_, length)| length).max()?,
-            since_first: now.since(first.0).saturating_add(first.1),
-            since_last: now.since(last.0),
+            longest: recent.map(|pause| pause.length).max()?,
+            since_first: now.since(first.end).saturating_add(first.length),
+            since_last: now.since(last.end),
         };
-        (pauses.count > 1 || pauses.longest >= 2 * PAUSE_MIN).then_some(pauses)
+        if pauses.count == 1 && pauses.longest < 2 * PAUSE_MIN {
+            return None;
+        }
+        Some(pauses)
     }
 
-    /// Records an unreadable stream if it shows another key or label. Datagrams do not count: a
-    /// damaged one looks the same.
+    /// Records an unreadable stream if the error shows another key or label. Datagrams must not be
+    /// recorded, because a damaged datagram causes the same errors.
     pub(crate) fn record_unreadable(&mut self, now: Time, from: IpAddr, error: &WireError) {
         let mismatch = if let WireError::Label { got, .. } = error {
-            Mismatch::Label(Name::new(got.get(..LABEL_KEPT).unwrap_or(got)))
+            Mismatch::Label(Name::new(got.get(..LABEL_BYTES_MAX).unwrap_or(got)))
         } else if *error == WireError::NoKey {
             Mismatch::OtherKey
         } else if *error == WireError::NotEncrypted {
@@ -270,23 +336,27 @@ impl Evidence {
             return;
         };
         let host = GossipAddr::from(SocketAddr::new(from, 0));
-        self.unreadable_hosts.retain(|(_, known, _)| *known != host);
-        push(
+        self.unreadable_hosts.retain(|known| known.host != host);
+        push_bounded(
             &mut self.unreadable_hosts,
-            (now, host, mismatch),
+            UnreadableStream {
+                at: now,
+                host,
+                mismatch,
+            },
             limits::UNREADABLE_HOSTS_KEPT_MAX,
         );
     }
 
-    /// Returns the hosts of other clusters that have sent something lately.
+    /// Returns the hosts that have sent an unreadable stream within [`UNREADABLE_HOST_KEPT`].
     pub(crate) fn unreadable_hosts(&self, now: Time) -> Vec<UnreadableHost> {
         let all = self.unreadable_hosts.iter().cloned();
-        all.map(|(at, host, mismatch)| UnreadableHost {
-            host,
-            mismatch,
-            age: now.since(at),
+        all.map(|stream| UnreadableHost {
+            host: stream.host,
+            mismatch: stream.mismatch,
+            age: now.since(stream.at),
         })
-        .filter(|stranger| stranger.age <= STRANGER_KEPT)
+        .filter(|host| host.age <= UNREADABLE_HOST_KEPT)
         .collect()
     }
 
@@ -294,15 +364,31 @@ impl Evidence {
         self.send_failed = Some(now);
     }
 
-    /// Returns `true` if this host has refused to send a datagram since that time.
+    /// Returns `true` if sending a datagram has failed at or after `since`.
     pub(crate) fn has_send_error(&self, since: Time) -> bool {
         self.send_failed.is_some_and(|at| at >= since)
     }
 }
 
-/// Appends an item, and drops the oldest one beyond `most`.
-fn push<T>(items: &mut VecDeque<T>, item: T, most: usize) {
-    if items.len() >= most {
+/// Adds a restart that happened `age` ago to a member's total.
+fn count_restart(totals: &mut SortedMap<Name, Restarts>, name: &Name, age: Duration) {
+    if let Some(total) = totals.get_mut(name) {
+        total.count += 1;
+        total.since_first = total.since_first.max(age);
+        total.since_last = total.since_last.min(age);
+    } else {
+        let first = Restarts {
+            count: 1,
+            since_first: age,
+            since_last: age,
+        };
+        totals.insert(name.clone(), first);
+    }
+}
+
+/// Appends an item. If the list already has `limit` items, the oldest is dropped.
+fn push_bounded<T>(items: &mut VecDeque<T>, item: T, limit: usize) {
+    if items.len() >= limit {
         items.pop_front();
     }
     items.push_back(item);

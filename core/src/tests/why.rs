@@ -434,7 +434,7 @@ fn a_large_cluster_is_sampled_with_the_member_that_is_named() {
 }
 
 #[test]
-fn members_that_were_invented_at_one_address_get_few_and_small_tests() {
+fn forged_members_at_one_address_get_few_and_small_tests() {
     let mut lone = Lone::new(|_| ());
     lone.hear_all((1..100).map(|number| {
         Message::Alive(Alive {
@@ -444,14 +444,14 @@ fn members_that_were_invented_at_one_address_get_few_and_small_tests() {
     }));
     lone.command(Command::Why(None));
     lone.wait(10 * SECOND);
-    let notes = lone
+    let sizes = lone
         .sent()
         .into_iter()
         .filter_map(|(_, message)| match message {
-            Message::Serf(SerfMessage::Query(note)) => Some(note.payload.len()),
+            Message::Serf(SerfMessage::Query(carrier)) => Some(carrier.payload.len()),
             _ => None,
         });
-    let sizes: Vec<usize> = notes.collect();
+    let sizes: Vec<usize> = sizes.collect();
     assert!(
         (1..=11 * limits::AIMED_PINGS_PER_SECOND_MAX as usize).contains(&sizes.len()),
         "{}",
@@ -461,7 +461,7 @@ fn members_that_were_invented_at_one_address_get_few_and_small_tests() {
 }
 
 #[test]
-fn damaged_notes_do_not_keep_a_command_from_its_reply() {
+fn damaged_messages_do_not_keep_a_command_from_its_reply() {
     let mut rng = Rng::new(Seed::simulated(1));
     let mut draw = |count| rng.index(Purpose::QueryId, count);
     for _ in 0..100 {
@@ -480,9 +480,9 @@ fn damaged_notes_do_not_keep_a_command_from_its_reply() {
         for from in (0..3).cycle().take(3 * 130) {
             nodes[from].wait(100 * MILLISECOND);
             for (to, mut message) in nodes[from].sent() {
-                if let Message::Serf(SerfMessage::Query(note)) = &mut message {
-                    let place = draw(note.payload.len());
-                    note.payload[place] = [0, 1, 2, 0x7f, 0xff][draw(5)];
+                if let Message::Serf(SerfMessage::Query(carrier)) = &mut message {
+                    let place = draw(carrier.payload.len());
+                    carrier.payload[place] = [0, 1, 2, 0x7f, 0xff][draw(5)];
                 }
                 if let Some(to) = (0..3).find(|&number| addr(number) == to) {
                     nodes[to].hear(from, &[message]);

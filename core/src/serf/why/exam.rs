@@ -1,8 +1,22 @@
-//! One member's tests of its links to the panel: small pings, large pings, pings from a new port,
-//! and pings over TCP.
+//! The exam: one member's tests of its links to the rest of the panel, which are its *targets*.
 //!
-//! They are ordinary pings, so HashiCorp's agents answer them too. Their results change no member's
-//! state.
+//! | Test | Finds | Targets |
+//! |---|---|---|
+//! | Small ping | Loss, delay, blocked UDP | All |
+//! | Large ping | A limit on the size of datagrams | All that have answered a small ping |
+//! | Ping from a new port | A stateful firewall | The first [`SAMPLED_TARGETS`], once they answer |
+//! | TCP ping | Blocked TCP, a dead process | The first [`SAMPLED_TARGETS`], and all silent ones |
+//! | Large TCP message | A path that drops full segments | All that answer by both UDP and TCP |
+//! | Ping at a stray address | A wrong advertised address | Up to [`STRAYS_MAX`] silent members |
+//!
+//! This file sends the tests and matches the answers. Each target's [`Gauge`] keeps the results and
+//! decides on retries. The pings are ordinary memberlist pings, so HashiCorp's agents answer too.
+//!
+//! An exam lasts [`ROUNDS`] rounds. During [`MEASURING`], the targets take turns to get small
+//! pings. A link with a missing ping gets a small ping in every round, until the exam ends.
+//!
+//! A target may be a forged member with the address of a third party. Until it has answered, it
+//! gets nothing large, and each datagram counts against the budget for pings to one address.
 
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -11,17 +25,18 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::gauge::{Gauge, SIZE_STEP, small};
-use super::note::{Body, Call, Id, Note};
+use super::gauge::{Gauge, SIZE_STEP, TcpTest, saturating_u8};
+use super::message::{Body, Call, Id, LinkTo, WhyMessage};
 use crate::api::config::Wire;
 use crate::api::event::Status;
 use crate::api::io::{Activity, Output, StreamId};
+use crate::api::open::Note;
 use crate::base::compact_sort::CompactSort as _;
 use crate::base::lamport::LamportTime;
 use crate::base::rng::Purpose;
 use crate::base::time::Time;
 use crate::base::types::{GossipAddr, Name, SeqNo};
-use crate::diagnosis::survey::{Link, Mark};
+use crate::diagnosis::survey::Mark;
 use crate::state::ctx::{Ctx, To};
 use crate::state::evidence::Tcp;
 use crate::swim::{Check, Swim};
@@ -29,22 +44,22 @@ use crate::wire::{Encoding, Message, Ping, ReplyTo};
 
 /// Time between two rounds of pings.
 pub(super) const ROUND: Duration = Duration::from_millis(250);
-/// Time after which the results are reported. Only doubtful links are tested longer.
+/// Time from the start of an exam until its results can be reported.
 pub(super) const MEASURING: Duration = Duration::from_secs(5);
+/// Number of rounds in an exam. A [`Gauge`] keeps one bit per round in a `u64`.
 const ROUNDS: u8 = 56;
-/// Number of rounds in which pings pass the call on.
+/// Number of initial rounds in which small pings carry the call.
 const CALLING_ROUNDS: u8 = 10;
-/// Number of good links that are pinged in one round. The others wait for their turn.
+/// Maximum links without a missing ping that get a small ping in one round.
 const GOOD_PER_ROUND: usize = 24;
-/// Number of links on which TCP is tried although UDP works, in all and per round.
-const TCP_SAMPLE: usize = 24;
+/// Number of targets that are tested over TCP and from a new port even though small pings work.
+const SAMPLED_TARGETS: usize = 24;
+/// Number of sampled targets whose TCP tests begin in each round.
 const TCP_PER_ROUND: usize = 8;
-/// Number of unknown sources, and of silent members, that are matched with each other.
+/// Maximum stray addresses that are stored, and maximum silent members that are pinged at each.
 const STRAYS_MAX: usize = 3;
-/// The slot of a ping for a silent member at such a source.
-const STRAY_SLOT: u8 = u8::MAX;
-/// The slot of the pings from a new port.
-const NEW_PORT_SLOT: u8 = STRAY_SLOT - 1;
+/// Stray addresses are pinged once in this many rounds.
+const STRAY_INTERVAL: u8 = 4;
 /// Bytes of the largest ping, unless `packet_bytes` is lower.
 const FULL_BYTES: usize = 1_400;
 /// Bytes of the large message over TCP. Its first segment is as large as the hosts' MTU allows.
@@ -54,28 +69,94 @@ const LARGE_TCP_BYTES: usize = 4_000;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Exam {
     started: Time,
-    /// The call, if it came from the asker. Other calls are not passed on, so that they end.
+    /// The call to pass on. A call from a peer is not passed on, so that calls cannot circulate.
     call: Option<Call>,
-    /// A ping has the number `base + 256 * target + slot`. The slot is the round of a small ping,
-    /// and [`ROUNDS`] plus the size for a large one.
-    base: u32,
+    /// The random start of this exam's sequence numbers. See [`PingKind`].
+    base_seq: u32,
+    /// The start time of each round so far.
     rounds: Vec<Time>,
     targets: Vec<Target>,
-    /// `true` if the targets are all members, and no sample.
-    is_whole: bool,
-    /// The sources of packets that are no member's address.
+    /// `false` if the panel is a sample. Packets from addresses other than the targets' are then
+    /// normal, and no strays are stored.
+    covers_cluster: bool,
+    /// Stray addresses: sources of packets that could not be attributed to any target.
     strays: Vec<SocketAddr>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Target {
     id: Id,
-    /// Empty for a join target.
+    /// Empty for a join target, whose name is unknown. Every agent answers a ping without a name.
     name: Name,
     to: To,
-    /// The running test over TCP, and whether it is the large message.
-    stream: Option<(StreamId, bool)>,
+    /// The running TCP test.
+    stream: Option<TestStream>,
     gauge: Gauge,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct TestStream {
+    id: StreamId,
+    /// Whether the stream carries the large message instead of a ping.
+    is_large: bool,
+}
+
+/// Where the call that starts an exam came from.
+#[derive(Clone, Copy)]
+pub(super) enum CallSource {
+    /// An `Ask`, or a command on this node.
+    Asker,
+    /// Another member's small ping.
+    Peer,
+}
+
+/// How to send to a target.
+#[derive(Clone, Copy)]
+pub(super) struct Route {
+    pub(super) to: To,
+    /// Whether the target has answered a small ping to this address.
+    pub(super) has_answered: bool,
+}
+
+/// The test that a ping belongs to. An ack repeats only the ping's sequence number, so that number
+/// encodes both the target and the test: `base_seq + (target index << 8) + code`.
+#[derive(Clone, Copy)]
+enum PingKind {
+    Small { round: u8 },
+    Large { size: u8 },
+    NewPort,
+    Stray,
+}
+
+impl PingKind {
+    const STRAY_CODE: u8 = u8::MAX;
+    const NEW_PORT_CODE: u8 = u8::MAX - 1;
+
+    const fn code(self) -> u8 {
+        match self {
+            Self::Small { round } => round,
+            Self::Large { size } => ROUNDS + size,
+            Self::NewPort => Self::NEW_PORT_CODE,
+            Self::Stray => Self::STRAY_CODE,
+        }
+    }
+
+    const fn from_code(code: u8) -> Self {
+        match code {
+            0..ROUNDS => Self::Small { round: code },
+            ROUNDS..Self::NEW_PORT_CODE => Self::Large {
+                size: code - ROUNDS,
+            },
+            Self::NEW_PORT_CODE => Self::NewPort,
+            Self::STRAY_CODE => Self::Stray,
+        }
+    }
+
+    /// Returns the sequence number of this ping to the target at `index`.
+    fn seq(self, base_seq: u32, index: usize) -> SeqNo {
+        let offset = u32::from(saturating_u8(index)) << 8 | u32::from(self.code());
+        SeqNo(base_seq.wrapping_add(offset))
+    }
 }
 
 impl Target {
@@ -88,10 +169,91 @@ impl Target {
             gauge: Gauge::default(),
         }
     }
+
+    fn is_join_target(&self) -> bool {
+        self.name.as_bytes().is_empty()
+    }
+
+    fn ping(&self, seq: SeqNo) -> Ping {
+        Ping {
+            seq,
+            node: self.name.clone(),
+            source: None,
+        }
+    }
+
+    /// Sends a ping in a packet of about `size` times [`SIZE_STEP`] bytes.
+    fn send_large(&self, ctx: &mut Ctx<'_>, clock: LamportTime, seq: SeqNo, size: u8) {
+        /// Bytes by which the length prefixes can grow when the padding is added.
+        const PREFIX_GROWTH: usize = 4;
+        let packet = |ctx: &mut Ctx<'_>, bytes| {
+            let padding = padding(ctx, self.id, bytes).for_packet(ctx, clock);
+            [padding, Message::Ping(self.ping(seq))]
+        };
+        let encoding = self.to.encoding;
+        let mut unpadded = Vec::new();
+        for message in packet(ctx, 0) {
+            encoding.encode(&message, &mut unpadded);
+        }
+        let overhead = encoding.packet_overhead(ctx.envelope()) + 2 * encoding.part_overhead();
+        let used = unpadded.len() + overhead + PREFIX_GROWTH;
+        let wanted = usize::from(size) * usize::from(SIZE_STEP);
+        let packet = packet(ctx, wanted.saturating_sub(used));
+        ctx.send(Activity::Serf, self.to, &packet);
+    }
+
+    /// Asks the driver to send a ping from a new port. A stateful firewall lets the other tests
+    /// pass as replies to the target's own pings, but has no flow for the new port.
+    fn send_from_new_port(&self, ctx: &mut Ctx<'_>, clock: LamportTime, seq: SeqNo) {
+        let mut ping = self.ping(seq);
+        // The ack must go to the gossip port.
+        ping.source = Some(ReplyTo {
+            addr: ctx.config.advertise,
+            node: ctx.config.name.clone(),
+        });
+        // An exam ignores the source of a padded packet. Without the empty padding, the target
+        // would report that this node sends from a wrong address.
+        let padding = padding(ctx, self.id, 0).for_packet(ctx, clock);
+        // `send` encodes and encrypts the packet, which then moves from the outputs to a note.
+        ctx.send(Activity::Serf, self.to, &[padding, Message::Ping(ping)]);
+        if let Some(Output::Datagram { to, bytes, .. }) = ctx.out.pop() {
+            ctx.notes.push(Note::SendFromNewPort(to, bytes));
+        }
+    }
+
+    /// Starts a TCP test, unless too many streams are open.
+    fn open_stream(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
+        clock: LamportTime,
+        seq: SeqNo,
+        test: TcpTest,
+    ) {
+        let check = match test {
+            TcpTest::Ping => Check::Ping(self.ping(seq)),
+            TcpTest::UnnamedPing => Check::Ping(Ping {
+                node: Name::from(""),
+                ..self.ping(seq)
+            }),
+            TcpTest::Large => {
+                Check::Padding(padding(ctx, self.id, LARGE_TCP_BYTES).for_stream(ctx, clock))
+            }
+        };
+        // Windows reports a refusal only after the normal timeout. Only retries to a silent target
+        // wait that long, because a blocked TCP port must fail twice before results are reported.
+        let id = if self.gauge.seems_down() {
+            swim.streams().open_long_check(ctx, self.to.addr, check)
+        } else {
+            swim.streams().open_check(ctx, self.to.addr, check)
+        };
+        let is_large = test == TcpTest::Large;
+        self.stream = id.map(|id| TestStream { id, is_large });
+    }
 }
 
 impl Exam {
-    pub(super) fn new(ctx: &mut Ctx<'_>, call: Call, is_from_asker: bool) -> Self {
+    pub(super) fn new(ctx: &mut Ctx<'_>, call: Call, source: CallSource) -> Self {
         let others = call
             .panel
             .members(ctx.table)
@@ -110,31 +272,31 @@ impl Exam {
                 Target::new(Id::of(member.name()), member.name().clone(), to)
             })
             .collect();
-        // Each member begins behind its own name, so that all get the same number of connections.
+        // Each member's list starts after its own name. The members thus sample different targets,
+        // and all receive the same number of connections.
         targets.compact_sort_by(|one, other| one.name.cmp(&other.name));
         let before = targets.partition_point(|target| target.name < ctx.config.name);
         targets.rotate_left(before);
         Self {
             started: ctx.now,
-            is_whole: !call.panel.is_sample(),
-            call: is_from_asker.then_some(call),
-            base: ctx.rng.next_u32(Purpose::QueryId),
+            covers_cluster: !call.panel.is_sample(),
+            call: match source {
+                CallSource::Asker => Some(call),
+                CallSource::Peer => None,
+            },
+            base_seq: ctx.rng.next_u32(Purpose::QueryId),
             rounds: Vec::new(),
             targets,
             strays: Vec::new(),
         }
     }
 
-    /// Also tests an address without a member. Returns the name under which it is reported.
-    pub(super) fn add_address(&mut self, ctx: &Ctx<'_>, addr: SocketAddr) -> Name {
-        let name = Name::new(addr.to_string());
+    /// Adds an address without a known member. Returns the name under which it is reported.
+    pub(super) fn add_join_target(&mut self, to: To) -> Name {
+        let name = Name::new(to.addr.to_string());
         let id = Id::of(&name);
         if self.route(id).is_none() {
-            self.targets.push(Target::new(
-                id,
-                Name::from(""),
-                To::new(addr, ctx.opening()),
-            ));
+            self.targets.push(Target::new(id, Name::from(""), to));
         }
         name
     }
@@ -147,10 +309,18 @@ impl Exam {
         self.rounds.len() < ROUNDS.into()
     }
 
-    /// Returns the address of a member, and whether it has answered there.
-    pub(super) fn route(&self, id: Id) -> Option<(To, bool)> {
+    /// Returns `true` if the exam had not finished measuring when the call's command was given.
+    pub(super) fn serves(&self, now: Time, call: &Call) -> bool {
+        now.since(self.started) < call.elapsed.saturating_add(MEASURING)
+    }
+
+    /// Returns the route to a member, or `None` if the member is not a target.
+    pub(super) fn route(&self, id: Id) -> Option<Route> {
         let target = self.targets.iter().find(|target| target.id == id)?;
-        Some((target.to, target.gauge.has_answered()))
+        Some(Route {
+            to: target.to,
+            has_answered: target.gauge.has_answered(),
+        })
     }
 
     /// Returns `true` if a member has answered at this address.
@@ -160,93 +330,77 @@ impl Exam {
             .any(|target| target.to.addr == addr && target.gauge.has_answered())
     }
 
-    /// Sends the pings of the next round. Doubtful links get one in each round.
+    /// Sends the tests of the next round.
     pub(super) fn on_round(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, clock: LamportTime) {
-        let (round, age) = (small(self.rounds.len()), ctx.now.since(self.started));
+        let round = saturating_u8(self.rounds.len());
+        let age = ctx.now.since(self.started);
+        let is_measuring = age < MEASURING;
         self.rounds.push(ctx.now);
+        let call = self.call_to_pass_on(round, age);
+        // Each target has its turn once in `stride` rounds.
         let stride = self.targets.len().div_ceil(GOOD_PER_ROUND);
-        let call = self
-            .call
-            .clone()
-            .filter(|_| round < CALLING_ROUNDS)
-            .map(|call| Call {
-                elapsed: call.elapsed.saturating_add(age),
-                ..call
-            });
+        // The sample grows with each round, so that its connections are not all opened at once.
+        let tcp_sample = SAMPLED_TARGETS.min(TCP_PER_ROUND * self.rounds.len());
+        let is_new_port_round = is_measuring && round % 2 == 1;
+        let full_size = full_size(ctx.config.swim.packet_bytes);
         for (index, target) in self.targets.iter_mut().enumerate() {
-            let Target {
-                id,
-                name,
-                to,
-                stream,
-                gauge,
-            } = target;
-            let first = self.base.wrapping_add(u32::from(small(index)) << 8);
-            let ping = |slot: u8| Ping {
-                seq: SeqNo(first.wrapping_add(slot.into())),
-                node: name.clone(),
-                source: None,
-            };
-            let has_turn = age < MEASURING && index % stride == usize::from(round) % stride;
-            if has_turn || gauge.is_doubtful() {
-                // The member may be invented, and its address that of a third party.
-                if !gauge.has_answered() && !swim.shared.budgets.may_ping(ctx, to.addr) {
+            let seq = |kind: PingKind| kind.seq(self.base_seq, index);
+            let has_turn = is_measuring && index % stride == usize::from(round) % stride;
+            if has_turn || target.gauge.has_missing_ping() {
+                // The target may be forged. Without budget, it gets no TCP test in this round
+                // either.
+                if !target.gauge.has_answered()
+                    && !swim.shared.budgets.may_ping(ctx, target.to.addr)
+                {
                     continue;
                 }
-                let note = Note::new(ctx, *id, Body::Test(gauge.on_ping(round), call.clone()));
-                ctx.send(
-                    Activity::Serf,
-                    *to,
-                    &[note.message(ctx, clock), Message::Ping(ping(round))],
-                );
-            }
-            if let Some(size) = gauge.next_size(ctx.now, full_size(ctx)) {
-                let bytes = usize::from(size) * usize::from(SIZE_STEP);
-                send_large(ctx, clock, (*id, *to), ping(ROUNDS + size), bytes);
-            }
-            let is_due = index < TCP_SAMPLE && age < MEASURING && round % 2 == 1;
-            if is_due && gauge.has_answered() && !gauge.new_port.has_passed {
-                send_from_new_port(ctx, clock, (*id, *to), ping(NEW_PORT_SLOT));
-            }
-            let is_small =
-                gauge.needs_tcp(index < TCP_SAMPLE.min(TCP_PER_ROUND * self.rounds.len()));
-            if stream.is_none() && (is_small || gauge.needs_large_tcp()) {
-                let node = if gauge.asks_anybody() {
-                    Name::from("")
-                } else {
-                    name.clone()
+                let body = Body::Test {
+                    number: target.gauge.on_ping(round),
+                    call: call.clone(),
                 };
-                let check = if is_small {
-                    Check::Ping(Ping { node, ..ping(0) })
-                } else {
-                    Check::Padding(padding(ctx, *id, LARGE_TCP_BYTES).encoded(ctx, clock))
-                };
-                let id = if gauge.seems_down() {
-                    swim.streams().open_long_check(ctx, to.addr, check)
-                } else {
-                    swim.streams().open_check(ctx, to.addr, check)
-                };
-                *stream = id.map(|id| (id, !is_small));
+                let packet = [
+                    WhyMessage::new(&ctx.config.name, target.id, body).for_packet(ctx, clock),
+                    Message::Ping(target.ping(seq(PingKind::Small { round }))),
+                ];
+                ctx.send(Activity::Serf, target.to, &packet);
+            }
+            if let Some(size) = target.gauge.start_large_ping(ctx.now, full_size) {
+                target.send_large(ctx, clock, seq(PingKind::Large { size }), size);
+            }
+            if is_new_port_round && index < SAMPLED_TARGETS && target.gauge.needs_new_port_ping() {
+                target.send_from_new_port(ctx, clock, seq(PingKind::NewPort));
+            }
+            let is_sampled = index < tcp_sample;
+            if target.stream.is_none()
+                && let Some(test) = target.gauge.due_tcp_test(is_sampled)
+            {
+                // The stream identifies the result, so a TCP ping needs no code of its own.
+                target.open_stream(ctx, swim, clock, seq(PingKind::Small { round: 0 }), test);
             }
         }
-        if round % 4 == 3 && age < MEASURING {
+        if is_measuring && round % STRAY_INTERVAL == STRAY_INTERVAL - 1 {
             self.ping_strays(ctx, swim);
         }
     }
 
-    /// Looks for the silent members at unknown sources. One that announces a wrong address does not
-    /// get the call, but still probes the others.
+    /// Returns the call that the small pings of this round carry. `age` is the age of the exam.
+    fn call_to_pass_on(&self, round: u8, age: Duration) -> Option<Call> {
+        if round >= CALLING_ROUNDS {
+            return None;
+        }
+        let mut call = self.call.clone()?;
+        call.elapsed = call.elapsed.saturating_add(age);
+        Some(call)
+    }
+
+    /// Pings silent members by name at the stray addresses. A member that advertises a wrong
+    /// address never gets the call, but its probes still arrive from its real address.
     fn ping_strays(&self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
         let targets = self.targets.iter().enumerate();
-        let silent =
-            targets.filter(|(_, it)| !it.gauge.has_answered() && !it.name.as_bytes().is_empty());
+        let silent = targets.filter(|(_, it)| !it.gauge.has_answered() && !it.is_join_target());
         for (index, target) in silent.take(STRAYS_MAX) {
-            let offset = u32::from(small(index)) << 8 | u32::from(STRAY_SLOT);
-            let ping = [Message::Ping(Ping {
-                seq: SeqNo(self.base.wrapping_add(offset)),
-                node: target.name.clone(),
-                source: None,
-            })];
+            let seq = PingKind::Stray.seq(self.base_seq, index);
+            let ping = [Message::Ping(target.ping(seq))];
             for &stray in &self.strays {
                 if swim.shared.budgets.may_ping(ctx, stray) {
                     ctx.send(Activity::Serf, To::new(stray, ctx.opening()), &ping);
@@ -255,7 +409,8 @@ impl Exam {
         }
     }
 
-    /// Records a packet. `sender` is set if it names its sender, and `number` if it is a test.
+    /// Records a received packet. `sender` is set if the packet names its sender, and `number` if
+    /// the packet is a small ping of the sender's exam.
     pub(super) fn on_packet(
         &mut self,
         now: Time,
@@ -266,46 +421,59 @@ impl Exam {
         let is_sender =
             |target: &&mut Target| sender.map_or(target.to.addr == from, |id| target.id == id);
         if let Some(target) = self.targets.iter_mut().find(is_sender) {
-            let elsewhere = (target.to.addr != from).then(|| GossipAddr::from(from));
+            let elsewhere = if target.to.addr == from {
+                None
+            } else {
+                Some(GossipAddr::from(from))
+            };
             target.gauge.on_packet(now, number, elsewhere);
-        } else if self.strays.len() < STRAYS_MAX && self.is_whole && !self.strays.contains(&from) {
+        } else if self.strays.len() < STRAYS_MAX
+            && self.covers_cluster
+            && !self.strays.contains(&from)
+        {
             self.strays.push(from);
         }
     }
 
+    /// Records an ack, unless its sequence number is outside the range of this exam.
     pub(super) fn on_ack(&mut self, now: Time, from: SocketAddr, seq: SeqNo) {
-        let offset = seq.0.wrapping_sub(self.base);
-        let [slot, ..] = offset.to_le_bytes();
+        let offset = seq.0.wrapping_sub(self.base_seq);
+        let [code, ..] = offset.to_le_bytes();
         let Some(target) = self.targets.get_mut((offset >> 8) as usize) else {
             return;
         };
-        if slot == STRAY_SLOT {
-            target.gauge.on_packet(now, None, Some(from.into()));
-        } else if slot == NEW_PORT_SLOT {
-            target.gauge.new_port.has_passed = true;
-        } else if let Some(size) = slot.checked_sub(ROUNDS) {
-            target.gauge.on_large_ack(size);
-        } else if let Some(&sent_at) = self.rounds.get(usize::from(slot)) {
-            target.gauge.on_ack(slot, sent_at, now);
+        match PingKind::from_code(code) {
+            PingKind::Small { round } => {
+                if let Some(&sent_at) = self.rounds.get(usize::from(round)) {
+                    target.gauge.on_ack(round, sent_at, now);
+                }
+            }
+            PingKind::Large { size } => target.gauge.on_large_ack(size),
+            PingKind::NewPort => target.gauge.on_new_port_ack(),
+            // The target was found at another address. Its advertised address remains unanswered.
+            PingKind::Stray => target.gauge.on_packet(now, None, Some(from.into())),
         }
     }
 
-    pub(super) fn on_tcp(&mut self, stream: StreamId, result: Tcp) {
+    pub(super) fn on_tcp(&mut self, id: StreamId, result: Tcp) {
         for target in &mut self.targets {
-            match target.stream.take_if(|(id, _)| *id == stream) {
-                Some((_, false)) => target.gauge.on_tcp(result),
-                Some((_, true)) if result == Tcp::Silent => target.gauge.large_tcp.add(),
-                // The receiver closes the connection when it has read the message.
-                Some((_, true)) => target.gauge.large_tcp.has_passed = true,
-                None => (),
+            let Some(stream) = target.stream.take_if(|stream| stream.id == id) else {
+                continue;
+            };
+            if stream.is_large {
+                target.gauge.on_large_tcp(result);
+            } else {
+                target.gauge.on_tcp_ping(result);
             }
         }
     }
 
+    /// Counts a ping from a new port once the driver has confirmed sending it. Otherwise a driver
+    /// that cannot send these pings would look like a firewall.
     pub(super) fn on_sent_from_new_port(&mut self, to: SocketAddr) {
-        let is_meant = |it: &&mut Target| it.to.addr == to && it.gauge.has_answered();
-        if let Some(target) = self.targets.iter_mut().find(is_meant) {
-            target.gauge.new_port.add();
+        let is_recipient = |it: &&mut Target| it.to.addr == to && it.gauge.has_answered();
+        if let Some(target) = self.targets.iter_mut().find(is_recipient) {
+            target.gauge.on_new_port_ping();
         }
     }
 
@@ -313,74 +481,46 @@ impl Exam {
         self.targets.iter().map(|target| &target.name)
     }
 
-    /// Returns the members to which the links have this mark.
+    /// Returns the targets whose link has this mark.
     pub(super) fn marked(&self, now: Time, mark: Mark) -> impl Iterator<Item = Id> {
-        let has_it = move |target: &&Target| target.gauge.has(mark, now, &self.rounds);
-        self.targets.iter().filter(has_it).map(|target| target.id)
+        let has_mark = move |target: &&Target| target.gauge.has(mark, now, &self.rounds);
+        self.targets.iter().filter(has_mark).map(|target| target.id)
     }
 
-    /// Returns the results, with what this node has stored about each member. `delay` is the time from
-    /// the command to the start of the tests.
-    pub(super) fn links(&self, ctx: &Ctx<'_>, delay: Duration) -> Vec<(Id, Link)> {
+    /// Returns the results for all targets. `delay` is the time from the command to the start of
+    /// the exam.
+    pub(super) fn links(&self, ctx: &Ctx<'_>, delay: Duration) -> Vec<LinkTo> {
+        let full_size = full_size(ctx.config.swim.packet_bytes);
         let link = |target: &Target| {
-            let mut link = target.gauge.link(ctx.now, &self.rounds, full_size(ctx));
+            let mut link = target.gauge.link(ctx.now, &self.rounds, full_size);
             if let Some(member) = ctx.table.named(&target.name) {
                 let listed = ctx
                     .evidence
                     .first_listed(&target.name)
                     .unwrap_or(member.status_since);
+                // A name that has been listed for longer than its process's uptime shows a restart.
+                // Counting only up to the command keeps a late exam from suggesting a false
+                // restart.
                 link.known_seconds = self.started.since(listed).saturating_sub(delay).as_secs();
                 link.is_listed_failed = member.status == Status::Failed;
             }
-            (target.id, link)
+            LinkTo {
+                target: target.id,
+                link,
+            }
         };
         self.targets.iter().map(link).collect()
     }
 }
 
-fn full_size(ctx: &Ctx<'_>) -> u8 {
-    small(ctx.config.swim.packet_bytes.min(FULL_BYTES) / usize::from(SIZE_STEP))
+/// Returns the size of the largest ping, in units of [`SIZE_STEP`].
+fn full_size(packet_bytes: usize) -> u8 {
+    saturating_u8(packet_bytes.min(FULL_BYTES) / usize::from(SIZE_STEP))
 }
 
-/// Asks the driver to send a ping from a new port, for which no firewall has a flow yet. The answer
-/// goes to the gossip port. The note keeps the receiver from taking the new port for this node's.
-fn send_from_new_port(ctx: &mut Ctx<'_>, clock: LamportTime, (id, to): (Id, To), ping: Ping) {
-    let source = Some(ReplyTo {
-        addr: ctx.config.advertise,
-        node: ctx.config.name.clone(),
-    });
-    let note = padding(ctx, id, 0).message(ctx, clock);
-    ctx.send(
-        Activity::Serf,
-        to,
-        &[note, Message::Ping(Ping { source, ..ping })],
-    );
-    if let Some(Output::Datagram { to, bytes, .. }) = ctx.out.pop() {
-        ctx.notes
-            .push(crate::api::open::Note::SendFromNewPort(to, bytes));
-    }
-}
-
-/// Sends a ping in a packet of about `bytes`.
-fn send_large(ctx: &mut Ctx<'_>, clock: LamportTime, (id, to): (Id, To), ping: Ping, bytes: usize) {
-    /// Bytes by which the encoded lengths of a note can grow.
-    const LENGTHS: usize = 4;
-    let packet = |ctx: &mut Ctx<'_>, bytes| {
-        let note = padding(ctx, id, bytes);
-        [note.message(ctx, clock), Message::Ping(ping.clone())]
-    };
-    let mut bare = Vec::new();
-    for message in packet(ctx, 0) {
-        to.encoding.encode(&message, &mut bare);
-    }
-    let overhead = to.encoding.packet_overhead(ctx.envelope()) + 2 * to.encoding.part_overhead();
-    let packet = packet(ctx, bytes.saturating_sub(bare.len() + overhead + LENGTHS));
-    ctx.send(Activity::Serf, to, &packet);
-}
-
-/// Returns a note that only takes up space. Its bytes are random, so that they are not compressed.
-fn padding(ctx: &mut Ctx<'_>, to: Id, bytes: usize) -> Note {
+/// Returns a message that only takes up space. Its bytes are random to defeat compression.
+fn padding(ctx: &mut Ctx<'_>, to: Id, bytes: usize) -> WhyMessage {
     let mut padding = alloc::vec![0; bytes];
     ctx.rng.fill(Purpose::QueryId, &mut padding);
-    Note::new(ctx, to, Body::Padding(padding.into()))
+    WhyMessage::new(&ctx.config.name, to, Body::Padding(padding.into()))
 }

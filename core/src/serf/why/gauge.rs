@@ -1,4 +1,22 @@
-//! The tests of one link: which are due, and what they have shown.
+//! The gauge of one link: records the results of its tests and decides on retries. It sends
+//! nothing.
+//!
+//! **Small pings** are pending until they are answered or overdue. Pending pings are not reported.
+//! Neither are the pings of an outage ([`Gauge::outage`]), so that a restart of the target during
+//! the exam does not look like packet loss.
+//!
+//! **Large pings** go out one at a time, and stop as soon as the full size is answered. A size
+//! limit is reported only after [`FULL_TRIES`] losses, because a single loss may be chance.
+//!
+//! ```text
+//! full size --FULL_TRIES lost--> binary search --converged--> full size --FULL_TRIES lost--> end
+//! ```
+//!
+//! **TCP pings** are repeated until the result is conclusive, or [`TCP_TRIES`] have failed in a
+//! row.
+//!
+//! **Pings from a new port** and **large TCP messages** need to pass only once. Their failure marks
+//! the link only if loss or delay cannot explain it ([`Gauge::is_steady`]).
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -12,57 +30,89 @@ use crate::diagnosis::survey::{Link, MUTE_MIN, Mark};
 use crate::state::evidence::Tcp;
 
 /// Time after which a ping counts as lost, unless the link is known to be slow.
-const PATIENCE: Duration = Duration::from_secs(1);
+const PING_TIMEOUT: Duration = Duration::from_secs(1);
 /// Sizes of large pings are multiples of this number of bytes.
 pub(super) const SIZE_STEP: u8 = 8;
-/// Number of lost pings of full size after which smaller ones are tried.
+/// Number of lost full-size pings after which the binary search begins.
 const FULL_TRIES: u8 = 5;
-/// Number of pings in a row without an answer after which TCP is tried.
+/// Number of consecutive unanswered small pings after which UDP counts as silent. The ping that was
+/// just sent is not included, because it cannot have been answered yet.
 const SILENT_MIN: u32 = 3;
 const TCP_TRIES: u8 = 3;
-/// Number of losses that give a mark: of pings from a new port, and of large messages over TCP.
+/// Number of unanswered pings from a new port that give [`Mark::NewPortLost`].
 const NEW_PORT_TRIES: u8 = 5;
+/// Number of lost large TCP messages that give [`Mark::LargeTcpLost`].
 const LARGE_TCP_TRIES: u8 = 2;
-/// An outage has at least this many lost pings in a row. A test has few of them, between answers.
+/// Minimum consecutive lost pings in an outage.
 const OUTAGE_MIN: usize = 2;
+/// Maximum streaks of lost pings that count as outages rather than as packet loss.
 const OUTAGES_MAX: usize = 2;
+/// Minimum answered pings for each outage.
 const ANSWERS_PER_OUTAGE: usize = 4;
 
-/// The tests of the link to one member. Sizes are in steps of [`SIZE_STEP`].
+/// The test results for the link to one target. Sizes are in units of [`SIZE_STEP`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Gauge {
-    /// One bit for each round with a small ping, and for each one whose ping was answered.
+    /// Bit `n` is set if a small ping was sent in round `n`.
     sent: u64,
+    /// The bits of `sent` whose ping was answered.
     answered: u64,
+    /// When the latest ack for a small ping arrived.
     answered_at: Option<Time>,
-    /// The shortest and the longest round trip.
-    round_trips: Option<(Duration, Duration)>,
-    /// The largest size that has passed, and the smallest one that was lost.
-    passed: u8,
-    lost: Option<u8>,
+    /// `None` until a small ping is answered.
+    round_trips: Option<RoundTrips>,
+    /// The size of the largest answered ping: the lower bound of the binary search.
+    largest_passed: u8,
+    /// The size of the smallest lost large ping: the upper bound of the binary search.
+    smallest_lost: Option<u8>,
+    /// Number of lost full-size pings.
     full_lost: u8,
-    /// The size and time of the large ping that is under way.
-    large: Option<(u8, Time)>,
+    /// The latest large ping.
+    large: Option<LargePing>,
+    /// When the latest packet from the target arrived.
     heard_at: Option<Time>,
-    /// One bit for the number of each small ping from the member.
-    numbers: u64,
+    /// Bit `n` is set if the target's own small ping with the number `n` has arrived.
+    received: u64,
+    /// The latest source of the target's packets that was not its advertised address.
     elsewhere: Option<GossipAddr>,
+    /// The result of the latest TCP ping.
     tcp: Option<Tcp>,
+    /// Number of consecutive failed TCP pings.
     tcp_failures: u8,
-    /// Tests that run until they pass once.
-    pub(super) new_port: Tries,
-    pub(super) large_tcp: Tries,
+    new_port: Tries,
+    large_tcp: Tries,
 }
 
-/// The attempts of such a test that have not passed.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Tries {
+struct RoundTrips {
+    fastest: Duration,
+    slowest: Duration,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct LargePing {
+    size: u8,
+    sent_at: Time,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum TcpTest {
+    Ping,
+    /// A ping that an agent answers whatever its name.
+    UnnamedPing,
+    /// A message that fills a TCP segment.
+    Large,
+}
+
+/// The attempts of a test that needs to pass only once.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+struct Tries {
     count: u8,
-    pub(super) has_passed: bool,
+    has_passed: bool,
 }
 
 impl Tries {
-    pub(super) const fn add(&mut self) {
+    const fn add(&mut self) {
         self.count = self.count.saturating_add(1);
     }
 
@@ -77,53 +127,75 @@ impl Gauge {
     }
 
     /// Returns `true` if a ping in either direction is missing.
-    pub(super) const fn is_doubtful(&self) -> bool {
-        self.sent != self.answered || gaps(self.numbers) > 0
+    pub(super) const fn has_missing_ping(&self) -> bool {
+        self.sent != self.answered || gaps(self.received) > 0
     }
 
-    /// Records a small ping, and returns its number.
+    /// Records a small ping as sent. Returns the number of small pings sent so far.
     pub(super) fn on_ping(&mut self, round: u8) -> u8 {
         self.sent |= bit(round);
-        small(self.sent.count_ones())
+        saturating_u8(self.sent.count_ones())
     }
 
     pub(super) fn on_ack(&mut self, round: u8, sent_at: Time, now: Time) {
-        if self.sent & !self.answered & bit(round) != 0 {
-            self.answered |= bit(round);
-            self.answered_at = Some(now);
-            let time = now.since(sent_at);
-            let (fastest, slowest) = self.round_trips.unwrap_or((time, time));
-            self.round_trips = Some((fastest.min(time), slowest.max(time)));
+        let unanswered = self.sent & !self.answered;
+        // A duplicate ack would distort the round-trip times.
+        if unanswered & bit(round) == 0 {
+            return;
         }
+        self.answered |= bit(round);
+        self.answered_at = Some(now);
+        let time = now.since(sent_at);
+        let round_trips = self.round_trips.get_or_insert(RoundTrips {
+            fastest: time,
+            slowest: time,
+        });
+        round_trips.fastest = round_trips.fastest.min(time);
+        round_trips.slowest = round_trips.slowest.max(time);
     }
 
-    /// Returns the size of the large ping that is due, and records it. If those of `full` size are
-    /// lost, a binary search finds the limit.
-    pub(super) fn next_size(&mut self, now: Time, full: u8) -> Option<u8> {
-        // Large packets go only to an address at which a member has answered.
-        let (_, slowest) = self.round_trips.filter(|_| self.passed < full)?;
-        if let Some((size, sent_at)) = self.large.filter(|&(size, _)| size > self.passed) {
+    /// If a large ping is due, records it as sent and returns its size, which is at most `full`.
+    pub(super) fn start_large_ping(&mut self, now: Time, full: u8) -> Option<u8> {
+        // Large packets go only to a target that has answered.
+        let slowest = self.round_trips?.slowest;
+        if self.largest_passed >= full {
+            return None;
+        }
+        if let Some(LargePing { size, sent_at }) = self.large
+            && size > self.largest_passed
+        {
+            // The previous ping is unanswered. It counts as lost after the slowest round trip.
             if now.since(sent_at) < slowest {
                 return None;
             }
             self.full_lost += u8::from(size == full);
-            self.lost = Some(self.lost.map_or(size, |lost| lost.min(size)));
+            self.smallest_lost = Some(self.smallest_lost.map_or(size, |lost| lost.min(size)));
         }
-        let middle = self.passed.midpoint(self.lost.unwrap_or(full));
-        let size = if self.full_lost >= FULL_TRIES && middle > self.passed {
-            Some(middle)
-        } else {
-            (self.full_lost < 2 * FULL_TRIES).then_some(full)
-        };
-        self.large = size.map(|size| (size, now));
+        let size = self.next_size(full);
+        self.large = size.map(|size| LargePing { size, sent_at: now });
         size
     }
 
-    pub(super) fn on_large_ack(&mut self, size: u8) {
-        self.passed = self.passed.max(size);
+    /// Returns the size to try next, or `None` if the test has ended.
+    fn next_size(&self, full: u8) -> Option<u8> {
+        let middle = self
+            .largest_passed
+            .midpoint(self.smallest_lost.unwrap_or(full));
+        if self.full_lost >= FULL_TRIES && middle > self.largest_passed {
+            Some(middle)
+        } else if self.full_lost < 2 * FULL_TRIES {
+            Some(full)
+        } else {
+            None
+        }
     }
 
-    /// Records a packet of the member. `elsewhere` is its source if that is not the member's address.
+    pub(super) fn on_large_ack(&mut self, size: u8) {
+        self.largest_passed = self.largest_passed.max(size);
+    }
+
+    /// Records a packet from the target. `number` is set for a small ping of the target's exam, and
+    /// `elsewhere` if the source is not the target's advertised address.
     pub(super) fn on_packet(
         &mut self,
         now: Time,
@@ -131,17 +203,40 @@ impl Gauge {
         elsewhere: Option<GossipAddr>,
     ) {
         self.heard_at = Some(now);
-        self.numbers |= number.map_or(0, bit);
+        self.received |= number.map_or(0, bit);
         self.elsewhere = elsewhere.or(self.elsewhere);
     }
 
-    /// Returns `true` if a ping over TCP is due: UDP is silent, or the link `is_sample`.
-    pub(super) fn needs_tcp(&self, is_sample: bool) -> bool {
-        let silent = trailing(self.sent, self.answered);
+    pub(super) const fn needs_new_port_ping(&self) -> bool {
+        self.has_answered() && !self.new_port.has_passed
+    }
+
+    pub(super) const fn on_new_port_ping(&mut self) {
+        self.new_port.add();
+    }
+
+    pub(super) const fn on_new_port_ack(&mut self) {
+        self.new_port.has_passed = true;
+    }
+
+    /// Returns the TCP test that is due. A link that `is_sampled` is tested even if UDP works.
+    pub(super) fn due_tcp_test(&self, is_sampled: bool) -> Option<TcpTest> {
+        if self.needs_tcp_ping(is_sampled) {
+            Some(self.tcp_ping_kind())
+        } else if self.needs_large_tcp() {
+            Some(TcpTest::Large)
+        } else {
+            None
+        }
+    }
+
+    fn needs_tcp_ping(&self, is_sampled: bool) -> bool {
+        let silent = unanswered_at_end(self.sent, self.answered);
         match self.tcp {
-            None => is_sample || silent > SILENT_MIN,
-            // The member may have stopped since.
+            None => is_sampled || silent > SILENT_MIN,
+            // Test once more at the moment when UDP falls silent: the process may have stopped.
             Some(Tcp::Answered) => self.has_answered() && silent == SILENT_MIN + 1,
+            // These results are conclusive.
             Some(Tcp::OtherKey | Tcp::OtherName) => false,
             Some(Tcp::Closed | Tcp::Silent | Tcp::Refused | Tcp::NoConnection) => {
                 self.tcp_failures < TCP_TRIES
@@ -151,72 +246,102 @@ impl Gauge {
 
     /// Returns `true` if UDP is silent, and the last ping over TCP did not connect.
     pub(super) fn seems_down(&self) -> bool {
-        trailing(self.sent, self.answered) > SILENT_MIN
+        unanswered_at_end(self.sent, self.answered) > SILENT_MIN
             && matches!(self.tcp, Some(Tcp::NoConnection | Tcp::Refused))
     }
 
-    /// Returns `true` if a large message over TCP is due.
-    pub(super) fn needs_large_tcp(&self) -> bool {
-        let is_open = !self.large_tcp.has_passed && self.large_tcp.count < LARGE_TCP_TRIES;
-        is_open && self.has_answered() && self.tcp == Some(Tcp::Answered)
+    fn needs_large_tcp(&self) -> bool {
+        let is_undecided = !self.large_tcp.has_passed && self.large_tcp.count < LARGE_TCP_TRIES;
+        is_undecided && self.has_answered() && self.tcp == Some(Tcp::Answered)
     }
 
-    /// Returns `true` if the next ping over TCP has no name, because an agent with another one
-    /// closes the connection.
-    pub(super) fn asks_anybody(&self) -> bool {
-        self.tcp == Some(Tcp::Closed)
+    fn tcp_ping_kind(&self) -> TcpTest {
+        // An agent closes the connection if a ping has another agent's name. An unnamed ping shows
+        // whether that was the reason.
+        if self.tcp == Some(Tcp::Closed) {
+            TcpTest::UnnamedPing
+        } else {
+            TcpTest::Ping
+        }
     }
 
-    pub(super) fn on_tcp(&mut self, result: Tcp) {
+    pub(super) fn on_large_tcp(&mut self, result: Tcp) {
+        // The receiver closes the connection once it has read the message, so only silence is a
+        // loss.
+        if result == Tcp::Silent {
+            self.large_tcp.add();
+        } else {
+            self.large_tcp.has_passed = true;
+        }
+    }
+
+    pub(super) fn on_tcp_ping(&mut self, result: Tcp) {
         let is_answered = result == Tcp::Answered;
-        let is_other = is_answered && self.asks_anybody() && !self.has_answered();
+        let was_unnamed = self.tcp_ping_kind() == TcpTest::UnnamedPing;
+        // Small pings carry the name, so a target that has answered them has the right name.
+        let is_other_name = is_answered && was_unnamed && !self.has_answered();
         self.tcp_failures = if is_answered {
             0
         } else {
             self.tcp_failures.saturating_add(1)
         };
-        self.tcp = Some(if is_other { Tcp::OtherName } else { result });
+        self.tcp = Some(if is_other_name {
+            Tcp::OtherName
+        } else {
+            result
+        });
     }
 
-    /// Returns the pings that were answered, or whose answer is overdue.
+    /// Returns the bits of `sent` whose ping is answered or overdue.
     fn decided(&self, now: Time, rounds: &[Time]) -> u64 {
-        let (_, slowest) = self.round_trips.unwrap_or_default();
-        let patience = PATIENCE.max(slowest.saturating_mul(2));
-        let overdue = rounds.partition_point(|&at| now.since(at) >= patience);
-        self.answered | (self.sent & bit(small(overdue)).wrapping_sub(1))
+        let slowest = self.round_trips.unwrap_or_default().slowest;
+        let timeout = PING_TIMEOUT.max(slowest.saturating_mul(2));
+        let overdue = rounds.partition_point(|&at| now.since(at) >= timeout);
+        let overdue_rounds = bit(saturating_u8(overdue)).wrapping_sub(1);
+        self.answered | (self.sent & overdue_rounds)
     }
 
-    /// Returns the lost pings if they show that the member was away for a moment. Loss would spread
-    /// them, and a member that stays away has more at the end.
+    /// Returns the bits of the pings that were lost while the target was briefly away, or zero.
+    /// Outages show as a few streaks of lost pings, whereas packet loss scatters single losses.
     fn outage(&self, now: Time, rounds: &[Time]) -> u64 {
         let sent = self.decided(now, rounds);
-        let pings = (0..small(rounds.len())).filter(|&round| sent & bit(round) != 0);
+        let pings = (0..saturating_u8(rounds.len())).filter(|&round| sent & bit(round) != 0);
         let pings: Vec<u8> = pings.collect();
         let is_lost = |round: &u8| self.answered & bit(*round) == 0;
-        let mut runs: Vec<&[u8]> = pings.chunk_by(|a, b| is_lost(a) == is_lost(b)).collect();
-        runs.retain(|run| run.iter().all(is_lost));
-        let at_end = runs.pop_if(|run| run.last() == pings.last());
+        let mut streaks: Vec<&[u8]> = pings.chunk_by(|a, b| is_lost(a) == is_lost(b)).collect();
+        streaks.retain(|streak| streak.iter().all(is_lost));
+        // No answer follows the final streak, so it is judged separately below.
+        let at_end = streaks.pop_if(|streak| streak.last() == pings.last());
         let answers = self.answered.count_ones() as usize;
-        if runs.len() > OUTAGES_MAX
-            || answers < ANSWERS_PER_OUTAGE * runs.len().max(1)
-            || runs.iter().any(|run| run.len() < OUTAGE_MIN)
+        if streaks.len() > OUTAGES_MAX
+            || answers < ANSWERS_PER_OUTAGE * streaks.len().max(1)
+            || streaks.iter().any(|streak| streak.len() < OUTAGE_MIN)
         {
             return 0;
         }
-        runs.extend(at_end.filter(|run| (OUTAGE_MIN..MUTE_MIN.into()).contains(&run.len())));
-        runs.concat().into_iter().fold(0, |all, it| all | bit(it))
+        // A final streak of `MUTE_MIN` or more stays in the report, because the target may be gone.
+        streaks
+            .extend(at_end.filter(|streak| (OUTAGE_MIN..MUTE_MIN.into()).contains(&streak.len())));
+        streaks
+            .concat()
+            .into_iter()
+            .fold(0, |all, it| all | bit(it))
+    }
+
+    /// Returns `true` if the link is fast, and has lost no small ping since its first answer.
+    fn is_steady(&self, now: Time, rounds: &[Time]) -> bool {
+        let lost = self.decided(now, rounds) & !self.answered;
+        // Earlier losses don't count: a stateful firewall drops pings until the target sends its
+        // own.
+        let lost_since_first_answer = lost.checked_shr(self.answered.trailing_zeros());
+        // On a slow link, a test that seems to have failed may still be under way.
+        let is_fast = self.round_trips.is_some_and(|it| it.slowest < PAUSE_MIN);
+        lost_since_first_answer == Some(0) && is_fast
     }
 
     /// Returns `true` if the link has this mark.
     pub(super) fn has(&self, mark: Mark, now: Time, rounds: &[Time]) -> bool {
-        // A stateful firewall drops the pings until the member sends its own.
-        let lost = self.decided(now, rounds) & !self.answered;
-        let is_steady = lost.checked_shr(self.answered.trailing_zeros()) == Some(0);
-        // On a slow link, the results of these tests come too late.
-        let is_steady = is_steady
-            && self
-                .round_trips
-                .is_some_and(|(_, slowest)| slowest < PAUSE_MIN);
+        let is_steady = self.is_steady(now, rounds);
         match mark {
             Mark::Outage => self.outage(now, rounds) != 0,
             Mark::NewPortLost => is_steady && self.new_port.has_failed(NEW_PORT_TRIES),
@@ -224,25 +349,34 @@ impl Gauge {
         }
     }
 
-    /// Returns the results. `rounds` has the time of each round.
+    /// Returns the results to report. `rounds` has the start time of each round.
     pub(super) fn link(&self, now: Time, rounds: &[Time], full: u8) -> Link {
-        let (fastest, slowest) = self.round_trips.unwrap_or_default();
+        let RoundTrips { fastest, slowest } = self.round_trips.unwrap_or_default();
         let outage = self.outage(now, rounds);
         let sent = self.decided(now, rounds) & !outage;
         let millis = |time: Duration| u16::try_from(time.as_millis()).unwrap_or(u16::MAX);
-        // The last packets of a member that has just stopped do not count.
-        let heard_since = self.answered_at.map_or(Time::ZERO, |at| at + 2 * PATIENCE);
+        // `is_heard` means that packets arrive although acks don't. Packets from shortly after the
+        // last ack don't show that, because the target may have stopped right afterwards.
+        let heard_since = self
+            .answered_at
+            .map_or(Time::ZERO, |at| at + 2 * PING_TIMEOUT);
+        // An outage also explains lost large pings and failed TCP pings, so neither counts then.
+        let size_limit =
+            if self.full_lost >= FULL_TRIES && self.largest_passed < full && outage == 0 {
+                Some(u16::from(self.largest_passed) * u16::from(SIZE_STEP))
+            } else {
+                None
+            };
         Link {
-            sent: small(sent.count_ones()),
-            lost: small((sent & !self.answered).count_ones()),
-            lost_at_end: small(trailing(sent, self.answered)),
+            sent: saturating_u8(sent.count_ones()),
+            lost: saturating_u8((sent & !self.answered).count_ones()),
+            lost_at_end: saturating_u8(unanswered_at_end(sent, self.answered)),
             fastest_ms: millis(fastest),
             slowest_ms: millis(slowest),
-            size_limit: (self.full_lost >= FULL_TRIES && self.passed < full && outage == 0)
-                .then_some(u16::from(self.passed) * u16::from(SIZE_STEP)),
+            size_limit,
             is_heard: self.heard_at.is_some_and(|at| at >= heard_since),
-            received: small(self.numbers.count_ones()),
-            missed: small(gaps(self.numbers)),
+            received: saturating_u8(self.received.count_ones()),
+            missed: saturating_u8(gaps(self.received)),
             elsewhere: self.elsewhere,
             tcp: self.tcp,
             tcp_failures: if outage == 0 { self.tcp_failures } else { 0 },
@@ -261,13 +395,12 @@ const fn gaps(bits: u64) -> u32 {
         .saturating_sub(bits.leading_zeros() + bits.trailing_zeros())
 }
 
-/// Returns the number of pings after the last one that was answered.
-fn trailing(sent: u64, answered: u64) -> u32 {
+/// Returns the number of pings that were sent after the last answered ping.
+fn unanswered_at_end(sent: u64, answered: u64) -> u32 {
     sent.checked_shr(u64::BITS - answered.leading_zeros())
         .map_or(0, u64::count_ones)
 }
 
-/// Converts a count, and saturates.
-pub(super) fn small(count: impl TryInto<u8>) -> u8 {
+pub(super) fn saturating_u8(count: impl TryInto<u8>) -> u8 {
     count.try_into().unwrap_or(u8::MAX)
 }

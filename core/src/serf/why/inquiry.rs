@@ -1,7 +1,17 @@
-//! The asker's side of a diagnosis: collects the reports of the panel.
+//! The inquiry: the asker's side of a diagnosis, which collects the panel's reports in a
+//! [`Survey`].
 //!
-//! The most useful reports come over the faulty links. So a member is asked again and again: by
-//! datagram, through a member that reaches it, and over TCP.
+//! ```text
+//! Calling --after COLLECT_AFTER--> Collecting --no report is awaited, or after ROUNDS--> done
+//! ```
+//!
+//! The most useful reports have to cross the faulty links. So the asker repeats its `Ask` by
+//! datagram, and after [`DIRECT_ATTEMPTS`] also through a relay. [`Attempt::uses_tcp`] decides when
+//! it tries TCP as well. Members never retransmit: they answer each `Ask` with a new report.
+//!
+//! Parts of a report can be lost, repeated or forged. A repeated part therefore replaces what it
+//! repeats, and all stored lists are bounded. A report is complete once all its links have arrived.
+//! The loss of optional parts, such as marks, goes unnoticed.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -9,122 +19,173 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::exam::{Exam, MEASURING, ROUND};
-use super::note::{Body, Call, Id, Note, Panel, Part, testable};
+use super::message::{Body, Call, Id, LinkTo, Part, WhyMessage};
+use super::panel::{Panel, testable};
 use crate::api::event::Status;
 use crate::api::io::Activity;
 use crate::base::compact_sort::CompactSort as _;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
-use crate::base::rng::Purpose;
+use crate::base::rng::{Purpose, Rng};
 use crate::base::time::Time;
-use crate::base::types::{GossipAddr, Name};
+use crate::base::types::Name;
 use crate::diagnosis::survey::{Link, Mark, RECENT, Subject, Survey};
 use crate::serf::contacts::Contacts;
 use crate::state::ctx::{Ctx, To};
 use crate::state::evidence::Tcp;
 use crate::swim::{Check, Swim};
 
-/// Number of rounds after which missing reports are given up.
+/// Number of rounds after which the inquiry ends even if reports are missing.
 const ROUNDS: u8 = 48;
-/// Number of members that are asked for their results in one round. More could fill the socket's
-/// buffer.
+/// Maximum members that are asked for their results in one round. More reports at once could
+/// overflow the socket's receive buffer.
 const ASKED_PER_ROUND: usize = 16;
-/// Every this many attempts, a member is also asked over TCP.
+/// Number of attempts after which a relay is used as well.
+const DIRECT_ATTEMPTS: u8 = 2;
+/// One in this many attempts also uses TCP.
 const TCP_EVERY: u8 = 4;
-/// Time after the command at which the members that got it at once have their results.
-const COLLECTING: Duration = MEASURING.saturating_add(ROUND);
+/// Time from the command until the members that received the first call have their results.
+const COLLECT_AFTER: Duration = MEASURING.saturating_add(ROUND);
 
-/// The collection of the reports for one diagnosis.
+/// The reports collected so far for one diagnosis.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Inquiry {
     started: Time,
     panel: Panel,
     rounds: u8,
-    /// This node comes first.
+    /// The first witness is this node. Entries are only appended, so indexes stay valid.
     witnesses: Vec<Witness>,
 }
 
+/// A member or join target that the inquiry covers, and what has arrived of its report.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Witness {
     id: Id,
     subject: Subject,
+    /// Number of `Ask` datagrams that were sent directly to the member.
     attempts: u8,
     /// The round of the last attempt.
     asked_in: u8,
-    /// Number of links in its report, and those that have arrived.
-    announced: Option<usize>,
-    links: Vec<(Id, Link)>,
-    marks: Vec<(Mark, Id)>,
+    /// Number of links in the member's complete report, once known.
+    link_count: Option<usize>,
+    links: Vec<LinkTo>,
+    marks: Vec<MarkedLink>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct MarkedLink {
+    mark: Mark,
+    target: Id,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// The exams are measuring. Each member is asked until it has confirmed the call with a report.
+    Calling,
+    /// The results are due. Each reachable member is asked until its report is complete.
+    Collecting,
+}
+
+/// The state of an inquiry after a round.
+pub(super) enum Progress {
+    Waiting,
+    Done,
+}
+
+/// What the asker knows when it sends an `Ask` to a member.
+struct Attempt {
+    stage: Stage,
+    /// Number of earlier attempts, in both stages together.
+    earlier: u8,
+    /// Whether the member has answered a small ping of the asker's exam.
+    has_answered: bool,
+    /// The result of the asker's latest TCP ping to the member, once the exam has results.
+    tcp: Option<Tcp>,
+}
+
+impl Attempt {
+    /// Returns `true` if the `Ask` is also sent over TCP.
+    fn uses_tcp(&self) -> bool {
+        // Where the TCP ping has failed, a request would only occupy a stream.
+        if self.tcp.is_some_and(|tcp| tcp != Tcp::Answered) {
+            return false;
+        }
+        let has_turn = self.earlier % TCP_EVERY == DIRECT_ATTEMPTS;
+        match self.stage {
+            // At most two streams are spent on delivering the call.
+            Stage::Calling => has_turn && self.earlier < 2 * TCP_EVERY,
+            // Without UDP, a stream is the only direct way to get the report.
+            Stage::Collecting => has_turn || !self.has_answered,
+        }
+    }
 }
 
 impl Witness {
     fn link(&self, to: Id) -> Option<&Link> {
         self.links
             .iter()
-            .find(|(id, _)| *id == to)
-            .map(|(_, link)| link)
+            .find(|it| it.target == to)
+            .map(|it| &it.link)
     }
 
     fn link_with_marks(&self, to: Id) -> Option<Link> {
-        let marks = self.marks.iter().filter(|&&(_, id)| id == to);
+        let marks = self.marks.iter().filter(|it| it.target == to);
         Some(Link {
-            marks: marks.map(|&(mark, _)| mark).collect(),
+            marks: marks.map(|it| it.mark).collect(),
             ..self.link(to)?.clone()
         })
     }
 
     fn is_complete(&self) -> bool {
-        self.announced
+        self.link_count
             .is_some_and(|count| self.links.len() >= count)
     }
 }
 
 impl Inquiry {
     pub(super) fn new(ctx: &mut Ctx<'_>, focus: Option<&Name>) -> Self {
-        let panel = Panel::draw(ctx, focus);
+        let panel = Panel::draw(ctx.rng, ctx.table, &ctx.config.name, focus);
         let mut inquiry = Self {
             started: ctx.now,
             panel: panel.clone(),
             rounds: 0,
             witnesses: Vec::new(),
         };
-        inquiry.add(ctx.config.name.clone(), ctx.config.advertise, true);
+        inquiry.add(Subject {
+            can_report: true,
+            ..Subject::new(ctx.config.name.clone(), ctx.config.advertise)
+        });
         let mut members: Vec<_> = panel.members(ctx.table).collect();
         members.compact_sort_by(|one, other| one.name().cmp(other.name()));
         for member in members {
-            inquiry.add(
-                member.name().clone(),
-                member.identity.addr,
-                member.supports_native(),
-            );
+            inquiry.add(Subject {
+                // HashiCorp's agents answer the tests, but send no reports.
+                can_report: member.supports_native(),
+                ..Subject::new(member.name().clone(), member.identity.addr)
+            });
         }
         inquiry
     }
 
-    /// Adds a member or a join target. `can_report` is `false` for HashiCorp's agents. Returns
-    /// `None` if it was there.
-    pub(super) fn add(
-        &mut self,
-        name: Name,
-        addr: GossipAddr,
-        can_report: bool,
-    ) -> Option<&mut Subject> {
-        if self.covers(&name) {
-            return None;
+    /// Adds a member or a join target, unless the inquiry already covers its name.
+    pub(super) fn add(&mut self, subject: Subject) {
+        if self.covers(&subject.name) {
+            return;
         }
-        let (id, subject) = (Id::of(&name), Subject::new(name, addr, can_report));
         self.witnesses.push(Witness {
-            id,
+            id: Id::of(&subject.name),
             subject,
             attempts: 0,
             asked_in: 0,
-            announced: None,
+            link_count: None,
             links: Vec::new(),
             marks: Vec::new(),
         });
-        self.witnesses
-            .last_mut()
-            .map(|witness| &mut witness.subject)
+    }
+
+    fn subject_mut(&mut self, id: Id) -> Option<&mut Subject> {
+        let witness = self.witnesses.iter_mut().find(|it| it.id == id)?;
+        Some(&mut witness.subject)
     }
 
     pub(super) fn covers(&self, name: &Name) -> bool {
@@ -133,13 +194,19 @@ impl Inquiry {
             .any(|witness| witness.subject.name == *name)
     }
 
+    /// Returns the time since the command that started the inquiry.
+    pub(super) fn elapsed(&self, now: Time) -> Duration {
+        now.since(self.started)
+    }
+
     pub(super) fn call(&self, now: Time) -> Call {
         Call {
             panel: self.panel.clone(),
-            elapsed: now.since(self.started),
+            elapsed: self.elapsed(now),
         }
     }
 
+    /// Stores parts of a report. Reports from members outside the inquiry are ignored.
     pub(super) fn on_report(&mut self, from: Id, parts: Vec<Part>) {
         let Some(index) = self.witnesses.iter().position(|witness| witness.id == from) else {
             return;
@@ -147,27 +214,30 @@ impl Inquiry {
         for part in parts {
             let witness = &mut self.witnesses[index];
             match part {
-                Part::Failed(name, addr, age) => {
-                    if self.witnesses.len() < limits::PANEL_MAX
-                        && let Some(subject) = self.add(name, addr, false)
-                    {
-                        (subject.status, subject.status_age, subject.listed_by) =
-                            (Status::Failed, age, index);
+                Part::Failed { name, addr, age } => {
+                    if self.witnesses.len() < limits::PANEL_MAX {
+                        self.add(Subject {
+                            status: Status::Failed,
+                            status_age: age,
+                            listed_by: index,
+                            ..Subject::new(name, addr)
+                        });
                     }
                 }
-                Part::Own(own, links) => {
-                    (witness.subject.own, witness.announced) = (Some(own), links)
+                Part::Own { own, link_count } => {
+                    witness.subject.own = Some(own);
+                    witness.link_count = link_count;
                 }
-                Part::UnreadableHost(stranger) => {
+                Part::UnreadableHost(unreadable) => {
                     let unreadable_hosts = &mut witness.subject.unreadable_hosts;
-                    unreadable_hosts.retain(|known| known.host != stranger.host);
-                    unreadable_hosts.push(stranger);
+                    unreadable_hosts.retain(|known| known.host != unreadable.host);
+                    unreadable_hosts.push(unreadable);
                     unreadable_hosts.truncate(limits::UNREADABLE_HOSTS_KEPT_MAX);
                 }
                 Part::Links(links) => {
                     witness
                         .links
-                        .retain(|(known, _)| links.iter().all(|(id, _)| id != known));
+                        .retain(|known| links.iter().all(|new| new.target != known.target));
                     witness.links.extend(links);
                     witness
                         .links
@@ -176,27 +246,31 @@ impl Inquiry {
                 Part::Trouble(trouble) => {
                     let troubles = &mut witness.subject.troubles;
                     troubles.retain(|known| known.cause != trouble.cause);
-                    let is_valid = trouble.text.len() <= limits::TROUBLE_BYTES_MAX;
-                    troubles.extend(is_valid.then_some(trouble));
+                    if trouble.text.len() <= limits::TROUBLE_BYTES_MAX {
+                        troubles.push(trouble);
+                    }
                 }
                 Part::Restarts(id, restarts) => {
-                    if let Some(Witness { subject, .. }) =
-                        self.witnesses.iter_mut().find(|it| it.id == id)
+                    // Each member may have seen only some of the restarts, so the highest count
+                    // wins.
+                    if let Some(subject) = self.subject_mut(id)
                         && subject.restarts.is_none_or(|it| it.count <= restarts.count)
                     {
                         subject.restarts = Some(restarts);
                     }
                 }
                 Part::Marked(mark, ids) => {
-                    witness.marks.retain(|&(known, _)| known != mark);
+                    witness.marks.retain(|known| known.mark != mark);
                     let ids = ids.into_iter().take(limits::PANEL_MAX);
-                    witness.marks.extend(ids.map(|id| (mark, id)));
+                    witness
+                        .marks
+                        .extend(ids.map(|target| MarkedLink { mark, target }));
                 }
                 Part::AskerFailed(age) => witness.subject.asker_failed = Some(age),
                 Part::Crash(id, failure) => {
-                    if let Some(Witness { subject, .. }) =
-                        self.witnesses.iter_mut().find(|it| it.id == id)
-                    {
+                    if let Some(subject) = self.subject_mut(id) {
+                        // Keep the reported failure only if it concerns an earlier process of the
+                        // member.
                         let known = subject.failure.replace(failure);
                         if !subject.failed_before_start() {
                             subject.failure = known;
@@ -207,62 +281,95 @@ impl Inquiry {
         }
     }
 
-    /// Asks the members whose reports are missing. Returns `true` if no more are expected.
+    /// Asks the members whose reports are awaited, or ends the inquiry.
     pub(super) fn on_round(
         &mut self,
         ctx: &mut Ctx<'_>,
         swim: &mut Swim,
         exam: &Exam,
         clock: LamportTime,
-    ) -> bool {
+    ) -> Progress {
         self.rounds += 1;
-        let call = self.call(ctx.now);
-        let is_collecting = call.elapsed >= COLLECTING;
-        let is_missing = |witness: &Witness| match is_collecting {
-            true => !witness.is_complete() && self.may_report(witness),
-            false => witness.subject.own.is_none(),
-        };
-        let mut missing: Vec<(u8, usize, Id)> = (self.witnesses.iter().enumerate())
-            .filter(|(_, witness)| witness.subject.can_report && is_missing(witness))
-            .map(|(index, witness)| (witness.attempts, index, witness.id))
+        let stage = self.stage(ctx.now);
+        let mut awaited: Vec<usize> = (0..self.witnesses.len())
+            .filter(|&index| self.awaits(&self.witnesses[index], stage))
             .collect();
-        if self.rounds >= ROUNDS || (is_collecting && missing.is_empty()) {
-            return true;
+        if self.rounds >= ROUNDS || (stage == Stage::Collecting && awaited.is_empty()) {
+            return Progress::Done;
         }
-        if is_collecting {
-            missing.compact_sort_by_key(|&(_, index, _)| (self.witnesses[index].asked_in, index));
-            missing.truncate(ASKED_PER_ROUND);
+        if stage == Stage::Collecting {
+            // Least recently asked first, so that silent members cannot starve the others.
+            awaited.compact_sort_by_key(|&index| (self.witnesses[index].asked_in, index));
+            awaited.truncate(ASKED_PER_ROUND);
         }
-        for (attempts, index, id) in missing {
-            self.witnesses[index].asked_in = self.rounds;
-            let Some((to, has_answered)) = exam.route(id) else {
-                continue;
-            };
-            let note = Note::new(ctx, id, Body::Ask(call.clone()));
-            let ask = [note.message(ctx, clock)];
-            if let Some(helper) = self.helper(ctx, exam, id).filter(|_| attempts > 1) {
-                ctx.send(Activity::Serf, helper, &ask);
-            }
-            if !has_answered && !swim.shared.budgets.may_ping(ctx, to.addr) {
-                continue;
-            }
-            ctx.send(Activity::Serf, to, &ask);
-            let own_link = self.witnesses.first().and_then(|me| me.link(id));
-            let is_useless = own_link
-                .and_then(|link| link.tcp)
-                .is_some_and(|tcp| tcp != Tcp::Answered);
-            let is_due = attempts % TCP_EVERY == 2 || (is_collecting && !has_answered);
-            if is_due && !is_useless && (is_collecting || attempts < 2 * TCP_EVERY) {
-                swim.streams()
-                    .open_check(ctx, to.addr, Check::Request(note.encoded(ctx, clock)));
-            }
-            self.witnesses[index].attempts += 1;
+        for index in awaited {
+            self.ask(ctx, swim, exam, clock, index);
         }
-        false
+        Progress::Waiting
     }
 
-    /// Returns `true` if somebody reaches the member, or its process may continue at any time.
-    fn may_report(&self, member: &Witness) -> bool {
+    fn stage(&self, now: Time) -> Stage {
+        if self.elapsed(now) < COLLECT_AFTER {
+            Stage::Calling
+        } else {
+            Stage::Collecting
+        }
+    }
+
+    /// Returns `true` if the witness still has to be asked in this stage.
+    fn awaits(&self, witness: &Witness, stage: Stage) -> bool {
+        if !witness.subject.can_report {
+            return false;
+        }
+        match stage {
+            Stage::Calling => witness.subject.own.is_none(),
+            Stage::Collecting => !witness.is_complete() && self.is_worth_waiting_for(witness),
+        }
+    }
+
+    /// Sends an `Ask` to the witness at `index`, on every path that is due.
+    fn ask(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
+        exam: &Exam,
+        clock: LamportTime,
+        index: usize,
+    ) {
+        self.witnesses[index].asked_in = self.rounds;
+        let Witness { id, attempts, .. } = self.witnesses[index];
+        let Some(route) = exam.route(id) else {
+            return;
+        };
+        let ask = WhyMessage::new(&ctx.config.name, id, Body::Ask(self.call(ctx.now)));
+        let packet = [ask.for_packet(ctx, clock)];
+        if let Some(relay) = self.draw_relay(ctx.rng, exam, id)
+            && attempts >= DIRECT_ATTEMPTS
+        {
+            ctx.send(Activity::Serf, relay, &packet);
+        }
+        // A member that has not answered may be forged, with the address of a third party.
+        if !route.has_answered && !swim.shared.budgets.may_ping(ctx, route.to.addr) {
+            return;
+        }
+        ctx.send(Activity::Serf, route.to, &packet);
+        let own_link = self.witnesses.first().and_then(|me| me.link(id));
+        let attempt = Attempt {
+            stage: self.stage(ctx.now),
+            earlier: attempts,
+            has_answered: route.has_answered,
+            tcp: own_link.and_then(|link| link.tcp),
+        };
+        if attempt.uses_tcp() {
+            let request = Check::Request(ask.for_stream(ctx, clock));
+            swim.streams().open_check(ctx, route.to.addr, request);
+        }
+        self.witnesses[index].attempts += 1;
+    }
+
+    /// Returns `true` if the member has begun to report, answers any witness, or may only be
+    /// stalled: the host of a stalled process still accepts connections ([`Tcp::Silent`]).
+    fn is_worth_waiting_for(&self, member: &Witness) -> bool {
         let mut links = self
             .witnesses
             .iter()
@@ -272,21 +379,23 @@ impl Inquiry {
                 .any(|link| link.answers() || matches!(link.tcp, Some(Tcp::Answered | Tcp::Silent)))
     }
 
-    /// Draws a member that this node reaches and that may reach `target`.
-    fn helper(&self, ctx: &mut Ctx<'_>, exam: &Exam, target: Id) -> Option<To> {
-        let helpers: Vec<To> = (self.witnesses.iter())
+    /// Draws a relay: a member that has reported, answers this node, and is not known to be cut off
+    /// from `target`.
+    fn draw_relay(&self, rng: &mut Rng, exam: &Exam, target: Id) -> Option<To> {
+        let relays: Vec<To> = (self.witnesses.iter())
             .filter(|witness| witness.id != target && witness.subject.own.is_some())
             .filter(|witness| witness.link(target).is_none_or(Link::answers))
             .filter_map(|witness| exam.route(witness.id))
-            .filter_map(|(to, has_answered)| has_answered.then_some(to))
+            .filter(|route| route.has_answered)
+            .map(|route| route.to)
             .collect();
-        helpers
-            .get(ctx.rng.index(Purpose::QueryId, helpers.len().max(1)))
+        relays
+            .get(rng.index(Purpose::QueryId, relays.len().max(1)))
             .copied()
     }
 
-    /// Joins the reports with what this node has stored. Members that left are included if that was
-    /// recent, or if they are `named`.
+    /// Combines the reports with this node's own records. Members that have left are included if
+    /// they left recently or a command has `named` them.
     pub(super) fn finish(
         mut self,
         ctx: &Ctx<'_>,
@@ -302,33 +411,9 @@ impl Inquiry {
         let recent = left.filter(|member| ctx.now.since(member.status_since) <= RECENT);
         let named = named.iter().filter_map(|name| ctx.table.named(name));
         for member in recent.take(limits::PANEL_MAX).chain(named) {
-            self.add(member.name().clone(), member.identity.addr, false);
+            self.add(Subject::new(member.name().clone(), member.identity.addr));
         }
-        let subject = |witness: &Witness| {
-            let mut subject = witness.subject.clone();
-            if let Some(slot) = ctx.table.slot(&subject.name)
-                && let Some(member) = ctx.table.entry(slot)
-                && member.status != Status::None
-            {
-                subject.status = member.status;
-                subject.status_age = ctx.now.since(member.status_since);
-                subject.is_forced = contacts.is_forced(slot);
-                subject.is_stopping = swim.is_stopping(slot);
-            }
-            let end = ctx.evidence.announced_end(&subject.name);
-            subject.since_end = end.map(|at| ctx.now.since(at));
-            // The witness of a crash may have missed the announcement of a stop.
-            let reported = subject
-                .failure
-                .filter(|_| subject.since_end.is_none_or(|age| age > RECENT));
-            subject.failure = ctx.evidence.failure(ctx.now, &subject.name).or(reported);
-            subject.links = self
-                .witnesses
-                .iter()
-                .map(|other| witness.link_with_marks(other.id))
-                .collect();
-            subject
-        };
+        // A member that joined during the inquiry does not count as left out of the sample.
         let is_before = |since| since < self.started;
         let untested = testable(ctx.table)
             .filter(|member| is_before(member.status_since) && !self.covers(member.name()));
@@ -348,12 +433,50 @@ impl Inquiry {
                 .map(|it| it.0)
                 .filter(|&it| !is_subject(it))
                 .collect(),
-            subjects: self.witnesses.iter().map(subject).collect(),
+            subjects: self
+                .witnesses
+                .iter()
+                .map(|witness| self.final_subject(ctx, swim, contacts, witness))
+                .collect(),
             untested: failed.len() + live.len(),
             untested_failed: failed.len(),
             key: ctx.keyring.primary().map(|key| key.fingerprint()),
             label: Name::new(&ctx.config.label),
             probe_timeout: ctx.config.swim.probe_timeout,
         }
+    }
+
+    /// Completes a witness's subject with its links and with this node's own records, which take
+    /// precedence over what other members have reported.
+    fn final_subject(
+        &self,
+        ctx: &Ctx<'_>,
+        swim: &Swim,
+        contacts: &Contacts,
+        witness: &Witness,
+    ) -> Subject {
+        let mut subject = witness.subject.clone();
+        if let Some(slot) = ctx.table.slot(&subject.name)
+            && let Some(member) = ctx.table.entry(slot)
+            && member.status != Status::None
+        {
+            subject.status = member.status;
+            subject.status_age = ctx.now.since(member.status_since);
+            subject.is_forced = contacts.is_forced(slot);
+            subject.is_stopping = swim.is_stopping(slot);
+        }
+        let end = ctx.evidence.announced_end(&subject.name);
+        subject.since_end = end.map(|at| ctx.now.since(at));
+        // The member that reported a crash may have missed the announcement of a planned stop.
+        let reported = subject
+            .failure
+            .filter(|_| subject.since_end.is_none_or(|age| age > RECENT));
+        subject.failure = ctx.evidence.failure(ctx.now, &subject.name).or(reported);
+        subject.links = self
+            .witnesses
+            .iter()
+            .map(|other| witness.link_with_marks(other.id))
+            .collect();
+        subject
     }
 }

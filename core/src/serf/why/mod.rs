@@ -1,5 +1,31 @@
-//! `serf why`: the members test their links to each other for some seconds, and the asker collects
-//! the results. `diagnosis/` turns them into findings. Between two commands nothing runs here.
+//! `serf why`: the members test their links to each other, and the asker collects the results.
+//!
+//! The failure detector shows that a member doesn't answer, but not why. Telling a firewall from a
+//! small MTU or a stalled process takes measurements from many hosts. Serf and memberlist have no
+//! equivalent. docs/internals/why.md describes the method and its accuracy.
+//!
+//! The asker runs an [`Inquiry`], which sends a [`Call`] to a [`panel`] of members. Each of them,
+//! including the asker, runs an [`Exam`] with one [`gauge`] per link, and answers with a
+//! [`report`].
+//!
+//! ```text
+//! asker                      member                    rest of the panel
+//!       --- Ask(call) ----->        starts its exam
+//!       <-- Report ---------        has no results yet
+//!                                   <-- pings, acks -->      for MEASURING
+//!       --- Ask(call) ----->
+//!       <-- Report ---------        with the results for each link
+//! `diagnosis/` turns the reports into findings
+//! ```
+//!
+//! Invariants:
+//!
+//! - A node has at most one exam and one inquiry, which overlapping commands share. A call replaces
+//!   the exam only if the exam had finished measuring when the call's command was given.
+//! - Test results never change the state of a member.
+//! - The source of a datagram may be forged, so every report, forwarded message and ack that this
+//!   module sends in answer to a datagram takes a token from a budget.
+//! - An exam is freed [`KEPT`] after both it and the inquiry have ended. No timer then remains.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -11,51 +37,58 @@ use serde::{Deserialize, Serialize};
 mod exam;
 mod gauge;
 mod inquiry;
-mod note;
+mod message;
+mod panel;
+mod report;
 
 use crate::api::command::{CommandError, Reply};
 use crate::api::event::Status;
 use crate::api::io::{Activity, RequestId};
-use crate::api::why::{Cause, Reason};
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
+use crate::base::time::Time;
 use crate::base::token_bucket::TokenBucket;
 use crate::base::types::Name;
 use crate::diagnosis::diagnose;
-use crate::diagnosis::survey::{Link, Mark, Own, RECENT};
+use crate::diagnosis::survey::Subject;
 use crate::serf::contacts::Contacts;
 use crate::serf::reply;
 use crate::state::ctx::{Ctx, To};
+use crate::state::members::Table;
 use crate::state::timer::Timer;
 use crate::swim::Swim;
 use crate::swim::answers::is_for_us;
 use crate::wire::{Ack, IndirectPing, Message, Ping, Received};
-use exam::{Exam, MEASURING, ROUND};
-use inquiry::Inquiry;
-pub(super) use note::payload;
-use note::{Body, Call, Id, Note, Part};
+use exam::{CallSource, Exam, MEASURING, ROUND};
+use inquiry::{Inquiry, Progress};
+pub(super) use message::payload;
+use message::{Body, Call, Id, LinkTo, Part, WhyMessage};
 
-/// Time for which results are kept after the tests, because the asker's process may stand still.
+/// Time for which a finished exam is kept, because a stalled asker may request the results late.
 const KEPT: Duration = Duration::from_secs(30);
-/// Longest time that a call takes to reach a member.
+/// Longest time that a call is assumed to take to reach a member.
 const CALL_DELAY: Duration = Duration::from_secs(3);
-const LINKS_PER_PART: usize = 8;
-/// Number of failed or restarting members that a report names, and of those with each mark.
-const FAILED_NAMED: usize = 4;
-const MARKED_NAMED: usize = 32;
 
-/// This node's share in diagnoses. All that run at one time use the same tests.
+/// This node's state in diagnoses, both as a member of a panel and as an asker.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Why {
     exam: Option<Box<Exam>>,
-    /// The results of the tests that a later call has replaced.
-    earlier: Vec<(Id, Link)>,
+    /// The results of the previous exam, if it was replaced while it was running.
+    earlier: Vec<LinkTo>,
     inquiry: Option<Box<Inquiry>>,
-    /// The commands that wait for the inquiry, each with the member that it names.
-    commands: Vec<(RequestId, Option<Name>)>,
-    /// Datagrams in answer to notes from members that the tests have reached, and from others.
-    to_reached: TokenBucket,
-    to_others: TokenBucket,
+    /// The commands that get their reply when the inquiry ends.
+    commands: Vec<WaitingCommand>,
+    /// Limits the answers to addresses at which a member has answered this node's exam.
+    reached_budget: TokenBucket,
+    /// Limits the answers to all other addresses together.
+    unreached_budget: TokenBucket,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct WaitingCommand {
+    id: RequestId,
+    /// The member or IP address that the operator has asked about.
+    focus: Option<Name>,
 }
 
 impl Why {
@@ -65,12 +98,12 @@ impl Why {
             earlier: Vec::new(),
             inquiry: None,
             commands: Vec::new(),
-            to_reached: TokenBucket::new(limits::NOTES_PER_SECOND_MAX),
-            to_others: TokenBucket::new(limits::UNPROVEN_NOTES_PER_SECOND_MAX),
+            reached_budget: TokenBucket::new(limits::NOTES_PER_SECOND_MAX),
+            unreached_budget: TokenBucket::new(limits::UNPROVEN_NOTES_PER_SECOND_MAX),
         }
     }
 
-    /// Starts an inquiry, or lets the command wait for the running one.
+    /// Starts an inquiry, or adds the command to the running inquiry.
     pub(super) fn on_command(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -78,55 +111,55 @@ impl Why {
         id: RequestId,
         focus: Option<Name>,
     ) {
-        let must_test = |name: &&Name| {
-            ctx.table
-                .named(name)
-                .is_some_and(|member| !matches!(member.status, Status::None | Status::Left))
-        };
-        let running = self.inquiry.as_ref().zip(focus.as_ref().filter(must_test));
-        if self.commands.len() >= limits::WHY_COMMANDS_MAX
-            || running.is_some_and(|(inquiry, name)| !inquiry.covers(name))
-        {
-            return reply(ctx, id, Reply::Failed(CommandError::Busy));
+        if self.is_busy(ctx.table, focus.as_ref()) {
+            reply(ctx, id, Reply::Failed(CommandError::Busy));
+            return;
         }
         if self.inquiry.is_none() {
             let mut inquiry = Inquiry::new(ctx, focus.as_ref());
-            self.follow(ctx, inquiry.call(ctx.now), true);
-            if let Some(exam) = self.exam.as_mut().filter(|_| !ctx.table.has_live_others()) {
-                let missed = contacts.missed_addrs(ctx.table, ctx.config.advertise);
-                for addr in missed.iter().take(limits::PANEL_NAMED_MAX) {
-                    if !ctx
-                        .table
-                        .listed()
-                        .any(|member| member.socket_addr() == addr.0)
-                    {
-                        inquiry.add(exam.add_address(ctx, addr.0), addr.0.into(), false);
-                    }
-                }
+            self.on_call(ctx, inquiry.call(ctx.now), CallSource::Asker);
+            if let Some(exam) = &mut self.exam
+                && !ctx.table.has_live_others()
+            {
+                add_join_targets(ctx, contacts, exam, &mut inquiry);
             }
             self.inquiry = Some(Box::new(inquiry));
         }
-        self.commands.push((id, focus));
+        self.commands.push(WaitingCommand { id, focus });
     }
 
-    /// Starts the tests, unless they were still measuring when the command was given.
-    fn follow(&mut self, ctx: &mut Ctx<'_>, call: Call, is_from_asker: bool) {
-        let oldest = call.elapsed.saturating_add(MEASURING);
-        if self
-            .exam
-            .as_ref()
-            .is_none_or(|exam| ctx.now.since(exam.started()) >= oldest)
-        {
-            let running = self.exam.take().filter(|exam| exam.is_running());
-            self.earlier = running
-                .map(|exam| exam.links(ctx, Duration::ZERO))
-                .unwrap_or_default();
-            self.exam = Some(Box::new(Exam::new(ctx, call, is_from_asker)));
-            ctx.arm(Timer::Why, ctx.now);
+    /// Returns `true` if too many commands wait, or the running inquiry cannot answer for `focus`.
+    fn is_busy(&self, table: &Table, focus: Option<&Name>) -> bool {
+        if self.commands.len() >= limits::WHY_COMMANDS_MAX {
+            return true;
         }
+        let (Some(inquiry), Some(focus)) = (&self.inquiry, focus) else {
+            return false;
+        };
+        // The panel cannot grow, but unknown names and members that have left need no tests.
+        let needs_tests = table
+            .named(focus)
+            .is_some_and(|member| !matches!(member.status, Status::None | Status::Left));
+        needs_tests && !inquiry.covers(focus)
     }
 
-    /// Runs one round of the tests and of the inquiry. `clock` is the time of the query clock.
+    /// Starts a new exam, unless the current exam is recent enough for the call.
+    fn on_call(&mut self, ctx: &mut Ctx<'_>, call: Call, source: CallSource) {
+        if let Some(exam) = &self.exam
+            && exam.serves(ctx.now, &call)
+        {
+            return;
+        }
+        self.earlier = match self.exam.take() {
+            // Another asker may still be collecting the results of the replaced exam.
+            Some(exam) if exam.is_running() => exam.links(ctx, Duration::ZERO),
+            Some(_) | None => Vec::new(),
+        };
+        self.exam = Some(Box::new(Exam::new(ctx, call, source)));
+        ctx.arm(Timer::Why, ctx.now);
+    }
+
+    /// Runs one round of the inquiry and of the exam. `clock` is the time of the query clock.
     pub(super) fn on_timer(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -137,6 +170,7 @@ impl Why {
         let checked = swim.streams().take_checked();
         let is_needed = |exam: &Exam| exam.is_running() || self.inquiry.is_some();
         let Some(mut exam) = self.exam.take().filter(|exam| is_needed(exam)) else {
+            // `KEPT` has passed. The exam is dropped, and the timer is not armed again.
             self.earlier = Vec::new();
             return;
         };
@@ -145,21 +179,19 @@ impl Why {
         }
         if let Some(mut inquiry) = self.inquiry.take() {
             let me = Id::of(&ctx.config.name);
-            inquiry.on_report(
-                me,
-                self.report(ctx, &exam, me, inquiry.call(ctx.now).elapsed),
-            );
-            if inquiry.on_round(ctx, swim, &exam, clock) {
-                self.answer_commands(ctx, *inquiry, swim, contacts);
-            } else {
-                self.inquiry = Some(inquiry);
+            // The inquiry chooses whom to ask, and how, partly from this node's latest results.
+            let own_report = self.report(ctx, &exam, me, inquiry.elapsed(ctx.now));
+            inquiry.on_report(me, own_report);
+            match inquiry.on_round(ctx, swim, &exam, clock) {
+                Progress::Done => self.answer_commands(ctx, *inquiry, swim, contacts),
+                Progress::Waiting => self.inquiry = Some(inquiry),
             }
         }
         if exam.is_running() {
             exam.on_round(ctx, swim, clock);
         }
-        let goes_on = exam.is_running() || self.inquiry.is_some();
-        ctx.arm_in(Timer::Why, if goes_on { ROUND } else { KEPT });
+        let is_active = exam.is_running() || self.inquiry.is_some();
+        ctx.arm_in(Timer::Why, if is_active { ROUND } else { KEPT });
         self.exam = Some(exam);
     }
 
@@ -173,10 +205,10 @@ impl Why {
         let commands = core::mem::take(&mut self.commands);
         let named: Vec<Name> = commands
             .iter()
-            .filter_map(|(_, focus)| focus.clone())
+            .filter_map(|command| command.focus.clone())
             .collect();
         let survey = inquiry.finish(ctx, swim, contacts, &named);
-        for (id, focus) in commands {
+        for WaitingCommand { id, focus } in commands {
             reply(
                 ctx,
                 id,
@@ -190,41 +222,14 @@ impl Why {
         let age = ctx.now.since(exam.started());
         let links = if age >= MEASURING {
             Some(exam.links(ctx, elapsed.saturating_sub(age)))
+        } else if age + CALL_DELAY < elapsed && !self.earlier.is_empty() {
+            // The exam started too long after this command to be caused by it. A later command has
+            // replaced the exam that this asker is waiting for.
+            Some(self.earlier.clone())
         } else {
-            let is_for_later_command = age + CALL_DELAY < elapsed && !self.earlier.is_empty();
-            is_for_later_command.then(|| self.earlier.clone())
+            None
         };
-        let own = Own {
-            announced: ctx.config.advertise,
-            uptime: ctx.now.since(ctx.evidence.started()),
-            pauses: ctx.evidence.pauses(ctx.now, RECENT),
-            has_send_errors: ctx.evidence.has_send_error(exam.started()),
-        };
-        let unreadable_hosts = ctx
-            .evidence
-            .unreadable_hosts(ctx.now)
-            .into_iter()
-            .map(Part::UnreadableHost);
-        let pieces = links.iter().flat_map(|links| links.chunks(LINKS_PER_PART));
-        let failed = ctx
-            .table
-            .failed_members()
-            .filter(|member| exam.route(Id::of(member.name())).is_some());
-        let failed = failed
-            .take(if links.is_some() { FAILED_NAMED } else { 0 })
-            .map(|member| {
-                Part::Failed(
-                    member.name().clone(),
-                    member.identity.addr,
-                    ctx.now.since(member.status_since),
-                )
-            });
-        unreadable_hosts
-            .chain(failed)
-            .chain(links.iter().flat_map(|_| observations(ctx, exam, asker)))
-            .chain(pieces.map(|links| Part::Links(links.to_vec())))
-            .chain([Part::Own(own, links.as_ref().map(Vec::len))])
-            .collect()
+        report::build(ctx, exam, asker, links.as_deref())
     }
 
     /// Records that the driver has sent a ping to this address from a new port.
@@ -236,10 +241,10 @@ impl Why {
 
     /// Returns `true` if [`Self::on_packet`] must see a packet.
     pub(crate) fn wants(&self, messages: &[Received]) -> bool {
-        self.exam.is_some() || note::first(messages).is_some()
+        self.exam.is_some() || message::first_payload(messages).is_some()
     }
 
-    /// Looks at a packet before the protocol does, and removes the messages that it has handled.
+    /// Handles a packet before the protocol layers see it, and removes the consumed messages.
     #[cold]
     pub(crate) fn on_packet(
         &mut self,
@@ -248,49 +253,66 @@ impl Why {
         from: To,
         messages: &mut Vec<Received>,
     ) {
-        let Some(note) = note::first(messages).and_then(Note::read) else {
-            return self.observe(ctx, from, messages);
+        let Some(message) = message::first_payload(messages).and_then(WhyMessage::read) else {
+            self.observe(ctx.now, from, messages);
+            return;
         };
         let bytes = messages.remove(0).len as usize;
-        if note.to != Id::of(&ctx.config.name) {
+        if message.to != Id::of(&ctx.config.name) {
             if bytes <= limits::NOTE_FORWARDED_BYTES_MAX {
-                self.forward(ctx, clock, from, note);
+                self.forward(ctx, clock, from, message);
             }
             return;
         }
-        match note.body {
-            Body::Test(number, call) => {
-                call.into_iter()
-                    .for_each(|call| self.follow(ctx, call, false));
+        match message.body {
+            Body::Test { number, call } => {
+                if let Some(call) = call {
+                    self.on_call(ctx, call, CallSource::Peer);
+                }
                 if let Some(exam) = &mut self.exam {
-                    exam.on_packet(ctx.now, from.addr, Some(note.from), Some(number));
+                    exam.on_packet(ctx.now, from.addr, Some(message.from), Some(number));
                 }
             }
             Body::Padding(_) => (),
-            // A report is too much work to build and then drop.
-            Body::Ask(_) if !self.may_answer(ctx, from) => (),
-            body @ (Body::Ask(_) | Body::Report(_)) => {
-                for part in self.exchange(ctx, note.from, body) {
-                    if self.may_answer(ctx, from) {
-                        let report = Note::new(ctx, note.from, Body::Report([part].into()));
-                        ctx.send(Activity::Serf, from, &[report.message(ctx, clock)]);
-                    }
-                }
+            Body::Ask(call) => self.answer_ask(ctx, clock, from, message.from, call),
+            Body::Report(parts) => self.on_report(message.from, parts),
+        }
+        self.answer_test_ping(ctx, from, messages);
+    }
+
+    /// Sends a report to the source of an `Ask` datagram, which is the asker or a relay.
+    fn answer_ask(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        clock: LamportTime,
+        from: To,
+        asker: Id,
+        call: Call,
+    ) {
+        // Building a report is expensive, so it takes a token of its own.
+        if !self.take_token(ctx.now, from) {
+            return;
+        }
+        // One part per datagram, so that the report also passes a link with a small MTU.
+        for part in self.on_ask(ctx, asker, call) {
+            if self.take_token(ctx.now, from) {
+                let report = WhyMessage::new(&ctx.config.name, asker, Body::Report([part].into()));
+                ctx.send(Activity::Serf, from, &[report.for_packet(ctx, clock)]);
             }
         }
-        // The protocol's budget for pings is too small for the tests, which would show losses.
-        if let [
-            Received {
-                message: Message::Ping(ping),
-                ..
-            },
-        ] = &messages[..]
+    }
+
+    /// Answers and removes the ping that follows a [`WhyMessage`], if the exam has reached its
+    /// source.
+    ///
+    /// `swim/` answers all other pings. Its budget is too small for the tests, and the acks that it
+    /// drops would look like packet loss.
+    fn answer_test_ping(&mut self, ctx: &mut Ctx<'_>, from: To, messages: &mut Vec<Received>) {
+        if let [received] = &messages[..]
+            && let Message::Ping(ping) = &received.message
             && is_for_us(ctx, ping)
-            && self
-                .exam
-                .as_ref()
-                .is_some_and(|exam| exam.has_reached(from.addr))
-            && self.to_reached.take_one(ctx.now)
+            && self.has_reached(from.addr)
+            && self.reached_budget.take_one(ctx.now)
         {
             let ack = Ack {
                 seq: ping.seq,
@@ -301,117 +323,117 @@ impl Why {
         }
     }
 
-    /// Handles a note on a stream. Returns the answer.
+    /// Handles an encoded [`WhyMessage`] from a stream. Returns the encoded answer, if any.
     pub(super) fn on_stream(
         &mut self,
         ctx: &mut Ctx<'_>,
         clock: LamportTime,
-        note: &[u8],
+        payload: &[u8],
     ) -> Option<Box<[u8]>> {
-        let note = Note::read(note).filter(|note| note.to == Id::of(&ctx.config.name))?;
-        let parts = self.exchange(ctx, note.from, note.body);
-        (!parts.is_empty())
-            .then(|| Note::new(ctx, note.from, Body::Report(parts)).encoded(ctx, clock))
-    }
-
-    /// Stores a report, or returns the one that is asked for.
-    fn exchange(&mut self, ctx: &mut Ctx<'_>, from: Id, body: Body) -> Vec<Part> {
-        match (body, &mut self.inquiry) {
-            (Body::Ask(call), _) => {
-                let elapsed = call.elapsed;
-                self.follow(ctx, call, true);
-                return self
-                    .exam
-                    .iter()
-                    .flat_map(|exam| self.report(ctx, exam, from, elapsed))
-                    .collect();
-            }
-            (Body::Report(parts), Some(inquiry)) => inquiry.on_report(from, parts),
-            (Body::Report(_) | Body::Test(..) | Body::Padding(_), _) => (),
+        let message = WhyMessage::read(payload)?;
+        if message.to != Id::of(&ctx.config.name) {
+            return None;
         }
-        Vec::new()
+        match message.body {
+            Body::Ask(call) => {
+                let parts = self.on_ask(ctx, message.from, call);
+                let report = WhyMessage::new(&ctx.config.name, message.from, Body::Report(parts));
+                Some(report.for_stream(ctx, clock))
+            }
+            Body::Report(parts) => {
+                self.on_report(message.from, parts);
+                None
+            }
+            Body::Test { .. } | Body::Padding(_) => None,
+        }
     }
 
-    /// Shows the tests an ordinary packet: its acks, and that its sender is heard.
-    fn observe(&mut self, ctx: &Ctx<'_>, from: To, messages: &[Received]) {
-        // An unreadable packet has no messages.
-        let Some(exam) = self.exam.as_mut().filter(|_| !messages.is_empty()) else {
+    /// Starts an exam if necessary, and returns this node's report.
+    fn on_ask(&mut self, ctx: &mut Ctx<'_>, asker: Id, call: Call) -> Vec<Part> {
+        let elapsed = call.elapsed;
+        self.on_call(ctx, call, CallSource::Asker);
+        let Some(exam) = &self.exam else {
+            return Vec::new();
+        };
+        self.report(ctx, exam, asker, elapsed)
+    }
+
+    fn on_report(&mut self, from: Id, parts: Vec<Part>) {
+        if let Some(inquiry) = &mut self.inquiry {
+            inquiry.on_report(from, parts);
+        }
+    }
+
+    /// Tells the exam about the acks in an ordinary packet, and that its sender was heard.
+    fn observe(&mut self, now: Time, from: To, messages: &[Received]) {
+        let Some(exam) = &mut self.exam else {
             return;
         };
+        // An unreadable packet has no messages, and does not count as hearing from the sender.
+        if messages.is_empty() {
+            return;
+        }
         let mut sender = None;
         for Received { message, .. } in messages {
             if let Message::Ack(ack) = message {
-                exam.on_ack(ctx.now, from.addr, ack.seq);
+                exam.on_ack(now, from.addr, ack.seq);
             } else if let Message::Ping(Ping { source, .. })
             | Message::IndirectPing(IndirectPing { source, .. }) = message
             {
                 sender = source.as_ref().map(|source| Id::of(&source.node));
             }
         }
-        exam.on_packet(ctx.now, from.addr, sender, None);
+        exam.on_packet(now, from.addr, sender, None);
     }
 
-    /// Forwards a request or a report once, to a member that has answered the tests.
-    fn forward(&mut self, ctx: &mut Ctx<'_>, clock: LamportTime, from: To, note: Note) {
-        if let Some((to, true)) = self.exam.as_ref().and_then(|exam| exam.route(note.to))
-            && matches!(note.body, Body::Ask(_) | Body::Report(_))
-            && !note.is_forwarded
-            && self.may_answer(ctx, from)
+    /// Relays an `Ask` or a `Report`, for one hop only, to a member that has answered the exam.
+    fn forward(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        clock: LamportTime,
+        from: To,
+        mut message: WhyMessage,
+    ) {
+        if let Some(route) = self.exam.as_ref().and_then(|exam| exam.route(message.to))
+            && route.has_answered
+            && matches!(message.body, Body::Ask(_) | Body::Report(_))
+            && !message.is_forwarded
+            && self.take_token(ctx.now, from)
         {
-            let message = Note {
-                is_forwarded: true,
-                ..note
-            }
-            .message(ctx, clock);
-            ctx.send(Activity::Serf, to, &[message]);
+            message.is_forwarded = true;
+            ctx.send(Activity::Serf, route.to, &[message.for_packet(ctx, clock)]);
         }
     }
 
-    /// Returns `true` if a note from this address may cause one more datagram.
-    fn may_answer(&mut self, ctx: &Ctx<'_>, from: To) -> bool {
-        let is_reached = self
-            .exam
-            .as_ref()
-            .is_some_and(|exam| exam.has_reached(from.addr));
-        let budget = if is_reached {
-            &mut self.to_reached
+    /// Takes a token from the budget for answers to `from`. Returns `false` if none is left.
+    fn take_token(&mut self, now: Time, from: To) -> bool {
+        if self.has_reached(from.addr) {
+            self.reached_budget.take_one(now)
         } else {
-            &mut self.to_others
-        };
-        budget.take_one(ctx.now)
+            self.unreached_budget.take_one(now)
+        }
+    }
+
+    fn has_reached(&self, addr: SocketAddr) -> bool {
+        self.exam
+            .as_ref()
+            .is_some_and(|exam| exam.has_reached(addr))
     }
 }
 
-/// Returns this node's troubles, and what it has seen of other processes.
-fn observations(ctx: &Ctx<'_>, exam: &Exam, asker: Id) -> Vec<Part> {
-    let (now, evidence) = (ctx.now, &*ctx.evidence);
-    let mut troubles = evidence.troubles(now, ctx.table, ctx.queues);
-    // This one is no fault of the cluster now, and 0.2.0 could not decode the report.
-    troubles.retain(|it| it.cause != Cause::EventsMissed);
-    let restarts = exam.names().filter_map(|name| {
-        let restarts = evidence.restarts(now, name, RECENT);
-        Some(Part::Restarts(
-            Id::of(name),
-            restarts.filter(|it| it.count > 1)?,
-        ))
-    });
-    let asker = exam.names().find(|name| Id::of(name) == asker);
-    let failure = asker.and_then(|name| evidence.failure(now, name));
-    let silence = failure.filter(|it| it.reason == Reason::Silent && it.age <= RECENT);
-    let crashes = exam.names().filter_map(|name| {
-        let failure = evidence.failure(now, name).filter(|it| it.age <= RECENT)?;
-        // Silence proves nothing here, because this node may have been cut off itself.
-        let is_crash = failure.reason == Reason::Refused && ctx.table.named(name)?.is_live();
-        is_crash.then(|| Part::Crash(Id::of(name), failure))
-    });
-    let marked = Mark::ALL.into_iter().filter_map(|mark| {
-        let ids = Vec::from_iter(exam.marked(now, mark).take(MARKED_NAMED));
-        (!ids.is_empty()).then_some(Part::Marked(mark, ids))
-    });
-    (troubles.into_iter().map(Part::Trouble))
-        .chain(restarts.take(FAILED_NAMED))
-        .chain(silence.map(|failure| Part::AskerFailed(failure.age)))
-        .chain(marked)
-        .chain(crashes.take(FAILED_NAMED))
-        .collect()
+/// Adds the addresses that a lone node should have joined, so that the tests show why it is alone.
+fn add_join_targets(ctx: &Ctx<'_>, contacts: &Contacts, exam: &mut Exam, inquiry: &mut Inquiry) {
+    let missed = contacts.missed_addrs(ctx.table, ctx.config.advertise);
+    for addr in missed.iter().take(limits::PANEL_NAMED_MAX) {
+        let addr = addr.0;
+        if ctx
+            .table
+            .listed()
+            .any(|member| member.socket_addr() == addr)
+        {
+            continue;
+        }
+        let name = exam.add_join_target(To::new(addr, ctx.opening()));
+        inquiry.add(Subject::new(name, addr.into()));
+    }
 }
