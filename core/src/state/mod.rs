@@ -4,6 +4,7 @@ pub(crate) mod broadcasts;
 pub(crate) mod ctx;
 pub(crate) mod defects;
 pub(crate) mod digest;
+mod drops;
 pub(crate) mod evidence;
 pub(crate) mod junk;
 pub(crate) mod members;

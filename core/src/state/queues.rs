@@ -1,9 +1,14 @@
-//! The broadcast queues of the SWIM and the Serf layer, and the selection of messages for a packet.
+//! The broadcast queues of both layers, and how they share a packet.
+//!
+//! A packet is filled in the same order as in Serf: membership messages, intents, queries, user
+//! events. In Serf, membership messages can fill every packet and starve the rest while many
+//! members change. Here a share of each packet is reserved for the three Serf queues (U-16).
+//!
+//! All queued messages are in one encoding, `Queues::encoding`, so filling a packet only copies
+//! bytes. A change of the encoding converts all queues at once.
 
-use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +18,7 @@ use crate::base::sorted::SortedMap;
 use crate::base::time::Time;
 use crate::base::types::{Name, Slot};
 use crate::state::broadcasts::{Broadcasts, Pick, Preference, ShortMessage, Subject, Waiter};
+use crate::state::drops::Drops;
 use crate::state::junk::OtherClusters;
 use crate::wire::Encoding;
 
@@ -23,24 +29,31 @@ pub(crate) struct BroadcastKey {
     pub(crate) kind: BroadcastKind,
 }
 
-/// The kind of a membership broadcast, as one number to save memory: 0 for the latest state, 1 for
-/// a suspicion by an unknown accuser, 2 for a claim to the name. A suspicion by the accuser in slot
-/// `n` is `n + 3` (U-11).
+/// Distinguishes the broadcasts about one member. It is a number instead of an enum to save memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BroadcastKind(u32);
 
 const _: () = assert!(
-    limits::MEMBERS_MAX < u32::MAX as usize - 3,
+    limits::MEMBERS_MAX < u32::MAX as usize - BroadcastKind::FIRST_ACCUSER as usize,
     "every accuser has a number"
 );
 
 impl BroadcastKind {
+    /// The member's latest `alive` or `dead` message.
     pub(crate) const STATE: Self = Self(0);
+    /// A suspicion that is not filed under an accuser.
+    const UNKNOWN_ACCUSER: Self = Self(1);
+    /// A message about a claim to the member's name.
     pub(crate) const CLAIM: Self = Self(2);
+    /// The kind of a suspicion is this number plus the accuser's slot.
+    const FIRST_ACCUSER: u32 = 3;
 
-    /// A suspicion by the accuser in this slot, or by an unknown one if `None`.
+    /// Returns the kind for a suspicion. Each accuser has its own, so that confirmations do not
+    /// replace each other (U-11).
     pub(crate) fn suspicion(accuser: Option<Slot>) -> Self {
-        Self(accuser.map_or(1, |slot| slot.0.saturating_add(3)))
+        accuser.map_or(Self::UNKNOWN_ACCUSER, |slot| {
+            Self(slot.0.saturating_add(Self::FIRST_ACCUSER))
+        })
     }
 }
 
@@ -60,15 +73,15 @@ impl Subject for BroadcastKey {
         topics.get(self.slot).copied()
     }
 
-    fn set_newest(&self, topics: &mut Self::Topics, place: Option<u32>) {
-        match place {
-            Some(place) => topics.insert(self.slot, place),
+    fn set_newest(&self, topics: &mut Self::Topics, index: Option<u32>) {
+        match index {
+            Some(index) => topics.insert(self.slot, index),
             None => topics.remove(self.slot),
         };
     }
 }
 
-/// Intents have one topic and one subject per name.
+/// An intent replaces the queued intent about the same name.
 impl Subject for Name {
     type Topics = SortedMap<Self, u32>;
 
@@ -76,9 +89,9 @@ impl Subject for Name {
         topics.get(self).copied()
     }
 
-    fn set_newest(&self, topics: &mut Self::Topics, place: Option<u32>) {
-        match place {
-            Some(place) => topics.insert(self.clone(), place),
+    fn set_newest(&self, topics: &mut Self::Topics, index: Option<u32>) {
+        match index {
+            Some(index) => topics.insert(self.clone(), index),
             None => topics.remove(self),
         };
     }
@@ -88,11 +101,11 @@ impl Subject for Name {
 impl Subject for () {
     type Topics = ();
 
-    fn newest(&self, (): &()) -> Option<u32> {
+    fn newest(&self, _: &()) -> Option<u32> {
         None
     }
 
-    fn set_newest(&self, (): &mut (), _: Option<u32>) {}
+    fn set_newest(&self, _: &mut (), _: Option<u32>) {}
 }
 
 /// The broadcast queues of the SWIM and the Serf layer.
@@ -103,55 +116,18 @@ pub(crate) struct Queues {
     pub(crate) intents: Broadcasts<Name>,
     pub(crate) queries: Broadcasts<()>,
     pub(crate) events: Broadcasts<()>,
-    /// Number of records emitted for storage so far.
+    /// Number of `Output::Persist` records emitted so far, which is also the id of the latest.
     pub(crate) persists: u64,
     /// The encoding of the queued messages.
     pub(crate) encoding: Encoding,
     /// The queues are not converted to the native encoding before this time.
-    native_again: Time,
-    /// Phase of the gossip rounds. Drawn at random at the start.
+    native_not_before: Time,
+    /// Gossip rounds run at whole intervals from this time, which is drawn at random at the start.
     pub(crate) gossip_phase: Time,
     pub(crate) drops: Drops,
     pub(crate) other_clusters: OtherClusters,
     #[serde(skip)]
     pub(crate) scratch: Scratch,
-}
-
-/// Counts of items dropped because of `limits.rs`, by kind. Each kind is logged at most once per
-/// second.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Drops(SortedMap<Cow<'static, str>, Drop>);
-
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-struct Drop {
-    count: u64,
-    logged_at: Option<Time>,
-}
-
-const DROP_LOG_INTERVAL: Duration = Duration::from_secs(1);
-
-impl Drops {
-    /// Counts dropped items. Returns `true` if a log line is due.
-    pub(crate) fn add(&mut self, what: &'static str, count: u64, now: Time) -> bool {
-        let drop = self
-            .0
-            .get_or_insert_with(Cow::Borrowed(what), Drop::default);
-        drop.count = drop.count.saturating_add(count);
-        let due = drop
-            .logged_at
-            .is_none_or(|last| now.since(last) >= DROP_LOG_INTERVAL);
-        if due {
-            drop.logged_at = Some(now);
-        }
-        due
-    }
-
-    /// Returns the number of all dropped items.
-    pub(crate) fn total(&self) -> u64 {
-        self.0
-            .values()
-            .fold(0, |sum, drop| sum.saturating_add(drop.count))
-    }
 }
 
 /// Buffers that are reused for every packet.
@@ -161,40 +137,54 @@ pub(crate) struct Scratch {
     pub(crate) picked: Picked,
 }
 
-/// The messages selected for a packet, by queue: membership, intents, queries and events.
+/// The messages picked for the current packet, by queue.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Picked([Vec<Pick>; 4]);
+pub(crate) struct Picked {
+    swim: Vec<Pick>,
+    intents: Vec<Pick>,
+    queries: Vec<Pick>,
+    events: Vec<Pick>,
+}
 
 impl Picked {
     pub(crate) fn clear(&mut self) {
-        self.0.iter_mut().for_each(Vec::clear);
+        self.swim.clear();
+        self.intents.clear();
+        self.queries.clear();
+        self.events.clear();
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.iter().all(Vec::is_empty)
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.swim.is_empty()
+            && self.intents.is_empty()
+            && self.queries.is_empty()
+            && self.events.is_empty()
     }
 
-    /// Keeps at most `parts` of the selected messages. Up to a quarter of them is reserved for Serf
-    /// messages.
+    /// Keeps at most `parts` messages. Serf messages have the same reserved share of this number as
+    /// of the packet's bytes.
     pub(crate) fn fit(&mut self, parts: usize) {
-        let [swim, serf @ ..] = &mut self.0;
-        let kept = serf.iter().map(Vec::len).sum::<usize>();
-        swim.truncate(parts - kept.min(parts / SERF_SHARE));
+        let serf = self.intents.len() + self.queries.len() + self.events.len();
+        let reserved = serf.min(parts / SERF_SHARE_DIVISOR);
+        self.swim.truncate(parts - reserved);
         self.truncate(parts);
     }
 
-    /// Keeps the first `parts` of the selected messages.
+    /// Keeps the first `parts` messages, in the order of [`Queues::picked`].
     pub(crate) fn truncate(&mut self, mut parts: usize) {
-        for list in &mut self.0 {
+        let mut keep = |list: &mut Vec<Pick>| {
             list.truncate(parts);
             parts -= list.len();
-        }
+        };
+        keep(&mut self.swim);
+        keep(&mut self.intents);
+        keep(&mut self.queries);
+        keep(&mut self.events);
     }
 }
 
-/// Divisor of the share of each packet that is reserved for Serf messages while there are any: a
-/// quarter (U-16).
-const SERF_SHARE: usize = 4;
+/// While Serf messages are queued, a packet's room divided by this number is reserved for them.
+const SERF_SHARE_DIVISOR: usize = 4;
 
 impl Queues {
     pub(crate) fn new(gossip_phase: Time) -> Self {
@@ -205,7 +195,7 @@ impl Queues {
             events: Broadcasts::new(Preference::Oldest, limits::EVENTS_QUEUED_MAX),
             persists: 0,
             encoding: Encoding::default(),
-            native_again: Time::ZERO,
+            native_not_before: Time::ZERO,
             gossip_phase,
             drops: Drops::default(),
             other_clusters: OtherClusters::default(),
@@ -222,47 +212,49 @@ impl Queues {
         !self.intents.is_empty() || !self.queries.is_empty() || !self.events.is_empty()
     }
 
-    /// Returns `true` if no waiter is finished.
+    /// Returns `true` if [`Self::take_finished`] has nothing to return.
     pub(crate) const fn is_settled(&self) -> bool {
         self.swim.is_settled() && self.intents.is_settled()
     }
 
+    /// Takes the waiters whose broadcast has left its queue. Queries and events have no waiters.
     pub(crate) fn take_finished(&mut self) -> Vec<Waiter> {
         let mut finished = self.swim.take_finished();
         finished.append(&mut self.intents.take_finished());
         finished
     }
 
-    /// Selects messages for `room` bytes. Membership comes first, but a quarter is reserved for
-    /// Serf messages.
+    /// Picks messages for `room` bytes into `scratch.picked`, which the caller must have cleared.
     pub(crate) fn pick(&mut self, room: usize) {
         let reserved = if self.has_serf_messages() {
-            room / SERF_SHARE
+            room / SERF_SHARE_DIVISOR
         } else {
             0
         };
-        let [swim, intents, queries, events] = &mut self.scratch.picked.0;
+        let picked = &mut self.scratch.picked;
         let overhead = self.encoding.part_overhead();
         let left = self
             .swim
-            .pick(room.saturating_sub(reserved), overhead, swim);
+            .pick(room.saturating_sub(reserved), overhead, &mut picked.swim);
         let left = self
             .intents
-            .pick(left.saturating_add(reserved), overhead, intents);
-        let left = self.queries.pick(left, overhead, queries);
-        let left = self.events.pick(left, overhead, events);
+            .pick(left.saturating_add(reserved), overhead, &mut picked.intents);
+        let left = self.queries.pick(left, overhead, &mut picked.queries);
+        let left = self.events.pick(left, overhead, &mut picked.events);
+        // Give the unused part of the reserved share back to membership messages.
         if reserved > 0 {
-            self.swim.pick(left, overhead, swim);
+            self.swim.pick(left, overhead, &mut picked.swim);
         }
     }
 
-    /// Returns the encoding to use if the current members allow `wanted`. A change to memberlist's
-    /// encoding is immediate. A change to the native one is delayed by
-    /// [`limits::NATIVE_AGAIN_AFTER`] after the previous one. Otherwise a member that joins and
-    /// leaves repeatedly would cause constant re-encoding.
+    /// Returns the encoding to use if the current members allow `wanted`.
+    ///
+    /// A switch to memberlist's encoding is immediate, because a member may read nothing else.
+    /// Switches to the native encoding are at least [`limits::NATIVE_AGAIN_AFTER`] apart, so that a
+    /// member that keeps joining and leaving does not cause constant re-encoding.
     pub(crate) fn active_encoding(&self, wanted: Encoding, now: Time) -> Encoding {
-        let changes = wanted == Encoding::Native && self.encoding != wanted;
-        if changes && now < self.native_again {
+        let switches_to_native = wanted == Encoding::Native && self.encoding != wanted;
+        if switches_to_native && now < self.native_not_before {
             self.encoding
         } else {
             wanted
@@ -270,41 +262,42 @@ impl Queues {
     }
 
     /// Re-encodes all queued messages. Returns the number of messages that were dropped because
-    /// they are longer than `most` bytes.
-    pub(crate) fn reencode(&mut self, encoding: Encoding, now: Time, most: usize) -> u64 {
+    /// they are longer than `max_len` bytes.
+    pub(crate) fn reencode(&mut self, encoding: Encoding, now: Time, max_len: usize) -> u64 {
         if encoding == Encoding::Native {
-            self.native_again = now + limits::NATIVE_AGAIN_AFTER;
+            self.native_not_before = now + limits::NATIVE_AGAIN_AFTER;
         }
         let before = core::mem::replace(&mut self.encoding, encoding);
-        let mut encode =
-            |bytes: &[u8]| transcode(bytes, before, encoding).filter(|bytes| bytes.len() <= most);
+        let mut encode = |bytes: &[u8]| {
+            transcode(bytes, before, encoding).filter(|bytes| bytes.len() <= max_len)
+        };
         self.swim.reencode(&mut encode)
             + self.intents.reencode(&mut encode)
             + self.queries.reencode(&mut encode)
             + self.events.reencode(&mut encode)
     }
 
-    /// Returns the bytes of the selected messages.
+    /// Returns the bytes of the picked messages.
     pub(crate) fn picked(&self) -> impl Iterator<Item = &[u8]> + Clone {
-        let [swim, ..] = &self.scratch.picked.0;
-        (swim.iter().map(|&pick| self.swim.bytes(pick))).chain(self.picked_of_serf())
+        let picked = &self.scratch.picked;
+        (picked.swim.iter().map(|&pick| self.swim.bytes(pick))).chain(self.picked_serf_messages())
     }
 
-    /// Returns the bytes of the selected Serf messages.
-    pub(crate) fn picked_of_serf(&self) -> impl Iterator<Item = &[u8]> + Clone {
-        let [_, intents, queries, events] = &self.scratch.picked.0;
-        (intents.iter().map(|&pick| self.intents.bytes(pick)))
-            .chain(queries.iter().map(|&pick| self.queries.bytes(pick)))
-            .chain(events.iter().map(|&pick| self.events.bytes(pick)))
+    /// Returns the bytes of the picked Serf messages.
+    pub(crate) fn picked_serf_messages(&self) -> impl Iterator<Item = &[u8]> + Clone {
+        let picked = &self.scratch.picked;
+        (picked.intents.iter().map(|&pick| self.intents.bytes(pick)))
+            .chain(picked.queries.iter().map(|&pick| self.queries.bytes(pick)))
+            .chain(picked.events.iter().map(|&pick| self.events.bytes(pick)))
     }
 
-    /// Counts one transmission of each selected message. Messages that reach `limit` are removed.
+    /// Counts one transmission of each picked message. Messages that reach `limit` are removed.
     pub(crate) fn count_picked(&mut self, limit: u32) {
-        let [swim, intents, queries, events] = &self.scratch.picked.0;
-        self.swim.sent(swim, limit);
-        self.intents.sent(intents, limit);
-        self.queries.sent(queries, limit);
-        self.events.sent(events, limit);
+        let picked = &self.scratch.picked;
+        self.swim.sent(&picked.swim, limit);
+        self.intents.sent(&picked.intents, limit);
+        self.queries.sent(&picked.queries, limit);
+        self.events.sent(&picked.events, limit);
     }
 
     /// Removes all membership broadcasts about a member.

@@ -1,0 +1,226 @@
+//! Queues messages for gossip.
+//!
+//! A message is encoded when it is queued, replaces the messages that it makes obsolete, and arms
+//! the gossip timer. Unlike in memberlist:
+//!
+//! - Every queued message fits into an empty packet. A longer message is refused, because it would
+//!   never be sent and so never leave its queue (U-76).
+//! - While this node distrusts unproven members (`state/members/proofs.rs`), membership broadcasts
+//!   about them are *deferred*: they rank behind the rest of their queue. Proving the member ends
+//!   the deferral, but the end of the distrust does not.
+
+use alloc::boxed::Box;
+
+use super::Ctx;
+use crate::api::log::Log;
+use crate::base::limits;
+use crate::base::types::{GossipAddr, Name, Slot};
+use crate::state::broadcasts::Waiter;
+use crate::state::queues::{BroadcastKey, BroadcastKind};
+use crate::state::timer::Timer;
+use crate::wire::{Encoding, Message, SerfMessage, memberlist};
+
+impl Ctx<'_> {
+    /// Queues a membership broadcast, and removes the broadcasts that it makes obsolete.
+    pub(crate) fn broadcast(
+        &mut self,
+        key: BroadcastKey,
+        message: &Message,
+        waiter: Option<Waiter>,
+    ) {
+        if key.kind == BroadcastKind::STATE {
+            // An `alive` or `dead` message supersedes everything queued about the member.
+            self.queues.forget(key.slot);
+        } else {
+            // Suspicions by other accusers stay queued, because each is a confirmation (U-11).
+            self.queues.swim.invalidate(&BroadcastKey::state(key.slot));
+        }
+        self.push(key, message, waiter);
+    }
+
+    /// Queues a membership broadcast. Unlike [`Self::broadcast`], it only replaces a broadcast with
+    /// the same `key`.
+    pub(crate) fn push(&mut self, key: BroadcastKey, message: &Message, waiter: Option<Waiter>) {
+        let Some(bytes) = self.encode_or_log(message, &[]) else {
+            self.queues.swim.refuse(&key, waiter);
+            return;
+        };
+        if !self.queues.swim.push(key, bytes, waiter) {
+            self.dropped("broadcast queue", limits::BROADCASTS_MAX, 1);
+        }
+        // Gossip about forged members must not crowd out gossip about real members.
+        if self.table.proofs.distrusts_unproven() && self.table.is_unproven(key.slot) {
+            self.queues.swim.defer(&key);
+        }
+        self.arm_gossip();
+    }
+
+    /// Queues a join or leave intent, which replaces the queued intent about `name`. For
+    /// `original`, see [`Self::encode_if_fits`].
+    pub(crate) fn broadcast_intent(
+        &mut self,
+        name: Name,
+        message: SerfMessage,
+        original: &[u8],
+        waiter: Option<Waiter>,
+    ) {
+        let Some(bytes) = self.encode_or_log(&Message::Serf(message), original) else {
+            self.queues.intents.refuse(&name, waiter);
+            return;
+        };
+        if !self.queues.intents.push(name, bytes, waiter) {
+            self.dropped("intent queue", limits::INTENTS_QUEUED_MAX, 1);
+        }
+        self.arm_queue_check(self.queues.intents.len());
+        self.arm_gossip();
+    }
+
+    /// Queues a user event or a query. For `original`, see [`Self::encode_if_fits`].
+    ///
+    /// `is_delivered` means that delivery does not depend on this broadcast, so nothing is logged
+    /// if the message is too long for gossip.
+    pub(crate) fn broadcast_unique(
+        &mut self,
+        message: SerfMessage,
+        original: &[u8],
+        is_delivered: bool,
+    ) {
+        let is_query = matches!(message, SerfMessage::Query(_));
+        let message = Message::Serf(message);
+        let bytes = match self.encode_if_fits(&message, original) {
+            Ok(bytes) => bytes,
+            Err(_) if is_delivered => return,
+            Err(length) => {
+                self.log_too_long(&message, length);
+                return;
+            }
+        };
+        let (queue, what) = if is_query {
+            (&mut self.queues.queries, "query queue")
+        } else {
+            (&mut self.queues.events, "event queue")
+        };
+        let fits = queue.push((), bytes, None);
+        let depth = queue.len();
+        if !fits {
+            self.dropped(what, limits::EVENTS_QUEUED_MAX, 1);
+        }
+        self.arm_queue_check(depth);
+        self.arm_gossip();
+    }
+
+    /// Marks a member as proven if `addr` is its address, and stops deferring the broadcasts about
+    /// the member.
+    pub(crate) fn prove(&mut self, slot: Slot, addr: GossipAddr) {
+        if self.table.prove(slot, addr) {
+            self.queues.swim.end_deferral(&BroadcastKey::state(slot));
+        }
+    }
+
+    /// Records how many unproven members have answered or ignored a ping. Returns `true` if this
+    /// reaches the threshold for distrust, and then defers the queued broadcasts about unproven
+    /// members.
+    pub(crate) fn count_unproven(&mut self, answered: usize, silent: usize) -> bool {
+        let reached_threshold = self.table.proofs.count_unproven(answered, silent);
+        if reached_threshold {
+            self.queues
+                .swim
+                .defer_only(|key| self.table.is_unproven(key.slot));
+        }
+        reached_threshold
+    }
+
+    /// Returns the length of the longest message that fits into a packet of broadcasts.
+    pub(crate) fn broadcast_room(&self, encoding: Encoding) -> usize {
+        let overhead = encoding
+            .packet_overhead(self.envelope())
+            .saturating_add(encoding.part_overhead());
+        self.config.swim.packet_bytes.saturating_sub(overhead)
+    }
+
+    /// Encodes a message for gossip, or logs that it is too long.
+    fn encode_or_log(&mut self, message: &Message, original: &[u8]) -> Option<Box<[u8]>> {
+        match self.encode_if_fits(message, original) {
+            Ok(bytes) => Some(bytes),
+            Err(length) => {
+                self.log_too_long(message, length);
+                None
+            }
+        }
+    }
+
+    /// Encodes a message for the queues. If no packet has room for the message, the error is its
+    /// length in memberlist's encoding (gossip-wire.md 1.6).
+    ///
+    /// `original` holds the bytes of a Serf message that was received in memberlist's encoding, and
+    /// is empty otherwise.
+    fn encode_if_fits(&mut self, message: &Message, original: &[u8]) -> Result<Box<[u8]>, usize> {
+        self.sync_encoding();
+        let max_len = self.broadcast_room(Encoding::Memberlist);
+        // memberlist's encoding is always checked, because the queues can fall back to it at any
+        // time.
+        let mut bytes = core::mem::take(&mut self.queues.scratch.encoded);
+        if original.is_empty() {
+            memberlist::encode(message, &mut bytes);
+        } else {
+            // Forward the bytes unchanged: other versions may have fields that we do not decode.
+            bytes.extend_from_slice(original);
+        }
+        let length = bytes.len();
+        let mut fits = length <= max_len;
+        if self.queues.encoding == Encoding::Native {
+            self.wipe(&mut bytes);
+            Encoding::Native.encode(message, &mut bytes);
+            fits &= bytes.len() <= self.broadcast_room(Encoding::Native);
+        }
+        let encoded = if fits {
+            Ok(bytes.as_slice().into())
+        } else {
+            Err(length)
+        };
+        self.wipe(&mut bytes);
+        self.queues.scratch.encoded = bytes;
+        encoded
+    }
+
+    /// Logs that no packet has room for a message of `length` bytes. The log is rate-limited.
+    fn log_too_long(&mut self, message: &Message, length: usize) {
+        let max_len = self.broadcast_room(Encoding::Memberlist);
+        if let Message::Serf(SerfMessage::Query(query)) = message {
+            if self.queues.drops.add("length of a query", 1, self.now) {
+                self.log(Log::QueryTooLong(Name::new(&query.name), length, max_len));
+            }
+        } else if let Message::Serf(SerfMessage::Event(event)) = message {
+            // The event does not count as dropped, because push/pulls still carry it.
+            if self.queues.drops.add("length of a user event", 0, self.now) {
+                self.log(Log::EventTooLong(Name::new(&event.name), length, max_len));
+            }
+        } else {
+            self.dropped("length of a gossiped message", max_len, 1);
+        }
+    }
+
+    /// Arms the periodic check of the queue lengths if this queue is long.
+    fn arm_queue_check(&mut self, depth: usize) {
+        if depth >= limits::QUEUE_DEPTH_WARNING {
+            self.arm_if_idle(
+                Timer::QueueCheck,
+                self.now + self.config.serf.queue_check_interval,
+            );
+        }
+    }
+
+    /// Arms the next gossip round if there is something to send and a member to send it to.
+    pub(crate) fn arm_gossip(&mut self) {
+        // Dead members receive gossip too, so that a false verdict can be refuted.
+        let has_receivers = self.table.has_live_others() || !self.table.dead().is_empty();
+        if !self.queues.is_empty() && has_receivers && self.config.swim.gossip_nodes > 0 {
+            // The timer is not armed while idle. The grid keeps this node's random phase across
+            // idle periods (U-09).
+            let next = self
+                .now
+                .next_on_grid(self.queues.gossip_phase, self.config.swim.gossip_interval);
+            self.arm_if_idle(Timer::Gossip, next);
+        }
+    }
+}

@@ -1,0 +1,344 @@
+//! Builds and sends packets.
+//!
+//! A packet holds the caller's messages, such as a ping, followed by as many queued broadcasts as
+//! fit (SWIM's piggybacking). A gossip packet holds only broadcasts. Both take the same steps:
+//!
+//! ```text
+//! sync_encoding   convert the queues if the cluster has changed its encoding
+//! Queues::pick    choose broadcasts for the remaining room
+//! seal            join, compress and encrypt the messages
+//! transmit        emit the datagram, and count the transmission of each broadcast
+//! ```
+//!
+//! Invariants:
+//!
+//! - All messages in a packet have the encoding of its destination, [`To`].
+//! - Broadcasts only fill a packet up to `packet_bytes` and [`limits::PARTS_MAX`] messages.
+//! - A transmission is only counted for broadcasts that are in the packet.
+//!
+//! memberlist counts every transmission. Here the caller decides, so that answers to replayed
+//! requests and gossip to unreachable members do not use up a broadcast's transmit limit.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+
+use super::Ctx;
+use crate::api::config::Wire;
+use crate::api::io::{Activity, Output};
+use crate::api::log::Log;
+use crate::api::measurement::Measurement;
+use crate::base::limits;
+use crate::base::rng::Purpose;
+use crate::base::scale::retransmit_limit;
+use crate::base::types::{GossipAddr, Name, Slot};
+use crate::state::queues::transcode;
+use crate::wire::memberlist::PacketForm;
+use crate::wire::{Encoding, Envelope, Message};
+
+/// Whether queued broadcasts fill the remaining room of a packet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Piggyback {
+    /// No broadcasts are added.
+    None,
+    /// Broadcasts are added, but the packet does not count towards their transmit limit. Answers
+    /// use this mode, so that replayed requests cannot drain the queues.
+    Free,
+    /// Broadcasts are added, and the packet counts towards their transmit limit.
+    Counted,
+}
+
+/// A packet's destination and form.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct To {
+    #[serde(with = "crate::base::types::socket_addr")]
+    pub(crate) addr: SocketAddr,
+    pub(crate) encoding: Encoding,
+    /// Whether the packet may start with a checksum, which requires a receiver that supports
+    /// [`CRC_PROTOCOL`].
+    pub(crate) crc: bool,
+}
+
+impl To {
+    /// Returns a destination whose packets have no checksum.
+    pub(crate) const fn new(addr: SocketAddr, encoding: Encoding) -> Self {
+        Self {
+            addr,
+            encoding,
+            crc: false,
+        }
+    }
+}
+
+/// Number of messages that are encrypted between two checks of the key's usage.
+const KEY_USAGE_CHECK_EVERY: u64 = 4_096;
+/// Lowest memberlist protocol with checksums (gossip-wire.md 1.3).
+const CRC_PROTOCOL: u8 = 5;
+
+impl Ctx<'_> {
+    /// Returns the encoding in use for gossip.
+    pub(crate) fn active_encoding(&self) -> Encoding {
+        self.queues
+            .active_encoding(self.table.common_encoding(self.config.wire), self.now)
+    }
+
+    /// Returns the encoding for a node whose capabilities are uncertain, such as a join target or a
+    /// member that is gone.
+    pub(crate) const fn opening(&self) -> Encoding {
+        match self.config.wire {
+            Wire::Native => Encoding::Native,
+            Wire::Auto | Wire::Memberlist => Encoding::Memberlist,
+        }
+    }
+
+    /// Returns the destination for the member in `slot`, which must not be free.
+    #[track_caller]
+    pub(crate) fn to_slot(&self, slot: Slot) -> Option<To> {
+        let member = self.table.entry(slot)?;
+        // The active encoding only considers live members. A member that is gone may come back as
+        // another kind of agent.
+        let encoding = if member.is_live() {
+            self.active_encoding()
+        } else {
+            self.opening()
+        };
+        let crc = member.identity.versions.protocol_max() >= CRC_PROTOCOL;
+        Some(To {
+            addr: member.socket_addr(),
+            encoding,
+            crc,
+        })
+    }
+
+    /// Returns the destination for a name and address from a message. If they match no member, the
+    /// encoding is that of [`Self::opening`].
+    pub(crate) fn to_named(&self, name: &Name, addr: GossipAddr) -> To {
+        let member = self.table.named_at(name, addr);
+        let member = member.and_then(|(slot, _)| self.to_slot(slot));
+        member.unwrap_or_else(|| To::new(addr.socket_addr(), self.opening()))
+    }
+
+    /// Re-encodes the queued broadcasts if the encoding in use has changed.
+    pub(super) fn sync_encoding(&mut self) {
+        let active = self.active_encoding();
+        if self.queues.encoding == active {
+            return;
+        }
+        let max_len = self.broadcast_room(active);
+        let lost = self.queues.reencode(active, self.now, max_len);
+        if lost > 0 {
+            self.dropped("length of a gossiped message", max_len, lost);
+        }
+        // The log line names a member that rules out the native encoding, if there is one.
+        let without_native = self
+            .table
+            .live_without_native()
+            .next()
+            .map(|member| member.name().clone());
+        self.log(Log::Spoken(active, without_native));
+    }
+
+    /// Sends `messages` in one packet, without broadcasts.
+    pub(crate) fn send(&mut self, activity: Activity, to: To, messages: &[Message]) {
+        self.send_packet(activity, to, messages, Piggyback::None);
+    }
+
+    /// Sends one or two `messages` in one packet, and adds broadcasts as `piggyback` allows.
+    pub(crate) fn send_packet(
+        &mut self,
+        activity: Activity,
+        to: To,
+        messages: &[Message],
+        piggyback: Piggyback,
+    ) {
+        self.sync_encoding();
+        let mut encoded = core::mem::take(&mut self.queues.scratch.encoded);
+        debug_assert!(
+            messages.len() <= 2,
+            "a packet of our own has one or two direct messages"
+        );
+        // Both messages share one reused buffer, which is split again at `first_end`.
+        let mut first_end = 0;
+        for (index, message) in messages.iter().enumerate() {
+            to.encoding.encode(message, &mut encoded);
+            if index == 0 {
+                first_end = encoded.len();
+            }
+        }
+        let overhead = messages.len().saturating_mul(to.encoding.part_overhead());
+        let used = to
+            .encoding
+            .packet_overhead(self.envelope())
+            .saturating_add(encoded.len())
+            .saturating_add(overhead);
+        self.queues.scratch.picked.clear();
+        // Broadcasts are stored encoded, and a packet cannot mix encodings.
+        if piggyback != Piggyback::None
+            && to.encoding == self.queues.encoding
+            && !self.queues.is_empty()
+        {
+            self.queues
+                .pick(self.config.swim.packet_bytes.saturating_sub(used));
+        }
+        let (first, rest) = encoded
+            .split_at_checked(first_end)
+            .unwrap_or((&encoded, &[]));
+        let direct: [&[u8]; 2] = [first, rest];
+        let direct = direct.get(..messages.len()).unwrap_or(&direct);
+        // Like memberlist, add a checksum to a ping that is paired with a suspicion, but not to a
+        // single message (gossip-wire.md 1.3).
+        let to = To {
+            crc: to.crc && messages.len() > 1,
+            ..to
+        };
+        self.queues
+            .scratch
+            .picked
+            .fit(limits::PARTS_MAX.saturating_sub(direct.len()));
+        let nonce = self.nonce();
+        let bytes = self.seal(
+            to,
+            nonce,
+            direct.iter().copied().chain(self.queues.picked()),
+        );
+        self.transmit(activity, to.addr, bytes, piggyback == Piggyback::Counted);
+        self.wipe(&mut encoded);
+        self.queues.scratch.encoded = encoded;
+    }
+
+    /// Sends messages that are already in the encoding of `to` as one packet.
+    pub(crate) fn send_parts(&mut self, activity: Activity, to: To, parts: &[Vec<u8>]) {
+        let nonce = self.nonce();
+        let bytes = self.seal(to, nonce, parts.iter().map(Vec::as_slice));
+        let to = to.addr;
+        self.out.push(Output::Datagram {
+            activity,
+            to,
+            bytes,
+        });
+    }
+
+    /// Sends one packet of queued broadcasts. Returns `false` if there is nothing to send. If
+    /// `counts` is `false`, the transmission does not count towards the transmit limit.
+    pub(crate) fn send_gossip(&mut self, to: To, counts: bool) -> bool {
+        self.sync_encoding();
+        let overhead = self.queues.encoding.packet_overhead(self.envelope());
+        self.queues.scratch.picked.clear();
+        self.queues
+            .pick(self.config.swim.packet_bytes.saturating_sub(overhead));
+        if self.queues.scratch.picked.is_empty() {
+            return false;
+        }
+        self.queues.scratch.picked.fit(limits::PARTS_MAX);
+        let nonce = self.nonce();
+        let bytes = if to.encoding == self.queues.encoding {
+            self.seal(to, nonce, self.queues.picked())
+        } else {
+            // The receiver is not live. It must still be able to read the reports about itself, so
+            // that it can refute them if it has come back.
+            let parts = self.transcode_picked(to.encoding);
+            if parts.is_empty() {
+                // The broadcasts may still fit for the next receiver.
+                return true;
+            }
+            // Messages that did not fit in the receiver's encoding must not count as sent.
+            self.queues.scratch.picked.truncate(parts.len());
+            self.seal(to, nonce, parts.iter().map(|part| &**part))
+        };
+        self.transmit(Activity::Gossip, to.addr, bytes, counts);
+        true
+    }
+
+    /// Converts the picked broadcasts to `encoding`, and stops at the first that does not fit into
+    /// the packet.
+    fn transcode_picked(&self, encoding: Encoding) -> Vec<Box<[u8]>> {
+        let mut room = self
+            .config
+            .swim
+            .packet_bytes
+            .saturating_sub(encoding.packet_overhead(self.envelope()));
+        let mut parts = Vec::new();
+        for part in self
+            .queues
+            .picked()
+            .filter_map(|bytes| transcode(bytes, self.queues.encoding, encoding))
+        {
+            match room.checked_sub(part.len().saturating_add(encoding.part_overhead())) {
+                Some(left) => room = left,
+                None => break,
+            }
+            parts.push(part);
+        }
+        parts
+    }
+
+    /// Returns the keyring and the label, which sender and receiver of a packet share.
+    pub(crate) fn envelope(&self) -> Envelope<'_> {
+        Envelope {
+            keyring: self.keyring,
+            label: &self.config.label,
+        }
+    }
+
+    /// Returns a nonce for the next packet or frame, and counts the use of the key. Without
+    /// encryption the nonce is all zeros.
+    pub(crate) fn nonce(&mut self) -> [u8; 12] {
+        let mut nonce = [0; 12];
+        if !self.keyring.is_empty() {
+            self.rng.fill(Purpose::Nonce, &mut nonce);
+            self.keyring.count_sealed();
+            // Random nonces eventually repeat, so operators are warned about a heavily used key
+            // (U-95).
+            if self.keyring.sealed().is_multiple_of(KEY_USAGE_CHECK_EVERY)
+                && let Some(percent) = self.keyring.take_worn(self.members())
+            {
+                self.log(Log::KeyWorn(percent));
+            }
+        }
+        nonce
+    }
+
+    /// Joins encoded messages into a packet, which is compressed and encrypted as configured.
+    fn seal<'p>(
+        &self,
+        to: To,
+        nonce: [u8; 12],
+        parts: impl Iterator<Item = &'p [u8]> + Clone,
+    ) -> Box<[u8]> {
+        let form = PacketForm {
+            crc: to.crc,
+            compress: self.config.compress,
+        };
+        to.encoding.seal_parts(parts, self.envelope(), nonce, form)
+    }
+
+    /// Emits a sealed packet. If `counts` is set, the packet counts towards the transmit limit of
+    /// the picked broadcasts.
+    fn transmit(&mut self, activity: Activity, to: SocketAddr, bytes: Box<[u8]>, counts: bool) {
+        self.out.push(Output::Datagram {
+            activity,
+            to,
+            bytes,
+        });
+        if self.queues.scratch.picked.is_empty() {
+            return;
+        }
+        let lengths = self.queues.picked_serf_messages().map(<[u8]>::len);
+        self.measured.extend(lengths.map(Measurement::SerfSent));
+        if counts {
+            let limit = retransmit_limit(self.config.swim.retransmit_mult, self.members());
+            self.queues.count_picked(limit);
+        }
+    }
+
+    /// Clears a reused buffer. With encryption the bytes are overwritten first, because the message
+    /// may have contained a key.
+    pub(super) fn wipe(&self, encoded: &mut Vec<u8>) {
+        if !self.keyring.is_empty() {
+            encoded.fill(0);
+        }
+        encoded.clear();
+    }
+}
