@@ -1,17 +1,17 @@
-//! Finds members by their address. Most pings do not name their sender.
+//! Finds members by address, which is needed because most pings do not name their sender.
 
 use alloc::vec::Vec;
 use core::net::IpAddr;
 
 use crate::base::types::{GossipAddr, Slot};
 
-/// Slots that are compared at once.
+/// Number of hashes that a search tests in one step.
 const GROUP: usize = 64;
 
-/// A short hash of the address in each slot. A search reads these two bytes of every member, and the
-/// entries of few. A hash table would take four times the memory.
+/// A short hash of each slot's address. A search scans all hashes, and only reads the entries whose
+/// hash matches. A hash table would take four times the memory.
 ///
-/// The hash has no key: addresses that collide make a search read every entry, and nothing worse.
+/// The hash needs no secret key: at worst, crafted collisions make a search read every entry.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Addresses(Vec<u16>);
 
@@ -25,8 +25,8 @@ impl Addresses {
         if number >= self.0.len() {
             self.0.resize(number + 1, 0);
         }
-        if let Some(place) = self.0.get_mut(number) {
-            *place = hash(addr);
+        if let Some(stored) = self.0.get_mut(number) {
+            *stored = hash(addr);
         }
     }
 
@@ -35,14 +35,21 @@ impl Addresses {
         self.0.get(slot.0 as usize) == Some(&hash(addr))
     }
 
-    /// Returns the slots that may have this address, in order. Some of them may be free.
+    /// Returns the slots whose hash matches `addr`, in order. The caller must check each entry,
+    /// because hashes collide and a freed slot keeps its hash.
     pub(super) fn candidates(&self, addr: GossipAddr) -> impl Iterator<Item = Slot> {
         let wanted = hash(addr);
+        // `contains` is vectorised, so groups without a match are skipped quickly.
         let groups = self.0.chunks(GROUP).zip((0..).step_by(GROUP));
         groups
             .filter(move |(group, _)| group.contains(&wanted))
             .flat_map(|(group, first)| group.iter().zip(first..))
-            .filter_map(move |(&hash, number)| (hash == wanted).then_some(Slot(number)))
+            .filter_map(move |(&hash, number)| {
+                if hash != wanted {
+                    return None;
+                }
+                Some(Slot(number))
+            })
     }
 
     /// Returns the allocated bytes.
@@ -52,7 +59,7 @@ impl Addresses {
     }
 }
 
-/// Hashes an address. Both forms of an IPv4 address have the same hash.
+/// Hashes an address. An IPv4 address and its IPv4-mapped form have the same hash.
 fn hash(addr: GossipAddr) -> u16 {
     let ip = match addr.ip() {
         IpAddr::V4(ip) => u64::from(ip.to_bits()),

@@ -1,4 +1,7 @@
-//! Random choices of members (D-02).
+//! Draws random members, uniformly and without replacement.
+//!
+//! memberlist gives up after a number of random tries, and so can miss the only eligible member
+//! (D-02). Here a draw only returns fewer members than requested if no more are eligible.
 
 use alloc::vec::Vec;
 
@@ -7,19 +10,24 @@ use crate::base::rng::{Purpose, Rng};
 use crate::base::types::Slot;
 use crate::wire::SwimState;
 
-/// A choice of up to `count` distinct members. The live ones take part.
+/// Random tries per wanted member before a draw falls back to listing all candidates.
+const TRIES_PER_MEMBER: usize = 8;
+
+/// A request for up to `count` distinct members. By default the candidates are all live members,
+/// including this node.
 #[derive(Clone, Copy)]
 pub(crate) struct Draw {
+    /// Selects the random stream.
     pub(crate) purpose: Purpose,
     pub(crate) count: usize,
-    /// Dead members take part, too.
+    /// Adds dead members to the candidates.
     pub(crate) with_dead: bool,
-    /// Unproven members do not take part.
+    /// Removes unproven members from the candidates.
     pub(crate) only_proven: bool,
 }
 
 impl Draw {
-    /// Makes a choice among all live members.
+    /// Creates a draw among all live members.
     pub(crate) const fn live(purpose: Purpose, count: usize) -> Self {
         Self {
             purpose,
@@ -29,8 +37,7 @@ impl Draw {
         }
     }
 
-    /// Draws uniformly from the `eligible` members. Uses rejection sampling if few of many are
-    /// wanted, else a partial shuffle.
+    /// Draws from the candidates for which `eligible` returns `true`.
     pub(crate) fn among(
         self,
         table: &Table,
@@ -51,8 +58,10 @@ impl Draw {
                 && table.find(slot).is_some_and(|it| eligible(slot, it))
         };
         let mut drawn: Vec<Slot> = Vec::with_capacity(count.min(total));
+        // Rejection sampling avoids a scan of the table, but would hit too many duplicates if most
+        // candidates are wanted.
         if count.saturating_mul(2) <= total {
-            for _ in 0..count.saturating_mul(8) {
+            for _ in 0..count.saturating_mul(TRIES_PER_MEMBER) {
                 if drawn.len() == count {
                     break;
                 }
@@ -66,29 +75,34 @@ impl Draw {
         if drawn.len() == count {
             return drawn;
         }
+        // Complete the draw with a partial shuffle, which cannot miss an eligible member.
         let mut rest = if self.only_proven {
-            self.proven(table)
+            self.proven_candidates(table)
         } else {
             [live, dead].concat()
         };
         rest.retain(|&slot| fits(slot) && !drawn.contains(&slot));
         while drawn.len() < count && !rest.is_empty() {
-            let place = rng.index(purpose, rest.len());
-            drawn.push(rest.swap_remove(place));
+            let index = rng.index(purpose, rest.len());
+            drawn.push(rest.swap_remove(index));
         }
         drawn
     }
 
-    /// Returns the proven members that take part, in the order of the table's lists. In a large
-    /// cluster they are few for hours.
-    fn proven(self, table: &Table) -> Vec<Slot> {
-        let placed = table.proofs.proven.slots().filter_map(|slot| {
+    /// Returns the same slots, in the same order, as filtering the live and dead lists for proven
+    /// members. This is faster in a large cluster, where few members are proven for hours.
+    fn proven_candidates(self, table: &Table) -> Vec<Slot> {
+        let candidates = table.proofs.proven.slots().filter_map(|slot| {
             let member = table.find(slot)?;
             let is_dead = self.with_dead && member.state == Some(SwimState::Dead);
-            (member.is_live() || is_dead).then_some((is_dead, member.listed_at, slot))
+            if !member.is_live() && !is_dead {
+                return None;
+            }
+            // Sorts live members before dead members, and each group by list index.
+            Some((is_dead, member.listed_at, slot))
         });
-        let mut placed: Vec<_> = placed.collect();
-        placed.sort_unstable();
-        placed.into_iter().map(|(.., slot)| slot).collect()
+        let mut candidates: Vec<_> = candidates.collect();
+        candidates.sort_unstable();
+        candidates.into_iter().map(|(.., slot)| slot).collect()
     }
 }

@@ -13,40 +13,41 @@ use crate::base::types::{Incarnation, Name};
 use crate::wire::tags::shows_native;
 use crate::wire::{Accused, Alive, SwimState};
 
-/// The state of one member in both layers. A simulation of 10,000 nodes has 10^8 of them, so data
-/// that few members have belongs elsewhere.
+/// The state of one member in both layers. A simulation of 10,000 nodes has 10^8 entries, so data
+/// that few members need belongs elsewhere.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Member {
-    /// The data of its last accepted alive message. Changed by `Table::set_identity`.
+    /// The data of the last accepted `alive` message. Changed by `Table::set_identity`.
     pub(crate) identity: Arc<Identity>,
-    /// When `state` last changed.
+    /// When `state` was last set, or when the entry became a tombstone.
     pub(crate) state_since: Time,
-    /// Lamport time of the last applied intent. A forgotten member has one only if it was pruned.
+    /// Lamport time of the last applied intent. Without a Serf status it is zero, unless the member
+    /// was pruned.
     pub(crate) status_ltime: LamportTime,
     /// When `status` last changed.
     pub(crate) status_since: Time,
     /// The highest known incarnation.
     pub(crate) incarnation: Incarnation,
-    /// Index in the list of its state.
+    /// The member's index in `Table::live` or `Table::dead`. Meaningless in other states.
     pub(super) listed_at: u32,
-    /// State in the failure detector. `None` means that the member is forgotten and only its
-    /// incarnation is remembered (U-05).
+    /// The SWIM state, or `None` if the failure detector has forgotten the member.
     pub(super) state: Option<SwimState>,
-    /// Status in Serf.
+    /// The Serf status. Changed by `Table::set_status`.
     pub(crate) status: Status,
-    /// The last event that was emitted about it.
+    /// The last event that was emitted about the member.
     pub(crate) last_event: Option<MemberEventKind>,
-    /// Whether it supports the native encoding, according to its metadata or later messages.
+    /// Whether the member supports the native encoding. Starts as `announces_native`, and later
+    /// messages can override it (`Table::set_native`).
     pub(super) native: bool,
-    /// Whether its metadata announces support for the native encoding.
+    /// Whether the metadata in `identity` announces support for the native encoding.
     pub(super) announces_native: bool,
-    /// Whether enough members have confirmed the suspicion, so that further ones change nothing.
+    /// Whether the member's suspicion has so many confirmations that more would change nothing.
     pub(crate) enough_accusers: bool,
-    /// Whether a connection or a ping has shown that a member is at its address. Anybody can invent
-    /// a member. Changed by `Table::prove` and `Table::set_identity`.
+    /// Whether a ping or a connection has shown that the member is at its address (`proofs.rs`).
+    /// Changed by `Table::prove` and `Table::set_identity`.
     pub(crate) is_proven: bool,
-    /// Number of probes in a row whose direct ping it did not answer. Changed by
-    /// `Table::count_ping`.
+    /// Number of consecutive probes whose direct ping the member did not answer. Reset when the
+    /// member stops being live.
     pub(crate) unanswered: u8,
 }
 
@@ -56,7 +57,7 @@ const _: () = assert!(
 );
 
 impl Member {
-    /// Creates an entry in the state "forgotten".
+    /// Creates an entry without a state or status.
     pub(super) fn new(identity: Arc<Identity>, now: Time) -> Self {
         let native = shows_native(&identity.meta);
         Self {
@@ -101,7 +102,6 @@ impl Member {
         matches!(self.state, Some(SwimState::Alive))
     }
 
-    /// Returns `true` if the member is suspected.
     pub(crate) const fn is_suspect(&self) -> bool {
         matches!(self.state, Some(SwimState::Suspect))
     }
@@ -109,6 +109,11 @@ impl Member {
     /// Returns the state in the failure detector, or `None` if the member is forgotten.
     pub(crate) const fn state(&self) -> Option<SwimState> {
         self.state
+    }
+
+    /// Returns `true` if the member has neither a SWIM state nor a Serf status.
+    pub(super) fn is_forgotten_by_both(&self) -> bool {
+        self.state.is_none() && self.status == Status::None
     }
 
     /// Returns `true` if the member is alive or suspect.
@@ -121,7 +126,7 @@ impl Member {
         self.native
     }
 
-    /// Returns `true` if its metadata announces support for the native encoding.
+    /// Returns `true` if the member's metadata announces support for the native encoding.
     pub(crate) const fn announces_native(&self) -> bool {
         self.announces_native
     }
@@ -131,7 +136,6 @@ impl Member {
         Some(self.status_ltime).filter(|ltime| self.status == Status::None && ltime.0 > 0)
     }
 
-    /// Returns the member's name.
     pub(crate) fn name(&self) -> &Name {
         &self.identity.name
     }

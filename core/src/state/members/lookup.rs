@@ -12,12 +12,15 @@ use crate::base::hash_key::HashKey;
 use crate::base::sorted::SortedSet;
 use crate::base::types::{Name, Slot};
 
+/// Number of entries per chunk.
 const CHUNK: usize = 1024;
 
 /// The entries with their indexes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Lookup {
+    /// Names come from the network, so their hash is keyed against crafted collisions.
     pub(super) key: HashKey,
+    /// Slots by the hash of their member's name. The name itself is only stored in the entry.
     #[serde(skip)]
     names: HashTable<Slot>,
     #[serde(skip)]
@@ -25,7 +28,7 @@ pub(super) struct Lookup {
     /// Chunks of equal capacity, so that growing never copies an entry. All but the last are full.
     chunks: Vec<Vec<Option<Member>>>,
     free: SortedSet<Slot>,
-    /// Changes with each change of an entry.
+    /// Counts mutable accesses to entries, which all go through [`Self::cell`].
     #[serde(skip)]
     pub(super) revision: u64,
 }
@@ -47,7 +50,7 @@ impl Lookup {
     }
 
     pub(super) fn get(&self, slot: Slot) -> Option<&Member> {
-        let (chunk, offset) = position(slot);
+        let Position { chunk, offset } = position(slot);
         self.chunks.get(chunk)?.get(offset)?.as_ref()
     }
 
@@ -57,7 +60,7 @@ impl Lookup {
 
     fn cell(&mut self, slot: Slot) -> Option<&mut Option<Member>> {
         self.revision = self.revision.wrapping_add(1);
-        let (chunk, offset) = position(slot);
+        let Position { chunk, offset } = position(slot);
         self.chunks.get_mut(chunk)?.get_mut(offset)
     }
 
@@ -75,7 +78,8 @@ impl Lookup {
     }
 
     pub(super) fn reserve(&mut self, more: usize) {
-        let (key, chunks) = (self.key, &self.chunks);
+        let key = self.key;
+        let chunks = &self.chunks;
         self.names.reserve(more, |&slot| hash_of(key, chunks, slot));
         self.addresses.reserve(more);
     }
@@ -86,7 +90,7 @@ impl Lookup {
         if let Some(cell) = self.cell(slot) {
             *cell = Some(member);
         }
-        self.index(slot);
+        self.add_to_indexes(slot);
         slot
     }
 
@@ -96,14 +100,13 @@ impl Lookup {
             self.chunks.push(Vec::with_capacity(CHUNK));
         }
         let number = self.chunks.iter().map(Vec::len).sum::<usize>();
-        self.chunks
-            .last_mut()
-            .into_iter()
-            .for_each(|chunk| chunk.push(None));
+        if let Some(chunk) = self.chunks.last_mut() {
+            chunk.push(None);
+        }
         Slot(u32::try_from(number).unwrap_or(u32::MAX))
     }
 
-    fn index(&mut self, slot: Slot) {
+    fn add_to_indexes(&mut self, slot: Slot) {
         if let Some(addr) = self.get(slot).map(|member| member.identity.addr) {
             self.addresses.set(slot, addr);
             let hash = |&slot: &Slot| hash_of(self.key, &self.chunks, slot);
@@ -112,11 +115,14 @@ impl Lookup {
     }
 
     pub(super) fn remove(&mut self, slot: Slot) {
+        // The name is in the entry, so hash it before the cell is emptied.
         let hash = hash_of(self.key, &self.chunks, slot);
         if let Ok(entry) = self.names.find_entry(hash, |&other| other == slot) {
             entry.remove();
         }
-        self.cell(slot).map(Option::take);
+        if let Some(cell) = self.cell(slot) {
+            *cell = None;
+        }
         self.free.insert(slot);
     }
 
@@ -130,26 +136,38 @@ impl Lookup {
         let slots = Vec::from_iter(self.iter().map(|(slot, _)| slot));
         self.names = HashTable::with_capacity(slots.len());
         self.addresses.reserve(slots.len());
-        slots.into_iter().for_each(|slot| self.index(slot));
+        for slot in slots {
+            self.add_to_indexes(slot);
+        }
     }
 
-    /// Returns the bytes of the entries and of the indexes.
     #[cfg(test)]
-    pub(super) fn bytes(&self) -> (usize, usize) {
-        let cells = self.chunks.iter().map(Vec::len).sum::<usize>();
-        (
-            cells * size_of::<Option<Member>>(),
-            self.names.allocation_size() + self.addresses.bytes(),
-        )
+    pub(super) fn entry_bytes(&self) -> usize {
+        self.chunks.iter().map(Vec::len).sum::<usize>() * size_of::<Option<Member>>()
+    }
+
+    #[cfg(test)]
+    pub(super) fn index_bytes(&self) -> usize {
+        self.names.allocation_size() + self.addresses.bytes()
     }
 }
 
-const fn position(slot: Slot) -> (usize, usize) {
-    (slot.0 as usize / CHUNK, slot.0 as usize % CHUNK)
+/// Where a slot is in `Lookup::chunks`.
+struct Position {
+    chunk: usize,
+    offset: usize,
 }
 
+const fn position(slot: Slot) -> Position {
+    Position {
+        chunk: slot.0 as usize / CHUNK,
+        offset: slot.0 as usize % CHUNK,
+    }
+}
+
+/// Hashes the name in `slot`. Not a method, because callers hold a mutable borrow of `names`.
 fn hash_of(key: HashKey, chunks: &[Vec<Option<Member>>], slot: Slot) -> u64 {
-    let (chunk, offset) = position(slot);
+    let Position { chunk, offset } = position(slot);
     let member = chunks
         .get(chunk)
         .and_then(|chunk| chunk.get(offset))

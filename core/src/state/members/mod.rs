@@ -1,4 +1,27 @@
 //! The member table: one entry per name, shared by the SWIM and the Serf layer.
+//!
+//! memberlist and Serf each keep their own map of members. Here one small entry, [`Member`], holds
+//! both views: SWIM's *state* and Serf's *status*. The layers decide the transitions, and each
+//! *forgets* a member by setting its own view to `None`. The table only does the bookkeeping.
+//!
+//! ```text
+//!       insert           both views are None              expired or evicted
+//! free --------> member ---------------------> tombstone --------------------> free
+//!                       <---------------------
+//!                         the member returns
+//! ```
+//!
+//! A *slot* is the index of an entry. It stays the same until the entry is freed, and may then be
+//! reused for another name.
+//!
+//! Invariants, which `check.rs` verifies:
+//!
+//! - Every entry can be found by its name and by its address.
+//! - A live or dead member is in the list `live` or `dead`, at the index `Member::listed_at`.
+//! - `failed`, `left`, the tombstones, the proofs and all counters agree with the entries.
+//!
+//! To keep them, a member's state, status, identity and proof must only be changed through the
+//! methods of [`Table`].
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -12,7 +35,6 @@ use crate::base::compact_sort::CompactSort as _;
 use crate::base::hash_key::HashKey;
 use crate::base::identity::Identity;
 use crate::base::limits;
-use crate::base::rng::Rng;
 use crate::base::slot_map::SlotMap;
 use crate::base::sorted::SortedSet;
 use crate::base::time::Time;
@@ -38,7 +60,7 @@ pub(crate) use entry::Member;
 use lookup::Lookup;
 use probe_order::ProbeOrder;
 use proofs::Proofs;
-use tombstones::Tombstones;
+use tombstones::{Tombstone, Tombstones};
 
 /// All members by slot and by name, and the lists from which the protocol draws members.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -46,30 +68,31 @@ pub(crate) struct Table {
     lookup: Lookup,
     pub(crate) proofs: Proofs,
     pub(crate) tombstones: Tombstones,
-    /// Alive and suspect members, including this node, without gaps.
+    /// Alive and suspect members, including this node, in no particular order.
     live: Vec<Slot>,
-    /// Dead members that are not forgotten, without gaps. Members that left are not included.
+    /// Members in the state `Dead`, in no particular order. Members that left are not included.
     dead: Vec<Slot>,
     /// Members whose Serf status is failed.
     failed: SortedSet<Slot>,
     /// Members whose Serf status is left.
     left: SortedSet<Slot>,
     /// When a stale message about a member was last answered (U-04).
-    answered: SlotMap<Time>,
+    stale_answered_at: SlotMap<Time>,
     pub(crate) probe_order: ProbeOrder,
     /// Number of live members without support for the native encoding, not counting this node.
     without_native: usize,
+    /// Number of entries that have a SWIM state.
     known: usize,
     me: Slot,
     bounds: Bounds,
-    /// Digest of all members. `None` after a change.
+    /// The cached digest. Cleared whenever an entry is borrowed mutably.
     #[serde(skip)]
     digest: Option<u64>,
     pub(crate) defects: Defects,
 }
 
-/// Looks up members in the order in which another member lists them. That is mostly slot order, so
-/// the next slot is tried first.
+/// Looks up the names of a push/pull one after another. The peer's order mostly matches our slot
+/// order, so trying the next slot first usually saves hashing the name.
 #[derive(Debug, Default)]
 pub(crate) struct OrderedLookup {
     next: Slot,
@@ -78,10 +101,10 @@ pub(crate) struct OrderedLookup {
 impl OrderedLookup {
     /// Returns the slot of `name` in `table`.
     pub(crate) fn slot(&mut self, table: &Table, name: &Name) -> Option<Slot> {
-        let is_there = table
+        let is_next = table
             .find(self.next)
             .is_some_and(|member| member.name() == name);
-        let slot = if is_there {
+        let slot = if is_next {
             Some(self.next)
         } else {
             table.slot(name)
@@ -110,7 +133,7 @@ impl Default for Bounds {
 }
 
 impl Table {
-    /// Makes a table with the given limits that contains only this node. Its state is not set yet.
+    /// Creates a table that contains only this node, still without a state or status.
     pub(crate) fn new(key: HashKey, me: Arc<Identity>, now: Time, bounds: Bounds) -> Self {
         let mut lookup = Lookup::new(key);
         Self {
@@ -122,7 +145,7 @@ impl Table {
             dead: Vec::new(),
             failed: SortedSet::new(),
             left: SortedSet::new(),
-            answered: SlotMap::new(),
+            stale_answered_at: SlotMap::new(),
             probe_order: ProbeOrder::default(),
             without_native: 0,
             known: 0,
@@ -147,27 +170,29 @@ impl Table {
         self.lookup.get(slot)
     }
 
-    /// Returns the member in `slot` for changes, or `None` if the slot is free.
+    /// Like [`Self::find`], but mutable. Discards the cached digest.
     pub(crate) fn find_mut(&mut self, slot: Slot) -> Option<&mut Member> {
         self.digest = None;
         self.lookup.get_mut(slot)
     }
 
-    /// Returns a number that changes with each change of an entry, a list or a counter that
-    /// [`Table::check`] reads. It starts again after a restore.
+    /// Returns a number that changes whenever an entry may have changed. It restarts after a
+    /// restore.
     ///
-    /// Lists and counters change only together with an entry.
+    /// Lists and counters only change together with an entry, so they need no new [`Table::check`]
+    /// while the revision stays the same.
     pub(crate) const fn revision(&self) -> u64 {
         self.lookup.revision
     }
 
-    /// Returns the member in a slot that cannot be free. If it is, the defect is recorded.
+    /// Like [`Self::find`], for a slot that must be occupied. A free slot is recorded in
+    /// [`Defects`].
     #[track_caller]
     pub(crate) fn entry(&self, slot: Slot) -> Option<&Member> {
         self.defects.expect(self.find(slot))
     }
 
-    /// Same as [`Self::entry`], for changes.
+    /// Like [`Self::entry`], but mutable.
     #[track_caller]
     pub(crate) fn entry_mut(&mut self, slot: Slot) -> Option<&mut Member> {
         self.entry(slot)?;
@@ -193,7 +218,7 @@ impl Table {
         self.find(self.me).expect("the node's own entry")
     }
 
-    /// Returns the entry of this node for changes.
+    /// Like [`Self::own`], but mutable.
     #[expect(clippy::expect_used, reason = "as in `own`")]
     pub(crate) fn own_mut(&mut self) -> &mut Member {
         self.find_mut(self.me).expect("the node's own entry")
@@ -213,7 +238,10 @@ impl Table {
     pub(crate) fn named_at(&self, name: &Name, addr: GossipAddr) -> Option<(Slot, &Member)> {
         let slot = self.slot(name)?;
         let member = self.entry(slot)?;
-        member.identity.addr.is_same(addr).then_some((slot, member))
+        if !member.identity.addr.is_same(addr) {
+            return None;
+        }
+        Some((slot, member))
     }
 
     /// Returns the members with this address, in slot order.
@@ -223,7 +251,10 @@ impl Table {
             .candidates(addr)
             .filter_map(move |slot| {
                 let member = self.find(slot)?;
-                member.identity.addr.is_same(addr).then_some((slot, member))
+                if !member.identity.addr.is_same(addr) {
+                    return None;
+                }
+                Some((slot, member))
             })
     }
 
@@ -232,18 +263,18 @@ impl Table {
         self.failed.iter().filter_map(|&slot| self.entry(slot))
     }
 
-    /// Returns the members that Serf lists.
+    /// Returns the members that have a Serf status.
     pub(crate) fn listed(&self) -> impl Iterator<Item = &Member> {
         let members = self.entries().map(|(_, member)| member);
         members.filter(|member| member.status != Status::None)
     }
 
-    /// Returns the number of members that are not forgotten, including this node.
+    /// Returns the number of members that have a SWIM state, including this node.
     pub(crate) const fn known(&self) -> usize {
         self.known
     }
 
-    /// Returns `true` if the failure detector has forgotten members that are still in the table.
+    /// Returns `true` if any entry has no SWIM state.
     pub(crate) fn has_forgotten(&self) -> bool {
         self.lookup.len() > self.known
     }
@@ -276,13 +307,13 @@ impl Table {
         self.live.iter().any(|&slot| slot != self.me)
     }
 
-    /// Returns `true` if another live member has an address in that network.
+    /// Returns `true` if another live member is in the [`network`] `wanted`.
     pub(crate) fn has_live_in(&self, wanted: u128) -> bool {
         self.live_others()
             .any(|member| network(member.identity.addr.ip()) == wanted)
     }
 
-    /// Returns `true` if another live member with a proven address is in that network.
+    /// Like [`Self::has_live_in`], but only proven members count.
     pub(crate) fn has_proven_in(&self, wanted: u128) -> bool {
         self.live_others()
             .any(|member| member.is_proven && network(member.identity.addr.ip()) == wanted)
@@ -325,33 +356,7 @@ impl Table {
         self.set_native(slot, native);
     }
 
-    /// Marks a member as proven if `addr` is its address. Returns `true` if it was unproven before.
-    pub(crate) fn prove(&mut self, slot: Slot, addr: GossipAddr) -> bool {
-        let is_news = |member: &Member| !member.is_proven && member.identity.addr.is_same(addr);
-        let is_news = self.find(slot).is_some_and(is_news);
-        if is_news {
-            self.set_proven(slot, true);
-        }
-        is_news
-    }
-
-    fn set_proven(&mut self, slot: Slot, is_proven: bool) {
-        let me = self.me;
-        let Some(member) = self.entry_mut(slot) else {
-            return;
-        };
-        let before = core::mem::replace(&mut member.is_proven, is_proven);
-        if slot != me && member.is_live() {
-            recount(&mut self.proofs.live, before, is_proven);
-        }
-        if is_proven {
-            self.proofs.proven.insert(slot, ());
-        } else {
-            self.proofs.proven.remove(slot);
-        }
-    }
-
-    /// Counts the direct ping of a probe. An answer resets the count.
+    /// Updates `Member::unanswered` with the result of a probe's direct ping.
     pub(crate) fn count_ping(&mut self, slot: Slot, answered: bool) {
         let Some(before) = self.find(slot).map(|member| member.unanswered) else {
             return;
@@ -361,7 +366,7 @@ impl Table {
         } else {
             before.saturating_add(1)
         };
-        // Most pings change nothing, and `find_mut` discards the digest.
+        // Most pings change nothing, and `entry_mut` would discard the cached digest.
         if unanswered != before
             && let Some(member) = self.entry_mut(slot)
         {
@@ -372,22 +377,17 @@ impl Table {
     /// Returns `true` if a stale message about a member may be answered now, at most once per
     /// `interval`. Records the answer.
     pub(crate) fn may_answer(&mut self, slot: Slot, now: Time, interval: Duration) -> bool {
-        let last = self.answered.get(slot);
+        let last = self.stale_answered_at.get(slot);
         let due = last.is_none_or(|&last| now.since(last) >= interval);
         if due {
-            self.answered.insert(slot, now);
+            self.stale_answered_at.insert(slot, now);
         }
         due
     }
 
     /// Allows an answer to the next stale message about a member.
     pub(crate) fn forget_answer(&mut self, slot: Slot) {
-        self.answered.remove(slot);
-    }
-
-    /// Returns `true` if the member in `slot` is unproven.
-    pub(crate) fn is_unproven(&self, slot: Slot) -> bool {
-        self.find(slot).is_some_and(|member| !member.is_proven)
+        self.stale_answered_at.remove(slot);
     }
 
     /// Sets whether a member supports the native encoding.
@@ -422,16 +422,17 @@ impl Table {
         self.probe_order.reserve(more);
     }
 
-    /// Adds an entry for a new name, in the state "forgotten". Returns `None` if the table is full.
+    /// Adds an entry for a new name, without a state or status. A full table evicts its oldest
+    /// tombstone, or returns `None` if it has no tombstones.
     pub(crate) fn insert(&mut self, identity: Arc<Identity>, now: Time) -> Option<Slot> {
-        let held = self.lookup.len();
-        if held >= self.bounds.members && !self.evict() {
+        if self.lookup.len() >= self.bounds.members && !self.evict_tombstone() {
             return None;
         }
         Some(self.lookup.insert(Member::new(identity, now)))
     }
 
-    /// Sets the failure detector's state of `slot` and updates the lists.
+    /// Sets the SWIM state of `slot`, and updates the lists and counters. `None` forgets the
+    /// member.
     #[track_caller]
     pub(crate) fn set_state(&mut self, slot: Slot, state: Option<SwimState>, now: Time) {
         let Some(member) = self.entry_mut(slot) else {
@@ -439,25 +440,33 @@ impl Table {
         };
         let before = core::mem::replace(&mut member.state, state);
         let since = core::mem::replace(&mut member.state_since, now);
-        let (at, status, native) = (member.listed_at, member.status, member.native);
+        let old_index = member.listed_at;
+        let status = member.status;
+        let native = member.native;
         let is_proven = member.is_proven;
-        let (was_live, is_live) = (before.is_some_and(SwimState::is_live), member.is_live());
+        let was_live = before.is_some_and(SwimState::is_live);
+        let is_live = member.is_live();
         if !is_live {
             member.unanswered = 0;
         }
+        // Tombstones are keyed by `state_since`, which has just changed. `record_tombstone` adds
+        // the entry again if it is still a tombstone.
         if before.is_none() && status == Status::None {
-            self.tombstones.by_age.remove(&(since, slot));
+            self.tombstones.by_age.remove(&Tombstone { since, slot });
         }
-        // The last member of the old list fills the gap, so that a random index always hits one.
-        if let Some(moved) = self.list_of(before).and_then(|list| unlist(list, at))
+        // The last member of the old list fills the gap, so that a draw can use any random index.
+        if let Some(moved) = self
+            .list_of(before)
+            .and_then(|list| swap_remove_slot(list, old_index))
             && let Some(moved) = self.entry_mut(moved)
         {
-            moved.listed_at = at;
+            moved.listed_at = old_index;
         }
-        let listed_at = self.list_of(state).map_or(0, |list| enlist(list, slot));
+        let listed_at = self.list_of(state).map_or(0, |list| push_slot(list, slot));
         if let Some(member) = self.entry_mut(slot) {
             member.listed_at = listed_at;
         }
+        // These two counters only cover other live members.
         if slot != self.me && !native {
             recount(&mut self.without_native, was_live, is_live);
         }
@@ -477,17 +486,18 @@ impl Table {
         }
     }
 
-    /// Sets the Serf status of `slot`.
+    /// Sets the Serf status of `slot`, and updates the sets of failed, left and tombstoned members.
     #[track_caller]
     pub(crate) fn set_status(&mut self, slot: Slot, status: Status, now: Time) {
         let Some(member) = self.entry_mut(slot) else {
             return;
         };
-        let tombstone = (member.state_since, slot);
+        // Take the key before `state_since` changes.
+        let tombstone = Tombstone::of(slot, member);
         let before = core::mem::replace(&mut member.status, status);
         member.status_since = now;
         // A tombstone's age counts from the time when the last layer forgot the member.
-        if member.state.is_none() && status == Status::None {
+        if member.is_forgotten_by_both() {
             member.state_since = now;
         }
         match before {
@@ -514,58 +524,6 @@ impl Table {
         &self.left
     }
 
-    /// Registers the entry as a tombstone if both layers have forgotten it. Above the limit the
-    /// oldest tombstone is dropped.
-    fn record_tombstone(&mut self, slot: Slot) {
-        let Some(member) = self.entry(slot) else {
-            return;
-        };
-        if member.state.is_none() && member.status == Status::None && slot != self.me {
-            let key = (member.state_since, slot);
-            self.tombstones.by_age.insert(key);
-            if self.tombstones.by_age.len() > self.bounds.tombstones {
-                self.evict();
-            }
-        }
-    }
-
-    /// Frees the tombstones that are older than `before`.
-    pub(crate) fn retire(&mut self, before: Time) {
-        while let Some(slot) = self.tombstones.expire(before) {
-            self.free(slot);
-        }
-    }
-
-    /// Frees the oldest tombstone early. Returns `false` if there is none.
-    fn evict(&mut self) -> bool {
-        self.tombstones
-            .evict()
-            .map(|slot| self.free(slot))
-            .is_some()
-    }
-
-    fn free(&mut self, slot: Slot) {
-        self.lookup.remove(slot);
-        self.proofs.proven.remove(slot);
-        self.forget_answer(slot);
-    }
-
-    /// Ends a pass over the probe list: forgets members that have been gone since `before`, and
-    /// shuffles the rest (protocol.md 1.4).
-    pub(crate) fn end_probe_pass(&mut self, before: Time, now: Time, rng: &mut Rng) {
-        let mut order = self.probe_order.take();
-        let is_gone = |member: &Member| {
-            member.state.is_some() && !member.is_live() && member.state_since <= before
-        };
-        for &slot in &order {
-            if self.find(slot).is_some_and(is_gone) {
-                self.set_state(slot, None, now);
-            }
-        }
-        order.retain(|&slot| self.find(slot).is_some_and(|member| member.state.is_some()));
-        self.probe_order = ProbeOrder::shuffled(order, rng);
-    }
-
     /// Restores what a checkpoint omits: the indexes, and the identities shared within the
     /// process.
     #[cfg(feature = "record")]
@@ -574,18 +532,19 @@ impl Table {
     }
 }
 
-/// Updates a number of members after a change of one, which may have counted before and may now.
-const fn recount(count: &mut usize, before: bool, now: bool) {
-    *count = (*count + now as usize).saturating_sub(before as usize);
+/// Adjusts `count` for a member that may have entered or left the counted group.
+const fn recount(count: &mut usize, was_counted: bool, is_counted: bool) {
+    *count = (*count + is_counted as usize).saturating_sub(was_counted as usize);
 }
 
-fn enlist(list: &mut Vec<Slot>, slot: Slot) -> u32 {
+/// Appends `slot` and returns its index.
+fn push_slot(list: &mut Vec<Slot>, slot: Slot) -> u32 {
     list.push(slot);
     u32::try_from(list.len().saturating_sub(1)).unwrap_or(u32::MAX)
 }
 
-/// Removes the entry at index `at` and returns the one that was moved into its place.
-fn unlist(list: &mut Vec<Slot>, at: u32) -> Option<Slot> {
+/// Removes the slot at index `at`. Returns the slot that has moved to this index, if any.
+fn swap_remove_slot(list: &mut Vec<Slot>, at: u32) -> Option<Slot> {
     let at = at as usize;
     if at < list.len() {
         list.swap_remove(at);

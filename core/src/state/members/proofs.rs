@@ -1,23 +1,40 @@
-//! The members that have answered at their address, and whether the others seem to be invented.
+//! Tracks which members are proven, and decides when to distrust the rest.
+//!
+//! Anyone who can gossip can forge members. memberlist treats all members alike, so forged members
+//! would displace real ones as relays and as targets of probes, gossip and push/pulls, and real
+//! failures would go unnoticed.
+//!
+//! ```text
+//!            a ping or a connection shows that the member is at its address
+//! unproven ------------------------------------------------------------------> proven
+//!          <------------------------------------------------------------------
+//!                            the member's address changes
+//! ```
+//!
+//! A proof survives changes of the member's state. Being unproven is normal: in a large cluster it
+//! takes hours to ping everyone. So a node only *distrusts* unproven members while they ignore its
+//! pings, which the *silence score* measures. Heavy packet loss also raises the score.
 
 use serde::{Deserialize, Serialize};
 
+use super::{Member, Table, recount};
 use crate::base::slot_map::SlotMap;
+use crate::base::types::{GossipAddr, Slot};
 
-/// Number of silent unproven members from which most unproven members count as invented.
-const MISLED: u8 = 4;
-const MISLED_MAX: u8 = 8;
+/// The silence score at which distrust begins.
+const DISTRUST_THRESHOLD: u8 = 4;
+/// Caps the silence score, so that a few answers end the distrust however long it has lasted.
+const SILENCE_SCORE_MAX: u8 = 8;
 
-/// Counts proven and unproven members. The table keeps it consistent with the entries.
+/// The set of proven members, and the evidence that unproven members are forged.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Proofs {
-    /// The members that are proven to be at their address, whatever their state.
+    /// The slots whose entry has `is_proven` set, whatever their state.
     pub(super) proven: SlotMap<()>,
-    /// Number of live members among them, not counting this node.
+    /// Number of live proven members, not counting this node.
     pub(super) live: usize,
-    /// Number of unproven members that did not answer a ping, minus those that did. At most
-    /// [`MISLED_MAX`].
-    misled: u8,
+    /// Rises for each unproven member that ignores a ping, and falls for each that answers.
+    silence_score: u8,
 }
 
 impl Proofs {
@@ -25,36 +42,74 @@ impl Proofs {
         Self {
             proven: SlotMap::new(),
             live: 0,
-            misled: 0,
+            silence_score: 0,
         }
     }
 
-    /// Returns `true` if another live member has proved to be at its address.
+    /// Returns `true` if another live member is proven.
     pub(crate) const fn has_proven_others(&self) -> bool {
         self.live > 0
     }
 
-    /// Counts unproven members that were just pinged, by whether they have answered. Returns `true`
-    /// if many members seem to be invented from now on.
+    /// Records how many unproven members have answered or ignored a ping. Returns `true` if the
+    /// score was below [`DISTRUST_THRESHOLD`] and has reached it.
     pub(crate) fn count_unproven(&mut self, answered: usize, silent: usize) -> bool {
-        let before = self.misled;
-        let misled = usize::from(before)
+        let before = self.silence_score;
+        let score = usize::from(before)
             .saturating_add(silent)
             .saturating_sub(answered);
-        self.misled = u8::try_from(misled).unwrap_or(u8::MAX).min(MISLED_MAX);
-        before < MISLED && self.misled >= MISLED
+        self.silence_score = u8::try_from(score)
+            .unwrap_or(u8::MAX)
+            .min(SILENCE_SCORE_MAX);
+        before < DISTRUST_THRESHOLD && self.silence_score >= DISTRUST_THRESHOLD
     }
 
-    /// Returns `true` if many members seem to be invented. Proven members are preferred then.
-    /// Otherwise invented ones would replace real ones as relays and as targets of probes, gossip
-    /// and push/pulls, and failures would go unnoticed.
+    /// Returns `true` if unproven members are likely to be forged, so that callers should prefer
+    /// proven members.
     pub(crate) const fn distrusts_unproven(&self) -> bool {
-        self.misled >= MISLED && self.has_proven_others()
+        // Without a proven member to prefer, distrust would leave nobody to talk to.
+        self.silence_score >= DISTRUST_THRESHOLD && self.has_proven_others()
     }
 
-    /// Returns `true` if more unproven members were silent than answered lately. A push/pull with
-    /// one of them would probably fail, and the next push/pull may be minutes away.
+    /// An early form of [`Self::distrusts_unproven`], for which one ignored ping is enough. It
+    /// suits choices where a miss is expensive: after a failed push/pull, the next may be minutes
+    /// away.
     pub(crate) const fn has_silent_unproven(&self) -> bool {
-        self.misled > 0 && self.has_proven_others()
+        self.silence_score > 0 && self.has_proven_others()
+    }
+}
+
+impl Table {
+    /// Marks a member as proven if `addr` is its current address. Returns `true` if the member has
+    /// changed from unproven to proven.
+    pub(crate) fn prove(&mut self, slot: Slot, addr: GossipAddr) -> bool {
+        let is_unproven_at_addr =
+            |member: &Member| !member.is_proven && member.identity.addr.is_same(addr);
+        let is_new_proof = self.find(slot).is_some_and(is_unproven_at_addr);
+        if is_new_proof {
+            self.set_proven(slot, true);
+        }
+        is_new_proof
+    }
+
+    pub(super) fn set_proven(&mut self, slot: Slot, is_proven: bool) {
+        let me = self.me;
+        let Some(member) = self.entry_mut(slot) else {
+            return;
+        };
+        let before = core::mem::replace(&mut member.is_proven, is_proven);
+        if slot != me && member.is_live() {
+            recount(&mut self.proofs.live, before, is_proven);
+        }
+        if is_proven {
+            self.proofs.proven.insert(slot, ());
+        } else {
+            self.proofs.proven.remove(slot);
+        }
+    }
+
+    /// Returns `true` if the member in `slot` is unproven.
+    pub(crate) fn is_unproven(&self, slot: Slot) -> bool {
+        self.find(slot).is_some_and(|member| !member.is_proven)
     }
 }

@@ -1,7 +1,7 @@
 //! The sizes of the table, its lookups and its revision.
 
 use super::*;
-use crate::base::rng::{Purpose, Seed};
+use crate::base::rng::{Purpose, Rng, Seed};
 use alloc::format;
 
 /// Makes a table of `count` live members.
@@ -24,21 +24,16 @@ fn table(count: usize) -> Table {
     table
 }
 
-/// Returns the bytes of the entries, and those of the lists and the index including their spare
-/// capacity.
-fn bytes(mut table: Table) -> (usize, usize) {
-    let (entries, indexes) = table.lookup.bytes();
-    let slots = table.live.capacity() + table.dead.capacity() + table.probe_order.take().capacity();
-    (entries, slots * size_of::<Slot>() + indexes)
-}
-
 #[test]
-fn a_member_costs_48_bytes_and_its_places_in_the_lists_at_most_32() {
+fn memory_per_member_is_bounded() {
     // At each of these sizes a list or the index has just grown, so its spare capacity is
     // largest.
     for count in [1_026, 1_793, 2_050, 3_585, 4_098, 7_169, 8_194, 10_000] {
-        let table = table(count);
-        let (entries, lists) = bytes(table);
+        let mut table = table(count);
+        let entries = table.lookup.entry_bytes();
+        let slots =
+            table.live.capacity() + table.dead.capacity() + table.probe_order.take().capacity();
+        let lists = slots * size_of::<Slot>() + table.lookup.index_bytes();
         assert!(
             entries <= 48 * count,
             "{count} members: {entries} bytes of entries"
@@ -51,15 +46,16 @@ fn a_member_costs_48_bytes_and_its_places_in_the_lists_at_most_32() {
 }
 
 #[test]
-fn a_draw_of_few_members_looks_at_no_others() {
-    let (table, mut rng) = (table(1_000), Rng::new(Seed::simulated(1)));
+fn small_draw_does_not_scan_the_table() {
+    let table = table(1_000);
+    let mut rng = Rng::new(Seed::simulated(1));
     for count in [0, 1] {
-        let looks = core::cell::Cell::new(0);
+        let visits = core::cell::Cell::new(0);
         Draw::live(Purpose::IndirectProbe, count).among(&table, &mut rng, |_, _| {
-            looks.set(looks.get() + 1);
+            visits.set(visits.get() + 1);
             true
         });
-        assert_eq!(looks.get(), count);
+        assert_eq!(visits.get(), count);
     }
 }
 
@@ -73,14 +69,13 @@ fn relocate(table: &mut Table, slot: Slot, addr: GossipAddr) {
 fn members_are_found_at_their_current_address_in_either_form() {
     let mut table = table(200);
     let addr = core::net::SocketAddr::from(([10, 0, 0, 1], 7946));
-    let (short, long) = (addr.into(), GossipAddr::in_16_bytes(addr));
+    let short = addr.into();
+    let long = GossipAddr::in_16_bytes(addr);
     let at = |table: &Table, addr| Vec::from_iter(table.at(addr).map(|(slot, _)| slot.0));
     relocate(&mut table, Slot(199), short);
     relocate(&mut table, Slot(64), long);
-    assert_eq!(
-        (at(&table, short), at(&table, long)),
-        ([64, 199].into(), [64, 199].into())
-    );
+    assert_eq!(at(&table, short), [64, 199]);
+    assert_eq!(at(&table, long), [64, 199]);
     assert_eq!(at(&table, table.own().identity.addr).len(), 198);
     table.set_state(Slot(64), None, Time::ZERO);
     table.retire(Time::from_millis(1));
@@ -89,7 +84,7 @@ fn members_are_found_at_their_current_address_in_either_form() {
 }
 
 #[test]
-fn a_draw_of_proven_members_has_the_result_of_a_search_among_all() {
+fn proven_draw_equals_filtered_draw() {
     let mut table = table(1_000);
     let addr = table.own().identity.addr;
     for slot in [999, 3, 500, 7, 8, 9, 10].map(Slot) {
@@ -140,7 +135,7 @@ fn every_change_of_an_entry_changes_the_revision() {
 }
 
 #[test]
-fn the_text_of_a_member_is_kept_once_and_small() {
+fn identity_stays_small() {
     assert!(
         size_of::<Identity>() <= 80,
         "{} bytes",
