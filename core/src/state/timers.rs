@@ -1,4 +1,11 @@
-//! All timers of a node, ordered by deadline.
+//! All timers of a node. The driver only sees the earliest deadline.
+//!
+//! - A [`Timer`] has at most one deadline, and is disarmed when it fires.
+//! - Timers fire by deadline. Equal deadlines fire in the order of arming, which keeps the node
+//!   deterministic.
+//! - An [`Activity`] is *stalled* while the driver cannot send for it. Its timers keep their
+//!   deadlines, but do not fire until it resumes. So a probe does not time out while the driver is
+//!   unable to send its ping.
 
 use alloc::vec::Vec;
 
@@ -11,27 +18,40 @@ use crate::base::time::Time;
 use crate::base::types::Slot;
 use crate::state::timer::Timer;
 
+/// The firing order: the deadline, then the value of `Timers::insertions` at the time of arming.
 type Key = (Time, u64);
 
-/// The timers, ordered by deadline.
-///
-/// Timers with equal deadlines fire in the order in which they were armed. Arming a kind again
-/// replaces its deadline.
+/// An armed timer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Armed {
+    key: Key,
+    timer: Timer,
+}
+
+impl Armed {
+    const fn deadline(self) -> Time {
+        self.key.0
+    }
+}
+
+/// The armed timers.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Timers {
-    /// Timers of kinds that exist once per node. Few are armed at a time, so a list is enough.
-    few: Vec<(Key, Timer)>,
-    /// Timers of numbered kinds, by activity and deadline. There may be thousands.
+    /// Timers that exist once per node. Few are armed at a time, so an unsorted list is enough.
+    singletons: Vec<Armed>,
+    /// Numbered timers in firing order. There may be thousands, so each activity has its own queue,
+    /// which a stall skips as a whole.
     queues: [SortedMap<Key, Timer>; Activity::COUNT],
     numbered: Numbered,
     stalled: [bool; Activity::COUNT],
+    /// Number of calls to [`Self::arm`], which breaks ties between equal deadlines.
     insertions: u64,
-    /// The earliest timer that is not stalled. Cached, because every input reads it and few change
-    /// it.
-    first: Option<(Key, Timer)>,
+    /// The earliest timer that is not stalled. Cached, because every input reads it.
+    first: Option<Armed>,
 }
 
-/// The deadlines of the numbered timers. Only suspicions come in thousands.
+/// Maps each numbered timer to its key in `Timers::queues`. Suspicions come in thousands, so they
+/// have a map that needs no search.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Numbered {
     suspicions: SlotMap<Key>,
@@ -66,7 +86,7 @@ impl Numbered {
 }
 
 impl Timers {
-    /// Arms `timer` for `at`. Replaces an earlier deadline of the same kind.
+    /// Arms `timer` for `at`, replacing its previous deadline.
     pub(crate) fn arm(&mut self, timer: Timer, at: Time) {
         let key = (at, self.insertions);
         self.insertions = self.insertions.wrapping_add(1);
@@ -75,17 +95,18 @@ impl Timers {
                 self.queue(timer.activity()).remove(&before);
             }
             self.queue(timer.activity()).insert(key, timer);
-        } else if let Some(place) = self.few.iter_mut().find(|(_, armed)| *armed == timer) {
-            place.0 = key;
+        } else if let Some(armed) = self.singletons.iter_mut().find(|it| it.timer == timer) {
+            armed.key = key;
         } else {
-            self.few.push((key, timer));
+            self.singletons.push(Armed { key, timer });
         }
-        if self.first.is_some_and(|(_, first)| first == timer) {
+        if self.first.is_some_and(|first| first.timer == timer) {
+            // The earliest timer has moved, possibly behind another timer.
             self.first = self.find_first();
         } else if !self.is_stalled(timer.activity())
-            && self.first.is_none_or(|(first, _)| key < first)
+            && self.first.is_none_or(|first| key < first.key)
         {
-            self.first = Some((key, timer));
+            self.first = Some(Armed { key, timer });
         }
     }
 
@@ -104,12 +125,13 @@ impl Timers {
             };
             self.queue(timer.activity()).remove(&key);
         } else {
-            let Some(place) = self.few.iter().position(|&(_, armed)| armed == timer) else {
+            let Some(index) = self.singletons.iter().position(|it| it.timer == timer) else {
                 return;
             };
-            self.few.swap_remove(place);
+            // The keys decide the firing order, so the list may be reordered.
+            self.singletons.swap_remove(index);
         }
-        if self.first.is_some_and(|(_, first)| first == timer) {
+        if self.first.is_some_and(|first| first.timer == timer) {
             self.first = self.find_first();
         }
     }
@@ -129,17 +151,17 @@ impl Timers {
         if timer.is_numbered() {
             return self.numbered.get(timer).map(|(at, _)| at);
         }
-        self.few
+        self.singletons
             .iter()
-            .find(|&&(_, armed)| armed == timer)
-            .map(|&((at, _), _)| at)
+            .find(|armed| armed.timer == timer)
+            .map(|armed| armed.deadline())
     }
 
-    /// Same as [`Self::deadline`] for a timer's public name. It searches all timers.
+    /// Like [`Self::deadline`], for a public [`TimerKind`]. Takes linear time.
     pub(crate) fn deadline_of_kind(&self, kind: TimerKind) -> Option<Time> {
-        let few = self.few.iter().map(|(key, timer)| (key, timer));
+        let singletons = self.singletons.iter().map(|it| (&it.key, &it.timer));
         let numbered = self.queues.iter().flat_map(SortedMap::iter);
-        let (&(at, _), _) = few
+        let (&(at, _), _) = singletons
             .chain(numbered)
             .find(|(_, timer)| timer.kind() == kind)?;
         Some(at)
@@ -147,26 +169,26 @@ impl Timers {
 
     /// Returns the earliest deadline that is not stalled.
     pub(crate) fn next(&self) -> Option<Deadline> {
-        self.first.map(|((at, _), timer)| Deadline {
-            at,
-            why: timer.kind(),
-            activity: timer.activity(),
+        self.first.map(|first| Deadline {
+            at: first.deadline(),
+            why: first.timer.kind(),
+            activity: first.timer.activity(),
         })
     }
 
     /// Returns the earliest deadline that has passed and is not stalled.
     pub(crate) fn first_due(&self, now: Time) -> Option<Time> {
-        self.first.map(|((at, _), _)| at).filter(|&at| at <= now)
+        self.first.map(Armed::deadline).filter(|&at| at <= now)
     }
 
     /// Removes and returns the earliest timer that is due at `now` and not stalled.
     pub(crate) fn pop_due(&mut self, now: Time) -> Option<Timer> {
-        let ((at, _), timer) = self.first?;
-        if at > now {
+        let first = self.first?;
+        if first.deadline() > now {
             return None;
         }
-        self.disarm(timer);
-        Some(timer)
+        self.disarm(first.timer);
+        Some(first.timer)
     }
 
     /// Stalls the timers of `activity`. `Upkeep` cannot be stalled.
@@ -194,19 +216,16 @@ impl Timers {
     /// Returns the number of armed timers.
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
-        self.few.len().saturating_add(self.numbered.len())
+        self.singletons.len().saturating_add(self.numbered.len())
     }
 
-    /// Checks the consistency of the index.
-    ///
-    /// # Errors
-    /// Returns a description of the first inconsistency.
+    /// Checks the cached earliest timer, and that both maps of numbered timers have the same size.
     pub(crate) fn check(&self) -> Result<(), alloc::string::String> {
         if self.first != self.find_first() {
             return Err(alloc::format!(
                 "{:?} is held for the first timer, not {:?}",
-                self.first,
-                self.find_first()
+                self.first.map(|it| (it.key, it.timer)),
+                self.find_first().map(|it| (it.key, it.timer))
             ));
         }
         let queued = self
@@ -222,9 +241,10 @@ impl Timers {
         Ok(())
     }
 
-    fn find_first(&self) -> Option<(Key, Timer)> {
+    /// Searches for the earliest timer that is not stalled.
+    fn find_first(&self) -> Option<Armed> {
         let mut first: Option<(&Key, &Timer)> = None;
-        for (key, timer) in &self.few {
+        for Armed { key, timer } in &self.singletons {
             if first.is_none_or(|(first, _)| key < first) && !self.is_stalled(timer.activity()) {
                 first = Some((key, timer));
             }
@@ -239,7 +259,7 @@ impl Timers {
                 }
             }
         }
-        first.map(|(&key, &timer)| (key, timer))
+        first.map(|(&key, &timer)| Armed { key, timer })
     }
 
     #[expect(
