@@ -1,4 +1,7 @@
-//! Lookups that failed although they cannot. A node goes on, but tests and simulations fail.
+//! Records *defects*: lookups of a member that must exist but does not.
+//!
+//! A defect is a bug in the core. Instead of panicking, the node logs the first defect and keeps
+//! running. `Node::check` fails from then on, so tests and simulations catch the bug.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -6,10 +9,10 @@ use core::panic::Location;
 
 use serde::{Deserialize, Serialize};
 
-/// The defects that a node has met.
+/// The defects since the node started.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Defects {
-    /// The place in the code of the first one.
+    /// The source location of the first defect.
     first: Option<String>,
     /// Number of inputs with a defect.
     count: u64,
@@ -17,7 +20,8 @@ pub(crate) struct Defects {
     current: Current,
 }
 
-/// The place of a defect during the current input. The lock lets a shared reference set it.
+/// The source location of the current input's first defect. The lock provides interior mutability,
+/// because lookups only have a shared reference.
 #[derive(Debug, Default)]
 struct Current(spin::Mutex<Option<&'static Location<'static>>>);
 
@@ -32,25 +36,29 @@ impl Defects {
     #[track_caller]
     pub(crate) fn expect<T>(&self, found: Option<T>) -> Option<T> {
         if found.is_none() {
-            let place = Location::caller();
-            self.current.0.lock().get_or_insert(place);
+            let location = Location::caller();
+            self.current.0.lock().get_or_insert(location);
         }
         found
     }
 
-    /// Ends an input. Returns the place of its defect if that is the first one, for the log.
+    /// Counts the current input's defect, if any. Returns a location to log only for the node's
+    /// first defect.
     pub(crate) fn end_input(&mut self) -> Option<String> {
-        let place = self.current.0.get_mut().take()?;
+        let location = self.current.0.get_mut().take()?;
         self.count += 1;
-        let first = self.first.get_or_insert_with(|| place.to_string());
-        (self.count == 1).then(|| first.clone())
+        let first = self.first.get_or_insert_with(|| location.to_string());
+        if self.count > 1 {
+            return None;
+        }
+        Some(first.clone())
     }
 
     /// Fails if there has been a defect.
     pub(crate) fn check(&self) -> Result<(), String> {
         match &self.first {
-            Some(place) => Err(format!(
-                "a member was missing at {place} (inputs with a defect: {})",
+            Some(location) => Err(format!(
+                "a member was missing at {location} (inputs with a defect: {})",
                 self.count
             )),
             None => Ok(()),

@@ -1,10 +1,13 @@
-//! Digests of the member table and the user events. Two members with equal digests skip the
-//! push/pull.
+//! Digests of the member table and the user events.
 //!
-//! Entries are hashed one by one and the hashes are added, because every node has its own order.
-//! The hash has no key, because all nodes must compute the same value. So a member could craft a
-//! collision that keeps two others from repairing lost gossip by push/pull. It gains nothing by
-//! that, because it could also send false state to both.
+//! memberlist transfers the whole state in every push/pull. Villein agents can compare digests
+//! first, and skip the transfer if they are equal. So a digest covers only what a push/pull
+//! carries, and nothing local such as slots or timestamps. It is the sum of the entries' hashes,
+//! because each node stores the entries in its own order.
+//!
+//! The hash has no key, because all nodes must compute the same value. A malicious member could
+//! craft a collision that keeps two others from repairing lost gossip. This gives it no new power,
+//! because it can already send false state to both.
 
 use core::hash::Hasher;
 
@@ -29,6 +32,7 @@ impl Digester {
     }
 
     fn bytes(self, bytes: &[u8]) -> Self {
+        // The length prefix keeps ("ab", "c") distinct from ("a", "bc").
         let mut hashed = self.number(bytes.len() as u64);
         hashed.0.write(bytes);
         hashed
@@ -47,14 +51,15 @@ pub(crate) fn of_members<'a>(members: impl Iterator<Item = &'a Member>) -> u64 {
 /// Hashes one member. A member that both layers have forgotten counts as 0, because a push/pull
 /// does not list it.
 fn of_member(member: &Member) -> u64 {
-    let shown = member.status != Status::None;
-    if member.state().is_none() && !shown {
+    let is_listed = member.status != Status::None;
+    if member.state().is_none() && !is_listed {
         return 0;
     }
     let (texts, numbers) = member.identity.hashed();
     let state = member.state().map_or(u8::MAX, |state| state as u8);
+    // The incarnation, the state and both flags are packed into one word.
     let [i, j, k, l] = member.incarnation.0.to_le_bytes();
-    let left = member.status == Status::Left;
+    let has_left = member.status == Status::Left;
     let identity = texts.into_iter().fold(Digester::new(), Digester::bytes);
     let identity = numbers.into_iter().fold(identity, Digester::number);
     identity
@@ -64,11 +69,11 @@ fn of_member(member: &Member) -> u64 {
             k,
             l,
             state,
-            u8::from(shown),
-            u8::from(left),
+            u8::from(is_listed),
+            u8::from(has_left),
             0,
         ]))
-        .number(if shown { member.status_ltime.0 } else { 0 })
+        .number(if is_listed { member.status_ltime.0 } else { 0 })
         .finish()
 }
 
@@ -78,10 +83,10 @@ pub(crate) fn of_name(name: &[u8]) -> u64 {
 }
 
 /// Hashes a user event. The digest of several is the wrapping sum, so their order does not matter.
-pub(crate) fn of_event(ltime: LamportTime, Fired { name, payload }: &Fired) -> u64 {
+pub(crate) fn of_event(ltime: LamportTime, event: &Fired) -> u64 {
     Digester::new()
         .number(ltime.0)
-        .bytes(name)
-        .bytes(payload)
+        .bytes(&event.name)
+        .bytes(&event.payload)
         .finish()
 }

@@ -1,8 +1,12 @@
-//! Rate-limits undecodable packets: above the limit per second, packets from that source are
-//! dropped unread until the second ends.
+//! Rate limits per source address.
 //!
-//! Each undecodable packet costs one attempt per key. Addresses of live members are exempt, because
-//! an attacker could otherwise silence a member by forging its address.
+//! An undecodable packet costs one decryption attempt per key. So the node counts these packets in
+//! [`Sources`], and once a source reaches the limit, drops its packets unread until its [`WINDOW`]
+//! ends. Addresses of live members are exempt, because an attacker could otherwise silence a member
+//! by forging its address. `swim/trust.rs` uses the same type to limit pings.
+//!
+//! The table has a fixed size, and fails open: a source whose bucket is taken is not counted. A
+//! source is never blocked for the packets of another [`network`].
 
 use alloc::vec::Vec;
 use core::hash::BuildHasher;
@@ -19,114 +23,120 @@ use crate::wire::WireError;
 
 const WINDOW: Duration = Duration::from_secs(1);
 
-/// Sources that belong to another cluster, because they use another label or other keys. Two
-/// clusters with each other's addresses exchange packets every few seconds.
+/// Limits logging about sources that use another label or other keys. Two clusters that know each
+/// other's addresses exchange packets every few seconds, which would fill the log.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct OtherClusters(Reminders<u128, WireError>);
 
 impl OtherClusters {
-    /// Returns `true` if the source should be logged now, and records that it was.
+    /// Returns `true` if the error should be logged. See [`Reminders::is_news`].
     pub(crate) fn is_news(&mut self, now: Time, from: IpAddr, error: &WireError) -> bool {
         self.0.is_news(now, &network(from), error)
     }
 }
 
-/// The sources of undecodable packets.
+/// Packet counts by source network.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Sources {
     key: HashKey,
-    /// Packets per second that are accepted from a source that is not a live member's address.
-    tolerated: u32,
-    /// A hash table with one source per entry. Empty until the first undecodable packet.
-    places: Vec<Option<JunkSource>>,
+    /// Number of packets in one window at which a source is blocked.
+    limit: u32,
+    /// A hash table with one source per bucket. Allocated when the first packet is counted.
+    buckets: Vec<Option<Window>>,
     /// No source is blocked after this time.
-    watched_until: Time,
+    blocks_end: Time,
 }
 
+/// The count for one source during the [`WINDOW`] that starts at `since`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-struct JunkSource {
+struct Window {
     network: u128,
     since: Time,
-    junk: u32,
-    /// Whether a live member has the address.
-    member: bool,
+    packets: u32,
+    /// Whether the source may exceed the limit. `false` until the limit is reached.
+    is_exempt: bool,
 }
 
 impl Sources {
-    pub(crate) const fn new(key: HashKey, tolerated: u32) -> Self {
+    pub(crate) const fn new(key: HashKey, limit: u32) -> Self {
         Self {
             key,
-            tolerated,
-            places: Vec::new(),
-            watched_until: Time::ZERO,
+            limit,
+            buckets: Vec::new(),
+            blocks_end: Time::ZERO,
         }
     }
 
-    /// Returns `true` if packets from that source are currently dropped.
+    /// Returns `true` if `from` has reached the limit in its current window and is not exempt.
     pub(crate) fn is_blocked(&self, now: Time, from: IpAddr) -> bool {
-        if now >= self.watched_until {
+        // Every received packet gets here, so avoid hashing while nothing is blocked.
+        if now >= self.blocks_end {
             return false;
         }
         let network = network(from);
-        let source = self.places.get(self.place(network)).copied().flatten();
+        let source = self
+            .buckets
+            .get(self.bucket_index(network))
+            .copied()
+            .flatten();
         source.is_some_and(|source| {
             source.network == network
-                && source.junk >= self.tolerated
-                && !source.member
+                && source.packets >= self.limit
+                && !source.is_exempt
                 && now.since(source.since) < WINDOW
         })
     }
 
-    /// Counts a packet. `is_member` checks whether a live member has the address. It is called once
-    /// per second and source, when the limit is reached. Returns `true` if a live member has the
-    /// address.
+    /// Counts a packet. Returns `true` if the source has reached the limit but is exempt.
+    /// `is_exempt` is called with the source's [`network`].
     pub(crate) fn count(
         &mut self,
         now: Time,
         from: IpAddr,
-        is_member: impl FnOnce(u128) -> bool,
+        is_exempt: impl FnOnce(u128) -> bool,
     ) -> bool {
-        if self.places.is_empty() {
-            self.places.resize(limits::JUNK_SOURCES_MAX, None);
+        if self.buckets.is_empty() {
+            self.buckets.resize(limits::JUNK_SOURCES_MAX, None);
         }
         let network = network(from);
-        let index = self.place(network);
-        let Some(place) = self.places.get_mut(index) else {
+        let index = self.bucket_index(network);
+        let Some(bucket) = self.buckets.get_mut(index) else {
             return false;
         };
-        let current = place.filter(|source| now.since(source.since) < WINDOW);
+        let current = bucket.filter(|source| now.since(source.since) < WINDOW);
         let mut source = match current {
-            // Two sources share one entry: the first keeps it until its second is over.
+            // On a collision, the earlier source keeps the bucket until its window ends.
             Some(source) if source.network != network => return false,
             Some(source) => source,
-            None => JunkSource {
+            None => Window {
                 network,
                 since: now,
-                junk: 0,
-                member: false,
+                packets: 0,
+                is_exempt: false,
             },
         };
-        source.junk = source.junk.saturating_add(1);
-        if source.junk == self.tolerated {
-            source.member = is_member(network);
-            self.watched_until = self.watched_until.max(source.since + WINDOW);
+        source.packets = source.packets.saturating_add(1);
+        // `is_exempt` may scan the member table, so call it only once per window.
+        if source.packets == self.limit {
+            source.is_exempt = is_exempt(network);
+            self.blocks_end = self.blocks_end.max(source.since + WINDOW);
         }
-        *place = Some(source);
-        source.member
+        *bucket = Some(source);
+        source.is_exempt
     }
 
-    fn place(&self, network: u128) -> usize {
+    fn bucket_index(&self, network: u128) -> usize {
         let hash = self.key.hash_one(network);
         usize::try_from(
-            hash.checked_rem(self.places.len() as u64)
+            hash.checked_rem(self.buckets.len() as u64)
                 .unwrap_or_default(),
         )
         .unwrap_or_default()
     }
 }
 
-/// Returns the IPv4 address, or the IPv6 address without its last 64 bits, because a host can
-/// choose those freely.
+/// Returns the part of an address that identifies a source: all of an IPv4 address, or the /64
+/// prefix of an IPv6 address, because a host can choose the remaining bits freely.
 pub(crate) fn network(ip: IpAddr) -> u128 {
     match ip.to_canonical() {
         IpAddr::V4(ip) => ip.to_ipv6_mapped().to_bits(),

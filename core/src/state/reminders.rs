@@ -9,11 +9,18 @@ use crate::base::sorted::SortedMap;
 use crate::base::time::Time;
 
 /// Interval after which a problem is logged again.
-const REMINDER: Duration = Duration::from_secs(24 * 3600);
+const REMINDER_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
-/// The sources of lasting problems. Each is logged once a day, and when its cause changes.
+/// Remembers when each source `S` of a problem was last logged, and with which cause `C`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Reminders<S: Ord + Clone, C>(SortedMap<S, (Time, C)>);
+pub(crate) struct Reminders<S: Ord + Clone, C>(SortedMap<S, Logged<C>>);
+
+/// The last log line about a source.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Logged<C> {
+    at: Time,
+    cause: C,
+}
 
 impl<S: Ord + Clone, C> Default for Reminders<S, C> {
     fn default() -> Self {
@@ -22,24 +29,31 @@ impl<S: Ord + Clone, C> Default for Reminders<S, C> {
 }
 
 impl<S: Ord + Clone, C: PartialEq + Clone> Reminders<S, C> {
-    /// Returns `true` if the source should be logged now, and records that it was.
+    /// Returns `true` if the problem should be logged: the source is new, its cause has changed, or
+    /// [`REMINDER_INTERVAL`] has passed. The problem then counts as logged.
     pub(crate) fn is_news(&mut self, now: Time, source: &S, cause: &C) -> bool {
-        if self
-            .0
-            .get(source)
-            .is_some_and(|(logged, known)| now.since(*logged) < REMINDER && known == cause)
+        if let Some(last) = self.0.get(source)
+            && now.since(last.at) < REMINDER_INTERVAL
+            && last.cause == *cause
         {
             return false;
         }
+        // Eviction is harmless: the evicted source is merely logged again early.
         if self.0.len() >= limits::REMINDERS_MAX {
             let oldest = self
                 .0
                 .iter()
-                .min_by_key(|&(_, &(logged, _))| logged)
+                .min_by_key(|(_, logged)| logged.at)
                 .map(|(source, _)| source.clone());
-            oldest.and_then(|source| self.0.remove(&source));
+            if let Some(oldest) = oldest {
+                self.0.remove(&oldest);
+            }
         }
-        self.0.insert(source.clone(), (now, cause.clone()));
+        let logged = Logged {
+            at: now,
+            cause: cause.clone(),
+        };
+        self.0.insert(source.clone(), logged);
         true
     }
 }

@@ -8,17 +8,18 @@ use serde::{Deserialize, Serialize};
 use crate::base::lamport::LamportTime;
 use crate::formats::snapshot::{Line, Numbers};
 
-/// Lines that are not written yet, and what they and the file say already.
+/// Lines that are not written yet, and the state that is needed to skip redundant lines.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct SnapshotLines {
     bytes: Vec<u8>,
+    /// The clocks and the incarnation that the file will hold once `bytes` is written.
     numbers: Numbers,
     /// Set after a leave. Member changes are then no longer recorded.
     has_left: bool,
 }
 
 impl SnapshotLines {
-    /// Starts with the numbers that the file contains.
+    /// Starts with the clocks and the incarnation that the file contains.
     pub(crate) fn new(numbers: Numbers) -> Self {
         Self {
             numbers,
@@ -26,8 +27,8 @@ impl SnapshotLines {
         }
     }
 
-    /// Adds a line, unless it is a number that is not higher than the last one, or a member change
-    /// after a leave. A name that does not fit into a line is left out.
+    /// Adds a line. Skips a clock or incarnation that has not increased, and any member change or
+    /// further leave after a leave.
     pub(crate) fn add(&mut self, line: &Line) {
         let numbers = &mut self.numbers;
         let is_news = match *line {
@@ -39,11 +40,13 @@ impl SnapshotLines {
             Line::Alive(..) | Line::NotAlive(_) | Line::Failed(..) => !self.has_left,
         };
         if is_news {
+            // A member whose name is too long or would break the line format is left out.
             _ = line.write(&mut self.bytes);
         }
     }
 
-    /// Sets the event clock back. The last line in the file counts.
+    /// Lowers the stored event clock, so that the next process accepts events that this process has
+    /// not handled. Appending is enough, because the last line in the file wins.
     pub(crate) fn rewind_events(&mut self, time: LamportTime) {
         if time < self.numbers.event_clock {
             self.numbers.event_clock = time;
@@ -56,6 +59,7 @@ impl SnapshotLines {
         core::mem::take(&mut self.bytes)
     }
 
+    /// Returns the number of bytes that wait to be written.
     pub(crate) const fn len(&self) -> usize {
         self.bytes.len()
     }
@@ -74,7 +78,7 @@ impl SnapshotLines {
     }
 }
 
-/// Sets `last` to `next` if that is higher, and returns `true` if it was.
+/// Raises `last` to `next`. Returns `true` if `last` has changed.
 fn raise<T: PartialOrd>(last: &mut T, next: T) -> bool {
     let is_higher = next > *last;
     if is_higher {

@@ -69,12 +69,12 @@ pub(crate) type StableEvent = (Box<[u8]>, Box<[u8]>);
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct StableSeen<T> {
     pub(crate) clock: LamportTime,
-    /// Older items are rejected.
+    /// Items with an earlier Lamport time are rejected.
     pub(crate) min: LamportTime,
     pub(crate) items: Vec<(LamportTime, T)>,
 }
 
-/// The struct that follows [`StableState`]. Checkpoints of 0.1.0 lack it.
+/// Delivery options and state, stored after [`StableState`]. Absent in checkpoints of 0.1.0.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct StableDelivery {
     pub(crate) replay: bool,
@@ -85,7 +85,7 @@ pub(crate) struct StableDelivery {
     pub(crate) has_contact: bool,
 }
 
-/// The struct that follows [`StableDelivery`]. Checkpoints of 0.2.0 and earlier lack it.
+/// Join options, stored after [`StableDelivery`]. Absent in checkpoints of 0.2.0 and earlier.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct StableJoins {
     pub(crate) bind_port: Option<u16>,
