@@ -1,4 +1,15 @@
-//! The push/pulls that this node starts, and the steps in which a stream asks the node for work.
+//! The types through which `stream.rs` talks to the node.
+//!
+//! An [`Exchange`] is a push/pull that this node started. A [`StreamStep`] is work that a stream
+//! hands to the node, because it needs the state of the protocol layers. The steps of a push/pull:
+//!
+//! ```text
+//! initiator                  peer
+//! Begin     --- digest --->  AnswerDigest    only if `Exchange::compares`
+//! Compare   <-- digest ----                  equal digests end the exchange (U-98)
+//!           --- state ---->  AnswerState
+//! State     <-- state -----
+//! ```
 
 use alloc::boxed::Box;
 use core::net::SocketAddr;
@@ -50,7 +61,7 @@ impl Exchange {
 /// The purpose of a push/pull.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ExchangeKind {
-    /// The periodic exchange.
+    /// An exchange that `schedule.rs` started.
     Periodic,
     /// A join by command.
     Join,
@@ -58,7 +69,7 @@ pub(crate) enum ExchangeKind {
     RetryJoin,
     /// An attempt to reach a failed member, or an agent that may not list this node.
     Reconnect,
-    /// An attempt to reach a peer of the snapshot.
+    /// An attempt to reach a member that the snapshot lists.
     Snapshot,
 }
 
@@ -72,7 +83,6 @@ pub(crate) struct Outcome {
 /// The next action of the node after a stream event.
 #[derive(Debug)]
 pub(crate) enum StreamStep {
-    /// No action.
     Done,
     /// A peer sent a stream ping and waits for the ack.
     Ping(StreamId, Ping),
@@ -94,13 +104,12 @@ pub(crate) enum StreamStep {
     AnswerState(StreamId, SocketAddr, Encoding, PushPull),
     /// The peer answered with its state.
     State(Exchange, PushPull),
-    /// A peer sent a Serf message. [`Streams::end_user`] must follow.
+    /// A peer sent a Serf message. The node must then call `Streams::end_user`.
     User(StreamId, SocketAddr, Box<[u8]>),
 }
 
 impl ExchangeKind {
-    /// Returns `true` if the end of such an exchange is logged with its error, and not only as a
-    /// detail for debugging.
+    /// Returns `true` if a failed exchange of this kind is logged above the debug level.
     pub(super) const fn logs_errors(self) -> bool {
         matches!(self, Self::Periodic | Self::Join | Self::RetryJoin)
     }
@@ -109,8 +118,9 @@ impl ExchangeKind {
         matches!(self, Self::Join | Self::RetryJoin)
     }
 
-    /// Returns the connection timeout in probe intervals, for exchanges that try one address after
-    /// another and repeat. Otherwise a few dead addresses would keep a node alone for a minute.
+    /// Returns a shorter timeout for connecting, in probe intervals, for the kinds that try one
+    /// address after another and repeat. With the full stream timeout, a few dead addresses would
+    /// keep a node alone for a minute.
     pub(super) const fn connect_intervals(self) -> Option<u32> {
         match self {
             Self::RetryJoin | Self::Snapshot => Some(4),

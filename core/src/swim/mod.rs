@@ -98,6 +98,10 @@ mod awareness;
 
 mod stream;
 
+mod eviction;
+
+mod connection;
+
 mod exchange;
 
 pub(crate) use exchange::{Exchange, ExchangeKind, StreamStep};

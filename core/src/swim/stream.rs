@@ -1,5 +1,24 @@
-//! Streams for push/pulls, pings and user messages: reassembly, limits and deadlines
-//! (gossip-wire.md 2).
+//! All streams of a node: push/pulls, pings and Serf messages over TCP (gossip-wire.md 2).
+//!
+//! The driver owns the sockets. This file reassembles their bytes into messages, checks that each
+//! message fits the stream's [`Role`], and returns a [`StreamStep`] for the node to carry out.
+//!
+//! ```text
+//! open --> connecting --> connected --> closed by: the last message, an error, the deadline,
+//!                            ^                     or eviction
+//! accept --------------------+
+//! ```
+//!
+//! Anyone can connect, even without the key, so all that a stream can use is bounded. At the limits
+//! for inbound streams and buffered bytes, an existing stream is closed (`eviction.rs`).
+//!
+//! # Invariants
+//!
+//! - Every open stream has an armed deadline.
+//! - `buffered` is the sum of the bytes that the open streams hold.
+//! - Every exchange ends with one [`Outcome`], even if its stream could not be opened. After
+//!   [`StreamStep::State`] the node records the outcome, because the merge can still fail.
+//! - Diagnoses and transfers leave some outbound streams free for probes and push/pulls.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -19,16 +38,19 @@ use crate::base::time::Time;
 use crate::base::token_bucket::TokenBucket;
 use crate::state::ctx::Ctx;
 use crate::state::evidence::Tcp;
-use crate::state::junk::network;
 use crate::state::timer::Timer;
 use crate::state::timers::Timers;
+use crate::swim::connection::{Loss, Role, Stream, check_result, timeouts_for};
+use crate::swim::eviction::{victim_for_memory, victim_for_new_stream};
 use crate::swim::exchange::{Exchange, ExchangeKind, Outcome, StreamStep};
 use crate::wire::memberlist::Progress;
 use crate::wire::{
-    Encoding, Pieces, Ping, StreamMessage, WireError, open_stream, seal_stream, stream_encoding,
+    Encoding, Ping, StreamMessage, WireError, open_stream, seal_stream, stream_encoding,
 };
 
-/// Timeout of a stream of a diagnosis, and for connecting that of a transfer. It allows for one lost segment.
+pub(crate) use crate::swim::connection::Check;
+
+/// Time for a whole [`Check`], and for a transfer to connect. It allows for one lost TCP segment.
 const CHECK_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// Timeout of a check that tells a closed port from a silent host. Windows retries a refused
 /// connection for 2 s before it reports the refusal.
@@ -41,11 +63,11 @@ pub(crate) struct Streams {
     /// Number of streams that this node has opened. The last one has the id `2 * opened`.
     opened: u64,
     /// Received bytes that all streams hold together.
-    held: usize,
+    buffered: usize,
     /// Bytes that may be decompressed for inbound streams.
     expansion: TokenBucket,
-    /// Errors that may be sent to peers. Each uses up a part of the key's budget.
-    refusals: TokenBucket,
+    /// Error replies that may be sent. Each counts towards the messages that one key may encrypt.
+    error_replies: TokenBucket,
     outcomes: Vec<Outcome>,
     /// The results of the pings of a diagnosis.
     checked: Vec<(StreamId, Tcp)>,
@@ -56,53 +78,13 @@ impl Default for Streams {
         Self {
             open: SortedMap::new(),
             opened: 0,
-            held: 0,
+            buffered: 0,
             expansion: TokenBucket::new(limits::EXPANDED_PER_SECOND_MAX),
-            refusals: TokenBucket::new(limits::REFUSALS_PER_SECOND_MAX),
+            error_replies: TokenBucket::new(limits::REFUSALS_PER_SECOND_MAX),
             outcomes: Vec::new(),
             checked: Vec::new(),
         }
     }
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize)]
-struct Stream {
-    #[serde(with = "crate::base::types::socket_addr")]
-    peer: SocketAddr,
-    role: Role,
-    connected: bool,
-    /// The encoding in use. The first bytes from the peer override the initial value.
-    encoding: Encoding,
-    received: Pieces,
-    progress: Progress,
-    /// `true` once the peer's digest has arrived. Each side sends only one.
-    compared: bool,
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize)]
-enum Role {
-    /// Opened by a peer, which sends a request.
-    Inbound,
-    /// A stream ping by this node.
-    Ping(Ping),
-    /// A push/pull that this node started.
-    Exchange(Exchange),
-    /// A stream that this node opened for a diagnosis.
-    Check(Check),
-    /// A stream that this node opened for a large message. Once it is connected, its timeout starts
-    /// again whenever bytes arrive.
-    Transfer,
-}
-
-/// The message on such a stream.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Check {
-    /// A ping, whose result is kept for [`Streams::take_checked`].
-    Ping(Ping),
-    /// An encoded Serf message, which the peer may answer with another one.
-    Request(Box<[u8]>),
-    /// An encoded Serf message without an answer. Its result is kept like that of a ping.
-    Padding(Box<[u8]>),
 }
 
 impl Streams {
@@ -117,7 +99,7 @@ impl Streams {
         self.open(ctx, to, Role::Ping(ping), deadline)
     }
 
-    /// Opens a stream for a diagnosis. Returns `None` if many streams are open.
+    /// Opens a stream for a diagnosis. Returns `None` if there is no spare stream.
     pub(crate) fn open_check(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -150,8 +132,10 @@ impl Streams {
         timeout: Duration,
     ) -> Option<StreamId> {
         let deadline = ctx.now + timeout.max(ctx.config.swim.probe_timeout);
-        self.has_spare()
-            .then(|| self.open(ctx, to, role, deadline))?
+        if !self.has_spare() {
+            return None;
+        }
+        self.open(ctx, to, role, deadline)
     }
 
     /// Returns `true` if a stream can be opened without using those reserved for joins and probes.
@@ -159,7 +143,6 @@ impl Streams {
         self.outbound() < limits::STREAMS_FOR_CHECKS_MAX
     }
 
-    /// Returns `true` until a stream has ended.
     pub(crate) fn is_open(&self, id: StreamId) -> bool {
         self.open.contains_key(&id)
     }
@@ -179,7 +162,7 @@ impl Streams {
         self.open_exchange(ctx, kind, to, ctx.opening());
     }
 
-    /// Same as [`Self::contact`], but sends only the user events from this Lamport time on.
+    /// Like [`Self::contact`], but leaves out user events before the Lamport time `since`.
     pub(crate) fn push_events(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -191,8 +174,7 @@ impl Streams {
         self.begin(ctx, exchange)
     }
 
-    /// Starts a push/pull. Its [`Outcome`] follows. The connection timeout is
-    /// `min(connect_intervals * probe_interval, stream_timeout)`.
+    /// Starts a push/pull in the given encoding. Its [`Outcome`] follows.
     pub(super) fn open_exchange(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -232,6 +214,7 @@ impl Streams {
             return None;
         }
         self.opened = self.opened.saturating_add(1);
+        // This node uses the even ids. The driver gives odd ids to inbound streams.
         let id = StreamId(self.opened.saturating_mul(2));
         let activity = role.activity();
         let encoding = match &role {
@@ -255,14 +238,14 @@ impl Streams {
             StreamEvent::Accepted { from } => self.accept(ctx, id, from),
             StreamEvent::Connected => return self.connected(ctx, id),
             StreamEvent::Bytes(bytes) => return self.receive(ctx, id, bytes),
-            StreamEvent::Closed => return self.lose(ctx, id, StreamError::Closed),
-            StreamEvent::Failed(error) => return self.lose(ctx, id, error),
+            StreamEvent::Closed => return self.on_lost(ctx, id, StreamError::Closed),
+            StreamEvent::Failed(error) => return self.on_lost(ctx, id, error),
         }
         StreamStep::Done
     }
 
-    /// Ends a stream that has failed. For a stream ping, the error shows whether an agent is there.
-    fn lose(&mut self, ctx: &mut Ctx<'_>, id: StreamId, error: StreamError) -> StreamStep {
+    /// Ends a stream that the driver reports as closed or failed.
+    fn on_lost(&mut self, ctx: &mut Ctx<'_>, id: StreamId, error: StreamError) -> StreamStep {
         let Some(stream) = self.forget(ctx, id) else {
             return StreamStep::Done;
         };
@@ -270,42 +253,42 @@ impl Streams {
         if error == StreamError::Closed {
             act(ctx, stream.role.activity(), id, StreamAction::Abort);
         }
-        match (stream.role, stream.connected, error) {
-            (Role::Ping(ping), false, StreamError::Refused) => StreamStep::Refused(ping.seq),
-            (Role::Ping(ping), true, StreamError::Closed | StreamError::Reset) => {
-                StreamStep::Rejected(ping.seq)
-            }
-            (Role::Check(Check::Ping(_) | Check::Padding(_)), connected, _) => {
-                let result = match (connected, error) {
-                    (false, StreamError::Refused) => Tcp::Refused,
-                    (true, StreamError::Closed | StreamError::Reset) => Tcp::Closed,
-                    _ => Tcp::NoConnection,
+        match &stream.role {
+            Role::Ping(ping) => match stream.loss(error) {
+                Loss::Refused => StreamStep::Refused(ping.seq),
+                Loss::ClosedByPeer => StreamStep::Rejected(ping.seq),
+                Loss::Inconclusive => StreamStep::Done,
+            },
+            Role::Check(Check::Ping(_) | Check::Padding(_)) => {
+                let result = match stream.loss(error) {
+                    Loss::Refused => Tcp::Refused,
+                    Loss::ClosedByPeer => Tcp::Closed,
+                    Loss::Inconclusive => Tcp::NoConnection,
                 };
                 self.checked.push((id, result));
                 StreamStep::Done
             }
-            (Role::Exchange(exchange @ Exchange { to, .. }), connected, _) => {
-                let reason = match connected {
-                    false => ExchangeError::Dial { to, error },
-                    true if ctx.config.wire == Wire::Native => ExchangeError::Unread(error),
-                    true => ExchangeError::Stream(error),
-                };
-                self.record_outcome(exchange, Err(reason));
+            Role::Exchange(exchange) => {
+                let error = stream.exchange_error(error, ctx.config.wire);
+                self.record_outcome(*exchange, Err(error));
                 StreamStep::Done
             }
-            _ => StreamStep::Done,
+            Role::Inbound | Role::Check(Check::Request(_)) | Role::Transfer => StreamStep::Done,
         }
     }
 
     fn accept(&mut self, ctx: &mut Ctx<'_>, id: StreamId, from: SocketAddr) {
         let inbound = self.open.keys().filter(|id| !id.is_ours()).count();
+        // The driver has chosen an id that is reserved or in use.
         if id.is_ours() || self.open.contains_key(&id) {
             act(ctx, Activity::Stream, id, StreamAction::Abort);
             return;
         }
         if inbound >= limits::STREAMS_IN_MAX {
             ctx.dropped("inbound streams", limits::STREAMS_IN_MAX, 1);
-            self.make_room(ctx, from);
+            if let Some(victim) = victim_for_new_stream(&self.open, from) {
+                self.fail(ctx, victim, ExchangeError::Busy);
+            }
         }
         ctx.log(Log::StreamFrom(from));
         self.open
@@ -322,6 +305,7 @@ impl Streams {
             Role::Inbound => StreamStep::Done,
             Role::Transfer => StreamStep::Transfer(id),
             Role::Exchange(exchange) => {
+                // The shorter deadline applied only to connecting.
                 if exchange.kind.connect_intervals().is_some() {
                     ctx.arm_in(Timer::Stream(id), ctx.config.swim.stream_timeout);
                 }
@@ -353,28 +337,33 @@ impl Streams {
             self.reject(ctx, id, error);
             return StreamStep::Done;
         }
-        let before = stream.received.len();
-        let is_uploading = matches!(stream.role, Role::Inbound)
-            && timeouts_for(before) < timeouts_for(before.saturating_add(bytes.len()));
-        if is_uploading || matches!(stream.role, Role::Transfer) {
+        if stream.earns_more_time(bytes.len()) {
             ctx.arm_in(Timer::Stream(id), ctx.config.swim.stream_timeout);
         }
         stream.received.push(bytes);
-        self.held = self.held.saturating_add(bytes.len());
-        self.shed(ctx);
+        self.buffered = self.buffered.saturating_add(bytes.len());
+        self.enforce_memory_limit(ctx);
+        self.decode(ctx, id)
+    }
+
+    /// Decodes and handles the next message of a stream, if all of its bytes have arrived.
+    fn decode(&mut self, ctx: &mut Ctx<'_>, id: StreamId) -> StreamStep {
+        // The memory limit may have evicted this very stream.
         let Some(stream) = self.open.get_mut(&id) else {
             return StreamStep::Done;
         };
-        let theirs = matches!(stream.role, Role::Inbound);
-        if let Some(encoding) = stream_encoding(stream.received.start(), theirs) {
+        let is_inbound = matches!(stream.role, Role::Inbound);
+        if let Some(encoding) = stream_encoding(stream.received.start(), is_inbound) {
             stream.encoding = encoding;
             if encoding == Encoding::Native && ctx.config.wire == Wire::Memberlist {
                 self.reject(ctx, id, WireError::NotSpoken(encoding));
                 return StreamStep::Done;
             }
         }
-        let held = stream.received.len();
-        stream.progress.expandable = if theirs && self.expansion.left(ctx.now) == 0 {
+        let buffered = stream.received.len();
+        // Compression bombs must not keep this node busy. Once the budget is used up, an inbound
+        // stream may expand only to the size of a real member list, so that joins still work.
+        stream.progress.expandable = if is_inbound && self.expansion.left(ctx.now) == 0 {
             limits::EXPANDED_MIN.saturating_add(
                 ctx.table
                     .known()
@@ -386,16 +375,16 @@ impl Streams {
         let message = open_stream(
             &mut stream.received,
             ctx.envelope(),
-            theirs,
+            is_inbound,
             &mut stream.progress,
         );
-        if theirs {
+        if is_inbound {
             self.expansion
                 .take(ctx.now, core::mem::take(&mut stream.progress.expanded));
         }
-        self.held = self
-            .held
-            .saturating_sub(held.saturating_sub(stream.received.len()));
+        self.buffered = self
+            .buffered
+            .saturating_sub(buffered.saturating_sub(stream.received.len()));
         match message {
             Ok(None) => StreamStep::Done,
             Ok(Some(message)) => self.on_message(ctx, id, message),
@@ -416,22 +405,23 @@ impl Streams {
             return StreamStep::Done;
         };
         stream.progress = Progress::NEW;
-        let (peer, encoding) = (stream.peer, stream.encoding);
+        let peer = stream.peer;
+        let encoding = stream.encoding;
         match (&stream.role, message) {
             (Role::Inbound, StreamMessage::Ping(ping)) => StreamStep::Ping(id, ping),
             (Role::Inbound, StreamMessage::PushPull(state)) => {
                 StreamStep::AnswerState(id, peer, encoding, state)
             }
             // The stream stays open, because the full state follows if the digests differ.
-            (Role::Inbound, StreamMessage::Digest(digest)) if !stream.compared => {
-                stream.compared = true;
+            (Role::Inbound, StreamMessage::Digest(digest)) if !stream.digest_received => {
+                stream.digest_received = true;
                 StreamStep::AnswerDigest(id, digest)
             }
             (Role::Exchange(exchange), StreamMessage::Digest(digest))
-                if exchange.compares() && !stream.compared =>
+                if exchange.compares() && !stream.digest_received =>
             {
                 let exchange = *exchange;
-                stream.compared = true;
+                stream.digest_received = true;
                 StreamStep::Compare(id, exchange, digest)
             }
             (
@@ -478,8 +468,8 @@ impl Streams {
         }
     }
 
-    /// Sends the request of a transfer. Only the peer sees its progress, and closes the stream if
-    /// there is none.
+    /// Sends the request of a transfer. This node cannot see how the upload progresses, so it
+    /// allows the longest time for that size. The peer closes the stream if the upload stalls.
     pub(crate) fn send_request(&mut self, ctx: &mut Ctx<'_>, id: StreamId, request: Box<[u8]>) {
         let timeout = ctx.config.swim.stream_timeout;
         ctx.arm_in(
@@ -497,7 +487,7 @@ impl Streams {
         }
     }
 
-    /// Closes a stream that has brought a Serf message. A peer that opened it gets the `answer`.
+    /// Closes a stream after [`StreamStep::User`]. The `answer` is sent only on an inbound stream.
     pub(crate) fn end_user(&mut self, ctx: &mut Ctx<'_>, id: StreamId, answer: Option<Box<[u8]>>) {
         match answer.filter(|_| !id.is_ours()) {
             Some(answer) => self.answer(ctx, id, &StreamMessage::User(answer)),
@@ -554,38 +544,40 @@ impl Streams {
         self.fail(ctx, id, error);
     }
 
-    /// Rejects received data. On an inbound stream the peer gets the error as an answer. An
-    /// exchange of this node fails.
+    /// Closes a stream whose data is invalid. An inbound stream may get the error as its answer.
     fn reject(&mut self, ctx: &mut Ctx<'_>, id: StreamId, error: WireError) {
         let Some(stream) = self.open.get(&id) else {
             return;
         };
-        // Monitoring systems and scanners begin with text or with a TLS handshake.
-        let is_other_protocol = matches!(stream.received.start().first(), Some(0x16 | b' '..=b'~'));
-        if matches!(stream.role, Role::Inbound) && !is_other_protocol {
+        if matches!(stream.role, Role::Inbound) && !stream.is_other_protocol() {
             ctx.evidence
                 .record_unreadable(ctx.now, stream.peer.ip(), &error);
         }
-        // These exchanges log the error when they end.
-        let is_logged = !matches!(&stream.role, Role::Exchange(exchange) if exchange.kind.logs_errors())
+        let is_logged_with_outcome =
+            matches!(&stream.role, Role::Exchange(exchange) if exchange.kind.logs_errors());
+        // An agent of another cluster keeps trying, so its error is not logged every time.
+        let should_log = !is_logged_with_outcome
             && (!error.is_of_other_cluster()
                 || ctx
                     .queues
                     .other_clusters
                     .is_news(ctx.now, stream.peer.ip(), &error));
-        if is_logged {
+        if should_log {
             ctx.log(Log::StreamRejected(stream.peer, error.clone()));
         }
         // Agents of other clusters get no answer (gossip-wire.md 2).
         let is_foreign = matches!(error, WireError::Magic(_) | WireError::Label { .. });
-        if !is_foreign && matches!(stream.role, Role::Inbound) && self.refusals.take_one(ctx.now) {
+        if !is_foreign
+            && matches!(stream.role, Role::Inbound)
+            && self.error_replies.take_one(ctx.now)
+        {
             self.answer(ctx, id, &StreamMessage::Error(alloc::format!("{error}")));
         } else {
             self.fail(ctx, id, ExchangeError::Wire(error));
         }
     }
 
-    /// Closes a stream at once. If it is an exchange or a check of this node, `error` is its result.
+    /// Closes a stream at once. For an exchange or a check, `error` becomes the result.
     fn fail(&mut self, ctx: &mut Ctx<'_>, id: StreamId, error: ExchangeError) {
         match self.close(ctx, id, StreamAction::Abort) {
             Some(Role::Exchange(exchange)) => self.record_outcome(exchange, Err(error)),
@@ -606,72 +598,33 @@ impl Streams {
         Some(role)
     }
 
+    /// Removes a stream without telling the driver. Every stream ends here.
     fn forget(&mut self, ctx: &mut Ctx<'_>, id: StreamId) -> Option<Stream> {
         let stream = self.open.remove(&id)?;
         ctx.timers.disarm(Timer::Stream(id));
-        self.held = self.held.saturating_sub(stream.received.len());
+        self.buffered = self.buffered.saturating_sub(stream.received.len());
         Some(stream)
     }
 
-    /// Closes streams until they hold at most [`limits::STREAMS_BYTES_MAX`] together. Each time it
-    /// closes the newest stream of the source that holds the most bytes.
-    fn shed(&mut self, ctx: &mut Ctx<'_>) {
-        while self.held > limits::STREAMS_BYTES_MAX
-            && let Some(newest) = self.greediest()
+    /// Closes streams until they hold at most [`limits::STREAMS_BYTES_MAX`] together.
+    fn enforce_memory_limit(&mut self, ctx: &mut Ctx<'_>) {
+        while self.buffered > limits::STREAMS_BYTES_MAX
+            && let Some(victim) = victim_for_memory(&self.open)
         {
             ctx.dropped("bytes of all streams", limits::STREAMS_BYTES_MAX, 1);
-            self.fail(ctx, newest, ExchangeError::Busy);
+            self.fail(ctx, victim, ExchangeError::Busy);
         }
-    }
-
-    /// Closes an inbound stream to make room for one from `from`: the first that exists of these.
-    ///
-    /// - The oldest stream of the source with the most, if it has at least two more than `from`.
-    /// - The oldest stream of `from`'s network that has sent nothing.
-    /// - In the older half of all streams, the one that has sent the least, because peers send
-    ///   their request at once.
-    fn make_room(&mut self, ctx: &mut Ctx<'_>, from: SocketAddr) {
-        let inbound = || self.open.iter().filter(|(id, _)| !id.is_ours());
-        let own = network(from.ip());
-        let sources = shares(inbound(), |_| 1);
-        let theirs = sources.get(&own).map_or(0, |share| share.sum);
-        let most = sources
-            .values()
-            .max_by_key(|share| (share.sum, core::cmp::Reverse(share.oldest)));
-        let greedy = most
-            .filter(|most| most.sum > theirs.saturating_add(1))
-            .map(|most| most.oldest);
-        let sent = |stream: &Stream| (stream.compared, stream.received.len());
-        let is_own =
-            |stream: &Stream| network(stream.peer.ip()) == own && sent(stream) == (false, 0);
-        let silent = || inbound().find(|(_, stream)| is_own(stream));
-        let least = || {
-            inbound()
-                .take(limits::STREAMS_IN_MAX / 2)
-                .min_by_key(|(_, stream)| sent(stream))
-        };
-        if let Some(ended) = greedy.or_else(|| silent().or_else(least).map(|(&id, _)| id)) {
-            self.fail(ctx, ended, ExchangeError::Busy);
-        }
-    }
-
-    fn greediest(&self) -> Option<StreamId> {
-        let sources = shares(self.open.iter(), |stream| stream.received.len());
-        sources
-            .values()
-            .max_by_key(|share| (share.sum, share.newest))
-            .map(|share| share.newest)
     }
 
     /// Checks that every stream has a deadline and that the byte count is correct.
     pub(super) fn check(&self, timers: &Timers) -> Result<(), alloc::string::String> {
-        let held = self.open.values().fold(0_usize, |sum, stream| {
+        let buffered = self.open.values().fold(0_usize, |sum, stream| {
             sum.saturating_add(stream.received.len())
         });
-        if held != self.held {
+        if buffered != self.buffered {
             return Err(alloc::format!(
-                "streams hold {held} bytes, {} are counted",
-                self.held
+                "streams hold {buffered} bytes, {} are counted",
+                self.buffered
             ));
         }
         match self
@@ -681,81 +634,6 @@ impl Streams {
         {
             Some(id) => Err(alloc::format!("stream {} has no deadline", id.0)),
             None => Ok(()),
-        }
-    }
-}
-
-/// Returns the number of stream timeouts that a request of this size may take.
-fn timeouts_for(bytes: usize) -> u32 {
-    let steps = bytes.min(limits::STREAM_SLOW_BYTES_MAX) / limits::STREAM_PROGRESS_BYTES;
-    u32::try_from(steps).unwrap_or_default().saturating_add(1)
-}
-
-/// Returns what the error of a ping shows about its target.
-fn check_result(error: &ExchangeError) -> Tcp {
-    if *error == ExchangeError::TimedOut {
-        Tcp::Silent
-    } else if matches!(error, ExchangeError::Dial { .. }) {
-        Tcp::NoConnection
-    } else if error.shows_other_key() {
-        Tcp::OtherKey
-    } else {
-        Tcp::Closed
-    }
-}
-
-/// Total of the streams from one source.
-struct Share {
-    sum: usize,
-    oldest: StreamId,
-    newest: StreamId,
-}
-
-/// Groups streams by source network and sums up their weights.
-fn shares<'a>(
-    streams: impl Iterator<Item = (&'a StreamId, &'a Stream)>,
-    weigh: impl Fn(&Stream) -> usize,
-) -> SortedMap<u128, Share> {
-    let mut shares = SortedMap::new();
-    for (&id, stream) in streams {
-        let share = shares.get_or_insert_with(network(stream.peer.ip()), || Share {
-            sum: 0,
-            oldest: id,
-            newest: id,
-        });
-        share.sum = share.sum.saturating_add(weigh(stream));
-        share.newest = id;
-    }
-    shares
-}
-
-impl Stream {
-    const fn new(peer: SocketAddr, role: Role, encoding: Encoding) -> Self {
-        Self {
-            peer,
-            connected: matches!(role, Role::Inbound),
-            role,
-            encoding,
-            received: Pieces::NEW,
-            progress: Progress::NEW,
-            compared: false,
-        }
-    }
-}
-
-impl Role {
-    const fn activity(&self) -> Activity {
-        match self {
-            Self::Inbound => Activity::Stream,
-            Self::Ping(_) => Activity::Probe,
-            Self::Check(_) | Self::Transfer => Activity::Serf,
-            Self::Exchange(exchange) => match exchange.kind {
-                ExchangeKind::Periodic => Activity::PushPull,
-                ExchangeKind::Join
-                | ExchangeKind::RetryJoin
-                | ExchangeKind::Reconnect
-                | ExchangeKind::Snapshot => Activity::Serf,
-            },
         }
     }
 }
@@ -780,7 +658,7 @@ fn write(
     act(ctx, activity, id, StreamAction::Write(frame));
 }
 
-/// Lets the driver act on a stream.
+/// Asks the driver to connect, write to or close a stream.
 fn act(ctx: &mut Ctx<'_>, activity: Activity, id: StreamId, action: StreamAction) {
     ctx.out.push(Output::Stream {
         activity,

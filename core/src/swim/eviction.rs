@@ -1,0 +1,84 @@
+//! Chooses the stream to close when there are too many inbound streams or buffered bytes.
+//!
+//! Refusing new streams at a limit would let an attacker block joins with idle connections. So the
+//! source that uses the most pays first. A *source* is an IPv4 address or an IPv6 [`network`].
+//! Streams with a lower id count as older.
+
+use core::cmp::Reverse;
+use core::net::SocketAddr;
+
+use crate::api::io::StreamId;
+use crate::base::limits;
+use crate::base::sorted::SortedMap;
+use crate::state::junk::network;
+use crate::swim::connection::Stream;
+
+/// Returns the inbound stream to close to make room for a new one from `from`.
+pub(super) fn victim_for_new_stream(
+    open: &SortedMap<StreamId, Stream>,
+    from: SocketAddr,
+) -> Option<StreamId> {
+    let inbound = || open.iter().filter(|(id, _)| !id.is_ours());
+    let source = network(from.ip());
+
+    // First choice: the oldest stream of the busiest source, if that source has more streams than
+    // the new stream's source is about to have.
+    let shares = shares(inbound(), |_| 1);
+    let source_streams = shares.get(&source).map_or(0, |share| share.sum);
+    let busiest = shares
+        .values()
+        .max_by_key(|share| (share.sum, Reverse(share.oldest)));
+    if let Some(busiest) = busiest
+        && busiest.sum > source_streams.saturating_add(1)
+    {
+        return Some(busiest.oldest);
+    }
+
+    // Second choice: the oldest stream from the same source that has sent nothing.
+    for (&id, stream) in inbound() {
+        let received = stream.received.len();
+        if network(stream.peer.ip()) == source && !stream.digest_received && received == 0 {
+            return Some(id);
+        }
+    }
+
+    // Otherwise the stream that has sent the least, because real peers send their request at once.
+    // The newer half is spared, since their requests may still be on the way.
+    inbound()
+        .take(limits::STREAMS_IN_MAX / 2)
+        .min_by_key(|(_, stream)| (stream.digest_received, stream.received.len()))
+        .map(|(&id, _)| id)
+}
+
+/// Returns the stream to close to free memory: the newest of the source with the most bytes.
+pub(super) fn victim_for_memory(open: &SortedMap<StreamId, Stream>) -> Option<StreamId> {
+    shares(open.iter(), |stream| stream.received.len())
+        .values()
+        .max_by_key(|share| (share.sum, share.newest))
+        .map(|share| share.newest)
+}
+
+/// How much of a resource the streams of one source use together.
+struct Share {
+    sum: usize,
+    oldest: StreamId,
+    newest: StreamId,
+}
+
+/// Groups streams by source network and sums up their weights.
+fn shares<'a>(
+    streams: impl Iterator<Item = (&'a StreamId, &'a Stream)>,
+    weigh: impl Fn(&Stream) -> usize,
+) -> SortedMap<u128, Share> {
+    let mut shares = SortedMap::new();
+    for (&id, stream) in streams {
+        let share = shares.get_or_insert_with(network(stream.peer.ip()), || Share {
+            sum: 0,
+            oldest: id,
+            newest: id,
+        });
+        share.sum = share.sum.saturating_add(weigh(stream));
+        share.newest = id;
+    }
+    shares
+}
