@@ -1,4 +1,9 @@
-//! The announcements of this node about itself: its incarnation, its leave, and its answers to accusations.
+//! What this node announces about itself: its incarnation, refutations, and its stop.
+//!
+//! Other members accept an alive message only if its incarnation is higher than the one they have
+//! stored. So every change and every refutation takes a new incarnation. Unlike in memberlist, the
+//! incarnation can be persisted, so that a restarted process continues above it (U-04), and a
+//! forged accusation cannot make it overflow (U-13, [`refuting_incarnation`]).
 
 use serde::{Deserialize, Serialize};
 
@@ -17,16 +22,15 @@ use crate::wire::{Accused, Encoding, Message};
 
 /// Number of members that receive the announcement of a stop directly. They gossip it to the
 /// others.
-const RECEIVERS: usize = 16;
+const STOP_RECEIVERS: usize = 16;
 
-/// Packets to each of them, because the only other member may miss one.
-const COPIES: usize = 2;
+/// Number of packets to each receiver. In a cluster of two, no gossip makes up for a lost packet.
+const STOP_COPIES: usize = 2;
 
-/// This node's own entry, as it announces it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Own {
     incarnation: Incarnation,
-    /// Set by a leave. The node then no longer refutes accusations.
+    /// Set from a leave until a rejoin. Meanwhile the node does not refute accusations.
     leaving: bool,
 }
 
@@ -45,50 +49,26 @@ impl Own {
         self.incarnation
     }
 
-    /// Records whether this node leaves.
     pub(super) const fn set_leaving(&mut self, leaving: bool) {
         self.leaving = leaving;
     }
 
     /// Raises the incarnation, so that the next announcement counts as news.
     pub(super) fn renew(&mut self, ctx: &mut Ctx<'_>) {
-        self.outlive(ctx, self.incarnation);
+        self.raise_above(ctx, self.incarnation);
     }
 
-    fn outlive(&mut self, ctx: &mut Ctx<'_>, accused: Incarnation) {
-        self.incarnation = self.refuting(ctx, accused);
+    fn raise_above(&mut self, ctx: &mut Ctx<'_>, accused: Incarnation) {
+        self.incarnation = refuting_incarnation(self.incarnation, accused, ctx.active_encoding());
         self.persist(ctx);
     }
 
-    /// Announces this node as the owner of its name, which another address had with the incarnation
-    /// `old`.
+    /// Announces this node after it has taken its name over from another address (`claim.rs`). The
+    /// new incarnation exceeds both this node's own and `old`, the last one at the other address.
     pub(super) fn take_over(&mut self, ctx: &mut Ctx<'_>, old: Incarnation) {
         self.incarnation = self.incarnation.max(old).next();
         self.persist(ctx);
         self.announce(ctx, None);
-    }
-
-    /// Returns the incarnation that refutes an accusation: `max(own, accused) + 1`.
-    ///
-    /// Native agents ignore accusations that jump too far, so in the native encoding the result is
-    /// then `own + 1`. HashiCorp's agents accept any accusation, so there the result exceeds it as
-    /// long as that is possible.
-    fn refuting(&self, ctx: &Ctx<'_>, accused: Incarnation) -> Incarnation {
-        let own = self.incarnation;
-        let followed = if is_far(own, accused) && ctx.active_encoding() == Encoding::Native {
-            own
-        } else {
-            own.max(accused)
-        };
-        if is_believable(followed.next()) {
-            followed.next()
-        } else if is_far(own, accused) {
-            own.next()
-        } else {
-            // No higher incarnation is left. One that is far below makes the other members check
-            // with this node itself.
-            Incarnation(1)
-        }
     }
 
     /// Returns `true` if this node has announced its leave.
@@ -100,16 +80,20 @@ impl Own {
     /// incarnation shows that its sender missed the last refutation. Without a repetition the
     /// suspicion would continue although this node answers every ping.
     pub(super) fn repeat(&self, ctx: &mut Ctx<'_>) {
-        let (now, interval, me) = (ctx.now, ctx.config.swim.probe_interval, ctx.table.me());
+        let me = ctx.table.me();
+        // An announcement would undo a leave, and is redundant while the last one is still queued.
         if self.leaving || ctx.queues.swim.contains(&BroadcastKey::state(me)) {
             return;
         }
-        if ctx.table.may_answer(ctx.table.me(), now, interval) {
+        if ctx
+            .table
+            .may_answer(me, ctx.now, ctx.config.swim.probe_interval)
+        {
             self.announce(ctx, None);
         }
     }
 
-    /// Refutes an accusation with a new incarnation from [`Own::refuting`] (protocol.md 1.7, refute).
+    /// Refutes an accusation by announcing a new incarnation (protocol.md 1.7, refute).
     pub(super) fn refute(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -117,9 +101,9 @@ impl Own {
         accused: Accused,
         accusation: Accusation,
     ) {
-        // The accusation may be this node's own fault.
+        // Lifeguard: being accused suggests that this node is slow, so its local health worsens.
         shared.awareness.judge(ctx, 1);
-        self.outlive(ctx, accused.incarnation);
+        self.raise_above(ctx, accused.incarnation);
         ctx.log(Log::Refute(accusation, accused.from));
         self.announce(ctx, None);
     }
@@ -127,22 +111,23 @@ impl Own {
     /// Queues this node's alive message with the current incarnation, under the node's name (U-12).
     pub(super) fn announce(&self, ctx: &mut Ctx<'_>, waiter: Option<Waiter>) {
         ctx.table.own_mut().incarnation = self.incarnation;
-        let (me, alive) = (ctx.table.me(), ctx.table.own().alive());
+        let me = ctx.table.me();
+        let alive = ctx.table.own().alive();
         ctx.broadcast(BroadcastKey::state(me), &Message::Alive(alive), waiter);
     }
 
-    /// Announces that this process is about to end without a leave. A node that continues refutes
-    /// its announcement.
+    /// Announces that this process is about to end without a leave (`stopping.rs`). The packets are
+    /// sent at once, because there may be no further gossip round.
     pub(super) fn announce_stop(&self, ctx: &mut Ctx<'_>) {
         let announcement = [announcement(ctx.table.own(), self.incarnation)];
         let mut draw = |count, answers| {
             let fits = |member: &Member| member.is_alive() && (member.unanswered == 0) == answers;
             ctx.draw_others(Purpose::GossipTargets, count, fits)
         };
-        // Only one member may be reached from here, and it is among those that answer.
-        let mut receivers = draw(RECEIVERS, true);
-        receivers.extend(draw(RECEIVERS.saturating_sub(receivers.len()), false));
-        for slot in receivers.repeat(COPIES) {
+        // Prefer members that answered their last ping: they may be the only reachable ones.
+        let mut receivers = draw(STOP_RECEIVERS, true);
+        receivers.extend(draw(STOP_RECEIVERS.saturating_sub(receivers.len()), false));
+        for slot in receivers.repeat(STOP_COPIES) {
             let Some(to) = ctx.to_slot(slot) else {
                 continue;
             };
@@ -150,20 +135,40 @@ impl Own {
         }
     }
 
-    /// Announces this node with a higher incarnation, because other members expect it to stop. They
-    /// mean the process before this one, or somebody has forged the announcement.
+    /// Refutes an announcement that this node stops at the incarnation `stops`. The node is still
+    /// running, so the announcement is outdated, for example from the previous process, or forged.
     pub(super) fn refute_stop(&mut self, ctx: &mut Ctx<'_>, stops: Incarnation) {
         if !self.leaving && stops >= self.incarnation {
-            self.outlive(ctx, stops);
+            self.raise_above(ctx, stops);
             self.announce(ctx, None);
         }
     }
 
-    /// Requests that the node's incarnation is persisted, if `persist` is on and there is no
-    /// snapshot (U-04).
+    /// Asks the driver to persist the incarnation, unless the snapshot stores it (U-04).
     fn persist(&self, ctx: &mut Ctx<'_>) {
         if ctx.config.persist && ctx.config.serf.snapshot.is_none() {
             ctx.persist(Persist::Incarnation(self.incarnation));
         }
+    }
+}
+
+/// Returns the incarnation that refutes an accusation: normally `max(own, accused) + 1`.
+fn refuting_incarnation(own: Incarnation, accused: Incarnation, encoding: Encoding) -> Incarnation {
+    // Villein agents ignore an accusation that jumps too far, so among them it need not be
+    // exceeded. HashiCorp's agents accept any accusation.
+    let to_exceed = if is_far(own, accused) && encoding == Encoding::Native {
+        own
+    } else {
+        own.max(accused)
+    };
+    if is_believable(to_exceed.next()) {
+        to_exceed.next()
+    } else if is_far(own, accused) {
+        // Villein agents would ignore an incarnation above the accusation.
+        own.next()
+    } else {
+        // No higher incarnation is left, so start over. The large jump makes the other members
+        // verify the incarnation with this node (`trust.rs`).
+        Incarnation(1)
     }
 }

@@ -1,5 +1,5 @@
-//! Members that announce this node's address, for example after a wrong setting or on cloned
-//! machines.
+//! Warnings about another member that advertises this node's address, for example after a wrong
+//! setting or on cloned machines. This file only logs, and changes no member's state.
 
 use core::net::SocketAddr;
 
@@ -11,13 +11,13 @@ use crate::base::types::Name;
 use crate::state::ctx::Ctx;
 use crate::state::reminders::Reminders;
 
-/// The members with this node's address that were logged.
+/// The members that were already logged, so that not every ping repeats the warning.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct SameAddress(Reminders<Name, ()>);
 
 impl SameAddress {
-    /// Logs a ping for another member that has this node's address. Pings for unknown names are not
-    /// logged, because anybody can invent them.
+    /// Handles a ping that was meant for `name`, and warns if that member has this node's address.
+    /// Pings for unknown names are not logged, because anybody can forge them.
     pub(super) fn on_stray_ping(&mut self, ctx: &mut Ctx<'_>, from: SocketAddr, name: &Name) {
         let own = ctx.config.advertise;
         let is_member = ctx.table.named_at(name, own).is_some();
@@ -26,8 +26,9 @@ impl SameAddress {
         }
     }
 
-    /// Logs a member without a direct answer if it has this node's address. If that address is
-    /// wrong here, the acks of all members go there, and no stray ping arrives.
+    /// Handles an unanswered direct ping, and warns if its target has this node's address. This
+    /// covers the node that advertises the wrong address: its acks and pings go to the real owner
+    /// of the address, so it never sees a stray ping.
     pub(super) fn on_silence(&mut self, ctx: &mut Ctx<'_>, member: &Identity) {
         if member.addr.is_same(ctx.config.advertise) && self.0.is_news(ctx.now, &member.name, &()) {
             ctx.log(Log::SameAddress(member.name.clone(), member.addr));
