@@ -1,100 +1,275 @@
-//! Moves of a member's name to another address, for example after a container was rescheduled.
+//! Name claims: deciding whether a member has moved to another address.
 //!
-//! Upstream refuses the new address until the old member has been forgotten, which takes about a
-//! minute. Here both addresses are pinged [`PINGS`] times within one probe interval, with the
-//! member's name. If the old one answers, the claim is a name conflict, so that a live member never
-//! loses its name. If only the new one answers, the name moves there. If none does, the claim is
-//! ignored, because it may be a recorded message from an earlier address.
+//! A *claim* is an alive message with a known name and a different address. The *holder* is the
+//! agent at the address in the member table, and the *claimant* is the agent at the new address.
+//! Incarnations cannot decide between the two, because a restarted agent may count from the start
+//! again. So this node pings both. Each ping contains the name, and only an agent of that name
+//! answers it.
 //!
-//! Each member checks for itself and forwards the claim at once, because waiting for the result
-//! would add one probe interval per hop.
+//! | Who answers       | Likely cause                      | Result                              |
+//! |-------------------|-----------------------------------|-------------------------------------|
+//! | The holder        | Two agents have the same name     | The name stays; conflict reported   |
+//! | Only the claimant | The member was rescheduled        | The name moves                      |
+//! | Neither           | An old or replayed message        | The name stays; nothing is reported |
+//!
+//! A conflict is only reported here. An agent whose own name is in conflict then asks the members
+//! for a vote, and exits if it loses (`serf/query/conflict.rs`).
+//!
+//! A node that has itself moved sees the reverse: other members tell it that its own name is at
+//! another address. That address is then the holder, and this node is the claimant.
+//!
+//! # States
+//!
+//! ```text
+//! Pinging --+-- the holder answers ---------------------------------------> Conflict
+//!           |
+//!           +-- the holder is silent, and
+//!                 +-- the name is this node's own ------------------------> TakenOver
+//!                 +-- the claimant is silent too -------------------------> Unanswered
+//!                 +-- the claimant has answered, and the member is
+//!                       +-- live ------------------------> Vacated -------> Moved
+//!                       +-- already gone ---------------------------------> Moved
+//! ```
+//!
+//! The states on the right are results. A result is kept for [`RESULT_KEPT_INTERVALS`], so that
+//! gossiped copies of the claim do not start the check again. A claim ends early when the member is
+//! accepted at the claimed address ([`Claims::on_accepted`]).
+//!
+//! [`admission`] decides what an incoming claim does, and [`next_step`] what the timer does. This
+//! file never changes a member: it returns a [`Ruling`], which `rules.rs` applies.
+//!
+//! # Invariants
+//!
+//! - A holder loses its name only after [`HOLDER_PINGS`] pings and a whole probe interval without
+//!   an ack. One ack from the holder during `Pinging` settles the claim in its favour.
+//! - Another member's name moves only to an address that has answered.
+//! - There is at most one claim per name, and no other claimant interrupts a running check.
+//! - Every claim has an armed timer, and its pings are outstanding only during `Pinging`.
+//! - A process takes its own name over from only one address. Any further address is a conflict.
+//!
+//! # Differences from memberlist
+//!
+//! memberlist pings nobody. It accepts the new address of a member that has left, although anyone
+//! can forge a leave (U-58). Otherwise it reports a conflict, by default until the old entry has
+//! been forgotten, which takes about a minute. Turning `ask_first` off restores that behaviour.
+//! `alive.rs` has the cases in which a new address needs no check.
 
+use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::api::config::SwimConfig;
 use crate::api::log::Log;
 use crate::api::why::Cause;
 use crate::base::limits;
 use crate::base::sorted::SortedMap;
+use crate::base::time::Time;
 use crate::base::types::{GossipAddr, Incarnation, SeqNo, Slot};
 use crate::state::ctx::{Ctx, To};
 use crate::state::evidence::TROUBLE_KEPT;
 use crate::state::queues::{BroadcastKey, BroadcastKind};
 use crate::state::timer::Timer;
 use crate::state::timers::Timers;
-use crate::swim::pings::{Asked, ping};
+use crate::swim::pings::{Asked, Pings, ping};
 use crate::swim::shared::{Shared, SwimEvent};
 use crate::wire::{Accused, Alive, Encoding, Message};
 
-/// Number of pings to the old address. With 30 percent loss in each direction, all of them fail in
-/// 3 percent of the cases.
-const PINGS: usize = 5;
-/// Maximum number of pings to the new address. More are needed, because one lost name costs more
-/// than a late one.
-const CLAIMANT_PINGS: usize = 2 * PINGS;
+/// Number of pings to the holder, spread evenly over one probe interval. There are several so that
+/// packet loss rarely costs a running member its name.
+const HOLDER_PINGS: usize = 5;
+/// Maximum number of pings to the claimant. It gets more than the holder, because ignoring a real
+/// move costs more than accepting it late.
+const CLAIMANT_PINGS: usize = 2 * HOLDER_PINGS;
 /// Number of probe intervals for which the result of a claim is kept.
-const REMEMBERED_FOR: u32 = 10;
+const RESULT_KEPT_INTERVALS: u32 = 10;
 
-/// A claim to the name of a member that is known at another address.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Claim {
-    /// The alive message that claims the name. For this node's own name, it describes the agent at
-    /// the old address.
-    alive: Alive,
-    /// Set once the new address has answered.
-    is_there: bool,
-    step: Step,
+/// The claims that are being checked, and those with a recent result.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Claims {
+    claims: SortedMap<Slot, Claim>,
+    /// The address from which this node took its own name over.
+    own_old_addr: Option<GossipAddr>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-enum Step {
-    /// The addresses are being pinged. Holds the pings so far.
-    Asking(Vec<(SeqNo, Asked)>),
-    /// The old member was declared dead; the new address is accepted next.
-    Free,
-    /// The member has moved to the new address. Holds its last incarnation at the old one.
-    Moved(Incarnation),
-    /// The old address has answered, and the conflict was reported.
-    Refused,
-    /// No address has answered.
-    Ignored,
-    /// This node took its own name over. Messages about the old address may still arrive.
-    Taken,
+struct Claim {
+    /// The message whose address differs from the member table. It describes the claimant, or the
+    /// holder if the name is this node's own.
+    alive: Alive,
+    claimant_answered: bool,
+    state: State,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+enum State {
+    /// The check is running, and has sent these pings so far.
+    Pinging(Vec<SentPing>),
+    /// The holder was declared dead. The timer is due at once, and accepts the claimant.
+    Vacated,
+    /// The member has moved, but its leave from the old address has not been announced yet.
+    Moved { old_incarnation: Incarnation },
+    /// The holder has answered, and the conflict was reported.
+    Conflict,
+    /// Neither address has answered.
+    Unanswered,
+    /// This node has taken its own name over from a silent holder.
+    TakenOver,
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct SentPing {
+    seq: SeqNo,
+    /// [`Asked::Claimed`] for a ping to the holder, [`Asked::Claimant`] for one to the claimant.
+    purpose: Asked,
 }
 
 impl Claim {
-    /// Returns the pings whose acks decide about the claim.
-    pub(super) fn pings(&self) -> &[(SeqNo, Asked)] {
-        match &self.step {
-            Step::Asking(pings) => pings,
-            Step::Free | Step::Moved(_) | Step::Refused | Step::Ignored | Step::Taken => &[],
+    fn outstanding_pings(&self) -> &[SentPing] {
+        if let State::Pinging(sent) = &self.state {
+            sent
+        } else {
+            &[]
+        }
+    }
+
+    fn holder_pings(&self) -> usize {
+        let is_to_holder = |sent: &&SentPing| matches!(sent.purpose, Asked::Claimed(_));
+        self.outstanding_pings().iter().filter(is_to_holder).count()
+    }
+
+    fn claimant_pings(&self) -> usize {
+        self.outstanding_pings().len() - self.holder_pings()
+    }
+
+    /// Stops waiting for acks, so that a late ack cannot change the result.
+    fn end_pings(&self, pings: &mut Pings) {
+        for sent in self.outstanding_pings() {
+            pings.end(sent.seq);
         }
     }
 }
 
-/// The change that this node makes to a member because of a claim.
+/// A change to the member table that the caller must make.
 pub(super) enum Ruling {
-    /// It takes its own name over from the agent that this message describes.
+    /// Take this node's own name over from the holder that the message describes.
     TakeOwnName(Alive),
-    /// It declares the member at the old address dead.
-    Gone(Accused),
-    /// It accepts the member at the new address.
+    /// Declare the holder dead.
+    DeclareDead(Accused),
+    /// Accept the claimant as the member, whatever its incarnation.
     Move(Alive),
 }
 
-/// The claims of other addresses to the names of members.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Claims {
-    claims: SortedMap<Slot, Claim>,
-    /// The address from which this node took its own name over. A claim from any other address is
-    /// then a conflict that the members decide.
-    took_over: Option<GossipAddr>,
+/// A claim that has just arrived.
+struct Incoming {
+    addr: GossipAddr,
+    /// The result of [`Claims::may_check`].
+    may_check: bool,
+    /// Whether the existing claim, if it has a result, has had it for at least one probe interval.
+    is_result_stale: bool,
+}
+
+/// What to do with an [`Incoming`] claim.
+enum Admission {
+    /// Start a check, which replaces any earlier result.
+    Check,
+    /// It repeats the existing claim: keep the message with the higher incarnation.
+    Duplicate,
+    Ignore,
+    /// Report a conflict without a check, as memberlist does.
+    ReportConflict,
+}
+
+/// Decides what an incoming claim does, given the `existing` claim to the same name.
+fn admission(existing: Option<&Claim>, incoming: &Incoming) -> Admission {
+    let Some(existing) = existing else {
+        return if incoming.may_check {
+            Admission::Check
+        } else {
+            Admission::ReportConflict
+        };
+    };
+    let is_duplicate = existing.alive.addr.is_same(incoming.addr);
+    let supersedes = match existing.state {
+        // Messages with this node's old address are still circulating.
+        State::TakenOver => return Admission::Ignore,
+        State::Pinging(_) | State::Vacated => false,
+        // The last claimant has become the holder, and may move again.
+        State::Moved { .. } => true,
+        // The holder may have stopped since it answered, and returned at a third address.
+        State::Conflict => !is_duplicate && incoming.is_result_stale,
+        // A replayed message must not block a real move to another address.
+        State::Unanswered => !is_duplicate,
+    };
+    if supersedes && incoming.may_check {
+        Admission::Check
+    } else if is_duplicate {
+        Admission::Duplicate
+    } else {
+        Admission::ReportConflict
+    }
+}
+
+/// The member whose name is claimed, as the member table lists it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Subject {
+    ThisNode,
+    /// Another member that is alive or suspect.
+    Live,
+    /// Another member that is dead, has left or was forgotten.
+    Gone,
+}
+
+/// What to do when the timer of a claim fires.
+enum Step {
+    PingHolder,
+    PingBoth,
+    PingClaimant,
+    TakeOwnName,
+    GiveUp,
+    DeclareHolderDead,
+    Move,
+    ForgetResult,
+}
+
+fn next_step(claim: &Claim, subject: Subject) -> Step {
+    match claim.state {
+        State::Pinging(_) => (),
+        State::Vacated => return Step::Move,
+        State::Moved { .. } | State::Conflict | State::Unanswered | State::TakenOver => {
+            return Step::ForgetResult;
+        }
+    }
+    // This node need not ping itself, and one ack from any other claimant is enough.
+    let claimant_exists = subject == Subject::ThisNode || claim.claimant_answered;
+    if claim.holder_pings() < HOLDER_PINGS {
+        return if claimant_exists {
+            Step::PingHolder
+        } else {
+            Step::PingBoth
+        };
+    }
+    // From here on the holder counts as silent: an ack would have ended `Pinging`.
+    if !claimant_exists {
+        return if claim.claimant_pings() < CLAIMANT_PINGS {
+            Step::PingClaimant
+        } else {
+            Step::GiveUp
+        };
+    }
+    match subject {
+        Subject::ThisNode => Step::TakeOwnName,
+        // Event handlers may have to remove the old address, so they get `member-failed` with the
+        // old address before `member-join` with the new one.
+        Subject::Live => Step::DeclareHolderDead,
+        Subject::Gone => Step::Move,
+    }
 }
 
 impl Claims {
-    /// Handles an alive message that claims the name of the member in `slot` for another address.
+    /// Handles an alive message that has the name of the member in `slot`, but another address.
     pub(super) fn on_claim(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -102,317 +277,318 @@ impl Claims {
         slot: Slot,
         alive: Alive,
     ) {
-        let (is_me, addr) = (slot == ctx.table.me(), alive.addr);
-        // The slot may have belonged to another member when an earlier claim was made.
-        if self
-            .claims
-            .get(&slot)
-            .is_some_and(|claim| claim.alive.node != alive.node)
+        // Slots are reused, so the existing claim may be about another name.
+        if let Some(existing) = self.claims.get(&slot)
+            && existing.alive.node != alive.node
         {
-            self.end(shared, slot);
+            self.end(&mut shared.pings, slot);
         }
-        let may_ask = self.may_ask(ctx, is_me, addr);
-        let remembered_until = ctx.timers.deadline(Timer::Claim(slot)).unwrap_or(ctx.now);
-        let refusal_is_old = remembered_until.since(ctx.now)
-            <= ctx.config.swim.probe_interval * (REMEMBERED_FOR - 1);
-        match self.claims.get_mut(&slot) {
-            None
-            | Some(Claim {
-                step: Step::Moved(_),
-                ..
-            }) if may_ask => (),
-            // The member may have stopped since it refused another address.
-            Some(Claim {
-                step: Step::Refused,
-                alive,
-                ..
-            }) if may_ask && !alive.addr.is_same(addr) && refusal_is_old => {}
-            Some(Claim {
-                step: Step::Ignored,
-                alive,
-                ..
-            }) if may_ask && !alive.addr.is_same(addr) => (),
-            Some(Claim {
-                step: Step::Taken, ..
-            }) => return,
-            // Ignore copies of the same claim, which gossip delivers for a while.
-            Some(claim) if claim.alive.addr.is_same(addr) => {
-                if alive.incarnation > claim.alive.incarnation {
-                    claim.alive = alive;
+        let is_own_name = slot == ctx.table.me();
+        let expires = ctx.timers.deadline(Timer::Claim(slot)).unwrap_or(ctx.now);
+        let incoming = Incoming {
+            addr: alive.addr,
+            may_check: self.may_check(&ctx.config.swim, is_own_name, alive.addr),
+            is_result_stale: is_result_stale(ctx.now, expires, ctx.config.swim.probe_interval),
+        };
+        match admission(self.claims.get(&slot), &incoming) {
+            Admission::Check => self.start(ctx, shared, slot, alive),
+            Admission::Duplicate => {
+                if let Some(existing) = self.claims.get_mut(&slot)
+                    && alive.incarnation > existing.alive.incarnation
+                {
+                    existing.alive = alive;
                 }
-                return;
             }
-            None | Some(_) => return report_conflict(ctx, shared, slot, addr),
+            Admission::Ignore => (),
+            Admission::ReportConflict => report_conflict(ctx, shared, slot, alive.addr),
         }
-        if !is_me {
+    }
+
+    /// Returns `true` if a claim with the address `addr` may be checked with pings.
+    fn may_check(&self, swim: &SwimConfig, is_own_name: bool, addr: GossipAddr) -> bool {
+        // Members that were cut off may still list this node's old address, so that address is
+        // checked again. A third address means another agent with this name.
+        if is_own_name && self.own_old_addr.is_some_and(|old| !old.is_same(addr)) {
+            return false;
+        }
+        swim.lifeguard.ask_first && self.claims.len() < limits::CLAIMS_MAX
+    }
+
+    /// Enters `Pinging`, and sends the first pings.
+    fn start(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, slot: Slot, alive: Alive) {
+        // Every member checks for itself, so the claim is gossiped at once. Waiting for the result
+        // would add a probe interval per hop. A node does not spread a rival address for itself.
+        if slot != ctx.table.me() {
             ctx.push(claim_key(slot), &Message::Alive(alive.clone()), None);
         }
-        self.claims.insert(
-            slot,
-            Claim {
-                alive,
-                is_there: false,
-                step: Step::Asking(Vec::new()),
-            },
-        );
-        let ruling = self.on_timer(ctx, shared, slot);
+        let claim = Claim {
+            alive,
+            claimant_answered: false,
+            state: State::Pinging(Vec::new()),
+        };
+        self.claims.insert(slot, claim);
+        let ruling = self.advance(ctx, shared, slot);
         debug_assert!(ruling.is_none(), "the first step only pings");
     }
 
-    /// Returns `true` if there is a claim to the member's name.
-    pub(super) fn contains(&self, slot: Slot) -> bool {
-        self.claims.contains_key(&slot)
-    }
-
-    /// Returns the pings whose acks decide about the claims.
-    pub(super) fn pings(&self) -> impl Iterator<Item = (SeqNo, Asked)> {
-        self.claims
-            .values()
-            .flat_map(|claim| claim.pings())
-            .copied()
-    }
-
-    /// Checks that each claim ends.
-    pub(super) fn check(&self, timers: &Timers) -> Result<(), alloc::string::String> {
-        let is_endless = |slot: &&Slot| !timers.is_armed(Timer::Claim(**slot));
-        match self.claims.keys().find(is_endless) {
-            Some(slot) => Err(alloc::format!(
-                "the claim to the name in {slot:?} has no timer"
-            )),
-            None => Ok(()),
-        }
-    }
-
-    /// Returns `true` if an agent at `addr` recently claimed the name of a member.
-    pub(super) fn is_claimant(&self, addr: GossipAddr) -> bool {
-        self.claims
-            .values()
-            .any(|claim| claim.alive.addr.is_same(addr))
-    }
-
-    /// Returns `true` if the addresses may be pinged because of a claim from `addr`. After this
-    /// node has taken its own name over, that is only done for the same old address, which members
-    /// that were cut off may still list.
-    fn may_ask(&self, ctx: &Ctx<'_>, is_me: bool, addr: GossipAddr) -> bool {
-        let is_other = self.took_over.is_some_and(|old| !old.is_same(addr));
-        ctx.config.swim.lifeguard.ask_first
-            && self.claims.len() < limits::CLAIMS_MAX
-            && !(is_me && is_other)
-    }
-
-    /// Runs the next step of a claim.
-    pub(super) fn on_timer(
+    /// Carries out the [`next_step`] of a claim. Each step arms the timer again or ends the claim.
+    pub(super) fn advance(
         &mut self,
         ctx: &mut Ctx<'_>,
         shared: &mut Shared,
         slot: Slot,
     ) -> Option<Ruling> {
         let claim = self.claims.get(&slot)?;
-        let Some(member) = ctx
-            .table
-            .find(slot)
-            .filter(|member| *member.name() == claim.alive.node)
-        else {
-            self.end(shared, slot);
+        let member = ctx.table.find(slot);
+        let Some(member) = member.filter(|member| *member.name() == claim.alive.node) else {
+            // The slot was freed or reused since the claim arrived.
+            self.end(&mut shared.pings, slot);
             return None;
         };
-        let (is_me, known_at, is_live) = (
-            slot == ctx.table.me(),
-            member.identity.addr,
-            member.is_live(),
-        );
-        let incarnation = member.incarnation;
-        let theirs = claim.alive.addr;
-        let remembered = ctx.config.swim.probe_interval * REMEMBERED_FOR;
-        let again = ctx.now + ctx.config.swim.probe_interval / PINGS as u32;
-        Some(match &claim.step {
-            Step::Asking(sent) if count(sent, Asked::Claimed(slot)) < PINGS => {
-                ctx.arm(Timer::Claim(slot), again);
-                let asks_claimant = !is_me && !claim.is_there;
-                let old = if is_me { theirs } else { known_at };
-                self.ping(ctx, shared, slot, old, Asked::Claimed(slot));
-                if asks_claimant {
-                    self.ping(ctx, shared, slot, theirs, Asked::Claimant(slot));
-                }
-                return None;
+        let subject = if slot == ctx.table.me() {
+            Subject::ThisNode
+        } else if member.is_live() {
+            Subject::Live
+        } else {
+            Subject::Gone
+        };
+        let mut holder = member.identity.addr;
+        let mut claimant = claim.alive.addr;
+        if subject == Subject::ThisNode {
+            // This node's own entry has the new address, and the message has the old one.
+            core::mem::swap(&mut holder, &mut claimant);
+        }
+        let next_ping = ctx.now + ctx.config.swim.probe_interval / HOLDER_PINGS as u32;
+        match next_step(claim, subject) {
+            Step::PingHolder => {
+                ctx.arm(Timer::Claim(slot), next_ping);
+                self.ping(ctx, shared, slot, holder, Asked::Claimed(slot));
+                None
             }
-            Step::Asking(_) if is_me => {
+            Step::PingBoth => {
+                ctx.arm(Timer::Claim(slot), next_ping);
+                self.ping(ctx, shared, slot, holder, Asked::Claimed(slot));
+                self.ping(ctx, shared, slot, claimant, Asked::Claimant(slot));
+                None
+            }
+            Step::PingClaimant => {
+                ctx.arm(Timer::Claim(slot), next_ping);
+                self.ping(ctx, shared, slot, claimant, Asked::Claimant(slot));
+                None
+            }
+            Step::TakeOwnName => {
                 let old = claim.alive.clone();
-                self.took_over = Some(theirs);
-                self.settle(ctx, shared, slot, Step::Taken, remembered);
-                Ruling::TakeOwnName(old)
+                self.own_old_addr = Some(holder);
+                self.settle(ctx, &mut shared.pings, slot, State::TakenOver);
+                Some(Ruling::TakeOwnName(old))
             }
-            Step::Asking(sent) if !claim.is_there => {
-                if count(sent, Asked::Claimant(slot)) >= CLAIMANT_PINGS {
-                    self.settle(ctx, shared, slot, Step::Ignored, remembered);
-                    return None;
-                }
-                ctx.arm(Timer::Claim(slot), again);
-                self.ping(ctx, shared, slot, theirs, Asked::Claimant(slot));
-                return None;
+            Step::GiveUp => {
+                self.settle(ctx, &mut shared.pings, slot, State::Unanswered);
+                None
             }
-            // Report a leave and then a join, because scripts may have to remove the old address.
-            Step::Asking(_) if is_live => {
+            Step::DeclareHolderDead => {
                 let accused = member.accused_by(&ctx.config.name);
-                ctx.log(Log::NameMoved(accused.node.clone(), known_at));
-                self.settle(ctx, shared, slot, Step::Free, Duration::ZERO);
-                Ruling::Gone(accused)
+                ctx.log(Log::NameMoved(accused.node.clone(), holder));
+                self.settle(ctx, &mut shared.pings, slot, State::Vacated);
+                Some(Ruling::DeclareDead(accused))
             }
-            Step::Asking(_) | Step::Free => {
+            Step::Move => {
                 let alive = claim.alive.clone();
-                self.settle(ctx, shared, slot, Step::Moved(incarnation), remembered);
-                Ruling::Move(alive)
+                let moved = State::Moved {
+                    old_incarnation: member.incarnation,
+                };
+                self.settle(ctx, &mut shared.pings, slot, moved);
+                Some(Ruling::Move(alive))
             }
-            Step::Moved(_) | Step::Refused | Step::Ignored | Step::Taken => {
-                self.end(shared, slot);
-                return None;
+            Step::ForgetResult => {
+                self.end(&mut shared.pings, slot);
+                None
             }
-        })
+        }
     }
 
-    /// Pings an address that has or claims the member's name.
+    /// Pings the holder or the claimant. If a direct datagram may not reach the holder, the same
+    /// ping also goes through a relay or over TCP, and an ack by any route counts.
     fn ping(
         &mut self,
         ctx: &mut Ctx<'_>,
         shared: &mut Shared,
         slot: Slot,
         addr: GossipAddr,
-        asked: Asked,
+        purpose: Asked,
     ) {
-        if let Some(claim) = self.claims.get_mut(&slot)
-            && let Step::Asking(sent) = &mut claim.step
-        {
-            let to = To::new(addr.socket_addr(), ctx.opening());
-            let seq = shared.ping_at(ctx, &claim.alive.node, to, asked);
-            // Two agents of one name may not reach each other, although the others reach both.
-            if slot == ctx.table.me() || (asked == Asked::Claimed(slot) && shared.relays.has(slot))
-            {
-                shared.relays.ask_relays(ctx, 1, (slot, addr), seq, None);
-            }
-            // This node may reach the member only over TCP.
-            let is_unreached = ctx
-                .table
-                .find(slot)
-                .is_some_and(|member| member.unanswered > 0);
-            if is_unreached && sent.is_empty() && !shared.pings.has_only_streams(ctx) {
-                shared.ping_by_stream(ctx, to.addr, ping(ctx, seq, &claim.alive.node));
-            }
-            sent.push((seq, asked));
+        let Some(claim) = self.claims.get_mut(&slot) else {
+            return;
+        };
+        let State::Pinging(sent) = &mut claim.state else {
+            return;
+        };
+        let to = To::new(addr.socket_addr(), ctx.opening());
+        let seq = shared.ping_at(ctx, &claim.alive.node, to, purpose);
+
+        // A broken link must not make the holder look silent. Two agents with one name may not
+        // reach each other although other members reach both, so a node always uses a relay for its
+        // own name. For another name it does so if it last reached the holder through a relay.
+        let is_to_holder = purpose == Asked::Claimed(slot);
+        if slot == ctx.table.me() || (is_to_holder && shared.relays.has(slot)) {
+            shared.relays.ask_relays(ctx, 1, (slot, addr), seq, None);
         }
+
+        // A holder that missed its last direct ping may be reachable only over TCP. Only the first
+        // ping of the check opens a stream, which waits for a whole probe interval. If datagrams
+        // reach no member at all, `ping_at` opens the stream instead.
+        let member = ctx.table.find(slot);
+        let missed_last_ping = member.is_some_and(|member| member.unanswered > 0);
+        if missed_last_ping && sent.is_empty() && !shared.pings.has_only_streams(ctx) {
+            shared.ping_by_stream(ctx, to.addr, ping(ctx, seq, &claim.alive.node));
+        }
+        sent.push(SentPing { seq, purpose });
     }
 
-    /// Refuses a claim because the old address has answered: its member is alive.
-    pub(super) fn refuse(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, slot: Slot) {
+    /// Handles an ack from the holder, which makes the claim a name conflict.
+    pub(super) fn on_holder_ack(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, slot: Slot) {
         if let Some(theirs) = self.claims.get(&slot).map(|claim| claim.alive.addr) {
-            let remembered = ctx.config.swim.probe_interval * REMEMBERED_FOR;
-            self.settle(ctx, shared, slot, Step::Refused, remembered);
+            self.settle(ctx, &mut shared.pings, slot, State::Conflict);
             report_conflict(ctx, shared, slot, theirs);
         }
     }
 
-    /// Records an answer of the new address. Returns `true` if the next step is due at once,
-    /// because the old one has left enough pings unanswered.
-    pub(super) fn on_claimant_answer(&mut self, slot: Slot) -> bool {
-        self.claims.get_mut(&slot).is_some_and(|claim| {
-            claim.is_there = true;
-            count(claim.pings(), Asked::Claimant(slot)) > PINGS
-        })
+    /// Handles an ack from the claimant. Returns `true` if the holder's time is already up, so that
+    /// the caller can [`advance`](Self::advance) the claim without waiting for the timer.
+    pub(super) fn on_claimant_ack(&mut self, slot: Slot) -> bool {
+        let Some(claim) = self.claims.get_mut(&slot) else {
+            return false;
+        };
+        claim.claimant_answered = true;
+        // The claimant gets more pings than the holder only after the holder's last ping has timed
+        // out. With equal counts, the holder's ack may still be on its way.
+        claim.claimant_pings() > HOLDER_PINGS
     }
 
-    fn settle(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        shared: &mut Shared,
-        slot: Slot,
-        step: Step,
-        wait: Duration,
-    ) {
-        ctx.arm_in(Timer::Claim(slot), wait);
-        if let Some(claim) = self.claims.get_mut(&slot) {
-            claim
-                .pings()
-                .iter()
-                .for_each(|(seq, _)| shared.pings.end(*seq));
-            claim.step = step;
-        }
-    }
-
-    /// Ends the claim of a member that was accepted at `addr`.
-    ///
-    /// If the member has moved there, its leave from the old address is announced, because
-    /// HashiCorp's agents accept a new address only after a leave. Every member announces it,
-    /// because the gossip of the moved member alone does not reach all.
+    /// Ends a claim once the member is listed at the claimed address. Called for every alive
+    /// message that this node accepts, including that of a [`Ruling::Move`].
     pub(super) fn on_accepted(
         &mut self,
         ctx: &mut Ctx<'_>,
-        shared: &mut Shared,
+        pings: &mut Pings,
         slot: Slot,
         addr: GossipAddr,
         incarnation: Incarnation,
     ) {
-        match self
-            .claims
-            .get(&slot)
-            .filter(|claim| claim.alive.addr.is_same(addr))
-            .map(|claim| &claim.step)
-        {
-            // Without a higher incarnation, the leave would apply to the new address, too.
-            Some(&Step::Moved(old)) if incarnation <= old => (),
-            Some(&Step::Moved(old)) => {
-                self.end(shared, slot);
-                announce_leave(ctx, slot, old);
-            }
-            Some(_) => self.end(shared, slot),
-            None => (),
+        let Some(claim) = self.claims.get(&slot) else {
+            return;
+        };
+        if !claim.alive.addr.is_same(addr) {
+            return;
+        }
+        let State::Moved { old_incarnation } = claim.state else {
+            // Another rule, such as `dead_reclaim`, has accepted the claimant. A check that went on
+            // would take the claimant for the holder.
+            self.end(pings, slot);
+            return;
+        };
+        // A leave contains no address, so it would also remove the moved member unless that member
+        // has a higher incarnation. The claim stays `Moved` to wait for the higher incarnation,
+        // which the member announces when it takes its own name over.
+        if incarnation > old_incarnation {
+            self.end(pings, slot);
+            announce_leave(ctx, slot, old_incarnation);
         }
     }
 
-    fn end(&mut self, shared: &mut Shared, slot: Slot) {
-        if let Some(claim) = self.claims.remove(&slot) {
-            claim
-                .pings()
-                .iter()
-                .for_each(|(seq, _)| shared.pings.end(*seq));
+    /// Moves a claim to a state after `Pinging`, and arms the timer for the end of that state.
+    fn settle(&mut self, ctx: &mut Ctx<'_>, pings: &mut Pings, slot: Slot, state: State) {
+        let wait = if matches!(state, State::Vacated) {
+            Duration::ZERO
+        } else {
+            ctx.config.swim.probe_interval * RESULT_KEPT_INTERVALS
+        };
+        ctx.arm_in(Timer::Claim(slot), wait);
+        if let Some(claim) = self.claims.get_mut(&slot) {
+            claim.end_pings(pings);
+            claim.state = state;
         }
+    }
+
+    /// Removes a claim. Its timer may stay armed, and then finds nothing to do.
+    fn end(&mut self, pings: &mut Pings, slot: Slot) {
+        if let Some(claim) = self.claims.remove(&slot) {
+            claim.end_pings(pings);
+        }
+    }
+
+    /// Returns `true` if a claim to the member's name is being checked or has a recent result.
+    pub(super) fn contains(&self, slot: Slot) -> bool {
+        self.claims.contains_key(&slot)
+    }
+
+    /// Returns `true` if the alive message of a recent claim has the address `addr`.
+    pub(super) fn is_claimant(&self, addr: GossipAddr) -> bool {
+        self.claims
+            .values()
+            .any(|claim| claim.alive.addr.is_same(addr))
+    }
+
+    /// Returns the outstanding pings of all claims.
+    pub(super) fn pings(&self) -> impl Iterator<Item = (SeqNo, Asked)> {
+        self.claims
+            .values()
+            .flat_map(Claim::outstanding_pings)
+            .map(|sent| (sent.seq, sent.purpose))
+    }
+
+    /// Checks that every claim has an armed timer.
+    pub(super) fn check(&self, timers: &Timers) -> Result<(), String> {
+        for &slot in self.claims.keys() {
+            if !timers.is_armed(Timer::Claim(slot)) {
+                return Err(format!("the claim to the name in {slot:?} has no timer"));
+            }
+        }
+        Ok(())
     }
 }
 
+/// Returns `true` if a result is at least one probe interval old. Its age is not stored, but
+/// follows from the time at which it `expires`.
+fn is_result_stale(now: Time, expires: Time, probe_interval: Duration) -> bool {
+    expires.since(now) <= probe_interval * (RESULT_KEPT_INTERVALS - 1)
+}
+
+/// Tells the log, `serf why` and the Serf layer that the address `theirs` uses a member's name.
 fn report_conflict(ctx: &mut Ctx<'_>, shared: &mut Shared, slot: Slot, theirs: GossipAddr) {
     // The member may have been forgotten since the claim.
     let Some(member) = ctx.table.find(slot) else {
         return;
     };
-    let (name, mine) = (member.name().clone(), member.identity.addr);
+    let name = member.name().clone();
+    let listed = member.identity.addr;
     let state = member.state().map_or(0, |state| state as u8);
     let (cause, text) = if member.is_live() {
         let fix = "Set 'node_name' on one of them.";
         (
             Cause::DuplicateName,
-            alloc::format!("the agents at {mine} and {theirs} both claim this name. {fix}"),
+            format!("the agents at {listed} and {theirs} both claim this name. {fix}"),
         )
     } else {
         let next = "If that is one agent with two addresses, it is accepted after about a minute: run 'serf why' again.";
         (
             Cause::Undecided,
-            alloc::format!(
-                "it has returned at {theirs}, but the name still answers at {mine}. {next}"
-            ),
+            format!("it has returned at {theirs}, but the name still answers at {listed}. {next}"),
         )
     };
     let until = ctx.now + 2 * TROUBLE_KEPT;
     ctx.evidence
         .record_trouble(until, cause, name.clone(), &text);
-    ctx.log(Log::Conflict(name, mine, theirs, state));
+    ctx.log(Log::Conflict(name, listed, theirs, state));
     shared.events.push(SwimEvent::Conflict(slot, theirs));
 }
 
-fn count(pings: &[(SeqNo, Asked)], kind: Asked) -> usize {
-    pings.iter().filter(|&&(_, asked)| asked == kind).count()
-}
-
-/// Queues a leave message with the member's incarnation at its old address, if gossip uses
-/// memberlist's encoding.
+/// Gossips a leave on behalf of a moved member, with its last `incarnation` at the old address.
+///
+/// HashiCorp's agents accept a new address only after a leave. Every member that sees the move
+/// announces the leave, because the gossip of the moved member alone does not reach them all.
 pub(super) fn announce_leave(ctx: &mut Ctx<'_>, slot: Slot, incarnation: Incarnation) {
+    // The native encoding is active only while no live member is a HashiCorp agent.
     if ctx.active_encoding() == Encoding::Memberlist
         && let Some(member) = ctx.table.entry(slot)
     {
@@ -424,7 +600,8 @@ pub(super) fn announce_leave(ctx: &mut Ctx<'_>, slot: Slot, incarnation: Incarna
     }
 }
 
-/// Returns the queue key of a claim. It is separate from the key of the member's latest state.
+/// Returns the broadcast key for a claim and for the leave that follows it. The key differs from
+/// that of the member's state, so that these messages do not replace the state in the queue.
 const fn claim_key(slot: Slot) -> BroadcastKey {
     BroadcastKey {
         slot,

@@ -68,6 +68,8 @@ pub(crate) mod push_pull;
 
 pub(crate) mod rules;
 
+mod alive;
+
 mod verdict;
 
 mod suspect_ping;
@@ -91,6 +93,8 @@ mod schedule;
 mod pings;
 
 mod trust;
+
+mod budgets;
 
 mod same_address;
 

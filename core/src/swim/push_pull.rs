@@ -1,9 +1,21 @@
-//! Push/pull: two members exchange their full state (protocol.md 1.10).
+//! The member list of a push/pull: building this node's, and merging a peer's (protocol.md 1.10).
+//!
+//! Each entry of the peer's list goes through `rules.rs` like a gossiped message
+//! ([`entry_meaning`]). The *speaker* is the peer's own entry. `schedule.rs` decides when a
+//! push/pull starts, and `stream.rs` transports it.
+//!
+//! # Differences from memberlist
+//!
+//! - An incompatible entry is skipped. Only an incompatible peer fails the push/pull (U-14).
+//! - A suspect or dead entry counts as the peer's accusation, and not as this node's. Otherwise one
+//!   failed probe would turn into many independent confirmations (U-06).
+//! - A node that joins a large cluster does not gossip the whole list again (U-98).
+//! - Suspects that this node does not know are pinged ([`ping_unknown_suspects`]).
 
 use alloc::vec::Vec;
 
 use crate::api::command::ExchangeError;
-use crate::api::config::Wire;
+use crate::api::config::{Lifeguard, Wire};
 use crate::api::io::Activity;
 use crate::api::log::Log;
 use crate::base::compact_sort::CompactSort as _;
@@ -16,25 +28,17 @@ use crate::swim::exchange::Exchange;
 use crate::swim::pings::ping;
 use crate::swim::rules::{Rebroadcast, Rules};
 use crate::swim::shared::{Shared, SwimEvent};
-use crate::swim::trust::trust;
+use crate::swim::trust::adopt_incarnation;
 use crate::swim::verdict::SuspicionSource;
 use crate::wire::tags::shows_native;
 use crate::wire::{Accused, Alive, Encoding, Message, NodeState, PushPull, SwimState, WireError};
 
-/// Size from which a node without live members does not gossip a received member list
-/// ([`merge_members`]). Gossiping a shorter list costs little. It makes up for lost gossip
-/// when many nodes join at once.
+/// A joining node gossips the member list that it receives only if the list is shorter than this. A
+/// short list costs little, and makes up for lost gossip when many nodes join at once. A list of
+/// thousands would keep the node busy for minutes.
 pub(crate) const VIEW_PASSED_ON_BELOW: usize = 512;
 
-/// Merges a peer's member list. An incompatible peer is refused; other incompatible entries are
-/// skipped (U-14).
-///
-/// A node that is alone and receives [`VIEW_PASSED_ON_BELOW`] or more members does not gossip
-/// them. The peer already gossips the news to all of them. Upstream gossips everything, which
-/// keeps a node that joins a cluster of 10,000 busy for minutes. While another exchange is
-/// running the list is gossiped, because the other peer gets these members only from this node.
-///
-/// A peer that lists nobody is a diagnosis tool. It gets an answer, and nothing is merged.
+/// Merges a peer's member list. `exchange` is `None` if the peer started the push/pull.
 ///
 /// # Errors
 /// Fails if the answer to this node's exchange lists nobody, or if the peer's versions are
@@ -48,6 +52,7 @@ pub(super) fn merge_members(
     mut nodes: Vec<NodeState>,
     exchange: Option<&Exchange>,
 ) -> Result<(), ExchangeError> {
+    // An agent lists at least itself. Only the request of a diagnosis tool may be empty.
     if nodes.is_empty() && exchange.is_some() {
         return Err(ExchangeError::Wire(WireError::Malformed));
     }
@@ -59,30 +64,29 @@ pub(super) fn merge_members(
             node: peer.node.clone(),
         });
     }
+    // The speaker is only known to be at its address if this node has connected to that address.
     let contacted = speaker
         .filter(|peer| exchange.is_some_and(|exchange| exchange.to == peer.addr.socket_addr()));
     if let Some(peer) = contacted {
-        trust(ctx, peer);
+        adopt_incarnation(ctx.table, peer);
     }
-    let told = nodes.len();
+    let listed = nodes.len();
     // Skip entries that equal the stored ones, which are most of the list.
     let mut walk = OrderedLookup::default();
-    let mut slots = Vec::new();
     nodes.retain(|node| {
         let slot = walk.slot(ctx.table, &node.alive.node);
-        let is_news = !slot.is_some_and(|slot| is_known(ctx, slot, node));
-        slots.extend(is_news.then_some(slot));
-        is_news
+        !slot.is_some_and(|slot| is_unchanged(ctx, slot, node))
     });
-    let is_namesake = |node: &NodeState| {
+    // In a name conflict, the peer's list can stand in for a vote that does not arrive.
+    let has_own_name_elsewhere = |node: &NodeState| {
         node.alive.node == ctx.config.name
             && node.state == SwimState::Alive
             && !node.alive.addr.is_same(ctx.config.advertise)
     };
-    if let Some(peer) = contacted.filter(|_| nodes.iter().any(is_namesake)) {
+    if let Some(peer) = contacted.filter(|_| nodes.iter().any(has_own_name_elsewhere)) {
         shared.events.push(SwimEvent::NamedElsewhere(peer.addr));
     }
-    // A cluster with such members cannot be this one, which allows only the native encoding.
+    // A node that speaks only the native encoding must not join members that cannot read it.
     let lacks_native =
         |node: &NodeState| node.state == SwimState::Alive && !shows_native(&node.alive.meta);
     if ctx.config.wire == Wire::Native && nodes.iter().any(lacks_native) {
@@ -90,28 +94,31 @@ pub(super) fn merge_members(
             Encoding::Memberlist,
         )));
     }
-    // If the peer cannot be identified, this node counts as the accuser, as in upstream.
+    // If the peer cannot be identified, this node counts as the accuser, as in memberlist.
     let accuser = speaker.map_or_else(|| ctx.config.name.clone(), |peer| peer.node.clone());
-    let alone =
-        told >= VIEW_PASSED_ON_BELOW && !ctx.table.has_live_others() && !shared.streams.exchanges();
-    let rebroadcast = if alone {
+    // The peer's cluster already knows these members. But the peer of another running exchange may
+    // learn of them only from this node, so in that case they are gossiped.
+    let joins_large_cluster = listed >= VIEW_PASSED_ON_BELOW
+        && !ctx.table.has_live_others()
+        && !shared.streams.exchanges();
+    let rebroadcast = if joins_large_cluster {
         Rebroadcast::No
     } else {
         Rebroadcast::Yes
     };
-    if alone {
+    if joins_large_cluster {
         ctx.table.reserve(nodes.len());
     }
-    let lacks_suspect =
-        ctx.config.swim.lifeguard.ask_first && ask_unknown_suspects(ctx, shared, &nodes);
-    let mut any = false;
+    let has_unknown_suspects =
+        ctx.config.swim.lifeguard.ask_first && ping_unknown_suspects(ctx, shared, &nodes);
+    let mut any_accepted = false;
     for NodeState { mut alive, state } in nodes {
         if state == SwimState::Alive && !versions.accepts(alive.versions) {
             ctx.log(Log::Incompatible(alive.node));
             continue;
         }
         alive.addr = alive.addr.with_port_or(ctx.config.advertise.port());
-        any |= merge_node(
+        any_accepted |= merge_node(
             ctx,
             shared,
             rules,
@@ -120,20 +127,20 @@ pub(super) fn merge_members(
             rebroadcast,
         );
     }
-    if any {
+    if any_accepted {
         shared.arm_periodic(ctx);
     }
-    // The gossip of a refutation may miss this node, too.
-    if lacks_suspect {
+    // An unknown suspect is added only by its refutation, whose gossip may miss this node.
+    if has_unknown_suspects {
         shared.schedule.advance(ctx);
     }
     Ok(())
 }
 
-/// Pings the suspects of a peer that this node has never listed, and returns `true` if there are any.
-/// They are not added as members, but this node may be the only one that reaches them, for example
-/// after its restart. Their acks contain their refutations.
-fn ask_unknown_suspects(ctx: &mut Ctx<'_>, shared: &mut Shared, nodes: &[NodeState]) -> bool {
+/// Pings the suspects in a peer's list that this node does not know, and returns `true` if there
+/// are any. They are not added as members. But this node may be the only one that reaches them, for
+/// example after it has restarted.
+fn ping_unknown_suspects(ctx: &mut Ctx<'_>, shared: &mut Shared, nodes: &[NodeState]) -> bool {
     let suspects = nodes.iter().filter(|node| {
         node.state == SwimState::Suspect && ctx.table.slot(&node.alive.node).is_none()
     });
@@ -157,6 +164,7 @@ fn ask_unknown_suspects(ctx: &mut Ctx<'_>, shared: &mut Shared, nodes: &[NodeSta
             };
             let seq = shared.pings.new_seq(ctx);
             let ping = ping(ctx, seq, &alive.node);
+            // The suspicion comes first, so that the ack can carry the refutation.
             ctx.send(
                 Activity::Probe,
                 to,
@@ -183,20 +191,15 @@ fn merge_node(
         incarnation: alive.incarnation,
         from,
     };
-    let known = || ctx.table.named(&alive.node).and_then(Member::state);
-    match state {
-        SwimState::Alive => return rules.on_alive(ctx, shared, alive, rebroadcast),
-        // Nobody gossips any more about a death that we missed, and our own suspicion would
-        // take its full time.
-        SwimState::Dead
-            if known() == Some(SwimState::Suspect) && ctx.config.swim.lifeguard.ask_first =>
-        {
-            rules.on_dead(ctx, shared, accused(peer.clone()));
-        }
-        SwimState::Left => rules.on_dead(ctx, shared, accused(alive.node.clone())),
-        SwimState::Dead | SwimState::Suspect => {
-            let confirms = ctx.config.swim.lifeguard.hearsay_confirms;
-            let from = if confirms {
+    let lifeguard = &ctx.config.swim.lifeguard;
+    let local_state = || ctx.table.named(&alive.node).and_then(Member::state);
+    match entry_meaning(state, local_state, lifeguard) {
+        Meaning::Alive => return rules.on_alive(ctx, shared, alive, rebroadcast),
+        Meaning::Verdict => rules.on_dead(ctx, shared, accused(peer.clone())),
+        Meaning::Leave => rules.on_dead(ctx, shared, accused(alive.node.clone())),
+        Meaning::Suspicion => {
+            // `hearsay_confirms` restores memberlist's behaviour (U-06).
+            let from = if lifeguard.hearsay_confirms {
                 ctx.config.name.clone()
             } else {
                 peer.clone()
@@ -207,16 +210,39 @@ fn merge_node(
     false
 }
 
+/// The message that an entry of a peer's list stands for.
+enum Meaning {
+    Alive,
+    Suspicion,
+    Verdict,
+    Leave,
+}
+
+/// Interprets the state that a peer lists. `local_state` is lazy because it costs a lookup by name.
+fn entry_meaning(
+    listed: SwimState,
+    local_state: impl Fn() -> Option<SwimState>,
+    lifeguard: &Lifeguard,
+) -> Meaning {
+    match listed {
+        SwimState::Alive => Meaning::Alive,
+        SwimState::Left => Meaning::Leave,
+        // This node has missed the verdict. Nobody gossips confirmations any more, so its own
+        // suspicion would run for the longest timeout.
+        SwimState::Dead if local_state() == Some(SwimState::Suspect) && lifeguard.ask_first => {
+            Meaning::Verdict
+        }
+        // As in memberlist, a member that the peer lists as dead gets a chance to refute.
+        SwimState::Dead | SwimState::Suspect => Meaning::Suspicion,
+    }
+}
+
 /// Returns the member list for a push/pull: this node first, then all members that are not
 /// forgotten.
 ///
 /// Forgotten members that `mention` selects are listed as dead, so that they can refute it
 /// (U-05). These are the peer itself, or members that the peer lists as alive with an old
 /// incarnation.
-///
-/// A peer refuses a list of more than [`limits::PUSH_PULL_MEMBERS_BYTES`], so a longer one is
-/// cut off. Proven members then come first, because invented ones with long tags could
-/// otherwise keep everybody from joining.
 pub(crate) fn local_nodes(ctx: &mut Ctx<'_>, mention: impl Fn(&Member) -> bool) -> Vec<NodeState> {
     let me = ctx.table.me();
     let mut nodes = Vec::with_capacity(ctx.table.known());
@@ -226,56 +252,64 @@ pub(crate) fn local_nodes(ctx: &mut Ctx<'_>, mention: impl Fn(&Member) -> bool) 
     });
     let mut bytes = 0;
     for (_, member) in ctx.table.entries().filter(|&(slot, _)| slot != me) {
-        let state = member
-            .state()
-            .or_else(|| mention(member).then_some(SwimState::Dead));
-        let Some(state) = state else { continue };
+        let state = match member.state() {
+            Some(state) => state,
+            None if mention(member) => SwimState::Dead,
+            None => continue,
+        };
         let alive = member.alive();
         bytes = listed_bytes(&alive).saturating_add(bytes);
         nodes.push(NodeState { alive, state });
     }
     if bytes > limits::PUSH_PULL_MEMBERS_BYTES {
-        let told = nodes.len();
-        let is_proven = |node: &NodeState| {
-            ctx.table
-                .named(&node.alive.node)
-                .is_some_and(|member| member.is_proven)
-        };
-        // This node stays first, because the first entry names the sender.
-        nodes
-            .get_mut(1..)
-            .unwrap_or_default()
-            .compact_sort_by_key(|node| !is_proven(node));
-        let mut room = limits::PUSH_PULL_MEMBERS_BYTES;
-        nodes.retain(|node| {
-            room = room.saturating_sub(listed_bytes(&node.alive));
-            room > 0
-        });
-        ctx.dropped(
-            "members of our push/pull",
-            limits::PUSH_PULL_MEMBERS_BYTES,
-            (told - nodes.len()) as u64,
-        );
+        truncate(ctx, &mut nodes);
     }
     nodes
+}
+
+/// Cuts a member list down to [`limits::PUSH_PULL_MEMBERS_BYTES`], above which a peer refuses it.
+/// Proven members are kept first, so that forged members with long tags cannot crowd them out.
+fn truncate(ctx: &mut Ctx<'_>, nodes: &mut Vec<NodeState>) {
+    let listed = nodes.len();
+    let is_proven = |node: &NodeState| {
+        ctx.table
+            .named(&node.alive.node)
+            .is_some_and(|member| member.is_proven)
+    };
+    // This node stays first, because the first entry names the sender.
+    nodes
+        .get_mut(1..)
+        .unwrap_or_default()
+        .compact_sort_by_key(|node| !is_proven(node));
+    let mut room = limits::PUSH_PULL_MEMBERS_BYTES;
+    nodes.retain(|node| {
+        room = room.saturating_sub(listed_bytes(&node.alive));
+        room > 0
+    });
+    ctx.dropped(
+        "members of our push/pull",
+        limits::PUSH_PULL_MEMBERS_BYTES,
+        (listed - nodes.len()) as u64,
+    );
 }
 
 /// Returns the bytes of memory that the receiver needs for one listed member, including its Lamport
 /// time.
 const fn listed_bytes(alive: &Alive) -> usize {
-    let twice = alive.node.allocated().saturating_add(alive.allocated());
-    twice.saturating_add(size_of::<NodeState>() + size_of::<(Name, LamportTime)>())
+    // The name is stored twice: in the entry, and with the Lamport time.
+    let heap_bytes = alive.node.allocated().saturating_add(alive.allocated());
+    heap_bytes.saturating_add(size_of::<NodeState>() + size_of::<(Name, LamportTime)>())
 }
 
-/// Returns `true` if a peer lists a member as alive and the entry equals the stored one. This holds
-/// for most of a push/pull.
-fn is_known(ctx: &Ctx<'_>, slot: Slot, NodeState { alive, state }: &NodeState) -> bool {
+/// Returns `true` if a peer lists a member as alive and merging the entry would change nothing.
+fn is_unchanged(ctx: &Ctx<'_>, slot: Slot, node: &NodeState) -> bool {
+    let NodeState { alive, state } = node;
     ctx.table.find(slot).is_some_and(|member| {
         *state == SwimState::Alive
             && member.state() == Some(*state)
             && member.incarnation == alive.incarnation
             && alive.is_of(&member.identity)
-            // Members without confirmed native support need a closer check (`record_native_marker`).
+            // Even an equal entry can change the native support (`record_native_marker`).
             && member.supports_native()
             && member.announces_native()
             && ctx.config.versions.accepts(alive.versions)
@@ -285,20 +319,20 @@ fn is_known(ctx: &Ctx<'_>, slot: Slot, NodeState { alive, state }: &NodeState) -
 /// Returns the peer's own entry in a push/pull, or `None` if it cannot be identified.
 ///
 /// In the native encoding it is the first entry. In memberlist's encoding it is the only alive
-/// entry, or else the only alive one at the peer's address. `port` is `true` if `peer` has the
-/// gossip port, so that ports are compared, too.
+/// entry, or else the only alive entry at the peer's address. `compare_port` must be `false` for an
+/// inbound stream, whose source port is not the peer's gossip port.
 pub(crate) fn speaker(
     state: &PushPull,
     encoding: Encoding,
     peer: core::net::SocketAddr,
-    port: bool,
+    compare_port: bool,
 ) -> Option<Alive> {
     if encoding == Encoding::Native {
         return state.nodes.first().map(|node| node.alive.clone());
     }
     let is_there = |alive: &Alive| {
         let addr = alive.addr.socket_addr();
-        addr.ip() == peer.ip() && (!port || addr.port() == peer.port())
+        addr.ip() == peer.ip() && (!compare_port || addr.port() == peer.port())
     };
     let alive = || {
         state
@@ -312,6 +346,7 @@ pub(crate) fn speaker(
         .cloned()
 }
 
+/// Returns the item of an iterator that has exactly one.
 fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
     items.next().filter(|_| items.next().is_none())
 }

@@ -1,5 +1,32 @@
-//! State transitions of members on alive, suspect and dead messages (protocol.md 1.7, as changed by
-//! deviations.md).
+//! The membership state machine: applies alive, suspect and dead messages (protocol.md 1.7).
+//!
+//! ```text
+//!            alive            suspect              timeout, dead
+//! unknown ---------> Alive -----------> Suspect -----------------> Dead or Left ---> forgotten
+//!                    ^   |                 |                         ^      |            |
+//!                    |   +---------------- | -------- dead ----------+      |            |
+//!                    +---------------------+-------- newer alive -----------+------------+
+//! ```
+//!
+//! Suspect and dead messages are *accusations*. A dead message is a leave if its accuser is the
+//! member itself, and a *verdict* otherwise. A forgotten member has an entry without a state, which
+//! keeps its last incarnation.
+//!
+//! # Invariants
+//!
+//! - At the same address, an alive message needs a higher incarnation than the stored one
+//!   (`alive.rs`). An accusation needs at least the stored one, so it wins a tie.
+//! - Accusations change the state of live members only: Dead never becomes Left, or the reverse.
+//! - This node never lists itself as suspect or dead. It refutes accusations until it leaves.
+//! - A member that is not live has no suspicion, no announced stop and no cached relay.
+//!
+//! # Differences from memberlist
+//!
+//! - A verdict may be checked with pings before it counts (`verdict.rs`), and so may a new address
+//!   (`claim.rs`). The setting `ask_first` controls both.
+//! - An accusation raises the stored incarnation even if it changes no state (U-03).
+//! - A stale alive message is answered, so that a restarted member learns what to refute (U-04).
+//! - Implausible incarnations are ignored (U-13, `trust.rs`).
 
 use alloc::format;
 use alloc::string::String;
@@ -8,7 +35,6 @@ use core::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::config::Wire;
 use crate::api::io::Activity;
 use crate::api::log::{Accusation, Log};
 use crate::api::measurement::Measurement;
@@ -22,6 +48,10 @@ use crate::state::evidence::Exit;
 use crate::state::members::{Member, Table};
 use crate::state::queues::{BroadcastKey, BroadcastKind};
 use crate::state::timers::Timers;
+use crate::swim::alive::{
+    About, Freshness, NewAddress, is_valid, judge_incarnation, judge_new_address,
+    record_native_marker,
+};
 use crate::swim::claim::{Claims, Ruling, announce_leave};
 use crate::swim::own::Own;
 use crate::swim::pings::Asked;
@@ -29,17 +59,16 @@ use crate::swim::reason::add_mark;
 use crate::swim::shared::{Shared, SwimEvent};
 use crate::swim::stopping::Stopping;
 use crate::swim::suspicion::Suspicion;
-use crate::swim::trust::{is_believable, is_far};
+use crate::swim::trust::is_believable;
 use crate::swim::verdict::{RefusedProbe, Suspects, SuspicionSource};
-use crate::wire::tags::shows_native;
 use crate::wire::{Accused, Alive, Message, SwimState};
 
-/// The handling of an accepted alive message: gossiped to other members or not.
+/// Whether an accepted alive message is gossiped on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rebroadcast {
-    /// It is gossiped, because others may not have received it.
+    /// Other members may not have received the message.
     Yes,
-    /// It is not gossiped, because the peer that sent it already gossips it to all members.
+    /// The peer that sent the message already gossips it to all members.
     No,
 }
 
@@ -52,7 +81,7 @@ struct Admitted {
     is_newer: bool,
 }
 
-/// The only part that makes a member alive, suspect or dead. It holds the evidence for that.
+/// Makes members alive, suspect or dead, and owns the parts that collect the evidence.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Rules {
     own: Own,
@@ -118,7 +147,7 @@ impl Rules {
         self.own.announce(ctx, Some(waiter));
     }
 
-    /// Handles an alive message. Returns `true` if it was accepted as newer than the stored entry.
+    /// Handles an alive message. Returns `true` if it was stored in the member table.
     pub(super) fn on_alive(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -127,91 +156,88 @@ impl Rules {
         rebroadcast: Rebroadcast,
     ) -> bool {
         let slot = ctx.table.slot(&alive.node);
-        let about_me = slot == Some(ctx.table.me());
-        if (about_me && self.own.is_leaving())
-            || !alive.versions.is_sane()
-            || !is_believable(alive.incarnation)
+        let about = if slot == Some(ctx.table.me()) {
+            About::ThisNode
+        } else {
+            About::Other
+        };
+        // A refutation would undo this node's leave.
+        if about == About::ThisNode && self.own.is_leaving() {
+            return false;
+        }
+        if !is_valid(ctx, &alive, about) {
+            return false;
+        }
+        if let Some(slot) = slot
+            && !self.admit_alive(ctx, shared, slot, about, &alive)
         {
             return false;
         }
-        // HashiCorp's agents cannot join through a node that lists such a member.
-        if !about_me && !ctx.config.versions.accepts(alive.versions) {
-            ctx.log(Log::Incompatible(alive.node));
+        let Some(slot) = slot.or_else(|| insert(ctx, &alive)) else {
             return false;
-        }
-        if let Err(error) = alive.node.check(ctx.config.serf.validate_names) {
-            ctx.log(Log::BadName(error));
-            return false;
-        }
-        if ctx.config.wire == Wire::Native && !about_me && !shows_native(&alive.meta) {
-            ctx.log(Log::NotNative(alive.node));
-            return false;
-        }
-        let slot = match slot {
-            Some(slot) => self.is_news(ctx, shared, slot, &alive).then_some(slot),
-            None => insert(ctx, &alive),
         };
-        if let Some(slot) = slot {
-            self.accept(ctx, shared, slot, alive, rebroadcast);
-        }
-        slot.is_some()
+        self.accept(ctx, shared, slot, alive, rebroadcast);
+        true
     }
 
-    /// Returns `true` if an alive message replaces the entry in `slot`. Otherwise it is answered if
-    /// its sender needs that.
-    fn is_news(
+    /// Returns `true` if an alive message must replace the entry in `slot`. Any other message is
+    /// dealt with here: checked as a claim, refuted, answered or ignored.
+    fn admit_alive(
         &mut self,
         ctx: &mut Ctx<'_>,
         shared: &mut Shared,
         slot: Slot,
+        about: About,
         alive: &Alive,
     ) -> bool {
         let Some(member) = ctx.table.entry(slot) else {
             return false;
         };
-        let (state, stored) = (member.state(), member.incarnation);
-        let (is_me, same) = (slot == ctx.table.me(), alive.is_of(&member.identity));
         if !member.identity.addr.is_same(alive.addr) {
-            match state {
-                // The stored address may be invented, so the member cannot be checked there.
-                None if is_far(stored, alive.incarnation) => return true,
-                None => (),
-                Some(_) if !is_me && is_reclaimable(ctx, member) => return true,
-                Some(_) => {
+            match judge_new_address(member, about, alive.incarnation, ctx.now, &ctx.config.swim) {
+                NewAddress::Accept => return true,
+                NewAddress::CompareIncarnations => (),
+                NewAddress::Claim => {
                     self.claims.on_claim(ctx, shared, slot, alive.clone());
                     return false;
                 }
             }
         }
-        if shared.schedule.doubts(ctx, slot, alive.incarnation) {
+        let stored = member.incarnation;
+        let freshness = judge_incarnation(member, about, alive);
+        if shared.schedule.verify_if_far(ctx, slot, alive.incarnation) {
             return false;
         }
-        if is_me {
-            if alive.incarnation > stored || (alive.incarnation == stored && !same) {
+        match freshness {
+            Freshness::Newer => return true,
+            Freshness::Stale(state) => {
+                record_native_marker(ctx.table, slot, alive, stored);
+                if state != SwimState::Alive {
+                    _ = accuse_again(ctx, slot);
+                }
+            }
+            // The message may come from an outdated table, so it does not revive the member (U-05).
+            Freshness::StaleForgotten => {
+                if let Some(accusation) = accuse_again(ctx, slot) {
+                    // Forgotten members get no gossip, so send the accusation directly. Use the
+                    // address in the message, because the member may have restarted elsewhere.
+                    let to = To::new(alive.addr.socket_addr(), ctx.opening());
+                    ctx.send(Activity::Gossip, to, &[accusation]);
+                }
+            }
+            Freshness::OwnEcho => (),
+            Freshness::OwnContradicted => {
                 let accused = Accused {
                     incarnation: alive.incarnation,
                     ..ctx.table.own().accused_by(&alive.node)
                 };
                 self.own.refute(ctx, shared, accused, Accusation::Alive);
             }
-        } else if alive.incarnation > stored {
-            return true;
-        } else if let Some(state) = state {
-            record_native_marker(ctx, slot, alive, stored);
-            if state != SwimState::Alive {
-                _ = accuse_again(ctx, slot);
-            }
-        } else if let Some(accusation) = accuse_again(ctx, slot) {
-            // An old incarnation does not revive a forgotten member, because the message may come
-            // from an old table (U-05). The accusation is sent directly: forgotten members get no
-            // gossip, and this one may have restarted at another address.
-            let to = To::new(alive.addr.socket_addr(), ctx.opening());
-            ctx.send(Activity::Gossip, to, &[accusation]);
         }
         false
     }
 
-    /// Stores an alive message that is newer than the member's entry.
+    /// Stores an alive message, makes the member alive, and tells the Serf layer what has changed.
     fn accept(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -229,9 +255,10 @@ impl Rules {
             ctx.interner.share(alive.identity())
         };
         let before = member.state();
-        let changed = member.identity.meta != identity.meta;
+        let meta_changed = member.identity.meta != identity.meta;
         let moved_from = Some(member.identity.addr).filter(|from| !from.is_same(alive.addr));
-        let (addr, incarnation) = (alive.addr, alive.incarnation);
+        let addr = alive.addr;
+        let incarnation = alive.incarnation;
         ctx.measured.push(Measurement::Alive);
         member.incarnation = incarnation;
         ctx.table.forget_answer(slot);
@@ -246,7 +273,7 @@ impl Rules {
         }
         match before {
             Some(SwimState::Alive | SwimState::Suspect) => {
-                if changed {
+                if meta_changed {
                     shared.events.push(SwimEvent::Update(slot));
                 }
                 if before == Some(SwimState::Suspect) {
@@ -263,11 +290,12 @@ impl Rules {
             Rebroadcast::Yes => {
                 ctx.broadcast(BroadcastKey::state(slot), &Message::Alive(alive), None)
             }
+            // Anything that is still queued about the member is out of date.
             Rebroadcast::No => ctx.queues.forget(slot),
         }
         self.stopping.end_before(slot, incarnation);
         self.claims
-            .on_accepted(ctx, shared, slot, addr, incarnation);
+            .on_accepted(ctx, &mut shared.pings, slot, addr, incarnation);
     }
 
     /// Handles a suspicion: `accused.from` got no answer from `accused.node`.
@@ -278,7 +306,7 @@ impl Rules {
         accused: Accused,
         source: SuspicionSource,
     ) {
-        let Some(admitted) = self.admit(ctx, shared, &accused) else {
+        let Some(admitted) = self.admit_accusation(ctx, shared, &accused) else {
             return;
         };
         let slot = admitted.slot;
@@ -286,9 +314,10 @@ impl Rules {
             self.own.refute(ctx, shared, accused, Accusation::Suspect);
         } else if admitted.is_alive {
             self.suspects.start(ctx, shared, slot, accused);
-            // Members that have started since the announcement would hear only the suspicion.
+            // Repeat an announced stop, for members that have started since it was gossiped.
             self.stopping.gossip(ctx, slot);
         } else if ctx.config.swim.lifeguard.ask_first && admitted.is_newer {
+            // The suspect must have refuted the running suspicion, so the timeout starts again.
             self.suspects.renew(ctx, slot, accused);
         } else if !admitted.enough_accusers {
             self.suspects.confirm(ctx, slot, &accused, source);
@@ -300,7 +329,8 @@ impl Rules {
         self.on_report(ctx, shared, accused, false);
     }
 
-    /// The same for a gossiped one, which may say that a connection to the member `is_refused`.
+    /// Like [`Self::on_dead`], for a gossiped message. `is_refused` says that the accuser has
+    /// marked the message because the member's host refuses connections (`reason.rs`).
     pub(super) fn on_report(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -308,51 +338,54 @@ impl Rules {
         accused: Accused,
         is_refused: bool,
     ) {
-        let Some(Admitted { slot, .. }) = self.admit(ctx, shared, &accused) else {
+        let Some(Admitted { slot, .. }) = self.admit_accusation(ctx, shared, &accused) else {
             return;
         };
         let counts = if slot == ctx.table.me() {
             if !self.own.is_leaving() {
-                return self.own.refute(ctx, shared, accused, Accusation::Dead);
+                self.own.refute(ctx, shared, accused, Accusation::Dead);
+                return;
             }
             true
         } else if accused.from == accused.node {
-            // Ignore leaves while there is a claim to the name, because anyone can forge a leave.
-            // The pings to the old address decide.
+            // Anyone can forge a leave to free a name, so leaves are ignored while the name has a
+            // claim, whether running or recently decided.
             !self.claims.contains(slot)
         } else {
             self.suspects.on_verdict(ctx, shared, slot, &accused)
         };
         if counts {
-            self.mark_dead(
-                ctx,
-                shared,
-                slot,
-                accused,
-                is_refused.then_some(Reason::Refused),
-            );
+            let observed = if is_refused {
+                Some(Reason::Refused)
+            } else {
+                None
+            };
+            self.mark_dead(ctx, shared, slot, accused, observed);
         } else if is_refused {
             self.suspects.hear_of_refusal(slot);
         }
     }
 
-    /// Makes a member dead or left. Without a `reason`, that of its suspicion is recorded.
+    /// Makes a member dead or left, and gossips the dead message. `observed` is the reason for the
+    /// failure, if the caller knows it.
     fn mark_dead(
         &mut self,
         ctx: &mut Ctx<'_>,
         shared: &mut Shared,
         slot: Slot,
         mut accused: Accused,
-        reason: Option<Reason>,
+        observed: Option<Reason>,
     ) {
-        let on_purpose = accused.from == accused.node;
+        let is_leave = accused.from == accused.node;
         let suspicion = self.suspects.get(slot);
-        let reason = match reason {
-            _ if on_purpose => None,
-            None | Some(Reason::Refused) if self.stopping.contains(slot) => Some(Reason::Stopped),
-            None if suspicion.is_some_and(Suspicion::was_refused) => Some(Reason::Refused),
-            None => Some(Reason::Silent),
-            Some(_) => reason,
+        let reason = if is_leave {
+            None
+        } else {
+            Some(failure_reason(
+                observed,
+                suspicion,
+                self.stopping.contains(slot),
+            ))
         };
         ctx.evidence.record_exit(Exit {
             name: accused.node.clone(),
@@ -370,23 +403,28 @@ impl Rules {
         }
         self.suspects.end(ctx, &mut shared.pings, slot);
         shared.relays.forget(slot);
-        let state = if on_purpose {
+        let state = if is_leave {
             SwimState::Left
         } else {
             SwimState::Dead
         };
         ctx.table.set_state(slot, Some(state), ctx.now);
-        self.is_left_alone = on_purpose && !ctx.table.has_live_others();
+        self.is_left_alone = is_leave && !ctx.table.has_live_others();
         ctx.measure(Measurement::Dead);
         shared.events.push(SwimEvent::Leave(slot));
         self.stopping.end(slot);
-        let waiter = (slot == ctx.table.me()).then_some(Waiter::LeaveDead);
+        // This node's own leave continues once the message has been gossiped.
+        let waiter = if slot == ctx.table.me() {
+            Some(Waiter::LeaveDead)
+        } else {
+            None
+        };
         ctx.broadcast(BroadcastKey::state(slot), &Message::Dead(accused), waiter);
     }
 
-    /// Returns the member that an accusation is about, or `None` if the accusation is ignored.
-    /// Raises the member's stored incarnation to that of the accusation (U-03).
-    fn admit(
+    /// Returns the member that an accusation is about. Returns `None` if the member is not live, or
+    /// if the incarnation is stale or implausible.
+    fn admit_accusation(
         &mut self,
         ctx: &mut Ctx<'_>,
         shared: &mut Shared,
@@ -396,7 +434,10 @@ impl Rules {
             return None;
         }
         let slot = ctx.table.slot(&accused.node)?;
-        if shared.schedule.doubts(ctx, slot, accused.incarnation) {
+        if shared
+            .schedule
+            .verify_if_far(ctx, slot, accused.incarnation)
+        {
             return None;
         }
         let me = ctx.table.me();
@@ -408,22 +449,25 @@ impl Rules {
             return None;
         }
         let is_newer = accused.incarnation > member.incarnation;
-        let admitted = member.is_live().then_some(Admitted {
+        let is_live = member.is_live();
+        let admitted = Admitted {
             slot,
             is_alive: member.is_alive(),
             enough_accusers: member.enough_accusers,
             is_newer,
-        });
-        // This node's own incarnation is raised only by the refutation.
-        if slot != me && accused.incarnation != member.incarnation {
+        };
+        // Raise the incarnation even of a member that is gone, or an alive message older than this
+        // accusation could revive it (U-03). This node raises its own incarnation when it refutes.
+        if slot != me && is_newer {
             ctx.table.entry_mut(slot)?.incarnation = accused.incarnation;
         }
-        admitted
+        if is_live { Some(admitted) } else { None }
     }
 
-    /// Handles the announcement of a member that it stops.
+    /// Handles a member's announcement that its process is stopping (`stopping.rs`).
     pub(super) fn on_stop_announced(&mut self, ctx: &mut Ctx<'_>, announced: &Accused) {
         if announced.node == ctx.config.name {
+            // An announcement carries an incarnation one below that of the stopping process.
             self.own.refute_stop(ctx, announced.incarnation.next());
         } else if let Some(slot) = ctx.table.slot(&announced.node) {
             self.stopping.on_announced(ctx, slot, announced);
@@ -444,6 +488,7 @@ impl Rules {
             self.mark_dead(ctx, shared, slot, accused, Some(Reason::Refused));
         } else if ctx.table.find(slot).is_some_and(Member::is_live) {
             ctx.log(Log::Suspect(accused.node.clone()));
+            // This node's own failed probe is first-hand evidence, like a gossiped suspicion.
             self.on_suspect(ctx, shared, accused, SuspicionSource::Gossip);
             if let Some(probe) = refused {
                 self.suspects
@@ -457,8 +502,8 @@ impl Rules {
         self.suspects.due_again(ctx)
     }
 
-    /// Handles an ack that does not belong to the running probe. `from` is `None` if it came over a
-    /// stream. Returns `false` if this node does not wait for it.
+    /// Handles an ack that does not belong to the running probe. `from` is `None` for an ack on a
+    /// stream. Returns `false` if no outstanding ping has this sequence number.
     pub(super) fn on_ack(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -468,9 +513,9 @@ impl Rules {
     ) -> bool {
         match shared.pings.answer(seq) {
             Some(Asked::Suspect(slot)) => self.suspects.on_answer(ctx, shared, slot, from),
-            Some(Asked::Claimed(slot)) => self.claims.refuse(ctx, shared, slot),
+            Some(Asked::Claimed(slot)) => self.claims.on_holder_ack(ctx, shared, slot),
             Some(Asked::Claimant(slot)) => {
-                if self.claims.on_claimant_answer(slot) {
+                if self.claims.on_claimant_ack(slot) {
                     self.advance_claim(ctx, shared, slot);
                 }
             }
@@ -499,15 +544,15 @@ impl Rules {
         }
     }
 
-    /// Runs the next step of the claim to a member's name.
+    /// Runs the next step of the claim to a member's name, and applies its ruling (`claim.rs`).
     pub(super) fn advance_claim(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, slot: Slot) {
-        match self.claims.on_timer(ctx, shared, slot) {
+        match self.claims.advance(ctx, shared, slot) {
             Some(Ruling::TakeOwnName(old)) => {
                 ctx.log(Log::NameMoved(old.node, old.addr));
                 self.own.take_over(ctx, old.incarnation);
                 announce_leave(ctx, slot, old.incarnation);
             }
-            Some(Ruling::Gone(accused)) => {
+            Some(Ruling::DeclareDead(accused)) => {
                 self.mark_dead(ctx, shared, slot, accused, Some(Reason::Moved))
             }
             Some(Ruling::Move(alive)) => {
@@ -559,7 +604,8 @@ impl Rules {
 
 /// Adds an entry for the unknown member of an alive message. Returns `None` if it is refused.
 fn insert(ctx: &mut Ctx<'_>, alive: &Alive) -> Option<Slot> {
-    // Upstream keeps a dead placeholder for a member with incarnation 0 (U-37).
+    // No alive message with this incarnation is ever news. memberlist adds a dead placeholder for
+    // it, which counts as a member (U-37).
     if alive.incarnation == Incarnation(0) {
         return None;
     }
@@ -571,15 +617,16 @@ fn insert(ctx: &mut Ctx<'_>, alive: &Alive) -> Option<Slot> {
     slot
 }
 
-/// Answers a stale alive message with a suspicion, so that a restarted member learns which
-/// incarnation to refute (U-04).
+/// Answers a stale alive message by gossiping a suspicion with the stored incarnation, so that a
+/// restarted member learns which incarnation to refute (U-04). A suspicion is used even for a
+/// member that is dead or has left, because it does no harm to a running member.
 ///
-/// The suspicion has the stored incarnation and does not depend on the member's stored state. A
-/// live member refutes it, so it does no harm. It is sent at most once per member and probe
-/// interval. Returns `None` if it is not due.
+/// Returns the suspicion, or `None` if the member was already answered within a probe interval.
 fn accuse_again(ctx: &mut Ctx<'_>, slot: Slot) -> Option<Message> {
-    let (now, interval) = (ctx.now, ctx.config.swim.probe_interval);
-    if !ctx.table.may_answer(slot, now, interval) {
+    if !ctx
+        .table
+        .may_answer(slot, ctx.now, ctx.config.swim.probe_interval)
+    {
         return None;
     }
     let member = ctx.table.entry(slot)?;
@@ -604,33 +651,17 @@ pub(crate) fn set_own_meta(ctx: &mut Ctx<'_>, meta: Meta) {
     ctx.table.set_identity(ctx.table.me(), identity);
 }
 
-/// Updates whether a member supports the native encoding, from an alive message that is not newer
-/// than its entry.
-///
-/// An agent that was replaced in place restarts with a low incarnation, so its first alive message
-/// is ignored as stale. If the message shows no native support, gossip switches to memberlist's
-/// encoding, which every agent understands. Only a message with the stored incarnation restores
-/// native support.
-fn record_native_marker(ctx: &mut Ctx<'_>, slot: Slot, alive: &Alive, stored: Incarnation) {
-    let known = ctx
-        .table
-        .find(slot)
-        .filter(|member| member.identity.meta == alive.meta);
-    let native = known.map_or_else(|| shows_native(&alive.meta), Member::announces_native);
-    if !native || alive.incarnation == stored {
-        ctx.table.set_native(slot, native);
-    }
-}
-
-/// Returns `true` if another address may take over the name of a member that is gone (protocol.md
-/// 1.7). With `ask_first` a leave is not enough, because anyone can forge one. The old address is
-/// pinged first ([`Claims::on_claim`]).
-fn is_reclaimable(ctx: &Ctx<'_>, member: &Member) -> bool {
-    let reclaim = ctx.config.swim.dead_reclaim;
-    match member.state() {
-        None => true,
-        Some(SwimState::Left) => !ctx.config.swim.lifeguard.ask_first,
-        Some(SwimState::Dead) => !reclaim.is_zero() && ctx.now.since(member.state_since) > reclaim,
-        Some(SwimState::Alive | SwimState::Suspect) => false,
+/// Returns the reason to record for a failed member, given what the caller has `observed`.
+fn failure_reason(
+    observed: Option<Reason>,
+    suspicion: Option<&Suspicion>,
+    announced_stop: bool,
+) -> Reason {
+    match observed {
+        // An announced stop explains both silence and refused connections.
+        None | Some(Reason::Refused) if announced_stop => Reason::Stopped,
+        Some(reason) => reason,
+        None if suspicion.is_some_and(Suspicion::was_refused) => Reason::Refused,
+        None => Reason::Silent,
     }
 }

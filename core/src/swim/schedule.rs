@@ -1,10 +1,20 @@
-//! When the next push/pull starts, and with which member (protocol.md 1.10).
+//! When the next periodic push/pull starts, and with which member (protocol.md 1.10).
+//!
+//! Push/pulls repair what gossip has missed. memberlist runs them at an interval that grows with
+//! the cluster, so a repair can take minutes. Villein also runs an *early* push/pull when gossip
+//! has probably missed something, for example after this node has joined or a member has returned,
+//! and to verify an implausible incarnation (`trust.rs`).
+//!
+//! The timer is armed again when a push/pull ends, if there are other live members. A request for
+//! an early push/pull only brings an armed timer forward. It never delays the timer, and does
+//! nothing while the timer is not armed.
 
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::api::command::ExchangeError;
+use crate::api::config::SwimConfig;
 use crate::api::log::Log;
 use crate::base::rng::Purpose;
 use crate::base::scale;
@@ -13,29 +23,27 @@ use crate::base::types::{Incarnation, Slot};
 use crate::state::ctx::Ctx;
 use crate::state::members::Member;
 use crate::state::timer::Timer;
+use crate::state::timers::Timers;
 use crate::swim::exchange::{Exchange, ExchangeKind};
 use crate::swim::stream::Streams;
 use crate::swim::trust::is_far;
 use crate::wire::Encoding;
 
-/// Divisor for the delay of an early push/pull: `(interval + stagger) / 10`, which is 3 to 6
-/// seconds with the profile lan.
-const SETTLING_PART: u32 = 10;
+/// How many times shorter the delay of an early push/pull is than a staggered interval.
+const EARLY_DIVISOR: u32 = 10;
 
 /// Expected number of members that bring their next push/pull forward after a member came back.
-const COMPARED_AFTER_RETURN: u64 = 8;
+const EARLY_MEMBERS: u64 = 8;
 
-/// The schedule of the periodic push/pulls.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Schedule {
     /// Random delay of the first regular push/pull beyond its interval, in nanoseconds. It is
     /// scaled with the cluster size, like the interval.
     stagger: u64,
-    /// `true` if the next push/pull is an early one: the first one, or one that
-    /// [`Schedule::advance`] brought forward.
-    settling: bool,
+    /// Whether the pending or running push/pull is an early one.
+    is_early: bool,
     /// A member whose reported incarnation is implausible. It is the peer of the next push/pull.
-    doubted: Option<Slot>,
+    to_verify: Option<Slot>,
 }
 
 impl Schedule {
@@ -43,12 +51,12 @@ impl Schedule {
         let most = nanos(ctx.config.swim.push_pull_interval).saturating_sub(1);
         Self {
             stagger: ctx.rng.below_inclusive(Purpose::Stagger, most),
-            settling: true,
-            doubted: None,
+            is_early: true,
+            to_verify: None,
         }
     }
 
-    /// Arms the first push/pull if there is another member.
+    /// Arms the timer if it is idle, push/pulls are enabled, and there is another live member.
     pub(super) fn begin(&mut self, ctx: &mut Ctx<'_>) {
         if ctx.table.has_live_others()
             && !ctx.config.swim.push_pull_interval.is_zero()
@@ -56,19 +64,19 @@ impl Schedule {
         {
             // An early push/pull is cheap only in the native encoding, because digests are compared
             // first.
-            self.settling &= ctx.active_encoding() == Encoding::Native;
-            let first = if self.settling {
-                self.settling_time(ctx)
+            self.is_early &= ctx.active_encoding() == Encoding::Native;
+            let first = if self.is_early {
+                self.early_delay(&ctx.config.swim)
             } else {
-                self.staggered(ctx)
+                self.staggered_interval(ctx)
             };
             ctx.arm_in(Timer::PushPull, first);
         }
     }
 
     fn interval(&self, ctx: &Ctx<'_>) -> Duration {
-        // Count only proven members: invented ones would lengthen the interval, and gossip misses
-        // some members when there is much of it.
+        // Forged members must not lengthen the interval: they also cause so much gossip that it
+        // misses some members.
         let members = if ctx.table.proofs.distrusts_unproven() {
             ctx.table
                 .live_others()
@@ -80,69 +88,64 @@ impl Schedule {
         scale::push_pull_interval(ctx.config.swim.push_pull_interval, members)
     }
 
-    /// Returns the delay of the first regular push/pull: the interval plus a random stagger of up
-    /// to one interval. Both grow with the cluster. Without the stagger, nodes that start together
-    /// would keep exchanging at the same time, as in upstream.
-    fn staggered(&self, ctx: &Ctx<'_>) -> Duration {
+    /// Returns the interval plus a random stagger of up to one interval. Both grow with the
+    /// cluster. Without the stagger, nodes that start together would stay in phase (U-09).
+    fn staggered_interval(&self, ctx: &Ctx<'_>) -> Duration {
         let stagger = scale::push_pull_interval(Duration::from_nanos(self.stagger), ctx.members());
         stagger + self.interval(ctx)
     }
 
-    /// Returns the delay of an early push/pull: `(interval + stagger) / 10`. When many nodes join
-    /// at once gossip can miss one, and the regular exchange may be a minute away.
-    fn settling_time(&self, ctx: &Ctx<'_>) -> Duration {
-        (ctx.config.swim.push_pull_interval + Duration::from_nanos(self.stagger)) / SETTLING_PART
+    /// Returns the delay of an early push/pull, which does not grow with the cluster.
+    fn early_delay(&self, swim: &SwimConfig) -> Duration {
+        (swim.push_pull_interval + Duration::from_nanos(self.stagger)) / EARLY_DIVISOR
     }
 
-    /// Brings the next push/pull forward with a probability of [`COMPARED_AFTER_RETURN`] / live
-    /// members. Upstream does not.
+    /// Requests an early push/pull with a probability of [`EARLY_MEMBERS`] / live members.
     ///
-    /// It is called when a member came back or its reported incarnation is implausible. After a
-    /// partition many members come back at once, and gossip misses some of them.
+    /// This is for causes that all members see at once: a returning member, or an implausible
+    /// incarnation. The probability keeps the total cost independent of the cluster size.
     pub(crate) fn compare_soon(&mut self, ctx: &mut Ctx<'_>) {
-        let soon = ctx.now + self.settling_time(ctx);
+        let soon = ctx.now + self.early_delay(&ctx.config.swim);
         let live = ctx.table.live().len() as u64;
-        if is_earlier(ctx, soon)
+        if is_earlier(ctx.timers, soon)
             && (ctx.config.swim.lifeguard.ask_first || ctx.active_encoding() == Encoding::Native)
-            && ctx
-                .rng
-                .ratio(Purpose::PushPullPeer, COMPARED_AFTER_RETURN, live)
+            && ctx.rng.ratio(Purpose::PushPullPeer, EARLY_MEMBERS, live)
         {
             self.advance(ctx);
         }
     }
 
-    /// Brings the next push/pull forward to [`Self::settling_time`] from now, unless it is due
+    /// Brings the next push/pull forward to [`Self::early_delay`] from now, unless it is due
     /// earlier.
     pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>) {
-        self.within(ctx, self.settling_time(ctx));
+        self.start_within(ctx, self.early_delay(&ctx.config.swim));
     }
 
-    /// Brings the next push/pull forward because only streams reach the other members, so gossip
-    /// and events do not. The delay grows with the cluster, because each push/pull may contain all
-    /// members.
+    /// Brings the next push/pull forward when only TCP reaches the other members, so that
+    /// push/pulls must do the work of gossip. The delay grows with the cluster, because each
+    /// push/pull may contain all members.
     pub(super) fn replace_gossip(&mut self, ctx: &mut Ctx<'_>) {
-        self.within(ctx, self.staggered(ctx) / SETTLING_PART);
+        self.start_within(ctx, self.staggered_interval(ctx) / EARLY_DIVISOR);
     }
 
-    fn within(&mut self, ctx: &mut Ctx<'_>, delay: Duration) {
+    fn start_within(&mut self, ctx: &mut Ctx<'_>, delay: Duration) {
         let soon = ctx.now + delay;
-        if is_earlier(ctx, soon) {
-            self.settling = true;
+        if is_earlier(ctx.timers, soon) {
+            self.is_early = true;
             ctx.arm(Timer::PushPull, soon);
         }
     }
 
-    /// Starts the periodic push/pull with the member in `doubted`, or else with a random alive
+    /// Starts the periodic push/pull with the member in `to_verify`, or else with a random alive
     /// member.
     pub(super) fn on_tick(&mut self, ctx: &mut Ctx<'_>, streams: &mut Streams) {
-        let doubted = self
-            .doubted
+        let to_verify = self
+            .to_verify
             .take()
             .filter(|&slot| ctx.table.find(slot).is_some());
-        let peer = doubted.or_else(|| {
-            // An invented member may have the address of any server, which must not receive text
-            // that an attacker chooses.
+        let peer = to_verify.or_else(|| {
+            // Prefer proven members. A forged member may have the address of any server, which must
+            // not receive text that an attacker chooses.
             let mut draw = |is_proven| {
                 let is_peer = |member: &Member| member.is_alive() && member.is_proven == is_proven;
                 ctx.draw_others(Purpose::PushPullPeer, 1, is_peer).pop()
@@ -170,12 +173,13 @@ impl Schedule {
         result: &Result<(), ExchangeError>,
     ) {
         if result.is_err() && exchange.encoding != ctx.opening() {
-            return streams.contact(ctx, exchange.kind, exchange.to);
+            streams.contact(ctx, exchange.kind, exchange.to);
+            return;
         }
         self.rearm(ctx);
         if let Err(error) = result {
             ctx.log(Log::PushPullFailed(exchange.to, alloc::format!("{error}")));
-            // Retry soon, because gossip has missed some changes.
+            // Retry soon if there seem to be forged members, because gossip to them is lost.
             if ctx.table.proofs.distrusts_unproven() {
                 self.advance(ctx);
             }
@@ -184,10 +188,11 @@ impl Schedule {
 
     /// Arms the next push/pull. The interval starts at the end of the last one.
     fn rearm(&mut self, ctx: &mut Ctx<'_>) {
-        let settled = core::mem::take(&mut self.settling);
+        let was_early = core::mem::take(&mut self.is_early);
         if ctx.table.has_live_others() {
-            let next = if settled {
-                self.staggered(ctx)
+            // Early push/pulls of different members are close together, so spread them out again.
+            let next = if was_early {
+                self.staggered_interval(ctx)
             } else {
                 self.interval(ctx)
             };
@@ -195,15 +200,21 @@ impl Schedule {
         }
     }
 
-    /// Returns `true` if the incarnation `said` of another member is too far from the stored one.
-    /// That member is then the next push/pull peer, unless there already is another one.
-    pub(super) fn doubts(&mut self, ctx: &mut Ctx<'_>, slot: Slot, said: Incarnation) -> bool {
+    /// Returns `true` if the `reported` incarnation of another member is too far from the stored
+    /// one, so that the caller must ignore the message. The member becomes the peer of the next
+    /// push/pull, unless another member is already waiting to be verified.
+    pub(super) fn verify_if_far(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        slot: Slot,
+        reported: Incarnation,
+    ) -> bool {
         let known = ctx.table.find(slot).map(|member| member.incarnation);
-        if slot == ctx.table.me() || !known.is_some_and(|known| is_far(known, said)) {
+        if slot == ctx.table.me() || !known.is_some_and(|known| is_far(known, reported)) {
             return false;
         }
-        if self.doubted.is_none() {
-            self.doubted = Some(slot);
+        if self.to_verify.is_none() {
+            self.to_verify = Some(slot);
             self.compare_soon(ctx);
         }
         true
@@ -211,7 +222,7 @@ impl Schedule {
 }
 
 /// Returns `true` if a push/pull is scheduled, and `at` is before it.
-fn is_earlier(ctx: &Ctx<'_>, at: Time) -> bool {
-    let due = ctx.timers.deadline(Timer::PushPull);
+fn is_earlier(timers: &Timers, at: Time) -> bool {
+    let due = timers.deadline(Timer::PushPull);
     due.is_some_and(|due| at < due)
 }

@@ -1,0 +1,142 @@
+//! Decides what an alive message means for the member table. `rules.rs` acts on the decisions.
+//!
+//! A message must first pass [`is_valid`]. If it has a known name and another address,
+//! [`judge_new_address`] comes next. Otherwise [`judge_incarnation`] decides.
+
+use crate::api::config::{SwimConfig, Wire};
+use crate::api::log::Log;
+use crate::base::time::Time;
+use crate::base::types::{Incarnation, Slot};
+use crate::state::ctx::Ctx;
+use crate::state::members::{Member, Table};
+use crate::swim::trust::{is_believable, is_far};
+use crate::wire::tags::shows_native;
+use crate::wire::{Alive, SwimState};
+
+/// Whose name an alive message has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum About {
+    ThisNode,
+    Other,
+}
+
+/// Returns `true` if the message describes an agent that can be a member of this cluster. Logs the
+/// problems that an operator can fix.
+pub(super) fn is_valid(ctx: &mut Ctx<'_>, alive: &Alive, about: About) -> bool {
+    if !alive.versions.is_sane() || !is_believable(alive.incarnation) {
+        return false;
+    }
+    // HashiCorp's agents cannot join through a node that lists an incompatible member.
+    if about == About::Other && !ctx.config.versions.accepts(alive.versions) {
+        ctx.log(Log::Incompatible(alive.node.clone()));
+        return false;
+    }
+    if let Err(error) = alive.node.check(ctx.config.serf.validate_names) {
+        ctx.log(Log::BadName(error));
+        return false;
+    }
+    if ctx.config.wire == Wire::Native && about == About::Other && !shows_native(&alive.meta) {
+        ctx.log(Log::NotNative(alive.node.clone()));
+        return false;
+    }
+    true
+}
+
+/// What to do with an alive message whose address differs from the member's entry.
+pub(super) enum NewAddress {
+    /// The name is free: accept the message, even with a lower incarnation.
+    Accept,
+    /// Disregard the address, and let [`judge_incarnation`] decide.
+    CompareIncarnations,
+    /// The name may still be in use: pass the message to `claim.rs`.
+    Claim,
+}
+
+pub(super) fn judge_new_address(
+    member: &Member,
+    about: About,
+    reported: Incarnation,
+    now: Time,
+    swim: &SwimConfig,
+) -> NewAddress {
+    let Some(state) = member.state() else {
+        // The member was forgotten. A large jump is normally verified at the stored address
+        // (`trust.rs`), but that address may be forged, and would then keep the real member out.
+        return if is_far(member.incarnation, reported) {
+            NewAddress::Accept
+        } else {
+            NewAddress::CompareIncarnations
+        };
+    };
+    let is_name_free = match state {
+        SwimState::Alive | SwimState::Suspect => false,
+        // Anyone can forge a leave, so with `ask_first` the old address is pinged first (U-58).
+        SwimState::Left => !swim.lifeguard.ask_first,
+        // This is memberlist's `DeadNodeReclaimTime`, which zero disables (protocol.md 1.7).
+        SwimState::Dead => {
+            !swim.dead_reclaim.is_zero() && now.since(member.state_since) > swim.dead_reclaim
+        }
+    };
+    if is_name_free && about == About::Other {
+        NewAddress::Accept
+    } else {
+        NewAddress::Claim
+    }
+}
+
+/// How an alive message compares with the member's entry.
+pub(super) enum Freshness {
+    /// It replaces the entry of another member.
+    Newer,
+    /// It is not newer than the entry of another member, which has this state.
+    Stale(SwimState),
+    /// It is not newer than the last incarnation of a forgotten member.
+    StaleForgotten,
+    /// It is about this node, and repeats or precedes the current announcement.
+    OwnEcho,
+    /// It is about this node, and the current announcement would not override it.
+    OwnContradicted,
+}
+
+pub(super) fn judge_incarnation(member: &Member, about: About, alive: &Alive) -> Freshness {
+    let is_newer = alive.incarnation > member.incarnation;
+    if about == About::ThisNode {
+        // An earlier process may have used the same incarnation with other tags.
+        let differs = alive.incarnation == member.incarnation && !alive.is_of(&member.identity);
+        return if is_newer || differs {
+            Freshness::OwnContradicted
+        } else {
+            Freshness::OwnEcho
+        };
+    }
+    if is_newer {
+        return Freshness::Newer;
+    }
+    match member.state() {
+        Some(state) => Freshness::Stale(state),
+        None => Freshness::StaleForgotten,
+    }
+}
+
+/// Updates whether a member supports the native encoding, from an alive message that is not newer
+/// than its entry.
+///
+/// An agent that was replaced in place restarts with a low incarnation, so its first alive message
+/// is ignored as stale. If the message shows no native support, gossip switches to memberlist's
+/// encoding, which every agent understands. Only a message with the stored incarnation restores
+/// native support.
+pub(super) fn record_native_marker(
+    table: &mut Table,
+    slot: Slot,
+    alive: &Alive,
+    stored: Incarnation,
+) {
+    // Avoid parsing the metadata again if it is unchanged.
+    let known = table
+        .find(slot)
+        .filter(|member| member.identity.meta == alive.meta);
+    let native = known.map_or_else(|| shows_native(&alive.meta), Member::announces_native);
+    if !native || alive.incarnation == stored {
+        table.set_native(slot, native);
+    }
+}
