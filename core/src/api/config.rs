@@ -120,7 +120,7 @@ pub struct Config {
     pub persist: bool,
 }
 
-/// When a helper sends its nack.
+/// When a relay sends its nack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NackTiming {
     /// After this part of `min(probe_timeout, probe_interval - probe_timeout)`, so that it arrives

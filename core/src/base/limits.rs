@@ -72,7 +72,7 @@ pub const STREAMS_IN_MAX: usize = 128;
 /// Maximum concurrent outbound streams. A node usually has one join, one push/pull, one reconnect
 /// and one probe.
 pub const STREAMS_OUT_MAX: usize = 64;
-/// Maximum unproven members that one probe skips, because they may be invented.
+/// Maximum unproven members that one probe skips, because they may be forged.
 pub const PASSED_OVER_MAX: usize = 4_096;
 /// Maximum pings on behalf of other members that wait for an ack.
 pub const RELAYS_MAX: usize = 4_096;
@@ -201,7 +201,7 @@ pub const SOURCES_SEARCHED_PER_SECOND_MAX: u32 = 4;
 /// pinged it.
 pub const UNPROVEN_ASKED_MAX: usize = 32;
 /// Maximum unproven members that a node pings at once after one of them has failed a probe. The
-/// result shows whether many members are invented.
+/// result shows whether many members are forged.
 pub const ROLL_CALL_MAX: usize = 32;
 
 /// Maximum failures and leaves of members whose reasons a node keeps. Each takes 80 bytes.
@@ -224,13 +224,14 @@ pub const WHY_COMMANDS_MAX: usize = 16;
 /// Maximum outbound streams while a diagnosis opens more. The rest is reserved for the protocol.
 pub const STREAMS_FOR_CHECKS_MAX: usize = STREAMS_OUT_MAX / 2;
 /// Maximum bytes of one message of a diagnosis. A whole report on a stream is the largest.
-pub const NOTE_BYTES_MAX: usize = 16 << 10;
-/// Maximum bytes of such a message that a node forwards.
-pub const NOTE_FORWARDED_BYTES_MAX: usize = 512;
+pub const WHY_MESSAGE_BYTES_MAX: usize = 16 << 10;
+/// Maximum bytes of a message of a diagnosis that a node forwards.
+pub const WHY_FORWARDED_BYTES_MAX: usize = 512;
 /// Datagrams per second with which a node answers the members of a running diagnosis.
-pub const NOTES_PER_SECOND_MAX: u32 = 4_096;
-/// The same for all addresses at which no member has answered its tests.
-pub const UNPROVEN_NOTES_PER_SECOND_MAX: u32 = 32;
+pub const WHY_ANSWERS_PER_SECOND_MAX: u32 = 4_096;
+/// Datagrams per second with which a node answers, in total, the addresses at which no member has
+/// answered the node's tests during a diagnosis.
+pub const WHY_UNREACHED_ANSWERS_PER_SECOND_MAX: u32 = 32;
 /// Relay requests per second that name an address but no member, as old releases send them. Each
 /// costs a search of all members.
 pub const NAMELESS_RELAYS_PER_SECOND_MAX: u32 = 256;

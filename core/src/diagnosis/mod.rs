@@ -122,10 +122,10 @@ fn notes(survey: &Survey, tested: &[usize]) -> Vec<String> {
             ));
         }
     }
-    if !survey.absent_targets.is_empty() {
+    if !survey.absent_seeds.is_empty() {
         notes.push(format!(
             "No member has these join addresses: {}. If agents are still running there, the cluster is split.",
-            faults::list(&survey.absent_targets, words::NAMES_SHOWN)
+            faults::list(&survey.absent_seeds, words::NAMES_SHOWN)
         ));
     }
     if !survey.unresolved_targets.is_empty() && !survey.is_asker_alone() {

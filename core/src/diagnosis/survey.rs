@@ -53,7 +53,7 @@ pub(crate) struct Survey {
     /// The asker's join targets, if none of them resolves.
     pub(crate) unresolved_targets: Vec<String>,
     /// The addresses of its join targets that are not those of subjects, such as a retired seed.
-    pub(crate) absent_targets: Vec<SocketAddr>,
+    pub(crate) absent_seeds: Vec<SocketAddr>,
 }
 
 /// A member, or a join target of an asker that is alone.

@@ -34,17 +34,17 @@ pub use crate::node::checkpoint::RestoreError;
 use crate::node::push_pull::{answer_state, compare_digests, merge, prove, send_state};
 pub use crate::node::reach::Reach;
 pub use crate::node::views::{MemberView, Stats, Violation};
-use crate::serf::{DIRECT_MARK, Serf};
+use crate::serf::{ClockAdvance, DIRECT_MARK, Serf};
 use crate::state::ctx::{Ctx, Phase, To};
 use crate::state::evidence::Evidence;
-use crate::state::junk::{Sources, network};
 use crate::state::members::{Bounds, Table};
 use crate::state::queues::Queues;
 use crate::state::snapshot_lines::SnapshotLines;
+use crate::state::sources::{Sources, network};
 use crate::state::timer::LayerTimer;
 use crate::state::timers::Timers;
 use crate::swim::answers::is_for_us;
-use crate::swim::push_pull::speaker;
+use crate::swim::push_pull::{Direction, speaker};
 use crate::swim::{ExchangeKind, StreamStep, Swim, phase};
 use crate::wire::keyring::Keyring;
 use crate::wire::{
@@ -155,7 +155,7 @@ impl Rejected {
         // packets may arrive per second.
         if error.is_of_other_cluster()
             && !table.has_live_in(network(from.ip()))
-            && !queues.other_clusters.is_news(now, from.ip(), &error)
+            && !queues.other_clusters.should_log(now, from.ip(), &error)
         {
             return;
         }
@@ -355,7 +355,9 @@ impl Node {
                 swim.bootstrap(ctx);
             });
             self.settle(out);
-            self.with(out, |ctx, swim, serf| serf.contacts.begin_rejoin(ctx, swim));
+            self.with(out, |ctx, swim, serf| {
+                serf.contacts.begin_snapshot_join(ctx, swim)
+            });
         } else if let Some(due) = self.timers.first_due(self.now) {
             self.evidence.record_timer(self.now, due);
         }
@@ -513,7 +515,7 @@ impl Node {
             match swim.streams().on_event(ctx, id, event) {
                 StreamStep::Done => (),
                 StreamStep::Ping(id, ping) => {
-                    if is_for_us(ctx, &ping) {
+                    if is_for_us(ctx.config, &ping) {
                         swim.streams()
                             .answer(ctx, id, &StreamMessage::Ack(ping.seq));
                     } else {
@@ -523,14 +525,15 @@ impl Node {
                 StreamStep::Ack(seq) => swim.on_stream_ack(ctx, seq),
                 StreamStep::Refused(seq) => swim.on_stream_refused(ctx, seq),
                 StreamStep::Rejected(seq) => swim.on_stream_rejected(seq),
-                StreamStep::Begin(id, exchange) if exchange.compares() => {
+                StreamStep::Begin(id, exchange) if exchange.starts_with_digest() => {
                     let digest = serf.digest(ctx, LamportTime::default());
                     swim.streams().send(ctx, id, &StreamMessage::Digest(digest));
                 }
                 StreamStep::Begin(id, exchange) => send_state(ctx, swim, serf, id, exchange),
                 StreamStep::Transfer(id) => serf.delivery().on_transfer_connected(ctx, swim, id),
                 StreamStep::AnswerDigest(id, theirs) => {
-                    serf.delivery().witness_clocks(ctx, theirs.clocks, false);
+                    serf.delivery()
+                        .witness_clocks(ctx, theirs.clocks, ClockAdvance::Limited);
                     let digest = serf.digest(ctx, theirs.events_since);
                     swim.streams().send(ctx, id, &StreamMessage::Digest(digest));
                 }
@@ -538,11 +541,12 @@ impl Node {
                     compare_digests(ctx, swim, serf, id, exchange, theirs);
                 }
                 StreamStep::AnswerState(id, from, encoding, state) => {
-                    let speaker = speaker(&state, encoding, from, false);
+                    let speaker = speaker(&state, encoding, from, Direction::Inbound);
                     answer_state(ctx, swim, serf, (id, from), speaker.as_ref(), state);
                 }
                 StreamStep::State(exchange, state) => {
-                    let speaker = speaker(&state, exchange.encoding, exchange.to, true);
+                    let speaker =
+                        speaker(&state, exchange.encoding, exchange.to, Direction::Outbound);
                     let result = merge(ctx, swim, serf, speaker.as_ref(), state, Some(&exchange));
                     prove(ctx, speaker.as_ref(), exchange.to);
                     swim.streams().record_outcome(exchange, result);
@@ -576,7 +580,7 @@ impl Node {
                 if events.is_empty() && finished.is_empty() && outcomes.is_empty() {
                     let evicted = ctx.table.tombstones.take_evicted();
                     if evicted > 0 {
-                        ctx.dropped("forgotten members", limits::TOMBSTONES_MAX, evicted);
+                        ctx.count_dropped("forgotten members", limits::TOMBSTONES_MAX, evicted);
                     }
                     return;
                 }

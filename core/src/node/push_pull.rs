@@ -12,7 +12,7 @@ use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::sorted::SortedSet;
 use crate::base::types::{GossipAddr, Name};
-use crate::serf::{Peer, Serf};
+use crate::serf::{ClockAdvance, Peer, Serf};
 use crate::state::ctx::{Ctx, To};
 use crate::state::members::Member;
 use crate::swim::push_pull::local_nodes;
@@ -30,7 +30,8 @@ pub(super) fn compare_digests(
     exchange: Exchange,
     theirs: Digest,
 ) {
-    serf.delivery().witness_clocks(ctx, theirs.clocks, false);
+    serf.delivery()
+        .witness_clocks(ctx, theirs.clocks, ClockAdvance::Limited);
     // Both digests must cover the same user events, so the peer's window applies.
     let ours = serf.digest(ctx, theirs.events_since);
     if ours.members == theirs.members && ours.events == theirs.events {
@@ -87,7 +88,7 @@ pub(super) fn answer_state(
     speaker: Option<&Alive>,
     state: PushPull,
 ) {
-    if !swim.shared.budgets.may_have_members(ctx, from) {
+    if !swim.shared.budgets.may_answer_push_pull(ctx, from) {
         let text = "too many joins per second, try again".into();
         return swim.streams().answer(ctx, id, &StreamMessage::Error(text));
     }
@@ -110,7 +111,7 @@ pub(super) fn answer_state(
     if !prove(ctx, speaker, from)
         && let Some(slot) = speaker.and_then(|speaker| ctx.table.slot(&speaker.node))
     {
-        swim.shared.ask_unproven(ctx, slot);
+        swim.shared.ping_unproven(ctx, slot);
     }
     let answer = local_state(ctx, serf, join, |member| stale.contains(member.name()));
     swim.streams()
@@ -159,7 +160,7 @@ pub(super) fn merge(
     exchange: Option<&Exchange>,
 ) -> Result<(), ExchangeError> {
     if state.unreadable > 0 {
-        ctx.dropped(
+        ctx.count_dropped(
             "members of a push/pull beyond a bound",
             limits::NAME_BYTES_MAX,
             u64::from(state.unreadable),
@@ -172,13 +173,13 @@ pub(super) fn merge(
     let returned = returned_since(ctx, &state);
     let peer = describe_peer(ctx, speaker, &state, exchange);
     swim.merge_members(ctx, speaker, state.nodes, exchange)?;
-    let meeting = serf.delivery().meet(ctx, peer, &state.serf);
+    let pending = serf.delivery().begin_merge(ctx, peer, &state.serf);
     for event in swim.take_events() {
         serf.on_swim_event(ctx, swim, event);
     }
     serf.merge_statuses(ctx, &state.serf, &returned);
     serf.delivery()
-        .merge_events(ctx, meeting, speaker.map(|it| &it.node), state.serf.events);
+        .merge_events(ctx, pending, speaker.map(|it| &it.node), state.serf.events);
     Ok(())
 }
 
@@ -219,7 +220,7 @@ fn repeat_prunes(ctx: &mut Ctx<'_>, peer: GossipAddr, state: &PushPull) {
     let pruned =
         listed.filter_map(|node| Some((node.clone(), ctx.table.named(node)?.pruned_at()?)));
     let pruned: Vec<(Name, LamportTime)> = pruned.take(limits::PRUNES_REPEATED_MAX).collect();
-    let to = To::new(peer.socket_addr(), ctx.opening());
+    let to = To::new(peer.socket_addr(), ctx.fallback_encoding());
     for (node, ltime) in pruned {
         let prune = Message::Serf(SerfMessage::Leave(Intent {
             ltime,

@@ -20,7 +20,7 @@ use crate::api::io::Activity;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::types::{Name, QueryId, Slot};
-use crate::serf::events::{Page, Wanted};
+use crate::serf::events::{FetchRequest, Page};
 use crate::state::ctx::Ctx;
 use crate::wire::{Filter, Message, Query, SerfMessage, memberlist};
 
@@ -56,29 +56,36 @@ pub(super) fn carrier(
 /// (`events/catch_up.rs`, `events/flow.rs`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Control {
-    /// Asks a member to send its response again. If the flag is set, the asker also wants the ack.
-    Poll(QueryKey, bool),
+    /// Asks a member to send its response again, and with `wants_ack` also its ack.
+    Poll { key: QueryKey, wants_ack: bool },
     /// Answers a poll for a query that the member has not seen, with the id and the uptime of the
     /// member's process.
-    Unseen(QueryKey, u64, Duration),
+    Unseen {
+        key: QueryKey,
+        process: u64,
+        uptime: Duration,
+    },
     /// Answers `Unseen` with the id of the only process that may handle the query, and the query in
     /// memberlist's encoding.
-    Repeat(u64, Box<[u8]>),
+    Repeat { process: u64, query: Box<[u8]> },
     /// Answers a poll for a query to which the member will not respond.
     Declined(QueryKey),
     /// Announces a response that is too large for a datagram, with the length of its payload.
-    Ready(QueryKey, usize),
+    Ready { key: QueryKey, bytes: usize },
     /// Requests the response that `Ready` has announced. Only valid on a stream.
     Fetch(QueryKey),
     /// Lets the receiver compare its user events with those of the sender.
     Summary(Summary),
     /// Requests the user events that the sender lacks. Only valid on a stream.
-    Wanted(Wanted),
-    /// Answers `Wanted`.
+    FetchRequest(FetchRequest),
+    /// Answers `FetchRequest`.
     Page(Page),
     /// Asks a member to confirm that it has the sender's user events in a range of Lamport times.
-    /// The number is the digest of those events.
-    Check(Range<LamportTime>, u64),
+    /// `digest` covers those events.
+    Check {
+        range: Range<LamportTime>,
+        digest: u64,
+    },
     /// Answers `Check`: the member has the checked events below this Lamport time.
     Reached(LamportTime),
 }

@@ -5,8 +5,9 @@
 //! carrier messages and transfers to the right part.
 //!
 //! A push/pull is merged in three steps:
-//! 1. [`Delivery::meet`] follows the peer's clocks, and decides about past events and queries. This
-//!    comes first, so that a snapshot that lists the peer's members also has the decision.
+//! 1. [`Delivery::begin_merge`] follows the peer's clocks, and decides about past events and
+//!    queries. This comes first, so that a snapshot that lists the peer's members also has the
+//!    decision.
 //! 2. The caller merges the members.
 //! 3. [`Delivery::merge_events`] merges the user events.
 
@@ -30,14 +31,23 @@ use crate::serf::reply;
 use crate::serf::run::{Runs, Transport};
 use crate::serf::transfers::{Job, Need, Transfer, Transfers};
 use crate::serf::why::Why;
-use crate::state::ctx::Ctx;
+use crate::state::ctx::{Channel, Ctx};
 use crate::state::evidence::TROUBLE_KEPT;
 use crate::swim::Swim;
 use crate::wire::{Clocks, EventsAt, Query, SerfState, UserEvent};
 
-/// What [`Delivery::meet`] passes on to [`Delivery::merge_events`].
+/// How far [`Delivery::witness_clocks`] follows the clocks of a peer.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ClockAdvance {
+    /// At a limited rate, because the times may be forged (U-59).
+    Limited,
+    /// All the way. For a join, in which this node can be any distance behind the cluster.
+    Unlimited,
+}
+
+/// What [`Delivery::begin_merge`] passes on to [`Delivery::merge_events`].
 #[must_use]
-pub(crate) struct Meeting {
+pub(crate) struct PendingMerge {
     /// The gossiped events that have waited for the first contact.
     early: Vec<UserEvent>,
     merge: Merge,
@@ -80,12 +90,12 @@ impl Delivery<'_> {
                 self.with_runs(ctx, swim, |runs, ctx, net| runs.start(ctx, net, id, *run))
             }
             Request::StopRun(run) => self.with_runs(ctx, swim, |runs, ctx, net| {
-                if let Some(run) = runs.asked(run) {
+                if let Some(run) = runs.find_by_request(run) {
                     run.stop(ctx, net, "interrupted");
                 }
             }),
             Request::EndRun(run) => self.with_runs(ctx, swim, |runs, ctx, net| {
-                if let Some(run) = runs.asked(run) {
+                if let Some(run) = runs.find_by_request(run) {
                     run.abandon(ctx, net);
                 }
             }),
@@ -98,7 +108,7 @@ impl Delivery<'_> {
             Request::RunEnded(run, result) => self.with_runs(ctx, swim, |runs, ctx, net| {
                 runs.offers.on_end(ctx, net, run, *result);
             }),
-            Request::Trouble(cause, Some(text)) => ctx.trouble(cause, &text, TROUBLE_KEPT),
+            Request::Trouble(cause, Some(text)) => ctx.record_trouble(cause, &text, TROUBLE_KEPT),
             Request::Trouble(cause, None) => ctx.evidence.end_trouble(cause),
             Request::PauseEvents => self.events.set_paused(true),
             Request::ResumeEvents => self.events.set_paused(false),
@@ -126,7 +136,7 @@ impl Delivery<'_> {
         // Each step can unblock another: starting a transfer makes room for a queued event, and
         // sending an event makes room for a waiting command.
         loop {
-            if self.events.is_stirred() {
+            if self.events.needs_advance() {
                 let transfers = for_fetches(self.history, self.direct);
                 self.events
                     .advance(ctx, self.queries.seen().time(), transfers);
@@ -137,7 +147,7 @@ impl Delivery<'_> {
             self.direct.advance(ctx, swim, self.events.log());
             if self.direct.queued_events() != before {
                 self.events.accept_commands(ctx, self.direct);
-            } else if !self.events.is_stirred() {
+            } else if !self.events.needs_advance() {
                 return;
             }
         }
@@ -147,7 +157,7 @@ impl Delivery<'_> {
     fn advance_transfers(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
         let need = |Transfer { job, member, .. }: &Transfer| match *job {
             Job::Event(_) | Job::Repair => Need::Now,
-            Job::Query(key, _) | Job::Fetch(key) => self.queries.need(key, *job, member),
+            Job::Query { key, .. } | Job::Fetch(key) => self.queries.need(key, *job, member),
             Job::Run(id) => self.runs.need(id, member),
         };
         let transfers = &mut self.direct.transfers;
@@ -162,7 +172,7 @@ impl Delivery<'_> {
                     self.events
                         .on_stream_end(ctx, swim.streams(), transfers, &member);
                 }
-                Job::Event(_) | Job::Query(..) => (),
+                Job::Event(_) | Job::Query { .. } => (),
             }
         }
     }
@@ -178,13 +188,13 @@ impl Delivery<'_> {
         let request = transfer.and_then(|Transfer { job, member, .. }| match job {
             Job::Event(ltime) => self.events.encode_own(ltime),
             Job::Repair => {
-                let request = Control::Wanted(self.events.request(ctx.now, &member)?);
+                let request = Control::FetchRequest(self.events.request(ctx.now, &member)?);
                 Some(request.encoded(ctx, self.queries.seen().time()))
             }
-            Job::Query(key, process) => self.queries.encode_own(ctx, key, process),
+            Job::Query { key, process } => self.queries.encode_own(ctx, key, process),
             Job::Fetch(key) => Some(self.queries.encode_fetch(ctx, key)),
             Job::Run(id) => self.with_runs(ctx, swim, |runs, ctx, net| {
-                runs.request(ctx, net, id, &member)
+                runs.transfer_request(ctx, net, id, &member)
             }),
         });
         match request {
@@ -198,7 +208,7 @@ impl Delivery<'_> {
     fn set_paused(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, id: RequestId, is_paused: bool) {
         self.queries.pause(id, is_paused);
         self.with_runs(ctx, swim, |runs, _, _| {
-            if let Some(run) = runs.asked(id) {
+            if let Some(run) = runs.find_by_request(id) {
                 run.shared.is_paused = is_paused;
             }
         });
@@ -262,15 +272,19 @@ impl Delivery<'_> {
         self.queries.on_first_contact(None);
     }
 
-    /// Advances our clocks to those of a peer. The advance is rate-limited against forged times
-    /// (U-59), except in a join, where this node can be any distance behind the cluster.
-    pub(crate) fn witness_clocks(&mut self, ctx: &mut Ctx<'_>, clocks: Clocks, is_join: bool) {
+    /// Advances our clocks to those of a peer.
+    pub(crate) fn witness_clocks(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        clocks: Clocks,
+        advance: ClockAdvance,
+    ) {
         for (clock, remote) in [
             (&mut *ctx.clock, clocks.members),
             (self.events.log_mut().clock_mut(), clocks.events),
-            (self.queries.seen_mut().clock(), clocks.queries),
+            (self.queries.seen_mut().clock_mut(), clocks.queries),
         ] {
-            if is_join {
+            if advance == ClockAdvance::Unlimited {
                 clock.witness(LamportTime(remote.0.saturating_sub(1)));
             } else {
                 clock.approach(ctx.now, remote);
@@ -280,7 +294,12 @@ impl Delivery<'_> {
 
     /// Begins to merge a push/pull: follows the peer's clocks, and decides about past events and
     /// queries.
-    pub(crate) fn meet(&mut self, ctx: &mut Ctx<'_>, peer: Peer, state: &SerfState) -> Meeting {
+    pub(crate) fn begin_merge(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        peer: Peer,
+        state: &SerfState,
+    ) -> PendingMerge {
         let before = self.events.log().time();
         let past = self.history.decide(ctx.config, self.contacts, peer, before);
         let clocks = Clocks {
@@ -288,7 +307,12 @@ impl Delivery<'_> {
             events: state.event_ltime,
             queries: state.query_ltime,
         };
-        self.witness_clocks(ctx, clocks, peer.is_join_target());
+        let advance = if peer.is_join_target() {
+            ClockAdvance::Unlimited
+        } else {
+            ClockAdvance::Limited
+        };
+        self.witness_clocks(ctx, clocks, advance);
         if !self.history.has_snapshot() && self.history.is_first(self.contacts, peer, before) {
             self.events.begin(ctx.now);
         }
@@ -314,7 +338,7 @@ impl Delivery<'_> {
             self.queries.on_first_contact(query_clock);
             if !peer.is_join_target() {
                 // The pending joins must not skip events that are sent after this contact.
-                self.contacts.overtake_joins();
+                self.contacts.on_first_contact_outside_join();
             }
         }
         let merge = if !is_first && past == Past::Deliver {
@@ -322,7 +346,7 @@ impl Delivery<'_> {
         } else {
             Merge::History
         };
-        Meeting {
+        PendingMerge {
             early,
             merge,
             is_behind: before < self.events.log().time(),
@@ -333,16 +357,16 @@ impl Delivery<'_> {
     pub(crate) fn merge_events(
         &mut self,
         ctx: &mut Ctx<'_>,
-        met: Meeting,
+        pending: PendingMerge,
         peer: Option<&Name>,
         events: Vec<EventsAt>,
     ) {
-        self.events.merge(ctx, events, peer, met.merge);
-        if met.is_behind {
+        self.events.merge(ctx, events, peer, pending.merge);
+        if pending.is_behind {
             self.events.look_for_missed(ctx);
         }
         // The decision about past events is in place, so the log rejects those that are skipped.
-        for event in met.early {
+        for event in pending.early {
             self.events.on_message(ctx, event, &[], false);
         }
     }
@@ -354,24 +378,26 @@ impl Delivery<'_> {
             .on_round(ctx, self.queries.seen().time(), transfers);
     }
 
-    /// Handles the control message in a carrier. `arrival` is the source address, and whether the
-    /// carrier came on a stream. Returns the encoded answer to send on that stream.
+    /// Handles the control message in a carrier. If the carrier came on a stream, returns the
+    /// encoded answer to send on that stream.
     pub(super) fn on_control(
         &mut self,
         ctx: &mut Ctx<'_>,
         swim: &mut Swim,
-        arrival: (SocketAddr, bool),
+        source: SocketAddr,
+        channel: Channel,
         carrier: &Query,
     ) -> Option<Box<[u8]>> {
-        let (source, is_stream) = arrival;
         let (from, control) = Control::read(carrier)?;
         let clock = self.queries.seen().time();
         match control {
-            Control::Wanted(wanted) if is_stream => {
-                return Some(Control::Page(self.events.serve(ctx, &wanted)).encoded(ctx, clock));
+            Control::FetchRequest(request) if channel == Channel::Stream => {
+                return Some(Control::Page(self.events.serve(ctx, &request)).encoded(ctx, clock));
             }
-            Control::Page(page) if is_stream => self.events.on_page(ctx, &from, &page),
-            Control::Summary(_) | Control::Check(..) | Control::Reached(_) => {
+            Control::Page(page) if channel == Channel::Stream => {
+                self.events.on_page(ctx, &from, &page)
+            }
+            Control::Summary(_) | Control::Check { .. } | Control::Reached(_) => {
                 let (slot, member) = ctx.table.named_at(&from, carrier.origin)?;
                 // A forged message must not make this node open streams to a third party.
                 let is_at_address = member.is_proven || member.socket_addr() == source;
@@ -381,21 +407,27 @@ impl Delivery<'_> {
                         .on_control(ctx, swim.streams(), transfers, clock, slot, control);
                 }
             }
-            Control::Unseen(key, process, _) if self.runs.polling_for(key).is_some() => {
+            Control::Unseen { key, process, .. } if self.runs.polling_for(key).is_some() => {
                 self.with_runs(ctx, swim, |runs, ctx, net| {
                     runs.on_process(ctx, net, key, &from, process);
                 });
             }
             // Fetches use only streams.
-            Control::Wanted(_) | Control::Page(_) => (),
-            Control::Poll(..)
-            | Control::Unseen(..)
-            | Control::Repeat(..)
+            Control::FetchRequest(_) | Control::Page(_) => (),
+            Control::Poll { .. }
+            | Control::Unseen { .. }
+            | Control::Repeat { .. }
             | Control::Declined(_)
-            | Control::Ready(..)
+            | Control::Ready { .. }
             | Control::Fetch(_) => {
-                let sender = (from, carrier.origin, is_stream);
-                return self.queries.on_control(ctx, self.direct, sender, control);
+                return self.queries.on_control(
+                    ctx,
+                    self.direct,
+                    from,
+                    carrier.origin,
+                    channel,
+                    control,
+                );
             }
         }
         None

@@ -33,7 +33,6 @@ use crate::api::config::Config;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::serf::contacts::{Contacts, JoinKind};
-use crate::state::ctx::Ctx;
 use crate::swim::ExchangeKind;
 use crate::wire::UserEvent;
 
@@ -127,11 +126,11 @@ impl History {
     /// Returns a gossiped event if it can be handled now, or keeps it for the first contact.
     pub(super) fn admit(
         &mut self,
-        ctx: &Ctx<'_>,
+        config: &Config,
         contacts: &Contacts,
         event: UserEvent,
     ) -> Option<UserEvent> {
-        if self.has_contact || !self.wants_skip(ctx.config, contacts) {
+        if self.has_contact || !self.wants_skip(config, contacts) {
             return Some(event);
         }
         // Events beyond the limit are not lost, because a push/pull brings them again.

@@ -232,7 +232,7 @@ impl Serf {
             return false;
         }
         if self.intents.len() >= limits::INTENTS_BUFFERED_MAX && !self.intents.contains_key(node) {
-            ctx.dropped("intent buffer", limits::INTENTS_BUFFERED_MAX, 1);
+            ctx.count_dropped("intent buffer", limits::INTENTS_BUFFERED_MAX, 1);
             return false;
         }
         self.intents.insert(

@@ -119,7 +119,7 @@ impl Serf {
     }
 
     fn end_intent(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
-        if !self.events.holds_leave() {
+        if !self.events.delays_leave() {
             self.broadcast_dead(ctx, swim);
             return;
         }
@@ -197,7 +197,7 @@ impl Serf {
             Some(Step::Linger) => self.become_left(ctx),
             Some(Step::Drain) => {
                 let seconds = usize::try_from(DRAIN_MAX.as_secs()).unwrap_or(usize::MAX);
-                ctx.dropped("time in s to send user events during a leave", seconds, 1);
+                ctx.count_dropped("time in s to send user events during a leave", seconds, 1);
                 self.become_left(ctx);
             }
             None => (),
@@ -206,7 +206,7 @@ impl Serf {
 
     /// Returns `true` while accepted user events are unsent or, during a leave, unconfirmed.
     pub(crate) fn is_sending_events(&self) -> bool {
-        self.events.has_unsent(&self.direct) || self.events.holds_leave()
+        self.events.has_unsent(&self.direct) || self.events.delays_leave()
     }
 
     /// Counts a user event command. Returns `false` if the event must be refused, because the leave
@@ -226,7 +226,7 @@ impl Serf {
         match self.leave_step() {
             // The `dead` message causes SWIM events, and it is too late in this input to handle
             // them. Let the timer start the next step.
-            Some(Step::Confirm) if !self.events.holds_leave() => {
+            Some(Step::Confirm) if !self.events.delays_leave() => {
                 ctx.arm(Timer::Leave, ctx.now.next())
             }
             Some(Step::Drain) if !self.events.has_unsent(&self.direct) => {
@@ -267,7 +267,7 @@ impl Serf {
     ) {
         // No member has a name this long, and a client's huge name must not be buffered.
         if node.as_bytes().len() > limits::NAME_BYTES_MAX {
-            ctx.dropped("names of members to leave", limits::NAME_BYTES_MAX, 1);
+            ctx.count_dropped("names of members to leave", limits::NAME_BYTES_MAX, 1);
             reply(ctx, id, Reply::ForceLeft);
             return;
         }

@@ -36,7 +36,7 @@ use crate::base::time::Time;
 use crate::base::types::{Name, Slot};
 use crate::formats::snapshot::Parsed;
 use crate::state::broadcasts::Waiter;
-use crate::state::ctx::Ctx;
+use crate::state::ctx::{Channel, Ctx};
 use crate::state::snapshot_lines::SnapshotLines;
 use crate::state::timer::{SerfTimer, Timer};
 use crate::state::timers::Timers;
@@ -66,6 +66,7 @@ mod transfers;
 mod waits;
 mod why;
 
+pub(crate) use delivery::ClockAdvance;
 pub(crate) use direct::DIRECT_MARK;
 pub(crate) use history::Peer;
 
@@ -150,9 +151,9 @@ impl Serf {
             // A leave clears the snapshot, but an event that arrives during the leave still writes
             // its clock. That clock alone does not count as history.
             if has_snapshot {
-                layer.events.log_mut().recall(numbers.event_clock);
+                layer.events.log_mut().resume_after(numbers.event_clock);
             }
-            layer.queries.seen_mut().recall(numbers.query_clock);
+            layer.queries.seen_mut().resume_after(numbers.query_clock);
         }
         layer
     }
@@ -184,13 +185,13 @@ impl Serf {
             }
             Command::Leave => {
                 self.delivery().with_runs(ctx, swim, Runs::on_leave);
-                self.direct.hurry(ctx);
+                self.direct.hurry(ctx.now);
                 self.events.on_leave(ctx);
                 self.begin_leave(ctx, swim, id);
             }
             Command::Stop => {
                 self.delivery().with_runs(ctx, swim, Runs::stop_all);
-                self.direct.hurry(ctx);
+                self.direct.hurry(ctx.now);
                 // After a leave, peers report no failure, so the stop needs no announcement.
                 if ctx.is_member() {
                     swim.announce_stop(ctx);
@@ -227,8 +228,8 @@ impl Serf {
                 let change = TagChange::Replace(tags);
                 self.tags.add(ctx, swim, &mut self.waits, id, change);
             }
-            Command::Key(operation) => self.queries.change_keys(ctx, id, operation),
-            Command::EndQuery(query) => self.queries.end_early(ctx, id, query),
+            Command::Key(operation) => self.queries.queue_key_operation(ctx, id, operation),
+            Command::EndQuery(query) => self.queries.cancel(ctx, id, query),
             Command::Why(focus) => self.why.on_command(ctx, &self.contacts, id, focus),
         }
     }
@@ -258,11 +259,11 @@ impl Serf {
             // Carriers only look like queries, so they must be matched before real ones.
             SerfMessage::Query(query) if Control::is_in(&query) => {
                 self.delivery()
-                    .on_control(ctx, swim, (source, false), &query);
+                    .on_control(ctx, swim, source, Channel::Datagram, &query);
             }
-            SerfMessage::Query(query) if run::is_in(&query) => {
+            SerfMessage::Query(query) if run::is_carrier(&query) => {
                 self.delivery().with_runs(ctx, swim, |runs, ctx, net| {
-                    runs.on_carrier(ctx, net, &query, false)
+                    runs.on_carrier(ctx, net, &query, Channel::Datagram)
                 });
             }
             SerfMessage::Query(query) => self.queries.on_gossip(ctx, swim, query, original),
@@ -273,7 +274,7 @@ impl Serf {
                     id: response.id,
                 }));
             }
-            SerfMessage::Response(response) if self.runs.expects(&response) => {
+            SerfMessage::Response(response) if self.runs.is_legacy_response(&response) => {
                 self.delivery().with_runs(ctx, swim, |runs, ctx, net| {
                     runs.on_response(ctx, net, response);
                 });
@@ -292,7 +293,8 @@ impl Serf {
             SerfMessage::Relay(relay) => {
                 self.queries.responder.forward(
                     ctx,
-                    (relay.node, relay.to),
+                    relay.node,
+                    relay.to,
                     SerfMessage::Response(relay.response),
                 );
             }
@@ -300,7 +302,8 @@ impl Serf {
                 let ping = *ping;
                 self.queries.responder.forward(
                     ctx,
-                    (ping.node, ping.to),
+                    ping.node,
+                    ping.to,
                     SerfMessage::Query(ping.query.into()),
                 );
             }
@@ -315,7 +318,7 @@ impl Serf {
         original: &[u8],
         is_direct: bool,
     ) {
-        if let Some(event) = self.history.admit(ctx, &self.contacts, event) {
+        if let Some(event) = self.history.admit(ctx.config, &self.contacts, event) {
             self.events.on_message(ctx, event, original, is_direct);
         }
     }
@@ -333,11 +336,13 @@ impl Serf {
         }
         if let SerfMessage::Query(query) = &message {
             if Control::is_in(query) {
-                return self.delivery().on_control(ctx, swim, (source, true), query);
+                return self
+                    .delivery()
+                    .on_control(ctx, swim, source, Channel::Stream, query);
             }
-            if run::is_in(query) {
+            if run::is_carrier(query) {
                 return self.delivery().with_runs(ctx, swim, |runs, ctx, net| {
-                    runs.on_carrier(ctx, net, query, true)
+                    runs.on_carrier(ctx, net, query, Channel::Stream)
                 });
             }
         }
@@ -385,7 +390,7 @@ impl Serf {
             SerfTimer::QueryRetry => self.queries.on_retry(ctx, &mut self.direct),
             SerfTimer::ResponsesEnd => self.queries.responder.expire_responses(ctx),
             SerfTimer::CatchUp => self.delivery().on_round(ctx),
-            SerfTimer::Events => self.events.stir(),
+            SerfTimer::Events => self.events.request_advance(),
             // `with_runs` itself advances the runs that are due.
             SerfTimer::Runs => self.delivery().with_runs(ctx, swim, |_, _, _| ()),
             SerfTimer::LeavingCheck => self.on_leaving_check(ctx),
@@ -420,7 +425,7 @@ impl Serf {
         match event {
             SwimEvent::Join(slot) => self.on_member_join(ctx, swim, slot),
             SwimEvent::Moved(slot, from) => self.contacts.on_moved(ctx, slot, from),
-            SwimEvent::Refuted => self.events.on_return(ctx, false),
+            SwimEvent::Refuted => self.events.on_return(ctx, events::Absence::Suspected),
             SwimEvent::Leave(slot) => {
                 self.on_member_gone(ctx, slot);
                 self.skip_leave_broadcast_if_alone(ctx, swim);
@@ -436,7 +441,7 @@ impl Serf {
 
     /// Sends queued events and queries, and writes the snapshot file's pending lines.
     pub(crate) fn end_input(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
-        if !self.direct.is_idle() || self.events.is_stirred() {
+        if !self.direct.is_idle() || self.events.needs_advance() {
             self.delivery().advance(ctx, swim);
             self.resume_leave(ctx);
         }

@@ -79,7 +79,8 @@ impl Serf {
         self.contacts.expire(ctx);
         self.intents
             .retain(|_, intent| now.since(intent.arrived) <= serf.recent_intent_timeout);
-        ctx.table.retire(now.earlier(ctx.config.swim.tombstone));
+        ctx.table
+            .expire_tombstones(now.earlier(ctx.config.swim.tombstone));
         if let Some(expiry) = self.next_expiry(ctx) {
             ctx.arm(Timer::Reap, expiry.max(now + serf.reap_interval));
         }
@@ -134,7 +135,7 @@ impl Serf {
                 .map(|(name, _)| name.clone())
         {
             self.intents.remove(&oldest);
-            ctx.dropped("intent buffer", limits::INTENTS_BUFFERED_MAX, 1);
+            ctx.count_dropped("intent buffer", limits::INTENTS_BUFFERED_MAX, 1);
         }
         self.intents.insert(
             name,

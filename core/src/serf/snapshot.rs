@@ -205,7 +205,7 @@ impl SnapshotFile {
         let PersistError(why) = error;
         let text = alloc::format!("the snapshot cannot be written: {why}. Check the disk.");
         // The trouble must last until the next retry renews or ends it.
-        ctx.trouble(Cause::DiskError, &text, 2 * RETRY_INTERVAL);
+        ctx.record_trouble(Cause::DiskError, &text, 2 * RETRY_INTERVAL);
         if !self.failed {
             self.failed = true;
             ctx.log(Log::SnapshotNotWritten(why));

@@ -37,6 +37,7 @@ use crate::base::time::Time;
 use crate::base::types::Slot;
 use crate::formats::snapshot::Line;
 use crate::serf::Serf;
+use crate::serf::events::Absence;
 use crate::state::ctx::Ctx;
 use crate::state::members::Member;
 use crate::state::timer::Timer;
@@ -72,12 +73,15 @@ impl Serf {
         // A returning member may mean that a partition has healed, so look for the members and user
         // events that this node has missed.
         if self.contacts.on_arrival(slot, &name) || has_failed {
-            swim.shared.schedule.compare_soon(ctx);
-            self.events.on_return(ctx, true);
+            swim.shared.schedule.maybe_request_early(ctx);
+            self.events.on_return(ctx, Absence::Failed);
         }
         // Gossip has reached this node before its first push/pull, so the cluster already lists it.
         // Fetch the full state from this member, unless a push/pull is under way.
-        if !self.history.has_contact() && slot != ctx.table.me() && !swim.streams().exchanges() {
+        if !self.history.has_contact()
+            && slot != ctx.table.me()
+            && !swim.streams().has_running_exchange()
+        {
             self.contacts.on_unknown_sender(ctx, swim, addr);
         }
         self.set_status(ctx, slot, Status::Alive);
@@ -211,7 +215,7 @@ impl Serf {
 /// suspicion (U-20).
 pub(super) fn leaving_timeout(ctx: &Ctx<'_>) -> Duration {
     let serf = &ctx.config.serf;
-    let (_, longest) = ctx.config.swim.suspicion_times(ctx.members());
+    let (_, longest) = ctx.config.swim.suspicion_times(ctx.cluster_size());
     serf.broadcast_timeout
         .saturating_add(serf.leave_propagate_delay)
         .saturating_add(longest)

@@ -58,7 +58,7 @@ pub(super) enum Job {
     /// Fetches user events that this node has missed.
     Repair,
     /// Sends one of our queries. With a process id, repeats the query for that process only.
-    Query(QueryKey, Option<u64>),
+    Query { key: QueryKey, process: Option<u64> },
     /// Fetches the response to one of our queries.
     Fetch(QueryKey),
     /// Sends the payload of one of our runs, or fetches its output.

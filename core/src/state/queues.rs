@@ -19,7 +19,7 @@ use crate::base::time::Time;
 use crate::base::types::{Name, Slot};
 use crate::state::broadcasts::{Broadcasts, Pick, Preference, ShortMessage, Subject, Waiter};
 use crate::state::drops::Drops;
-use crate::state::junk::OtherClusters;
+use crate::state::sources::OtherClusters;
 use crate::wire::Encoding;
 
 /// Identifies a queued membership broadcast. Its topic is the member.

@@ -31,7 +31,7 @@ impl<S: Ord + Clone, C> Default for Reminders<S, C> {
 impl<S: Ord + Clone, C: PartialEq + Clone> Reminders<S, C> {
     /// Returns `true` if the problem should be logged: the source is new, its cause has changed, or
     /// [`REMINDER_INTERVAL`] has passed. The problem then counts as logged.
-    pub(crate) fn is_news(&mut self, now: Time, source: &S, cause: &C) -> bool {
+    pub(crate) fn should_log(&mut self, now: Time, source: &S, cause: &C) -> bool {
         if let Some(last) = self.0.get(source)
             && now.since(last.at) < REMINDER_INTERVAL
             && last.cause == *cause

@@ -4,7 +4,7 @@
 //! A ping is answered only if it names this node or nobody. The answers differ from memberlist's in
 //! three ways:
 //!
-//! - **Requests may be forged or replayed.** Answers are rate-limited (`trust.rs`), and go to the
+//! - **Requests may be forged or replayed.** Answers are rate-limited (`budgets.rs`), and go to the
 //!   requested reply address only if that address is plausible ([`reply_route`]). Otherwise anyone
 //!   could aim this node's traffic at a third party.
 //! - **Answers carry what gossip may not deliver.** A member with few working links misses gossip.
@@ -13,16 +13,16 @@
 //! - **A ping tells this node about its sender** ([`learn_from_sender`]). For example, a node that
 //!   has restarted with an empty member list finds its cluster through those who still probe it.
 
-use crate::api::config::SwimConfig;
+use crate::api::config::{Config, SwimConfig};
 use crate::api::io::Activity;
 use crate::base::limits;
 use crate::base::types::{GossipAddr, Slot};
 use crate::state::ctx::{Ctx, Piggyback, To};
 use crate::state::members::{Member, Table};
 use crate::state::queues::{BroadcastKey, Queues};
+use crate::swim::budgets::Detail;
 use crate::swim::rules::Rules;
 use crate::swim::shared::{Shared, SwimEvent};
-use crate::swim::trust::Detail;
 use crate::wire::{Accused, Ack, IndirectPing, Message, Ping, ReplyTo};
 
 /// Answers a ping that is for this node.
@@ -36,7 +36,7 @@ pub(super) fn on_ping(
     let ReplyRoute { to, piggyback } = reply_route(ctx.table, from, ping.source.as_ref());
     let Some(detail) = shared
         .budgets
-        .may_ask(ctx, from, piggyback, ping.source.as_ref())
+        .may_answer_ping(ctx, from, piggyback, ping.source.as_ref())
     else {
         return;
     };
@@ -110,7 +110,7 @@ fn learn_from_sender(
     }
     if !sender.is_proven && ctx.table.proofs.has_silent_unproven() {
         // This node is avoiding unproven members, but the sender is probably real.
-        shared.ask_unproven(ctx, slot);
+        shared.ping_unproven(ctx, slot);
     } else if is_alone {
         shared.events.push(SwimEvent::PingedByUnknown(from));
     }
@@ -125,7 +125,7 @@ pub(super) fn on_indirect_ping(
     ask: &IndirectPing,
 ) {
     if shared.pings.relayed_count() >= limits::RELAYS_MAX {
-        ctx.dropped("pings for others", limits::RELAYS_MAX, 1);
+        ctx.count_dropped("pings for others", limits::RELAYS_MAX, 1);
         return;
     }
     let target = ask.target.with_port_or(ctx.config.advertise.port());
@@ -136,9 +136,9 @@ pub(super) fn on_indirect_ping(
     // A request causes traffic to both the originator and the target, so each has a budget.
     if shared
         .budgets
-        .may_ask(ctx, from, piggyback, ask.source.as_ref())
+        .may_answer_ping(ctx, from, piggyback, ask.source.as_ref())
         .is_none()
-        || !shared.budgets.may_aim(ctx, &ask.node, target)
+        || !shared.budgets.may_relay_ping(ctx, &ask.node, target)
     {
         return;
     }
@@ -163,8 +163,8 @@ fn own_news(swim: &SwimConfig, table: &Table, queues: &Queues) -> Option<Message
 }
 
 /// Returns `true` if a ping has this node's name or an empty name.
-pub(crate) fn is_for_us(ctx: &Ctx<'_>, ping: &Ping) -> bool {
-    ping.node == ctx.config.name || ping.node.as_bytes().is_empty()
+pub(crate) fn is_for_us(config: &Config, ping: &Ping) -> bool {
+    ping.node == config.name || ping.node.as_bytes().is_empty()
 }
 
 /// Where an answer goes, and whether queued broadcasts are added to it.
@@ -201,7 +201,7 @@ fn reply_route(table: &Table, from: To, source: Option<&ReplyTo>) -> ReplyRoute 
         // The broadcasts do not count as transmitted, or a replayed request could drain the queues.
         Some(member) if member.is_proven => ReplyRoute {
             to: requested,
-            piggyback: Piggyback::Free,
+            piggyback: Piggyback::Uncounted,
         },
         Some(_) => ReplyRoute::without_broadcasts(requested),
         None if requested.addr.ip() == from.addr.ip() => ReplyRoute::without_broadcasts(requested),
@@ -223,11 +223,13 @@ pub(super) fn answer_accuser(ctx: &mut Ctx<'_>, from: To, accused: &Accused) {
         |member: &Member| member.is_alive() && member.incarnation > accused.incarnation;
     // Only the accuser itself gets an answer, and not a member that forwards the accusation.
     let is_proven_sender = |member: &Member| member.is_proven && member.socket_addr() == from.addr;
-    // `may_answer` follows the other checks, because it uses up the one answer that is allowed per
-    // accused member and probe interval.
+    // `may_answer_stale` follows the other checks, because it uses up the one answer that is
+    // allowed per accused member and probe interval.
     if ctx.table.find(slot).is_some_and(has_refuted)
         && ctx.table.named(&accused.from).is_some_and(is_proven_sender)
-        && ctx.table.may_answer(slot, ctx.now, swim.probe_interval)
+        && ctx
+            .table
+            .may_answer_stale(slot, ctx.now, swim.probe_interval)
         && let Some(member) = ctx.table.entry(slot)
     {
         let alive = Message::Alive(member.alive());

@@ -8,7 +8,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::state::ctx::Ctx;
+use crate::api::config::Lifeguard;
 
 /// The local health score, in `0..awareness_max`. 0 is healthy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,8 +22,7 @@ impl Awareness {
     }
 
     /// Adds `delta` to the score, unless the setting `awareness` is off.
-    pub(super) fn judge(&mut self, ctx: &Ctx<'_>, delta: i32) {
-        let lifeguard = &ctx.config.swim.lifeguard;
+    pub(super) fn adjust(&mut self, lifeguard: &Lifeguard, delta: i32) {
         if lifeguard.awareness {
             self.apply(delta, lifeguard.awareness_max);
         }

@@ -16,8 +16,8 @@ use crate::base::limits;
 use crate::base::token_bucket::TokenBucket;
 use crate::base::types::{GossipAddr, Name};
 use crate::state::ctx::{Ctx, Piggyback, To};
-use crate::state::junk::{Sources, network};
 use crate::state::members::Table;
+use crate::state::sources::{Sources, network};
 use crate::wire::ReplyTo;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -54,10 +54,10 @@ impl Budgets {
 
     /// Returns `true` if a push/pull from this address may be answered now. Each answer lists all
     /// members, so replayed joins would keep a member of a large cluster busy.
-    pub(crate) fn may_have_members(&mut self, ctx: &mut Ctx<'_>, from: SocketAddr) -> bool {
+    pub(crate) fn may_answer_push_pull(&mut self, ctx: &mut Ctx<'_>, from: SocketAddr) -> bool {
         if self.push_pull_members.left(ctx.now) == 0 && !ctx.table.has_proven_in(network(from.ip()))
         {
-            ctx.dropped(
+            ctx.count_dropped(
                 "members listed for unproven addresses",
                 limits::UNPROVEN_MEMBERS_PER_SECOND_MAX as usize,
                 1,
@@ -72,7 +72,7 @@ impl Budgets {
     /// a proven member gets more than [`limits::AIMED_PINGS_PER_SECOND_MAX`].
     pub(crate) fn may_ping(&mut self, ctx: &mut Ctx<'_>, to: SocketAddr) -> bool {
         if self.destinations.is_blocked(ctx.now, to.ip()) {
-            ctx.dropped(
+            ctx.count_dropped(
                 "pings to one address",
                 limits::AIMED_PINGS_PER_SECOND_MAX as usize,
                 1,
@@ -94,7 +94,7 @@ impl Budgets {
     ///
     /// Beyond [`limits::PINGS_PER_SECOND_MAX`] only members get an answer, and a brief one.
     /// A forged source address could otherwise aim many answers at a third party.
-    pub(super) fn may_ask(
+    pub(super) fn may_answer_ping(
         &mut self,
         ctx: &mut Ctx<'_>,
         from: To,
@@ -122,14 +122,19 @@ impl Budgets {
         if self.sources.count(ctx.now, from.addr.ip(), is_proven) {
             return Some(Detail::Brief);
         }
-        ctx.dropped("pings", limits::PINGS_PER_SECOND_MAX as usize, 1);
+        ctx.count_dropped("pings", limits::PINGS_PER_SECOND_MAX as usize, 1);
         None
     }
 
     /// Returns `true` if this node may ping `node` at `target` for another member. Pings to
     /// addresses without a proven member are rate-limited, because anyone could aim them at a third
     /// party.
-    pub(super) fn may_aim(&mut self, ctx: &mut Ctx<'_>, node: &Name, target: GossipAddr) -> bool {
+    pub(super) fn may_relay_ping(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        node: &Name,
+        target: GossipAddr,
+    ) -> bool {
         let what = "pings for others to unproven addresses";
         ctx.is_proven(node, target) || ctx.take_one(&mut self.to_unproven, what)
     }

@@ -73,7 +73,7 @@ use crate::state::evidence::TROUBLE_KEPT;
 use crate::state::queues::{BroadcastKey, BroadcastKind};
 use crate::state::timer::Timer;
 use crate::state::timers::Timers;
-use crate::swim::pings::{Asked, Pings, ping};
+use crate::swim::pings::{PingPurpose, Pings, ping};
 use crate::swim::shared::{Shared, SwimEvent};
 use crate::wire::{Accused, Alive, Encoding, Message};
 
@@ -122,8 +122,9 @@ enum State {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct SentPing {
     seq: SeqNo,
-    /// [`Asked::Claimed`] for a ping to the holder, [`Asked::Claimant`] for one to the claimant.
-    purpose: Asked,
+    /// [`PingPurpose::Holder`] for a ping to the holder, [`PingPurpose::Claimant`] for one to the
+    /// claimant.
+    purpose: PingPurpose,
 }
 
 impl Claim {
@@ -136,7 +137,7 @@ impl Claim {
     }
 
     fn holder_pings(&self) -> usize {
-        let is_to_holder = |sent: &&SentPing| matches!(sent.purpose, Asked::Claimed(_));
+        let is_to_holder = |sent: &&SentPing| matches!(sent.purpose, PingPurpose::Holder(_));
         self.outstanding_pings().iter().filter(is_to_holder).count()
     }
 
@@ -319,7 +320,7 @@ impl Claims {
         // Every member checks for itself, so the claim is gossiped at once. Waiting for the result
         // would add a probe interval per hop. A node does not spread a rival address for itself.
         if slot != ctx.table.me() {
-            ctx.push(claim_key(slot), &Message::Alive(alive.clone()), None);
+            ctx.broadcast_alongside(claim_key(slot), &Message::Alive(alive.clone()), None);
         }
         let claim = Claim {
             alive,
@@ -362,18 +363,18 @@ impl Claims {
         match next_step(claim, subject) {
             Step::PingHolder => {
                 ctx.arm(Timer::Claim(slot), next_ping);
-                self.ping(ctx, shared, slot, holder, Asked::Claimed(slot));
+                self.ping(ctx, shared, slot, holder, PingPurpose::Holder(slot));
                 None
             }
             Step::PingBoth => {
                 ctx.arm(Timer::Claim(slot), next_ping);
-                self.ping(ctx, shared, slot, holder, Asked::Claimed(slot));
-                self.ping(ctx, shared, slot, claimant, Asked::Claimant(slot));
+                self.ping(ctx, shared, slot, holder, PingPurpose::Holder(slot));
+                self.ping(ctx, shared, slot, claimant, PingPurpose::Claimant(slot));
                 None
             }
             Step::PingClaimant => {
                 ctx.arm(Timer::Claim(slot), next_ping);
-                self.ping(ctx, shared, slot, claimant, Asked::Claimant(slot));
+                self.ping(ctx, shared, slot, claimant, PingPurpose::Claimant(slot));
                 None
             }
             Step::TakeOwnName => {
@@ -415,7 +416,7 @@ impl Claims {
         shared: &mut Shared,
         slot: Slot,
         addr: GossipAddr,
-        purpose: Asked,
+        purpose: PingPurpose,
     ) {
         let Some(claim) = self.claims.get_mut(&slot) else {
             return;
@@ -423,15 +424,15 @@ impl Claims {
         let State::Pinging(sent) = &mut claim.state else {
             return;
         };
-        let to = To::new(addr.socket_addr(), ctx.opening());
+        let to = To::new(addr.socket_addr(), ctx.fallback_encoding());
         let seq = shared.ping_at(ctx, &claim.alive.node, to, purpose);
 
         // A broken link must not make the holder look silent. Two agents with one name may not
         // reach each other although other members reach both, so a node always uses a relay for its
         // own name. For another name it does so if it last reached the holder through a relay.
-        let is_to_holder = purpose == Asked::Claimed(slot);
+        let is_to_holder = purpose == PingPurpose::Holder(slot);
         if slot == ctx.table.me() || (is_to_holder && shared.relays.has(slot)) {
-            shared.relays.ask_relays(ctx, 1, (slot, addr), seq, None);
+            shared.relays.ask_relays(ctx, 1, slot, addr, seq, None);
         }
 
         // A holder that missed its last direct ping may be reachable only over TCP. Only the first
@@ -439,8 +440,8 @@ impl Claims {
         // reach no member at all, `ping_at` opens the stream instead.
         let member = ctx.table.find(slot);
         let missed_last_ping = member.is_some_and(|member| member.unanswered > 0);
-        if missed_last_ping && sent.is_empty() && !shared.pings.has_only_streams(ctx) {
-            shared.ping_by_stream(ctx, to.addr, ping(ctx, seq, &claim.alive.node));
+        if missed_last_ping && sent.is_empty() && !shared.pings.is_udp_blocked(&ctx.config.swim) {
+            shared.ping_by_stream(ctx, to.addr, ping(ctx.config, seq, &claim.alive.node));
         }
         sent.push(SentPing { seq, purpose });
     }
@@ -530,7 +531,7 @@ impl Claims {
     }
 
     /// Returns the outstanding pings of all claims.
-    pub(super) fn pings(&self) -> impl Iterator<Item = (SeqNo, Asked)> {
+    pub(super) fn pings(&self) -> impl Iterator<Item = (SeqNo, PingPurpose)> {
         self.claims
             .values()
             .flat_map(Claim::outstanding_pings)
@@ -596,7 +597,7 @@ pub(super) fn announce_leave(ctx: &mut Ctx<'_>, slot: Slot, incarnation: Incarna
             incarnation,
             ..member.accused_by(member.name())
         };
-        ctx.push(claim_key(slot), &Message::Dead(leave), None);
+        ctx.broadcast_alongside(claim_key(slot), &Message::Dead(leave), None);
     }
 }
 

@@ -10,7 +10,7 @@ use core::net::SocketAddr;
 use crate::api::io::StreamId;
 use crate::base::limits;
 use crate::base::sorted::SortedMap;
-use crate::state::junk::network;
+use crate::state::sources::network;
 use crate::swim::connection::Stream;
 
 /// Returns the inbound stream to close to make room for a new one from `from`.

@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! initiator                  peer
-//! Begin     --- digest --->  AnswerDigest    only if `Exchange::compares`
+//! Begin     --- digest --->  AnswerDigest    only if `Exchange::starts_with_digest`
 //! Compare   <-- digest ----                  equal digests end the exchange (U-98)
 //!           --- state ---->  AnswerState
 //! State     <-- state -----
@@ -53,7 +53,7 @@ impl Exchange {
 
     /// Returns `true` if digests are compared first. Only members that exchange regularly are
     /// likely to have equal tables.
-    pub(crate) fn compares(&self) -> bool {
+    pub(crate) fn starts_with_digest(&self) -> bool {
         self.kind == ExchangeKind::Periodic && self.encoding == Encoding::Native
     }
 }

@@ -9,7 +9,7 @@ use crate::api::config::SwimConfig;
 use crate::api::measurement::Measurement;
 use crate::base::rng::Purpose;
 use crate::base::scale::gossip_targets;
-use crate::state::ctx::Ctx;
+use crate::state::ctx::{Ctx, Transmission};
 use crate::state::members::{Draw, Member};
 use crate::wire::SwimState;
 
@@ -20,7 +20,7 @@ pub(super) fn on_tick(ctx: &mut Ctx<'_>) {
     let now = ctx.now;
     let draw = Draw {
         purpose: Purpose::GossipTargets,
-        count: gossip_targets(swim.gossip_nodes, ctx.members()),
+        count: gossip_targets(swim.gossip_nodes, ctx.cluster_size()),
         with_dead: true,
         only_proven: ctx.table.proofs.distrusts_unproven(),
     };
@@ -42,8 +42,12 @@ pub(super) fn on_tick(ctx: &mut Ctx<'_>) {
             continue;
         };
         // If nobody responds, every packet counts, so that the queues still drain.
-        let counts = nobody_responds || ctx.table.find(slot).is_some_and(responds);
-        if !ctx.send_gossip(to, counts) {
+        let transmission = if nobody_responds || ctx.table.find(slot).is_some_and(responds) {
+            Transmission::Counted
+        } else {
+            Transmission::Uncounted
+        };
+        if !ctx.send_gossip(to, transmission) {
             break;
         }
     }

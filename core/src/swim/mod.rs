@@ -15,16 +15,17 @@
 //! A `dead` message that a member sends about itself makes the member `Left` instead. Only
 //! [`Rules`] moves members between these states. [`Swim`] routes each message and timer:
 //!
-//! | Job                                         | Modules                                    |
-//! |---------------------------------------------|--------------------------------------------|
-//! | Probing members, and answering their probes | `probe`, `answers`, `relays`, `awareness`  |
-//! | Applying `alive`, `suspect` and `dead`      | `rules`, and `own` for this node itself    |
-//! | Deciding when a suspect is dead             | `verdict`, `suspicion`, `suspect_ping`     |
-//! | Telling others why a member is gone         | `stopping`, `reason`                       |
-//! | Conflicts of names and addresses            | `claim`, `same_address`                    |
-//! | Spreading changes                           | `gossip`, `push_pull`, `schedule`          |
-//! | TCP connections (*streams*)                 | `stream`, `exchange`                       |
-//! | Outstanding pings, and rate limits          | `shared`, `pings`, `trust`                 |
+//! | Job                                         | Modules                                        |
+//! |---------------------------------------------|------------------------------------------------|
+//! | Probing members, and answering their probes | `probe`, `answers`, `relays`, `awareness`      |
+//! | Applying `alive`, `suspect` and `dead`      | `rules`, `alive`, and `own` for this node      |
+//! | Rejecting implausible incarnations          | `trust`                                        |
+//! | Deciding when a suspect is dead             | `verdict`, `suspicion`, `suspect_ping`         |
+//! | Telling others why a member is gone         | `stopping`, `reason`                           |
+//! | Conflicts of names and addresses            | `claim`, `same_address`                        |
+//! | Spreading changes                           | `gossip`, `push_pull`, `schedule`              |
+//! | TCP connections (*streams*)                 | `stream`, `connection`, `eviction`, `exchange` |
+//! | Outstanding pings, and rate limits          | `shared`, `pings`, `budgets`                   |
 //!
 //! # Differences from memberlist
 //!
@@ -108,11 +109,12 @@ mod connection;
 
 mod exchange;
 
+pub(crate) use connection::Check;
 pub(crate) use exchange::{Exchange, ExchangeKind, StreamStep};
 pub(crate) use shared::{SwimEvent, phase};
-pub(crate) use stream::{Check, Streams};
+pub(crate) use stream::Streams;
 
-use pings::Asked;
+use pings::PingPurpose;
 use probe::Prober;
 use rules::Rules;
 use shared::Shared;
@@ -254,7 +256,7 @@ impl Swim {
     pub(crate) fn on_message(&mut self, ctx: &mut Ctx<'_>, from: To, message: Message) {
         let Self { shared, rules, .. } = self;
         match message {
-            Message::Ping(ping) if answers::is_for_us(ctx, &ping) => {
+            Message::Ping(ping) if answers::is_for_us(ctx.config, &ping) => {
                 self.pinged_at = ctx.now;
                 answers::on_ping(ctx, shared, rules, from, &ping);
             }
@@ -280,9 +282,9 @@ impl Swim {
             }
             Message::Dead(mut accused) => {
                 // The mark is a suffix of the accuser's name, so remove it before any lookup.
-                let is_refused = reason::take_mark(&mut accused);
+                let observed = reason::take_mark(&mut accused);
                 answers::answer_accuser(ctx, from, &accused);
-                rules.on_report(ctx, shared, accused, is_refused);
+                rules.on_gossiped_dead(ctx, shared, accused, observed);
             }
             Message::Serf(_) => (),
         }
@@ -330,7 +332,7 @@ impl Swim {
     /// Handles a stream ping that the peer accepted but closed without an ack, for example because
     /// it has another label or key.
     pub(crate) fn on_stream_rejected(&mut self, seq: SeqNo) {
-        if let Some(Asked::Absent(addr)) = self.shared.pings.purpose(seq) {
+        if let Some(PingPurpose::Absent(addr)) = self.shared.pings.purpose(seq) {
             self.shared.events.push(SwimEvent::AbsentRejected(addr));
         }
     }

@@ -87,7 +87,7 @@ impl Own {
         }
         if ctx
             .table
-            .may_answer(me, ctx.now, ctx.config.swim.probe_interval)
+            .may_answer_stale(me, ctx.now, ctx.config.swim.probe_interval)
         {
             self.announce(ctx, None);
         }
@@ -102,7 +102,7 @@ impl Own {
         accusation: Accusation,
     ) {
         // Lifeguard: being accused suggests that this node is slow, so its local health worsens.
-        shared.awareness.judge(ctx, 1);
+        shared.awareness.adjust(&ctx.config.swim.lifeguard, 1);
         self.raise_above(ctx, accused.incarnation);
         ctx.log(Log::Refute(accusation, accused.from));
         self.announce(ctx, None);

@@ -3,8 +3,8 @@
 //! An ack does not name its sender, so this node must remember why it sent each ping. The running
 //! probe keeps its own sequence number (`probe.rs`). [`Pings`] keeps the others:
 //!
-//! - This node's own pings, each with its purpose ([`Asked`]). They have no timer: a ping stays
-//!   until it is answered, or until the mechanism that sent it ends it.
+//! - This node's own pings, each with its purpose ([`PingPurpose`]). They have no timer: a ping
+//!   stays until it is answered, or until the mechanism that sent it ends it.
 //! - Pings that this node sends as a relay for another member, the *originator*:
 //!
 //! ```text
@@ -31,7 +31,7 @@ use serde::{Deserialize, Serialize};
 use crate::api::config::{Config, NackTiming, SwimConfig};
 use crate::api::io::Activity;
 use crate::base::limits;
-use crate::base::rng::Purpose;
+use crate::base::rng::{Purpose, Rng};
 use crate::base::sorted::SortedMap;
 use crate::base::time::scaled;
 use crate::base::types::{GossipAddr, Name, SeqNo, Slot};
@@ -47,12 +47,12 @@ pub(super) const UNANSWERED_MIN: u8 = 5;
 
 /// The purpose of a ping outside the probe cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Asked {
+pub(super) enum PingPurpose {
     /// Checks whether a suspect is alive.
     Suspect(Slot),
     /// Checks whether a member still answers at its stored address, after another address has
     /// claimed its name.
-    Claimed(Slot),
+    Holder(Slot),
     /// Checks whether there is an agent at the address that claims a member's name.
     Claimant(Slot),
     /// Checks whether there is an agent at an address without a live member.
@@ -60,16 +60,13 @@ pub(super) enum Asked {
     /// Checks whether a member that has never answered is at its stated address.
     Unproven(Slot),
     /// Checks a member as part of a roll call (`shared.rs`).
-    Called(Slot),
+    RollCall(Slot),
 }
 
-impl Asked {
+impl PingPurpose {
     /// Returns `true` if the ping belongs to a suspicion or a claim.
     const fn has_owner(self) -> bool {
-        matches!(
-            self,
-            Self::Suspect(_) | Self::Claimed(_) | Self::Claimant(_)
-        )
+        matches!(self, Self::Suspect(_) | Self::Holder(_) | Self::Claimant(_))
     }
 }
 
@@ -99,8 +96,8 @@ struct RelayedPing {
 /// The pings outside the probe cycle, until they are answered or no longer needed.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Pings {
-    asked: SortedMap<SeqNo, Asked>,
-    /// The [`Asked::Unproven`] pings, oldest first.
+    own: SortedMap<SeqNo, PingPurpose>,
+    /// The [`PingPurpose::Unproven`] pings, oldest first.
     unproven: VecDeque<SeqNo>,
     /// Number of pings in the current roll call, including those already answered.
     roll_call_size: usize,
@@ -112,32 +109,32 @@ pub(crate) struct Pings {
 
 impl Pings {
     /// Returns the purpose of a ping, or `None` if nobody waits for its answer.
-    pub(super) fn purpose(&self, seq: SeqNo) -> Option<Asked> {
-        self.asked.get(&seq).copied()
+    pub(super) fn purpose(&self, seq: SeqNo) -> Option<PingPurpose> {
+        self.own.get(&seq).copied()
     }
 
     /// Handles an ack, and returns the purpose of its ping. The ping ends, unless it belongs to a
     /// suspicion or a claim, which end their pings themselves.
-    pub(super) fn answer(&mut self, seq: SeqNo) -> Option<Asked> {
-        let asked = self.purpose(seq)?;
-        if !asked.has_owner() {
+    pub(super) fn answer(&mut self, seq: SeqNo) -> Option<PingPurpose> {
+        let purpose = self.purpose(seq)?;
+        if !purpose.has_owner() {
             self.end(seq);
             self.unproven.retain(|&other| other != seq);
         }
-        Some(asked)
+        Some(purpose)
     }
 
     /// Registers a ping so that its ack is recognized. The caller sends the ping.
-    pub(super) fn expect(&mut self, seq: SeqNo, asked: Asked) {
-        self.asked.insert(seq, asked);
-        if matches!(asked, Asked::Called(_)) {
+    pub(super) fn expect(&mut self, seq: SeqNo, purpose: PingPurpose) {
+        self.own.insert(seq, purpose);
+        if matches!(purpose, PingPurpose::RollCall(_)) {
             self.roll_call_size += 1;
         }
     }
 
     /// Forgets a ping, so that a later ack is ignored.
     pub(super) fn end(&mut self, seq: SeqNo) {
-        self.asked.remove(&seq);
+        self.own.remove(&seq);
     }
 
     /// Returns the number of probes in a row whose direct ping was not answered.
@@ -158,10 +155,10 @@ impl Pings {
 
     /// Returns an unused sequence number. The number is random, because anyone who could guess it
     /// could forge an ack for a failed member.
-    pub(super) fn new_seq(&self, ctx: &mut Ctx<'_>) -> SeqNo {
+    pub(super) fn new_seq(&self, rng: &mut Rng) -> SeqNo {
         loop {
-            let seq = SeqNo(ctx.rng.next_u32(Purpose::Sequence));
-            if !self.asked.contains_key(&seq) && !self.relayed.contains_key(&seq) {
+            let seq = SeqNo(rng.next_u32(Purpose::Sequence));
+            if !self.own.contains_key(&seq) && !self.relayed.contains_key(&seq) {
                 return seq;
             }
         }
@@ -169,17 +166,18 @@ impl Pings {
 
     /// Returns `true` if UDP seems blocked, for example by a firewall that passes only TCP. The
     /// fallback to streams is part of `ask_first`.
-    pub(super) fn has_only_streams(&self, ctx: &Ctx<'_>) -> bool {
-        ctx.config.swim.lifeguard.ask_first && self.unanswered >= UNANSWERED_MIN
+    pub(super) fn is_udp_blocked(&self, swim: &SwimConfig) -> bool {
+        swim.lifeguard.ask_first && self.unanswered >= UNANSWERED_MIN
     }
 
-    /// Forgets all [`Asked::Absent`] pings.
+    /// Forgets all [`PingPurpose::Absent`] pings.
     pub(crate) fn forget_absent(&mut self) {
-        self.asked
-            .retain(|_, asked| !matches!(asked, Asked::Absent(_)));
+        self.own
+            .retain(|_, purpose| !matches!(purpose, PingPurpose::Absent(_)));
     }
 
-    /// Counts a new [`Asked::Unproven`] ping. At the limit, the oldest is forgotten to make room.
+    /// Counts a new [`PingPurpose::Unproven`] ping. At the limit, the oldest is forgotten to make
+    /// room.
     pub(super) fn limit_unproven(&mut self, seq: SeqNo) {
         if self.unproven.len() >= limits::UNPROVEN_ASKED_MAX
             && let Some(oldest) = self.unproven.pop_front()
@@ -192,11 +190,11 @@ impl Pings {
     /// Forgets the pings of the current roll call, and returns its result.
     pub(super) fn take_roll_call(&mut self) -> RollCall {
         let called = core::mem::take(&mut self.roll_call_size);
-        let before = self.asked.len();
-        self.asked
-            .retain(|_, asked| !matches!(asked, Asked::Called(_)));
+        let before = self.own.len();
+        self.own
+            .retain(|_, purpose| !matches!(purpose, PingPurpose::RollCall(_)));
         // An ack removes its ping, so the pings that were left went unanswered.
-        let silent = before.saturating_sub(self.asked.len());
+        let silent = before.saturating_sub(self.own.len());
         let answered = called.saturating_sub(silent);
         RollCall { answered, silent }
     }
@@ -214,7 +212,7 @@ impl Pings {
         originator: To,
         piggyback: Piggyback,
     ) {
-        let seq = self.new_seq(ctx);
+        let seq = self.new_seq(ctx.rng);
         self.relayed.insert(
             seq,
             RelayedPing {
@@ -228,7 +226,7 @@ impl Pings {
         }
         // An ack after the nack is still forwarded, because it counts for the originator (U-01).
         ctx.arm_in(Timer::RelayEnd(seq), ctx.config.swim.probe_interval);
-        let ping = Message::Ping(ping(ctx, seq, &ask.node));
+        let ping = Message::Ping(ping(ctx.config, seq, &ask.node));
         // No broadcasts are added, because the target may be gone and they would be lost.
         let to = ctx.to_named(&ask.node, target);
         ctx.send(Activity::Receiver, to, &[ping]);
@@ -283,21 +281,21 @@ impl Pings {
     /// Checks that the pings registered for suspicions and claims are exactly those in `owned`.
     pub(super) fn check_owners(
         &self,
-        owned: impl Iterator<Item = (SeqNo, Asked)>,
+        owned: impl Iterator<Item = (SeqNo, PingPurpose)>,
     ) -> Result<(), alloc::string::String> {
         let mut count = 0;
         let mut all_registered = true;
-        for (seq, asked) in owned {
+        for (seq, purpose) in owned {
             count += 1;
-            all_registered &= self.purpose(seq) == Some(asked);
+            all_registered &= self.purpose(seq) == Some(purpose);
         }
-        let waiting = self.asked.values().filter(|asked| asked.has_owner());
+        let waiting = self.own.values().filter(|purpose| purpose.has_owner());
         if all_registered && count == waiting.count() {
             return Ok(());
         }
         Err(alloc::format!(
             "pings are waited for that belong to nothing, or the reverse: {:?}",
-            self.asked
+            self.own
         ))
     }
 }
@@ -321,11 +319,11 @@ pub(super) fn reply_to(config: &Config) -> ReplyTo {
 }
 
 /// Returns a ping that only the agent named `node` answers. Any agent answers an empty name.
-pub(super) fn ping(ctx: &Ctx<'_>, seq: SeqNo, node: &Name) -> Ping {
+pub(super) fn ping(config: &Config, seq: SeqNo, node: &Name) -> Ping {
     Ping {
         seq,
         node: node.clone(),
-        source: source(ctx.config),
+        source: source(config),
     }
 }
 

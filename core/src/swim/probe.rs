@@ -190,7 +190,7 @@ impl Prober {
         // At least every other probe is a regular one, so that many suspects cannot keep this node
         // from probing the other members.
         if !self.was_out_of_turn
-            && let Some(suspect) = rules.due_again(ctx)
+            && let Some(suspect) = rules.take_due_reprobe(ctx.now, ctx.table)
         {
             self.was_out_of_turn = true;
             return Some(suspect);
@@ -369,7 +369,7 @@ impl Probe {
     /// Sends the direct ping, and arms the timeout and the deadline.
     fn start(ctx: &mut Ctx<'_>, shared: &Shared, rules: &Rules, target: Slot) -> Option<Self> {
         let swim = &ctx.config.swim;
-        let seq = shared.pings.new_seq(ctx);
+        let seq = shared.pings.new_seq(ctx.rng);
         let member = ctx.table.entry(target)?;
         let identity = Arc::clone(&member.identity);
         let incarnation = member.incarnation;
@@ -391,12 +391,12 @@ impl Probe {
         if shared.awareness.score() > 0 {
             ctx.measure(Measurement::DegradedProbe);
         }
-        let ping = Message::Ping(ping(ctx, seq, &identity.name));
+        let ping = Message::Ping(ping(ctx.config, seq, &identity.name));
         ctx.arm_in(Timer::ProbeTimeout, timeout);
         ctx.arm(Timer::ProbeDeadline, deadline);
         if let Some(to_refute) = to_refute {
             // The target may have been replaced by an agent that cannot read the native encoding.
-            to.encoding = ctx.opening();
+            to.encoding = ctx.fallback_encoding();
             ctx.send(Activity::Probe, to, &[ping, to_refute]);
         } else {
             ctx.send_packet(Activity::Probe, to, &[ping], Piggyback::Counted);
@@ -431,7 +431,7 @@ impl Probe {
         if ctx.config.swim.stream_ping
             && self.identity.versions.protocol_max() >= STREAM_PING_PROTOCOL
         {
-            let ping = ping(ctx, self.seq, &self.identity.name);
+            let ping = ping(ctx.config, self.seq, &self.identity.name);
             self.stream = shared
                 .streams
                 .open_ping(ctx, self.addr(), ping, self.deadline);
@@ -494,30 +494,32 @@ impl Probe {
         ctx.trace(|| Log::PingAnswered(self.identity.name.clone(), elapsed));
         shared.relays.learn(ctx, self.target, from);
         shared.update_proofs(ctx, self.target, Outcome::Answered);
-        shared.awareness.judge(ctx, -1);
+        shared.awareness.adjust(&ctx.config.swim.lifeguard, -1);
     }
 
     /// Records a success in which only the stream ping was answered.
     fn succeed_by_stream(&self, ctx: &mut Ctx<'_>, shared: &mut Shared) {
         ctx.log(Log::TcpOnly(self.identity.name.clone()));
-        shared.awareness.judge(ctx, -1);
+        shared.awareness.adjust(&ctx.config.swim.lifeguard, -1);
         // If UDP reaches no member at all, push/pulls have to do the work of gossip.
-        if shared.pings.has_only_streams(ctx) {
+        if shared.pings.is_udp_blocked(&ctx.config.swim) {
             shared.schedule.replace_gossip(ctx);
         }
         // The target may have been replaced by an agent that cannot read the native encoding and
         // knows no members. A ping that the new agent can read makes it contact this node.
-        if ctx.active_encoding() != ctx.opening() {
-            let to = To::new(self.addr(), ctx.opening());
-            let seq = shared.pings.new_seq(ctx);
-            let ping = ping(ctx, seq, &self.identity.name);
+        if ctx.active_encoding() != ctx.fallback_encoding() {
+            let to = To::new(self.addr(), ctx.fallback_encoding());
+            let seq = shared.pings.new_seq(ctx.rng);
+            let ping = ping(ctx.config, seq, &self.identity.name);
             ctx.send(Activity::Probe, to, &[Message::Ping(ping)]);
         }
     }
 
     /// Records a failure, and accuses the target.
     fn fail(&self, ctx: &mut Ctx<'_>, shared: &mut Shared, rules: &mut Rules) {
-        shared.awareness.judge(ctx, self.stage.health_penalty());
+        shared
+            .awareness
+            .adjust(&ctx.config.swim.lifeguard, self.stage.health_penalty());
         shared.update_proofs(ctx, self.target, Outcome::Missed);
         let accused = Accused {
             node: self.identity.name.clone(),

@@ -36,7 +36,7 @@ use crate::wire::{Accused, Alive, Encoding, Message, NodeState, PushPull, SwimSt
 /// A joining node gossips the member list that it receives only if the list is shorter than this. A
 /// short list costs little, and makes up for lost gossip when many nodes join at once. A list of
 /// thousands would keep the node busy for minutes.
-pub(crate) const VIEW_PASSED_ON_BELOW: usize = 512;
+pub(crate) const REGOSSIP_LIST_BELOW: usize = 512;
 
 /// Merges a peer's member list. `exchange` is `None` if the peer started the push/pull.
 ///
@@ -98,9 +98,9 @@ pub(super) fn merge_members(
     let accuser = speaker.map_or_else(|| ctx.config.name.clone(), |peer| peer.node.clone());
     // The peer's cluster already knows these members. But the peer of another running exchange may
     // learn of them only from this node, so in that case they are gossiped.
-    let joins_large_cluster = listed >= VIEW_PASSED_ON_BELOW
+    let joins_large_cluster = listed >= REGOSSIP_LIST_BELOW
         && !ctx.table.has_live_others()
-        && !shared.streams.exchanges();
+        && !shared.streams.has_running_exchange();
     let rebroadcast = if joins_large_cluster {
         Rebroadcast::No
     } else {
@@ -132,7 +132,7 @@ pub(super) fn merge_members(
     }
     // An unknown suspect is added only by its refutation, whose gossip may miss this node.
     if has_unknown_suspects {
-        shared.schedule.advance(ctx);
+        shared.schedule.request_early(ctx);
     }
     Ok(())
 }
@@ -154,7 +154,7 @@ fn ping_unknown_suspects(ctx: &mut Ctx<'_>, shared: &mut Shared, nodes: &[NodeSt
                 .addr
                 .with_port_or(ctx.config.advertise.port())
                 .socket_addr(),
-            ctx.opening(),
+            ctx.fallback_encoding(),
         );
         if shared.budgets.may_ping(ctx, to.addr) {
             let accused = Accused {
@@ -162,8 +162,8 @@ fn ping_unknown_suspects(ctx: &mut Ctx<'_>, shared: &mut Shared, nodes: &[NodeSt
                 incarnation: alive.incarnation,
                 from: ctx.config.name.clone(),
             };
-            let seq = shared.pings.new_seq(ctx);
-            let ping = ping(ctx, seq, &alive.node);
+            let seq = shared.pings.new_seq(ctx.rng);
+            let ping = ping(ctx.config, seq, &alive.node);
             // The suspicion comes first, so that the ack can carry the refutation.
             ctx.send(
                 Activity::Probe,
@@ -286,7 +286,7 @@ fn truncate(ctx: &mut Ctx<'_>, nodes: &mut Vec<NodeState>) {
         room = room.saturating_sub(listed_bytes(&node.alive));
         room > 0
     });
-    ctx.dropped(
+    ctx.count_dropped(
         "members of our push/pull",
         limits::PUSH_PULL_MEMBERS_BYTES,
         (listed - nodes.len()) as u64,
@@ -316,23 +316,31 @@ fn is_unchanged(ctx: &Ctx<'_>, slot: Slot, node: &NodeState) -> bool {
     })
 }
 
+/// Which side has opened the stream of a push/pull.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Direction {
+    /// The peer has. The source port of the stream is not the peer's gossip port.
+    Inbound,
+    /// This node has, to the peer's gossip port.
+    Outbound,
+}
+
 /// Returns the peer's own entry in a push/pull, or `None` if it cannot be identified.
 ///
 /// In the native encoding it is the first entry. In memberlist's encoding it is the only alive
-/// entry, or else the only alive entry at the peer's address. `compare_port` must be `false` for an
-/// inbound stream, whose source port is not the peer's gossip port.
+/// entry, or else the only alive entry at the peer's address.
 pub(crate) fn speaker(
     state: &PushPull,
     encoding: Encoding,
     peer: core::net::SocketAddr,
-    compare_port: bool,
+    direction: Direction,
 ) -> Option<Alive> {
     if encoding == Encoding::Native {
         return state.nodes.first().map(|node| node.alive.clone());
     }
     let is_there = |alive: &Alive| {
         let addr = alive.addr.socket_addr();
-        addr.ip() == peer.ip() && (!compare_port || addr.port() == peer.port())
+        addr.ip() == peer.ip() && (direction == Direction::Inbound || addr.port() == peer.port())
     };
     let alive = || {
         state

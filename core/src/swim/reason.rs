@@ -7,6 +7,7 @@
 //!
 //! Adding or removing the mark must never turn a failure into a leave, or a leave into a failure.
 
+use crate::api::why::Reason;
 use crate::base::limits;
 use crate::base::types::Name;
 use crate::wire::Accused;
@@ -21,17 +22,15 @@ pub(super) fn add_mark(accused: &mut Accused) {
     }
 }
 
-/// Removes the mark. Returns `true` if the message had it.
-pub(super) fn take_mark(accused: &mut Accused) -> bool {
-    let Some(accuser) = accused.from.as_bytes().strip_suffix(MARK) else {
-        return false;
-    };
+/// Removes the mark. Returns [`Reason::Refused`] if the message had it.
+pub(super) fn take_mark(accused: &mut Accused) -> Option<Reason> {
+    let accuser = accused.from.as_bytes().strip_suffix(MARK)?;
     // A real name may happen to end like the mark.
     let is_leave = accused.from == accused.node;
     let would_become_leave = accuser == accused.node.as_bytes();
     if accuser.is_empty() || is_leave || would_become_leave {
-        return false;
+        return None;
     }
     accused.from = Name::new(accuser);
-    true
+    Some(Reason::Refused)
 }

@@ -103,7 +103,8 @@ impl RelayCache {
         &self,
         ctx: &mut Ctx<'_>,
         count: usize,
-        (slot, target): (Slot, GossipAddr),
+        slot: Slot,
+        target: GossipAddr,
         seq: SeqNo,
         news: Option<Message>,
     ) {
@@ -146,7 +147,7 @@ impl RelayCache {
         if let Some(member) = ctx.table.find(target)
             && let Some(relay) = ctx.table.find(relay)
             && member.unanswered >= misses_min.max(UNANSWERED_MIN)
-            && self.logged.is_news(ctx.now, member.name(), &())
+            && self.logged.should_log(ctx.now, member.name(), &())
         {
             ctx.log(Log::OnlyThrough(
                 member.name().clone(),

@@ -41,6 +41,7 @@ use crate::api::measurement::Measurement;
 use crate::api::why::Reason;
 use crate::base::identity::Identity;
 use crate::base::limits;
+use crate::base::time::Time;
 use crate::base::types::{Incarnation, Meta, SeqNo, Slot};
 use crate::state::broadcasts::Waiter;
 use crate::state::ctx::{Ctx, To};
@@ -54,7 +55,7 @@ use crate::swim::alive::{
 };
 use crate::swim::claim::{Claims, Ruling, announce_leave};
 use crate::swim::own::Own;
-use crate::swim::pings::Asked;
+use crate::swim::pings::PingPurpose;
 use crate::swim::reason::add_mark;
 use crate::swim::shared::{Shared, SwimEvent};
 use crate::swim::stopping::Stopping;
@@ -221,7 +222,7 @@ impl Rules {
                 if let Some(accusation) = accuse_again(ctx, slot) {
                     // Forgotten members get no gossip, so send the accusation directly. Use the
                     // address in the message, because the member may have restarted elsewhere.
-                    let to = To::new(alive.addr.socket_addr(), ctx.opening());
+                    let to = To::new(alive.addr.socket_addr(), ctx.fallback_encoding());
                     ctx.send(Activity::Gossip, to, &[accusation]);
                 }
             }
@@ -326,17 +327,17 @@ impl Rules {
 
     /// Handles a dead message. It is a leave if `accused.from` is the member itself.
     pub(super) fn on_dead(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, accused: Accused) {
-        self.on_report(ctx, shared, accused, false);
+        self.on_gossiped_dead(ctx, shared, accused, None);
     }
 
-    /// Like [`Self::on_dead`], for a gossiped message. `is_refused` says that the accuser has
-    /// marked the message because the member's host refuses connections (`reason.rs`).
-    pub(super) fn on_report(
+    /// Like [`Self::on_dead`], for a gossiped message. `observed` is the reason with which the
+    /// accuser has marked the message (`reason.rs`).
+    pub(super) fn on_gossiped_dead(
         &mut self,
         ctx: &mut Ctx<'_>,
         shared: &mut Shared,
         accused: Accused,
-        is_refused: bool,
+        observed: Option<Reason>,
     ) {
         let Some(Admitted { slot, .. }) = self.admit_accusation(ctx, shared, &accused) else {
             return;
@@ -355,13 +356,8 @@ impl Rules {
             self.suspects.on_verdict(ctx, shared, slot, &accused)
         };
         if counts {
-            let observed = if is_refused {
-                Some(Reason::Refused)
-            } else {
-                None
-            };
             self.mark_dead(ctx, shared, slot, accused, observed);
-        } else if is_refused {
+        } else if observed == Some(Reason::Refused) {
             self.suspects.hear_of_refusal(slot);
         }
     }
@@ -483,7 +479,10 @@ impl Rules {
         accused: Accused,
         refused: Option<RefusedProbe>,
     ) {
-        if refused.is_some_and(|probe| self.suspects.is_gone(ctx, slot, probe)) {
+        if refused.is_some_and(|probe| {
+            self.suspects
+                .refusal_proves_failure(ctx.now, ctx.config, slot, probe)
+        }) {
             ctx.log(Log::MarkGone(accused.node.clone()));
             self.mark_dead(ctx, shared, slot, accused, Some(Reason::Refused));
         } else if ctx.table.find(slot).is_some_and(Member::is_live) {
@@ -492,14 +491,14 @@ impl Rules {
             self.on_suspect(ctx, shared, accused, SuspicionSource::Gossip);
             if let Some(probe) = refused {
                 self.suspects
-                    .record_refusal(ctx, &mut shared.pings, slot, probe);
+                    .record_refusal(ctx.now, &mut shared.pings, slot, probe);
             }
         }
     }
 
     /// Returns a suspect that must be probed out of turn, and counts that probe as started.
-    pub(super) fn due_again(&mut self, ctx: &Ctx<'_>) -> Option<Slot> {
-        self.suspects.due_again(ctx)
+    pub(super) fn take_due_reprobe(&mut self, now: Time, table: &Table) -> Option<Slot> {
+        self.suspects.take_due_reprobe(now, table)
     }
 
     /// Handles an ack that does not belong to the running probe. `from` is `None` for an ack on a
@@ -512,15 +511,15 @@ impl Rules {
         seq: SeqNo,
     ) -> bool {
         match shared.pings.answer(seq) {
-            Some(Asked::Suspect(slot)) => self.suspects.on_answer(ctx, shared, slot, from),
-            Some(Asked::Claimed(slot)) => self.claims.on_holder_ack(ctx, shared, slot),
-            Some(Asked::Claimant(slot)) => {
+            Some(PingPurpose::Suspect(slot)) => self.suspects.on_answer(ctx, shared, slot, from),
+            Some(PingPurpose::Holder(slot)) => self.claims.on_holder_ack(ctx, shared, slot),
+            Some(PingPurpose::Claimant(slot)) => {
                 if self.claims.on_claimant_ack(slot) {
                     self.advance_claim(ctx, shared, slot);
                 }
             }
-            Some(Asked::Absent(addr)) => shared.events.push(SwimEvent::AbsentAnswer(addr)),
-            Some(Asked::Unproven(slot) | Asked::Called(slot)) => {
+            Some(PingPurpose::Absent(addr)) => shared.events.push(SwimEvent::AbsentAnswer(addr)),
+            Some(PingPurpose::Unproven(slot) | PingPurpose::RollCall(slot)) => {
                 if let Some(addr) = ctx.table.find(slot).map(|member| member.identity.addr) {
                     ctx.prove(slot, addr);
                 }
@@ -532,7 +531,7 @@ impl Rules {
 
     /// Handles a nack that arrives after the end of its probe.
     pub(super) fn on_late_nack(&mut self, shared: &Shared, seq: SeqNo) {
-        if let Some(Asked::Suspect(slot)) = shared.pings.purpose(seq) {
+        if let Some(PingPurpose::Suspect(slot)) = shared.pings.purpose(seq) {
             self.suspects.corroborate(slot);
         }
     }
@@ -612,7 +611,7 @@ fn insert(ctx: &mut Ctx<'_>, alive: &Alive) -> Option<Slot> {
     let identity = ctx.interner.share(alive.identity());
     let slot = ctx.table.insert(identity, ctx.now);
     if slot.is_none() {
-        ctx.dropped("member table", limits::MEMBERS_MAX, 1);
+        ctx.count_dropped("member table", limits::MEMBERS_MAX, 1);
     }
     slot
 }
@@ -625,7 +624,7 @@ fn insert(ctx: &mut Ctx<'_>, alive: &Alive) -> Option<Slot> {
 fn accuse_again(ctx: &mut Ctx<'_>, slot: Slot) -> Option<Message> {
     if !ctx
         .table
-        .may_answer(slot, ctx.now, ctx.config.swim.probe_interval)
+        .may_answer_stale(slot, ctx.now, ctx.config.swim.probe_interval)
     {
         return None;
     }
@@ -636,7 +635,7 @@ fn accuse_again(ctx: &mut Ctx<'_>, slot: Slot) -> Option<Message> {
         kind: BroadcastKind::suspicion(Some(ctx.table.me())),
     };
     if !ctx.queues.swim.contains(&key) {
-        ctx.push(key, &suspicion, None);
+        ctx.broadcast_alongside(key, &suspicion, None);
     }
     Some(suspicion)
 }

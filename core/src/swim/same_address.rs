@@ -21,7 +21,7 @@ impl SameAddress {
     pub(super) fn on_stray_ping(&mut self, ctx: &mut Ctx<'_>, from: SocketAddr, name: &Name) {
         let own = ctx.config.advertise;
         let is_member = ctx.table.named_at(name, own).is_some();
-        if is_member && self.0.is_news(ctx.now, name, &()) {
+        if is_member && self.0.should_log(ctx.now, name, &()) {
             ctx.log(Log::StrayPing(name.clone(), from, own));
         }
     }
@@ -30,7 +30,9 @@ impl SameAddress {
     /// covers the node that advertises the wrong address: its acks and pings go to the real owner
     /// of the address, so it never sees a stray ping.
     pub(super) fn on_silence(&mut self, ctx: &mut Ctx<'_>, member: &Identity) {
-        if member.addr.is_same(ctx.config.advertise) && self.0.is_news(ctx.now, &member.name, &()) {
+        if member.addr.is_same(ctx.config.advertise)
+            && self.0.should_log(ctx.now, &member.name, &())
+        {
             ctx.log(Log::SameAddress(member.name.clone(), member.addr));
         }
     }

@@ -83,7 +83,7 @@ impl Schedule {
                 .filter(|member| member.is_proven)
                 .count() as u64
         } else {
-            ctx.members()
+            ctx.cluster_size()
         };
         scale::push_pull_interval(ctx.config.swim.push_pull_interval, members)
     }
@@ -91,7 +91,8 @@ impl Schedule {
     /// Returns the interval plus a random stagger of up to one interval. Both grow with the
     /// cluster. Without the stagger, nodes that start together would stay in phase (U-09).
     fn staggered_interval(&self, ctx: &Ctx<'_>) -> Duration {
-        let stagger = scale::push_pull_interval(Duration::from_nanos(self.stagger), ctx.members());
+        let stagger =
+            scale::push_pull_interval(Duration::from_nanos(self.stagger), ctx.cluster_size());
         stagger + self.interval(ctx)
     }
 
@@ -104,20 +105,20 @@ impl Schedule {
     ///
     /// This is for causes that all members see at once: a returning member, or an implausible
     /// incarnation. The probability keeps the total cost independent of the cluster size.
-    pub(crate) fn compare_soon(&mut self, ctx: &mut Ctx<'_>) {
+    pub(crate) fn maybe_request_early(&mut self, ctx: &mut Ctx<'_>) {
         let soon = ctx.now + self.early_delay(&ctx.config.swim);
         let live = ctx.table.live().len() as u64;
         if is_earlier(ctx.timers, soon)
             && (ctx.config.swim.lifeguard.ask_first || ctx.active_encoding() == Encoding::Native)
             && ctx.rng.ratio(Purpose::PushPullPeer, EARLY_MEMBERS, live)
         {
-            self.advance(ctx);
+            self.request_early(ctx);
         }
     }
 
     /// Brings the next push/pull forward to [`Self::early_delay`] from now, unless it is due
     /// earlier.
-    pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>) {
+    pub(super) fn request_early(&mut self, ctx: &mut Ctx<'_>) {
         self.start_within(ctx, self.early_delay(&ctx.config.swim));
     }
 
@@ -172,7 +173,7 @@ impl Schedule {
         exchange: Exchange,
         result: &Result<(), ExchangeError>,
     ) {
-        if result.is_err() && exchange.encoding != ctx.opening() {
+        if result.is_err() && exchange.encoding != ctx.fallback_encoding() {
             streams.contact(ctx, exchange.kind, exchange.to);
             return;
         }
@@ -181,7 +182,7 @@ impl Schedule {
             ctx.log(Log::PushPullFailed(exchange.to, alloc::format!("{error}")));
             // Retry soon if there seem to be forged members, because gossip to them is lost.
             if ctx.table.proofs.distrusts_unproven() {
-                self.advance(ctx);
+                self.request_early(ctx);
             }
         }
     }
@@ -215,7 +216,7 @@ impl Schedule {
         }
         if self.to_verify.is_none() {
             self.to_verify = Some(slot);
-            self.compare_soon(ctx);
+            self.maybe_request_early(ctx);
         }
         true
     }

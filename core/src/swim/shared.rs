@@ -24,15 +24,15 @@ use crate::base::limits;
 use crate::base::rng::{Purpose, Rng};
 use crate::base::time::{Time, nanos};
 use crate::base::types::{GossipAddr, Name, SeqNo, Slot};
-use crate::state::ctx::{Ctx, To};
+use crate::state::ctx::{Channel, Ctx, To};
 use crate::state::timer::Timer;
 use crate::swim::awareness::Awareness;
-use crate::swim::pings::{Asked, Outcome, Pings, RollCall, ping};
+use crate::swim::budgets::Budgets;
+use crate::swim::pings::{Outcome, PingPurpose, Pings, RollCall, ping};
 use crate::swim::relays::RelayCache;
 use crate::swim::same_address::SameAddress;
 use crate::swim::schedule::Schedule;
 use crate::swim::stream::Streams;
-use crate::swim::trust::Budgets;
 use crate::wire::{Message, Ping};
 
 /// Number of proven members in a roll call.
@@ -118,13 +118,13 @@ impl Shared {
         ctx: &mut Ctx<'_>,
         node: &Name,
         to: To,
-        asked: Asked,
+        purpose: PingPurpose,
     ) -> SeqNo {
-        let seq = self.pings.new_seq(ctx);
-        self.pings.expect(seq, asked);
+        let seq = self.pings.new_seq(ctx.rng);
+        self.pings.expect(seq, purpose);
         if self.budgets.may_ping(ctx, to.addr) {
-            let ping = ping(ctx, seq, node);
-            if self.pings.has_only_streams(ctx) {
+            let ping = ping(ctx.config, seq, node);
+            if self.pings.is_udp_blocked(&ctx.config.swim) {
                 self.ping_by_stream(ctx, to.addr, ping.clone());
             }
             ctx.send(Activity::Probe, to, &[Message::Ping(ping)]);
@@ -145,33 +145,38 @@ impl Shared {
         ctx: &mut Ctx<'_>,
         name: Option<&Name>,
         to: SocketAddr,
-        by_stream: bool,
+        channel: Channel,
     ) {
         let name = name.cloned().unwrap_or_else(|| Name::from(""));
-        let asked = Asked::Absent(GossipAddr::from(to));
-        if by_stream {
-            let seq = self.pings.new_seq(ctx);
-            self.pings.expect(seq, asked);
-            let ping = ping(ctx, seq, &name);
+        let purpose = PingPurpose::Absent(GossipAddr::from(to));
+        if channel == Channel::Stream {
+            let seq = self.pings.new_seq(ctx.rng);
+            self.pings.expect(seq, purpose);
+            let ping = ping(ctx.config, seq, &name);
             let deadline = ctx.now + ctx.config.swim.stream_timeout;
             self.streams.open_ping(ctx, to, ping, deadline);
         } else {
-            self.ping_at(ctx, &name, To::new(to, ctx.opening()), asked);
+            self.ping_at(ctx, &name, To::new(to, ctx.fallback_encoding()), purpose);
         }
     }
 
     /// Pings an unproven member that seems to exist, for example because it has pinged this node.
     /// An ack makes the member proven.
-    pub(crate) fn ask_unproven(&mut self, ctx: &mut Ctx<'_>, slot: Slot) {
-        if let Some(seq) = self.ping_member(ctx, slot, Asked::Unproven(slot)) {
+    pub(crate) fn ping_unproven(&mut self, ctx: &mut Ctx<'_>, slot: Slot) {
+        if let Some(seq) = self.ping_member(ctx, slot, PingPurpose::Unproven(slot)) {
             self.pings.limit_unproven(seq);
         }
     }
 
-    fn ping_member(&mut self, ctx: &mut Ctx<'_>, slot: Slot, asked: Asked) -> Option<SeqNo> {
+    fn ping_member(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        slot: Slot,
+        purpose: PingPurpose,
+    ) -> Option<SeqNo> {
         let name = ctx.table.entry(slot)?.name().clone();
         let to = ctx.to_slot(slot)?;
-        Some(self.ping_at(ctx, &name, to, asked))
+        Some(self.ping_at(ctx, &name, to, purpose))
     }
 
     /// Starts a roll call, and discards an unfinished one.
@@ -181,7 +186,7 @@ impl Shared {
         let controls = ctx.draw_others(purpose, ROLL_CALL_CONTROLS, |member| member.is_proven);
         let sample = ctx.draw_others(purpose, limits::ROLL_CALL_MAX, |member| !member.is_proven);
         for slot in controls.into_iter().chain(sample) {
-            self.ping_member(ctx, slot, Asked::Called(slot));
+            self.ping_member(ctx, slot, PingPurpose::RollCall(slot));
         }
     }
 
@@ -216,7 +221,7 @@ impl Shared {
         let distrust_began = ctx.count_unproven(answered, silent);
         if distrust_began {
             // Recent gossip may have gone only to forged members. An early push/pull repairs that.
-            self.schedule.advance(ctx);
+            self.schedule.request_early(ctx);
         }
     }
 }

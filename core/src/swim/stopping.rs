@@ -81,7 +81,7 @@ impl Stopping {
     pub(super) fn gossip(&self, ctx: &mut Ctx<'_>, slot: Slot) {
         if let Some(announcement) = self.announcement(ctx.table, slot) {
             let kind = BroadcastKind::suspicion(Some(slot));
-            ctx.push(BroadcastKey { slot, kind }, &announcement, None);
+            ctx.broadcast_alongside(BroadcastKey { slot, kind }, &announcement, None);
         }
     }
 }

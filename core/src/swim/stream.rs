@@ -40,15 +40,13 @@ use crate::state::ctx::Ctx;
 use crate::state::evidence::Tcp;
 use crate::state::timer::Timer;
 use crate::state::timers::Timers;
-use crate::swim::connection::{Loss, Role, Stream, check_result, timeouts_for};
+use crate::swim::connection::{Check, Loss, Role, Stream, check_result, timeouts_for};
 use crate::swim::eviction::{victim_for_memory, victim_for_new_stream};
 use crate::swim::exchange::{Exchange, ExchangeKind, Outcome, StreamStep};
 use crate::wire::memberlist::Progress;
 use crate::wire::{
     Encoding, Ping, StreamMessage, WireError, open_stream, seal_stream, stream_encoding,
 };
-
-pub(crate) use crate::swim::connection::Check;
 
 /// Time for a whole [`Check`], and for a transfer to connect. It allows for one lost TCP segment.
 const CHECK_TIMEOUT: Duration = Duration::from_millis(1_500);
@@ -159,7 +157,7 @@ impl Streams {
     /// Starts a push/pull with an agent that may not understand the native encoding. Its
     /// [`Outcome`] follows.
     pub(crate) fn contact(&mut self, ctx: &mut Ctx<'_>, kind: ExchangeKind, to: SocketAddr) {
-        self.open_exchange(ctx, kind, to, ctx.opening());
+        self.open_exchange(ctx, kind, to, ctx.fallback_encoding());
     }
 
     /// Like [`Self::contact`], but leaves out user events before the Lamport time `since`.
@@ -169,7 +167,12 @@ impl Streams {
         to: SocketAddr,
         since: LamportTime,
     ) -> Option<StreamId> {
-        let mut exchange = Exchange::new(ExchangeKind::Reconnect, to, ctx.opening(), ctx.now);
+        let mut exchange = Exchange::new(
+            ExchangeKind::Reconnect,
+            to,
+            ctx.fallback_encoding(),
+            ctx.now,
+        );
         exchange.events_since = since;
         self.begin(ctx, exchange)
     }
@@ -210,7 +213,7 @@ impl Streams {
         deadline: Time,
     ) -> Option<StreamId> {
         if self.outbound() >= limits::STREAMS_OUT_MAX {
-            ctx.dropped("outbound streams", limits::STREAMS_OUT_MAX, 1);
+            ctx.count_dropped("outbound streams", limits::STREAMS_OUT_MAX, 1);
             return None;
         }
         self.opened = self.opened.saturating_add(1);
@@ -219,7 +222,9 @@ impl Streams {
         let activity = role.activity();
         let encoding = match &role {
             Role::Exchange(exchange) => exchange.encoding,
-            Role::Inbound | Role::Ping(_) | Role::Check(_) | Role::Transfer => ctx.opening(),
+            Role::Inbound | Role::Ping(_) | Role::Check(_) | Role::Transfer => {
+                ctx.fallback_encoding()
+            }
         };
         self.open.insert(id, Stream::new(to, role, encoding));
         ctx.arm(Timer::Stream(id), deadline);
@@ -285,7 +290,7 @@ impl Streams {
             return;
         }
         if inbound >= limits::STREAMS_IN_MAX {
-            ctx.dropped("inbound streams", limits::STREAMS_IN_MAX, 1);
+            ctx.count_dropped("inbound streams", limits::STREAMS_IN_MAX, 1);
             if let Some(victim) = victim_for_new_stream(&self.open, from) {
                 self.fail(ctx, victim, ExchangeError::Busy);
             }
@@ -418,7 +423,7 @@ impl Streams {
                 StreamStep::AnswerDigest(id, digest)
             }
             (Role::Exchange(exchange), StreamMessage::Digest(digest))
-                if exchange.compares() && !stream.digest_received =>
+                if exchange.starts_with_digest() && !stream.digest_received =>
             {
                 let exchange = *exchange;
                 stream.digest_received = true;
@@ -507,7 +512,7 @@ impl Streams {
     }
 
     /// Returns `true` if a push/pull that this node started is running.
-    pub(crate) fn exchanges(&self) -> bool {
+    pub(crate) fn has_running_exchange(&self) -> bool {
         self.open
             .values()
             .any(|stream| matches!(stream.role, Role::Exchange(_)))
@@ -561,7 +566,7 @@ impl Streams {
                 || ctx
                     .queues
                     .other_clusters
-                    .is_news(ctx.now, stream.peer.ip(), &error));
+                    .should_log(ctx.now, stream.peer.ip(), &error));
         if should_log {
             ctx.log(Log::StreamRejected(stream.peer, error.clone()));
         }
@@ -611,7 +616,7 @@ impl Streams {
         while self.buffered > limits::STREAMS_BYTES_MAX
             && let Some(victim) = victim_for_memory(&self.open)
         {
-            ctx.dropped("bytes of all streams", limits::STREAMS_BYTES_MAX, 1);
+            ctx.count_dropped("bytes of all streams", limits::STREAMS_BYTES_MAX, 1);
             self.fail(ctx, victim, ExchangeError::Busy);
         }
     }

@@ -14,8 +14,6 @@ use crate::base::types::Incarnation;
 use crate::state::members::Table;
 use crate::wire::Alive;
 
-pub(super) use crate::swim::budgets::{Budgets, Detail};
-
 /// Returns `true` if two incarnations of one member are too far apart for both to be honest.
 pub(super) const fn is_far(one: Incarnation, other: Incarnation) -> bool {
     one.0.abs_diff(other.0) > limits::INCARNATION_JUMP_MAX

@@ -53,7 +53,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::api::config::{Lifeguard, SwimConfig};
+use crate::api::config::{Config, Lifeguard, SwimConfig};
 use crate::api::io::Activity;
 use crate::api::log::Log;
 use crate::api::measurement::Measurement;
@@ -68,7 +68,7 @@ use crate::state::queues::{BroadcastKey, BroadcastKind};
 use crate::state::timer::Timer;
 use crate::state::timers::Timers;
 use crate::swim::exchange::ExchangeKind;
-use crate::swim::pings::{Asked, Pings, reply_to};
+use crate::swim::pings::{PingPurpose, Pings, reply_to};
 use crate::swim::shared::Shared;
 use crate::swim::stopping::Stopping;
 use crate::swim::suspect_ping::SuspectPing;
@@ -120,8 +120,9 @@ impl Suspects {
         ctx.measure(Measurement::Suspect);
         let accuser = &accused.from;
         let swim = &ctx.config.swim;
-        let needed = required_confirmations(&swim.lifeguard, swim.suspicion_mult, ctx.members());
-        let (min, max) = swim.suspicion_times(ctx.members());
+        let needed =
+            required_confirmations(&swim.lifeguard, swim.suspicion_mult, ctx.cluster_size());
+        let (min, max) = swim.suspicion_times(ctx.cluster_size());
         let mut suspicion = Suspicion::new(ctx.now, accuser.clone(), needed, min, max);
         if *accuser == ctx.config.name {
             suspicion.record_own_failed_probe();
@@ -139,7 +140,7 @@ impl Suspects {
             && *accuser != ctx.config.name
             && ctx
                 .rng
-                .ratio(Purpose::IndirectProbe, pingers, ctx.members())
+                .ratio(Purpose::IndirectProbe, pingers, ctx.cluster_size())
         {
             self.ping_suspect(ctx, shared, slot);
         }
@@ -176,7 +177,7 @@ impl Suspects {
     /// Records a refused probe that did not prove the failure, and schedules a probe out of turn.
     pub(super) fn record_refusal(
         &mut self,
-        ctx: &Ctx<'_>,
+        now: Time,
         pings: &mut Pings,
         slot: Slot,
         probe: RefusedProbe,
@@ -184,12 +185,12 @@ impl Suspects {
         let Some(suspicion) = self.0.get_mut(slot) else {
             return;
         };
-        if let Some(replaced) = suspicion.record_refusal(probe.seq, ctx.now, probe.grace) {
+        if let Some(replaced) = suspicion.record_refusal(probe.seq, now, probe.grace) {
             pings.end(replaced);
         }
         // The probe has ended, but a late ack still restarts the suspicion, and a late nack still
         // corroborates the refusal.
-        pings.expect(probe.seq, Asked::Suspect(slot));
+        pings.expect(probe.seq, PingPurpose::Suspect(slot));
     }
 
     /// Records that the suspect's host has refused a probe by another member.
@@ -208,15 +209,15 @@ impl Suspects {
 
     /// Returns the suspect whose probe out of turn is most overdue, and counts that probe as
     /// started. Returns `None` if no probe is due.
-    pub(super) fn due_again(&mut self, ctx: &Ctx<'_>) -> Option<Slot> {
+    pub(super) fn take_due_reprobe(&mut self, now: Time, table: &Table) -> Option<Slot> {
         // Forged members must not take these probes away from real suspects.
-        let distrusts_unproven = ctx.table.proofs.distrusts_unproven();
-        let is_distrusted = |slot| distrusts_unproven && ctx.table.is_unproven(slot);
+        let distrusts_unproven = table.proofs.distrusts_unproven();
+        let is_distrusted = |slot| distrusts_unproven && table.is_unproven(slot);
         let (_, slot) = self
             .0
             .iter()
             .filter_map(|(slot, suspicion)| Some((suspicion.reprobe_at()?, slot)))
-            .filter(|&(due, slot)| due <= ctx.now && !is_distrusted(slot))
+            .filter(|&(due, slot)| due <= now && !is_distrusted(slot))
             .min()?;
         self.0.get_mut(slot)?.clear_reprobe();
         Some(slot)
@@ -224,18 +225,24 @@ impl Suspects {
 
     /// Rule 3: returns `true` if a refused probe that has just ended proves that the process is
     /// gone. Must be called before [`Self::record_refusal`] records the same probe.
-    pub(super) fn is_gone(&self, ctx: &Ctx<'_>, slot: Slot, probe: RefusedProbe) -> bool {
+    pub(super) fn refusal_proves_failure(
+        &self,
+        now: Time,
+        config: &Config,
+        slot: Slot,
+        probe: RefusedProbe,
+    ) -> bool {
         // For a member that is not a suspect yet, the grace period has not even begun.
         let Some(suspicion) = self.0.get(slot) else {
             return false;
         };
         // The probes of a node in poor health last longer. The refusal may then be out of date, and
         // the fault may be the node's own.
-        let is_recent = PingTiming::new(&ctx.config.swim).is_recent(ctx.now, probe.sent_at);
+        let is_recent = PingTiming::new(&config.swim).is_recent(now, probe.sent_at);
         // A process that restarts within the grace period must not be reported.
         let is_after_grace = probe.sent_at >= suspicion.started() + probe.grace;
         // A firewall may refuse this node while other members reach the suspect.
-        let is_corroborated = probe.is_corroborated || suspicion.is_corroborated(&ctx.config.name);
+        let is_corroborated = probe.is_corroborated || suspicion.is_corroborated(&config.name);
         // An answer showed that the process was running, so it takes two refusals to outweigh it.
         let has_enough_refusals = !suspicion.has_answered() || suspicion.has_own_refusal();
         is_recent && is_after_grace && is_corroborated && has_enough_refusals
@@ -325,11 +332,11 @@ impl Suspects {
     }
 
     /// Returns the pings whose acks restart a suspicion.
-    pub(super) fn pings(&self) -> impl Iterator<Item = (SeqNo, Asked)> {
+    pub(super) fn pings(&self) -> impl Iterator<Item = (SeqNo, PingPurpose)> {
         self.0.iter().flat_map(|(slot, suspicion)| {
             suspicion
                 .pings()
-                .map(move |seq| (seq, Asked::Suspect(slot)))
+                .map(move |seq| (seq, PingPurpose::Suspect(slot)))
         })
     }
 
@@ -367,7 +374,7 @@ impl Suspects {
     /// Sends a suspect a ping together with the suspicion. All paths use the same sequence number,
     /// so an ack on any of them counts.
     fn ping_suspect(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, slot: Slot) {
-        let seq = shared.pings.new_seq(ctx);
+        let seq = shared.pings.new_seq(ctx.rng);
         let Some(member) = ctx.table.entry(slot) else {
             return;
         };
@@ -381,7 +388,7 @@ impl Suspects {
             seq,
             node: member.name().clone(),
             // Thousands of members may ping the suspect at once. Naming the sender lets the suspect
-            // answer from its larger budget for listed members (`trust.rs`).
+            // answer from its larger budget for listed members (`budgets.rs`).
             source: Some(reply_to(ctx.config)),
         };
         let accusation = Message::Suspect(member.accused_by(&ctx.config.name));
@@ -392,9 +399,9 @@ impl Suspects {
             shared.pings.end(replaced);
         }
         reschedule(ctx, slot, suspicion);
-        shared.pings.expect(seq, Asked::Suspect(slot));
+        shared.pings.expect(seq, PingPurpose::Suspect(slot));
         // The suspect may have been replaced by an agent that cannot read the native encoding.
-        let to = To::new(addr.socket_addr(), ctx.opening());
+        let to = To::new(addr.socket_addr(), ctx.fallback_encoding());
         if !shared.budgets.may_ping(ctx, to.addr) {
             return;
         }
@@ -406,7 +413,8 @@ impl Suspects {
             is_confirmed: suspicion.is_confirmed(),
             missed_probe_ping,
             missed_suspect_ping: suspicion.has_missed_ping(),
-            is_udp_bad: suspicion.was_silent_before() || shared.pings.has_only_streams(ctx),
+            is_udp_bad: suspicion.was_silent_before()
+                || shared.pings.is_udp_blocked(&ctx.config.swim),
             has_known_relay: shared.relays.has(slot),
         }
         .extra_paths();
@@ -420,7 +428,7 @@ impl Suspects {
             // Relays get the suspicion too. A relay that knows of a refutation sends it back.
             shared
                 .relays
-                .ask_relays(ctx, paths.relays(), (slot, addr), seq, Some(accusation));
+                .ask_relays(ctx, paths.relays(), slot, addr, seq, Some(accusation));
         }
     }
 

@@ -1,7 +1,7 @@
 //! Whole clusters on a perfect network.
 
 use super::*;
-use crate::swim::push_pull::VIEW_PASSED_ON_BELOW;
+use crate::swim::push_pull::REGOSSIP_LIST_BELOW;
 
 #[test]
 fn members_find_each_other_by_one_join_each() {
@@ -92,14 +92,14 @@ fn an_idle_cluster_sends_two_packets_per_member_and_second() {
 #[test]
 fn who_knew_nobody_alive_passes_nothing_on_of_the_first_view_that_it_is_told() {
     let mut lone = Lone::new(|_| ());
-    lone.is_told(1, view_of(1..=VIEW_PASSED_ON_BELOW));
-    assert_eq!(lone.node.members().len(), 1 + VIEW_PASSED_ON_BELOW);
+    lone.is_told(1, view_of(1..=REGOSSIP_LIST_BELOW));
+    assert_eq!(lone.node.members().len(), 1 + REGOSSIP_LIST_BELOW);
     let said = said_of_others(&mut lone);
     assert!(
         said.is_empty(),
         "they have it from where we have it: {said:?}"
     );
-    let next = VIEW_PASSED_ON_BELOW + 1;
+    let next = REGOSSIP_LIST_BELOW + 1;
     lone.is_told(next, view_of(next..=next + 9));
     assert_eq!(
         said_of_others(&mut lone).len(),
@@ -111,18 +111,18 @@ fn who_knew_nobody_alive_passes_nothing_on_of_the_first_view_that_it_is_told() {
 #[test]
 fn who_knew_nobody_alive_passes_a_small_view_on() {
     let mut lone = Lone::new(|_| ());
-    lone.is_told(1, view_of(1..VIEW_PASSED_ON_BELOW));
-    assert_eq!(said_of_others(&mut lone).len(), VIEW_PASSED_ON_BELOW - 1);
+    lone.is_told(1, view_of(1..REGOSSIP_LIST_BELOW));
+    assert_eq!(said_of_others(&mut lone).len(), REGOSSIP_LIST_BELOW - 1);
 }
 
 #[test]
 fn who_is_told_a_view_while_it_joins_another_cluster_passes_it_on() {
     let mut lone = Lone::new(|_| ());
     lone.command(join_through("10.0.0.99"));
-    lone.is_told(1, view_of(1..=VIEW_PASSED_ON_BELOW));
+    lone.is_told(1, view_of(1..=REGOSSIP_LIST_BELOW));
     assert_eq!(
         said_of_others(&mut lone).len(),
-        VIEW_PASSED_ON_BELOW,
+        REGOSSIP_LIST_BELOW,
         "whom we join hears of them from us"
     );
 }

@@ -4,7 +4,7 @@
 use core::net::IpAddr;
 
 use super::*;
-use crate::state::junk::network;
+use crate::state::sources::network;
 
 const JUNK: &[u8] = &[0xff, 1, 2, 3];
 

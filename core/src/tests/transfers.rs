@@ -84,7 +84,13 @@ fn announced(lone: &mut Lone, timeout: Duration, members: &[usize], bytes: usize
     let asked = lone.sent_query();
     let (ltime, id) = (asked.ltime, asked.id);
     for &member in members {
-        let ready = (name(member), Control::Ready(QueryKey { ltime, id }, bytes));
+        let ready = (
+            name(member),
+            Control::Ready {
+                key: QueryKey { ltime, id },
+                bytes,
+            },
+        );
         let carrier = Query {
             payload: postcard::to_allocvec(&ready).expect("encodes").into(),
             ..query(0, 0, "_serf_delivery1")

@@ -139,7 +139,7 @@ tunables! {
         ask_first: bool = [true], Any, only villein;
     }
     other(profile) {
-        /// When helpers send nacks, and whether late ones are expected (U-01).
+        /// When relays send nacks, and whether late ones are expected (U-01).
         nacks: NackTiming = NackTiming::Fitted { permille: 800 };
     }
 }

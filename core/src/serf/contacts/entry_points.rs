@@ -48,7 +48,7 @@ impl EntryPoints {
                 .map(|(&addr, _)| addr)
         {
             self.0.remove(&oldest);
-            ctx.dropped("remembered join targets", limits::ENTRY_POINTS_MAX, 1);
+            ctx.count_dropped("remembered join targets", limits::ENTRY_POINTS_MAX, 1);
         }
     }
 

@@ -92,7 +92,8 @@ struct Lookup {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(in crate::serf) struct JoinKind {
     pub(in crate::serf) replay: bool,
-    /// Set unless an operator asked for the join. [`Contacts::overtake_joins`] also sets it.
+    /// Set unless an operator asked for the join. [`Contacts::on_first_contact_outside_join`] also
+    /// sets it.
     pub(in crate::serf) is_automatic: bool,
     /// Set if the join was queued before this node's first contact with its cluster.
     pub(in crate::serf) is_first: bool,
@@ -120,7 +121,7 @@ impl Join {
         let over = self.addrs.len().saturating_sub(limits::RESOLVED_MAX);
         self.addrs.truncate(limits::RESOLVED_MAX);
         if over > 0 {
-            ctx.dropped("addresses of one name", limits::RESOLVED_MAX, over as u64);
+            ctx.count_dropped("addresses of one name", limits::RESOLVED_MAX, over as u64);
         }
     }
 
@@ -298,7 +299,7 @@ impl Contacts {
 
     /// Handles a first contact that did not come from a join. That contact has settled which events
     /// are past, so the queued joins must not skip the events that are sent after it.
-    pub(in crate::serf) fn overtake_joins(&mut self) {
+    pub(in crate::serf) fn on_first_contact_outside_join(&mut self) {
         for join in self.joins.queue.iter_mut().filter(|join| !join.kind.replay) {
             join.kind.is_automatic = true;
         }

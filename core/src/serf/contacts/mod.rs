@@ -79,7 +79,7 @@ impl Contacts {
     }
 
     /// Starts to contact the former members, if there are any.
-    pub(crate) fn begin_rejoin(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
+    pub(crate) fn begin_snapshot_join(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
         if !self.former.is_empty() {
             self.former.begin_round(ctx, swim);
             self.arm_reconnect(ctx);

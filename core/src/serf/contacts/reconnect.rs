@@ -37,7 +37,7 @@ use crate::base::sorted::SortedSet;
 use crate::base::time::Time;
 use crate::base::types::{Addr, GossipAddr, Name, Slot};
 use crate::serf::contacts::Contacts;
-use crate::state::ctx::Ctx;
+use crate::state::ctx::{Channel, Ctx};
 use crate::state::members::{Member, Table};
 use crate::state::reminders::Reminders;
 use crate::state::timer::Timer;
@@ -110,9 +110,9 @@ impl Absent {
         self.name.is_none()
     }
 
-    fn ping(&self, ctx: &mut Ctx<'_>, swim: &mut Swim, via: Via) {
+    fn ping(&self, ctx: &mut Ctx<'_>, swim: &mut Swim, channel: Channel) {
         swim.shared
-            .ping_absent(ctx, self.name.as_ref(), self.addr.0, via == Via::Stream);
+            .ping_absent(ctx, self.name.as_ref(), self.addr.0, channel);
     }
 
     fn log(&self, ctx: &mut Ctx<'_>, rejected: &SortedSet<Addr>) {
@@ -131,13 +131,6 @@ struct Pinged {
     is_logged: bool,
 }
 
-/// How a ping travels.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Via {
-    Datagram,
-    Stream,
-}
-
 /// Why an address counts as absent.
 #[derive(Clone, Copy)]
 enum Kind {
@@ -154,12 +147,12 @@ impl Contacts {
         if interval.is_zero() || !ctx.is_member() || ctx.timers.is_armed(Timer::Reconnect) {
             return;
         }
-        // `absent_targets` comes last, because it scans the member table.
+        // `absent_seeds` comes last, because it scans the member table.
         let has_absent = !ctx.table.failed().is_empty()
             || !self.departures.is_empty()
             || !self.former.is_empty()
             || !self
-                .absent_targets(ctx.table, ctx.config.advertise)
+                .absent_seeds(ctx.table, ctx.config.advertise)
                 .is_empty();
         if has_absent {
             ctx.arm(
@@ -182,22 +175,22 @@ impl Contacts {
         self.reconnects.pinged.clear();
         swim.shared.pings.forget_absent();
         self.reconnects.ticks = self.reconnects.ticks.wrapping_add(1);
-        let via = if self.reconnects.ticks.is_multiple_of(TICKS_PER_INTERVAL) {
-            Via::Stream
+        let channel = if self.reconnects.ticks.is_multiple_of(TICKS_PER_INTERVAL) {
+            Channel::Stream
         } else {
-            Via::Datagram
+            Channel::Datagram
         };
-        self.contact_random(ctx, swim, via);
+        self.contact_random(ctx, swim, channel);
         self.scan_former(ctx, swim);
-        self.ping_departed(ctx, swim, via);
+        self.ping_departed(ctx, swim, channel);
         self.arm_reconnect(ctx);
     }
 
     /// Contacts one random absent address, if it is this node's turn.
-    fn contact_random(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, via: Via) {
+    fn contact_random(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, channel: Channel) {
         // Only stream ticks are logged, which gives one line per `reconnect_interval`.
-        let is_logged = via == Via::Stream;
-        let Some(absent) = self.draw_absent(ctx, via) else {
+        let is_logged = channel == Channel::Stream;
+        let Some(absent) = self.draw_absent(ctx, channel) else {
             if is_logged {
                 ctx.log(Log::ReconnectThrottled);
             }
@@ -206,11 +199,14 @@ impl Contacts {
         if is_logged {
             absent.log(ctx, &self.reconnects.rejected);
         }
-        if via == Via::Stream && absent.is_join_target() && !self.awaits_first_join(ctx.table) {
+        if channel == Channel::Stream
+            && absent.is_join_target()
+            && !self.awaits_first_join(ctx.table)
+        {
             swim.streams()
                 .contact(ctx, ExchangeKind::Reconnect, absent.addr.0);
         } else {
-            absent.ping(ctx, swim, via);
+            absent.ping(ctx, swim, channel);
             self.reconnects.pinged.push(Pinged { absent, is_logged });
         }
     }
@@ -226,18 +222,18 @@ impl Contacts {
                 .iter()
                 .all(|pinged| pinged.absent != absent)
             {
-                self.ping_unlogged(ctx, swim, absent, Via::Datagram);
+                self.ping_unlogged(ctx, swim, absent, Channel::Datagram);
             }
         }
     }
 
     /// Pings members that were forced to leave. A stream tick also pings the old address of one
     /// member that has moved.
-    fn ping_departed(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, via: Via) {
+    fn ping_departed(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, channel: Channel) {
         let forced = self.departures.draw_forced(ctx.table, ctx.rng).into_iter();
         let forced = forced.filter_map(|slot| Some((slot, ctx.table.find(slot)?.identity.addr)));
         let mut departed: Vec<(Slot, GossipAddr)> = forced.collect();
-        if via == Via::Stream {
+        if channel == Channel::Stream {
             departed.extend(self.departures.draw_moved(ctx.rng));
         }
         for (slot, addr) in departed {
@@ -245,13 +241,19 @@ impl Contacts {
                 && !is_live(ctx.table, Addr::from(addr))
             {
                 let absent = Absent::new(Some(member.name()), addr);
-                self.ping_unlogged(ctx, swim, absent, via);
+                self.ping_unlogged(ctx, swim, absent, channel);
             }
         }
     }
 
-    fn ping_unlogged(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, absent: Absent, via: Via) {
-        absent.ping(ctx, swim, via);
+    fn ping_unlogged(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
+        absent: Absent,
+        channel: Channel,
+    ) {
+        absent.ping(ctx, swim, channel);
         self.reconnects.pinged.push(Pinged {
             absent,
             is_logged: false,
@@ -263,11 +265,11 @@ impl Contacts {
     /// If `pingers` live members know an address, each draws it with probability `1 / pingers`, or
     /// less if there are too many addresses. For an entry point, `pingers` is the square root of
     /// the cluster size, because anything from one member to all of them may have joined there.
-    fn draw_absent(&self, ctx: &mut Ctx<'_>, via: Via) -> Option<Absent> {
-        let mut targets = self.absent_targets(ctx.table, ctx.config.advertise);
+    fn draw_absent(&self, ctx: &mut Ctx<'_>, channel: Channel) -> Option<Absent> {
+        let mut targets = self.absent_seeds(ctx.table, ctx.config.advertise);
         let mut entries = self.entry_points.of(ctx.table.failed_members());
         entries.retain(|addr| !targets.contains(addr));
-        if via == Via::Datagram {
+        if channel == Channel::Datagram {
             let is_stream_only = |addr: &Addr| {
                 self.reconnects.aliases.contains(addr) || self.reconnects.rejected.contains(addr)
             };
@@ -318,7 +320,7 @@ impl Contacts {
             .all()
             .filter(|(_, peer)| peer.was_alive)
             .map(|(_, peer)| Addr::from(peer.addr));
-        self.absent_targets(table, own)
+        self.absent_seeds(table, own)
             .into_iter()
             .chain(former)
             .collect()
@@ -326,7 +328,7 @@ impl Contacts {
 
     /// Returns the seed addresses that no live member has. Addresses of members that left or were
     /// pruned are excluded.
-    pub(crate) fn absent_targets(&self, table: &Table, own: GossipAddr) -> Vec<Addr> {
+    pub(crate) fn absent_seeds(&self, table: &Table, own: GossipAddr) -> Vec<Addr> {
         let mut targets = self.joins.target_addrs(own);
         if targets.is_empty() {
             return Vec::new();
@@ -371,7 +373,7 @@ impl Contacts {
         {
             let name = member.name().clone();
             let known_at = member.identity.addr;
-            if self.reconnects.duplicates.is_news(ctx.now, &name, &()) {
+            if self.reconnects.duplicates.should_log(ctx.now, &name, &()) {
                 ctx.log(Log::NameInTwoClusters(
                     name,
                     known_at,
@@ -481,7 +483,7 @@ impl Contacts {
         let mut pinged = self.reconnects.pinged.iter();
         if let Some(ping) = pinged.find(|ping| ping.absent.addr == Addr::from(addr))
             && let Some(name) = ping.absent.name.clone()
-            && self.reconnects.replaced.is_news(ctx.now, &name, &())
+            && self.reconnects.replaced.should_log(ctx.now, &name, &())
         {
             ctx.log(Log::AddressTaken(name, addr.socket_addr()));
         }

@@ -80,7 +80,7 @@ impl Contacts {
             let text = alloc::format!(
                 "joins fail, so the cluster may be split. {error}. Check 'retry_join', the keys and the labels."
             );
-            ctx.trouble(Cause::JoinFailing, &text, interval.saturating_mul(3));
+            ctx.record_trouble(Cause::JoinFailing, &text, interval.saturating_mul(3));
         }
         if self.joins.has_joined {
             let jitter = jitter(ctx.rng, interval);

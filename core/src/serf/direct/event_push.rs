@@ -71,7 +71,7 @@ impl EventPush {
         self.since.get_or_insert(ltime);
         // An unproven member may be forged. Ping it, and delay the round until its ack can arrive.
         if self.lacking.insert(slot) && ctx.table.find(slot).is_some_and(|it| !it.is_proven) {
-            swim.shared.ask_unproven(ctx, slot);
+            swim.shared.ping_unproven(ctx, slot);
             self.end_of_pause = self
                 .end_of_pause
                 .max(ctx.now + ctx.config.swim.probe_timeout);

@@ -14,7 +14,7 @@ use crate::base::types::Slot;
 use crate::serf::direct::DIRECT_MARK;
 use crate::serf::direct::pace::Pace;
 use crate::serf::direct::unproven::{Audience, Unproven};
-use crate::state::ctx::Ctx;
+use crate::state::ctx::{Ctx, IfTooLong};
 use crate::state::queues::transcode;
 use crate::wire::{Encoding, Message, SerfMessage, memberlist};
 
@@ -90,7 +90,7 @@ impl Lane {
             if let Some(SerfMessage::Query(query)) = decode(self.pop()?.messages.first()?)
                 && !query.no_broadcast
             {
-                ctx.broadcast_unique(SerfMessage::Query(query), &[], true);
+                ctx.broadcast_unique(SerfMessage::Query(query), &[], IfTooLong::Ignore);
             }
         }
         Some(self.pace.until)

@@ -41,7 +41,7 @@ use crate::base::time::Time;
 use crate::base::types::{Name, SeqNo, Slot};
 use crate::serf::events::EventLog;
 use crate::serf::transfers::{Job, Transfers};
-use crate::state::ctx::Ctx;
+use crate::state::ctx::{Ctx, IfTooLong};
 use crate::state::timer::Timer;
 use crate::swim::Swim;
 use crate::wire::{Encoding, Message, SerfMessage, UserEvent};
@@ -149,12 +149,12 @@ impl Direct {
 
     /// Returns `true` until all accepted events have been sent.
     pub(super) fn has_events(&self) -> bool {
-        self.has_rounds() || self.transfers.count_events() > 0
+        self.has_events_except_transfers() || self.transfers.count_events() > 0
     }
 
     /// Like [`Self::has_events`], but ignores transfers. Those go only to Villein agents, which can
     /// fetch a missed event from another member.
-    pub(super) const fn has_rounds(&self) -> bool {
+    pub(super) const fn has_events_except_transfers(&self) -> bool {
         self.events.messages > 0 || !self.push.is_empty()
     }
 
@@ -172,7 +172,7 @@ impl Direct {
     /// Queues a user event for all members, and afterwards for gossip.
     pub(super) fn add_event(&mut self, ctx: &mut Ctx<'_>, event: UserEvent) {
         if !self.is_enabled {
-            ctx.broadcast_unique(SerfMessage::Event(event), &[], false);
+            ctx.broadcast_unique(SerfMessage::Event(event), &[], IfTooLong::Log);
             return;
         }
         let event = encode(SerfMessage::Event(event));
@@ -246,10 +246,10 @@ impl Direct {
 
     /// Lets the waiting events leave in one burst, because this node leaves or stops. When it
     /// stops, the driver may not perform the outputs of any later input.
-    pub(super) fn hurry(&mut self, ctx: &Ctx<'_>) {
-        self.hurried = Some(ctx.now);
+    pub(super) fn hurry(&mut self, now: Time) {
+        self.hurried = Some(now);
         self.push.hurry();
-        self.events.pace = Pace::with_burst(ctx.now, limits::DIRECT_AT_STOP_MAX);
+        self.events.pace = Pace::with_burst(now, limits::DIRECT_AT_STOP_MAX);
     }
 
     /// Sends the next datagrams of each lane, and arms the timer for the rest.
@@ -330,7 +330,7 @@ impl Direct {
         // Members whose transfers are dropped have to catch up (`events/catch_up.rs`).
         let lost = self.transfers.shorten(job, limits::TRANSFERS_BEHIND_MAX) as u64;
         if lost > 0 {
-            ctx.dropped(
+            ctx.count_dropped(
                 "large events that wait for slow members",
                 limits::TRANSFERS_BEHIND_MAX,
                 lost,
@@ -375,7 +375,7 @@ fn encode(message: SerfMessage) -> Vec<u8> {
 /// bytes of a forwarded event, and is otherwise empty.
 pub(super) fn gossip_if_idle(ctx: &mut Ctx<'_>, event: UserEvent, original: &[u8]) {
     if ctx.queues.events.len() < GOSSIP_QUEUE_LONG {
-        ctx.broadcast_unique(SerfMessage::Event(event), original, true);
+        ctx.broadcast_unique(SerfMessage::Event(event), original, IfTooLong::Ignore);
     }
 }
 

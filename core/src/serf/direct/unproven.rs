@@ -20,8 +20,8 @@ use crate::base::sorted::{SortedMap, SortedSet};
 use crate::base::time::Time;
 use crate::base::types::Slot;
 use crate::state::ctx::{Ctx, To};
-use crate::state::junk::network;
 use crate::state::members::Table;
+use crate::state::sources::network;
 use crate::swim::Swim;
 
 /// The number of datagrams in one second at which a host counts as busy.
@@ -86,7 +86,7 @@ impl Unproven {
     pub(super) fn ping_busy(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
         for slot in core::mem::take(&mut self.busy) {
             if ctx.table.find(slot).is_some() {
-                swim.shared.ask_unproven(ctx, slot);
+                swim.shared.ping_unproven(ctx, slot);
             }
         }
     }

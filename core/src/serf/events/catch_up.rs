@@ -138,7 +138,7 @@ impl Fallback {
 
 /// The state that a member has returned from.
 #[derive(Clone, Copy)]
-pub(super) enum Absence {
+pub(in crate::serf) enum Absence {
     Suspected,
     Failed,
 }
@@ -182,7 +182,7 @@ impl CatchUp {
             Absence::Failed => true,
             // A suspect has not been away for long, or it would have been declared dead.
             Absence::Suspected => {
-                let (_, longest) = ctx.config.swim.suspicion_times(ctx.members());
+                let (_, longest) = ctx.config.swim.suspicion_times(ctx.cluster_size());
                 ctx.now.since(event_at) <= longest.saturating_mul(2)
             }
         };

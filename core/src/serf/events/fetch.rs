@@ -5,8 +5,8 @@
 //!
 //! ```text
 //! requester                           server
-//!           -- Wanted(digests) ---->         compares each range of times with its own log
-//!           <- Page(events, next) --         all its events in the ranges that differ
+//!           -- FetchRequest(digests) -->     compares each range of times with its own log
+//!           <- Page(events, next) ------     all its events in the ranges that differ
 //! ```
 //!
 //! The requester drops the duplicates. If the page has a `next`, it asks again from there on a new
@@ -43,7 +43,7 @@ const REQUEST_COST: usize = 32 << 10;
 
 /// The request: a description of the events that the requester already has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Wanted {
+pub(crate) struct FetchRequest {
     /// The start of the first range.
     since: LamportTime,
     ranges: Vec<RangeDigest>,
@@ -75,7 +75,7 @@ pub(super) struct Progress {
     pub(super) fetched_until: LamportTime,
 }
 
-impl Wanted {
+impl FetchRequest {
     /// Returns the request for the page that starts at `since`.
     pub(super) fn new(now: Time, log: &EventLog, since: LamportTime) -> Self {
         // The log would reject events below its floor.
@@ -103,7 +103,7 @@ impl Wanted {
         };
         if budget.left(ctx.now) < limits::FETCH_PAGE_BYTES {
             let limit = budget.per_second() as usize;
-            ctx.dropped("bytes per second of fetched user events", limit, 1);
+            ctx.count_dropped("bytes per second of fetched user events", limit, 1);
             // Without a `next`, the requester would conclude that it has all of our events.
             page.next = Some(self.since);
             return page;

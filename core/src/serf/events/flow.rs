@@ -147,7 +147,7 @@ impl Flow {
             && !self.is_confirmed()
             && log.first_own(best.max(self.checked.start)..floor).is_some()
         {
-            ctx.dropped(
+            ctx.count_dropped(
                 "memory for unconfirmed user events",
                 limits::EVENTS_KEPT_BYTES_MAX,
                 1,
@@ -216,7 +216,10 @@ impl Flow {
         }
         if ctx.now >= self.next_ask {
             self.next_ask = ctx.now + ASK_INTERVAL;
-            let check = Control::Check(self.checked.clone(), log.digest(self.checked.clone()));
+            let check = Control::Check {
+                range: self.checked.clone(),
+                digest: log.digest(self.checked.clone()),
+            };
             for receiver in &self.pending {
                 check.send(ctx, receiver.slot, query_clock);
             }

@@ -262,7 +262,7 @@ impl EventLog {
 
     /// Resumes from a snapshot: an earlier process has handled the events up to and including
     /// `last`.
-    pub(in crate::serf) fn recall(&mut self, last: LamportTime) {
+    pub(in crate::serf) fn resume_after(&mut self, last: LamportTime) {
         self.clock.witness(last);
         self.raise_floor(last.next());
     }

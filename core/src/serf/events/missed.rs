@@ -114,7 +114,7 @@ impl Reports {
             let reasons = Vec::from_iter(self.warnings.iter().map(|it| format!("{}", it.loss)));
             let reasons = reasons.join(", and ");
             let text = format!("this agent has missed user events: {reasons}. See its log.");
-            ctx.trouble(Cause::EventsMissed, &text, WARNING_DURATION);
+            ctx.record_trouble(Cause::EventsMissed, &text, WARNING_DURATION);
             ctx.notes.push(Note::Missed(missed));
         }
     }

@@ -56,15 +56,16 @@ use crate::serf::direct::{Direct, gossip_if_idle};
 use crate::serf::history::Past;
 use crate::serf::reply;
 use crate::serf::transfers::Transfers;
-use crate::state::ctx::Ctx;
+use crate::state::ctx::{Ctx, IfTooLong};
 #[cfg(feature = "record")]
 use crate::state::stable::{StableEvent, StableSeen};
 use crate::state::timer::Timer;
 use crate::wire::{SerfMessage, UserEvent, memberlist};
 
+pub(super) use catch_up::Absence;
 use catch_up::CatchUp;
 use coalesce::Coalescer;
-pub(crate) use fetch::{Page, Wanted};
+pub(crate) use fetch::{FetchRequest, Page};
 use flow::Flow;
 pub(super) use log::{END, EventLog};
 use log::{Flags, GAP_MIN, Logged};
@@ -166,7 +167,7 @@ impl UserEvents {
     /// node is leaving or stopping.
     pub(super) fn drain(&mut self, ctx: &mut Ctx<'_>, direct: &mut Direct) {
         direct.is_draining = true;
-        direct.hurry(ctx);
+        direct.hurry(ctx.now);
         while let Some(Queued { id, .. }) = self.outbox.pop() {
             reply(ctx, id, Reply::Failed(CommandError::LeaveInProgress));
         }
@@ -241,7 +242,7 @@ impl UserEvents {
             let is_early = floor > self.log.window_start() && self.log.is_crowded();
             let count = self.forget(ctx, floor) as u64;
             if is_early {
-                ctx.dropped("user event memory", limits::EVENTS_SEEN_MAX, count);
+                ctx.count_dropped("user event memory", limits::EVENTS_SEEN_MAX, count);
             }
         }
     }
@@ -258,12 +259,12 @@ impl UserEvents {
     }
 
     /// Returns `true` if [`Self::advance`] may have work.
-    pub(super) const fn is_stirred(&self) -> bool {
+    pub(super) const fn needs_advance(&self) -> bool {
         self.needs_advance
     }
 
     /// Requests a call of [`Self::advance`] at the end of the current input.
-    pub(super) const fn stir(&mut self) {
+    pub(super) const fn request_advance(&mut self) {
         self.needs_advance = true;
     }
 
@@ -359,7 +360,7 @@ impl UserEvents {
     }
 
     /// Returns `true` while a leave has to wait for members to confirm this node's last events.
-    pub(super) fn holds_leave(&self) -> bool {
+    pub(super) fn delays_leave(&self) -> bool {
         self.flow.is_leaving() && (!self.outbox.is_empty() || self.flow.awaits_confirmation())
     }
 
@@ -372,7 +373,8 @@ impl UserEvents {
     /// Returns `true` if members still depend on this node for an accepted event.
     pub(super) fn has_unsent(&self, direct: &Direct) -> bool {
         // Once one member has confirmed the large events, slower members can fetch them from there.
-        direct.has_rounds() || (direct.has_events() && !self.flow.is_all_confirmed())
+        direct.has_events_except_transfers()
+            || (direct.has_events() && !self.flow.is_all_confirmed())
     }
 
     /// Handles a user event from another member, and gossips it if it is new. `is_direct` is set if
@@ -396,7 +398,7 @@ impl UserEvents {
             // All members were sent the event, so gossip only covers a sender that dies half way.
             gossip_if_idle(ctx, event, original);
         } else {
-            ctx.broadcast_unique(SerfMessage::Event(event), original, true);
+            ctx.broadcast_unique(SerfMessage::Event(event), original, IfTooLong::Ignore);
         }
     }
 

@@ -44,7 +44,7 @@ impl Outbox {
         } else if self.commands.len() >= limits::EVENT_COMMANDS_MAX
             || total > limits::EVENT_COMMANDS_BYTES_MAX
         {
-            ctx.dropped("user events that wait to be sent", self.commands.len(), 1);
+            ctx.count_dropped("user events that wait to be sent", self.commands.len(), 1);
             CommandError::Busy
         } else {
             self.bytes = total;

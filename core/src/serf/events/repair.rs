@@ -11,7 +11,7 @@ use crate::base::types::{Name, Slot};
 use crate::serf::carrier::Control;
 use crate::serf::direct::gossip_if_idle;
 use crate::serf::events::catch_up::{Absence, Comparison};
-use crate::serf::events::fetch::{Page, Wanted};
+use crate::serf::events::fetch::{FetchRequest, Page};
 use crate::serf::events::log::Logged;
 use crate::serf::events::{UserEvents, Via};
 use crate::serf::transfers::Transfers;
@@ -109,12 +109,7 @@ impl UserEvents {
     }
 
     /// Handles a member that is alive again after a failure or a suspicion.
-    pub(in crate::serf) fn on_return(&mut self, ctx: &mut Ctx<'_>, has_failed: bool) {
-        let absence = if has_failed {
-            Absence::Failed
-        } else {
-            Absence::Suspected
-        };
+    pub(in crate::serf) fn on_return(&mut self, ctx: &mut Ctx<'_>, absence: Absence) {
         self.catch_up.on_return(ctx, &self.log, absence);
     }
 
@@ -151,7 +146,7 @@ impl UserEvents {
                         .on_summary(ctx, &self.log, query_clock, from, theirs);
                 comparison == Comparison::Different
             }
-            Control::Check(range, digest) => {
+            Control::Check { range, digest } => {
                 let reached = if self.log.digest(range.clone()) == digest {
                     range.end
                 } else {
@@ -167,13 +162,13 @@ impl UserEvents {
                     .on_answer(ctx.now, &ctx.config.swim, from, reached);
                 false
             }
-            Control::Poll(..)
-            | Control::Unseen(..)
-            | Control::Repeat(..)
+            Control::Poll { .. }
+            | Control::Unseen { .. }
+            | Control::Repeat { .. }
             | Control::Declined(_)
-            | Control::Ready(..)
+            | Control::Ready { .. }
             | Control::Fetch(_)
-            | Control::Wanted(_)
+            | Control::FetchRequest(_)
             | Control::Page(_) => false,
         };
         if may_lack_events {
@@ -183,14 +178,14 @@ impl UserEvents {
     }
 
     /// Returns the request for the current page, if a fetch from `member` is running.
-    pub(in crate::serf) fn request(&self, now: Time, member: &Name) -> Option<Wanted> {
+    pub(in crate::serf) fn request(&self, now: Time, member: &Name) -> Option<FetchRequest> {
         let since = self.catch_up.page_start(member)?;
-        Some(Wanted::new(now, &self.log, since))
+        Some(FetchRequest::new(now, &self.log, since))
     }
 
     /// Answers the request of a member's fetch.
-    pub(in crate::serf) fn serve(&mut self, ctx: &mut Ctx<'_>, wanted: &Wanted) -> Page {
-        wanted.answer(ctx, &self.log, &mut self.serve_budget)
+    pub(in crate::serf) fn serve(&mut self, ctx: &mut Ctx<'_>, request: &FetchRequest) -> Page {
+        request.answer(ctx, &self.log, &mut self.serve_budget)
     }
 
     /// Handles the answer to our fetch.

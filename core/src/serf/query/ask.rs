@@ -34,7 +34,7 @@ use crate::base::types::{Name, QueryId};
 use crate::serf::carrier::carrier;
 use crate::serf::direct::{Direct, fits_datagram};
 use crate::serf::reply;
-use crate::state::ctx::Ctx;
+use crate::state::ctx::{Ctx, IfTooLong};
 use crate::state::members::Table;
 use crate::state::timer::Timer;
 use crate::wire::{Query, QueryResponse, SerfMessage, memberlist};
@@ -192,7 +192,7 @@ impl Queries {
         if length > limit {
             return Err(CommandError::QueryTooLong { limit });
         }
-        self.seen.clock().increment();
+        self.seen.clock_mut().increment();
         if let Owner::Command(id) = owner {
             reply(ctx, id, Reply::QueryStarted);
         }
@@ -205,7 +205,7 @@ impl Queries {
         self.on_query(ctx, &query);
         // `Direct` gossips the queries in its queue after it has sent them.
         if !is_queued {
-            ctx.broadcast_unique(SerfMessage::Query(Box::new(query)), &[], false);
+            ctx.broadcast_unique(SerfMessage::Query(Box::new(query)), &[], IfTooLong::Log);
         }
         // Gossip cannot carry a query that exceeds a datagram. The extra byte is the message type.
         if !fits_datagram(ctx, length.saturating_add(1)) {
@@ -229,7 +229,7 @@ impl Queries {
             ..carrier(ctx, ltime, internal::CLOCK, &())
         };
         if self.on_query(ctx, &query) {
-            ctx.broadcast_unique(SerfMessage::Query(Box::new(query)), &[], false);
+            ctx.broadcast_unique(SerfMessage::Query(Box::new(query)), &[], IfTooLong::Log);
         }
     }
 
@@ -241,7 +241,7 @@ impl Queries {
             Expected::Members(names) => Some(names),
             Expected::Unknown => None,
             Expected::OverLimit(limit) => {
-                ctx.dropped("early ends of queries", limit, 1);
+                ctx.count_dropped("early ends of queries", limit, 1);
                 None
             }
         };
@@ -298,12 +298,7 @@ impl Queries {
     /// Cancels the query that the command `query` has started.
     ///
     /// This node's application may still respond, but for no longer than the default timeout.
-    pub(in crate::serf) fn end_early(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        id: RequestId,
-        query: RequestId,
-    ) {
+    pub(in crate::serf) fn cancel(&mut self, ctx: &mut Ctx<'_>, id: RequestId, query: RequestId) {
         if let Some(key) = self.find_running(|running| running.owner == Owner::Command(query)) {
             let until = ctx.now + default_timeout(ctx.config, ctx.table);
             self.responder.open.shorten_deadline(key, until);
@@ -359,7 +354,7 @@ impl Queries {
                 return;
             }
             Recorded::TooManySenders => {
-                ctx.dropped("words on one query", running.senders_max, 1);
+                ctx.count_dropped("words on one query", running.senders_max, 1);
                 return;
             }
         }

@@ -118,7 +118,7 @@ impl KeyOperation {
 
 impl Queries {
     /// Queues a key operation.
-    pub(in crate::serf) fn change_keys(
+    pub(in crate::serf) fn queue_key_operation(
         &mut self,
         ctx: &mut Ctx<'_>,
         id: RequestId,
@@ -239,11 +239,11 @@ impl Queries {
         }
         let message = core::mem::take(&mut answer.message);
         if !message.is_empty() && !operation.keep_message(from.clone(), message) {
-            ctx.dropped("messages about keys", limits::KEY_MESSAGES_BYTES_MAX, 1);
+            ctx.count_dropped("messages about keys", limits::KEY_MESSAGES_BYTES_MAX, 1);
         }
         let left_out = operation.keep_keys(from, answer);
         if left_out > 0 {
-            ctx.dropped("list of keys", limits::KEYS_LISTED_MAX, left_out);
+            ctx.count_dropped("list of keys", limits::KEYS_LISTED_MAX, left_out);
         }
     }
 

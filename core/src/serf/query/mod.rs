@@ -136,7 +136,7 @@ impl Queries {
             key_operations: VecDeque::new(),
             unsaved: SortedMap::new(),
             vote: Vote::default(),
-            // With a snapshot, `Seen::recall` rejects the queries of the previous process.
+            // With a snapshot, `Seen::resume_after` rejects the queries of the previous process.
             first_trusted: if has_snapshot {
                 Some(LamportTime(0))
             } else {

@@ -22,7 +22,7 @@ use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::types::Name;
 use crate::formats::snapshot::Line;
-use crate::state::ctx::Ctx;
+use crate::state::ctx::{Ctx, IfTooLong};
 use crate::swim::Swim;
 use crate::wire::{Query, SerfMessage, memberlist};
 
@@ -63,9 +63,9 @@ impl Queries {
             return;
         }
         self.responder
-            .prove_asker(ctx, swim, (&query.node, query.origin));
+            .prove_asker(ctx, swim, &query.node, query.origin);
         if !query.no_broadcast {
-            ctx.broadcast_unique(SerfMessage::Query(query), original, true);
+            ctx.broadcast_unique(SerfMessage::Query(query), original, IfTooLong::Ignore);
         }
     }
 
@@ -130,7 +130,7 @@ impl Queries {
         // Members share no clock, so the timeout counts from the query's arrival.
         let until = ctx.now + query.timeout;
         if self.responder.open.insert(ctx.now, origin, until) == Inserted::EvictedPending {
-            ctx.dropped("open queries", limits::QUERIES_OPEN_MAX, 1);
+            ctx.count_dropped("open queries", limits::QUERIES_OPEN_MAX, 1);
         }
         ctx.emit(Event::Query(QueryEvent {
             key,

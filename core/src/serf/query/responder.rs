@@ -149,7 +149,8 @@ impl Responder {
         &mut self,
         ctx: &mut Ctx<'_>,
         swim: &mut Swim,
-        (name, addr): (&Name, GossipAddr),
+        name: &Name,
+        addr: GossipAddr,
     ) {
         let budget = self.to_unproven.per_second() as usize;
         if self.to_unproven.left(ctx.now) < budget / 2
@@ -157,7 +158,7 @@ impl Responder {
             && !asker.is_proven
             && self.to_unproven.take_one(ctx.now)
         {
-            swim.shared.ask_unproven(ctx, slot);
+            swim.shared.ping_unproven(ctx, slot);
         }
     }
 
@@ -182,7 +183,11 @@ impl Responder {
         let message = if is_large {
             // The relayed response is lost if the network drops IP fragments.
             self.relay_ready(ctx, origin);
-            Control::Ready(origin.key, response.payload.len()).message(ctx, clock)
+            let ready = Control::Ready {
+                key: origin.key,
+                bytes: response.payload.len(),
+            };
+            ready.message(ctx, clock)
         } else {
             SerfMessage::Response(response)
         };
@@ -229,7 +234,7 @@ impl Responder {
         let allowed = wanted.min(self.relayed.left(ctx.now));
         let lost = wanted.saturating_sub(allowed) as u64;
         if lost > 0 {
-            ctx.dropped(
+            ctx.count_dropped(
                 "relayed answers",
                 limits::RELAYED_PER_SECOND_MAX as usize,
                 lost,
@@ -269,7 +274,8 @@ impl Responder {
     pub(in crate::serf) fn forward(
         &mut self,
         ctx: &mut Ctx<'_>,
-        (node, to): (Name, GossipAddr),
+        node: Name,
+        to: GossipAddr,
         message: SerfMessage,
     ) {
         let member = if node.as_bytes().is_empty() {
@@ -322,7 +328,11 @@ impl Responder {
         }
         let Some(open) = open else {
             let control = if seen.is_new(key.ltime, key.id) {
-                Control::Unseen(key, self.process, ctx.now.since(self.started))
+                Control::Unseen {
+                    key,
+                    process: self.process,
+                    uptime: ctx.now.since(self.started),
+                }
             } else {
                 // The filters did not select this node, or the query is over, evicted or too old.
                 Control::Declined(key)
@@ -348,7 +358,10 @@ impl Responder {
         } else {
             // Repeat only the announcement. The relayed copies of the response may have been lost
             // because of their size.
-            let ready = Control::Ready(key, payload.len());
+            let ready = Control::Ready {
+                key,
+                bytes: payload.len(),
+            };
             self.send_control(ctx, clock, origin, &ready);
             if origin.relay_factor > 0 && self.may_send(ctx, &origin.node, origin.addr) {
                 self.relay_ready(ctx, origin);
@@ -375,14 +388,15 @@ impl Responder {
         control: &Control,
     ) {
         let message = control.message(ctx, clock);
-        self.send_message(ctx, (&origin.node, origin.addr), message);
+        self.send_message(ctx, &origin.node, origin.addr, message);
     }
 
     /// Sends a message to an asker, within the budget for unproven addresses.
     pub(in crate::serf) fn send_message(
         &mut self,
         ctx: &mut Ctx<'_>,
-        (name, addr): (&Name, GossipAddr),
+        name: &Name,
+        addr: GossipAddr,
         message: SerfMessage,
     ) {
         if self.may_send(ctx, name, addr) {

@@ -43,7 +43,7 @@ use crate::base::types::{GossipAddr, Name, Slot};
 use crate::serf::carrier::Control;
 use crate::serf::direct::{Direct, GOSSIP_QUEUE_LONG, round_time};
 use crate::serf::transfers::{Job, Need};
-use crate::state::ctx::Ctx;
+use crate::state::ctx::{Channel, Ctx};
 use crate::state::members::Table;
 use crate::state::timer::Timer;
 use crate::wire::{Query, SerfMessage, memberlist};
@@ -125,8 +125,8 @@ impl Queries {
             awaited.map(|names| other_live_slots(ctx.table, names.iter()))
         };
         let message = SerfMessage::Query(Box::new(query.clone()));
-        let is_queued =
-            direct.is_enabled() && direct.add_query(ctx, Job::Query(key, None), message, targets);
+        let job = Job::Query { key, process: None };
+        let is_queued = direct.is_enabled() && direct.add_query(ctx, job, message, targets);
         let members = awaited.map_or(0, SortedSet::len);
         // Direct sends are paced, so allow for the time that it takes to send to every member.
         let poll_interval =
@@ -162,7 +162,7 @@ impl Queries {
         let count = unfetched.count() as u64;
         if count > 0 {
             let millis = usize::try_from(retry.timeout.as_millis()).unwrap_or(usize::MAX);
-            ctx.dropped("time in ms to fetch large query responses", millis, count);
+            ctx.count_dropped("time in ms to fetch large query responses", millis, count);
         }
         arm_retry(ctx, &self.running);
     }
@@ -203,7 +203,10 @@ impl Queries {
         };
         let Some(retry) = &running.retry else { return };
         // These members could only answer `Unseen`: their copy of a large query is still queued.
-        let unsent: SortedSet<&Name> = direct.transfers.waiting(Job::Query(key, None)).collect();
+        let unsent: SortedSet<&Name> = direct
+            .transfers
+            .waiting(Job::Query { key, process: None })
+            .collect();
         let awaited = running.awaited.iter().flat_map(SortedSet::iter);
         let (unacked, acked): (Vec<&Name>, Vec<&Name>) = awaited
             .filter(|name| {
@@ -213,7 +216,7 @@ impl Queries {
             })
             .partition(|name| running.lacks_ack(name));
         for (names, wants_ack) in [(unacked, true), (acked, false)] {
-            let poll = Control::Poll(key, wants_ack).message(ctx, self.seen.time());
+            let poll = Control::Poll { key, wants_ack }.message(ctx, self.seen.time());
             direct.add_poll(poll, other_live_slots(ctx.table, names));
         }
     }
@@ -224,11 +227,13 @@ impl Queries {
         &mut self,
         ctx: &mut Ctx<'_>,
         direct: &mut Direct,
-        (from, addr, is_stream): (Name, GossipAddr, bool),
+        from: Name,
+        addr: GossipAddr,
+        channel: Channel,
         control: Control,
     ) -> Option<Box<[u8]>> {
         match control {
-            Control::Poll(key, wants_ack) => {
+            Control::Poll { key, wants_ack } => {
                 let asker = Origin {
                     key,
                     addr,
@@ -242,11 +247,15 @@ impl Queries {
                 };
                 self.responder.on_poll(ctx, &self.seen, &asker, missing);
             }
-            Control::Repeat(process, query) => self.on_repeat(ctx, process, &query),
-            Control::Fetch(key) if is_stream => {
+            Control::Repeat { process, query } => self.on_repeat(ctx, process, &query),
+            Control::Fetch(key) if channel == Channel::Stream => {
                 return self.responder.on_fetch(&ctx.config.name, key);
             }
-            Control::Unseen(key, process, uptime) => {
+            Control::Unseen {
+                key,
+                process,
+                uptime,
+            } => {
                 let unseen = Unseen {
                     key,
                     process,
@@ -259,16 +268,16 @@ impl Queries {
                     retry.stop_polling(&from);
                 }
             }
-            Control::Ready(key, bytes) if bytes <= limits::RESPONSE_BYTES_MAX => {
+            Control::Ready { key, bytes } if bytes <= limits::RESPONSE_BYTES_MAX => {
                 self.on_ready(ctx, direct, key, from, bytes);
             }
             // A fetch in a datagram, or a size that no response can have.
-            Control::Fetch(_) | Control::Ready(..) => (),
+            Control::Fetch(_) | Control::Ready { .. } => (),
             // These are about user events, and `delivery.rs` handles them.
             Control::Summary(_)
-            | Control::Check(..)
+            | Control::Check { .. }
             | Control::Reached(_)
-            | Control::Wanted(_)
+            | Control::FetchRequest(_)
             | Control::Page(_) => (),
         }
         None
@@ -312,7 +321,10 @@ impl Queries {
             retry.stop_polling(from);
             return;
         }
-        let job = Job::Query(unseen.key, Some(unseen.process));
+        let job = Job::Query {
+            key: unseen.key,
+            process: Some(unseen.process),
+        };
         // An earlier poll may already have led to a large repeat that is still on its way.
         if direct.transfers.has(job, from) || !self.responder.may_react(ctx, Reaction::Retry) {
             return;
@@ -336,7 +348,10 @@ impl Queries {
         let Some(process) = process else {
             return Some(query);
         };
-        let repeat = Control::Repeat(process, memberlist::query(&query).into());
+        let repeat = Control::Repeat {
+            process,
+            query: memberlist::query(&query).into(),
+        };
         Some(Box::new(repeat.query(ctx, self.seen.time())))
     }
 

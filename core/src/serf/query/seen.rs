@@ -29,7 +29,7 @@ impl Seen {
         self.clock.time()
     }
 
-    pub(in crate::serf) const fn clock(&mut self) -> &mut LamportClock {
+    pub(in crate::serf) const fn clock_mut(&mut self) -> &mut LamportClock {
         &mut self.clock
     }
 
@@ -51,7 +51,7 @@ impl Seen {
             && let Some(&(oldest, _)) = self.queries.first()
         {
             let lost = self.forget_below(oldest.next());
-            ctx.dropped("query memory", limits::QUERIES_SEEN_MAX, lost as u64);
+            ctx.count_dropped("query memory", limits::QUERIES_SEEN_MAX, lost as u64);
         }
         true
     }
@@ -82,7 +82,7 @@ impl Seen {
 
     /// Rejects the queries up to `last`, the latest Lamport time in the previous process's
     /// snapshot. Zero means that the snapshot records no query.
-    pub(in crate::serf) fn recall(&mut self, last: LamportTime) {
+    pub(in crate::serf) fn resume_after(&mut self, last: LamportTime) {
         self.clock.witness(last);
         if last > LamportTime(0) {
             self.raise_min(last.next());

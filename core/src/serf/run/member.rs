@@ -190,7 +190,7 @@ impl Offers {
         let id = offer.id;
         if self.accepted.len() >= limits::RUNS_ACCEPTED_MAX {
             let Some(oldest) = self.accepted.iter().position(Accepted::has_ended) else {
-                ctx.dropped("accepted runs", limits::RUNS_ACCEPTED_MAX, 1);
+                ctx.count_dropped("accepted runs", limits::RUNS_ACCEPTED_MAX, 1);
                 let result = RunResult::new(RunStatus::Unreachable, "it has too many other runs");
                 net.answer(ctx, &offer.from, id, Message::Declined(result));
                 return;

@@ -122,7 +122,7 @@ impl QueryIds {
 }
 
 /// Returns `true` if a query carries a message of a run.
-pub(in crate::serf) fn is_in(query: &Query) -> bool {
+pub(in crate::serf) fn is_carrier(query: &Query) -> bool {
     *query.name == *NAME
 }
 

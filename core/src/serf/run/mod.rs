@@ -52,7 +52,7 @@ use crate::base::rng::Purpose;
 use crate::base::types::Name;
 use crate::serf::direct::Pace;
 use crate::serf::transfers::Need;
-use crate::state::ctx::Ctx;
+use crate::state::ctx::{Channel, Ctx};
 use crate::state::timer::Timer;
 use crate::wire::{Query, QueryResponse, memberlist};
 use asker::Asking;
@@ -61,7 +61,7 @@ use message::{Envelope, Message, QueryIds};
 use select::Selection;
 use target::Step;
 
-pub(super) use message::is_in;
+pub(super) use message::is_carrier;
 pub(super) use transport::Transport;
 
 /// The runs that this node has asked for, and those that it was offered.
@@ -144,7 +144,7 @@ impl Runs {
     }
 
     /// Returns the run that `request` started, unless the run is over or abandoned.
-    pub(super) fn asked(&mut self, request: RequestId) -> Option<&mut Asking> {
+    pub(super) fn find_by_request(&mut self, request: RequestId) -> Option<&mut Asking> {
         self.asked
             .iter_mut()
             .find(|run| run.shared.request == Some(request))
@@ -170,7 +170,7 @@ impl Runs {
         ctx: &mut Ctx<'_>,
         net: &mut Transport<'_>,
         carrier: &Query,
-        is_stream: bool,
+        channel: Channel,
     ) -> Option<Box<[u8]>> {
         let envelope = message::read(carrier, &ctx.config.name)?;
         let sender = ctx.table.named(&envelope.from)?;
@@ -180,7 +180,7 @@ impl Runs {
             return None;
         }
         if let Message::Fetch(nonce) = envelope.message {
-            if !is_stream {
+            if channel != Channel::Stream {
                 return None;
             }
             let result = self.offers.fetch(envelope.id, nonce)?;
@@ -209,13 +209,13 @@ impl Runs {
     }
 
     /// Returns `true` if `response` is a legacy agent's ack or response for one of our runs.
-    pub(super) fn expects(&self, response: &QueryResponse) -> bool {
+    pub(super) fn is_legacy_response(&self, response: &QueryResponse) -> bool {
         self.asked
             .iter()
             .any(|run| QueryIds::of(run.shared.id).contains(response.id))
     }
 
-    /// Handles an ack or response for which [`Self::expects`] holds.
+    /// Handles an ack or response for which [`Self::is_legacy_response`] holds.
     pub(super) fn on_response(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -265,7 +265,7 @@ impl Runs {
 
     /// Returns the request to send on a stream that has just connected, or `None` if the run no
     /// longer needs the stream.
-    pub(super) fn request(
+    pub(super) fn transfer_request(
         &mut self,
         ctx: &mut Ctx<'_>,
         net: &mut Transport<'_>,

@@ -113,7 +113,11 @@ impl<'a> Transport<'a> {
 
     /// Asks a member for the id of its process.
     pub(super) fn ask_process(&mut self, ctx: &mut Ctx<'_>, to: &Name, id: RunId) {
-        let poll = Control::Poll(poll_key(id), false).query(ctx, self.clock());
+        let poll = Control::Poll {
+            key: poll_key(id),
+            wants_ack: false,
+        };
+        let poll = poll.query(ctx, self.clock());
         self.send(ctx, to, poll);
     }
 
@@ -135,8 +139,8 @@ impl<'a> Transport<'a> {
         if let Some(addr) = ctx.table.named(to).map(|member| member.identity.addr) {
             let message = SerfMessage::Query(Box::new(self.carrier(ctx, id, message)));
             let responder = &mut self.queries.responder;
-            responder.send_message(ctx, (to, addr), message);
-            responder.prove_asker(ctx, self.swim, (to, addr));
+            responder.send_message(ctx, to, addr, message);
+            responder.prove_asker(ctx, self.swim, to, addr);
         }
     }
 

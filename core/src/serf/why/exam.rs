@@ -266,7 +266,7 @@ impl Exam {
                 let encoding = if is_native {
                     Encoding::Native
                 } else {
-                    ctx.opening()
+                    ctx.fallback_encoding()
                 };
                 let to = To::new(member.socket_addr(), encoding);
                 Target::new(Id::of(member.name()), member.name().clone(), to)
@@ -403,7 +403,11 @@ impl Exam {
             let ping = [Message::Ping(target.ping(seq))];
             for &stray in &self.strays {
                 if swim.shared.budgets.may_ping(ctx, stray) {
-                    ctx.send(Activity::Serf, To::new(stray, ctx.opening()), &ping);
+                    ctx.send(
+                        Activity::Serf,
+                        To::new(stray, ctx.fallback_encoding()),
+                        &ping,
+                    );
                 }
             }
         }

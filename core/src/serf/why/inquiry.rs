@@ -425,11 +425,11 @@ impl Inquiry {
                 .any(|it| it.subject.addr.socket_addr() == addr)
         };
         let absent = contacts
-            .absent_targets(ctx.table, ctx.config.advertise)
+            .absent_seeds(ctx.table, ctx.config.advertise)
             .into_iter();
         Survey {
             unresolved_targets: contacts.unresolved_targets(ctx.config.serf.retry_join.as_ref()),
-            absent_targets: absent
+            absent_seeds: absent
                 .map(|it| it.0)
                 .filter(|&it| !is_subject(it))
                 .collect(),

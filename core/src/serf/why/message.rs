@@ -154,7 +154,7 @@ impl WhyMessage {
 
     /// Decodes a message. Returns `None` if it is invalid or too long.
     pub(super) fn read(bytes: &[u8]) -> Option<Self> {
-        if bytes.len() > limits::NOTE_BYTES_MAX {
+        if bytes.len() > limits::WHY_MESSAGE_BYTES_MAX {
             return None;
         }
         let (mut message, trailer): (Self, _) = postcard::take_from_bytes(bytes).ok()?;

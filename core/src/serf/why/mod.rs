@@ -98,8 +98,8 @@ impl Why {
             earlier: Vec::new(),
             inquiry: None,
             commands: Vec::new(),
-            reached_budget: TokenBucket::new(limits::NOTES_PER_SECOND_MAX),
-            unreached_budget: TokenBucket::new(limits::UNPROVEN_NOTES_PER_SECOND_MAX),
+            reached_budget: TokenBucket::new(limits::WHY_ANSWERS_PER_SECOND_MAX),
+            unreached_budget: TokenBucket::new(limits::WHY_UNREACHED_ANSWERS_PER_SECOND_MAX),
         }
     }
 
@@ -259,7 +259,7 @@ impl Why {
         };
         let bytes = messages.remove(0).len as usize;
         if message.to != Id::of(&ctx.config.name) {
-            if bytes <= limits::NOTE_FORWARDED_BYTES_MAX {
+            if bytes <= limits::WHY_FORWARDED_BYTES_MAX {
                 self.forward(ctx, clock, from, message);
             }
             return;
@@ -310,7 +310,7 @@ impl Why {
     fn answer_test_ping(&mut self, ctx: &mut Ctx<'_>, from: To, messages: &mut Vec<Received>) {
         if let [received] = &messages[..]
             && let Message::Ping(ping) = &received.message
-            && is_for_us(ctx, ping)
+            && is_for_us(ctx.config, ping)
             && self.has_reached(from.addr)
             && self.reached_budget.take_one(ctx.now)
         {
@@ -433,7 +433,7 @@ fn add_join_targets(ctx: &Ctx<'_>, contacts: &Contacts, exam: &mut Exam, inquiry
         {
             continue;
         }
-        let name = exam.add_join_target(To::new(addr, ctx.opening()));
+        let name = exam.add_join_target(To::new(addr, ctx.fallback_encoding()));
         inquiry.add(Subject::new(name, addr.into()));
     }
 }

@@ -20,6 +20,15 @@ use crate::state::queues::{BroadcastKey, BroadcastKind};
 use crate::state::timer::Timer;
 use crate::wire::{Encoding, Message, SerfMessage, memberlist};
 
+/// What to do about a user event or a query that is too long for gossip.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IfTooLong {
+    /// Drops the message and logs the loss.
+    Log,
+    /// Drops the message silently, because its delivery does not depend on this broadcast.
+    Ignore,
+}
+
 impl Ctx<'_> {
     /// Queues a membership broadcast, and removes the broadcasts that it makes obsolete.
     pub(crate) fn broadcast(
@@ -35,18 +44,23 @@ impl Ctx<'_> {
             // Suspicions by other accusers stay queued, because each is a confirmation (U-11).
             self.queues.swim.invalidate(&BroadcastKey::state(key.slot));
         }
-        self.push(key, message, waiter);
+        self.broadcast_alongside(key, message, waiter);
     }
 
     /// Queues a membership broadcast. Unlike [`Self::broadcast`], it only replaces a broadcast with
     /// the same `key`.
-    pub(crate) fn push(&mut self, key: BroadcastKey, message: &Message, waiter: Option<Waiter>) {
+    pub(crate) fn broadcast_alongside(
+        &mut self,
+        key: BroadcastKey,
+        message: &Message,
+        waiter: Option<Waiter>,
+    ) {
         let Some(bytes) = self.encode_or_log(message, &[]) else {
             self.queues.swim.refuse(&key, waiter);
             return;
         };
         if !self.queues.swim.push(key, bytes, waiter) {
-            self.dropped("broadcast queue", limits::BROADCASTS_MAX, 1);
+            self.count_dropped("broadcast queue", limits::BROADCASTS_MAX, 1);
         }
         // Gossip about forged members must not crowd out gossip about real members.
         if self.table.proofs.distrusts_unproven() && self.table.is_unproven(key.slot) {
@@ -69,27 +83,24 @@ impl Ctx<'_> {
             return;
         };
         if !self.queues.intents.push(name, bytes, waiter) {
-            self.dropped("intent queue", limits::INTENTS_QUEUED_MAX, 1);
+            self.count_dropped("intent queue", limits::INTENTS_QUEUED_MAX, 1);
         }
         self.arm_queue_check(self.queues.intents.len());
         self.arm_gossip();
     }
 
     /// Queues a user event or a query. For `original`, see [`Self::encode_if_fits`].
-    ///
-    /// `is_delivered` means that delivery does not depend on this broadcast, so nothing is logged
-    /// if the message is too long for gossip.
     pub(crate) fn broadcast_unique(
         &mut self,
         message: SerfMessage,
         original: &[u8],
-        is_delivered: bool,
+        if_too_long: IfTooLong,
     ) {
         let is_query = matches!(message, SerfMessage::Query(_));
         let message = Message::Serf(message);
         let bytes = match self.encode_if_fits(&message, original) {
             Ok(bytes) => bytes,
-            Err(_) if is_delivered => return,
+            Err(_) if if_too_long == IfTooLong::Ignore => return,
             Err(length) => {
                 self.log_too_long(&message, length);
                 return;
@@ -103,7 +114,7 @@ impl Ctx<'_> {
         let fits = queue.push((), bytes, None);
         let depth = queue.len();
         if !fits {
-            self.dropped(what, limits::EVENTS_QUEUED_MAX, 1);
+            self.count_dropped(what, limits::EVENTS_QUEUED_MAX, 1);
         }
         self.arm_queue_check(depth);
         self.arm_gossip();
@@ -196,7 +207,7 @@ impl Ctx<'_> {
                 self.log(Log::EventTooLong(Name::new(&event.name), length, max_len));
             }
         } else {
-            self.dropped("length of a gossiped message", max_len, 1);
+            self.count_dropped("length of a gossiped message", max_len, 1);
         }
     }
 

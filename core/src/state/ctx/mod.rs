@@ -36,7 +36,8 @@ use crate::state::timer::Timer;
 use crate::state::timers::Timers;
 use crate::wire::keyring::Keyring;
 
-pub(crate) use send::{Piggyback, To};
+pub(crate) use broadcast::IfTooLong;
+pub(crate) use send::{Channel, Piggyback, To, Transmission};
 
 /// The shared parts of `Node`, borrowed for one input.
 pub(crate) struct Ctx<'a> {
@@ -111,7 +112,7 @@ impl Ctx<'_> {
 
     /// Records a fault of this agent for `serf why` and `serf health`. The record expires after
     /// `lasts`.
-    pub(crate) fn trouble(&mut self, cause: Cause, text: &str, lasts: Duration) {
+    pub(crate) fn record_trouble(&mut self, cause: Cause, text: &str, lasts: Duration) {
         let member = self.config.name.clone();
         self.evidence
             .record_trouble(self.now + lasts, cause, member, text);
@@ -130,7 +131,7 @@ impl Ctx<'_> {
     }
 
     /// Counts items that were dropped because of `limit`. Logging is rate-limited for each `what`.
-    pub(crate) fn dropped(&mut self, what: &'static str, limit: usize, count: u64) {
+    pub(crate) fn count_dropped(&mut self, what: &'static str, limit: usize, count: u64) {
         if self.queues.drops.add(what, count, self.now) {
             self.log(Log::Dropped(what, limit));
         }
@@ -141,7 +142,7 @@ impl Ctx<'_> {
     pub(crate) fn take_one(&mut self, budget: &mut TokenBucket, what: &'static str) -> bool {
         let is_allowed = budget.take_one(self.now);
         if !is_allowed {
-            self.dropped(what, budget.per_second() as usize, 1);
+            self.count_dropped(what, budget.per_second() as usize, 1);
         }
         is_allowed
     }
@@ -150,7 +151,7 @@ impl Ctx<'_> {
     /// [`LamportClock::believes`]). Returns `is_plausible`.
     pub(crate) fn check_time(&mut self, is_plausible: bool, what: &'static str) -> bool {
         if !is_plausible {
-            self.dropped(
+            self.count_dropped(
                 what,
                 usize::try_from(limits::LAMPORT_AHEAD_MAX).unwrap_or(usize::MAX),
                 1,
@@ -169,7 +170,7 @@ impl Ctx<'_> {
 
     /// Returns the cluster size for the scaling formulas. Members that are dead or have left count
     /// until the failure detector forgets them.
-    pub(crate) const fn members(&self) -> u64 {
+    pub(crate) const fn cluster_size(&self) -> u64 {
         self.table.known() as u64
     }
 

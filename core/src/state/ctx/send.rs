@@ -38,6 +38,20 @@ use crate::state::queues::transcode;
 use crate::wire::memberlist::PacketForm;
 use crate::wire::{Encoding, Envelope, Message};
 
+/// How a message travels.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Channel {
+    Datagram,
+    Stream,
+}
+
+/// Whether a packet counts towards the transmit limit of the broadcasts in it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Transmission {
+    Counted,
+    Uncounted,
+}
+
 /// Whether queued broadcasts fill the remaining room of a packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Piggyback {
@@ -45,7 +59,7 @@ pub(crate) enum Piggyback {
     None,
     /// Broadcasts are added, but the packet does not count towards their transmit limit. Answers
     /// use this mode, so that replayed requests cannot drain the queues.
-    Free,
+    Uncounted,
     /// Broadcasts are added, and the packet counts towards their transmit limit.
     Counted,
 }
@@ -86,7 +100,7 @@ impl Ctx<'_> {
 
     /// Returns the encoding for a node whose capabilities are uncertain, such as a join target or a
     /// member that is gone.
-    pub(crate) const fn opening(&self) -> Encoding {
+    pub(crate) const fn fallback_encoding(&self) -> Encoding {
         match self.config.wire {
             Wire::Native => Encoding::Native,
             Wire::Auto | Wire::Memberlist => Encoding::Memberlist,
@@ -102,7 +116,7 @@ impl Ctx<'_> {
         let encoding = if member.is_live() {
             self.active_encoding()
         } else {
-            self.opening()
+            self.fallback_encoding()
         };
         let crc = member.identity.versions.protocol_max() >= CRC_PROTOCOL;
         Some(To {
@@ -113,11 +127,11 @@ impl Ctx<'_> {
     }
 
     /// Returns the destination for a name and address from a message. If they match no member, the
-    /// encoding is that of [`Self::opening`].
+    /// encoding is that of [`Self::fallback_encoding`].
     pub(crate) fn to_named(&self, name: &Name, addr: GossipAddr) -> To {
         let member = self.table.named_at(name, addr);
         let member = member.and_then(|(slot, _)| self.to_slot(slot));
-        member.unwrap_or_else(|| To::new(addr.socket_addr(), self.opening()))
+        member.unwrap_or_else(|| To::new(addr.socket_addr(), self.fallback_encoding()))
     }
 
     /// Re-encodes the queued broadcasts if the encoding in use has changed.
@@ -129,7 +143,7 @@ impl Ctx<'_> {
         let max_len = self.broadcast_room(active);
         let lost = self.queues.reencode(active, self.now, max_len);
         if lost > 0 {
-            self.dropped("length of a gossiped message", max_len, lost);
+            self.count_dropped("length of a gossiped message", max_len, lost);
         }
         // The log line names a member that rules out the native encoding, if there is one.
         let without_native = self
@@ -203,7 +217,11 @@ impl Ctx<'_> {
             nonce,
             direct.iter().copied().chain(self.queues.picked()),
         );
-        self.transmit(activity, to.addr, bytes, piggyback == Piggyback::Counted);
+        let transmission = match piggyback {
+            Piggyback::Counted => Transmission::Counted,
+            Piggyback::None | Piggyback::Uncounted => Transmission::Uncounted,
+        };
+        self.transmit(activity, to.addr, bytes, transmission);
         self.wipe(&mut encoded);
         self.queues.scratch.encoded = encoded;
     }
@@ -220,9 +238,8 @@ impl Ctx<'_> {
         });
     }
 
-    /// Sends one packet of queued broadcasts. Returns `false` if there is nothing to send. If
-    /// `counts` is `false`, the transmission does not count towards the transmit limit.
-    pub(crate) fn send_gossip(&mut self, to: To, counts: bool) -> bool {
+    /// Sends one packet of queued broadcasts. Returns `false` if there is nothing to send.
+    pub(crate) fn send_gossip(&mut self, to: To, transmission: Transmission) -> bool {
         self.sync_encoding();
         let overhead = self.queues.encoding.packet_overhead(self.envelope());
         self.queues.scratch.picked.clear();
@@ -247,7 +264,7 @@ impl Ctx<'_> {
             self.queues.scratch.picked.truncate(parts.len());
             self.seal(to, nonce, parts.iter().map(|part| &**part))
         };
-        self.transmit(Activity::Gossip, to.addr, bytes, counts);
+        self.transmit(Activity::Gossip, to.addr, bytes, transmission);
         true
     }
 
@@ -292,7 +309,7 @@ impl Ctx<'_> {
             // Random nonces eventually repeat, so operators are warned about a heavily used key
             // (U-95).
             if self.keyring.sealed().is_multiple_of(KEY_USAGE_CHECK_EVERY)
-                && let Some(percent) = self.keyring.take_worn(self.members())
+                && let Some(percent) = self.keyring.take_worn(self.cluster_size())
             {
                 self.log(Log::KeyWorn(percent));
             }
@@ -314,9 +331,14 @@ impl Ctx<'_> {
         to.encoding.seal_parts(parts, self.envelope(), nonce, form)
     }
 
-    /// Emits a sealed packet. If `counts` is set, the packet counts towards the transmit limit of
-    /// the picked broadcasts.
-    fn transmit(&mut self, activity: Activity, to: SocketAddr, bytes: Box<[u8]>, counts: bool) {
+    /// Emits a sealed packet that contains the picked broadcasts.
+    fn transmit(
+        &mut self,
+        activity: Activity,
+        to: SocketAddr,
+        bytes: Box<[u8]>,
+        transmission: Transmission,
+    ) {
         self.out.push(Output::Datagram {
             activity,
             to,
@@ -327,8 +349,8 @@ impl Ctx<'_> {
         }
         let lengths = self.queues.picked_serf_messages().map(<[u8]>::len);
         self.measured.extend(lengths.map(Measurement::SerfSent));
-        if counts {
-            let limit = retransmit_limit(self.config.swim.retransmit_mult, self.members());
+        if transmission == Transmission::Counted {
+            let limit = retransmit_limit(self.config.swim.retransmit_mult, self.cluster_size());
             self.queues.count_picked(limit);
         }
     }

@@ -41,7 +41,7 @@ use crate::base::time::Time;
 use crate::base::types::{GossipAddr, Name, Slot};
 use crate::state::defects::Defects;
 use crate::state::digest;
-use crate::state::junk::network;
+use crate::state::sources::network;
 use crate::wire::Encoding;
 use crate::wire::SwimState;
 use crate::wire::tags::shows_native;
@@ -376,7 +376,7 @@ impl Table {
 
     /// Returns `true` if a stale message about a member may be answered now, at most once per
     /// `interval`. Records the answer.
-    pub(crate) fn may_answer(&mut self, slot: Slot, now: Time, interval: Duration) -> bool {
+    pub(crate) fn may_answer_stale(&mut self, slot: Slot, now: Time, interval: Duration) -> bool {
         let last = self.stale_answered_at.get(slot);
         let due = last.is_none_or(|&last| now.since(last) >= interval);
         if due {

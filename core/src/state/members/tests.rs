@@ -78,7 +78,7 @@ fn members_are_found_at_their_current_address_in_either_form() {
     assert_eq!(at(&table, long), [64, 199]);
     assert_eq!(at(&table, table.own().identity.addr).len(), 198);
     table.set_state(Slot(64), None, Time::ZERO);
-    table.retire(Time::from_millis(1));
+    table.expire_tombstones(Time::from_millis(1));
     assert_eq!(at(&table, short), [199]);
     assert_eq!(table.check(), Ok(()));
 }
@@ -122,7 +122,7 @@ fn every_change_of_an_entry_changes_the_revision() {
         |table| table.set_status(SLOT, Status::Failed, Time::ZERO),
         |table| table.set_state(SLOT, None, Time::ZERO),
         |table| table.set_status(SLOT, Status::None, Time::ZERO),
-        |table| table.retire(Time::from_millis(1)),
+        |table| table.expire_tombstones(Time::from_millis(1)),
         |table| _ = table.insert(Arc::clone(&table.own().identity), Time::ZERO),
         |table| _ = table.insert(Arc::clone(&table.own().identity), Time::ZERO),
     ];

@@ -88,7 +88,7 @@ impl Table {
     }
 
     /// Frees the tombstones that are older than `before`.
-    pub(crate) fn retire(&mut self, before: Time) {
+    pub(crate) fn expire_tombstones(&mut self, before: Time) {
         while let Some(slot) = self.tombstones.expire(before) {
             self.free(slot);
         }

@@ -3,7 +3,7 @@
 //! An undecodable packet costs one decryption attempt per key. So the node counts these packets in
 //! [`Sources`], and once a source reaches the limit, drops its packets unread until its [`WINDOW`]
 //! ends. Addresses of live members are exempt, because an attacker could otherwise silence a member
-//! by forging its address. `swim/trust.rs` uses the same type to limit pings.
+//! by forging its address. `swim/budgets.rs` uses the same type to limit pings.
 //!
 //! The table has a fixed size, and fails open: a source whose bucket is taken is not counted. A
 //! source is never blocked for the packets of another [`network`].
@@ -29,9 +29,9 @@ const WINDOW: Duration = Duration::from_secs(1);
 pub(crate) struct OtherClusters(Reminders<u128, WireError>);
 
 impl OtherClusters {
-    /// Returns `true` if the error should be logged. See [`Reminders::is_news`].
-    pub(crate) fn is_news(&mut self, now: Time, from: IpAddr, error: &WireError) -> bool {
-        self.0.is_news(now, &network(from), error)
+    /// Returns `true` if the error should be logged. See [`Reminders::should_log`].
+    pub(crate) fn should_log(&mut self, now: Time, from: IpAddr, error: &WireError) -> bool {
+        self.0.should_log(now, &network(from), error)
     }
 }
 
