@@ -60,8 +60,9 @@ pub(super) fn judge_new_address(
     swim: &SwimConfig,
 ) -> NewAddress {
     let Some(state) = member.state() else {
-        // The member was forgotten. A large jump is normally verified at the stored address
-        // (`trust.rs`), but that address may be forged, and would then keep the real member out.
+        // The member was forgotten. A large jump in the incarnation is normally verified at the
+        // stored address (`trust.rs`). But if that address was forged, the verification would never
+        // succeed, and the real member could not join.
         return if is_far(member.incarnation, reported) {
             NewAddress::Accept
         } else {

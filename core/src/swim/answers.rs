@@ -78,7 +78,8 @@ pub(super) fn on_ping(
 }
 
 /// Looks up the sender of a ping. A proven sender becomes a preferred relay, an unproven one may be
-/// pinged back, and an unknown one is reported to the Serf layer, which contacts it.
+/// pinged back, and an unknown one is reported to the Serf layer, which contacts it. A node that is
+/// alone reports known senders too.
 ///
 /// `named_sender` is the sender's slot if the ping names a member at the address `from`.
 fn learn_from_sender(
@@ -198,7 +199,8 @@ fn reply_route(table: &Table, from: To, source: Option<&ReplyTo>) -> ReplyRoute 
         .named(&source.node)
         .filter(|member| member.socket_addr() == requested.addr);
     match member {
-        // The broadcasts do not count as transmitted, or a replayed request could drain the queues.
+        // The broadcasts do not count as transmitted. Otherwise a replayed request could drain the
+        // queues.
         Some(member) if member.is_proven => ReplyRoute {
             to: requested,
             piggyback: Piggyback::Uncounted,

@@ -26,7 +26,8 @@ pub(crate) struct Budgets {
     pings: TokenBucket,
     /// Pings beyond `pings` that come from the address of the member that they name as sender.
     listed_pings: TokenBucket,
-    /// Caches, for the sources of all other pings, whether a proven member has the address.
+    /// For pings that neither budget above covers, caches whether a proven member has the source
+    /// address.
     sources: Sources,
     /// Indirect pings to addresses without a proven member.
     to_unproven: TokenBucket,

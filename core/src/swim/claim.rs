@@ -168,7 +168,8 @@ struct Incoming {
     addr: GossipAddr,
     /// The result of [`Claims::may_check`].
     may_check: bool,
-    /// Whether the existing claim, if it has a result, has had it for at least one probe interval.
+    /// Whether the result of the existing claim is at least one probe interval old. Meaningless if
+    /// there is no result.
     is_result_stale: bool,
 }
 
@@ -176,7 +177,7 @@ struct Incoming {
 enum Admission {
     /// Start a check, which replaces any earlier result.
     Check,
-    /// It repeats the existing claim: keep the message with the higher incarnation.
+    /// The existing claim has the same address: keep the message with the higher incarnation.
     Duplicate,
     Ignore,
     /// Report a conflict without a check, as memberlist does.
@@ -454,8 +455,8 @@ impl Claims {
         }
     }
 
-    /// Handles an ack from the claimant. Returns `true` if the holder's time is already up, so that
-    /// the caller can [`advance`](Self::advance) the claim without waiting for the timer.
+    /// Handles an ack from the claimant. Returns `true` if the holder already counts as silent, so
+    /// that the caller can [`advance`](Self::advance) the claim without waiting for the timer.
     pub(super) fn on_claimant_ack(&mut self, slot: Slot) -> bool {
         let Some(claim) = self.claims.get_mut(&slot) else {
             return false;
@@ -488,9 +489,10 @@ impl Claims {
             self.end(pings, slot);
             return;
         };
-        // A leave contains no address, so it would also remove the moved member unless that member
-        // has a higher incarnation. The claim stays `Moved` to wait for the higher incarnation,
-        // which the member announces when it takes its own name over.
+        // HashiCorp's agents need a leave for the old address (`announce_leave`). But a leave
+        // contains no address, so it would also remove the moved member unless that member has a
+        // higher incarnation. The claim stays `Moved` to wait for the higher incarnation, which the
+        // member announces when it takes its own name over.
         if incarnation > old_incarnation {
             self.end(pings, slot);
             announce_leave(ctx, slot, old_incarnation);
@@ -557,7 +559,7 @@ fn is_result_stale(now: Time, expires: Time, probe_interval: Duration) -> bool {
 
 /// Tells the log, `serf why` and the Serf layer that the address `theirs` uses a member's name.
 fn report_conflict(ctx: &mut Ctx<'_>, shared: &mut Shared, slot: Slot, theirs: GossipAddr) {
-    // The member may have been forgotten since the claim.
+    // The slot may have been freed since the claim arrived.
     let Some(member) = ctx.table.find(slot) else {
         return;
     };

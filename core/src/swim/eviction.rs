@@ -1,8 +1,8 @@
 //! Chooses the stream to close when there are too many inbound streams or buffered bytes.
 //!
-//! Refusing new streams at a limit would let an attacker block joins with idle connections. So the
-//! source that uses the most pays first. A *source* is an IPv4 address or an IPv6 [`network`].
-//! Streams with a lower id count as older.
+//! Refusing new streams at a limit would let an attacker block joins with idle connections. So an
+//! existing stream is closed instead, preferably one from the source that uses the most. A *source*
+//! is an IPv4 address or an IPv6 [`network`]. Streams with a lower id count as older.
 
 use core::cmp::Reverse;
 use core::net::SocketAddr;

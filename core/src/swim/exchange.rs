@@ -67,7 +67,8 @@ pub(crate) enum ExchangeKind {
     Join,
     /// A join that is repeated until it succeeds.
     RetryJoin,
-    /// An attempt to reach a failed member, or an agent that may not list this node.
+    /// An attempt to reach a failed member or an agent that may not list this node, or to repair
+    /// missed user events.
     Reconnect,
     /// An attempt to reach a member that the snapshot lists.
     Snapshot,

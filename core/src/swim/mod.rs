@@ -35,7 +35,8 @@
 //! - **Do not report a healthy member.** A node pings a suspect itself before it declares the
 //!   suspect dead, and looks for a path around a broken link. The setting `ask_first`, which is on
 //!   by default, enables most of these rules.
-//! - **Report a killed process early.** Its host refuses connections, unlike that of a slow one.
+//! - **Report a killed process early.** A host refuses connections to a killed process, but not to
+//!   a slow one.
 //! - **Follow a member to a new address**, once the old address has stopped answering.
 //! - **Contain forged messages.** A member is *proven* once it has answered at its address. Proven
 //!   members are preferred, and traffic to other addresses is rate-limited.
@@ -161,7 +162,8 @@ impl Swim {
         self.shared.pings.unanswered()
     }
 
-    /// Returns `true` if this node is alone because the last other member left on purpose.
+    /// Returns `true` if the last other member left on purpose. The result is meaningful only while
+    /// this node is alone.
     pub(crate) const fn is_left_alone(&self) -> bool {
         self.rules.is_left_alone()
     }
@@ -281,7 +283,8 @@ impl Swim {
                 }
             }
             Message::Dead(mut accused) => {
-                // The mark is a suffix of the accuser's name, so remove it before any lookup.
+                // The accuser's name may end in a mark for a refusal (`reason.rs`). Remove the mark
+                // before the name is looked up.
                 let observed = reason::take_mark(&mut accused);
                 answers::answer_accuser(ctx, from, &accused);
                 rules.on_gossiped_dead(ctx, shared, accused, observed);
@@ -307,8 +310,8 @@ impl Swim {
         }
     }
 
-    /// Handles a local send error. For the running probe it counts as a missing ack (protocol.md
-    /// 1.4).
+    /// Handles a local send error. An error for the target of the running probe counts as a missed
+    /// direct ping (protocol.md 1.4).
     pub(crate) fn on_send_failed(&mut self, ctx: &mut Ctx<'_>, to: SocketAddr, activity: Activity) {
         if activity == Activity::Probe {
             self.prober.on_send_failed(ctx, &mut self.shared, to);

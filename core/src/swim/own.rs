@@ -164,7 +164,7 @@ fn refuting_incarnation(own: Incarnation, accused: Incarnation, encoding: Encodi
     if is_believable(to_exceed.next()) {
         to_exceed.next()
     } else if is_far(own, accused) {
-        // Villein agents would ignore an incarnation above the accusation.
+        // Exceeding the accusation would take an incarnation so high that Villein agents ignore it.
         own.next()
     } else {
         // No higher incarnation is left, so start over. The large jump makes the other members

@@ -21,7 +21,8 @@
 //!
 //! - No two pings in [`Pings`] have the same sequence number.
 //! - A relayed ping ends with its ack, or after `probe_interval` at the latest.
-//! - A ping for a suspicion or a claim is listed exactly as long as that owner lists it too.
+//! - A ping for a suspicion or a claim (its *owner*) stays in [`Pings`] exactly as long as the
+//!   owner waits for it.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;

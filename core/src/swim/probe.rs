@@ -36,8 +36,8 @@
 //! - A refused stream shows that nothing listens on the target's port. If that counts as evidence
 //!   (`verdict.rs`, rule 3), the probe may end before its deadline, and the suspect is probed again
 //!   *out of turn*. A killed process is thus reported before the suspicion timeout.
-//! - A nack is expected only if it can arrive before the deadline. Otherwise a dead target would
-//!   worsen the prober's own health score (U-01).
+//! - A nack is expected only if it can arrive before the deadline. If late nacks counted as
+//!   missing, a dead target would worsen the prober's own health score (U-01).
 //! - Relays that have worked before are asked first (`relays.rs`).
 //! - An *unproven* member, one that has never answered at its address, may be forged. Proven
 //!   members are preferred as relays, and also as targets once many unproven ones are silent.

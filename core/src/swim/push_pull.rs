@@ -227,8 +227,8 @@ fn entry_meaning(
     match listed {
         SwimState::Alive => Meaning::Alive,
         SwimState::Left => Meaning::Leave,
-        // This node has missed the verdict. Nobody gossips confirmations any more, so its own
-        // suspicion would run for the longest timeout.
+        // This node has missed the gossip of the verdict. Nobody gossips confirmations any more, so
+        // this node's suspicion would run for the longest timeout.
         SwimState::Dead if local_state() == Some(SwimState::Suspect) && lifeguard.ask_first => {
             Meaning::Verdict
         }
@@ -240,7 +240,7 @@ fn entry_meaning(
 /// Returns the member list for a push/pull: this node first, then all members that are not
 /// forgotten.
 ///
-/// Forgotten members that `mention` selects are listed as dead, so that they can refute it
+/// Forgotten members that `mention` selects are listed as dead, so that they can refute their death
 /// (U-05). These are the peer itself, or members that the peer lists as alive with an old
 /// incarnation.
 pub(crate) fn local_nodes(ctx: &mut Ctx<'_>, mention: impl Fn(&Member) -> bool) -> Vec<NodeState> {
@@ -267,8 +267,9 @@ pub(crate) fn local_nodes(ctx: &mut Ctx<'_>, mention: impl Fn(&Member) -> bool) 
     nodes
 }
 
-/// Cuts a member list down to [`limits::PUSH_PULL_MEMBERS_BYTES`], above which a peer refuses it.
-/// Proven members are kept first, so that forged members with long tags cannot crowd them out.
+/// Cuts a member list down to [`limits::PUSH_PULL_MEMBERS_BYTES`], so that the whole push/pull
+/// stays within the size that a peer accepts. Proven members are kept first, so that forged members
+/// with long tags cannot crowd them out.
 fn truncate(ctx: &mut Ctx<'_>, nodes: &mut Vec<NodeState>) {
     let listed = nodes.len();
     let is_proven = |node: &NodeState| {
@@ -319,9 +320,9 @@ fn is_unchanged(ctx: &Ctx<'_>, slot: Slot, node: &NodeState) -> bool {
 /// Which side has opened the stream of a push/pull.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Direction {
-    /// The peer has. The source port of the stream is not the peer's gossip port.
+    /// The peer opened the stream. The source port of the stream is not the peer's gossip port.
     Inbound,
-    /// This node has, to the peer's gossip port.
+    /// This node opened the stream, to the peer's gossip port.
     Outbound,
 }
 

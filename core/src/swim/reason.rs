@@ -2,8 +2,8 @@
 //!
 //! The mark lets every member tell its operator why the member failed. It never affects whether a
 //! member is declared dead. memberlist's message has no field for a reason, so the mark is a suffix
-//! of the accuser's name. Agents forward that name unchanged, and only compare it with the member's
-//! name: if the two are equal, the message is a leave.
+//! of the accuser's name. HashiCorp's agents forward that name unchanged, and only compare it with
+//! the member's name: if the two are equal, the message is a leave.
 //!
 //! Adding or removing the mark must never turn a failure into a leave, or a leave into a failure.
 

@@ -5,7 +5,7 @@
 //! node chooses relays in this order:
 //!
 //! 1. the relay that last reached the target, until the target answers directly again,
-//! 2. the member that last pinged this node, because the link to that member works,
+//! 2. the proven member that last pinged this node, because the link to that member works,
 //! 3. random alive members.
 //!
 //! The cache holds only live members, both as targets and as relays.

@@ -69,7 +69,8 @@ use crate::wire::{Accused, Alive, Message, SwimState};
 pub(crate) enum Rebroadcast {
     /// Other members may not have received the message.
     Yes,
-    /// The peer that sent the message already gossips it to all members.
+    /// The message comes from the member list of a large cluster that this node is joining, so the
+    /// other members already know it.
     No,
 }
 
@@ -89,7 +90,8 @@ pub(super) struct Rules {
     suspects: Suspects,
     stopping: Stopping,
     claims: Claims,
-    /// Set while this node is alone because the last other member has left on purpose.
+    /// Whether the latest member to go left on purpose, with no other live member remaining. A
+    /// later join does not clear the flag.
     is_left_alone: bool,
 }
 
@@ -452,8 +454,9 @@ impl Rules {
             enough_accusers: member.enough_accusers,
             is_newer,
         };
-        // Raise the incarnation even of a member that is gone, or an alive message older than this
-        // accusation could revive it (U-03). This node raises its own incarnation when it refutes.
+        // Raise the incarnation even if the member is gone. Otherwise an alive message older than
+        // this accusation could revive it (U-03). This node raises its own incarnation when it
+        // refutes.
         if slot != me && is_newer {
             ctx.table.entry_mut(slot)?.incarnation = accused.incarnation;
         }
@@ -603,8 +606,8 @@ impl Rules {
 
 /// Adds an entry for the unknown member of an alive message. Returns `None` if it is refused.
 fn insert(ctx: &mut Ctx<'_>, alive: &Alive) -> Option<Slot> {
-    // No alive message with this incarnation is ever news. memberlist adds a dead placeholder for
-    // it, which counts as a member (U-37).
+    // Agents start at incarnation 1. memberlist ignores incarnation 0 too, but first adds a dead
+    // placeholder, which counts as a member (U-37).
     if alive.incarnation == Incarnation(0) {
         return None;
     }
@@ -640,8 +643,8 @@ fn accuse_again(ctx: &mut Ctx<'_>, slot: Slot) -> Option<Message> {
     Some(suspicion)
 }
 
-/// Changes this node's metadata without announcing it. After a leave, an announcement would
-/// bring the node back. A rejoin announces the new metadata.
+/// Changes this node's metadata without announcing it. Serf uses this after a leave, when an
+/// announcement would bring the node back. A rejoin announces the new metadata.
 pub(crate) fn set_own_meta(ctx: &mut Ctx<'_>, meta: Meta) {
     let identity = ctx.interner.share(Identity {
         meta,

@@ -26,9 +26,9 @@ impl SameAddress {
         }
     }
 
-    /// Handles an unanswered direct ping, and warns if its target has this node's address. This
-    /// covers the node that advertises the wrong address: its acks and pings go to the real owner
-    /// of the address, so it never sees a stray ping.
+    /// Handles a probe that got no UDP ack, and warns if its target has this node's address. This
+    /// covers the node that advertises the wrong address: packets meant for that node go to the
+    /// real owner of the address, so only the owner sees stray pings.
     pub(super) fn on_silence(&mut self, ctx: &mut Ctx<'_>, member: &Identity) {
         if member.addr.is_same(ctx.config.advertise)
             && self.0.should_log(ctx.now, &member.name, &())

@@ -29,7 +29,7 @@ use crate::swim::stream::Streams;
 use crate::swim::trust::is_far;
 use crate::wire::Encoding;
 
-/// How many times shorter the delay of an early push/pull is than a staggered interval.
+/// The delay of an early push/pull is the interval plus the stagger, divided by this number.
 const EARLY_DIVISOR: u32 = 10;
 
 /// Expected number of members that bring their next push/pull forward after a member came back.
@@ -75,8 +75,8 @@ impl Schedule {
     }
 
     fn interval(&self, ctx: &Ctx<'_>) -> Duration {
-        // Forged members must not lengthen the interval: they also cause so much gossip that it
-        // misses some members.
+        // The interval grows with the cluster, but forged members must not lengthen it. They make
+        // gossip unreliable, so push/pulls are needed all the more.
         let members = if ctx.table.proofs.distrusts_unproven() {
             ctx.table
                 .live_others()
@@ -145,8 +145,8 @@ impl Schedule {
             .take()
             .filter(|&slot| ctx.table.find(slot).is_some());
         let peer = to_verify.or_else(|| {
-            // Prefer proven members. A forged member may have the address of any server, which must
-            // not receive text that an attacker chooses.
+            // Prefer proven members. A forged member can have the address of any server, and a
+            // push/pull would send that server names and tags that the attacker has chosen.
             let mut draw = |is_proven| {
                 let is_peer = |member: &Member| member.is_alive() && member.is_proven == is_proven;
                 ctx.draw_others(Purpose::PushPullPeer, 1, is_peer).pop()

@@ -6,7 +6,8 @@
 //! Anyone who can gossip can forge thousands of members, which would then get most probes and
 //! gossip. Probes alone would take long to tell them from real members. So when an unproven member
 //! misses the direct ping of a probe, this node starts a *roll call*: it pings a sample of the
-//! unproven members at once, and a few proven ones as a control group.
+//! unproven members at once, and a few proven ones as a control group. If nobody answers, this node
+//! may be cut off, and the result is discarded.
 //!
 //! Each member that answers becomes proven. The next probe tick counts the silent members, and if
 //! there are many, this node distrusts unproven members (`state/members/proofs.rs`). A roll call

@@ -9,8 +9,8 @@
 //! accept --------------------+
 //! ```
 //!
-//! Anyone can connect, even without the key, so all that a stream can use is bounded. At the limits
-//! for inbound streams and buffered bytes, an existing stream is closed (`eviction.rs`).
+//! Anyone can connect, even without the key, so the time and memory of each stream are limited. At
+//! the limits for inbound streams and buffered bytes, an existing stream is closed (`eviction.rs`).
 //!
 //! # Invariants
 //!
@@ -64,7 +64,8 @@ pub(crate) struct Streams {
     buffered: usize,
     /// Bytes that may be decompressed for inbound streams.
     expansion: TokenBucket,
-    /// Error replies that may be sent. Each counts towards the messages that one key may encrypt.
+    /// Error replies that may be sent. They are limited because anyone can provoke one, and a key
+    /// can safely encrypt only a limited number of messages.
     error_replies: TokenBucket,
     outcomes: Vec<Outcome>,
     /// The results of the pings of a diagnosis.
@@ -570,7 +571,7 @@ impl Streams {
         if should_log {
             ctx.log(Log::StreamRejected(stream.peer, error.clone()));
         }
-        // Agents of other clusters get no answer (gossip-wire.md 2).
+        // A peer with the wrong label or magic byte gets no answer (gossip-wire.md 2).
         let is_foreign = matches!(error, WireError::Magic(_) | WireError::Label { .. });
         if !is_foreign
             && matches!(stream.role, Role::Inbound)

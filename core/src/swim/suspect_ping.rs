@@ -33,7 +33,8 @@ pub(super) struct SuspectPing {
     pub(super) missed_probe_ping: bool,
     /// An earlier ping of this suspicion has timed out, and the suspect has not answered since.
     pub(super) missed_suspect_ping: bool,
-    /// The suspect was missing direct pings before it was suspected, or all members are.
+    /// The suspect was missing direct pings before it was suspected, or this node's direct pings to
+    /// all members go unanswered.
     pub(super) is_udp_bad: bool,
     /// The suspect's latest ack came through a relay.
     pub(super) has_known_relay: bool,

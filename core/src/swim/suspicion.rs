@@ -272,8 +272,9 @@ impl Suspicion {
 
     /// Restarts the timeout and discards the evidence, because the suspect has answered a ping.
     ///
-    /// Members that had confirmed may confirm again. So may the first accuser if the suspicion was
-    /// fully confirmed, because its name is no longer stored.
+    /// Members that had confirmed may confirm again. If the suspicion was fully confirmed, the
+    /// first accuser's name is no longer stored, so that accuser can now count as a confirmation
+    /// too.
     pub(super) fn record_answer(&mut self, now: Time) {
         self.started = now;
         self.answered_at = Some(now);
@@ -313,7 +314,7 @@ impl Suspicion {
         }
     }
 
-    /// Returns `true` if another member has declared the suspect dead since its last answer.
+    /// Returns `true` if a verdict was recorded since the timeout began or was last restarted.
     pub(super) const fn has_verdict(&self) -> bool {
         self.verdict_at.is_some()
     }
@@ -362,7 +363,8 @@ impl Suspicion {
     }
 
     /// Returns `true` if another member has failed to reach the suspect too: a relay has sent a
-    /// late nack, there is a second accuser, or the first accuser is not `me`.
+    /// late nack, there is a second accuser, or the first accuser is not `me`. The first accuser is
+    /// not stored, and so does not count, if the suspicion needs no confirmations.
     pub(super) fn is_corroborated(&self, me: &Name) -> bool {
         self.has_late_nack()
             || self.confirmations > 0

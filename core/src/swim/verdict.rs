@@ -19,7 +19,7 @@
 //!      was no relay to ask.
 //!    - If the suspect has answered during the suspicion, an earlier probe was refused since then.
 //!
-//!    If only the first holds, the suspect is probed again out of turn.
+//!    If the first condition holds but another does not, the suspect is probed again out of turn.
 //!
 //! Rules 1 and 2 need the setting `ask_first`, and rule 3 a `refused_grace` above zero.
 //!
@@ -97,7 +97,7 @@ pub(super) struct RefusedProbe {
 }
 
 /// Returns `true` if the member has missed the direct pings of several probes in a row. A single
-/// miss says nothing about the past, because it may be the one that causes the suspicion.
+/// miss is not enough, because it may belong to the very probe that starts the suspicion.
 const fn was_silent_before(member: &Member) -> bool {
     member.unanswered > 1
 }
