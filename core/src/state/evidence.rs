@@ -9,8 +9,8 @@
 //! - hosts that connect with another key or label.
 //!
 //! Every list is bounded. Records need no timer to expire, because readers filter them by age.
-//! Failure detection and membership never depend on these records. The only protocol code that
-//! does is the delivery of user events, which checks for a recent pause.
+//! Failure detection and membership never depend on these records. Only the delivery of user events
+//! is affected by them: it checks for a recent pause.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -100,7 +100,7 @@ pub(crate) struct Exit {
     pub(crate) reason: Option<Reason>,
     pub(crate) reporter: Name,
     pub(crate) suspected_at: Time,
-    /// When the member entered the status that this exit ended.
+    /// When the member got the status that it had before this failure or leave.
     pub(crate) listed_at: Time,
 }
 

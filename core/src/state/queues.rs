@@ -41,7 +41,7 @@ const _: () = assert!(
 impl BroadcastKind {
     /// The member's latest `alive` or `dead` message.
     pub(crate) const STATE: Self = Self(0);
-    /// A suspicion that is not filed under an accuser.
+    /// A suspicion without an accuser's slot. Such suspicions of one member replace each other.
     const UNKNOWN_ACCUSER: Self = Self(1);
     /// A message about a claim to the member's name.
     pub(crate) const CLAIM: Self = Self(2);
@@ -161,8 +161,8 @@ impl Picked {
             && self.events.is_empty()
     }
 
-    /// Keeps at most `parts` messages. Serf messages have the same reserved share of this number as
-    /// of the packet's bytes.
+    /// Keeps at most `parts` messages. A share of them is reserved for Serf messages, like the
+    /// share of the packet's bytes (see [`SERF_SHARE_DIVISOR`]).
     pub(crate) fn fit(&mut self, parts: usize) {
         let serf = self.intents.len() + self.queries.len() + self.events.len();
         let reserved = serf.min(parts / SERF_SHARE_DIVISOR);
@@ -249,9 +249,9 @@ impl Queues {
 
     /// Returns the encoding to use if the current members allow `wanted`.
     ///
-    /// A switch to memberlist's encoding is immediate, because a member may read nothing else.
-    /// Switches to the native encoding are at least [`limits::NATIVE_AGAIN_AFTER`] apart, so that a
-    /// member that keeps joining and leaving does not cause constant re-encoding.
+    /// A switch to memberlist's encoding is immediate, because a member may be unable to read the
+    /// native encoding. Switches to the native encoding are at least [`limits::NATIVE_AGAIN_AFTER`]
+    /// apart, so that a member that keeps joining and leaving does not cause constant re-encoding.
     pub(crate) fn active_encoding(&self, wanted: Encoding, now: Time) -> Encoding {
         let switches_to_native = wanted == Encoding::Native && self.encoding != wanted;
         if switches_to_native && now < self.native_not_before {

@@ -1,9 +1,9 @@
 //! The part of a checkpoint that every release reads.
 //!
-//! The encoding of these types must never change, so they contain only closed public types, which
-//! CI compares with the last release. Internal state that is missing here starts afresh in another
-//! release. To keep more, append another struct after the last one: earlier releases ignore
-//! trailing bytes, and later ones use defaults if there are none.
+//! The encoding of these types must never change, so they contain only public types that cannot get
+//! new fields or variants, which CI compares with the last release. Internal state that is missing
+//! here starts afresh in another release. To keep more, append another struct after the last one:
+//! earlier releases ignore trailing bytes, and later ones use defaults if there are none.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

@@ -9,8 +9,8 @@ use crate::api::deadline::{Activity, TimerKind};
 use crate::api::io::StreamId;
 use crate::base::types::{SeqNo, Slot};
 
-/// Defines [`Timer`], and one enum per layer, so that a layer that forgets one of its timers does
-/// not compile.
+/// Defines [`Timer`], and one enum per layer, so that the compiler checks that each layer handles
+/// all of its timers.
 macro_rules! timers {
     ($($layer:ident($layer_enum:ident) {
         $($(#[$doc:meta])* $name:ident $(($number:ident: $type:ty))? => $kind:ident $(($value:expr))?,)*
@@ -49,7 +49,8 @@ macro_rules! timers {
 }
 
 // Each row is `Timer => TimerKind`. Timers with the same name on both sides are documented at
-// `TimerKind`. The others are reported as a broadcast wait whose number no command reaches.
+// `TimerKind`. The others are reported as `BroadcastWait`, with numbers so high that no command is
+// ever given one.
 timers! {
     Swim(SwimTimer) {
         ProbeTick => ProbeTick,
@@ -86,7 +87,7 @@ timers! {
         DirectSend => BroadcastWait(u64::MAX),
         /// Members that have not responded to our queries are asked again.
         QueryRetry => BroadcastWait(u64::MAX - 1),
-        /// Cached responses to queries that are over are dropped.
+        /// The cached responses to expired queries are dropped.
         ResponsesEnd => BroadcastWait(u64::MAX - 2),
         /// The next summary of our user events is due.
         CatchUp => BroadcastWait(u64::MAX - 3),

@@ -10,10 +10,12 @@
 //! | Ping at a stray address | A wrong advertised address | Up to [`STRAYS_MAX`] silent members |
 //!
 //! This file sends the tests and matches the answers. Each target's [`Gauge`] keeps the results and
-//! decides on retries. The pings are ordinary memberlist pings, so HashiCorp's agents answer too.
+//! decides on retries. The pings are ordinary memberlist pings, so HashiCorp's agents answer too. A
+//! *stray address* is the source of a packet that matches no target.
 //!
 //! An exam lasts [`ROUNDS`] rounds. During [`MEASURING`], the targets take turns to get small
-//! pings. A link with a missing ping gets a small ping in every round, until the exam ends.
+//! pings. While a ping is missing in either direction, the target gets a small ping in every round,
+//! even after that period.
 //!
 //! A target may be a forged member with the address of a third party. Until it has answered, it
 //! gets nothing large, and each datagram counts against the budget for pings to one address.
@@ -50,7 +52,8 @@ pub(super) const MEASURING: Duration = Duration::from_secs(5);
 const ROUNDS: u8 = 56;
 /// Number of initial rounds in which small pings carry the call.
 const CALLING_ROUNDS: u8 = 10;
-/// Maximum links without a missing ping that get a small ping in one round.
+/// Maximum targets whose turn for a small ping falls into one round. Targets with a missing ping
+/// are pinged in addition.
 const GOOD_PER_ROUND: usize = 24;
 /// Number of targets that are tested over TCP and from a new port even though small pings work.
 const SAMPLED_TARGETS: usize = 24;
@@ -240,8 +243,9 @@ impl Target {
                 Check::Padding(padding(ctx, self.id, LARGE_TCP_BYTES).for_stream(ctx, clock))
             }
         };
-        // Windows reports a refusal only after the normal timeout. Only retries to a silent target
-        // wait that long, because a blocked TCP port must fail twice before results are reported.
+        // Windows takes longer than the normal timeout to report a refusal, so retries to a target
+        // that seems down wait longer. All other tests keep the normal timeout, so that a blocked
+        // TCP port can fail twice before the results are due.
         let id = if self.gauge.seems_down() {
             swim.streams().open_long_check(ctx, self.to.addr, check)
         } else {
@@ -347,8 +351,8 @@ impl Exam {
             let seq = |kind: PingKind| kind.seq(self.base_seq, index);
             let has_turn = is_measuring && index % stride == usize::from(round) % stride;
             if has_turn || target.gauge.has_missing_ping() {
-                // The target may be forged. Without budget, it gets no TCP test in this round
-                // either.
+                // A target that has not answered may be forged. If the ping budget for its address
+                // is used up, skip all its tests in this round, including TCP.
                 if !target.gauge.has_answered()
                     && !swim.shared.budgets.may_ping(ctx, target.to.addr)
                 {
@@ -502,9 +506,9 @@ impl Exam {
                     .evidence
                     .first_listed(&target.name)
                     .unwrap_or(member.status_since);
-                // A name that has been listed for longer than its process's uptime shows a restart.
-                // Counting only up to the command keeps a late exam from suggesting a false
-                // restart.
+                // The diagnosis infers a restart if a member has been listed for longer than its
+                // uptime. A late exam would add time that passed after the uptime was reported, so
+                // count only up to the command.
                 link.known_seconds = self.started.since(listed).saturating_sub(delay).as_secs();
                 link.is_listed_failed = member.status == Status::Failed;
             }

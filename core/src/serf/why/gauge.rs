@@ -15,8 +15,9 @@
 //! **TCP pings** are repeated until the result is conclusive, or [`TCP_TRIES`] have failed in a
 //! row.
 //!
-//! **Pings from a new port** and **large TCP messages** need to pass only once. Their failure marks
-//! the link only if loss or delay cannot explain it ([`Gauge::is_steady`]).
+//! **Pings from a new port** and **large TCP messages** need to pass only once. Their failure is
+//! reported, as a [`Mark`] on the link, only if loss or delay cannot explain it
+//! ([`Gauge::is_steady`]).
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -310,7 +311,7 @@ impl Gauge {
         let is_lost = |round: &u8| self.answered & bit(*round) == 0;
         let mut streaks: Vec<&[u8]> = pings.chunk_by(|a, b| is_lost(a) == is_lost(b)).collect();
         streaks.retain(|streak| streak.iter().all(is_lost));
-        // No answer follows the final streak, so it is judged separately below.
+        // A streak that includes the latest ping may not be over, so it is judged separately below.
         let at_end = streaks.pop_if(|streak| streak.last() == pings.last());
         let answers = self.answered.count_ones() as usize;
         if streaks.len() > OUTAGES_MAX

@@ -9,9 +9,9 @@
 //! datagram, and after [`DIRECT_ATTEMPTS`] also through a relay. [`Attempt::uses_tcp`] decides when
 //! it tries TCP as well. Members never retransmit: they answer each `Ask` with a new report.
 //!
-//! Parts of a report can be lost, repeated or forged. A repeated part therefore replaces what it
-//! repeats, and all stored lists are bounded. A report is complete once all its links have arrived.
-//! The loss of optional parts, such as marks, goes unnoticed.
+//! Parts of a report can be lost, repeated or forged. A repeated part therefore replaces its
+//! earlier copy, and all stored lists are bounded. A report is complete once all its links have
+//! arrived. The loss of optional parts, such as marks, goes unnoticed.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -64,7 +64,7 @@ struct Witness {
     subject: Subject,
     /// Number of `Ask` datagrams that were sent directly to the member.
     attempts: u8,
-    /// The round of the last attempt.
+    /// The last round in which the member was due to be asked, even if nothing could be sent.
     asked_in: u8,
     /// Number of links in the member's complete report, once known.
     link_count: Option<usize>,
@@ -413,7 +413,8 @@ impl Inquiry {
         for member in recent.take(limits::PANEL_MAX).chain(named) {
             self.add(Subject::new(member.name().clone(), member.identity.addr));
         }
-        // A member that joined during the inquiry does not count as left out of the sample.
+        // A member that joined or changed its status during the inquiry does not count as left out
+        // of the sample.
         let is_before = |since| since < self.started;
         let untested = testable(ctx.table)
             .filter(|member| is_before(member.status_since) && !self.covers(member.name()));

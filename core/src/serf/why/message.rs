@@ -81,7 +81,8 @@ pub(super) enum Part {
         link_count: Option<usize>,
     },
     UnreadableHost(UnreadableHost),
-    /// A member that failed `age` ago. An asker that joined later does not list this member.
+    /// A member that failed `age` ago. It is reported because an asker that joined after the
+    /// failure does not know the member.
     Failed {
         name: Name,
         addr: GossipAddr,

@@ -41,7 +41,8 @@ pub(super) fn build(ctx: &Ctx<'_>, exam: &Exam, asker: Id, links: Option<&[LinkT
             }
         }
         parts.extend(crashes(now, evidence, ctx.table, exam).take(PARTS_PER_KIND_MAX));
-        // The links and their count come last, because they complete the report for the asker.
+        // The links and their count come last, because the asker considers the report complete once
+        // they have arrived.
         for chunk in links.chunks(LINKS_PER_PART) {
             parts.push(Part::Links(chunk.to_vec()));
         }

@@ -47,7 +47,7 @@ pub(crate) enum Waiter {
     LeaveIntent,
     /// The dead message that ends a graceful leave.
     LeaveDead,
-    /// A command, by its wait number.
+    /// A command, identified by the number of its `Timer::BroadcastWait`.
     Command(u64),
 }
 
@@ -71,11 +71,12 @@ pub(crate) struct Rank {
     age: u64,
     /// The inverted length, so that long messages come first. Zero for [`Preference::Oldest`].
     shortness: u16,
-    /// The sort_key of transmissions, plus [`DEFERRED`] if the broadcast is deferred.
+    /// The number of transmissions, plus [`DEFERRED`] if the broadcast is deferred.
     tier: u16,
 }
 
-/// The bit of a tier that marks a deferred broadcast. Transmit limits are far below it.
+/// The bit of `Rank::tier` that marks a deferred broadcast. Transmit limits are far lower, so
+/// counting transmissions never sets this bit.
 const DEFERRED: u16 = 1 << 15;
 
 impl Rank {

@@ -211,7 +211,8 @@ impl Ctx<'_> {
         }
     }
 
-    /// Arms the periodic check of the queue lengths if this queue is long.
+    /// Arms the periodic check of the queue lengths if `depth`, the length of a queue, has reached
+    /// the warning threshold.
     fn arm_queue_check(&mut self, depth: usize) {
         if depth >= limits::QUEUE_DEPTH_WARNING {
             self.arm_if_idle(
@@ -226,8 +227,8 @@ impl Ctx<'_> {
         // Dead members receive gossip too, so that a false verdict can be refuted.
         let has_receivers = self.table.has_live_others() || !self.table.dead().is_empty();
         if !self.queues.is_empty() && has_receivers && self.config.swim.gossip_nodes > 0 {
-            // The timer is not armed while idle. The grid keeps this node's random phase across
-            // idle periods (U-09).
+            // The timer is not armed while the queues are empty. Rounds resume at whole intervals
+            // from `gossip_phase`, so that this node keeps its random phase (U-09).
             let next = self
                 .now
                 .next_on_grid(self.queues.gossip_phase, self.config.swim.gossip_interval);

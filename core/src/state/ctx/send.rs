@@ -253,8 +253,8 @@ impl Ctx<'_> {
         let bytes = if to.encoding == self.queues.encoding {
             self.seal(to, nonce, self.queues.picked())
         } else {
-            // The receiver is not live. It must still be able to read the reports about itself, so
-            // that it can refute them if it has come back.
+            // The receiver is not live. It must still be able to read the accusations against it,
+            // so that it can refute them if it has come back.
             let parts = self.transcode_picked(to.encoding);
             if parts.is_empty() {
                 // The broadcasts may still fit for the next receiver.

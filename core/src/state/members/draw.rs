@@ -17,7 +17,7 @@ const TRIES_PER_MEMBER: usize = 8;
 /// including this node.
 #[derive(Clone, Copy)]
 pub(crate) struct Draw {
-    /// Selects the random stream.
+    /// Selects the sequence of random numbers that the draw uses.
     pub(crate) purpose: Purpose,
     pub(crate) count: usize,
     /// Adds dead members to the candidates.
@@ -90,7 +90,7 @@ impl Draw {
     }
 
     /// Returns the same slots, in the same order, as filtering the live and dead lists for proven
-    /// members. This is faster in a large cluster, where few members are proven for hours.
+    /// members. This is faster in a large cluster, where most members stay unproven for hours.
     fn proven_candidates(self, table: &Table) -> Vec<Slot> {
         let candidates = table.proofs.proven.slots().filter_map(|slot| {
             let member = table.find(slot)?;

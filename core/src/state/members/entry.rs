@@ -24,7 +24,7 @@ pub(crate) struct Member {
     /// Lamport time of the last applied intent. Without a Serf status it is zero, unless the member
     /// was pruned.
     pub(crate) status_ltime: LamportTime,
-    /// When `status` last changed.
+    /// When `status` was last set.
     pub(crate) status_since: Time,
     /// The highest known incarnation.
     pub(crate) incarnation: Incarnation,
@@ -106,7 +106,7 @@ impl Member {
         matches!(self.state, Some(SwimState::Suspect))
     }
 
-    /// Returns the state in the failure detector, or `None` if the member is forgotten.
+    /// Returns the state in the failure detector, or `None` if that layer has forgotten the member.
     pub(crate) const fn state(&self) -> Option<SwimState> {
         self.state
     }

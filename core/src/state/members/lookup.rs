@@ -28,7 +28,8 @@ pub(super) struct Lookup {
     /// Chunks of equal capacity, so that growing never copies an entry. All but the last are full.
     chunks: Vec<Vec<Option<Member>>>,
     free: SortedSet<Slot>,
-    /// Counts mutable accesses to entries, which all go through [`Self::cell`].
+    /// Counts mutable accesses to entries, which all go through [`Self::cell`] except during a
+    /// restore.
     #[serde(skip)]
     pub(super) revision: u64,
 }

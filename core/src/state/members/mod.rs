@@ -20,8 +20,8 @@
 //! - A live or dead member is in the list `live` or `dead`, at the index `Member::listed_at`.
 //! - `failed`, `left`, the tombstones, the proofs and all counters agree with the entries.
 //!
-//! To keep them, a member's state, status, identity and proof must only be changed through the
-//! methods of [`Table`].
+//! To keep these invariants, a member's state, status, identity and proof must only be changed
+//! through the methods of [`Table`].
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -307,7 +307,7 @@ impl Table {
         self.live.iter().any(|&slot| slot != self.me)
     }
 
-    /// Returns `true` if another live member is in the [`network`] `wanted`.
+    /// Returns `true` if another live member has an address whose [`network`] equals `wanted`.
     pub(crate) fn has_live_in(&self, wanted: u128) -> bool {
         self.live_others()
             .any(|member| network(member.identity.addr.ip()) == wanted)

@@ -71,9 +71,9 @@ impl Proofs {
         self.silence_score >= DISTRUST_THRESHOLD && self.has_proven_others()
     }
 
-    /// An early form of [`Self::distrusts_unproven`], for which one ignored ping is enough. It
-    /// suits choices where a miss is expensive: after a failed push/pull, the next may be minutes
-    /// away.
+    /// A more sensitive version of [`Self::distrusts_unproven`], for which one ignored ping is
+    /// enough. It suits choices where a miss is expensive: after a failed push/pull, the next may
+    /// be minutes away.
     pub(crate) const fn has_silent_unproven(&self) -> bool {
         self.silence_score > 0 && self.has_proven_others()
     }
