@@ -6,7 +6,8 @@
 //! recognises a carrier by its name, before the duplicate detection and the filters of queries.
 //!
 //! This file also defines [`Control`], the carried messages that repair queries and user events.
-//! `run/` and `why/` have their own messages, under other names.
+//! `run/` and `why/` have their own messages, under other names. The offer of a run is an unusual
+//! carrier, because its filter selects the recipient (`run/transport.rs`).
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -36,8 +37,8 @@ pub(super) fn carrier(
     payload: &impl Serialize,
 ) -> Query {
     Query {
-        // HashiCorp's agents treat a carrier as a query. The time before `clock` does not advance
-        // their clocks beyond ours, and is recent enough not to be logged as too old.
+        // HashiCorp's agents treat a carrier as a query. The Lamport time `clock - 1` does not
+        // advance their clocks beyond ours, and is recent enough not to be logged as too old.
         ltime: LamportTime(clock.0.saturating_sub(1)),
         id: QueryId(0),
         origin: ctx.config.advertise,
@@ -97,8 +98,8 @@ pub(crate) struct Summary {
     pub(crate) until: LamportTime,
     #[serde(with = "postcard::fixint::le")]
     pub(crate) digest: u64,
-    /// Set if this summary answers another summary. A reply is never answered, which ends the
-    /// exchange.
+    /// Set if this summary answers another summary. A reply is never answered with a summary, so
+    /// that two members cannot answer each other forever.
     pub(crate) is_reply: bool,
 }
 

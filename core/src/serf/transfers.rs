@@ -1,9 +1,9 @@
 //! Schedules *transfers*: the streams that carry a large event, query, response, payload or output.
 //!
-//! Serf sends events, queries and responses only in datagrams. Villein also uses streams, but these
-//! are few, and a member may be slow, frozen or behind a firewall that drops TCP. So no member, and
-//! no *owner*, may take the streams of all others. Each [`Job`] is an owner, except that all events
-//! together are one.
+//! Serf sends events, queries and responses only in datagrams. Villein also uses streams, but it
+//! can keep only a few open, and a member may be slow, frozen or behind a firewall that drops TCP.
+//! So no member, and no *owner*, may take the streams of all others. Each [`Job`] is an owner,
+//! except that all events together are one.
 //!
 //! ```text
 //! add -> waiting --start--> open --take_ended--> ended
@@ -13,11 +13,13 @@
 //! Invariants:
 //! - Owners take turns. An owner has at most one stream per member, and its transfers to one member
 //!   start in order.
-//! - Beyond [`limits::TRANSFERS_MAX`] streams, or [`limits::TRANSFER_BYTES_MAX`] of expected
-//!   answers, only [`limits::TRANSFERS_RESERVED`] streams are opened, for owners that have few.
-//! - A member has at most [`SHARE`] streams. A slow member gets another stream only while it has
-//!   fewer than [`SLOW_MEMBER_MAX`], and all slow members together have fewer than [`SHARE`]. This
-//!   also lowers the number of streams that compete for a narrow link.
+//! - Open streams are limited to [`limits::TRANSFERS_MAX`], and their expected answers to about
+//!   [`limits::TRANSFER_BYTES_MAX`]. Up to [`limits::TRANSFERS_RESERVED`] further streams are
+//!   reserved for owners that have fewer than [`FEW`].
+//! - A member has at most [`SHARE`] streams. A member is *slow* if its last transfer took at least
+//!   [`SLOW`]. A slow member gets another stream only while it has fewer than [`SLOW_MEMBER_MAX`],
+//!   and all slow members together have fewer than [`SHARE`]. This also lowers the number of
+//!   streams that compete for a narrow link.
 //! - A transfer has no total time limit. It is aborted when its owner no longer needs it, or when
 //!   it makes no progress (`swim/stream.rs`).
 //! - The owner builds the request only once the stream is connected, so that time spent in this
@@ -209,7 +211,8 @@ impl Transfers {
                 self.slow.remove(&transfer.member);
             }
         }
-        // While transfers never stop, the names of forgotten members would otherwise pile up.
+        // Under constant load the queue is never empty, so the size limit keeps the names of
+        // forgotten members from piling up.
         if self.is_empty() || self.slow.len() > ctx.table.known() {
             self.slow.clear();
         }

@@ -1,8 +1,9 @@
 //! Brings user events that are too large for a datagram to HashiCorp's agents.
 //!
-//! Serf would keep an event from a transfer in its gossip queue for ever, because no packet has
-//! room for the event. Serf does not queue the events of a push/pull, but it answers each push/pull
-//! with all events that it remembers. One push/pull per event would make the traffic quadratic.
+//! If such an event arrived in a transfer, Serf would keep it in its gossip queue for ever, because
+//! no packet has room for the event. Serf does not queue the events of a push/pull, but it answers
+//! each push/pull with all events that it remembers. One push/pull per event would make the traffic
+//! quadratic.
 //!
 //! So events are collected, and a *push round* sends all of them in one push/pull per member. The
 //! first round starts at once, and the pause until the next grows with the size of the answer.

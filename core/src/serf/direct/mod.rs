@@ -1,7 +1,8 @@
 //! Direct send: sends this node's own events and queries to each member, ahead of gossip.
 //!
-//! Serf spreads them by gossip alone, which carries only a few dozen events per second and loses
-//! most of a burst (U-133). Here gossip only covers losses, and a sender that dies half way.
+//! Serf spreads events and queries by gossip alone, which carries only a few dozen events per
+//! second and loses most of a burst (U-133). Here gossip only covers losses, and a sender that dies
+//! half way.
 //!
 //! A *round* sends one batch of messages to each of its members, and a *lane* is a queue of rounds
 //! (`lane.rs`). A single event starts a round at once. In a burst the pause between rounds grows,
@@ -18,9 +19,9 @@
 //! Invariants:
 //! - Events, queries and polls each have their own lane and pace, so that none waits for another.
 //! - The lane never drops or reorders events. Instead, the caller waits for [`Direct::has_room`].
-//! - A message is gossiped only after its round, so that gossip cannot overtake the lane. All
-//!   agents reject queries that are [`limits::SEEN_TIMES`] behind the newest, and older agents do
-//!   the same with events.
+//! - A message in a lane is gossiped only after its round, so that it cannot overtake older
+//!   messages. Those could otherwise be lost: all agents reject queries that are
+//!   [`limits::SEEN_TIMES`] behind the newest, and older agents do the same with events.
 //! - A push/pull can still overtake the lane, so at most [`limits::DIRECT_EVENTS_MAX`] events wait,
 //!   which is well within that window.
 //! - Datagrams and streams to unproven members are charged to a budget (`unproven.rs`).
@@ -90,8 +91,8 @@ struct Pause {
 }
 
 impl Pause {
-    /// Returns the pause after a round that begins `now`. The length doubles during a burst, which
-    /// is over once no round has begun for [`PAUSE_MAX`] after the end of the `last` pause.
+    /// Returns the pause after a round that begins `now`. The length doubles with each round of a
+    /// burst. It returns to [`PAUSE_MIN`] if the `last` pause ended at least [`PAUSE_MAX`] ago.
     fn next(last: Option<Self>, now: Time) -> Self {
         let length = match last {
             Some(last) if now.since(last.began) < PAUSE_MAX.saturating_add(last.length) => {
@@ -232,7 +233,8 @@ impl Direct {
     /// Sends a small message to one member, bypassing the lanes.
     pub(super) fn send_now(&mut self, ctx: &mut Ctx<'_>, slot: Slot, message: SerfMessage) {
         // A round skips members that are not live, but a link can be back long before the
-        // membership has recovered. Such a member is charged like an unproven one.
+        // membership has recovered. So such a member gets the message here, within the budget for
+        // unproven members.
         if ctx.table.find(slot).is_some_and(|it| !it.is_live())
             && let Some(to) = ctx.to_slot(slot)
             && self.unproven.take(ctx.now, ctx.table, to, 1).is_some()
@@ -284,13 +286,14 @@ impl Direct {
     /// for transfers.
     fn send_events(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, log: &EventLog) -> Option<Time> {
         loop {
-            // A pause lets the batch fill, which it cannot once another round is queued behind it.
+            // A pause lets more events join the batch. Events join only the last round, so a pause
+            // is useless once a second round is queued.
             let may_pause = self.events.rounds.len() == 1 && self.hurried != Some(ctx.now);
             let round = self.events.rounds.front_mut()?;
             let first = round.messages.first()?;
             if !round.has_begun() {
-                // The sender keeps pace with most of the responsive members. Slow members fall
-                // behind, so that they cannot hold up the cluster.
+                // After a large event, wait until most responsive members have a stream for it.
+                // Slow members fall behind, so that they cannot hold up the cluster.
                 if let Some(large) = self.large
                     && self.transfers.count_responsive(ctx.now, large.job) > large.waiting_max
                 {

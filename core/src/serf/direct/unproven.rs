@@ -2,13 +2,15 @@
 //!
 //! An attacker can forge many members at a victim's address, and each round would then flood the
 //! victim (threat-model.md). But unproven members cannot simply be skipped, because a node that has
-//! just joined has proven few members. So they have two budgets per second:
+//! just joined has proven few members. So datagrams to unproven members are charged to two budgets
+//! per second:
 //!
 //! - All of them together get [`limits::DIRECT_UNPROVEN_PER_SECOND_MAX`] datagrams.
 //! - One host gets [`limits::DIRECT_UNPROVEN_PER_HOST_MAX`], unless it also has a proven member.
 //!
-//! When a round for all members makes a host busy, the recipient also gets a ping. A real member
-//! answers, and is then proven and exempt from the budgets.
+//! A host is *busy* once it has had [`BUSY`] such datagrams in one second. When a round for all
+//! members makes a host busy, the recipient also gets a ping. A real member answers, and is then
+//! proven and exempt from the budgets.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -68,7 +70,8 @@ impl Unproven {
         if member.is_proven {
             return Some(to);
         }
-        // Heavy packet loss also causes distrust, so polls and runs must still reach their members.
+        // While this node distrusts unproven members, messages for all members skip them. Polls and
+        // runs do not, because heavy packet loss can cause distrust of real members.
         if audience == Audience::All && ctx.table.proofs.distrusts_unproven() {
             return None;
         }

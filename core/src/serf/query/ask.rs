@@ -270,7 +270,7 @@ impl Queries {
                 let used = sets.map(SortedSet::len).fold(0, usize::saturating_add);
                 limits::AWAITED_MAX.saturating_sub(used)
             }
-            // Only a few internal queries run at a time.
+            // Internal queries need no limit, because only a few run at a time.
             Owner::Keys | Owner::Conflict => usize::MAX,
         }
     }
@@ -381,8 +381,8 @@ impl Queries {
 /// Returns the number of running queries at which `owner` may not start another.
 const fn running_max(owner: Owner) -> usize {
     match owner {
-        // A command chooses its own timeout, so commands could otherwise block key operations and
-        // votes for as long as `DURATION_MAX`.
+        // Some room is reserved for internal queries. A command chooses its own timeout, so
+        // commands could otherwise block key operations and votes for as long as `DURATION_MAX`.
         Owner::Command(_) => limits::QUERIES_RUNNING_MAX.saturating_sub(limits::QUERIES_RESERVED),
         Owner::Keys | Owner::Conflict => limits::QUERIES_RUNNING_MAX,
     }
@@ -400,8 +400,8 @@ enum Expected {
 
 /// Lists the live members that match a query's filters, if there are at most `room`.
 fn expected_responders(table: &Table, owner: Owner, query: &Query, room: usize) -> Expected {
-    // Not every member responds to the other internal queries: a ping gets only acks, and this node
-    // has no vote about its own name.
+    // Key queries are the only internal queries to which every member responds: a ping gets only
+    // acks, and this node has no vote about its own name.
     if owner != Owner::Keys && query.name.starts_with(internal::PREFIX) {
         return Expected::Unknown;
     }

@@ -10,10 +10,11 @@
 //! U-58):
 //! - Only one vote runs at a time, and a node that is leaving starts none.
 //! - A ballot counts only if it comes from the host of an alive member, and only once per host.
-//! - A ballot against this node counts only if the voter lists the rival as alive or leaving.
-//! - This node loses only if more ballots are against it than for it, and those against it are more
-//!   than half of the hosts with other live members.
-//! - If no ballot counts, the member lists from push/pulls take the place of ballots.
+//! - A ballot against this node counts only if the voter lists the other agent as alive or leaving.
+//! - This node loses only if more ballots are against it than for it, and more than half of the
+//!   hosts with other live members have voted against it.
+//! - If no ballot counts, each of those hosts whose push/pull has listed our name at another
+//!   address counts as a ballot against this node.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -206,7 +207,8 @@ impl Queries {
         self.vote.hosts.clear();
         let hosts = other_hosts(ctx.table);
         if self.vote.tally.total == 0 {
-            // UDP may be blocked while TCP works. Each of these member lists counts against us.
+            // UDP may be blocked while TCP works. So count the hosts whose push/pull has listed our
+            // name at another address as ballots against us.
             let against = self
                 .vote
                 .named_elsewhere

@@ -106,7 +106,8 @@ impl Queries {
             return;
         }
         // Until it has joined, this node does not know the cluster's query clock, and cannot tell a
-        // new query from a replayed one. It counts as joined while another live member is proven.
+        // new query from a replayed one. This node counts as joined while another live member is
+        // proven.
         let may_be_replayed =
             !origin.addr.is_same(ctx.config.advertise) && !ctx.table.proofs.has_proven_others();
         if task != KeyTask::List && may_be_replayed {

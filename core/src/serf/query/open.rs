@@ -6,7 +6,8 @@
 //!
 //! A full table first drops all expired queries. If there are none, it drops the oldest finished
 //! query, and as a last resort the pending query with the latest deadline. Askers choose the
-//! deadlines, so dropping the earliest would let long queries crowd out all ordinary ones.
+//! deadlines, so dropping the query with the earliest deadline would let long queries crowd out all
+//! ordinary ones.
 
 use serde::{Deserialize, Serialize};
 

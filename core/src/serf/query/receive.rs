@@ -5,8 +5,8 @@
 //!
 //! - Could this node have handled the query before a restart? A process without a snapshot cannot
 //!   know. So, unlike Serf, it ignores application queries until its first contact with a cluster.
-//!   If it may have been in that cluster before, it keeps ignoring the queries from before the
-//!   contact. The asker repeats an ignored query if that is safe (`retry.rs`).
+//!   If this node may have been in that cluster before, it keeps ignoring the queries from before
+//!   the contact. The asker repeats an ignored query if that is safe (`retry.rs`).
 //! - Is the query new (`seen.rs`)? Only a new query is gossiped on.
 //! - Do the filters select this node (`filter.rs`)? If not, the query is still gossiped on, so that
 //!   it reaches the members that they do select.

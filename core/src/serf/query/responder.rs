@@ -71,7 +71,8 @@ pub(super) enum Missing {
     Ack,
 }
 
-/// The rate limit of each [`Reaction`]. An attacker can replay these messages even without the key.
+/// The rate limit of each [`Reaction`]. An attacker can replay these messages even without the
+/// encryption key.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct ReactionLimits {
     retries: TokenBucket,
@@ -144,7 +145,7 @@ impl Responder {
     }
 
     /// Pings an unproven asker once more than half of the budget for unproven askers is spent. The
-    /// ack proves the asker before a series of its queries can exhaust the budget.
+    /// answer to the ping proves the asker, which exempts its further queries from the budget.
     pub(in crate::serf) fn prove_asker(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -244,6 +245,7 @@ impl Responder {
             return;
         }
         // Whoever has forged the asker may also have forged many members at the victim's address.
+        // So an unproven asker gets only proven relays, if any member is proven.
         let accepts_unproven = is_asker_proven || !ctx.table.proofs.has_proven_others();
         // The asker is useless as a relay, because its copy would take the direct link too (U-25).
         let picked = ctx.draw_others(Purpose::Relay, allowed, |member| {

@@ -78,7 +78,7 @@ impl Retry {
     }
 }
 
-/// Returns the next poll interval: half as long again, up to the limit that [`POLLS_PER_TIMEOUT`]
+/// Returns the next poll interval: 1.5 times `interval`, up to the limit that [`POLLS_PER_TIMEOUT`]
 /// sets. An interval that starts above the limit stays as it is.
 fn back_off(interval: Duration, timeout: Duration) -> Duration {
     let longer = interval.saturating_add(interval / 2);
@@ -115,7 +115,8 @@ impl Queries {
         };
         let awaited = running.awaited.as_ref();
         // Members that the filters exclude learn the query clock from gossip. Under load, gossip is
-        // so slow that their own queries would be rejected as too old.
+        // so slow that their clocks would fall behind, and their own queries would be rejected as
+        // too old. So some filtered queries go to all members.
         let is_loaded = ctx.queues.queries.len() >= GOSSIP_QUEUE_LONG || direct.is_backed_up();
         let syncs_clocks = is_loaded && query.ltime.0.is_multiple_of(CLOCK_SYNC_PERIOD);
         // `None` stands for all live members.
@@ -271,7 +272,8 @@ impl Queries {
             Control::Ready { key, bytes } if bytes <= limits::RESPONSE_BYTES_MAX => {
                 self.on_ready(ctx, direct, key, from, bytes);
             }
-            // A fetch in a datagram, or a size that no response can have.
+            // Ignore a fetch in a datagram, and the announcement of a size that no response can
+            // have.
             Control::Fetch(_) | Control::Ready { .. } => (),
             // These are about user events, and `delivery.rs` handles them.
             Control::Summary(_)
@@ -370,8 +372,8 @@ impl Queries {
         Control::Fetch(key).encoded(ctx, self.seen.time())
     }
 
-    /// Returns whether a queued transfer is still needed. It is not once the query has ended or the
-    /// member has responded.
+    /// Returns whether a transfer is still needed, which is the case until the query ends or the
+    /// member responds.
     pub(in crate::serf) fn need(&self, key: QueryKey, job: Job, member: &Name) -> Need {
         let running = self
             .running

@@ -112,7 +112,8 @@ impl Seen {
         self.raise_min(saved.min);
     }
 
-    /// Returns the time to write to a snapshot: the highest that was admitted or is below `min`.
+    /// Returns the time to write to a snapshot: that of the latest admitted query, but at least
+    /// `min - 1`.
     pub(in crate::serf) fn last(&self) -> LamportTime {
         let times = self.queries.iter().map(|&(ltime, _)| ltime);
         times.fold(self.min.previous(), Ord::max)

@@ -7,8 +7,9 @@
 //! Invariants:
 //! - A member gets its offer only while fewer than `batch` places are taken. It holds its place
 //!   until it settles, and then for as long as [`place_after_settling`] says.
-//! - A member settles at most once. Any status but `ok` then counts as an error. Members that have
-//!   left before their start, or were absent when the run began, do not settle.
+//! - A member settles at most once. Any status but `ok` then counts as an error. A member does not
+//!   settle if it is skipped, has left before its start, or was not listed as alive when the run
+//!   began.
 //! - Every stop goes through [`Asking::stop`], after which no member gets its first confirmation.
 //! - Each selected member gets exactly one result.
 
@@ -48,7 +49,8 @@ pub(crate) struct Asking {
     errors_left: usize,
     /// The members that have had no offer yet, in the order in which they start.
     waiting: VecDeque<Name>,
-    /// This node, while its restart has to wait for the results of all others.
+    /// This node's name, if the run restarts this node too. It moves to `waiting` once all other
+    /// members have their results.
     last: Option<Name>,
     /// The members that have had an offer, until their result is reported.
     active: SortedMap<Name, Target>,
@@ -83,7 +85,7 @@ enum Place {
 
 /// Decides what becomes of the place of a member that has started, and settles with `status`.
 fn place_after_settling(now: Time, run: &Run, status: RunStatus, deadline: Time) -> Place {
-    // A restarted member is `ok` only after the pause, which must not apply twice.
+    // A restarted member becomes `ok` only after `run.pause`, so that pause is already over.
     let has_paused = status == RunStatus::Ok && run.wait_for_restart.is_some();
     if run.batch.is_none() || has_paused {
         Place::Free

@@ -59,8 +59,9 @@ impl Env<'_, '_, '_> {
                 Payload::Included => Some(run.payload.clone()),
                 Payload::Omitted => None,
             },
-            // A member applies the earlier of this limit and the confirmation's timeout. Time in
-            // its queue must not shorten the handlers' time, so the asker limits that wait itself.
+            // A member applies the earlier of this limit and the confirmation's timeout. This limit
+            // includes the wait in the member's queue, which must not shorten the handlers' time.
+            // So the offer sets the maximum, and the asker times that wait itself.
             remaining: limits::DURATION_MAX,
         }
     }
@@ -91,8 +92,8 @@ impl Env<'_, '_, '_> {
             timeout: run.timeout,
             name: run.name.clone(),
             payload: run.payload.clone(),
-            // Supplies the key and the filter. The message is a placeholder that `payload`
-            // replaces.
+            // The carrier supplies the key and the filter. Its message is a placeholder that
+            // `payload` replaces.
             ..self.carrier(key, Message::Release)
         }
     }

@@ -110,7 +110,8 @@ impl Wait<'_> {
         let has_batch = self.run.batch.is_some();
         let may_still_run = self.now < self.deadline + limits::HANDLER_KILL_DELAY;
         let has_left_to_restart = self.expects_restart && self.has_left();
-        // Giving up would gain nothing: the member holds its place while its handler may run.
+        // Giving up would gain nothing: the member holds its place in the batch while its handler
+        // may run.
         if has_batch && may_still_run && !has_left_to_restart {
             return Decision::KeepWaiting;
         }
@@ -128,8 +129,9 @@ impl Wait<'_> {
         };
         let seems_down = self.is_silent() || self.absence.is_some();
         if restart.has_returned() {
-            // The deadline is the end of the pause. Until then, silence alone or a reported failure
-            // alone is not enough. A member that is up becomes `ok` in `Restart::on_answer`.
+            // The deadline is now the end of `run.pause`. Before it, the member counts as down if
+            // it has left, or is both silent and not listed as alive. From the deadline on, one of
+            // these signs is enough. A member that is up becomes `ok` in `Restart::on_answer`.
             let is_down = self.has_left() || (self.is_silent() && self.absence.is_some());
             if is_down || (seems_down && self.is_late()) {
                 return Decision::Finish(restart.went_down_again());

@@ -105,7 +105,7 @@ impl Offers {
         from: Name,
         message: Message,
     ) {
-        // A release gets no answer, so it needs no budget.
+        // A release gets no answer, so the rate limit for answers does not apply.
         if let Message::Release = message {
             self.drop_where(ctx.notes, |it| it.offer.id == id && !it.is_running());
             return;
@@ -149,7 +149,8 @@ impl Offers {
             net.answer(ctx, &from, id, Message::NeedsPayload);
             return;
         };
-        // An asker checks the same limits (`Run::check`), so a violation gets no answer.
+        // A real asker has checked the same limits (`Run::check`), so an offer that violates them
+        // needs no answer.
         if is_run_name(&name) && payload.len() <= limits::RUN_PAYLOAD_BYTES_MAX {
             let offer = RunOffer {
                 id,

@@ -97,7 +97,8 @@ impl Message {
 pub(super) struct QueryIds(u32);
 
 impl QueryIds {
-    /// Leaves the highest bit clear, which would announce a query with retries (U-133).
+    /// Clears the lowest byte and the highest bit. If that bit were set, it would announce a query
+    /// with retries (U-133).
     const MASK: u32 = 0x7fff_ff00;
 
     #[expect(clippy::cast_possible_truncation, reason = "takes the low bits")]
@@ -133,7 +134,8 @@ pub(super) fn read(carrier: &Query, me: &Name) -> Option<Envelope> {
     if envelope.from == *me {
         return None;
     }
-    // Only an offer names its recipient. It may reach another agent at the recipient's address.
+    // Another agent may have taken over the recipient's address, and must not accept the offer.
+    // Other messages do not name their recipient.
     if matches!(envelope.message, Message::Offer { .. })
         && !matches!(&carrier.filters[..], [Filter::Nodes(names)] if names.contains(me))
     {

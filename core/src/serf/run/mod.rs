@@ -23,6 +23,9 @@
 //! A *legacy agent* (HashiCorp's Serf or Villein 0.1.0) does not know runs. It acks the offer like
 //! any other query, and then gets a *plain query* with the run's name and payload instead.
 //!
+//! The *program* is the application that uses this node. On the asker, it starts the run and reads
+//! the results. A run is *abandoned* once the program no longer wants its results.
+//!
 //! On the asker, `select.rs` chooses the members, `asker.rs` schedules them, and `target.rs` does
 //! the handshake with each. `member.rs` is the other side.
 
@@ -174,8 +177,9 @@ impl Runs {
     ) -> Option<Box<[u8]>> {
         let envelope = message::read(carrier, &ctx.config.name)?;
         let sender = ctx.table.named(&envelope.from)?;
-        // An offer may be a replay. A live asker releases it at once, but without one the offer
-        // would hold up this node's other handlers until it expires.
+        // An offer may be a replay. A live asker answers our `Ready` for such an offer with a
+        // `Release`. If the asker is gone, the offer would hold up this node's other handlers until
+        // it expires.
         if matches!(envelope.message, Message::Offer { .. }) && !sender.is_live() {
             return None;
         }
@@ -199,8 +203,8 @@ impl Runs {
         let run = self.asked.iter_mut().find(|run| run.shared.id == id);
         match run.filter(|run| run.awaits(&from)) {
             Some(run) => run.step(ctx, net, &from, |it, env| it.on_message(env, message)),
-            // No confirmation will follow, and until its release the member keeps its other
-            // handlers waiting.
+            // No run awaits this member, so no confirmation will follow. Release the member, which
+            // would otherwise keep its other handlers waiting.
             None if matches!(message, Message::Ready(_)) && net.may_react(ctx) => {
                 net.answer(ctx, &from, id, Message::Release);
             }

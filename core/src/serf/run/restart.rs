@@ -1,11 +1,13 @@
 //! Decides whether a member has restarted, for runs with `wait_for_restart`.
 //!
-//! Membership cannot tell: a quick restart is never noticed, and a refutation raises the
-//! incarnation without a restart. A `Lost` may only mean that the member has dropped the run. So
-//! the asker polls for a query that cannot exist. Every agent since 0.2.0 answers with
-//! `Control::Unseen`, which contains the random id of its process.
+//! The member list does not show restarts reliably: a quick restart goes unnoticed, and a
+//! refutation raises the incarnation without a restart. `Message::Lost` is no proof either, because
+//! the member may just have dropped the run. So the asker polls for a query that cannot exist.
+//! Every agent since 0.2.0 answers with `Control::Unseen`, which contains the random id of its
+//! process.
 //!
-//! The asker first waits for a new process id. The new process then has to survive the run's pause.
+//! The asker first waits for a new process id. The new process then has to stay up for the run's
+//! *pause* (`Run::pause`).
 //!
 //! Invariants:
 //! - The old id is requested after `Ready` and before the confirmation, so an earlier restart never

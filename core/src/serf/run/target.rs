@@ -348,7 +348,8 @@ impl Target {
             } else {
                 result.lose_output("too many members were restarting");
             }
-            // The program also keeps the result in memory, so the limit is applied first.
+            // The program keeps this copy in memory too, so it gets the result only after the size
+            // limit has been applied.
             let update = RunUpdate::Restarting(env.name.clone(), result.clone());
             env.update(update);
         }
@@ -372,7 +373,7 @@ impl Target {
         response: QueryResponse,
     ) -> Step {
         if response.ack && self.is_offered() {
-            // No offer had a time beyond our clock, whatever the ack says.
+            // An ack repeats the Lamport time of our offer, so a time beyond our clock is false.
             let acked = response.ltime.min(env.net.clock());
             env.shared.ltime = env.shared.ltime.max(Some(acked));
             env.net.witness(env.ctx, response.ltime);
