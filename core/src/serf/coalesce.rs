@@ -162,7 +162,8 @@ impl Coalescer {
                 member.last_event = last;
             }
         }
-        // Failures normally follow joins, but a member that moved must end up present.
+        // `kinds` has failures after joins. The failures at old addresses have to come first, or
+        // handlers would end up considering the moved members failed.
         if !moved.is_empty() {
             ctx.emit(Event::Members {
                 kind: MemberEventKind::Failed,

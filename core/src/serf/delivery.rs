@@ -41,7 +41,7 @@ use crate::wire::{Clocks, EventsAt, Query, SerfState, UserEvent};
 pub(crate) enum ClockAdvance {
     /// At a limited rate, because the times may be forged (U-59).
     Limited,
-    /// All the way. For a join, in which this node can be any distance behind the cluster.
+    /// Without a limit, because a joining node can be any distance behind the cluster.
     Unlimited,
 }
 
@@ -67,7 +67,7 @@ pub(crate) struct Delivery<'a> {
 }
 
 impl Delivery<'_> {
-    /// Handles a request of the program.
+    /// Handles a request of the driver.
     pub(crate) fn on_request(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -214,7 +214,7 @@ impl Delivery<'_> {
         });
     }
 
-    /// Responds to a query, or to a run that was presented to the program as a query.
+    /// Responds to a query, or to a run that was presented to the driver as a query.
     pub(super) fn respond(
         &mut self,
         ctx: &mut Ctx<'_>,

@@ -167,7 +167,8 @@ impl History {
         } else if peer.is_join_target() {
             Past::Skip
         } else if self.has_snapshot {
-            // This push/pull has overtaken the first join attempt, which may still fail.
+            // This push/pull has arrived before the result of the first join attempt, which may
+            // still fail.
             Past::Defer
         } else if peer.is_our_cluster() {
             Past::SkipForNow

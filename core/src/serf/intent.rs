@@ -13,7 +13,7 @@
 //!   leave with a later join, also in a tie.
 //! - An intent with an implausible time is dropped before the clock witnesses it (U-59).
 //!
-//! Serf drops all ties. They occur when a member restarts without its clock: a process always
+//! Serf drops all ties. A tie occurs when a member restarts without its clock. A process always
 //! leaves later than it joined, so in a tie the leave belongs to an earlier process.
 
 use serde::{Deserialize, Serialize};

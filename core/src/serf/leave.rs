@@ -66,7 +66,8 @@ enum Step {
     Confirm,
     /// The node's own dead message is being broadcast.
     Dead,
-    /// Both are sent. The node still answers probes for `leave_propagate_delay`.
+    /// Both broadcasts have ended or timed out. The node still answers probes for
+    /// `leave_propagate_delay`.
     Linger,
     /// User events that the node has accepted are still being sent.
     Drain,

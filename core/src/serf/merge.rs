@@ -5,8 +5,8 @@
 //! and rebroadcasts neither. Leaves are merged first (D-04).
 //!
 //! Differences from Serf:
-//! - A merged leave never makes another `Alive` member `Leaving`. It is buffered, and counts once
-//!   the member is gone (U-20).
+//! - A merged leave never makes another `Alive` member `Leaving`. The leave is buffered, and
+//!   applies once SWIM declares the member dead (U-20).
 //! - The stored Lamport time is the peer's. Serf adds one to each leave in every push/pull, so its
 //!   clock grows forever (U-22).
 
@@ -128,8 +128,9 @@ impl Serf {
             self.buffer_intent(ctx, node, IntentKind::Leave, ltime);
             return;
         }
-        // For a failed member the leave also wins a tie, so that both sides agree that it left. Any
-        // other member may have come back since the leave was applied (U-22).
+        // For a failed member the leave also wins a tie, so that both sides agree that it left.
+        // With any other status, a tie means that this leave was already applied, and the member
+        // may have come back since (U-22).
         let compared = if status == Status::Failed {
             LamportTime(ltime.0.saturating_add(1))
         } else {

@@ -94,8 +94,8 @@ pub(crate) struct Serf {
     intents: SortedMap<Name, BufferedIntent>,
     /// Leaving members except this node, sorted by the time when they started to leave.
     leaving: SortedSet<(Time, Slot)>,
-    /// Set once this node has refuted a leave about itself. Its join intent is then repeated to
-    /// peers that do not have it (U-20).
+    /// Set once this node has refuted a leave about itself. It then broadcasts its join intent
+    /// again whenever a push/pull shows that a peer lacks the intent (U-20).
     refuted: bool,
     /// This node's own leave, until its command is answered.
     leave: Option<Leave>,

@@ -6,7 +6,7 @@
 //! | failed member | `reconnect_timeout` |
 //! | member that left, old address of a member that moved | `tombstone_timeout` |
 //! | buffered intent | `recent_intent_timeout` |
-//! | SWIM tombstone | `swim.tombstone` |
+//! | tombstone | `swim.tombstone` |
 //!
 //! An entry expires when it is strictly older than its timeout. A member's age counts from its last
 //! change of status, whereas Serf keeps the time of the failure after a force-leave (U-36).

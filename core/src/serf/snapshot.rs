@@ -204,7 +204,7 @@ impl SnapshotFile {
     fn on_error(&mut self, ctx: &mut Ctx<'_>, error: PersistError) {
         let PersistError(why) = error;
         let text = alloc::format!("the snapshot cannot be written: {why}. Check the disk.");
-        // The trouble must last until the next retry renews or ends it.
+        // The health warning must last until the next retry renews or ends it.
         ctx.record_trouble(Cause::DiskError, &text, 2 * RETRY_INTERVAL);
         if !self.failed {
             self.failed = true;
@@ -262,7 +262,7 @@ fn current_state(ctx: &Ctx<'_>, former: &FormerMembers) -> SnapshotState {
     if ctx.snapshot.has_left() {
         state.apply(&Line::Leave);
     }
-    // The numbers come last, because a leave line may clear the clocks.
+    // The clocks and the incarnation come last, because a leave line may clear the clocks.
     for line in &ctx.snapshot.numbers().lines() {
         state.apply(line);
     }

@@ -15,7 +15,7 @@
 //! - A join tries all targets, even after a success. It succeeds if any push/pull did, and then
 //!   broadcasts a join intent, unless this node has begun to leave.
 //!
-//! Serf contacts a target without a port at the bound port. Here the advertised port comes first,
+//! If a target has no port, Serf uses its own bound port. Here the advertised port comes first,
 //! because members behind NAT usually publish the same port. The bound port is tried if that fails
 //! (U-138).
 

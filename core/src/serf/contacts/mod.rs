@@ -14,7 +14,8 @@
 //! | *Departures*: members that were forced out or moved | `departures.rs` | `reconnect.rs` |
 //!
 //! Serf keeps trying only failed members, so two parts of a cluster that have forgotten each other
-//! stay apart (U-45). A member that announced its leave or was pruned is not pinged here either.
+//! stay apart (U-45). Like Serf, Villein does not contact a member that announced its leave or was
+//! pruned.
 //!
 //! This file keeps the lists up to date as members come and go.
 

@@ -8,7 +8,8 @@
 //!
 //! Rules:
 //! - The nodes share the random pings, so the whole cluster tries each address about once per tick,
-//!   whatever its size. Entry points are the exception, see [`Contacts::draw_absent`].
+//!   or less often if there are more addresses than nodes. For entry points, see
+//!   [`Contacts::draw_absent`].
 //! - One tick per interval uses streams, except for the scan, because a network may drop all
 //!   datagrams.
 //! - A ping to a member carries the member's name, so no other agent answers. Seeds and entry
@@ -167,8 +168,8 @@ impl Contacts {
         if !ctx.is_member() {
             return;
         }
-        // Before the first join, an answer only brings the next attempt forward. Without a next
-        // attempt, pings are useless.
+        // Before the first join, an answered ping only brings the next join attempt forward. So
+        // pings are useless if no attempt is pending.
         if self.awaits_first_join(ctx.table) && !self.is_join_pending(ctx.timers) {
             return;
         }

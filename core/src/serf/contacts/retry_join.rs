@@ -73,7 +73,8 @@ impl Contacts {
         let Some(&RetryJoin { interval, max, .. }) = ctx.config.serf.retry_join.as_ref() else {
             return;
         };
-        // A node that is alone has other health warnings, but a node with peers looks healthy.
+        // Warn only if this node has peers, because it would otherwise look healthy. A node that is
+        // alone already has other health warnings.
         if let Some(error) = errors.iter().find(|error| self.suggests_split(error))
             && ctx.table.has_live_others()
         {
@@ -140,8 +141,9 @@ impl Contacts {
         let spread = if !self.has_live_seed(ctx.table, ctx.config.advertise) {
             interval
         } else if self.joins.seeds.has_names() {
-            // A name may gain the addresses of unknown members. With a mean jitter of one
-            // `interval` per live member, the whole cluster resolves it about once per `interval`.
+            // A host name may later resolve to members that this node does not know. With a mean
+            // jitter of one `interval` per live member, the whole cluster resolves the name about
+            // once per `interval`.
             interval
                 .saturating_mul(u32::try_from(ctx.table.live().len()).unwrap_or(u32::MAX))
                 .saturating_mul(2)

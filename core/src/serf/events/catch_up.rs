@@ -65,8 +65,8 @@ use crate::state::members::{Member, Table};
 use crate::state::timer::Timer;
 use crate::swim::{ExchangeKind, Streams};
 
-/// The number of fast rounds after a trigger. They outlast a partition that is too short for a
-/// suspicion, and whose end is therefore no trigger.
+/// The number of fast rounds after a trigger. A partition that is too short for a suspicion ends
+/// without a trigger, so the rounds have to outlast it.
 const ROUNDS: u8 = 8;
 /// The number of fast rounds in which a new hole causes a fetch. The attempts are limited because
 /// the event may be lost everywhere. Summaries can still find it later.
@@ -98,8 +98,8 @@ pub(super) struct CatchUp {
     /// The end of the current [`push_pull_pause`].
     next_push_pull: Time,
     fetches: Vec<Fetch>,
-    /// The progress with the members that sent the latest pages, newest first. A sender asks for it
-    /// for its flow control (`flow.rs`), also after the fetch has ended.
+    /// How far this node has fetched from the members that sent the latest pages, newest first. An
+    /// entry outlives its fetch, because it answers the member's flow control checks (`flow.rs`).
     fetched: VecDeque<Progress>,
     hold: Option<Hold>,
 }
@@ -305,7 +305,8 @@ impl CatchUp {
             Comparison::Equal => return comparison,
             // A digest does not show which side lacks events, so the sender has to compare too.
             Comparison::Different => true,
-            // Start over from our floor. Only the sender's reply can tell us of a difference.
+            // Send a summary that starts at our floor. It is not marked as a reply, so that the
+            // sender answers if the digests differ.
             Comparison::BelowFloor => false,
         };
         // Only events from before the start of the previous round have had a whole round to arrive.
@@ -338,7 +339,7 @@ impl CatchUp {
             && !self.has_productive_fetch()
             && let Some(member) = ctx.table.find(slot)
         {
-            // Only Villein sends digests, so the fallback applies whatever the member announces.
+            // Only Villein agents send digests, so `Fallback::for_member` need not check for one.
             self.start_fetch(ctx.now, transfers, member.name(), Fallback::PushPull);
         }
     }

@@ -1,4 +1,4 @@
-//! Passes user events to the program, and coalesces those that have the coalesce flag.
+//! Passes user events to the driver, and coalesces those that have the coalesce flag.
 //!
 //! A coalescing event stands for a state, such as the version to deploy. It waits in a coalescing
 //! window, where a newer event of the same name replaces it. Unlike in Serf, it is also skipped if
@@ -31,7 +31,7 @@ pub(super) struct Coalescer {
 }
 
 impl Coalescer {
-    /// Passes an event to the program, or adds it to the window if it coalesces.
+    /// Passes an event to the driver, or adds it to the window if it coalesces.
     pub(super) fn deliver(&mut self, ctx: &mut Ctx<'_>, log: &EventLog, event: Logged) {
         ctx.append_to_snapshot(&Line::EventClock(event.ltime));
         let Some(windows) = ctx.config.serf.coalesce else {
@@ -49,8 +49,8 @@ impl Coalescer {
             ctx.notes.push(Note::Coalesced(event.name, event.ltime));
             return;
         }
-        // Even an event that does not coalesce replaces older ones, which would otherwise follow
-        // it.
+        // Even an event that does not coalesce replaces the older events of its name in the window.
+        // Otherwise they would be delivered after the newer event.
         self.skip_older(ctx, &event.name, event.ltime);
         if !event.coalesce {
             ctx.emit(Event::User(event));

@@ -20,8 +20,9 @@
 //! - Every request that is served is charged to a budget, even if no range differs, because an
 //!   attacker can replay it.
 //!
-//! A fetch also tells a requester with a *blank contact* (`log.rs`) which events predate it. The
-//! request says how long ago that contact was, and the page estimates the event clock at that time.
+//! A fetch also tells a requester with a *blank contact* (`log.rs`) which events predate its
+//! process. The request says how long ago that contact was, and the page estimates the event clock
+//! at that time.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

@@ -20,8 +20,7 @@
 //!
 //! Invariants:
 //! - While members make progress, only the three segments above are unconfirmed.
-//! - The sender gives up on a member that is silent or makes no progress, so it never waits for
-//!   ever.
+//! - The sender gives up on a member that is silent or makes no progress, so the wait is bounded.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -237,8 +236,8 @@ impl Flow {
         let wire = ctx.config.wire;
         let answers = |it: &Member| may_be_villein(wire, it);
         // HashiCorp's agents cannot answer. They count as members that keep up, so that a slow
-        // minority of Villein agents does not delay them. A leave needs a real confirmation, so it
-        // draws only members that may answer.
+        // minority of Villein agents does not slow the sender down. A leave needs a real
+        // confirmation, so it draws only members that may answer.
         let fits = |it: &Member| it.is_proven && (answers(it) || !self.is_leaving);
         let count = if self.checked.is_empty() { 0 } else { SAMPLE };
         let mut sample = ctx.draw_others(Purpose::PushPullPeer, count, fits);

@@ -18,10 +18,10 @@
 //!   events that a process skips (`history.rs`), and can lie inside the window.
 //! - A *hole* is a time without an event, at or above [`EventLog::first_expected`]. It counts as a
 //!   missed event: Villein leaves no time out, and Serf only if two clients send at once.
-//! - The *first contact* is a process's first push/pull. The peer's clock tells it which events
-//!   predate it, and so are no losses. A *blank contact* is a first contact with a peer that knew
-//!   no events. That peer may have been new itself, so the cluster's clock remains unknown until a
-//!   fetch supplies it (`fetch.rs`).
+//! - The *first contact* is a process's first push/pull. For a process without a snapshot, the
+//!   events below that peer's clock do not count as missed. A *blank contact* is a first contact
+//!   with a peer that knew no events. That peer may have been new itself, so the cluster's clock
+//!   remains unknown until a fetch supplies it (`fetch.rs`).
 //!
 //! Invariants:
 //! - [`EventLog::insert`] accepts an event at most once.
@@ -140,7 +140,7 @@ pub(crate) struct EventLog {
     permanent_floor: LamportTime,
     /// Set by [`Self::skip`]. The higher of the two floors applies.
     temporary_floor: LamportTime,
-    /// Missing events below this time are no holes: they predate this process, or were given up.
+    /// Missing events below this time are not holes: they predate this process, or were given up.
     expected_from: LamportTime,
     /// When the first contact took place, if it was blank.
     blank_contact: Option<Time>,
@@ -388,8 +388,8 @@ impl EventLog {
         if self.blank_contact.is_none() {
             return LamportTime(0);
         }
-        // Until the first event arrived, only the clocks of peers advanced ours. The times that it
-        // passed in that way may predate this process.
+        // Until the first event arrived, our clock only followed the clocks of peers. The events
+        // below that point may predate this process.
         self.clock_before_first_event.unwrap_or(END)
     }
 

@@ -2,7 +2,7 @@
 //!
 //! A hole in the log is reported when the floor passes it. In a quiet cluster that may never
 //! happen, so a hole is also reported once it has stayed open for [`limits::EVENTS_KEPT_FOR`].
-//! Events that the program drops from its own queues are reported in the same way.
+//! Events that the driver drops from its own queues are reported in the same way.
 
 use alloc::format;
 use alloc::vec::Vec;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! command --> outbox.rs --+
-//! datagram ---------------+--> log.rs --+------------------------+--> coalesce.rs --> program
+//! datagram ---------------+--> log.rs --+------------------------+--> coalesce.rs --> driver
 //! push/pull, fetch -------+             +--> waiting (pace.rs) --+
 //! ```
 //!
@@ -15,7 +15,7 @@
 //!   decide whether to skip it (`history.rs`),
 //! - older events are being fetched (`hold.rs`),
 //! - it came with a repair or just after a pause of this process, when more events can arrive at
-//!   once than the program's queues hold, or
+//!   once than the driver's queues hold, or
 //! - any other event is waiting, so that a handler does not end on an older event.
 //!
 //! Invariants:
@@ -178,7 +178,7 @@ impl UserEvents {
         Some(memberlist::event(&self.log.first_own(ltime..ltime.next())?.into()).into())
     }
 
-    /// Logs an event, and delivers it unless it has to wait. Returns the event if it is new.
+    /// Adds an event to the log, and delivers it unless it has to wait. Returns it if it is new.
     fn receive(&mut self, ctx: &mut Ctx<'_>, event: Logged, via: Via) -> Option<UserEvent> {
         // A forged time far in the future must not block all later events (U-59).
         let is_plausible = self.log.clock_mut().believes(ctx.now, event.ltime);
@@ -324,7 +324,7 @@ impl UserEvents {
         self.needs_advance = true;
     }
 
-    /// Reports an event that the program has dropped.
+    /// Reports an event that the driver has dropped.
     pub(super) fn on_dropped(&mut self, ltime: LamportTime, loss: Loss) {
         self.needs_advance = true;
         self.missed.add(ltime..ltime.next(), loss);
@@ -424,9 +424,9 @@ impl UserEvents {
         }
     }
 
-    /// Logs the events that a shutdown leaves unhandled, and rewinds the snapshot's clock so that
-    /// the next process counts them as missed. `started` is the newest event whose handler has
-    /// started, and `waiting` lists the events in the program's queue.
+    /// Reports the events that a shutdown leaves unhandled, and rewinds the snapshot's clock so
+    /// that the next process counts them as missed. `started` is the newest event whose handler has
+    /// started, and `waiting` lists the events in the driver's queue.
     pub(super) fn record_unhandled(
         &mut self,
         ctx: &mut Ctx<'_>,

@@ -1,12 +1,12 @@
 //! The pace at which waiting events are delivered.
 //!
-//! A repair can bring more events than the program's queues hold. So the backlog is delivered in
-//! small groups, and the program pauses the delivery while one of its readers (a handler or an RPC
+//! A repair can bring more events than the driver's queues hold. So the backlog is delivered in
+//! small groups, and the driver pauses the delivery while one of its readers (a handler or an RPC
 //! client) is behind.
 //!
-//! A pause delays the other readers too, so a reader that is too slow must not pause for ever. A
-//! pause starts a *period* of [`limits::EVENTS_PAUSE_MAX`], over which progress is measured. If at
-//! that rate the backlog would outlast [`limits::EVENTS_KEPT_FOR`], pauses are ignored until the
+//! A pause delays the other readers too, so a reader that is too slow must not block them forever.
+//! A pause starts a *period* of [`limits::EVENTS_PAUSE_MAX`], over which progress is measured. If
+//! at that rate the backlog would outlast [`limits::EVENTS_KEPT_FOR`], pauses are ignored until the
 //! backlog is cleared.
 
 use core::time::Duration;

@@ -19,7 +19,7 @@ use crate::state::ctx::Ctx;
 use crate::swim::Streams;
 use crate::wire::EventsAt;
 
-/// What the new events of a push/pull or a page are to this node.
+/// Why this node lacks the new events of a push/pull or a page.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::serf) enum Merge {
     /// The past events of a cluster that this node has just joined.
@@ -64,7 +64,7 @@ impl UserEvents {
         {
             self.catch_up.hold(ctx, self.log.end()..first.ltime, peer);
         }
-        // With several senders, a window can have more events than the program's queues hold.
+        // With several senders, a window can have more events than the driver's queues hold.
         let is_large = events.len() as u64 > limits::SEEN_TIMES;
         let via = if is_large { Via::Repair } else { Via::Peer };
         self.receive_all(ctx, events.into_iter(), via, merge);
@@ -87,8 +87,8 @@ impl UserEvents {
                 last = Some(event);
             }
         }
-        // Other members have probably missed the same events, so a single one is gossiped again.
-        // Gossip would reorder several events, so members have to fetch those.
+        // Other members have probably missed the same events, so gossip the new event if there is
+        // only one. Gossip would reorder several events, so members have to fetch those.
         if merge == Merge::Missed
             && count == 1
             && let Some(event) = last
@@ -150,7 +150,9 @@ impl UserEvents {
                 let reached = if self.log.digest(range.clone()) == digest {
                     range.end
                 } else {
-                    // The digests also differ if this node has more events than the sender.
+                    // The digests also differ if this node has more events than the sender, so they
+                    // may never match. Report how far this node has fetched from the sender
+                    // instead.
                     self.catch_up.fetched_from(ctx.table, from)
                 };
                 Control::Reached(reached).send(ctx, from, query_clock);
