@@ -118,7 +118,8 @@ pub(super) fn answer_state(
         .answer(ctx, id, &StreamMessage::PushPull(answer));
 }
 
-/// Records a member that knows only itself, unless it had announced its end.
+/// Records a restart if a known member's push/pull lists only that member, unless it had announced
+/// a stop or a leave.
 fn record_restart(ctx: &mut Ctx<'_>, swim: &Swim, state: &PushPull) {
     let ([NodeState { alive, .. }], [] | [_]) = (&state.nodes[..], &state.serf.statuses[..]) else {
         return;
