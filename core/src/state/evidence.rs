@@ -209,7 +209,8 @@ impl Evidence {
     }
 
     pub(crate) fn record_restart(&mut self, now: Time, name: Name) {
-        // A process that joins several addresses of this node at once has restarted only once.
+        // A restarted member may join through several of this node's addresses at once. Record
+        // those joins as one restart.
         let is_same = |known: &Sighting| known.name == name && now.since(known.at) < PAUSE_MIN;
         if !self.restarts.iter().any(is_same) {
             push_bounded(
@@ -270,8 +271,8 @@ impl Evidence {
 
     /// Returns the current troubles. An event flood is not recorded, but derived from the queues.
     pub(crate) fn troubles(&self, now: Time, table: &Table, queues: &Queues) -> Vec<Trouble> {
-        // `Undecided` is a pending claim to the name of a member that is gone (`swim/claim.rs`).
-        // The claim is settled once the member is live again.
+        // A trouble with the cause `Undecided` reports a claim to the name of a member that is gone
+        // (`swim/claim.rs`). Leave it out once the member is live again.
         let is_back = |name: &Name| table.named(name).is_some_and(Member::is_live);
         let is_over = |it: &Trouble| it.cause == Cause::Undecided && is_back(&it.member);
         let mut troubles: Vec<Trouble> = self

@@ -38,7 +38,8 @@ impl<S: Ord + Clone, C: PartialEq + Clone> Reminders<S, C> {
         {
             return false;
         }
-        // Eviction is harmless: the evicted source is merely logged again early.
+        // If the map is full, forget the source that was logged longest ago. At worst, that source
+        // is logged again early.
         if self.0.len() >= limits::REMINDERS_MAX {
             let oldest = self
                 .0

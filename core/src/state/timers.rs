@@ -101,7 +101,8 @@ impl Timers {
             self.singletons.push(Armed { key, timer });
         }
         if self.first.is_some_and(|first| first.timer == timer) {
-            // The earliest timer has moved, possibly behind another timer.
+            // The earliest timer has a new deadline, so search again: another timer may now be due
+            // first.
             self.first = self.find_first();
         } else if !self.is_stalled(timer.activity())
             && self.first.is_none_or(|first| key < first.key)

@@ -26,7 +26,8 @@ pub(super) fn is_valid(ctx: &mut Ctx<'_>, alive: &Alive, about: About) -> bool {
     if !alive.versions.is_sane() || !is_believable(alive.incarnation) {
         return false;
     }
-    // HashiCorp's agents cannot join through a node that lists an incompatible member.
+    // Reject a member with incompatible versions, because HashiCorp's agents cannot join through a
+    // node that lists one.
     if about == About::Other && !ctx.config.versions.accepts(alive.versions) {
         ctx.log(Log::Incompatible(alive.node.clone()));
         return false;
@@ -60,9 +61,12 @@ pub(super) fn judge_new_address(
     swim: &SwimConfig,
 ) -> NewAddress {
     let Some(state) = member.state() else {
-        // The member was forgotten. A large jump in the incarnation is normally verified at the
-        // stored address (`trust.rs`). But if that address was forged, the verification would never
-        // succeed, and the real member could not join.
+        // The member was forgotten. Two incarnations are *far* apart if they differ by more than
+        // `INCARNATION_JUMP_MAX` in either direction, which suggests that one is forged. Normally
+        // this node then ignores the message, and asks the member at its stored address
+        // (`trust.rs`). But if the forgotten entry is the forged one, nobody answers there, and the
+        // real member could not join. So accept a far incarnation without a check. No live member
+        // loses its name by that.
         return if is_far(member.incarnation, reported) {
             NewAddress::Accept
         } else {
@@ -87,22 +91,25 @@ pub(super) fn judge_new_address(
 
 /// How an alive message compares with the member's entry.
 pub(super) enum Freshness {
-    /// It replaces the entry of another member.
+    /// The message is about another member and has a higher incarnation, so it replaces the entry.
     Newer,
-    /// It is not newer than the entry of another member, which has this state.
+    /// The message is about another member, and its incarnation is not above the stored one. Holds
+    /// the member's stored state.
     Stale(SwimState),
-    /// It is not newer than the last incarnation of a forgotten member.
+    /// The message is about a forgotten member, and its incarnation is not above the stored one.
     StaleForgotten,
-    /// It is about this node, and repeats or precedes the current announcement.
+    /// The message is about this node, and equals its current alive message or is older.
     OwnEcho,
-    /// It is about this node, and the current announcement would not override it.
+    /// The message is about this node and must be refuted: it has a higher incarnation, or the same
+    /// incarnation with other contents.
     OwnContradicted,
 }
 
 pub(super) fn judge_incarnation(member: &Member, about: About, alive: &Alive) -> Freshness {
     let is_newer = alive.incarnation > member.incarnation;
     if about == About::ThisNode {
-        // An earlier process may have used the same incarnation with other tags.
+        // If the incarnations are equal, compare the contents, because an earlier process may have
+        // used the same incarnation with other tags.
         let differs = alive.incarnation == member.incarnation && !alive.is_of(&member.identity);
         return if is_newer || differs {
             Freshness::OwnContradicted

@@ -62,8 +62,9 @@ pub(super) fn on_ping(
         .suspects()
         .accused_sender(ctx.table, to.addr, named_sender)
     {
-        // The sender is evidently running, but can refute only an accusation that it knows of. It
-        // may have been cut off during the gossip, and members that have left get no gossip.
+        // If this node lists the sender as suspect, dead or left, send it a suspicion to refute.
+        // The sender may not know that it is accused: it may have been cut off during the gossip,
+        // and members that have left get no gossip.
         Some(sender) => Some(Message::Suspect(sender.accused_by(&ctx.config.name))),
         None => own_news(&ctx.config.swim, ctx.table, ctx.queues),
     };
@@ -90,13 +91,13 @@ fn learn_from_sender(
     named_sender: Option<Slot>,
 ) {
     let is_alone = !ctx.table.has_live_others();
-    // A node that is alone takes every chance to find its cluster.
+    // If this node is alone, skip both checks, because any ping may lead it back to its cluster.
     if !is_alone {
-        // A lookup by address may search the whole table.
+        // Rate-limit the lookup below, because a lookup by address may search the whole table.
         if !shared.budgets.may_search(ctx) {
             return;
         }
-        // An address that claims a known name is handled as a name conflict (`claim.rs`).
+        // If the sender's address claims a known name, leave it to `claim.rs`.
         if rules.claims().is_claimant(from) {
             return;
         }
@@ -110,9 +111,13 @@ fn learn_from_sender(
         shared.relays.record_pinger(slot);
     }
     if !sender.is_proven && ctx.table.proofs.has_silent_unproven() {
-        // This node is avoiding unproven members, but the sender is probably real.
+        // Probes currently avoid unproven relays, but a member that sends pings is probably real.
+        // Ping the sender back, so that its ack proves it.
         shared.ping_unproven(ctx, slot);
     } else if is_alone {
+        // The sender has an entry, but this node lists no other member as live, and so probes
+        // nobody. The sender evidently runs and still knows this node. Report it like an unknown
+        // sender, so that Serf starts a push/pull, which can restore the member list.
         shared.events.push(SwimEvent::PingedByUnknown(from));
     }
 }
@@ -144,8 +149,8 @@ pub(super) fn on_indirect_ping(
         return;
     }
     shared.pings.relay(ctx, ask, target, originator, piggyback);
-    // The originator may have started after the target announced its stop, and would then take a
-    // refused connection for a failure.
+    // If the target has announced its stop, tell the originator. An originator that started after
+    // the announcement would otherwise take a refused connection for a failure.
     if let Some(slot) = ctx.table.slot(&ask.node)
         && let Some(announcement) = rules.stopping().announcement(ctx.table, slot)
     {

@@ -24,7 +24,8 @@ use crate::wire::ReplyTo;
 pub(crate) struct Budgets {
     /// Pings that are answered in full, from any source.
     pings: TokenBucket,
-    /// Pings beyond `pings` that come from the address of the member that they name as sender.
+    /// Pings that get a brief answer once `pings` is used up. They must name a member as their
+    /// sender, and come from that member's IP address.
     listed_pings: TokenBucket,
     /// For pings that neither budget above covers, caches whether a proven member has the source
     /// address.
@@ -105,11 +106,12 @@ impl Budgets {
         if self.pings.take_one(ctx.now) {
             return Some(Detail::Full);
         }
-        // The caller allows piggybacking only if the answer goes to a proven member.
+        // Always answer a proven member. The caller allows piggybacking only for such a member.
         if piggyback != Piggyback::None {
             return Some(Detail::Brief);
         }
-        // After an outage, all members may ping this node at once, most of them still unproven.
+        // If the sender is in the member table, try a second budget. After an outage, all members
+        // may ping this node at once, most of them still unproven.
         let is_listed = source.is_some_and(|source| is_listed(ctx.table, source, from));
         if is_listed && self.listed_pings.take_one(ctx.now) {
             // Many forged members can share one address, so the limit per destination applies too.

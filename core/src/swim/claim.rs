@@ -41,11 +41,13 @@
 //! # Invariants
 //!
 //! - A holder loses its name only after [`HOLDER_PINGS`] pings and a whole probe interval without
-//!   an ack. One ack from the holder during `Pinging` settles the claim in its favour.
+//!   an ack. One ack from the holder during `Pinging` settles the claim in its favour. Pings that
+//!   the rate limit drops count as sent ([`Claims::ping`]).
 //! - Another member's name moves only to an address that has answered.
 //! - There is at most one claim per name, and no other claimant interrupts a running check.
 //! - Every claim has an armed timer, and its pings are outstanding only during `Pinging`.
-//! - A process takes its own name over from only one address. Any further address is a conflict.
+//! - A process takes its own name over from only one address. Any further address is a conflict,
+//!   but only once the result `TakenOver` has expired. Until then, every address is ignored.
 //!
 //! # Differences from memberlist
 //!
@@ -109,7 +111,12 @@ enum State {
     Pinging(Vec<SentPing>),
     /// The holder was declared dead. The timer is due at once, and accepts the claimant.
     Vacated,
-    /// The member has moved, but its leave from the old address has not been announced yet.
+    /// The member has moved, but this node has not yet announced its leave from the old address.
+    /// The leave waits for an incarnation above `old_incarnation` ([`Claims::on_accepted`]).
+    ///
+    /// If this state expires first, this node never announces the leave. That is then left to the
+    /// members that saw the higher incarnation in time, and to the moved member itself
+    /// ([`Ruling::TakeOwnName`]). If none of them announces it, HashiCorp's agents get no leave.
     Moved { old_incarnation: Incarnation },
     /// The holder has answered, and the conflict was reported.
     Conflict,
@@ -195,14 +202,18 @@ fn admission(existing: Option<&Claim>, incoming: &Incoming) -> Admission {
     };
     let is_duplicate = existing.alive.addr.is_same(incoming.addr);
     let supersedes = match existing.state {
-        // Messages with this node's old address are still circulating.
+        // Ignore the claim, because messages with this node's old address are still circulating.
+        // The address is not compared, which leaves a gap: a real rival at a third address is
+        // reported only if its claim arrives again after this result has expired.
         State::TakenOver => return Admission::Ignore,
         State::Pinging(_) | State::Vacated => false,
-        // The last claimant has become the holder, and may move again.
+        // Check any new claim, because a member that has moved may move again.
         State::Moved { .. } => true,
-        // The holder may have stopped since it answered, and returned at a third address.
+        // Check a third address once the result is stale, because the holder may have stopped since
+        // it answered, and returned at that address.
         State::Conflict => !is_duplicate && incoming.is_result_stale,
-        // A replayed message must not block a real move to another address.
+        // Check any other address at once. The unanswered claim may have been a replayed message,
+        // which must not block a real move.
         State::Unanswered => !is_duplicate,
     };
     if supersedes && incoming.may_check {
@@ -279,7 +290,7 @@ impl Claims {
         slot: Slot,
         alive: Alive,
     ) {
-        // Slots are reused, so the existing claim may be about another name.
+        // If the slot has been reused for another name, discard the claim to the earlier name.
         if let Some(existing) = self.claims.get(&slot)
             && existing.alive.node != alive.node
         {
@@ -426,6 +437,9 @@ impl Claims {
             return;
         };
         let to = To::new(addr.socket_addr(), ctx.fallback_encoding());
+        // If the rate limit for the address drops the ping, it still counts as sent, like a lost
+        // packet. So the check always ends, but a holder can lose its name without having been
+        // pinged. The limit does not apply to the IP address of a live, proven member.
         let seq = shared.ping_at(ctx, &claim.alive.node, to, purpose);
 
         // A broken link must not make the holder look silent. Two agents with one name may not
@@ -436,9 +450,14 @@ impl Claims {
             shared.relays.ask_relays(ctx, 1, slot, addr, seq, None);
         }
 
-        // A holder that missed its last direct ping may be reachable only over TCP. Only the first
-        // ping of the check opens a stream, which waits for a whole probe interval. If datagrams
-        // reach no member at all, `ping_at` opens the stream instead.
+        // If the holder missed the direct ping of its last probe, also ping it over TCP, which may
+        // be the only path to it. Only the first ping of the check opens a stream, which waits for
+        // a whole probe interval. If datagrams reach no member at all, `ping_at` opens the stream
+        // instead.
+        //
+        // For this node's own name, `member` is this node, which never probes itself, so
+        // `missed_last_ping` is false. This is a gap: that holder is pinged over TCP only if
+        // datagrams reach no member at all.
         let member = ctx.table.find(slot);
         let missed_last_ping = member.is_some_and(|member| member.unanswered > 0);
         if missed_last_ping && sent.is_empty() && !shared.pings.is_udp_blocked(&ctx.config.swim) {
@@ -484,8 +503,8 @@ impl Claims {
             return;
         }
         let State::Moved { old_incarnation } = claim.state else {
-            // Another rule, such as `dead_reclaim`, has accepted the claimant. A check that went on
-            // would take the claimant for the holder.
+            // Another rule, such as `dead_reclaim`, has accepted the claimant. End the check,
+            // because its pings to the holder would now go to the claimant's address.
             self.end(pings, slot);
             return;
         };

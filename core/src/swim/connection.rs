@@ -73,8 +73,8 @@ impl Stream {
         let before = self.received.len();
         match self.role {
             Role::Transfer => true,
-            // A large request must be able to cross a slow link, but a peer must not keep a stream
-            // open by trickling bytes.
+            // Restart the timeout only once per `STREAM_PROGRESS_BYTES`. A large request can then
+            // cross a slow link, but a peer cannot keep a stream open by trickling bytes.
             Role::Inbound => timeouts_for(before) < timeouts_for(before.saturating_add(count)),
             Role::Ping(_) | Role::Exchange(_) | Role::Check(_) => false,
         }

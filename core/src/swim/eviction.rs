@@ -42,8 +42,9 @@ pub(super) fn victim_for_new_stream(
         }
     }
 
-    // Otherwise the stream that has sent the least, because real peers send their request at once.
-    // The newer half is spared, since their requests may still be on the way.
+    // Last choice: the stream that has sent the least, because real peers send their request at
+    // once. Consider only the older half of the streams, because the requests of newer ones may
+    // still be on the way.
     inbound()
         .take(limits::STREAMS_IN_MAX / 2)
         .min_by_key(|(_, stream)| (stream.digest_received, stream.received.len()))

@@ -278,7 +278,8 @@ impl Swim {
             }
             Message::Alive(alive) => {
                 if rules.on_alive(ctx, shared, alive, rules::Rebroadcast::Yes) {
-                    // The periodic timers are not armed while this node is alone.
+                    // If this node was alone until now, its periodic timers may have stopped. Start
+                    // them.
                     shared.arm_periodic(ctx);
                 }
             }

@@ -81,7 +81,8 @@ impl Own {
     /// suspicion would continue although this node answers every ping.
     pub(super) fn repeat(&self, ctx: &mut Ctx<'_>) {
         let me = ctx.table.me();
-        // An announcement would undo a leave, and is redundant while the last one is still queued.
+        // Do not announce this node if that would undo its leave, or if its last alive message is
+        // still queued.
         if self.leaving || ctx.queues.swim.contains(&BroadcastKey::state(me)) {
             return;
         }
@@ -154,8 +155,9 @@ impl Own {
 
 /// Returns the incarnation that refutes an accusation: normally `max(own, accused) + 1`.
 fn refuting_incarnation(own: Incarnation, accused: Incarnation, encoding: Encoding) -> Incarnation {
-    // Villein agents ignore an accusation that jumps too far, so among them it need not be
-    // exceeded. HashiCorp's agents accept any accusation.
+    // If the native encoding is active, all live members are Villein agents. They ignore an
+    // accusation with a far incarnation, so this node need not exceed it. HashiCorp's agents accept
+    // any accusation.
     let to_exceed = if is_far(own, accused) && encoding == Encoding::Native {
         own
     } else {
@@ -164,7 +166,8 @@ fn refuting_incarnation(own: Incarnation, accused: Incarnation, encoding: Encodi
     if is_believable(to_exceed.next()) {
         to_exceed.next()
     } else if is_far(own, accused) {
-        // Exceeding the accusation would take an incarnation so high that Villein agents ignore it.
+        // Only increment this node's own incarnation, because one above the accusation would be so
+        // high that Villein agents ignore it.
         own.next()
     } else {
         // No higher incarnation is left, so start over. The large jump makes the other members

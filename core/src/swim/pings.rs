@@ -225,7 +225,8 @@ impl Pings {
         if ask.nack {
             ctx.arm_in(Timer::RelayNack(seq), nack_delay(&ctx.config.swim));
         }
-        // An ack after the nack is still forwarded, because it counts for the originator (U-01).
+        // Keep waiting after the nack, because a later ack can still make the originator's probe
+        // succeed (U-01).
         ctx.arm_in(Timer::RelayEnd(seq), ctx.config.swim.probe_interval);
         let ping = Message::Ping(ping(ctx.config, seq, &ask.node));
         // No broadcasts are added, because the target may be gone and they would be lost.

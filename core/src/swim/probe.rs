@@ -107,7 +107,8 @@ struct Probe {
 enum Stage {
     /// Only the direct ping has been sent.
     Direct,
-    /// Relays and a stream are trying. A late ack of the direct ping still counts.
+    /// The direct ping has failed, and this node waits for an ack through a relay or over a stream.
+    /// A late ack of the direct ping still counts.
     Indirect(RelayTally),
 }
 
@@ -146,7 +147,7 @@ impl Stage {
                 let missing = relays.nacks_expected.saturating_sub(relays.nacks_received);
                 i32::try_from(missing).unwrap_or(i32::MAX)
             }
-            // Without nacks, there is no way to tell whether this node or the target is at fault.
+            // If no nack was expected, add 1, because the fault may be this node's or the target's.
             Self::Indirect(_) | Self::Direct => 1,
         }
     }
@@ -203,7 +204,10 @@ impl Prober {
     /// suitable member.
     fn next_in_turn(&mut self, ctx: &mut Ctx<'_>) -> Option<Slot> {
         self.turns = self.turns.wrapping_add(1);
-        // Forged members would otherwise get most probes, and real failures would go unnoticed.
+        // While this node distrusts unproven members, skip them on most turns. Otherwise forged
+        // members would get most probes, and real failures would go unnoticed. Skipping also delays
+        // the probes of real members that are unproven. The weaker test `has_silent_unproven`,
+        // which `relay_pool` uses, is not enough to skip a target.
         let skips_unproven =
             ctx.table.proofs.distrusts_unproven() && !self.turns.is_multiple_of(UNPROVEN_SHARE);
         let mut skipped = 0;
@@ -224,7 +228,8 @@ impl Prober {
             let Some(member) = ctx.table.find(slot).filter(|member| member.is_live()) else {
                 continue;
             };
-            // The limit bounds the work of one tick in a table full of forged members.
+            // After `PASSED_OVER_MAX` skips, take the member even if it is unproven. This bounds
+            // the work of one tick in a table full of forged members.
             if !skips_unproven || member.is_proven || skipped == limits::PASSED_OVER_MAX {
                 return Some(slot);
             }
@@ -283,8 +288,8 @@ impl Prober {
         seq: SeqNo,
     ) {
         let Some(probe) = self.matching(seq) else {
-            // memberlist's relays nack after the deadline (U-01). A late nack can still corroborate
-            // a refused probe.
+            // The nack may belong to a probe that has ended, because memberlist's relays nack after
+            // the deadline (U-01). If that probe was refused, the nack still corroborates it.
             rules.on_late_nack(shared, seq);
             return;
         };
@@ -339,6 +344,8 @@ impl Prober {
         let Some(probe) = &self.running else {
             return;
         };
+        // If the target advertises this node's own address, warn the operator, because that may be
+        // why no UDP ack came. This only logs, and does not affect the result of the probe.
         shared.same_address.on_silence(ctx, &probe.identity);
         if probe.stream_acked {
             probe.succeed_by_stream(ctx, shared);
@@ -373,8 +380,11 @@ impl Probe {
         let member = ctx.table.entry(target)?;
         let identity = Arc::clone(&member.identity);
         let incarnation = member.incarnation;
-        // The ping carries anything that a running target should refute: a suspicion (Lifeguard's
-        // buddy system), or the stop that the target announced before a restart.
+        // If the target is a suspect, send the suspicion with the ping, so that the target can
+        // refute it (Lifeguard's buddy system). Otherwise, if the target has announced a stop
+        // (`stopping.rs`), send that announcement back. A process that has restarted with the same
+        // incarnation then raises its incarnation, which cancels the announcement. Until then, this
+        // node does not take refused connections as evidence that the target has failed.
         let to_refute = if member.is_suspect() && swim.lifeguard.buddy {
             Some(Message::Suspect(member.accused_by(&ctx.config.name)))
         } else {
@@ -395,7 +405,8 @@ impl Probe {
         ctx.arm_in(Timer::ProbeTimeout, timeout);
         ctx.arm(Timer::ProbeDeadline, deadline);
         if let Some(to_refute) = to_refute {
-            // The target may have been replaced by an agent that cannot read the native encoding.
+            // Use the fallback encoding, because the target may have been replaced by an agent that
+            // cannot read the native encoding.
             to.encoding = ctx.fallback_encoding();
             ctx.send(Activity::Probe, to, &[ping, to_refute]);
         } else {
@@ -421,7 +432,7 @@ impl Probe {
 
     /// Counts the direct ping as missed, asks the relays and sends the stream ping.
     fn start_indirect(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared) {
-        // After a send error, the timeout is still armed.
+        // If a send error has ended the direct stage early, the timeout is still armed. Cancel it.
         ctx.timers.disarm(Timer::ProbeTimeout);
         ctx.log(Log::PingFailed(self.identity.name.clone()));
         shared
@@ -477,7 +488,8 @@ impl Probe {
 
     /// Records a success by a UDP ack. `from` is the address of the target or of a relay.
     fn succeed(&self, ctx: &mut Ctx<'_>, shared: &mut Shared, from: SocketAddr, ack: &Ack) {
-        // Relays strip the coordinate, so an ack that has one came directly, even if it is late.
+        // Count the direct ping as answered if no relay was asked yet, or if the ack has a
+        // coordinate. Relays strip the coordinate, so such an ack came from the target itself.
         if self.stage == Stage::Direct || ack.coordinate.is_some() {
             shared
                 .pings
@@ -505,8 +517,9 @@ impl Probe {
         if shared.pings.is_udp_blocked(&ctx.config.swim) {
             shared.schedule.replace_gossip(ctx);
         }
-        // The target may have been replaced by an agent that cannot read the native encoding and
-        // knows no members. A ping that the new agent can read makes it contact this node.
+        // The target may have missed the UDP ping because it was replaced by an agent that cannot
+        // read the native encoding and knows no members. Ping it again in the fallback encoding,
+        // which makes such an agent contact this node.
         if ctx.active_encoding() != ctx.fallback_encoding() {
             let to = To::new(self.addr(), ctx.fallback_encoding());
             let seq = shared.pings.new_seq(ctx.rng);
@@ -564,7 +577,9 @@ impl Probe {
 /// Decides from which members a probe draws its `wanted` relays.
 ///
 /// Forged members send no nacks, which would worsen this node's health score. So unproven members
-/// are used only if there are too few proven ones, and nothing suggests forgery.
+/// are used only if there are too few proven ones, and nothing suggests forgery. Here one silent
+/// unproven member is enough to suggest it (`has_silent_unproven`), whereas the choice of targets
+/// changes only after several (`distrusts_unproven`).
 fn relay_pool(table: &Table, target: &Name, wanted: usize) -> RelayPool {
     if table.proofs.has_silent_unproven() {
         return RelayPool::Proven;

@@ -52,7 +52,8 @@ pub(super) fn merge_members(
     mut nodes: Vec<NodeState>,
     exchange: Option<&Exchange>,
 ) -> Result<(), ExchangeError> {
-    // An agent lists at least itself. Only the request of a diagnosis tool may be empty.
+    // Reject an empty answer, because an agent lists at least itself. An empty request is allowed,
+    // because a diagnosis tool sends one.
     if nodes.is_empty() && exchange.is_some() {
         return Err(ExchangeError::Wire(WireError::Malformed));
     }
@@ -77,7 +78,8 @@ pub(super) fn merge_members(
         let slot = walk.slot(ctx.table, &node.alive.node);
         !slot.is_some_and(|slot| is_unchanged(ctx, slot, node))
     });
-    // In a name conflict, the peer's list can stand in for a vote that does not arrive.
+    // If the peer lists this node's name at another address, tell Serf. If a vote on the name
+    // conflict gets no responses, Serf counts this peer as a vote against this node.
     let has_own_name_elsewhere = |node: &NodeState| {
         node.alive.node == ctx.config.name
             && node.state == SwimState::Alive
@@ -96,8 +98,9 @@ pub(super) fn merge_members(
     }
     // If the peer cannot be identified, this node counts as the accuser, as in memberlist.
     let accuser = speaker.map_or_else(|| ctx.config.name.clone(), |peer| peer.node.clone());
-    // The peer's cluster already knows these members. But the peer of another running exchange may
-    // learn of them only from this node, so in that case they are gossiped.
+    // If this node is alone and joins a large cluster, do not gossip the list, because the cluster
+    // already knows these members. But do gossip it if another exchange is running, whose peer may
+    // learn of them only from this node.
     let joins_large_cluster = listed >= REGOSSIP_LIST_BELOW
         && !ctx.table.has_live_others()
         && !shared.streams.has_running_exchange();
@@ -130,7 +133,8 @@ pub(super) fn merge_members(
     if any_accepted {
         shared.arm_periodic(ctx);
     }
-    // An unknown suspect is added only by its refutation, whose gossip may miss this node.
+    // If the list has unknown suspects, do another push/pull soon. This node adds them only once
+    // they have refuted, and it may miss the gossip of their refutations.
     if has_unknown_suspects {
         shared.schedule.request_early(ctx);
     }
@@ -227,8 +231,9 @@ fn entry_meaning(
     match listed {
         SwimState::Alive => Meaning::Alive,
         SwimState::Left => Meaning::Leave,
-        // This node has missed the gossip of the verdict. Nobody gossips confirmations any more, so
-        // this node's suspicion would run for the longest timeout.
+        // If the peer lists as dead a member that this node still suspects, this node has missed
+        // the verdict. Treat the entry as that verdict. Otherwise the suspicion could run for the
+        // longest timeout, because nobody gossips confirmations any more.
         SwimState::Dead if local_state() == Some(SwimState::Suspect) && lifeguard.ask_first => {
             Meaning::Verdict
         }
@@ -310,7 +315,8 @@ fn is_unchanged(ctx: &Ctx<'_>, slot: Slot, node: &NodeState) -> bool {
             && member.state() == Some(*state)
             && member.incarnation == alive.incarnation
             && alive.is_of(&member.identity)
-            // Even an equal entry can change the native support (`record_native_marker`).
+            // If the member lacks native support, do not skip its entry, because even an equal
+            // entry can change that flag (`record_native_marker`).
             && member.supports_native()
             && member.announces_native()
             && ctx.config.versions.accepts(alive.versions)

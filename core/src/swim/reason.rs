@@ -25,7 +25,8 @@ pub(super) fn add_mark(accused: &mut Accused) {
 /// Removes the mark. Returns [`Reason::Refused`] if the message had it.
 pub(super) fn take_mark(accused: &mut Accused) -> Option<Reason> {
     let accuser = accused.from.as_bytes().strip_suffix(MARK)?;
-    // A real name may happen to end like the mark.
+    // A real name may happen to end like the mark. Keep the suffix if removing it would leave an
+    // empty name, or change whether the message is a leave.
     let is_leave = accused.from == accused.node;
     let would_become_leave = accuser == accused.node.as_bytes();
     if accuser.is_empty() || is_leave || would_become_leave {

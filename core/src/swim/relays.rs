@@ -119,7 +119,10 @@ impl RelayCache {
             source: source(ctx.config),
         });
         let messages: Vec<Message> = news.into_iter().chain([ask]).collect();
-        // A forged member can have any address, so a burst of requests could hit third parties.
+        // If several relays are wanted while this node distrusts unproven members, ask only proven
+        // ones. A forged member can have any address, so a burst of requests could hit third
+        // parties. Probes avoid unproven relays sooner (`has_silent_unproven`), because a missing
+        // nack worsens the health score. These requests expect no nacks.
         let pool = if count > 1 && ctx.table.proofs.distrusts_unproven() {
             RelayPool::Proven
         } else {
@@ -144,6 +147,9 @@ impl RelayCache {
             ctx.config.swim.probe_interval,
             ctx.table.live().len().saturating_sub(1),
         );
+        // In a large cluster `misses_min` falls to `MISSES_BEFORE_WARNING`, which is enough for
+        // `node/reach.rs`. This log line is stricter: it also waits for `UNANSWERED_MIN` misses,
+        // the number after which `pings.rs` blames a blocked path instead of random packet loss.
         if let Some(member) = ctx.table.find(target)
             && let Some(relay) = ctx.table.find(relay)
             && member.unanswered >= misses_min.max(UNANSWERED_MIN)

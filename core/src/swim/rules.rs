@@ -90,8 +90,8 @@ pub(super) struct Rules {
     suspects: Suspects,
     stopping: Stopping,
     claims: Claims,
-    /// Whether the latest member to go left on purpose, with no other live member remaining. A
-    /// later join does not clear the flag.
+    /// Whether the latest departure was a leave, not a failure, and left this node without other
+    /// live members. A later join does not clear the flag.
     is_left_alone: bool,
 }
 
@@ -164,7 +164,8 @@ impl Rules {
         } else {
             About::Other
         };
-        // A refutation would undo this node's leave.
+        // If this node is leaving, ignore alive messages about it, because refuting one would undo
+        // the leave.
         if about == About::ThisNode && self.own.is_leaving() {
             return false;
         }
@@ -411,7 +412,8 @@ impl Rules {
         ctx.measure(Measurement::Dead);
         shared.events.push(SwimEvent::Leave(slot));
         self.stopping.end(slot);
-        // This node's own leave continues once the message has been gossiped.
+        // If this node is the one that leaves, attach a waiter, so that the leave takes its next
+        // step once the message has been gossiped.
         let waiter = if slot == ctx.table.me() {
             Some(Waiter::LeaveDead)
         } else {

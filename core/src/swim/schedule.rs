@@ -62,8 +62,8 @@ impl Schedule {
             && !ctx.config.swim.push_pull_interval.is_zero()
             && !ctx.timers.is_armed(Timer::PushPull)
         {
-            // An early push/pull is cheap only in the native encoding, because digests are compared
-            // first.
+            // Start with an early push/pull only in the native encoding, where comparing digests
+            // first makes it cheap.
             self.is_early &= ctx.active_encoding() == Encoding::Native;
             let first = if self.is_early {
                 self.early_delay(&ctx.config.swim)
@@ -75,8 +75,9 @@ impl Schedule {
     }
 
     fn interval(&self, ctx: &Ctx<'_>) -> Duration {
-        // The interval grows with the cluster, but forged members must not lengthen it. They make
-        // gossip unreliable, so push/pulls are needed all the more.
+        // The interval grows with the cluster. While this node distrusts unproven members, count
+        // only proven ones: forged members make gossip unreliable, so they must not also delay
+        // push/pulls.
         let members = if ctx.table.proofs.distrusts_unproven() {
             ctx.table
                 .live_others()
@@ -191,7 +192,8 @@ impl Schedule {
     fn rearm(&mut self, ctx: &mut Ctx<'_>) {
         let was_early = core::mem::take(&mut self.is_early);
         if ctx.table.has_live_others() {
-            // Early push/pulls of different members are close together, so spread them out again.
+            // After an early push/pull, add the random stagger, because other members may have run
+            // their early push/pulls at about the same time.
             let next = if was_early {
                 self.staggered_interval(ctx)
             } else {

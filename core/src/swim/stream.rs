@@ -255,7 +255,8 @@ impl Streams {
         let Some(stream) = self.forget(ctx, id) else {
             return StreamStep::Done;
         };
-        // After `Closed` our side is still open; after `Failed` there is nothing left to close.
+        // If the peer has closed its side, close ours too. If the stream has failed, there is
+        // nothing left to close.
         if error == StreamError::Closed {
             act(ctx, stream.role.activity(), id, StreamAction::Abort);
         }
@@ -285,7 +286,8 @@ impl Streams {
 
     fn accept(&mut self, ctx: &mut Ctx<'_>, id: StreamId, from: SocketAddr) {
         let inbound = self.open.keys().filter(|id| !id.is_ours()).count();
-        // The driver has chosen an id that is reserved or in use.
+        // Abort the stream if the driver has given it an id that is in use, or reserved for
+        // outbound streams.
         if id.is_ours() || self.open.contains_key(&id) {
             act(ctx, Activity::Stream, id, StreamAction::Abort);
             return;
@@ -311,7 +313,8 @@ impl Streams {
             Role::Inbound => StreamStep::Done,
             Role::Transfer => StreamStep::Transfer(id),
             Role::Exchange(exchange) => {
-                // The shorter deadline applied only to connecting.
+                // If the exchange had a shorter timeout for connecting, give it the full stream
+                // timeout now.
                 if exchange.kind.connect_intervals().is_some() {
                     ctx.arm_in(Timer::Stream(id), ctx.config.swim.stream_timeout);
                 }

@@ -51,8 +51,8 @@ pub(super) enum ExtraPaths {
 
 impl SuspectPing {
     pub(super) const fn extra_paths(self) -> ExtraPaths {
-        // This node is about to declare a member dead that few others accuse. The fault is then
-        // probably in a link, and perhaps only one relay reaches both sides.
+        // If this node is about to declare a member dead that few others accuse, try many paths.
+        // The fault is probably in a link, and perhaps only one relay reaches both sides.
         let missed_any = self.missed_probe_ping || self.missed_suspect_ping;
         if self.is_final && missed_any && !self.is_confirmed {
             return ExtraPaths::ManyRelaysAndStream;
@@ -63,7 +63,7 @@ impl SuspectPing {
             return ExtraPaths::OneRelayAndStream;
         }
         if self.is_final || is_relay_due(self) {
-            // Relays depend on UDP too, so a stream may be the only path that works.
+            // If UDP is bad, add a stream, because relays depend on UDP too.
             if self.is_udp_bad {
                 return ExtraPaths::OneRelayAndStream;
             }

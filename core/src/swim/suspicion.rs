@@ -194,8 +194,8 @@ impl Suspicion {
     pub(super) fn next_step(&self, timing: PingTiming) -> Time {
         let end = self.end();
         let last_sent = self.last_ping.map(|ping| ping.sent_at);
-        // An accuser keeps pinging, because the suspect's network may work only for moments at a
-        // time. Any ping that gets through lets the suspect refute.
+        // If this node's own probe failed, ping once per interval, because the suspect's network
+        // may work only for moments at a time. Any ping that gets through lets the suspect refute.
         let periodic = last_sent.unwrap_or(self.started) + timing.interval;
         if self.own_probe_failed && !self.is_final_ping(periodic, timing) {
             return periodic;
@@ -308,7 +308,7 @@ impl Suspicion {
         let has_just_answered = self
             .answered_at
             .is_some_and(|answered_at| now < answered_at + timing.timeout + timing.timeout);
-        // Further copies of a verdict must not postpone the end.
+        // Record only the first verdict, so that further copies do not postpone the end.
         if !has_just_answered && self.verdict_at.is_none() {
             self.verdict_at = Some(now);
         }

@@ -27,7 +27,8 @@ pub(super) fn adopt_incarnation(table: &mut Table, speaker: &Alive) {
         && let Some(member) = table.entry_mut(slot)
         && is_far(member.incarnation, speaker.incarnation)
     {
-        // One less, so that the member's own alive message counts as newer.
+        // Store one less than the reported incarnation, so that the member's own alive message
+        // counts as newer when it is merged.
         member.incarnation = Incarnation(speaker.incarnation.0.saturating_sub(1));
     }
 }

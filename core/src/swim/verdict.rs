@@ -188,8 +188,8 @@ impl Suspects {
         if let Some(replaced) = suspicion.record_refusal(probe.seq, now, probe.grace) {
             pings.end(replaced);
         }
-        // The probe has ended, but a late ack still restarts the suspicion, and a late nack still
-        // corroborates the refusal.
+        // Keep the sequence number registered although the probe has ended, so that a late ack
+        // restarts the suspicion, and a late nack corroborates the refusal.
         pings.expect(probe.seq, PingPurpose::Suspect(slot));
     }
 
@@ -210,7 +210,10 @@ impl Suspects {
     /// Returns the suspect whose probe out of turn is most overdue, and counts that probe as
     /// started. Returns `None` if no probe is due.
     pub(super) fn take_due_reprobe(&mut self, now: Time, table: &Table) -> Option<Slot> {
-        // Forged members must not take these probes away from real suspects.
+        // While this node distrusts unproven members, skip unproven suspects, so that forged
+        // members cannot take these probes away from real ones. The weaker test
+        // `has_silent_unproven` would not do: the failed probe of one real but unproven suspect is
+        // enough to make it true.
         let distrusts_unproven = table.proofs.distrusts_unproven();
         let is_distrusted = |slot| distrusts_unproven && table.is_unproven(slot);
         let (_, slot) = self
@@ -236,14 +239,17 @@ impl Suspects {
         let Some(suspicion) = self.0.get(slot) else {
             return false;
         };
-        // The probes of a node in poor health last longer. The refusal may then be out of date, and
-        // the fault may be the node's own.
+        // Require a recent probe. If this node is in poor health its probes last longer, so the
+        // refusal may be out of date, and the fault may be this node's own.
         let is_recent = PingTiming::new(&config.swim).is_recent(now, probe.sent_at);
-        // A process that restarts within the grace period must not be reported.
+        // Require a probe that began after the grace period, so that a process that restarts within
+        // that period is not reported as failed.
         let is_after_grace = probe.sent_at >= suspicion.started() + probe.grace;
-        // A firewall may refuse this node while other members reach the suspect.
+        // Require corroboration, because a firewall may refuse this node while other members reach
+        // the suspect.
         let is_corroborated = probe.is_corroborated || suspicion.is_corroborated(&config.name);
-        // An answer showed that the process was running, so it takes two refusals to outweigh it.
+        // If the suspect has answered during the suspicion, require two refusals since that answer:
+        // an earlier one and this one.
         let has_enough_refusals = !suspicion.has_answered() || suspicion.has_own_refusal();
         is_recent && is_after_grace && is_corroborated && has_enough_refusals
     }
@@ -261,6 +267,11 @@ impl Suspects {
     }
 
     /// Handles a further accusation of a suspect. A new accuser shortens the timeout.
+    ///
+    /// `rules.rs` does not call this if the suspicion already has all the confirmations that it
+    /// needs, or needs none. A probe by this node that fails then is not recorded as
+    /// `own_probe_failed`, so it does not start the periodic pings of rule 1. The final ping before
+    /// the timeout is not affected.
     pub(super) fn confirm(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -268,7 +279,8 @@ impl Suspects {
         accused: &Accused,
         source: SuspicionSource,
     ) {
-        // A member list repeats what the peer has heard, so it is no independent evidence (U-06).
+        // By default, do not count an entry of a push/pull as a confirmation, because the peer may
+        // only be repeating what it has heard (U-06).
         if source == SuspicionSource::PushPull && !ctx.config.swim.lifeguard.hearsay_confirms {
             return;
         }
@@ -320,6 +332,10 @@ impl Suspects {
             if member.socket_addr() != addr {
                 continue;
             }
+            // Only the first `SUSPECTS_SEARCHED_MAX` suspects in slot order are recognized by
+            // address. The ack to any other suspect does not tell it of the suspicion. The limit is
+            // a leftover: it bounded a scan of all suspects, and saves no work now that `Table::at`
+            // finds the member.
             let mut searched = self.0.slots().take(limits::SUSPECTS_SEARCHED_MAX);
             if member.is_suspect() && searched.any(|suspect| suspect == slot) {
                 return Some(member);
@@ -353,7 +369,9 @@ impl Suspects {
     ) -> Option<Accused> {
         let suspicion = self.0.get(slot)?;
         let swim = &ctx.config.swim;
-        // Rule 1. Without `ask_first` the timer fires only at the deadline, and nothing is checked.
+        // Rule 1: with `ask_first`, ping the suspect unless the suspicion is over. Without
+        // `ask_first`, the timer fires only at the deadline, and the suspect is declared dead
+        // without a ping.
         if swim.lifeguard.ask_first && !suspicion.is_over(ctx.now, PingTiming::new(swim)) {
             self.ping_suspect(ctx, shared, slot);
             return None;
@@ -400,7 +418,8 @@ impl Suspects {
         }
         reschedule(ctx, slot, suspicion);
         shared.pings.expect(seq, PingPurpose::Suspect(slot));
-        // The suspect may have been replaced by an agent that cannot read the native encoding.
+        // Use the fallback encoding, because the suspect may have been replaced by an agent that
+        // cannot read the native encoding.
         let to = To::new(addr.socket_addr(), ctx.fallback_encoding());
         if !shared.budgets.may_ping(ctx, to.addr) {
             return;
@@ -425,7 +444,13 @@ impl Suspects {
         let messages = [accusation.clone(), Message::Ping(ping)];
         ctx.send(Activity::Probe, to, &messages);
         if paths.relays() > 0 {
-            // Relays get the suspicion too. A relay that knows of a refutation sends it back.
+            // Send the suspicion to the relays too, so that a relay that knows of a refutation can
+            // send it back.
+            //
+            // A relay handles the message like any gossiped suspicion with this node as the
+            // accuser, so it can start a suspicion there or count as a confirmation. That holds
+            // even if no probe by this node has failed, which is a gap: such a confirmation is not
+            // always independent evidence.
             shared
                 .relays
                 .ask_relays(ctx, paths.relays(), slot, addr, seq, Some(accusation));
@@ -489,7 +514,8 @@ impl Suspects {
         if suspicion.has_recent_miss(ctx.now, timing) {
             return true;
         }
-        // The timer waits for a ping that is in flight, or else sends the ping that decides.
+        // The suspect has not missed a recent ping, so the verdict does not count yet. Arm the
+        // timer to wait for the ping that is in flight, or else to send one.
         reschedule(ctx, slot, suspicion);
         false
     }

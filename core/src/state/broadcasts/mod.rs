@@ -327,7 +327,7 @@ impl<K: Subject, B: AsRef<[u8]> + From<Box<[u8]>>> Broadcasts<K, B> {
         }
         self.latest.retain(|&latest| latest != index);
         self.finished.extend(self.waiting.remove(&index));
-        // Free the memory of a burst that is over.
+        // If the queue has grown large and is now empty, free its storage.
         if self.order.is_empty() && self.items.len() > CELLS_KEPT {
             self.items = Slab::new();
             self.free = Vec::new();
@@ -343,7 +343,8 @@ impl<K: Subject, B: AsRef<[u8]> + From<Box<[u8]>>> Broadcasts<K, B> {
     /// remaining room. Each message costs its length plus `overhead`. Messages that are already in
     /// `picked` are skipped.
     pub(crate) fn pick(&self, mut room: usize, overhead: usize, picked: &mut Vec<Pick>) -> usize {
-        // Let the newest message overtake a backlog (see `LONG_QUEUE`).
+        // If the queue is long, start every second packet with the newest message, so that it does
+        // not wait for all older ones.
         if self.is_turn_of_latest
             && self.len() >= LONG_QUEUE
             && let Some(latest) = self.latest.front().and_then(|&index| self.pick_at(index))
@@ -354,7 +355,8 @@ impl<K: Subject, B: AsRef<[u8]> + From<Box<[u8]>>> Broadcasts<K, B> {
                 picked.push(latest);
             }
         }
-        // The loop visits each message at most once, so only earlier picks can be duplicates.
+        // Check for duplicates only among the messages picked before this loop, because the loop
+        // itself visits each message at most once.
         let already_picked = picked.len();
         let mut misfits = 0_usize;
         let mut order = self.order.iter();
@@ -390,8 +392,8 @@ impl<K: Subject, B: AsRef<[u8]> + From<Box<[u8]>>> Broadcasts<K, B> {
                     }));
                 }
                 Preference::Oldest => {
-                    // Any later message might fit, but a search of the whole queue for each packet
-                    // would be too slow.
+                    // Give up after `MISFITS_MAX` messages that do not fit. A later one might fit,
+                    // but searching the whole queue for each packet would be too slow.
                     misfits = misfits.saturating_add(1);
                     if misfits >= limits::MISFITS_MAX {
                         break;
@@ -422,7 +424,7 @@ impl<K: Subject, B: AsRef<[u8]> + From<Box<[u8]>>> Broadcasts<K, B> {
         self.is_turn_of_latest = !self.is_turn_of_latest;
         for &Pick { rank, index } in picked {
             let item = self.items.get_mut(index);
-            // A different rank means that the pick is out of date.
+            // Skip a message that was removed or has changed its rank since it was picked.
             let Some(item) = item.filter(|item| item.rank == rank) else {
                 continue;
             };

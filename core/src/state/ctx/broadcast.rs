@@ -41,7 +41,8 @@ impl Ctx<'_> {
             // An `alive` or `dead` message supersedes everything queued about the member.
             self.queues.forget(key.slot);
         } else {
-            // Suspicions by other accusers stay queued, because each is a confirmation (U-11).
+            // Remove the member's `alive` or `dead` message, but keep the suspicions by other
+            // accusers, because each is a confirmation (U-11).
             self.queues.swim.invalidate(&BroadcastKey::state(key.slot));
         }
         self.broadcast_alongside(key, message, waiter);
@@ -62,7 +63,8 @@ impl Ctx<'_> {
         if !self.queues.swim.push(key, bytes, waiter) {
             self.count_dropped("broadcast queue", limits::BROADCASTS_MAX, 1);
         }
-        // Gossip about forged members must not crowd out gossip about real members.
+        // If the member may be forged, defer the broadcast, so that it does not crowd out gossip
+        // about real members.
         if self.table.proofs.distrusts_unproven() && self.table.is_unproven(key.slot) {
             self.queues.swim.defer(&key);
         }
@@ -168,8 +170,8 @@ impl Ctx<'_> {
     fn encode_if_fits(&mut self, message: &Message, original: &[u8]) -> Result<Box<[u8]>, usize> {
         self.sync_encoding();
         let max_len = self.broadcast_room(Encoding::Memberlist);
-        // memberlist's encoding is always checked, because the queues can fall back to it at any
-        // time.
+        // The message must fit in memberlist's encoding even while the native one is active,
+        // because the queues can fall back to memberlist's at any time.
         let mut bytes = core::mem::take(&mut self.queues.scratch.encoded);
         if original.is_empty() {
             memberlist::encode(message, &mut bytes);

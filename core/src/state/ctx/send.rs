@@ -111,8 +111,8 @@ impl Ctx<'_> {
     #[track_caller]
     pub(crate) fn to_slot(&self, slot: Slot) -> Option<To> {
         let member = self.table.entry(slot)?;
-        // The active encoding only considers live members. A member that is gone may come back as
-        // another kind of agent.
+        // If the member is gone, use the fallback encoding. The member may come back as another
+        // kind of agent, and the active encoding is chosen only for the live members.
         let encoding = if member.is_live() {
             self.active_encoding()
         } else {
@@ -188,7 +188,8 @@ impl Ctx<'_> {
             .saturating_add(encoded.len())
             .saturating_add(overhead);
         self.queues.scratch.picked.clear();
-        // Broadcasts are stored encoded, and a packet cannot mix encodings.
+        // Add broadcasts only if they are queued in the receiver's encoding, because a packet
+        // cannot mix encodings.
         if piggyback != Piggyback::None
             && to.encoding == self.queues.encoding
             && !self.queues.is_empty()
@@ -253,11 +254,12 @@ impl Ctx<'_> {
         let bytes = if to.encoding == self.queues.encoding {
             self.seal(to, nonce, self.queues.picked())
         } else {
-            // The receiver is not live. It must still be able to read the accusations against it,
-            // so that it can refute them if it has come back.
+            // The encodings differ because the receiver is not live. Convert the broadcasts, so
+            // that a receiver that has come back can read and refute the accusations against it.
             let parts = self.transcode_picked(to.encoding);
             if parts.is_empty() {
-                // The broadcasts may still fit for the next receiver.
+                // Send nothing, but let the round continue, because the broadcasts may fit in the
+                // next receiver's encoding.
                 return true;
             }
             // Messages that did not fit in the receiver's encoding must not count as sent.

@@ -58,8 +58,9 @@ impl Draw {
                 && table.find(slot).is_some_and(|it| eligible(slot, it))
         };
         let mut drawn: Vec<Slot> = Vec::with_capacity(count.min(total));
-        // Rejection sampling avoids a scan of the table, but would hit too many duplicates if most
-        // candidates are wanted.
+        // If at most half of the candidates are wanted, try random indexes first, which avoids a
+        // scan of the table. For a larger share, too many tries would hit members that are already
+        // drawn.
         if count.saturating_mul(2) <= total {
             for _ in 0..count.saturating_mul(TRIES_PER_MEMBER) {
                 if drawn.len() == count {

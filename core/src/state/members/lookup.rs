@@ -18,7 +18,7 @@ const CHUNK: usize = 1024;
 /// The entries with their indexes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Lookup {
-    /// Names come from the network, so their hash is keyed against crafted collisions.
+    /// The key for hashing names. It keeps an attacker from crafting names whose hashes collide.
     pub(super) key: HashKey,
     /// Slots by the hash of their member's name. The name itself is only stored in the entry.
     #[serde(skip)]

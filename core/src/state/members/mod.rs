@@ -366,7 +366,7 @@ impl Table {
         } else {
             before.saturating_add(1)
         };
-        // Most pings change nothing, and `entry_mut` would discard the cached digest.
+        // Write the count only if it has changed, because `entry_mut` discards the cached digest.
         if unanswered != before
             && let Some(member) = self.entry_mut(slot)
         {
@@ -449,12 +449,13 @@ impl Table {
         if !is_live {
             member.unanswered = 0;
         }
-        // Tombstones are keyed by `state_since`, which has just changed. `record_tombstone` adds
-        // the entry again if it is still a tombstone.
+        // If the entry was a tombstone, remove its key, which contains the old `state_since`.
+        // `record_tombstone` adds the new key if the entry is still a tombstone.
         if before.is_none() && status == Status::None {
             self.tombstones.by_age.remove(&Tombstone { since, slot });
         }
-        // The last member of the old list fills the gap, so that a draw can use any random index.
+        // Remove the member from the list of its old state, and move that list's last member into
+        // the gap, so that a draw can use any random index.
         if let Some(moved) = self
             .list_of(before)
             .and_then(|list| swap_remove_slot(list, old_index))
@@ -492,7 +493,8 @@ impl Table {
         let Some(member) = self.entry_mut(slot) else {
             return;
         };
-        // Take the key before `state_since` changes.
+        // Compute the tombstone's key now, because it contains `state_since`, which may change
+        // below.
         let tombstone = Tombstone::of(slot, member);
         let before = core::mem::replace(&mut member.status, status);
         member.status_since = now;

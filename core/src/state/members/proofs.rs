@@ -72,8 +72,8 @@ impl Proofs {
     }
 
     /// A more sensitive version of [`Self::distrusts_unproven`], for which one ignored ping is
-    /// enough. It suits choices where a miss is expensive: after a failed push/pull, the next may
-    /// be minutes away.
+    /// enough. It triggers only two precautions: probes use only proven members as random relays,
+    /// and an unproven member that pings this node is pinged back.
     pub(crate) const fn has_silent_unproven(&self) -> bool {
         self.silence_score > 0 && self.has_proven_others()
     }
