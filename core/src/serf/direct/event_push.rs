@@ -31,7 +31,8 @@ use crate::state::ctx::Ctx;
 use crate::swim::{Streams, Swim};
 
 const PAUSE_MIN: Duration = Duration::from_secs(1);
-/// The pause per byte of remembered events, which limits the bandwidth of a member's answers.
+/// How much each byte of events in this node's window adds to the pause between rounds. This limits
+/// the bandwidth that a member's answers use.
 const PAUSE_PER_BYTE: Duration = Duration::from_micros(10);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -92,7 +93,8 @@ impl EventPush {
         let is_at_risk = is_sending
             && self.round.since > LamportTime(0)
             && is_urgent(log.time(), self.round.since);
-        // A slow member must not hold up the events for all others.
+        // Hold back new events for at most `SLOW` after the round began, so that one slow member
+        // cannot delay them for all other members.
         let until = self.round.began + SLOW;
         if is_at_risk && now < until {
             Some(until)
@@ -121,7 +123,8 @@ impl EventPush {
             if ctx.now < self.end_of_pause && !is_urgent(log.time(), since) {
                 return Some(self.end_of_pause);
             }
-            // This node's own window of events is the estimate for the size of each answer.
+            // Each member answers with all events in its window. To choose the pause, assume that
+            // its window has as many bytes as ours.
             let bytes = u32::try_from(log.window_bytes()).unwrap_or(u32::MAX);
             self.end_of_pause = ctx.now + PAUSE_PER_BYTE.saturating_mul(bytes).max(PAUSE_MIN);
             self.round = PushRound {

@@ -24,7 +24,7 @@ const ROUND_BYTES: usize = 64;
 /// The encoded messages of one datagram.
 type Packet = Vec<Vec<u8>>;
 
-/// Rounds that leave in order. The first one may be in progress.
+/// A queue of rounds, which are sent in order. The first round may be in progress.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Lane {
     pub(super) rounds: VecDeque<Round>,
@@ -86,7 +86,8 @@ impl Lane {
     /// round. Returns when to continue, or `None` if the lane is empty.
     pub(super) fn send(&mut self, ctx: &mut Ctx<'_>, unproven: &mut Unproven) -> Option<Time> {
         while self.rounds.front_mut()?.send(ctx, unproven, &mut self.pace) {
-            // These rounds have one message each. Polls are carriers, which set `no_broadcast`.
+            // If the finished round carried a query, gossip it now. Such a round has only one
+            // message. Polls set `no_broadcast`, so they are not gossiped.
             if let Some(SerfMessage::Query(query)) = decode(self.pop()?.messages.first()?)
                 && !query.no_broadcast
             {
@@ -173,7 +174,8 @@ impl Round {
             let is_full = |parts: &Packet| part.len() > room || parts.len() == limits::PARTS_MAX;
             if packets.last().is_none_or(is_full) {
                 room = packet_room;
-                // The mark only saves gossip, so it is left out if the message needs the room.
+                // Leave out `DIRECT_MARK` if it does not fit beside the message. Without the mark,
+                // receivers merely gossip more.
                 let mark = mark
                     .as_ref()
                     .filter(|it| size(it).saturating_add(part.len()) <= room);

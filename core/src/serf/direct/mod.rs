@@ -57,7 +57,7 @@ use unproven::{Audience, Unproven};
 /// long gossip queue need not gossip these events. Agents that do not know the mark ignore it, as a
 /// nack for a probe that they have not sent.
 pub(crate) const DIRECT_MARK: Message = Message::Nack(SeqNo(0));
-/// The number of messages from which a gossip queue counts as long.
+/// A gossip queue counts as long if it has at least this many messages.
 pub(super) const GOSSIP_QUEUE_LONG: usize = 48;
 /// The shortest and the longest pause between two rounds of events.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
@@ -108,11 +108,13 @@ impl Pause {
     }
 }
 
-/// The last large event, for as long as it holds back the next event.
+/// The latest large event. The next event waits until enough of this event's transfers have
+/// started.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct LargeEvent {
     job: Job,
-    /// The next event may leave once at most this many responsive members wait for a stream.
+    /// The next event may be sent once at most this many responsive members are still waiting for
+    /// their transfer of this event to start.
     waiting_max: usize,
 }
 
@@ -232,9 +234,9 @@ impl Direct {
 
     /// Sends a small message to one member, bypassing the lanes.
     pub(super) fn send_now(&mut self, ctx: &mut Ctx<'_>, slot: Slot, message: SerfMessage) {
-        // A round skips members that are not live, but a link can be back long before the
-        // membership has recovered. So such a member gets the message here, within the budget for
-        // unproven members.
+        // If the member is not live, a round would skip it. Send the message anyway, within the
+        // budget for unproven members, because a broken link can work again long before the member
+        // counts as live again.
         if ctx.table.find(slot).is_some_and(|it| !it.is_live())
             && let Some(to) = ctx.to_slot(slot)
             && self.unproven.take(ctx.now, ctx.table, to, 1).is_some()
@@ -256,7 +258,8 @@ impl Direct {
 
     /// Sends the next datagrams of each lane, and arms the timer for the rest.
     pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, log: &EventLog) {
-        // The timer is overdue only while the driver cannot send. Sending resumes when it fires.
+        // If the timer is overdue, the driver cannot send at the moment. Send nothing until the
+        // timer fires.
         let armed = ctx.timers.deadline(Timer::DirectSend);
         if armed.is_some_and(|at| at <= ctx.now) {
             return;
@@ -264,7 +267,8 @@ impl Direct {
         let queries = self.queries.send(ctx, &mut self.unproven);
         let polls = self.polls.send(ctx, &mut self.unproven);
         let events = self.send_events(ctx, swim, log);
-        // No further event can join the next push/pulls, so their pause has no purpose.
+        // If this node is draining and the lane is empty, skip the pause before the next
+        // push/pulls, because there are no further events to collect for them.
         if self.is_draining && self.events.messages == 0 {
             self.push.hurry();
         }
@@ -286,14 +290,15 @@ impl Direct {
     /// for transfers.
     fn send_events(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, log: &EventLog) -> Option<Time> {
         loop {
-            // A pause lets more events join the batch. Events join only the last round, so a pause
-            // is useless once a second round is queued.
+            // Pause only if a single round is queued. The pause lets more events join the round's
+            // batch, but new events join only the last round in the queue.
             let may_pause = self.events.rounds.len() == 1 && self.hurried != Some(ctx.now);
             let round = self.events.rounds.front_mut()?;
             let first = round.messages.first()?;
             if !round.has_begun() {
-                // After a large event, wait until most responsive members have a stream for it.
-                // Slow members fall behind, so that they cannot hold up the cluster.
+                // After a large event, wait until its transfers to most responsive members have
+                // started. Do not wait for slow members, because they would delay events for the
+                // whole cluster.
                 if let Some(large) = self.large
                     && self.transfers.count_responsive(ctx.now, large.job) > large.waiting_max
                 {
@@ -315,7 +320,8 @@ impl Direct {
                     Some(_) => (),
                     None => self.pause = Some(Pause::next(self.pause, ctx.now)),
                 }
-                // A single event of an idle sender is not marked, so every receiver gossips it.
+                // Add `DIRECT_MARK` if the batch has several events, or if other events are waiting
+                // for gossip. Otherwise leave it out, so that every receiver gossips the event.
                 round.is_marked = round.messages.len() > 1 || !ctx.queues.events.is_empty();
             }
             if !round.send(ctx, &mut self.unproven, &mut self.events.pace) {
@@ -330,7 +336,8 @@ impl Direct {
     /// Queues the streams of an event that is too large for a datagram.
     fn begin_large(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, event: &UserEvent) {
         let job = Job::Event(event.ltime);
-        // Members whose transfers are dropped have to catch up (`events/catch_up.rs`).
+        // Limit the number of event transfers that wait for slow members. A member whose transfer
+        // is dropped has to fetch the event itself (`events/catch_up.rs`).
         let lost = self.transfers.shorten(job, limits::TRANSFERS_BEHIND_MAX) as u64;
         if lost > 0 {
             ctx.count_dropped(

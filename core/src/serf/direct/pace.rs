@@ -42,8 +42,8 @@ impl Pace {
         before > 0
     }
 
-    /// Returns when to do work that is due `at`. Work that is already due has found no budget, and
-    /// waits for the next step.
+    /// Returns when to do work that is scheduled for `at`. If that time has already come, the work
+    /// was left over when the budget ran out, so it waits for the next step.
     pub(in crate::serf) fn delay(&self, now: Time, at: Time) -> Time {
         if at > now {
             at

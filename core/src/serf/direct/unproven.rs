@@ -43,7 +43,7 @@ pub(super) struct Unproven {
     /// The start of the current second.
     since: Time,
     total: usize,
-    /// The keys are those of [`network`].
+    /// Number of datagrams to each host. [`network`] maps an IP address to its key.
     by_host: SortedMap<u128, usize>,
     /// The hosts of proven members. Finding them scans the table, so that is done on demand, and at
     /// most once per second.
@@ -78,7 +78,7 @@ impl Unproven {
         let before = self.take(ctx.now, ctx.table, to, count)?;
         let becomes_busy = before < BUSY && before.saturating_add(count) >= BUSY;
         if audience == Audience::All && becomes_busy {
-            // The ping is a datagram too.
+            // Charge the ping that `ping_busy` will send to the total budget too.
             self.total = self.total.saturating_add(1);
             self.busy.push(slot);
         }
@@ -116,7 +116,8 @@ impl Unproven {
         };
         let before = *sent;
         let after = before.saturating_add(count);
-        // Many agents may share a host. If one of them has answered, the host is not a third party.
+        // Waive the per-host limit if the host has a proven member. Such a host belongs to the
+        // cluster, and may run many real agents.
         if after > limits::DIRECT_UNPROVEN_PER_HOST_MAX
             && !self.proven.get_or_insert_with(proven).contains(&host)
         {

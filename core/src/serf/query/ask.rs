@@ -94,14 +94,16 @@ impl Running {
             return Recorded::TooManySenders;
         }
         senders.insert(from.clone());
-        // An ack without a payload is from HashiCorp's agent or Villein 0.1.0. Both ignore polls.
+        // If the ack has no payload, stop polling its sender. Such an ack comes from HashiCorp's
+        // agent or Villein 0.1.0, and both ignore polls.
         if response.ack
             && response.payload.is_empty()
             && let Some(retry) = &mut self.retry
         {
             retry.stop_polling(from);
         }
-        // The ack and the response can arrive in either order.
+        // Stop awaiting the member once both its response and any wanted ack have arrived. They can
+        // arrive in either order.
         if self.responses.contains(from)
             && !self.lacks_ack(from)
             && let Some(awaited) = &mut self.awaited
@@ -131,7 +133,8 @@ impl Queries {
             .timeout
             .unwrap_or_else(|| default_timeout(ctx.config, ctx.table))
             .min(limits::DURATION_MAX);
-        // The ping tests the gossip, so only gossip may carry it.
+        // Do not send the ping directly, because its purpose is to test whether gossip reaches
+        // every member.
         let direct = if is_ping { None } else { Some(direct) };
         if let Err(error) = self.start(ctx, direct, Owner::Command(id), question, timeout) {
             reply(ctx, id, Reply::Failed(error));
@@ -203,11 +206,13 @@ impl Queries {
             None => false,
         };
         self.on_query(ctx, &query);
-        // `Direct` gossips the queries in its queue after it has sent them.
+        // Gossip the query now unless `Direct` has queued it. `Direct` gossips a queued query
+        // itself, after the direct sends.
         if !is_queued {
             ctx.broadcast_unique(SerfMessage::Query(Box::new(query)), &[], IfTooLong::Log);
         }
-        // Gossip cannot carry a query that exceeds a datagram. The extra byte is the message type.
+        // If the query exceeds a datagram, it cannot be gossiped, so gossip only its Lamport time.
+        // The extra byte is the message type.
         if !fits_datagram(ctx, length.saturating_add(1)) {
             self.gossip_clock(ctx, key.ltime);
         }
@@ -222,8 +227,8 @@ impl Queries {
     pub(in crate::serf) fn gossip_clock(&mut self, ctx: &mut Ctx<'_>, ltime: LamportTime) {
         let query = Query {
             ltime,
-            // Other carriers have id 0. HashiCorp's agents may have seen one with this Lamport
-            // time, and would drop this query as a duplicate.
+            // Use id 1, because other carriers have id 0. A HashiCorp agent that has seen a carrier
+            // with the same Lamport time and id would drop this query as a duplicate.
             id: QueryId(1),
             no_broadcast: false,
             ..carrier(ctx, ltime, internal::CLOCK, &())
@@ -430,7 +435,8 @@ fn expected_responders(table: &Table, owner: Owner, query: &Query, room: usize) 
         }
         names.insert(member.name().clone());
     }
-    // A filter that matches no known member may match a member that is not known yet.
+    // If no known member matches, let the query run until its timeout, because the filters may
+    // match a member that this node does not know yet.
     if names.is_empty() {
         return Expected::Unknown;
     }

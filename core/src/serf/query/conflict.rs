@@ -52,7 +52,7 @@ pub(super) struct Vote {
     is_running: bool,
     /// A conflict starts no new vote before this time.
     not_before: Time,
-    /// Number of earlier votes in the current series.
+    /// How many times the vote has been repeated since the conflict that started it.
     repeats: u8,
     tally: Tally,
     /// The hosts that have voted.
@@ -110,11 +110,13 @@ impl Vote {
             return;
         }
         let is_for_us = ballot.addr.socket_addr() == config.advertise.socket_addr();
-        // This node must not shut down in favour of an agent that is gone.
+        // Ignore a ballot for an agent that the voter lists as failed or left, because this node
+        // must not shut down in favour of an agent that is gone.
         if !is_for_us && !ballot.is_live {
             return;
         }
-        // Count hosts, because an attacker can forge any number of members at its own address.
+        // Count only one ballot per host, because an attacker can forge any number of members at
+        // its own address.
         if !self.hosts.insert(host) {
             return;
         }
@@ -177,7 +179,7 @@ impl Queries {
 
     /// Votes in the conflict of two other agents about `name`.
     pub(super) fn on_conflict_query(&mut self, ctx: &mut Ctx<'_>, origin: &Origin, name: &[u8]) {
-        // The agents that share the name have no vote.
+        // If the conflict is about this node's own name, do not vote.
         if name == ctx.config.name.as_bytes() {
             return;
         }
@@ -295,7 +297,7 @@ const fn status_number(status: Status) -> u64 {
     }
 }
 
-/// The member that a voter lists under the name.
+/// A voter's response: its record of the member that has the disputed name.
 struct Ballot {
     name: Name,
     addr: GossipAddr,

@@ -17,7 +17,7 @@ pub(super) const PREFIX: &[u8] = b"_serf_";
 pub(super) const PING: &[u8] = b"_serf_ping";
 /// Only advances the query clock. Its filter selects nobody.
 pub(super) const CLOCK: &[u8] = b"_serf_clock";
-/// Asks at which address a member lists a name.
+/// Asks each member which address it has on record for the node name in the payload.
 pub(super) const CONFLICT: &[u8] = b"_serf_conflict";
 pub(super) const INSTALL_KEY: &[u8] = b"_serf_install-key";
 /// Makes a key the primary one.
@@ -35,7 +35,7 @@ impl Queries {
         payload: &[u8],
     ) {
         match kind {
-            // The caller has already sent the ack.
+            // A ping needs only an ack, which the caller has already sent.
             b"ping" => (),
             b"conflict" => self.on_conflict_query(ctx, &origin, payload),
             _ => match KeyTask::from_name(kind) {

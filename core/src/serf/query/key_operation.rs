@@ -48,9 +48,10 @@ pub(super) struct KeyOperation {
     is_started: bool,
     /// Members that were asked and have not responded.
     missing: SortedSet<Name>,
-    /// The deadline of both queries.
+    /// The deadline that the first query and its retry share.
     until: Time,
-    /// At most two: the first query and the retry.
+    /// Number of this operation's queries that have not ended. There are at most two: the first
+    /// query and its retry.
     running_queries: u8,
     /// Number of keys in `outcome.rings`.
     ring_keys: usize,
@@ -104,7 +105,8 @@ impl KeyOperation {
                 left_out = left_out.saturating_add(1);
             }
         }
-        // Only the response to a list query has a primary key (U-26).
+        // Do not count an empty primary key. Members fill in this field only when they respond to a
+        // list query (U-26).
         if !answer.primary.is_empty() && !count_key(&mut self.outcome.primaries, answer.primary) {
             left_out = left_out.saturating_add(1);
         }
@@ -223,7 +225,8 @@ impl Queries {
         let Some(operation) = self.key_operations.front_mut() else {
             return;
         };
-        // A member may respond to both queries, or may have joined after the start.
+        // Ignore the response if the member has already responded to the operation's other query,
+        // or was not live when the operation started.
         if !operation.missing.remove(&from) {
             return;
         }

@@ -80,7 +80,7 @@ impl Queries {
             self.answer_key(ctx, &origin, Err(KEY_QUERIES_DISABLED.into()));
             return;
         }
-        // Serf ignores the payload of a list query.
+        // As in Serf, do not decode the payload of a list query, which needs no key.
         let key = if task == KeyTask::List {
             Some(Zeroizing::default())
         } else {
@@ -105,9 +105,9 @@ impl Queries {
             self.answer_key(ctx, &origin, Err(why.into()));
             return;
         }
-        // Until it has joined, this node does not know the cluster's query clock, and cannot tell a
-        // new query from a replayed one. This node counts as joined while another live member is
-        // proven.
+        // Ignore key changes from other agents until this node has joined. Before that, it does not
+        // know the cluster's query clock, and cannot tell a new query from a replayed one. This
+        // node counts as joined while another live member is proven.
         let may_be_replayed =
             !origin.addr.is_same(ctx.config.advertise) && !ctx.table.proofs.has_proven_others();
         if task != KeyTask::List && may_be_replayed {

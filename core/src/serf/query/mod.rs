@@ -136,7 +136,8 @@ impl Queries {
             key_operations: VecDeque::new(),
             unsaved: SortedMap::new(),
             vote: Vote::default(),
-            // With a snapshot, `Seen::resume_after` rejects the queries of the previous process.
+            // With a snapshot, there is no need to wait for the first contact, because
+            // `Seen::resume_after` rejects the queries that the previous process has seen.
             first_trusted: if has_snapshot {
                 Some(LamportTime(0))
             } else {

@@ -37,7 +37,7 @@ impl Open {
     }
 }
 
-/// What it cost to make room for a query.
+/// Whether inserting a query has evicted a pending query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Inserted {
     WithoutLoss,

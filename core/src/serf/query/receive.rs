@@ -31,8 +31,8 @@ impl Queries {
     /// query clock. Otherwise an attacker could replay recorded queries after a restart, for
     /// example to change our keys back (U-62).
     pub(in crate::serf) fn skip_old(&mut self, clock: LamportTime) {
-        // Our clock follows a peer's only as far as is plausible. A minimum beyond our clock would
-        // reject our own queries.
+        // Cap the peer's clock at ours, which lags behind if the peer's is implausibly far ahead. A
+        // minimum beyond our clock would reject our own queries.
         let last = clock.min(self.seen.time()).0.saturating_sub(1);
         self.seen.raise_min(LamportTime(last));
     }
@@ -54,7 +54,8 @@ impl Queries {
         original: &[u8],
     ) {
         ctx.log(Log::Message("messageQueryType", Name::new(&query.name)));
-        // The query must stay unseen here, so that a repeat by the asker is still accepted.
+        // Ignore an application query that this node may have handled before a restart. Do not
+        // record it as seen, so that a repeat by the asker is still accepted.
         if self.may_predate_restart(query.ltime) && !query.name.starts_with(internal::PREFIX) {
             return;
         }

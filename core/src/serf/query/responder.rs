@@ -89,9 +89,9 @@ pub(in crate::serf) struct Responder {
     relayed: TokenBucket,
     /// Rate limit for our own datagrams to unproven askers.
     to_unproven: TokenBucket,
-    /// Rate limit for the messages that we relay to unproven members.
+    /// Rate limit for the messages that this node, as a relay, forwards to unproven members.
     relayed_to_unproven: TokenBucket,
-    /// Rate limit for relaying to an address without a member name.
+    /// Rate limit for relay requests that give the recipient's address but not its name.
     nameless: TokenBucket,
     /// A random id that distinguishes this process from others that had the same node name.
     process: u64,
@@ -178,11 +178,12 @@ impl Responder {
         if !self.may_send(ctx, &origin.node, origin.addr) {
             return;
         }
-        // Relays get even a large response if UDP can carry it, as in Serf, because the asker may
-        // be unable to reach this node over TCP.
+        // As in Serf, relay even a large response if it fits into a UDP datagram, because the asker
+        // may be unable to fetch it from this node over TCP.
         self.relay(ctx, origin, &response);
         let message = if is_large {
-            // The relayed response is lost if the network drops IP fragments.
+            // Relay a short announcement too, because the relayed copies of a large response are
+            // lost if the network drops IP fragments.
             self.relay_ready(ctx, origin);
             let ready = Control::Ready {
                 key: origin.key,
@@ -247,15 +248,16 @@ impl Responder {
         // Whoever has forged the asker may also have forged many members at the victim's address.
         // So an unproven asker gets only proven relays, if any member is proven.
         let accepts_unproven = is_asker_proven || !ctx.table.proofs.has_proven_others();
-        // The asker is useless as a relay, because its copy would take the direct link too (U-25).
+        // Never pick the asker as a relay, because that copy would use the same link as the direct
+        // response (U-25).
         let picked = ctx.draw_others(Purpose::Relay, allowed, |member| {
             !member.identity.addr.is_same(relay.to)
                 && member.is_alive()
                 && (accepts_unproven || member.is_proven)
                 && member.identity.versions.protocol_max() >= RELAY_PROTOCOL
         });
-        // A draw that finds too few relays has scanned the whole table. That work counts against
-        // the rate limit.
+        // If the draw found too few relays, it has scanned the whole member table. Charge that work
+        // to the rate limit too.
         let scan_cost = if picked.len() < allowed {
             ctx.table.live().len() / MEMBERS_PER_RELAY
         } else {
@@ -320,8 +322,8 @@ impl Responder {
             .get(key)
             .filter(|open| !open.is_over(ctx.now))
             .cloned();
-        // There is nothing to send while the handler runs. Checking this first keeps the polls for
-        // a slow handler from draining the rate limit.
+        // If only the response is missing and the handler is still running, send nothing. Check
+        // this before the rate limit, so that the polls for a slow handler do not use it up.
         if missing == Missing::Response && open.as_ref().is_some_and(Open::is_pending) {
             return;
         }
@@ -348,7 +350,8 @@ impl Responder {
             self.send(ctx, clock, origin, own_ack(&ctx.config.name, key));
         }
         let Some(payload) = self.cache.get(key) else {
-            // `Declined` stops the polls, so it must wait until the asker has the ack.
+            // There is no response to repeat. Send `Declined` only if the asker is not waiting for
+            // our ack, because `Declined` stops the polls that would recover a lost ack.
             if missing == Missing::Response {
                 self.send_control(ctx, clock, origin, &Control::Declined(key));
             }
@@ -358,8 +361,8 @@ impl Responder {
             let response = own_response(&ctx.config.name, key, payload.into());
             self.send(ctx, clock, origin, response);
         } else {
-            // Repeat only the announcement. The relayed copies of the response may have been lost
-            // because of their size.
+            // The response exceeds a packet, so repeat only its announcement. Do not relay the
+            // response again, because its size may be why the first copies were lost.
             let ready = Control::Ready {
                 key,
                 bytes: payload.len(),

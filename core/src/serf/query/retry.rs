@@ -87,7 +87,8 @@ fn back_off(interval: Duration, timeout: Duration) -> Duration {
 
 /// Returns `true` if a process with this uptime was already running when the query started.
 fn predates_query(uptime: Duration, query_age: Duration) -> bool {
-    // Two hosts have measured these durations. The margin allows for clocks that differ in speed.
+    // Require a margin of 25 percent, because the two durations were measured on different hosts,
+    // whose clocks may differ in speed.
     uptime >= query_age.saturating_add(query_age / 4)
 }
 
@@ -135,7 +136,8 @@ impl Queries {
         let first_wait = if is_queued {
             poll_interval
         } else {
-            // Gossip needs several rounds to reach all members.
+            // The query is only gossiped, so wait longer before the first poll: gossip needs
+            // several rounds to reach all members.
             query.timeout / 4
         };
         running.retry = Some(Box::new(Retry {
@@ -170,7 +172,8 @@ impl Queries {
 
     /// Sends the polls of all queries that are due.
     pub(in crate::serf) fn on_retry(&mut self, ctx: &mut Ctx<'_>, direct: &mut Direct) {
-        // Read once, so that the polls for one query do not hold back those for the next.
+        // Check the backlog once, before the loop. Otherwise the polls queued for one query could
+        // cause the next query's polls to be skipped.
         let is_backed_up = direct.is_backed_up();
         let mut due = Vec::new();
         for (&key, running) in &self.running {
@@ -187,7 +190,8 @@ impl Queries {
                 continue;
             };
             retry.next_poll = ctx.now + retry.poll_interval;
-            // More polls would only delay the queued ones. A skipped round does not back off.
+            // If direct sends are backed up, skip these polls, because they would only add delay.
+            // Do not lengthen the poll interval in that case.
             if is_backed_up {
                 continue;
             }
@@ -203,7 +207,8 @@ impl Queries {
             return;
         };
         let Some(retry) = &running.retry else { return };
-        // These members could only answer `Unseen`: their copy of a large query is still queued.
+        // Do not poll members whose copy of a large query is still queued, because they could only
+        // answer `Unseen`.
         let unsent: SortedSet<&Name> = direct
             .transfers
             .waiting(Job::Query { key, process: None })
@@ -301,11 +306,13 @@ impl Queries {
             .table
             .named(&from)
             .is_some_and(|member| member.is_live());
-        // A relay may already have delivered the whole response.
+        // Do not fetch if the member is not live, or if its response has already arrived, for
+        // example through a relay.
         if !is_live || running.responses.contains(&from) {
             return;
         }
-        // Relays and polls duplicate the announcement, but one fetch at a time is enough.
+        // Queue a fetch only if none is queued or running for this member. Relays and polls can
+        // deliver the same announcement several times.
         if let Some(retry) = &mut running.retry
             && retry.fetching.insert(from.clone())
         {
@@ -327,7 +334,8 @@ impl Queries {
             key: unseen.key,
             process: Some(unseen.process),
         };
-        // An earlier poll may already have led to a large repeat that is still on its way.
+        // Send no repeat if the transfer of an earlier repeat to this member has not ended, or if
+        // the rate limit is exhausted.
         if direct.transfers.has(job, from) || !self.responder.may_react(ctx, Reaction::Retry) {
             return;
         }
@@ -345,7 +353,8 @@ impl Queries {
             return None;
         };
         query.timeout = retry.timeout.saturating_sub(ctx.now.since(retry.started));
-        // If the query exceeds a packet, HashiCorp's agent would keep it queued for gossip forever.
+        // Tell the receiver not to gossip this copy. If the query exceeds a packet, HashiCorp's
+        // agent would otherwise keep it in its gossip queue forever.
         query.no_broadcast = true;
         let Some(process) = process else {
             return Some(query);

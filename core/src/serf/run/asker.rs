@@ -43,9 +43,10 @@ pub(crate) struct Asking {
     pub(in crate::serf) shared: Shared,
     /// Set if the operator has named the members. A member that leaves then stays selected.
     is_by_name: bool,
-    /// The number of places. Without a batch size, every selected member has one.
+    /// The number of places, which is how many members may run at once. Without a batch size, it is
+    /// the number of selected members.
     batch: usize,
-    /// The errors that are still allowed.
+    /// How many more errors the run tolerates. An error beyond that stops the run.
     errors_left: usize,
     /// The members that have had no offer yet, in the order in which they start.
     waiting: VecDeque<Name>,
@@ -85,12 +86,13 @@ enum Place {
 
 /// Decides what becomes of the place of a member that has started, and settles with `status`.
 fn place_after_settling(now: Time, run: &Run, status: RunStatus, deadline: Time) -> Place {
-    // A restarted member becomes `ok` only after `run.pause`, so that pause is already over.
+    // If the member is `ok` after a restart, do not pause again, because it got that status only
+    // after staying up for `run.pause`.
     let has_paused = status == RunStatus::Ok && run.wait_for_restart.is_some();
     if run.batch.is_none() || has_paused {
         Place::Free
     } else if status == RunStatus::Unknown && now < deadline {
-        // The handler may be running until its deadline.
+        // The handler may still be running, so count the pause from the handler's deadline.
         Place::HeldUntil(deadline + run.pause)
     } else {
         Place::HeldUntil(now + run.pause)
@@ -110,8 +112,8 @@ pub(in crate::serf) struct Shared {
     pub(super) ltime: Option<LamportTime>,
     /// The size of the output that is kept for members that have yet to restart.
     pub(super) kept_bytes: usize,
-    /// Set while the reader of the results is behind or silent. No member starts meanwhile.
-    /// Unrelated to [`Run::pause`].
+    /// Set while the reader of the results has fallen behind or stopped responding. No member
+    /// starts meanwhile. Unrelated to [`Run::pause`].
     pub(in crate::serf) is_paused: bool,
 }
 
@@ -198,7 +200,7 @@ impl Asking {
     /// Stops the run, and sends no more updates.
     pub(in crate::serf) fn abandon(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>) {
         self.shared.request = None;
-        // No reader is left who could resume the run.
+        // Unpause the run, because no reader is left who could resume it.
         self.shared.is_paused = false;
         self.stop(ctx, net, "interrupted");
     }
@@ -238,7 +240,8 @@ impl Asking {
                 let status = result.status;
                 self.release(ctx, net, name);
                 self.report(ctx.notes, name.clone(), result);
-                // A member whose output had to be fetched may have settled already.
+                // Settle the member now, unless it has already settled before its output was
+                // fetched.
                 if !self.settled.remove(name) {
                     self.settle(ctx, net, status, deadline);
                 }
@@ -325,7 +328,8 @@ impl Asking {
         {
             self.shared.update(ctx.notes, RunUpdate::AskerIsNext);
             self.waiting.push_back(own);
-            // With a single place, holding that place delays the offer to this node.
+            // Delay the offer to this node by `OWN_START_DELAY`: shrink the batch to one place, and
+            // hold that place for that long.
             self.batch = 1;
             self.held.push(ctx.now + OWN_START_DELAY);
         }

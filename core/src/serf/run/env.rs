@@ -59,9 +59,10 @@ impl Env<'_, '_, '_> {
                 Payload::Included => Some(run.payload.clone()),
                 Payload::Omitted => None,
             },
-            // A member applies the earlier of this limit and the confirmation's timeout. This limit
-            // includes the wait in the member's queue, which must not shorten the handlers' time.
-            // So the offer sets the maximum, and the asker times that wait itself.
+            // Send the maximum, so that only the confirmation's timeout limits the handlers. The
+            // member counts `remaining` from the offer, so with a lower value, the wait in its
+            // queue could shorten the handlers' time. The asker enforces the deadline for that wait
+            // itself.
             remaining: limits::DURATION_MAX,
         }
     }

@@ -103,15 +103,16 @@ impl Wait<'_> {
     }
 
     fn while_confirmed(&self) -> Decision {
-        // For a member that still answers, `Target::on_message` checks the deadline.
+        // Keep waiting for a member that still answers. `Target::on_message` checks its deadline
+        // when it reports `Running`.
         if !self.is_silent() {
             return Decision::KeepWaiting;
         }
         let has_batch = self.run.batch.is_some();
         let may_still_run = self.now < self.deadline + limits::HANDLER_KILL_DELAY;
         let has_left_to_restart = self.expects_restart && self.has_left();
-        // Giving up would gain nothing: the member holds its place in the batch while its handler
-        // may run.
+        // In a run with a batch size, keep waiting while the handler may be running. Giving up
+        // would not let the next member start sooner, because this member's place would stay held.
         if has_batch && may_still_run && !has_left_to_restart {
             return Decision::KeepWaiting;
         }
@@ -151,8 +152,8 @@ impl Wait<'_> {
         self.now >= self.deadline
     }
 
-    /// The deadline applies to transfers only from the second attempt on, because the first may
-    /// still be waiting in this node's own queue.
+    /// Returns `true` if the deadline has passed and a transfer has been retried. The first attempt
+    /// is exempt from the deadline, because it may still be waiting in this node's own queue.
     fn is_transfer_late(&self) -> bool {
         self.is_late() && self.transfers > 1
     }
@@ -162,7 +163,8 @@ impl Wait<'_> {
     }
 
     fn has_lost_contact(&self) -> bool {
-        // With a long probe interval, the patience is the higher of the two limits.
+        // Check both limits, because `patience` exceeds `RUN_SILENCE_MAX` if the probe interval is
+        // long.
         self.is_silent() && self.silence >= limits::RUN_SILENCE_MAX
     }
 

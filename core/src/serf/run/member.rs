@@ -105,7 +105,7 @@ impl Offers {
         from: Name,
         message: Message,
     ) {
-        // A release gets no answer, so the rate limit for answers does not apply.
+        // Handle a `Release` before checking the rate limit for answers, because it gets no answer.
         if let Message::Release = message {
             self.drop_where(ctx.notes, |it| it.offer.id == id && !it.is_running());
             return;
@@ -130,7 +130,7 @@ impl Offers {
             net.answer(ctx, &from, id, Message::Declined(leaving()));
             return;
         }
-        // A repeated offer is a poll.
+        // If the run is already known, the offer is a poll. Answer it with the run's state.
         if let Some(run) = self.find(id) {
             run.on_poll(ctx, net);
             if matches!(run.state, State::Queued)
@@ -149,8 +149,8 @@ impl Offers {
             net.answer(ctx, &from, id, Message::NeedsPayload);
             return;
         };
-        // A real asker has checked the same limits (`Run::check`), so an offer that violates them
-        // needs no answer.
+        // Ignore an offer with an invalid name or an oversized payload. A real asker never sends
+        // one, because it checks the same limits (`Run::check`).
         if is_run_name(&name) && payload.len() <= limits::RUN_PAYLOAD_BYTES_MAX {
             let offer = RunOffer {
                 id,
@@ -347,7 +347,8 @@ impl Offers {
     pub(super) fn expire(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>) {
         let now = ctx.now;
         let is_due = |it: &Accepted| it.expires.is_some_and(|at| at <= now);
-        // Ending a run postpones its expiry, so the result is not dropped below.
+        // End the overdue running runs first. That postpones their expiry, so `drop_where` below
+        // keeps their results.
         while let Some(run) = self
             .accepted
             .iter()
@@ -423,8 +424,8 @@ impl Accepted {
         let keep_until = keep_until(ctx.now, &ctx.config.swim);
         match self.state {
             State::Queued => self.expires = Some(keep_until.min(self.offer.until)),
-            // The result has to outlast a partition: an asker that is cut off keeps polling until
-            // the timeout, or for `RUN_SILENCE_MAX`.
+            // Keep the result long enough to outlast a partition. An asker that is cut off keeps
+            // polling until the timeout, or for `RUN_SILENCE_MAX`.
             State::Ended { .. } => {
                 self.expires = Some(keep_until.max(self.offer.until) + limits::RUN_SILENCE_MAX);
             }

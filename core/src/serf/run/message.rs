@@ -35,7 +35,8 @@ pub(super) enum Message {
         ltime: LamportTime,
         name: Box<[u8]>,
         payload: Option<Box<[u8]>>,
-        /// The limit for the wait in the queue and the handlers together.
+        /// The total time that the run may take on the member, from waiting in the queue to the end
+        /// of the handlers.
         remaining: Duration,
     },
     /// The asker lets the member start, and says how long its handlers may take.
@@ -97,8 +98,8 @@ impl Message {
 pub(super) struct QueryIds(u32);
 
 impl QueryIds {
-    /// Clears the lowest byte and the highest bit. If that bit were set, it would announce a query
-    /// with retries (U-133).
+    /// Clears the lowest byte, which numbers the offers, and the highest bit, which would mark the
+    /// query as one with retries (U-133).
     const MASK: u32 = 0x7fff_ff00;
 
     #[expect(clippy::cast_possible_truncation, reason = "takes the low bits")]
@@ -113,7 +114,7 @@ impl QueryIds {
     /// Returns the id of the offer with this number. A repeated offer needs a new id, because a
     /// legacy agent acks each id only once.
     pub(super) fn offer(self, number: u8) -> QueryId {
-        // Zero belongs to the plain query.
+        // Use at least 1 as the lowest byte, because 0 would give the id of the plain query.
         QueryId(self.0 | u32::from(number.max(1)))
     }
 
@@ -130,12 +131,13 @@ pub(in crate::serf) fn is_carrier(query: &Query) -> bool {
 /// Returns the message in a carrier, unless it is invalid or for another member.
 pub(super) fn read(carrier: &Query, me: &Name) -> Option<Envelope> {
     let envelope: Envelope = postcard::from_bytes(&carrier.payload).ok()?;
-    // This node's messages to itself never use the network.
+    // Ignore a message that claims to be from this node, because this node's messages to itself
+    // never use the network.
     if envelope.from == *me {
         return None;
     }
-    // Another agent may have taken over the recipient's address, and must not accept the offer.
-    // Other messages do not name their recipient.
+    // Ignore an offer that does not name this node, which may have taken over the address of the
+    // intended recipient. Other messages name no recipient, so they cannot be checked.
     if matches!(envelope.message, Message::Offer { .. })
         && !matches!(&carrier.filters[..], [Filter::Nodes(names)] if names.contains(me))
     {

@@ -111,7 +111,8 @@ impl Runs {
         run: Run,
     ) {
         let is_full = self.asked.len() >= limits::RUNS_ASKED_MAX;
-        // An abandoned run only logs results, so it gives way to a new run if room is short.
+        // If the limit of runs is reached, the new run replaces the oldest abandoned run, whose
+        // results are only logged.
         let abandoned = self.asked.iter().position(|it| it.shared.request.is_none());
         let selection = if !ctx.is_member() {
             Err(RunError::NotMember)
@@ -177,9 +178,9 @@ impl Runs {
     ) -> Option<Box<[u8]>> {
         let envelope = message::read(carrier, &ctx.config.name)?;
         let sender = ctx.table.named(&envelope.from)?;
-        // An offer may be a replay. A live asker answers our `Ready` for such an offer with a
-        // `Release`. If the asker is gone, the offer would hold up this node's other handlers until
-        // it expires.
+        // Ignore an offer from an asker that is not live, because it may be a replay. A live asker
+        // cancels a replayed offer by answering our `Ready` with `Release`. Without that answer,
+        // the offer would block this node's other handlers until it expires.
         if matches!(envelope.message, Message::Offer { .. }) && !sender.is_live() {
             return None;
         }
@@ -295,7 +296,8 @@ impl Runs {
 
     /// Does the work that is due, and arms the timer for the rest.
     pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>) {
-        // If this node is a member of its own run, each side can produce messages for the other.
+        // Repeat until this node has no more messages to itself. If it is a member of its own run,
+        // its asker side and its member side answer each other.
         loop {
             while let Some(envelope) = net.take_local() {
                 self.on_message(ctx, net, envelope);

@@ -28,10 +28,12 @@ use crate::base::lamport::LamportTime;
 use crate::base::time::Time;
 use crate::base::types::QueryId;
 
-/// An agent that is still alive this long after its handler was killed was not shutting down.
+/// If an agent is still up this long after its handler was killed, assume that the kill was not
+/// part of a shutdown.
 const SHUTDOWN_DELAY_MAX: Duration = Duration::from_secs(5);
 
-/// Returns the key of the query that a run polls for. No clock reaches its Lamport time.
+/// Returns the query key with which a run polls for process ids. Its Lamport time is so high that
+/// no real query can have this key.
 pub(super) const fn poll_key(run: RunId) -> QueryKey {
     QueryKey {
         ltime: LamportTime(run.0 | 0b11 << 62),
@@ -42,8 +44,9 @@ pub(super) const fn poll_key(run: RunId) -> QueryKey {
 /// Returns `true` if a restart may follow this result: the handler has succeeded, or was killed by
 /// a signal that a shutdown sends.
 pub(super) fn may_follow(result: &RunResult) -> bool {
-    // A result names the signal only in its reason. If the signal hit a child of the shell, the
-    // shell exits with 128 plus the number of the signal.
+    // Look for the signal in the text of the reason, because a result has no field for it. Check
+    // the exit code too: if the signal hit a child of the shell, the shell exits with 128 plus the
+    // number of the signal.
     let signal = result
         .reason
         .strip_prefix("signal: ")
@@ -110,8 +113,9 @@ impl Restart {
         pause: Duration,
     ) -> Option<RunResult> {
         if process == self.old {
-            // If the old process stays up, a killed handler has simply failed. After a successful
-            // handler, the restart may still come until the deadline.
+            // If the handler was killed but the old process still answers after
+            // `SHUTDOWN_DELAY_MAX`, report the handler's failure. If the handler has succeeded,
+            // keep waiting for the restart until the deadline.
             if self.new.is_none() && now.since(self.since) >= SHUTDOWN_DELAY_MAX {
                 return self.failure().cloned();
             }

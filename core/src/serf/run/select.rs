@@ -32,7 +32,7 @@ pub(super) fn select(table: &Table, me: &Name, run: &Run) -> Result<Selection, R
     candidates.retain(|member| excluded.binary_search(&member.name()).is_err());
     let matching = with_tags(candidates, &run.tags)?;
     let mut names = Vec::from_iter(matching.iter().map(|member| member.name().clone()));
-    // This node goes last, because its own restart ends the run.
+    // If the run waits for restarts, sort this node last, because its own restart ends the run.
     let is_last = |name: &Name| run.wait_for_restart.is_some() && *name == *me;
     names.compact_sort_by(|one, other| {
         (is_last(one), natural_sort_key(one)).cmp(&(is_last(other), natural_sort_key(other)))
@@ -135,7 +135,8 @@ fn with_tags<'a>(
 
 /// Compiles a pattern for whole values, so that `web|db` does not select `web-canary`.
 fn compile_anchored(pattern: &[u8], budget: &mut usize) -> Result<GoRegex, RunError> {
-    // A pattern such as `a)|(b` must not become valid through the parentheses around it.
+    // First compile the pattern on its own, to reject an invalid pattern such as `a)|(b` that the
+    // added parentheses would make valid.
     GoRegex::within(pattern, &mut budget.clone())
         .and_then(|_| GoRegex::within(&[b"^(?:", pattern, b")$"].concat(), budget))
         .map_err(|error| pattern_error(&error))

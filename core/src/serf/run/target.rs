@@ -193,7 +193,8 @@ impl Target {
             Message::Declined(result) if is_offered => return declined(env, result),
             Message::Ready(nonce) if is_offered => return self.on_ready(env, nonce),
             Message::Running(nonce) if self.is_confirmed(nonce) => {
-                // The confirmation may have arrived late, and the handler may ignore SIGTERM.
+                // Allow extra time past the deadline before giving up, because the confirmation may
+                // have arrived late, and the handler may ignore SIGTERM.
                 let limit =
                     self.deadline + patience(&env.ctx.config.swim) + limits::HANDLER_KILL_DELAY;
                 if env.ctx.now >= limit && matches!(self.phase, Phase::Confirmed(_)) {
@@ -231,7 +232,8 @@ impl Target {
         if env.shared.run.wait_for_restart.is_none() {
             return self.confirm(env, nonce);
         }
-        // A duplicate `Ready` must not reset the silence: the process id is still missing.
+        // Ignore a duplicate `Ready`. Entering the phase again would reset `silence`, although the
+        // member has still not sent its process id.
         if matches!(self.phase, Phase::Identifying(it) if it == nonce) {
             return Step::Continue;
         }
@@ -263,7 +265,8 @@ impl Target {
         let Phase::Restarting(restart) = &mut self.phase else {
             return Step::Continue;
         };
-        // A new process counts only once the member is back in the cluster.
+        // Count the process id only if the member is listed as alive, because a restart is not
+        // complete until the member is back in the cluster.
         if env.absence().is_none()
             && let Some(result) = restart.on_answer(env.ctx.now, process, env.shared.run.pause)
         {
@@ -281,18 +284,22 @@ impl Target {
         mut result: RunResult,
         missing_bytes: usize,
     ) -> Step {
-        // The member repeats its result for every poll during the fetch.
+        // Tell the first copy of the result from later ones, which the member sends in answer to
+        // every poll during the fetch.
         let is_first = matches!(self.phase, Phase::Confirmed(_));
-        // The member began to leave before the confirmation arrived, so nothing has started.
+        // If the result is `leaving()`, the member began to leave before the confirmation arrived,
+        // and has not started the handlers.
         if is_first && result == leaving() {
             return Step::Left;
         }
         result.limit();
-        // These statuses promise that nothing has run, but the handlers were allowed to start.
+        // Replace `unreachable` and `skipped` with `unknown`. Both promise that nothing has run,
+        // but this member was allowed to start its handlers.
         if matches!(result.status, RunStatus::Unreachable | RunStatus::Skipped) {
             result.status = RunStatus::Unknown;
         }
-        // Nobody would read the output of an abandoned run.
+        // Skip the fetch if no output is missing, or if the run is abandoned and nobody would read
+        // the output.
         if missing_bytes == 0 || env.shared.request.is_none() {
             return self.conclude(env, result);
         }
@@ -302,7 +309,8 @@ impl Target {
         }
         self.phase = Phase::Fetching(nonce, result.summary());
         let step = self.heard(env.ctx.now, &env.ctx.config.swim);
-        // If a restart has to follow, the final status is still open.
+        // If the member has yet to restart, do not settle it, because its final status depends on
+        // the restart.
         let keeps_place = self.process.is_some() && restart::may_follow(&result);
         if is_first && !keeps_place {
             let update = RunUpdate::Fetching(env.name.clone(), result.summary());
@@ -319,7 +327,8 @@ impl Target {
             result.lose_output(why);
             return self.conclude(env, result);
         }
-        // An expected restart may have ended the process before it could send a result.
+        // If the run expects a restart, wait for the new process, because the restart may have
+        // ended the old process before it could send a result.
         self.await_restart(env, None)
             .unwrap_or_else(|| unknown(why))
     }
@@ -373,7 +382,8 @@ impl Target {
         response: QueryResponse,
     ) -> Step {
         if response.ack && self.is_offered() {
-            // An ack repeats the Lamport time of our offer, so a time beyond our clock is false.
+            // Cap the acked time at our clock. A genuine ack repeats the Lamport time of our offer,
+            // which is never ahead of our clock.
             let acked = response.ltime.min(env.net.clock());
             env.shared.ltime = env.shared.ltime.max(Some(acked));
             env.net.witness(env.ctx, response.ltime);
@@ -433,10 +443,12 @@ impl Target {
                     return unreachable(NO_CONNECTION);
                 }
             }
-            // A plain query has no nonce, so a repetition could start the handlers twice.
+            // Never repeat a plain query. It has no nonce, so a repetition could start the handlers
+            // twice.
             Phase::Queried(_) => (),
         }
-        // Poll less often once packet loss no longer explains the silence. A reboot takes minutes.
+        // If the member has been silent for too long to blame packet loss, poll it less often. It
+        // may be rebooting, which takes minutes.
         let is_down = self.silence >= patience(&env.ctx.config.swim);
         self.poll_after(now, if is_down { interval } else { interval / POLLS })
     }
@@ -491,7 +503,8 @@ impl Target {
         let ids = QueryIds::of(env.shared.id);
         match self.phase {
             Phase::Offered | Phase::Queued => {
-                // The wait in the member's queue begins only when the member has the payload.
+                // Restart the timeout, because the member can queue the run only once it has the
+                // payload.
                 self.deadline = env.ctx.now + env.shared.run.timeout;
                 let key = env.key(env.shared.ltime, ids.offer(0));
                 Some(env.carrier(key, env.offer(Payload::Included)))
@@ -527,7 +540,8 @@ fn declined(env: &Env<'_, '_, '_>, mut result: RunResult) -> Step {
         return Step::Left;
     }
     result.limit();
-    // Nothing has started, so the member cannot report a status such as `ok` or `failed`.
+    // Treat every status except `NoHandler` as `Unreachable`. No handler has started, so a status
+    // such as `ok` or `failed` cannot be true.
     if result.status != RunStatus::NoHandler {
         result.status = RunStatus::Unreachable;
     }

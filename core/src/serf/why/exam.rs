@@ -72,7 +72,8 @@ const LARGE_TCP_BYTES: usize = 4_000;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Exam {
     started: Time,
-    /// The call to pass on. A call from a peer is not passed on, so that calls cannot circulate.
+    /// The call that this exam's first small pings pass on. `None` if the call came from another
+    /// member's ping, so that calls cannot circulate.
     call: Option<Call>,
     /// The random start of this exam's sequence numbers. See [`PingKind`].
     base_seq: u32,
@@ -209,15 +210,16 @@ impl Target {
     /// pass as replies to the target's own pings, but has no flow for the new port.
     fn send_from_new_port(&self, ctx: &mut Ctx<'_>, clock: LamportTime, seq: SeqNo) {
         let mut ping = self.ping(seq);
-        // The ack must go to the gossip port.
+        // Set the reply address, so that the ack goes to the gossip port instead of the new port.
         ping.source = Some(ReplyTo {
             addr: ctx.config.advertise,
             node: ctx.config.name.clone(),
         });
-        // An exam ignores the source of a padded packet. Without the empty padding, the target
-        // would report that this node sends from a wrong address.
+        // Add an empty `Padding` message, which makes the target's exam ignore the packet's source
+        // address. Otherwise the target would report that this node sends from a wrong address.
         let padding = padding(ctx, self.id, 0).for_packet(ctx, clock);
-        // `send` encodes and encrypts the packet, which then moves from the outputs to a note.
+        // Let `send` encode and encrypt the packet. Then take the datagram back out of the outputs,
+        // and pass it to the driver in a note instead.
         ctx.send(Activity::Serf, self.to, &[padding, Message::Ping(ping)]);
         if let Some(Output::Datagram { to, bytes, .. }) = ctx.out.pop() {
             ctx.notes.push(Note::SendFromNewPort(to, bytes));
@@ -276,8 +278,8 @@ impl Exam {
                 Target::new(Id::of(member.name()), member.name().clone(), to)
             })
             .collect();
-        // Each member's list starts after its own name. The members thus sample different targets,
-        // and all receive the same number of connections.
+        // Sort the targets by name, starting after this node's own name. Each member thus samples
+        // different targets, and all members receive the same number of connections.
         targets.compact_sort_by(|one, other| one.name.cmp(&other.name));
         let before = targets.partition_point(|target| target.name < ctx.config.name);
         targets.rotate_left(before);
@@ -343,7 +345,8 @@ impl Exam {
         let call = self.call_to_pass_on(round, age);
         // Each target has its turn once in `stride` rounds.
         let stride = self.targets.len().div_ceil(GOOD_PER_ROUND);
-        // The sample grows with each round, so that its connections are not all opened at once.
+        // Add only `TCP_PER_ROUND` targets to the TCP sample in each round, so that the connections
+        // are not all opened at once.
         let tcp_sample = SAMPLED_TARGETS.min(TCP_PER_ROUND * self.rounds.len());
         let is_new_port_round = is_measuring && round % 2 == 1;
         let full_size = full_size(ctx.config.swim.packet_bytes);
@@ -378,7 +381,8 @@ impl Exam {
             if target.stream.is_none()
                 && let Some(test) = target.gauge.due_tcp_test(is_sampled)
             {
-                // The stream identifies the result, so a TCP ping needs no code of its own.
+                // Reuse the sequence number of a small ping, because the result of a TCP test is
+                // matched by its stream id.
                 target.open_stream(ctx, swim, clock, seq(PingKind::Small { round: 0 }), test);
             }
         }
@@ -458,7 +462,8 @@ impl Exam {
             }
             PingKind::Large { size } => target.gauge.on_large_ack(size),
             PingKind::NewPort => target.gauge.on_new_port_ack(),
-            // The target was found at another address. Its advertised address remains unanswered.
+            // The target has answered at a stray address. Record that address, but do not count the
+            // ack as an answer from the advertised address.
             PingKind::Stray => target.gauge.on_packet(now, None, Some(from.into())),
         }
     }
@@ -506,9 +511,10 @@ impl Exam {
                     .evidence
                     .first_listed(&target.name)
                     .unwrap_or(member.status_since);
-                // The diagnosis infers a restart if a member has been listed for longer than its
-                // uptime. A late exam would add time that passed after the uptime was reported, so
-                // count only up to the command.
+                // Count how long the member had been listed at the time of the command, even if
+                // this exam started later. The diagnosis infers a restart if this time exceeds the
+                // member's uptime, so it must not include time that passed after the uptime was
+                // reported.
                 link.known_seconds = self.started.since(listed).saturating_sub(delay).as_secs();
                 link.is_listed_failed = member.status == Status::Failed;
             }

@@ -40,15 +40,16 @@ const FULL_TRIES: u8 = 5;
 /// just sent is not included, because it cannot have been answered yet.
 const SILENT_MIN: u32 = 3;
 const TCP_TRIES: u8 = 3;
-/// Number of unanswered pings from a new port that give [`Mark::NewPortLost`].
+/// A link gets [`Mark::NewPortLost`] only after this many unanswered pings from a new port.
 const NEW_PORT_TRIES: u8 = 5;
-/// Number of lost large TCP messages that give [`Mark::LargeTcpLost`].
+/// A link gets [`Mark::LargeTcpLost`] only after this many lost large TCP messages.
 const LARGE_TCP_TRIES: u8 = 2;
 /// Minimum consecutive lost pings in an outage.
 const OUTAGE_MIN: usize = 2;
 /// Maximum streaks of lost pings that count as outages rather than as packet loss.
 const OUTAGES_MAX: usize = 2;
-/// Minimum answered pings for each outage.
+/// Streaks of lost pings count as outages only if the target has answered at least this many pings
+/// per streak.
 const ANSWERS_PER_OUTAGE: usize = 4;
 
 /// The test results for the link to one target. Sizes are in units of [`SIZE_STEP`].
@@ -99,7 +100,7 @@ struct LargePing {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum TcpTest {
     Ping,
-    /// A ping that an agent answers whatever its name.
+    /// A ping without a node name, which any agent answers.
     UnnamedPing,
     /// A message that fills a TCP segment.
     Large,
@@ -140,7 +141,8 @@ impl Gauge {
 
     pub(super) fn on_ack(&mut self, round: u8, sent_at: Time, now: Time) {
         let unanswered = self.sent & !self.answered;
-        // A duplicate ack would distort the round-trip times.
+        // Ignore the ack unless its ping is still unanswered, because a duplicate ack would distort
+        // the round-trip times.
         if unanswered & bit(round) == 0 {
             return;
         }
@@ -165,7 +167,8 @@ impl Gauge {
         if let Some(LargePing { size, sent_at }) = self.large
             && size > self.largest_passed
         {
-            // The previous ping is unanswered. It counts as lost after the slowest round trip.
+            // The previous large ping is unanswered. Wait for as long as the slowest round trip so
+            // far, and then count it as lost.
             if now.since(sent_at) < slowest {
                 return None;
             }
@@ -237,7 +240,7 @@ impl Gauge {
             None => is_sampled || silent > SILENT_MIN,
             // Test once more at the moment when UDP falls silent: the process may have stopped.
             Some(Tcp::Answered) => self.has_answered() && silent == SILENT_MIN + 1,
-            // These results are conclusive.
+            // Do not retry, because a different key or name is a conclusive result.
             Some(Tcp::OtherKey | Tcp::OtherName) => false,
             Some(Tcp::Closed | Tcp::Silent | Tcp::Refused | Tcp::NoConnection) => {
                 self.tcp_failures < TCP_TRIES
@@ -257,8 +260,9 @@ impl Gauge {
     }
 
     fn tcp_ping_kind(&self) -> TcpTest {
-        // An agent closes the connection if a ping has another agent's name. An unnamed ping shows
-        // whether that was the reason.
+        // If the target closed the last connection, retry without a name. An agent closes the
+        // connection when a ping names another agent, and the retry shows whether that was the
+        // reason.
         if self.tcp == Some(Tcp::Closed) {
             TcpTest::UnnamedPing
         } else {
@@ -267,8 +271,8 @@ impl Gauge {
     }
 
     pub(super) fn on_large_tcp(&mut self, result: Tcp) {
-        // The receiver closes the connection once it has read the message, so only silence is a
-        // loss.
+        // Count only silence as a loss. A closed connection is normal, because the receiver closes
+        // it once it has read the message.
         if result == Tcp::Silent {
             self.large_tcp.add();
         } else {
@@ -279,7 +283,8 @@ impl Gauge {
     pub(super) fn on_tcp_ping(&mut self, result: Tcp) {
         let is_answered = result == Tcp::Answered;
         let was_unnamed = self.tcp_ping_kind() == TcpTest::UnnamedPing;
-        // Small pings carry the name, so a target that has answered them has the right name.
+        // If only the unnamed ping was answered, the agent at this address has another name. An
+        // answer to any small ping rules that out, because small pings carry the target's name.
         let is_other_name = is_answered && was_unnamed && !self.has_answered();
         self.tcp_failures = if is_answered {
             0
@@ -320,7 +325,8 @@ impl Gauge {
         {
             return 0;
         }
-        // A final streak of `MUTE_MIN` or more stays in the report, because the target may be gone.
+        // Count the final streak as an outage only if it is shorter than `MUTE_MIN`. Otherwise the
+        // target may be gone, so those pings must be reported as lost.
         streaks
             .extend(at_end.filter(|streak| (OUTAGE_MIN..MUTE_MIN.into()).contains(&streak.len())));
         streaks
@@ -332,10 +338,11 @@ impl Gauge {
     /// Returns `true` if the link is fast, and has lost no small ping since its first answer.
     fn is_steady(&self, now: Time, rounds: &[Time]) -> bool {
         let lost = self.decided(now, rounds) & !self.answered;
-        // Earlier losses don't count: a stateful firewall drops pings until the target sends its
-        // own.
+        // Ignore losses before the first answer, because a stateful firewall drops our pings until
+        // the target has sent a ping to this node.
         let lost_since_first_answer = lost.checked_shr(self.answered.trailing_zeros());
-        // On a slow link, a test that seems to have failed may still be under way.
+        // Require a fast link, because on a slow link a test that seems to have failed may still be
+        // under way.
         let is_fast = self.round_trips.is_some_and(|it| it.slowest < PAUSE_MIN);
         lost_since_first_answer == Some(0) && is_fast
     }
@@ -356,12 +363,14 @@ impl Gauge {
         let outage = self.outage(now, rounds);
         let sent = self.decided(now, rounds) & !outage;
         let millis = |time: Duration| u16::try_from(time.as_millis()).unwrap_or(u16::MAX);
-        // `is_heard` means that packets arrive although acks don't. Packets from shortly after the
-        // last ack don't show that, because the target may have stopped right afterwards.
+        // `is_heard` means that the target's packets arrive although its acks don't. Count only
+        // packets that arrived well after the last ack, so that a target that simply stopped soon
+        // after that ack does not count as heard.
         let heard_since = self
             .answered_at
             .map_or(Time::ZERO, |at| at + 2 * PING_TIMEOUT);
-        // An outage also explains lost large pings and failed TCP pings, so neither counts then.
+        // If there was an outage, report no size limit and no count of TCP failures, because the
+        // outage may have caused those losses.
         let size_limit =
             if self.full_lost >= FULL_TRIES && self.largest_passed < full && outage == 0 {
                 Some(u16::from(self.largest_passed) * u16::from(SIZE_STEP))

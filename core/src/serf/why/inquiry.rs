@@ -40,9 +40,9 @@ const ROUNDS: u8 = 48;
 /// Maximum members that are asked for their results in one round. More reports at once could
 /// overflow the socket's receive buffer.
 const ASKED_PER_ROUND: usize = 16;
-/// Number of attempts after which a relay is used as well.
+/// After this many direct `Ask` datagrams to a member, further ones also go through a relay.
 const DIRECT_ATTEMPTS: u8 = 2;
-/// One in this many attempts also uses TCP.
+/// One in this many `Ask` datagrams to a member is also sent over TCP.
 const TCP_EVERY: u8 = 4;
 /// Time from the command until the members that received the first call have their results.
 const COLLECT_AFTER: Duration = MEASURING.saturating_add(ROUND);
@@ -106,7 +106,8 @@ struct Attempt {
 impl Attempt {
     /// Returns `true` if the `Ask` is also sent over TCP.
     fn uses_tcp(&self) -> bool {
-        // Where the TCP ping has failed, a request would only occupy a stream.
+        // If the TCP ping to this member has failed, do not ask over TCP, because the request would
+        // only occupy a stream.
         if self.tcp.is_some_and(|tcp| tcp != Tcp::Answered) {
             return false;
         }
@@ -114,7 +115,8 @@ impl Attempt {
         match self.stage {
             // At most two streams are spent on delivering the call.
             Stage::Calling => has_turn && self.earlier < 2 * TCP_EVERY,
-            // Without UDP, a stream is the only direct way to get the report.
+            // If the member has answered no UDP ping, use TCP on every attempt, because a stream is
+            // then the only direct way to get the report.
             Stage::Collecting => has_turn || !self.has_answered,
         }
     }
@@ -348,7 +350,8 @@ impl Inquiry {
         {
             ctx.send(Activity::Serf, relay, &packet);
         }
-        // A member that has not answered may be forged, with the address of a third party.
+        // If the member has not answered a ping, charge the `Ask` to the ping budget of its
+        // address. The member may be forged, with the address of a third party.
         if !route.has_answered && !swim.shared.budgets.may_ping(ctx, route.to.addr) {
             return;
         }
@@ -468,7 +471,8 @@ impl Inquiry {
         }
         let end = ctx.evidence.announced_end(&subject.name);
         subject.since_end = end.map(|at| ctx.now.since(at));
-        // The member that reported a crash may have missed the announcement of a planned stop.
+        // Ignore a reported crash if the subject has recently announced a planned stop, because the
+        // reporting member may have missed that announcement.
         let reported = subject
             .failure
             .filter(|_| subject.since_end.is_none_or(|age| age > RECENT));

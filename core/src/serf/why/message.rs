@@ -95,8 +95,8 @@ pub(super) enum Part {
     Marked(Mark, Vec<Id>),
     /// Time since the sender listed the asker as failed for not answering.
     AskerFailed(Duration),
-    /// A possible crash of a member that is live again. An asker that has restarted has no record
-    /// of the crash.
+    /// A possible crash of a member that is live again. It is reported because an asker that has
+    /// restarted since then has no record of the crash.
     Crash(Id, Failure),
 }
 
@@ -199,7 +199,8 @@ impl WhyMessage {
 
 /// Appends the parts in a report's trailer to `parts`, up to the first unknown part.
 fn read_trailer(trailer: &[u8], parts: &mut Vec<Part>) {
-    // Decoding the trailer as a `Vec` would lose all parts if a single part is unknown.
+    // Decode the parts one by one. Decoding the trailer as a `Vec` would lose all parts if a single
+    // part is unknown.
     let Ok((_count, mut rest)) = postcard::take_from_bytes::<usize>(trailer) else {
         return;
     };

@@ -78,7 +78,8 @@ pub(crate) struct Why {
     inquiry: Option<Box<Inquiry>>,
     /// The commands that get their reply when the inquiry ends.
     commands: Vec<WaitingCommand>,
-    /// Limits the answers to addresses at which a member has answered this node's exam.
+    /// Rate limit for this node's answers to *reached* addresses, at which a member has acked a
+    /// small ping of the exam.
     reached_budget: TokenBucket,
     /// Limits the answers to all other addresses together.
     unreached_budget: TokenBucket,
@@ -136,7 +137,8 @@ impl Why {
         let (Some(inquiry), Some(focus)) = (&self.inquiry, focus) else {
             return false;
         };
-        // The panel cannot grow, but unknown names and members that have left need no tests.
+        // Refuse the command if its focus needs tests but is not in the running inquiry, because
+        // the panel cannot grow. Unknown names and members that have left need no tests.
         let needs_tests = table
             .named(focus)
             .is_some_and(|member| !matches!(member.status, Status::None | Status::Left));
@@ -151,7 +153,8 @@ impl Why {
             return;
         }
         self.earlier = match self.exam.take() {
-            // Another asker may still be collecting the results of the replaced exam.
+            // Keep the results of the replaced exam, because another asker may still be collecting
+            // them.
             Some(exam) if exam.is_running() => exam.links(ctx, Duration::ZERO),
             Some(_) | None => Vec::new(),
         };
@@ -179,7 +182,8 @@ impl Why {
         }
         if let Some(mut inquiry) = self.inquiry.take() {
             let me = Id::of(&ctx.config.name);
-            // The inquiry chooses whom to ask, and how, partly from this node's latest results.
+            // Update this node's own report first, because the inquiry uses it to choose which
+            // members to ask, and whether to use TCP.
             let own_report = self.report(ctx, &exam, me, inquiry.elapsed(ctx.now));
             inquiry.on_report(me, own_report);
             match inquiry.on_round(ctx, swim, &exam, clock) {
@@ -223,8 +227,8 @@ impl Why {
         let links = if age >= MEASURING {
             Some(exam.links(ctx, elapsed.saturating_sub(age)))
         } else if age + CALL_DELAY < elapsed && !self.earlier.is_empty() {
-            // The exam started too long after this command to be caused by it. A later command has
-            // replaced the exam that this asker is waiting for.
+            // The current exam started so long after this asker's command that a later command must
+            // have started it. Report the results of the exam that it replaced.
             Some(self.earlier.clone())
         } else {
             None
@@ -289,7 +293,8 @@ impl Why {
         asker: Id,
         call: Call,
     ) {
-        // Building a report is expensive, so it takes a token of its own.
+        // Take one token for building the report, which is expensive. Each datagram below takes
+        // another token.
         if !self.take_token(ctx.now, from) {
             return;
         }

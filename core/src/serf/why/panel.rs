@@ -41,7 +41,8 @@ impl Panel {
             .map(|member| Id::of(member.name()).rank(salt))
             .collect();
         ranks.compact_sort();
-        // The threshold leaves room in the panel for the named members.
+        // Choose the rank threshold so that `PANEL_NAMED_MAX` places in the panel remain for the
+        // named members.
         let lowest = ranks
             .iter()
             .nth_back(limits::PANEL_MAX - limits::PANEL_NAMED_MAX - 1);

@@ -27,7 +27,8 @@ pub(super) fn build(ctx: &Ctx<'_>, exam: &Exam, asker: Id, links: Option<&[LinkT
     let mut parts: Vec<Part> = unreadable.map(Part::UnreadableHost).collect();
     if let Some(links) = links {
         let mut troubles = evidence.troubles(now, ctx.table, ctx.queues);
-        // Missed events are not a current fault, and release 0.2.0 cannot decode this cause.
+        // Leave out missed events, because they are not a current fault, and release 0.2.0 cannot
+        // decode this cause.
         troubles.retain(|trouble| trouble.cause != Cause::EventsMissed);
 
         parts.extend(failed_members(now, ctx.table, exam).take(PARTS_PER_KIND_MAX));
@@ -80,8 +81,8 @@ fn repeated_restarts(now: Time, evidence: &Evidence, exam: &Exam) -> impl Iterat
     })
 }
 
-/// Reports that the asker has recently failed by not answering. The asker needs this to tell that
-/// it was cut off itself, because from its side all other members went silent.
+/// Reports that this node has recently listed the asker as failed for not answering. This tells the
+/// asker that it was the one cut off, although it saw all other members go silent.
 fn asker_failure(now: Time, evidence: &Evidence, exam: &Exam, asker: Id) -> Option<Part> {
     let name = exam.names().find(|name| Id::of(name) == asker)?;
     let failure = evidence.failure(now, name)?;
@@ -100,7 +101,8 @@ fn crashes(
 ) -> impl Iterator<Item = Part> {
     exam.names().filter_map(move |name| {
         let failure = evidence.failure(now, name).filter(|it| it.age <= RECENT)?;
-        // Silence is no sign of a crash, because this node may have been cut off itself.
+        // Report only failures that were due to a refused connection. Silence is no sign of a
+        // crash, because this node may have been cut off itself.
         if failure.reason != Reason::Refused || !table.named(name)?.is_live() {
             return None;
         }
