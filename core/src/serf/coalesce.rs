@@ -31,7 +31,7 @@ pub(super) struct Coalescer {
 /// What has happened to one member in the open window.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Pending {
-    /// The latest kind.
+    /// The kind of the member's latest event.
     kind: MemberEventKind,
     /// Set if the member joined in this window, and only updates have followed.
     joined: bool,
@@ -71,7 +71,7 @@ impl Pending {
 
     /// Returns the value of `moved` after a further event, which shows the member as `next`.
     fn into_moved(self, next: &MemberInfo) -> Option<Box<MemberInfo>> {
-        // After several moves, handlers still know only the first address.
+        // If the member moves again, keep its first address, which is the one that handlers know.
         if self.moved.is_some() {
             return self.moved;
         }
@@ -162,8 +162,8 @@ impl Coalescer {
                 member.last_event = last;
             }
         }
-        // `kinds` has failures after joins. The failures at old addresses have to come first, or
-        // handlers would end up considering the moved members failed.
+        // Emit the failures at old addresses first. As part of `kinds` they would follow the joins,
+        // and handlers would end up considering the moved members failed.
         if !moved.is_empty() {
             ctx.emit(Event::Members {
                 kind: MemberEventKind::Failed,
@@ -187,7 +187,8 @@ impl Coalescer {
     /// Opens a window with these events.
     pub(super) fn load(&mut self, ctx: &mut Ctx<'_>, held: Vec<(MemberEventKind, MemberInfo)>) {
         for (kind, info) in held {
-            // An update may have replaced a join. `flush` skips the join if it was reported.
+            // A saved update may have replaced a join, so add a join before it. `flush` drops that
+            // join if handlers already consider the member present.
             if kind == MemberEventKind::Update {
                 self.add(ctx, MemberEventKind::Join, info.clone());
             }

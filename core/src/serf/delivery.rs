@@ -316,7 +316,8 @@ impl Delivery<'_> {
         if !self.history.has_snapshot() && self.history.is_first(self.contacts, peer, before) {
             self.events.begin(ctx.now);
         }
-        // A join that succeeds is the result that deferred events have been waiting for.
+        // A successful join decides about the deferred events: deliver them if it asks for replay,
+        // and otherwise skip them if it has reached another member.
         if past == Past::Replay {
             self.events.deliver_deferred(ctx);
         } else if peer.is_join_target() && peer.is_member {
@@ -365,7 +366,8 @@ impl Delivery<'_> {
         if pending.is_behind {
             self.events.look_for_missed(ctx);
         }
-        // The decision about past events is in place, so the log rejects those that are skipped.
+        // Now handle the events that were gossiped before the first contact. `begin_merge` has set
+        // the floor, so the log rejects those that this process skips.
         for event in pending.early {
             self.events.on_message(ctx, event, &[], false);
         }
@@ -399,7 +401,8 @@ impl Delivery<'_> {
             }
             Control::Summary(_) | Control::Check { .. } | Control::Reached(_) => {
                 let (slot, member) = ctx.table.named_at(&from, carrier.origin)?;
-                // A forged message must not make this node open streams to a third party.
+                // Require that the member is proven or that the message came from its address.
+                // Otherwise a forged message could make this node open streams to a third party.
                 let is_at_address = member.is_proven || member.socket_addr() == source;
                 if is_at_address && member.is_live() && self.admit_event_control(ctx, &control) {
                     let transfers = for_fetches(self.history, self.direct);
@@ -412,7 +415,7 @@ impl Delivery<'_> {
                     runs.on_process(ctx, net, key, &from, process);
                 });
             }
-            // Fetches use only streams.
+            // Ignore these messages in a datagram, because fetches use only streams.
             Control::FetchRequest(_) | Control::Page(_) => (),
             Control::Poll { .. }
             | Control::Unseen { .. }

@@ -114,7 +114,8 @@ impl History {
         if let Some(join) = contacts.join_kinds().find(|join| !join.is_automatic) {
             return !join.replay;
         }
-        // With a snapshot, only the first attempt of a retry-join counts.
+        // Follow the `replay` flag of retry-join. With a snapshot, do so only during the first
+        // attempt, because later attempts do not skip past events.
         if let Some(retry) = &config.serf.retry_join
             && (!self.has_snapshot || contacts.has_initial_join())
         {
@@ -133,7 +134,7 @@ impl History {
         if self.has_contact || !self.wants_skip(config, contacts) {
             return Some(event);
         }
-        // Events beyond the limit are not lost, because a push/pull brings them again.
+        // If the buffer is full, drop the event. A push/pull will bring it again.
         if self.early.len() < limits::EARLY_EVENTS_MAX && !self.early.contains(&event) {
             self.early.push(event);
         }
@@ -149,7 +150,7 @@ impl History {
         peer: Peer,
         clock: LamportTime,
     ) -> Past {
-        // An operator's join decides for itself, also after the first contact.
+        // For an operator's join, follow that join's `replay` flag, even after the first contact.
         if let Some(join) = join_with(contacts, peer)
             && !join.is_automatic
         {
@@ -158,7 +159,8 @@ impl History {
             } else if peer.is_member {
                 Past::Skip
             } else {
-                // A seed has joined its own address, and so has not reached the cluster.
+                // The join has not reached another member, for example because a seed has joined
+                // its own address. So skip nothing.
                 Past::Deliver
             };
         }

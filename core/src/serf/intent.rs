@@ -110,17 +110,19 @@ impl Serf {
             ltime: known,
         }) = Listed::find(ctx.table, node)
         else {
-            // A member that is not listed may still be in the snapshot, as a former member.
+            // A member that is not listed may still be a former member. If it is pruned, remove it
+            // from that list and from the snapshot.
             if prune && self.contacts.on_prune(node) {
                 ctx.append_to_snapshot(&Line::NotAlive(node.clone()));
             }
-            // A peer that learns of a prune late gossips it again. That must not count as new
-            // (U-21).
+            // If the member was pruned, only a leave that is later than the prune counts as new,
+            // because a peer that learns of the prune late gossips it again (U-21).
             let pruned_at = ctx.table.named(node).and_then(Member::pruned_at);
             return pruned_at.is_none_or(|known| ltime > known)
                 && self.buffer_intent(ctx, node, IntentKind::Leave, ltime);
         };
-        // A tie needs a refutation too, because a peer that got the leave first may drop our join.
+        // Refute a leave about this node even if it has the same Lamport time as our join, because
+        // a peer that got the leave first may drop that join.
         if slot == ctx.table.me() && ctx.is_member() && ltime >= known {
             ctx.clock.witness(ltime);
             self.refuted = true;
@@ -185,7 +187,8 @@ impl Serf {
         if let Some(member) = ctx.table.entry_mut(slot) {
             member.status_ltime = ltime;
         }
-        // Only SWIM can bring back a member that has failed or left.
+        // A join intent only reverts `Leaving`. A member that has failed or left stays so until
+        // SWIM reports it alive.
         if status == Status::Leaving {
             self.set_status(ctx, slot, Status::Alive);
         }

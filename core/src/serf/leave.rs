@@ -81,7 +81,8 @@ impl Serf {
                 reply(ctx, id, Reply::Left);
                 return;
             }
-            // In phase `Left`, the first leave is still waiting for its snapshot record.
+            // An earlier leave is in progress. In phase `Left`, it still awaits its snapshot
+            // record.
             Phase::Leaving | Phase::Left => {
                 reply(ctx, id, Reply::Failed(CommandError::LeaveInProgress));
                 return;
@@ -266,14 +267,15 @@ impl Serf {
         node: Name,
         prune: bool,
     ) {
-        // No member has a name this long, and a client's huge name must not be buffered.
+        // If the name is too long for any member, reply without doing anything, so that a client's
+        // huge name is not buffered.
         if node.as_bytes().len() > limits::NAME_BYTES_MAX {
             ctx.count_dropped("names of members to leave", limits::NAME_BYTES_MAX, 1);
             reply(ctx, id, Reply::ForceLeft);
             return;
         }
-        // Serf broadcasts the leave and refutes it at once. The refutation can be lost, so
-        // nothing is sent here.
+        // If the name is this node's own, send nothing. Serf broadcasts the leave and refutes it at
+        // once, but that refutation can be lost.
         if node == ctx.config.name && ctx.is_member() {
             reply(ctx, id, Reply::ForceLeft);
             return;
@@ -304,7 +306,7 @@ impl Serf {
 
     /// Makes this node a member again after its leave has ended (U-15).
     pub(super) fn rejoin(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, id: RequestId) {
-        // A leave is not over until its record is durable.
+        // Refuse also if the leave is still waiting for its snapshot record to be written.
         if *ctx.phase != Phase::Left || self.leave.is_some() {
             reply(ctx, id, Reply::Failed(CommandError::NotLeft));
             return;

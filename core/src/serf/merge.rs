@@ -69,8 +69,8 @@ impl Serf {
         let events_since = since.max(log.window_floor());
         Digest {
             clocks: self.clocks(ctx),
-            // Equal digests skip the full exchange, which a node needs for its first contact. So
-            // the digest differs on purpose until then.
+            // Before the first contact, flip a bit so that the digest differs from the peer's.
+            // Equal digests would skip the full push/pull, which the first contact requires.
             members: ctx.table.digest() ^ u64::from(!self.history.has_contact()),
             events_since,
             events: log.digest(events_since..END),
@@ -118,12 +118,13 @@ impl Serf {
     /// Merges a peer's statement that `node` left at `ltime`.
     fn merge_leave(&mut self, ctx: &mut Ctx<'_>, node: &Name, ltime: LamportTime) {
         let Some(Listed { slot, status, .. }) = Listed::find(ctx.table, node) else {
-            // The member left before this node knew it, so if it appears, it has come back. A
-            // buffered join makes all intents up to `ltime` stale.
+            // The member left before this node knew it, so if it appears later, it has come back.
+            // Buffer a join instead of the leave, so that all intents up to `ltime` count as stale.
             self.on_join_intent(ctx, node, ltime);
             return;
         };
-        // The peer's side of a partition may have forced a healthy member to leave.
+        // If this node sees the member as alive, only buffer the leave, because the peer's side of
+        // a partition may have forced a healthy member to leave.
         if status == Status::Alive && slot != ctx.table.me() {
             self.buffer_intent(ctx, node, IntentKind::Leave, ltime);
             return;
@@ -142,8 +143,8 @@ impl Serf {
             prune: false,
         };
         self.on_leave_intent(ctx, &intent, ltime);
-        // `on_leave_intent` treats a failed member's leave as forced, but a push/pull does not say
-        // who started the leave.
+        // `on_leave_intent` records a failed member's leave as forced. Undo that, because a
+        // push/pull does not say who started the leave.
         if status == Status::Failed {
             self.contacts.on_reported_leave(slot);
         }

@@ -148,8 +148,8 @@ impl Serf {
             let numbers = parsed.book.numbers();
             *ctx.snapshot = SnapshotLines::new(numbers);
             ctx.clock.witness(numbers.clock);
-            // A leave clears the snapshot, but an event that arrives during the leave still writes
-            // its clock. That clock alone does not count as history.
+            // Ignore the event clock of a snapshot that has no other history. A leave clears the
+            // snapshot, but an event that arrives during the leave still writes its clock.
             if has_snapshot {
                 layer.events.log_mut().resume_after(numbers.event_clock);
             }
@@ -192,7 +192,8 @@ impl Serf {
             Command::Stop => {
                 self.delivery().with_runs(ctx, swim, Runs::stop_all);
                 self.direct.hurry(ctx.now);
-                // After a leave, peers report no failure, so the stop needs no announcement.
+                // Announce the stop unless this node is leaving or has left, in which case peers
+                // will not report it as failed anyway.
                 if ctx.is_member() {
                     swim.announce_stop(ctx);
                 }
@@ -284,7 +285,7 @@ impl Serf {
                     ltime: response.ltime,
                     id: response.id,
                 };
-                // The announcement does not give the size.
+                // The announcement does not give the size of the response, so assume the maximum.
                 let max_bytes = limits::RESPONSE_BYTES_MAX;
                 self.queries
                     .on_ready(ctx, &mut self.direct, key, response.from, max_bytes);
@@ -445,7 +446,7 @@ impl Serf {
             self.delivery().advance(ctx, swim);
             self.resume_leave(ctx);
         }
-        // Last, because delivering events adds lines.
+        // Write the snapshot last, because delivering events adds lines to it.
         self.snapshot.write(ctx, self.contacts.former());
     }
 

@@ -76,7 +76,7 @@ impl Serf {
                         .broadcast_timeout
                         .saturating_add(serf.leave_propagate_delay);
                 let at = self.prunes.insert(slot, at);
-                // A new check is due last, so an armed timer need not move.
+                // If the timer is already armed, leave it, because earlier checks are due first.
                 ctx.arm_if_idle(Timer::Prune, at);
             }
             Status::None | Status::Alive => (),

@@ -94,8 +94,8 @@ impl Serf {
         let name = member.name().clone();
         let addr = member.identity.addr;
         let ltime = member.status_ltime;
-        // A failed member may only be cut off. As a former member it is still pinged (U-45), and
-        // keeps its line in the snapshot.
+        // A failed member that expires may still run behind a partition. Keep it as a former
+        // member, so that it is still pinged (U-45) and keeps its line in the snapshot.
         let may_return = member.status == Status::Failed && removal == Removal::Expired;
         ctx.log(match removal {
             Removal::Pruned => Log::MemberReapForced(name.clone(), addr),
@@ -113,7 +113,8 @@ impl Serf {
         self.emit(ctx, slot, MemberEventKind::Reap);
         self.set_status(ctx, slot, Status::None);
         if let Some(member) = ctx.table.find_mut(slot) {
-            // `Member::pruned_at` recognises a pruned member by its nonzero time.
+            // Keep the Lamport time only for a pruned member, because `Member::pruned_at` takes a
+            // nonzero time to mean that the member was pruned.
             member.status_ltime = match removal {
                 Removal::Pruned => ltime,
                 Removal::Expired => LamportTime(0),
@@ -125,8 +126,8 @@ impl Serf {
     /// Buffers a forgotten member's last Lamport time as a join, so that intents that are still in
     /// flight do not count as new (U-21).
     fn buffer_last_ltime(&mut self, ctx: &mut Ctx<'_>, name: Name, ltime: LamportTime) {
-        // An attacker can fill the buffer with forged names. This entry is about a member that was
-        // listed, so it evicts the oldest entry instead of being dropped.
+        // If the buffer is full, evict its oldest entry. The new entry is about a member that was
+        // listed, whereas an attacker may have filled the buffer with forged names.
         if self.intents.len() >= limits::INTENTS_BUFFERED_MAX
             && let Some(oldest) = self
                 .intents

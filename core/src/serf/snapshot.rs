@@ -101,8 +101,8 @@ impl SnapshotFile {
         if ctx.snapshot.len() == 0 {
             return;
         }
-        // The retry's rewrite will cover these lines. A pending rewrite was built without them, so
-        // in that case they are still appended.
+        // After a write error, discard the lines, because the next rewrite will include them. But
+        // if a rewrite is already pending, it was built without them, so they must be appended.
         if self.failed && !self.is_rewriting() {
             ctx.snapshot.take();
             return;
@@ -129,7 +129,7 @@ impl SnapshotFile {
     /// Rewrites the whole file in compact form.
     fn rewrite(&mut self, ctx: &mut Ctx<'_>, former: &FormerMembers) -> PersistId {
         record_clock(ctx);
-        // The complete file contains these lines too.
+        // Discard the pending lines, because the rewritten file includes their information.
         ctx.snapshot.take();
         let lines = current_state(ctx, former).compact();
         let bytes = lines.len() as u64;
@@ -174,12 +174,14 @@ impl SnapshotFile {
             }
             Err(error) => {
                 self.on_error(ctx, error);
-                // A rewrite may repair a failed append at once. After a failed rewrite or a recent
-                // retry, wait, so that a broken disk does not cause a busy loop.
+                // If an append has failed, try a rewrite at once. After a failed rewrite or a
+                // recent retry, wait for the timer instead, so that a broken disk does not cause a
+                // busy loop.
                 let is_due = self.retried.is_none_or(|at| ctx.now >= at + RETRY_INTERVAL);
                 if is_due && rewrite.is_none() && !self.is_rewriting() {
                     let retry = self.retry(ctx, former);
-                    // The rewrite also records the leave, so the leave waits for it instead.
+                    // If the failed write was the record of our leave, make the leave wait for the
+                    // rewrite, which contains that record too.
                     if self.leave == Some(id) {
                         self.leave = Some(retry);
                     }

@@ -57,8 +57,9 @@ impl Serf {
         let addr = member.identity.addr;
         let since = member.status_since;
         let has_failed = member.status == Status::Failed;
-        // A new member starts at the Lamport time of its buffered join. A buffered leave may be
-        // stale, so it counts only once the member is gone (U-20).
+        // If a join is buffered for a new member, adopt its Lamport time. Keep a buffered leave in
+        // the buffer: it may be stale, so it applies only once SWIM declares the member dead
+        // (U-20).
         if member.status == Status::None
             && let Some(intent) = self.intents.get(&name)
             && !intent.is_leave
@@ -116,7 +117,8 @@ impl Serf {
         };
         if left {
             self.set_status(ctx, slot, Status::Left);
-            // The member's own `dead` message has not arrived, so its agent may still run.
+            // If the member's own `dead` message has not arrived, its agent may still run. Treat
+            // the leave as forced, so that the member is still pinged.
             if !is_announced {
                 self.contacts.on_forced_leave(ctx, slot);
             }
@@ -126,7 +128,8 @@ impl Serf {
         } else {
             self.set_status(ctx, slot, Status::Failed);
             ctx.append_to_snapshot(&Line::NotAlive(name.clone()));
-            // Serf ignores this second line. It lets a restart find failed members too (U-28).
+            // The `Failed` line lets a restarted agent contact failed members too. Serf ignores the
+            // line (U-28).
             ctx.append_to_snapshot(&Line::Failed(name.clone(), addr));
             ctx.log(Log::MemberFailed(name, addr));
             self.emit(ctx, slot, MemberEventKind::Failed);
@@ -145,7 +148,7 @@ impl Serf {
         self.leaving.remove(&(since, slot));
         if status == Status::Leaving && slot != ctx.table.me() {
             self.leaving.insert((ctx.now, slot));
-            // The newest entry is due last, so an armed timer need not move.
+            // If the timer is already armed, leave it, because the older entries are due first.
             ctx.arm_if_idle(Timer::LeavingCheck, ctx.now + leaving_timeout(ctx));
         }
         if matches!(status, Status::Failed | Status::Left) {

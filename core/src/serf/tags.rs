@@ -169,7 +169,8 @@ fn announce(ctx: &mut Ctx<'_>, swim: &mut Swim, waits: &mut Waits, id: RequestId
         reply(ctx, id, Reply::TagsSet);
         return;
     }
-    // Tags travel in an `alive` message, which would undo the leave.
+    // During a leave, set the tags only locally, because broadcasting them takes an `alive`
+    // message, which would undo the leave.
     if swim.is_leaving() {
         set_own_meta(ctx, meta);
         reply(ctx, id, Reply::TagsSet);

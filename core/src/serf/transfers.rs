@@ -180,7 +180,7 @@ impl Transfers {
         let Some(queue) = self.queue_of(job).and_then(|at| self.queues.get_mut(at)) else {
             return 0;
         };
-        // No queue may be empty, because its first transfer identifies the owner.
+        // Keep at least one transfer, because a queue's first transfer identifies its owner.
         queue.drain(..queue.len().saturating_sub(keep.max(1))).len()
     }
 
@@ -211,8 +211,8 @@ impl Transfers {
                 self.slow.remove(&transfer.member);
             }
         }
-        // Under constant load the queue is never empty, so the size limit keeps the names of
-        // forgotten members from piling up.
+        // Forget the slow members when no transfer is left. Under constant load that never happens,
+        // so also forget them if they outnumber the known members, or old names would pile up.
         if self.is_empty() || self.slow.len() > ctx.table.known() {
             self.slow.clear();
         }
@@ -273,7 +273,7 @@ impl Transfers {
             match need(transfer) {
                 Need::Never => return Some(at),
                 Need::Now if may_reserve || self.has_room(transfer) => (),
-                // The owner passes its turn.
+                // There is no room or the owner is paused, so it starts nothing in this turn.
                 Need::Now | Need::Later => return None,
             }
             // A member at its limit is skipped, so that it does not hold up the members behind it.

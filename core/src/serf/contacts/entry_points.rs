@@ -64,8 +64,9 @@ impl EntryPoints {
         }
         let needs_entry_point = |member: &Member| match member.status {
             Status::Alive | Status::Leaving => true,
-            // An agent that left may have joined another cluster. Its address must not be contacted
-            // for the sake of a member that failed there earlier.
+            // Keep the entry point for a member that failed at the same address, unless the
+            // released member has left. The agent that left may still run there, as part of another
+            // cluster.
             Status::Failed => status == Status::None,
             Status::Left | Status::None => false,
         };

@@ -42,7 +42,7 @@ const FALLBACK_INTERVAL: Duration = Duration::from_secs(30);
 /// Former members of the cluster. Those that left or were pruned are not included.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct FormerMembers {
-    /// Indexed by name, because thousands of members may be forgotten at one time.
+    /// The former members. They are indexed by name, because thousands may be reaped at one time.
     peers: SortedMap<Name, Peer>,
     /// The members that this round has not tried yet.
     round: VecDeque<Candidate>,
@@ -258,7 +258,8 @@ impl FormerMembers {
             }
             Err(error) => {
                 ctx.log(Log::SnapshotPeerFailed(name, to, alloc::format!("{error}")));
-                // Another member may have contacted us meanwhile.
+                // Continue the round only if this node is still alone and not leaving. Another
+                // member may have contacted it meanwhile.
                 if ctx.is_member() && !ctx.table.has_live_others() {
                     self.try_next_peer(ctx, swim);
                 }

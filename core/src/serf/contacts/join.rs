@@ -92,8 +92,8 @@ struct Lookup {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(in crate::serf) struct JoinKind {
     pub(in crate::serf) replay: bool,
-    /// Set unless an operator asked for the join. [`Contacts::on_first_contact_outside_join`] also
-    /// sets it.
+    /// Set if no operator has asked for the join. [`Contacts::on_first_contact_outside_join`] also
+    /// sets it on an operator's queued join, so that the join does not skip newer events.
     pub(in crate::serf) is_automatic: bool,
     /// Set if the join was queued before this node's first contact with its cluster.
     pub(in crate::serf) is_first: bool,
@@ -213,7 +213,7 @@ impl Contacts {
             contacted: 0,
             errors: Vec::new(),
         });
-        // A join behind others starts when they have ended.
+        // Start the join now if it is the only one. Otherwise it starts when the earlier ones end.
         if self.joins.queue.len() == 1 {
             self.advance_join(ctx, swim);
         }
@@ -250,7 +250,8 @@ impl Contacts {
             let advertised = ctx.config.advertise.port();
             let parsed = target.read(advertised);
             let bind_port = self.joins.bind_port;
-            // The default port changes the result only if the target has no port of its own.
+            // Parse the target again with the bound port as the default. If the result differs, the
+            // target has no port of its own, and may have to be tried at both ports.
             join.portless = bind_port
                 .filter(|&bound| target.read(bound) != parsed)
                 .map(|bound| Portless {
@@ -258,7 +259,7 @@ impl Contacts {
                     ports: Ports { advertised, bound },
                 });
             match parsed {
-                // A refresh only looks up names, so a plain address needs nothing.
+                // A refresh only looks up host names, so skip a target that is an IP address.
                 TargetAddr::Addr(_) if join.origin == Origin::Refresh => (),
                 TargetAddr::Addr(addr) => {
                     join.addrs.push_back(Addr(addr));
@@ -337,8 +338,8 @@ impl Contacts {
                 }
             }
             Err(reason) => {
-                // The name server may be unreachable together with the seeds, so use the last known
-                // addresses.
+                // If the lookup of a retry-join fails, try the target's last known addresses. The
+                // outage that has cut off the seeds may also affect the name server.
                 if join.origin == Origin::Retry {
                     let known = self.joins.seeds.last_lookup(&target, join.ports());
                     join.addrs.extend(known);
@@ -363,8 +364,8 @@ impl Contacts {
         if let Some(Portless { target, ports }) = &join.portless {
             let [advertised, bound] = ports.at(Addr(to));
             if result.is_ok() {
-                // A seed may reach itself at the bound port. Record its advertised address, or it
-                // would mistake itself for another seed that is never alive.
+                // If this node is a seed, it may have reached itself at the bound port. Record its
+                // advertised address then, or it would take the other address for an absent seed.
                 let is_us = advertised == Addr::from(ctx.config.advertise);
                 let seed = if is_us { advertised } else { Addr(to) };
                 self.joins.seeds.confirm(target, seed, *ports);
@@ -400,8 +401,8 @@ impl Contacts {
             ..
         } = join;
         if contacted > 0 {
-            // A leave may have started meanwhile. A join intent after it would make this node look
-            // failed instead of left.
+            // Do not announce the join if this node has begun to leave meanwhile. A join intent
+            // after the leave intent would make this node look failed instead of left.
             if ctx.is_member() {
                 announce_join(ctx);
             }
@@ -426,7 +427,7 @@ impl Contacts {
             Origin::Refresh => self.arm_seed_check(ctx),
             Origin::Retry => self.retry_later(ctx, errors),
         }
-        // The attempt may have found seed addresses that no live member has.
+        // Start reconnecting if the attempt has found seed addresses that no live member has.
         self.arm_reconnect(ctx);
     }
 }

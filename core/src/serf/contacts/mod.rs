@@ -45,7 +45,8 @@ pub(super) use join::JoinKind;
 use join::Joins;
 use reconnect::Reconnects;
 
-/// The addresses that this node contacts, and its attempts.
+/// The addresses at which this node looks for its cluster, and the state of its joins and
+/// reconnects.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Contacts {
     joins: Joins,
@@ -105,7 +106,8 @@ impl Contacts {
 
     /// Handles a member that comes back at a new address. `from` is the old address.
     pub(super) fn on_moved(&mut self, ctx: &mut Ctx<'_>, slot: Slot, from: GossipAddr) {
-        // The agent at the old address never announced a leave, so it may still run.
+        // If the member had failed or was forced to leave, the agent at the old address never
+        // announced a leave and may still run. Remember that address in order to ping it.
         if ctx.table.failed().contains(&slot) || self.departures.is_forced(slot) {
             self.departures.add_moved(slot, from);
             self.arm_reconnect(ctx);

@@ -53,7 +53,8 @@ pub(super) struct Reconnects {
     /// Timer phase, random for each node. Otherwise all nodes that saw the same failure would ping
     /// at the same moment.
     phase: Time,
-    /// Counts ticks from a random start. Multiples of [`TICKS_PER_INTERVAL`] use streams.
+    /// Counts ticks from a random start. When the count is a multiple of [`TICKS_PER_INTERVAL`],
+    /// that tick contacts addresses over streams instead of with datagrams.
     ticks: u32,
     /// The pings of the current tick. The first answer clears them.
     pinged: Vec<Pinged>,
@@ -168,8 +169,8 @@ impl Contacts {
         if !ctx.is_member() {
             return;
         }
-        // Before the first join, an answered ping only brings the next join attempt forward. So
-        // pings are useless if no attempt is pending.
+        // Before the first join, an answered ping only makes the next join attempt start sooner. So
+        // if no attempt is running or scheduled, do not ping.
         if self.awaits_first_join(ctx.table) && !self.is_join_pending(ctx.timers) {
             return;
         }
@@ -216,7 +217,7 @@ impl Contacts {
     fn scan_former(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
         for former in self.former.next_scan_batch(ctx.table) {
             let absent = Absent::new(Some(&former.name), former.addr);
-            // `contact_random` may have drawn the same member.
+            // Skip the member if `contact_random` has already pinged it in this tick.
             if self
                 .reconnects
                 .pinged
@@ -337,7 +338,8 @@ impl Contacts {
         for (_, member) in table.entries() {
             let is_absent = match member.status {
                 Status::Failed => true,
-                // A reaped member is a former member only if it had failed and was not pruned.
+                // A reaped member counts as absent only if it was kept as a former member, which
+                // means that it had failed and was not pruned.
                 Status::None => self.former.has(member.name()),
                 Status::Alive | Status::Leaving | Status::Left => false,
             };
@@ -359,15 +361,15 @@ impl Contacts {
         if !ctx.is_member() || is_live(ctx.table, addr) {
             return;
         }
-        // Taking the whole list makes this the only answer that counts in this tick.
+        // Empty the list of pings, so that further answers in this tick are ignored.
         let answered = core::mem::take(&mut self.reconnects.pinged)
             .into_iter()
             .find(|pinged| pinged.absent.addr == addr);
         let Some(Pinged { absent, is_logged }) = answered else {
             return;
         };
-        // The name is also alive at another address, so two agents use it. Their clusters must stay
-        // apart (`departures.rs`).
+        // If a member with this name is alive at another address, two agents use the name. Only log
+        // that, because their clusters must stay apart (`departures.rs`).
         if let Some(name) = &absent.name
             && let Some(member) = ctx.table.named(name)
             && member.status == Status::Alive
@@ -387,7 +389,8 @@ impl Contacts {
             absent.log(ctx, &self.reconnects.rejected);
         }
         if absent.is_join_target() && self.awaits_first_join(ctx.table) {
-            // Join at once. If the timer is not armed, an attempt is under way or none is left.
+            // Start the scheduled join attempt now. If the timer is not armed, an attempt is
+            // already under way or the retries are used up.
             if ctx.timers.is_armed(Timer::RetryJoin) {
                 ctx.arm(Timer::RetryJoin, ctx.now);
             }
@@ -414,8 +417,9 @@ impl Contacts {
         {
             return;
         }
-        // A join's target may ping this node before its answer arrives. Only a recent step of the
-        // join counts, because unreachable targets can keep a join busy for a long time.
+        // Do not call back while a join awaits an answer, because the sender may be the join's
+        // target, whose ping can arrive before its answer. This applies only if the join's current
+        // step began recently, because unreachable targets can keep a join busy for a long time.
         if self
             .joins
             .expects_answer(ctx.now, ctx.config.swim.probe_interval)
@@ -446,7 +450,8 @@ impl Contacts {
             Ok(()) => {
                 self.log_successor(ctx, addr);
                 self.reconnects.rejected.remove(&addr);
-                // The peer's state is merged already, so no live member at `addr` means an alias.
+                // The peer's member list has been merged by now. If still no live member has
+                // `addr`, the peer advertises another address, so record `addr` as an alias.
                 if is_target && !is_live(ctx.table, addr) {
                     self.reconnects.aliases.insert(addr);
                 }

@@ -55,7 +55,8 @@ impl Contacts {
             is_first,
             is_initial: is_first && !self.joins.has_joined && self.joins.retries == 0,
         };
-        // After an upgrade the addresses of the seeds are unknown, and a join finds them.
+        // If a seed is still live after an earlier join, only resolve the names again. After an
+        // upgrade `seeds` is empty, so a full join is needed to find their addresses.
         if self.joins.has_joined && !self.joins.seeds.is_empty() {
             if self.has_live_seed(ctx.table, ctx.config.advertise) {
                 self.queue_join(ctx, swim, Origin::Refresh, targets, kind);
@@ -102,7 +103,8 @@ impl Contacts {
     /// Returns `true` if `error` suggests that a seed is up but cannot be joined.
     fn suggests_split(&self, error: &JoinError) -> bool {
         match error {
-            // A seed that is down may be restarting or retired.
+            // An unreachable seed does not suggest a split, because it may be restarting or
+            // retired.
             JoinError::Resolve { .. }
             | JoinError::Contact {
                 reason: ExchangeError::Dial { .. },
@@ -165,8 +167,8 @@ impl Contacts {
     /// Handles a member at `addr` that has failed or left.
     pub(in crate::serf) fn on_gone(&self, ctx: &mut Ctx<'_>, addr: GossipAddr) {
         let addr = Addr(addr.socket_addr());
-        // The check scans all live members, and thousands may go at once. Skip it unless the result
-        // can have changed.
+        // Check the seeds only if the member was a seed or this node is now alone. The check scans
+        // all live members, which is too costly to repeat when thousands fail at once.
         if self.joins.seeds.contains(addr) || !ctx.table.has_live_others() {
             self.arm_seed_check(ctx);
         }

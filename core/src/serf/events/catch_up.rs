@@ -81,7 +81,8 @@ const FETCH_PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct CatchUp {
-    /// Includes the current round. 0 while idle and during slow rounds.
+    /// The number of fast rounds that remain, including the current one. It is 0 while this node is
+    /// idle or in slow rounds.
     fast_rounds_left: u8,
     /// The event clock at the start of the latest rounds, oldest first. The last is for the current
     /// round.
@@ -90,7 +91,7 @@ pub(super) struct CatchUp {
     round_floor: LamportTime,
     /// How far the floor rose during the previous round.
     floor_rise: u64,
-    /// Counts towards [`ROUND_BYTES`].
+    /// The bytes of the current round's new events. A fast round ends early at [`ROUND_BYTES`].
     round_bytes: usize,
     last_new_event_at: Option<Time>,
     /// The end of the current [`FETCH_PAUSE`].
@@ -112,7 +113,8 @@ struct Fetch {
     since: LamportTime,
     /// The start of the following page, once the member has announced one.
     next: Option<LamportTime>,
-    /// Set if a push/pull follows when the fetch ends. The first page clears it.
+    /// Set if this node should start a push/pull with the member when the fetch ends. It is cleared
+    /// when a page arrives, because the member has then answered the fetch.
     falls_back: bool,
     /// Set if the fetch has brought a new event in the current round.
     has_new_events: bool,
@@ -126,7 +128,7 @@ enum Fallback {
 }
 
 impl Fallback {
-    /// Only a member that is known to run Villein gets a push/pull.
+    /// Returns `PushPull` if the member is known to run Villein, and `Nothing` otherwise.
     fn for_member(member: &Member) -> Self {
         if member.supports_native() {
             Self::PushPull
@@ -152,7 +154,7 @@ pub(super) enum Comparison {
     BelowFloor,
 }
 
-/// The effect of a hold that continues.
+/// What the caller must do while a hold is active.
 pub(super) struct Holding {
     /// Events at or above this Lamport time must wait.
     pub(super) limit: LamportTime,
@@ -180,7 +182,8 @@ impl CatchUp {
         };
         let may_have_missed = match absence {
             Absence::Failed => true,
-            // A suspect has not been away for long, or it would have been declared dead.
+            // A suspect can only have missed recent events, because after a longer absence it would
+            // have been declared dead.
             Absence::Suspected => {
                 let (_, longest) = ctx.config.swim.suspicion_times(ctx.cluster_size());
                 ctx.now.since(event_at) <= longest.saturating_mul(2)
@@ -196,7 +199,8 @@ impl CatchUp {
         if !ctx.table.has_live_others() || !is_enabled(&ctx.config.swim) {
             return;
         }
-        // A fast round keeps its deadline, or a steady stream of events would keep postponing it.
+        // If a fast round is already running, keep its deadline. Otherwise a steady stream of
+        // events would keep postponing the end of the round.
         if self.fast_rounds_left == 0 {
             // There is no previous fast round, so `floor_rise` starts at 0.
             self.round_floor = log.floor();
@@ -228,7 +232,7 @@ impl CatchUp {
         let searched = if self.fast_rounds_left > 0 {
             oldest..settled
         } else {
-            // A slow round leaves the holes in the window to push/pulls.
+            // In a slow round, search only below the window, because push/pulls repair the window.
             LamportTime(0)..settled.window_start()
         };
         self.start_round(log);
@@ -260,7 +264,7 @@ impl CatchUp {
         if self.fast_rounds_left > 0 {
             ctx.arm_in(Timer::CatchUp, interval);
         } else if log.expiry().is_some() {
-            // The log has an event or a hole below the window.
+            // The log has an event or a hole below the window, so continue with a slow round.
             ctx.arm_in(
                 Timer::CatchUp,
                 interval.saturating_mul(SLOW_ROUND_INTERVALS),
@@ -303,13 +307,17 @@ impl CatchUp {
         }
         let is_reply = match comparison {
             Comparison::Equal => return comparison,
-            // A digest does not show which side lacks events, so the sender has to compare too.
+            // A digest does not show which side lacks events. Reply with our summary, so that the
+            // sender also sees the difference and fetches from this node.
             Comparison::Different => true,
             // Send a summary that starts at our floor. It is not marked as a reply, so that the
             // sender answers if the digests differ.
             Comparison::BelowFloor => false,
         };
-        // Only events from before the start of the previous round have had a whole round to arrive.
+        // The sender's range ends at a value of its own clock. If the sender has missed the newest
+        // events, its clock is behind, and its range leaves out those very events. So extend our
+        // summary to `settled`, below which events have had a whole round to arrive. Never end it
+        // before `theirs.until`, or it might leave out the difference that was just found.
         let [.., settled, _] = self.round_clocks;
         let range = theirs.since.max(log.floor())..theirs.until.max(settled);
         if !range.is_empty() {
@@ -339,7 +347,7 @@ impl CatchUp {
             && !self.has_productive_fetch()
             && let Some(member) = ctx.table.find(slot)
         {
-            // Only Villein agents send digests, so `Fallback::for_member` need not check for one.
+            // The member has sent a digest, so it runs Villein and may get a push/pull as fallback.
             self.start_fetch(ctx.now, transfers, member.name(), Fallback::PushPull);
         }
     }
@@ -385,7 +393,7 @@ impl CatchUp {
         transfers.add(Job::Repair, member.clone(), 0);
         self.fetches.push(Fetch {
             member: member.clone(),
-            // Every fetch covers the whole log. The request raises this to the floor.
+            // Start at 0 to cover the whole log. `FetchRequest::new` raises the start to the floor.
             since: LamportTime(0),
             next: None,
             falls_back: fallback == Fallback::PushPull,
@@ -415,8 +423,8 @@ impl CatchUp {
         let Some(fetch) = self.fetches.iter_mut().find(|it| it.member == *member) else {
             return;
         };
-        // A member that is out of budget points back at the requested page. Following that pointer
-        // would be a busy loop.
+        // A member that is out of budget sets `next` to the start of the requested page. Ignore a
+        // `next` that does not advance, or this node would request that page in a busy loop.
         fetch.next = page.next.filter(|&next| next > fetch.since);
         fetch.falls_back = false;
         fetch.has_new_events |= has_new_events;
@@ -429,7 +437,8 @@ impl CatchUp {
         });
         self.fetched.truncate(2 * limits::EVENT_FETCHES_MAX);
 
-        // The remaining pages probably have missed events too, so newer events wait for them.
+        // If this page had new events, the remaining pages probably have some too. Hold newer
+        // events until those pages have arrived.
         if has_new_events && let Some(next) = page.next {
             let hold = self.hold.get_or_insert_with(|| Hold::new(now, next..next));
             hold.offer_source(member, next);
@@ -477,14 +486,14 @@ impl CatchUp {
     /// Starts or extends a hold for the holes in `gap`. `source` is the peer of a push/pull that
     /// probably has more events than it has sent.
     pub(super) fn hold(&mut self, ctx: &Ctx<'_>, gap: Range<LamportTime>, source: Option<&Name>) {
-        // If no fetch can fill the gap, a hold would only delay events.
+        // Start a hold only if a fetch could fill the gap. Otherwise it would only delay events.
         if self.hold.is_none()
             && is_enabled(&ctx.config.swim)
             && ctx.is_member()
             && may_have_villein_peer(ctx.config, ctx.table)
         {
             self.hold = Some(Hold::new(ctx.now, gap.clone()));
-            // Events are waiting, so the first fetch skips the pause.
+            // The hold delays events, so allow its first fetch without waiting for `FETCH_PAUSE`.
             self.next_fetch = ctx.now;
         }
         if let Some(hold) = &mut self.hold {
@@ -503,14 +512,15 @@ impl CatchUp {
         log: &EventLog,
         peer: Option<&Name>,
     ) -> bool {
-        // If the push/pull is itself the fallback of a fetch, another fetch would fail too.
+        // If this node has just fallen back from a fetch to a push/pull, this may be that
+        // push/pull. Keep its events then, because another fetch would fail too.
         let may_be_fallback = ctx.now < self.next_push_pull;
         let member = peer.and_then(|name| ctx.table.named(name));
         if may_be_fallback || !member.is_some_and(Member::supports_native) {
             return false;
         }
         self.trigger(ctx, log);
-        // No hole is known, so the gap is empty. The hold starts the fetch from its source.
+        // No hole is known, so pass an empty gap. The hold then only fetches from `peer`.
         self.hold(ctx, log.end()..log.end(), peer);
         self.is_holding()
     }
@@ -544,7 +554,7 @@ impl CatchUp {
             return None;
         };
         if ctx.now >= self.next_fetch {
-            // This is also the time to wake up, so it has to advance even if no fetch starts.
+            // Advance `next_fetch` even if no fetch starts, because it is also used as `wake_at`.
             self.next_fetch = ctx.now + FETCH_PAUSE;
             if let Some(transfers) = transfers {
                 self.fetch_for_hold(ctx, transfers);
@@ -584,7 +594,8 @@ fn compare(log: &EventLog, theirs: Summary) -> Comparison {
 /// far the event clock has advanced in the previous round.
 fn push_pull_pause(config: &SwimConfig, times_per_round: u64) -> Duration {
     if times_per_round >= limits::SEEN_TIMES / 4 {
-        // A missed event soon leaves the peer's window, so every round may need a push/pull.
+        // At this rate a missed event soon drops out of the peer's window, so allow a push/pull in
+        // every round.
         config.probe_interval / 2
     } else {
         config.probe_interval.saturating_mul(2)

@@ -79,7 +79,7 @@ pub(super) struct Progress {
 impl FetchRequest {
     /// Returns the request for the page that starts at `since`.
     pub(super) fn new(now: Time, log: &EventLog, since: LamportTime) -> Self {
-        // The log would reject events below its floor.
+        // Do not ask for events below the floor, because the log would reject them.
         let since = since.max(log.floor());
         Self {
             since,
@@ -105,17 +105,20 @@ impl FetchRequest {
         if budget.left(ctx.now) < limits::FETCH_PAGE_BYTES {
             let limit = budget.per_second() as usize;
             ctx.count_dropped("bytes per second of fetched user events", limit, 1);
-            // Without a `next`, the requester would conclude that it has all of our events.
+            // Set `next` on this empty page, or the requester would conclude that it has all of our
+            // events.
             page.next = Some(self.since);
             return page;
         }
         if let Some(age) = self.contact_age {
-            // The request has aged in transit. Err towards an earlier contact, so that no event
-            // from after the contact is mistaken for a past one.
+            // `age` does not include the request's time in transit, so add the stream timeout. This
+            // errs towards an earlier contact, so that no event from after the contact is mistaken
+            // for a past one.
             let age = age.saturating_add(ctx.config.swim.stream_timeout);
             page.contact_clock = log.time_ago(ctx.now, age);
         }
-        // The requester will raise its floor to this time (`EventLog::begin_at`).
+        // Leave out the events below this time, because the requester will raise its floor to it
+        // (`EventLog::begin_at`).
         let floor = page.contact_clock.window_start();
         let spent = page.fill(self.differing_events(log, floor));
         budget.take(ctx.now, spent);
@@ -128,7 +131,8 @@ impl FetchRequest {
         let ranges = self.ranges.iter().take(limits::FETCH_RANGES_MAX);
         let differing = ranges.filter_map(move |theirs| {
             let range = start..theirs.end;
-            // Never go back, or a forged request could have the log scanned once per range.
+            // Never lower `start`, or a forged request with overlapping ranges could make this node
+            // scan the whole log once per range.
             start = start.max(theirs.end);
             if log.digest(range.clone()) == theirs.digest {
                 return None;
@@ -172,7 +176,7 @@ impl Page {
             }
             Some(event)
         });
-        // An honest server cannot have more events than fit into a log.
+        // Stop after as many events as fit into a log, because an honest server cannot have more.
         events.take(limits::EVENTS_KEPT_BYTES_MAX / limits::EVENT_OVERHEAD_BYTES)
     }
 }

@@ -57,13 +57,13 @@ pub(super) struct Flow {
     /// The cost of the events in the segment that is being filled.
     segment_bytes: usize,
     segment_start: LamportTime,
-    /// The Lamport times of the latest check.
+    /// The range of Lamport times that the latest check asks members to confirm.
     checked: Range<LamportTime>,
     /// The size of the sample, including HashiCorp's agents, which are not asked.
     drawn: usize,
     /// The members of the sample that the sender is still waiting for.
     pending: Vec<Receiver>,
-    /// The highest answer of any member to the latest check.
+    /// The highest `Reached` time with which any member has answered the latest check.
     best_answer: Option<LamportTime>,
     next_ask: Time,
     /// When this node sent its last event.
@@ -75,7 +75,7 @@ pub(super) struct Flow {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Receiver {
     slot: Slot,
-    /// The member's highest answer so far.
+    /// The highest `Reached` time with which the member has answered so far.
     reached: Option<LamportTime>,
     /// When the sender gives up on the member, unless it makes progress.
     deadline: Time,
@@ -115,7 +115,8 @@ impl Flow {
             return;
         }
         self.pending.clear();
-        // With `-wire=memberlist`, silence may only mean that the sample runs HashiCorp's agent.
+        // With `-wire=memberlist`, the whole sample may run HashiCorp's agent, which cannot answer.
+        // In that mode, expect a confirmation only if some member has answered.
         let expects_answer =
             self.best_answer.is_some() || (self.drawn > 0 && ctx.config.wire != Wire::Memberlist);
         if (self.is_cut_off(ctx.table) || expects_answer) && !self.is_all_confirmed() {
@@ -126,7 +127,8 @@ impl Flow {
     /// Returns `true` if this node is alone because it has lost contact with the other members.
     fn is_cut_off(&self, table: &Table) -> bool {
         let has_failed = |it: &Member| it.status == Status::Failed;
-        // Hearing of a leave after the last event suggests that this node was still connected.
+        // If this node has heard of a member's leave since it sent its last event, it was probably
+        // still connected, so it does not count as cut off.
         let has_left =
             |it: &Member| it.status == Status::Left && Some(it.status_since) > self.sent_at;
         !table.has_live_others() && table.listed().any(has_failed) && !table.listed().any(has_left)
@@ -175,7 +177,8 @@ impl Flow {
             self.pending.retain(|it| it.slot != slot);
         } else if Some(reached) > receiver.reached {
             receiver.reached = Some(reached);
-            // Progress shows only after a whole page, and all members share the link.
+            // Give the member a long deadline, because its answer rises only after it has fetched a
+            // whole page, and all members that fetch share this node's link.
             receiver.deadline = now + config.stream_timeout.saturating_mul(2);
         }
     }
@@ -191,18 +194,19 @@ impl Flow {
         let is_live = |slot| ctx.table.find(slot).is_some_and(Member::is_live);
         self.pending
             .retain(|it| ctx.now < it.deadline && is_live(it.slot));
-        // A leave needs one member that can supply the others.
+        // During a leave, keep waiting until at least one member has confirmed, so that the others
+        // can fetch the events from that member.
         let needs_confirmation = self.is_leaving && !self.is_confirmed();
         if self.pending.len() <= self.drawn / 2 && !needs_confirmation {
             self.pending.clear();
         }
         if self.pending.is_empty() {
             if needs_confirmation {
-                // Nobody is left who could confirm.
+                // No member is left that could confirm, so stop delaying the leave.
                 self.end_leave(ctx);
             }
             if self.is_leaving && self.segment_bytes > 0 {
-                // Events were sent during the leave, for example by a handler.
+                // Also check the events that were sent during the leave, for example by a handler.
                 self.end_segment(ctx, log, self.checked.end..log.time());
             } else if !self.has_room() {
                 // The segment that has just filled up may still be in flight, so check the previous
@@ -243,8 +247,8 @@ impl Flow {
         let mut sample = ctx.draw_others(Purpose::PushPullPeer, count, fits);
         self.drawn = sample.len();
         sample.retain(|&slot| ctx.table.find(slot).is_some_and(answers));
-        // With `-wire=memberlist` the sample may be unable to answer, so a leave does not wait
-        // long.
+        // During a leave, wait longer for the first answer. The exception is `-wire=memberlist`,
+        // where the sample may consist of HashiCorp's agents, which never answer.
         let is_patient = self.is_leaving && wire != Wire::Memberlist;
         let intervals = if is_patient { LEAVE_INTERVALS } else { 1 };
         let receiver = |slot| Receiver {

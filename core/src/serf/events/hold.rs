@@ -96,7 +96,8 @@ impl Hold {
         self.gap.start = first_hole.unwrap_or(self.gap.end);
         let fetched_until = self.source.as_ref().map(|source| source.fetched_until);
         let limit = [first_hole, fetched_until].into_iter().flatten().min()?;
-        // A new source can lower the limit. Regaining that ground does not count as progress.
+        // A new source can lower the limit, after which it rises through the same Lamport times
+        // again. So only a new maximum restarts the timeout.
         if limit > self.highest_limit {
             self.highest_limit = limit;
             self.restart_timeout(now);
@@ -114,6 +115,7 @@ pub(super) const fn timeout(config: &SwimConfig, running_fetches: usize) -> Dura
     if running_fetches == 0 {
         return timeout;
     }
-    // Progress shows only when a whole page has arrived, which takes long on a slow link.
+    // Wait longer while a fetch is running. The fetch raises the limit only when a whole page has
+    // arrived, which can take a long time on a slow link.
     timeout.saturating_add(config.stream_timeout)
 }

@@ -21,7 +21,7 @@
 //! - The *first contact* is a process's first push/pull. For a process without a snapshot, the
 //!   events below that peer's clock do not count as missed. A *blank contact* is a first contact
 //!   with a peer that knew no events. That peer may have been new itself, so the cluster's clock
-//!   remains unknown until a fetch supplies it (`fetch.rs`).
+//!   remains unknown until a fetch estimates it (`fetch.rs`).
 //!
 //! Invariants:
 //! - [`EventLog::insert`] accepts an event at most once.
@@ -133,16 +133,22 @@ struct Newest {
 pub(crate) struct EventLog {
     clock: LamportClock,
     entries: SortedMap<Key, Entry>,
-    /// Keyed by the digest of the event's name.
+    /// The newest event of each name, keyed by the digest of the name.
     newest: SortedMap<u64, Newest>,
     /// The bytes of all names and payloads.
     bytes: usize,
     permanent_floor: LamportTime,
-    /// Set by [`Self::skip`]. The higher of the two floors applies.
+    /// The floor that [`Self::skip`] has set. It applies if it is above `permanent_floor`.
     temporary_floor: LamportTime,
     /// Missing events below this time are not holes: they predate this process, or were given up.
     expected_from: LamportTime,
     /// When the first contact took place, if it was blank.
+    ///
+    /// It stays set after a page has supplied the clock at that contact, because that value is only
+    /// an estimate, which errs on the low side and is 0 if the server has no event that old. Later
+    /// fetches therefore ask again, and [`Self::begin_at`] keeps the highest answer. Holes above
+    /// the estimate may still predate this process, so [`Self::first_certain_loss`] also needs this
+    /// field.
     blank_contact: Option<Time>,
     clock_before_first_event: Option<LamportTime>,
     /// The highest floor that [`Self::forget`] has set. Skipping does not raise it, because other
@@ -383,7 +389,12 @@ impl EventLog {
         gaps.filter(|gap| !gap.is_empty())
     }
 
-    /// Returns the Lamport time from which holes are certain to be losses.
+    /// Returns the Lamport time from which a hole is a *certain loss*: an event that this process
+    /// should have received, rather than one that may have been sent before it joined.
+    ///
+    /// Every hole is a certain loss, except after a blank contact. Repair tries to fill all holes,
+    /// but `missed.rs` sets a deadline only for certain losses. The other holes are reported only
+    /// if the log forgets their Lamport times.
     pub(super) fn first_certain_loss(&self) -> LamportTime {
         if self.blank_contact.is_none() {
             return LamportTime(0);
@@ -413,14 +424,15 @@ impl EventLog {
         let is_full = if oldest < window {
             self.bytes.saturating_add(overhead) > limits::EVENTS_KEPT_BYTES_MAX
         } else {
-            // Only the window is left, which has limits of its own.
+            // All remaining events are in the window, so apply the window's limits.
             self.is_crowded() || self.bytes > limits::EVENTS_SEEN_BYTES_MAX
         };
         if is_full {
             return Some(oldest.next());
         }
         if self.expiry().is_some_and(|at| at <= now) {
-            // If only a hole has expired, the oldest event is in the window and has to stay.
+            // Do not raise the floor into the window. If only a hole has expired, the oldest event
+            // is in the window and has to stay.
             return Some(oldest.next().min(window));
         }
         None
@@ -434,7 +446,8 @@ impl EventLog {
         if first_event_or_hole >= self.window_start() {
             return None;
         }
-        // A hole has no arrival time, but is at least as old as the event after it.
+        // A hole has no arrival time, so let it expire at the time computed for the next event. The
+        // missing event is at least as old as that one.
         Some((entry.received + limits::EVENTS_KEPT_FOR).max(self.kept_until))
     }
 
@@ -479,7 +492,7 @@ impl EventLog {
         let step = step.max(RANGE_EVENTS_MIN);
         let times = self.range(since..END).map(|(key, _)| key.ltime);
         let mut ends = Vec::from_iter(times.skip(step).step_by(step).chain([END]));
-        // More than `step` events can share a Lamport time.
+        // If more than `step` events share a Lamport time, that time can appear twice in `ends`.
         ends.dedup();
         let mut ranges = Vec::with_capacity(ends.len());
         let mut start = since;
@@ -533,7 +546,7 @@ impl EventLog {
         let Some(newest) = self.newest.get(&digest::of_name(&event.fired.name)) else {
             return false;
         };
-        // An unknown flag is assumed to equal that of the newest event.
+        // If the event's coalesce flag is unknown, use the flag of the newest event of its name.
         let coalesces = event.coalesce.or(newest.coalesce) == Some(true);
         coalesces && newest.ltime > event.ltime
     }
@@ -598,7 +611,7 @@ impl EventLog {
         while let Some(floor) = self.required_floor(now) {
             self.forget(floor);
         }
-        // This comes last, because `insert` would reject the saved events below the saved floor.
+        // Raise the floor last, because `insert` would reject the saved events that are below it.
         self.raise_floor(saved.min);
     }
 

@@ -66,7 +66,8 @@ impl Reports {
         }
     }
 
-    /// Sets a deadline for the current holes, unless a hole of the running deadline is still open.
+    /// Sets a deadline for the current holes. An existing deadline is kept as long as one of the
+    /// holes that it covers is still open.
     pub(super) fn watch_holes(&mut self, now: Time, log: &EventLog) {
         let Some(hole) = log.holes(log.first_certain_loss()..log.time()).next() else {
             self.deadline = None;
@@ -86,7 +87,7 @@ impl Reports {
             for hole in log.holes(log.first_certain_loss()..deadline.below) {
                 self.add(hole, Loss::Unavailable);
             }
-            // Otherwise the same holes would be reported again when the floor passes them.
+            // Give up on these holes, or they would be reported again when the floor passes them.
             log.give_up(deadline.below);
             self.watch_holes(ctx.now, log);
         }

@@ -85,7 +85,9 @@ enum Via {
     Command,
     /// Gossip, a direct send or a small push/pull.
     Peer,
-    /// A fetch or a large push/pull.
+    /// A fetch or a large push/pull. Such an event always waits in the log for a paced delivery
+    /// (`pace.rs`). It does not shorten a repair round, and a jump in its Lamport time starts no
+    /// hold.
     Repair,
 }
 
@@ -100,7 +102,8 @@ pub(crate) struct UserEvents {
     missed: Reports,
     /// The bytes that members may fetch from this node.
     serve_budget: TokenBucket,
-    /// The event clock at the first contact, while the events below it are deferred.
+    /// The event clock at the first contact, while it is undecided whether the events below it are
+    /// delivered or skipped (`history.rs`). While it is set, those events wait and no fetch starts.
     deferred_below: Option<LamportTime>,
     pace: Pace,
     /// Set if [`Self::advance`] may have work.
@@ -153,7 +156,7 @@ impl UserEvents {
             event.ltime = self.log.time();
             self.log.clock_mut().increment();
             let logged = Logged::from(event.clone());
-            // A sender that only gossips has no flow control.
+            // Count the event for flow control only if direct sends are enabled.
             if direct.is_enabled() {
                 self.flow.on_sent(ctx.now, log::cost(&logged.fired));
             }
@@ -180,12 +183,14 @@ impl UserEvents {
 
     /// Adds an event to the log, and delivers it unless it has to wait. Returns it if it is new.
     fn receive(&mut self, ctx: &mut Ctx<'_>, event: Logged, via: Via) -> Option<UserEvent> {
-        // A forged time far in the future must not block all later events (U-59).
+        // Drop an event whose Lamport time is implausibly far ahead. The time may be forged, and
+        // accepting it would block all later events (U-59).
         let is_plausible = self.log.clock_mut().believes(ctx.now, event.ltime);
         if !ctx.check_time(is_plausible, "Lamport time of a user event") {
             return None;
         }
-        // A large jump shows that this node was away, so the events in between should come first.
+        // If the event is far ahead of our newest one, this node was away. Start a hold, so that
+        // the events in between are fetched and delivered first.
         let gap = self.log.end()..event.ltime;
         if via == Via::Peer && gap.end.0.saturating_sub(gap.start.0) >= GAP_MIN {
             self.catch_up.hold(ctx, gap, None);
@@ -237,8 +242,8 @@ impl UserEvents {
     fn trim(&mut self, ctx: &mut Ctx<'_>) {
         self.log.watch_clock(ctx.now);
         while let Some(floor) = self.log.required_floor(ctx.now) {
-            // Warn only if the number of events cuts into the window. Large events reach the limit
-            // on bytes in normal use.
+            // Warn only if events in the window are forgotten because there are too many of them.
+            // Do not warn about the limit on bytes, which large events reach in normal use.
             let is_early = floor > self.log.window_start() && self.log.is_crowded();
             let count = self.forget(ctx, floor) as u64;
             if is_early {
@@ -280,7 +285,8 @@ impl UserEvents {
         self.trim(ctx);
         let mut hold_at = None;
         let mut release_at = None;
-        // Deferred events may yet be skipped, and the other waiting events must not overtake them.
+        // Deliver nothing while events are deferred. They may yet be skipped, and the other waiting
+        // events must not overtake them.
         if self.deferred_below.is_none() {
             let mut limit = END;
             if let Some(holding) = self.catch_up.advance_hold(ctx, &self.log, transfers) {
@@ -390,12 +396,13 @@ impl UserEvents {
         let Some(event) = self.receive(ctx, event.into(), Via::Peer) else {
             return;
         };
-        // Serf and older Villein releases would reject an event below the window.
+        // Do not gossip an event below the window: Serf and older Villein releases would reject it.
         if event.ltime < self.log.window_start() {
             return;
         }
         if is_direct {
-            // All members were sent the event, so gossip only covers a sender that dies half way.
+            // The sender sends this event to every member itself, so gossip is needed only if the
+            // sender dies before it has reached them all. Skip it if the gossip queue is long.
             gossip_if_idle(ctx, event, original);
         } else {
             ctx.broadcast_unique(SerfMessage::Event(event), original, IfTooLong::Ignore);
@@ -409,7 +416,7 @@ impl UserEvents {
 
     /// Applies the decision of `history.rs` to the events below a peer's event `clock`.
     pub(super) fn apply(&mut self, ctx: &mut Ctx<'_>, past: Past, clock: LamportTime) {
-        // Our clock has followed the peer's only as far as is plausible.
+        // Cap the peer's clock at ours, which has followed it only as far as is plausible.
         let until = clock.min(self.log.time());
         match past {
             Past::Deliver => (),
@@ -419,7 +426,8 @@ impl UserEvents {
             Past::SkipForNow => self.log.skip(until),
         }
         if matches!(past, Past::Skip | Past::SkipForNow) {
-            // The next process must not mistake the skipped events for missed ones.
+            // Advance the snapshot's clock past the skipped events, so that the next process does
+            // not mistake them for missed ones.
             ctx.append_to_snapshot(&Line::EventClock(until.previous()));
         }
     }
@@ -443,13 +451,13 @@ impl UserEvents {
             (count, None) => ctx.notes.push(Note::Undelivered(count)),
         }
         let times = waiting.iter().copied().chain(held().map(|it| it.ltime));
-        // Rewinding below `started` would make the next process run that handler again.
+        // Never rewind below `started`, or the next process would run that event's handler again.
         if let Some(first) = times.filter(|&ltime| ltime > started).min()
             && ctx.config.serf.snapshot.is_some()
         {
             ctx.snapshot.rewind_events(first.previous());
         }
-        // A later delivery would advance the snapshot's clock again.
+        // Stop delivering waiting events, because that would advance the snapshot's clock again.
         self.pace.stop(ctx.now);
     }
 

@@ -35,7 +35,8 @@ pub(super) struct Pace {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Period {
     end: Time,
-    /// The backlog that progress is measured against.
+    /// The number of events outstanding at the start of the period, plus those that bursts have
+    /// added since. The progress is this number minus the current backlog.
     baseline: usize,
 }
 
@@ -61,7 +62,8 @@ impl Pace {
         if !self.is_paused || backlog == 0 || self.ignores_pauses {
             return self.next_group;
         }
-        // The reader still has to work off the last group, which counts as progress.
+        // The reader has yet to process the last group. Add that group to the baseline, so that it
+        // counts as progress in a period that starts now.
         let last_group = core::mem::take(&mut self.released).min(limits::EVENTS_RELEASED_PER_STEP);
         let period = self.period.get_or_insert_with(|| Period {
             end: now + limits::EVENTS_PAUSE_MAX,

@@ -57,14 +57,21 @@ impl UserEvents {
             return;
         }
         // A push/pull carries only the window. If this node has missed an event in the older half,
-        // it has probably also missed events below the window, which should be delivered first.
+        // it has probably also missed events below the window. Start a hold, so that those are
+        // delivered first.
+        //
+        // The gap `log.end()..first.ltime` is empty if the log already reaches `first` or has newer
+        // events. The hold is still useful then, because it waits for a fetch from `peer`, which
+        // covers the whole log.
         if let Some(first) = events.iter().find(|it| self.log.is_new(it))
             && self.log.time().0.saturating_sub(first.ltime.0) >= limits::SEEN_TIMES / 2
             && first.ltime > self.log.first_expected()
         {
             self.catch_up.hold(ctx, self.log.end()..first.ltime, peer);
         }
-        // With several senders, a window can have more events than the driver's queues hold.
+        // With several senders, a window can have more events than the driver's queues hold. If the
+        // push/pull is large, use `Via::Repair`, which makes its events wait in the log and be
+        // delivered in small groups (`pace.rs`) instead of all at once.
         let is_large = events.len() as u64 > limits::SEEN_TIMES;
         let via = if is_large { Via::Repair } else { Via::Peer };
         self.receive_all(ctx, events.into_iter(), via, merge);
@@ -80,7 +87,7 @@ impl UserEvents {
     ) -> bool {
         let mut count = 0_usize;
         let mut last = None;
-        // An honest peer never sends Lamport time 0.
+        // Ignore events with Lamport time 0, which an honest peer never sends.
         for event in events.filter(|it| it.ltime > LamportTime(0)) {
             if let Some(event) = self.receive(ctx, event, via) {
                 count = count.saturating_add(1);
@@ -120,7 +127,9 @@ impl UserEvents {
         query_clock: LamportTime,
         transfers: Option<&mut Transfers>,
     ) {
-        // Fetches also wait for the decision about deferred events.
+        // `deferred_below` is set until the first join attempt has decided whether this process
+        // delivers or skips the events from before its first contact (`history.rs`). Until then,
+        // pass `None` for `transfers`, so that no fetch starts.
         let transfers = transfers.filter(|_| self.deferred_below.is_none());
         self.catch_up
             .end_round(ctx, &self.log, query_clock, transfers);
@@ -130,6 +139,10 @@ impl UserEvents {
 
     /// Handles a summary, or a message of the flow control (`flow.rs`). `transfers` is `None`
     /// before the first contact.
+    ///
+    /// A sender of events uses `Check` to ask whether a member has its events in a range. The
+    /// member answers with `Reached`, the Lamport time below which it has them, and fetches the
+    /// rest. The answers tell the sender when it may send more events or continue its leave.
     pub(in crate::serf) fn on_control(
         &mut self,
         ctx: &mut Ctx<'_>,
