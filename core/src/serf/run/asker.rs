@@ -21,7 +21,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::env::Env;
-use super::select::{Absence, has_left};
+use super::select::{NotAlive, has_left};
 use super::target::{Step, Target};
 use super::transport::Transport;
 use crate::api::io::RequestId;
@@ -157,7 +157,7 @@ impl Asking {
             held: Vec::new(),
         };
         for name in members {
-            if let Some(absence) = Absence::of(ctx.now, ctx.table, &name) {
+            if let Some(absence) = NotAlive::of(ctx.now, ctx.table, &name) {
                 let result = RunResult::new(RunStatus::Unreachable, absence.reason());
                 asking.report(ctx.notes, name, result);
             } else if restarts && name == ctx.config.name {
@@ -301,7 +301,7 @@ impl Asking {
         if !self.is_by_name {
             self.shared.update(notes, RunUpdate::Left(name.clone()));
         }
-        let result = RunResult::new(RunStatus::Unreachable, Absence::Left.reason());
+        let result = RunResult::new(RunStatus::Unreachable, NotAlive::Left.reason());
         self.report(notes, name, result);
     }
 

@@ -2,7 +2,7 @@
 
 use super::asker::Shared;
 use super::message::Message;
-use super::select::{Absence, has_left};
+use super::select::{NotAlive, has_left};
 use super::transport::{Transport, fits};
 use crate::api::event::QueryKey;
 use crate::api::run::RunUpdate;
@@ -38,8 +38,8 @@ impl Env<'_, '_, '_> {
         has_left(self.ctx.table, self.name)
     }
 
-    pub(super) fn absence(&self) -> Option<Absence> {
-        Absence::of(self.ctx.now, self.ctx.table, self.name)
+    pub(super) fn absence(&self) -> Option<NotAlive> {
+        NotAlive::of(self.ctx.now, self.ctx.table, self.name)
     }
 
     pub(super) fn update(&mut self, update: RunUpdate) {

@@ -12,7 +12,7 @@ use alloc::string::String;
 use core::time::Duration;
 
 use super::restart::{self, Restart};
-use super::select::Absence;
+use super::select::NotAlive;
 use super::target::Phase;
 use crate::api::run::{Run, RunResult, RunStatus};
 use crate::base::limits;
@@ -35,7 +35,7 @@ pub(super) struct Wait<'a> {
     pub(super) deadline: Time,
     pub(super) silence: Duration,
     pub(super) patience: Duration,
-    pub(super) absence: Option<Absence>,
+    pub(super) absence: Option<NotAlive>,
     pub(super) is_in_transfer: bool,
     pub(super) transfers: u8,
     pub(super) blocker: Option<&'a str>,
@@ -169,7 +169,7 @@ impl Wait<'_> {
     }
 
     fn has_left(&self) -> bool {
-        self.absence == Some(Absence::Left)
+        self.absence == Some(NotAlive::Left)
     }
 
     fn no_answer(&self) -> Decision {

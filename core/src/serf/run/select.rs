@@ -55,14 +55,14 @@ pub(super) fn has_left(table: &Table, name: &Name) -> bool {
 
 /// Why a member is not listed as alive.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Absence {
+pub(super) enum NotAlive {
     /// The member has left or is leaving.
     Left,
     Forgotten,
     FailedFor(Duration),
 }
 
-impl Absence {
+impl NotAlive {
     /// Returns `None` if the member is listed as alive.
     pub(super) fn of(now: Time, table: &Table, name: &Name) -> Option<Self> {
         let Some(member) = table.named(name) else {
