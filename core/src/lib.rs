@@ -21,7 +21,7 @@
 //! use std::time::{Duration, Instant};
 //!
 //! use villein_core::{
-//!     Config, Input, Node, Output, PersistError, ResolveError, Saved, Seed, Stimulus, StreamAction, StreamError,
+//!     Config, Event, Input, Node, Output, PersistError, ResolveError, Saved, Seed, Stimulus, StreamAction, StreamError,
 //!     StreamEvent, Time,
 //! };
 //!
@@ -73,7 +73,12 @@
 //!                     let result = Err(PersistError("this program stores nothing".into()));
 //!                     stimuli.push_back(Stimulus::Persisted { id, result });
 //!                 }
-//!                 Output::Event(event) => println!("{event:?}"),
+//!                 Output::Event(event) => {
+//!                     println!("{event:?}");
+//!                     if let Event::Shutdown(_) = *event {
+//!                         std::process::exit(1);
+//!                     }
+//!                 }
 //!                 Output::Reply { id, reply } => println!("{id:?}: {reply:?}"),
 //!                 Output::Log(record) => eprintln!("[{}] {record}", record.level()),
 //!             }

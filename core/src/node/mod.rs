@@ -86,9 +86,16 @@ use crate::wire::{
 ///    nonce.
 /// 10. Pass in source addresses in their canonical form: IPv4, not IPv6 with an IPv4 address
 ///     inside.
-/// 11. Read [`Node::notes`] after each [`Node::handle`] or [`Node::request`], because the next call
+/// 11. Read [`Node::notes`] after each input, including a [`Node::request`], because the next input
 ///     clears them. They are the only report of lost user events, so at least log them. A driver
 ///     that sets [`Options::run_handlers`] must also answer those about runs, as [`Note`] describes.
+/// 12. Report a datagram that cannot be sent with [`Stimulus::SendFailed`]. If the send buffer is
+///     only full, pass in [`Stimulus::Stalled`], and [`Stimulus::Resumed`] once the data is sent.
+/// 13. Stop the node after [`Event::Shutdown`](crate::Event::Shutdown).
+/// 14. To stop without a leave, pass in [`Request::DrainEvents`], continue while
+///     [`Node::is_sending_events`], and end with [`Command::Stop`](crate::Command::Stop).
+/// 15. After a restart, pass what it has persisted to the new node: the snapshot and the
+///     incarnation in [`Saved`], the keys and tags in [`Config`].
 ///
 /// [`SwimConfig::stream_timeout`]: crate::SwimConfig::stream_timeout
 /// [`StreamAction::Abort`]: crate::StreamAction::Abort
