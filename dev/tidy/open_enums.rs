@@ -81,7 +81,10 @@ fn omitted(text: &str, enums: &[Variants]) -> Vec<(usize, String)> {
         let alternatives = patterns.flat_map(|pattern| pattern.split('|'));
         let named: Variants = alternatives
             .filter_map(|pattern| words(pattern).find(|word| word.contains("::")))
-            .map(|path| path.trim_start_matches("villein_core::").to_owned())
+            .map(|path| {
+                path.trim_start_matches(|it: char| !it.is_uppercase())
+                    .to_owned()
+            })
             .collect();
         // Other packages have enums with the same names, but with other variants.
         let is_matched = |variants: &&Variants| !named.is_empty() && named.is_subset(variants);
