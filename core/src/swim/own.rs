@@ -66,7 +66,7 @@ impl Own {
     /// Announces this node after it has taken its name over from another address (`claim.rs`). The
     /// new incarnation exceeds both this node's own and `old`, the last one at the other address.
     pub(super) fn take_over(&mut self, ctx: &mut Ctx<'_>, old: Incarnation) {
-        self.incarnation = self.incarnation.max(old).next();
+        self.incarnation = incarnation_above(self.incarnation, old);
         self.persist(ctx);
         self.announce(ctx, None);
     }
@@ -158,16 +158,20 @@ fn refuting_incarnation(own: Incarnation, accused: Incarnation, encoding: Encodi
     // If the native encoding is active, all live members are Villein agents. They ignore an
     // accusation with a far incarnation, so this node need not exceed it. HashiCorp's agents accept
     // any accusation.
-    let to_exceed = if is_far(own, accused) && encoding == Encoding::Native {
-        own
-    } else {
-        own.max(accused)
-    };
-    if is_believable(to_exceed.next()) {
-        to_exceed.next()
-    } else if is_far(own, accused) {
-        // Only increment this node's own incarnation, because one above the accusation would be so
-        // high that Villein agents ignore it.
+    if is_far(own, accused) && encoding == Encoding::Native {
+        return own.next();
+    }
+    incarnation_above(own, accused)
+}
+
+/// Returns `max(own, other) + 1`, unless that is so high that Villein agents would ignore it.
+/// `other` comes from the network and may be forged.
+fn incarnation_above(own: Incarnation, other: Incarnation) -> Incarnation {
+    let above = own.max(other).next();
+    if is_believable(above) {
+        above
+    } else if is_far(own, other) {
+        // Villein agents reject the jump to `other`, so they accept a normal increment.
         own.next()
     } else {
         // No higher incarnation is left, so start over. The large jump makes the other members

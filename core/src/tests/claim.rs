@@ -259,3 +259,20 @@ fn a_member_that_moved_is_not_in_conflict_with_its_old_address() {
     lone.wait(20 * SECOND);
     assert_eq!(conflicts(&lone), 1, "another address is another agent");
 }
+
+#[test]
+fn a_forged_claim_with_a_huge_incarnation_does_not_ban_its_victim() {
+    for below_limit in [1, 2] {
+        let mut cluster = cluster();
+        let mut forged = alive(1, limits::INCARNATION_SUSPICIOUS - below_limit);
+        forged.addr = addr(5).into();
+        cluster.inject(1, &packet(&[Message::Alive(forged)]));
+        cluster.run(5 * SECOND);
+        cluster.cut(&[1], &[0, 2, 3, 4]);
+        cluster.run(30 * SECOND);
+        assert_eq!(seen_at(&cluster), [None; 4]);
+        cluster.heal();
+        cluster.run(180 * SECOND);
+        assert_eq!(seen_at(&cluster), [Some(addr(1)); 4], "{below_limit}");
+    }
+}
