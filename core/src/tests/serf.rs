@@ -449,6 +449,26 @@ fn retry_max_n_makes_n_plus_one_attempts_and_then_asks_to_stop() {
 }
 
 #[test]
+fn the_last_retry_does_not_abort_a_leave() {
+    let mut lone = Lone::new(|config| {
+        config.serf.retry_join = retry_join(&["10.0.0.5"], 2 * SECOND, 1);
+    });
+    lone.refuse(StreamId(2));
+    lone.wait(2 * SECOND);
+    let (last_attempt, _) = lone.dials()[0];
+    lone.hear(1, &[Message::Alive(alive(1, 1))]);
+    lone.command(Command::Leave);
+    lone.refuse(last_attempt);
+    lone.wait(60 * SECOND);
+    let events = lone.events();
+    assert!(
+        !events.iter().any(|it| it.starts_with("shutdown")),
+        "{events:?}"
+    );
+    assert_eq!(lone.status(0), Some(Status::Left));
+}
+
+#[test]
 fn commands_out_of_place_are_refused() {
     let mut lone = Lone::new(|_| ());
     lone.command(Command::Rejoin);

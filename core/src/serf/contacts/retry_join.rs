@@ -91,7 +91,8 @@ impl Contacts {
             return;
         }
         self.joins.retries = self.joins.retries.saturating_add(1);
-        if max > 0 && self.joins.retries > max {
+        // Do not shut down during a leave, because the others might then list this node as failed.
+        if max > 0 && self.joins.retries > max && ctx.is_member() {
             ctx.log(Log::RetryJoinExhausted);
             ctx.emit(Event::Shutdown(ShutdownReason::RetryJoinExhausted));
         } else {
