@@ -59,15 +59,15 @@ pub(super) fn carrier(
 pub(crate) enum Control {
     /// Asks a member to send its response again, and with `wants_ack` also its ack.
     Poll { key: QueryKey, wants_ack: bool },
-    /// Answers a poll for a query that the member has not seen, with the id and the uptime of the
+    /// Answers a poll if the member has not seen the query. Carries the id and the uptime of the
     /// member's process.
     Unseen {
         key: QueryKey,
         process: u64,
         uptime: Duration,
     },
-    /// Answers `Unseen` with the id of the only process that may handle the query, and the query in
-    /// memberlist's encoding.
+    /// Answers `Unseen` by sending the query again, in memberlist's encoding. Only the process with
+    /// the id `process` may handle it.
     Repeat { process: u64, query: Box<[u8]> },
     /// Answers a poll for a query to which the member will not respond.
     Declined(QueryKey),

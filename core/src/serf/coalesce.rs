@@ -2,8 +2,8 @@
 //! once instead of once per member.
 //!
 //! The first event opens a window, which closes after `period`, or after `quiet` without an event.
-//! Only each member's latest event is reported. It is dropped if it repeats the kind that was last
-//! reported for the member, unless it is an update.
+//! Only each member's latest event is reported. An update is always reported. Any other event is
+//! dropped if its kind is the one that was last reported for the member.
 //!
 //! In Serf, these rules hide changes that handlers need. There are three exceptions here (U-29):
 //! - An update does not replace a join that handlers have not seen. Both are reported.
@@ -35,8 +35,8 @@ struct Pending {
     kind: MemberEventKind,
     /// Set if the member joined in this window, and only updates have followed.
     joined: bool,
-    /// Set if tags or versions have changed in this window, so that a return is not skipped as a
-    /// repeated join.
+    /// Set if tags or versions have changed in this window. A repeated join is then reported as an
+    /// update instead of being dropped.
     changed: bool,
     info: MemberInfo,
     /// The member at its old address, if it had failed or left there and came back at a new one in
@@ -187,8 +187,9 @@ impl Coalescer {
     /// Opens a window with these events.
     pub(super) fn load(&mut self, ctx: &mut Ctx<'_>, held: Vec<(MemberEventKind, MemberInfo)>) {
         for (kind, info) in held {
-            // A saved update may have replaced a join, so add a join before it. `flush` drops that
-            // join if handlers already consider the member present.
+            // `save` keeps only each member's latest event, so a join that preceded an update is
+            // lost. Add a join before every update. `flush` drops that join if handlers already
+            // consider the member present.
             if kind == MemberEventKind::Update {
                 self.add(ctx, MemberEventKind::Join, info.clone());
             }

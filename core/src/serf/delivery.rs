@@ -5,9 +5,9 @@
 //! carrier messages and transfers to the right part.
 //!
 //! A push/pull is merged in three steps:
-//! 1. [`Delivery::begin_merge`] follows the peer's clocks, and decides about past events and
-//!    queries. This comes first, so that a snapshot that lists the peer's members also has the
-//!    decision.
+//! 1. [`Delivery::begin_merge`] advances our clocks to the peer's, and decides which past events
+//!    and queries to skip. This comes first, so that no snapshot lists the peer's members without
+//!    also recording what is skipped.
 //! 2. The caller merges the members.
 //! 3. [`Delivery::merge_events`] merges the user events.
 
@@ -292,8 +292,8 @@ impl Delivery<'_> {
         }
     }
 
-    /// Begins to merge a push/pull: follows the peer's clocks, and decides about past events and
-    /// queries.
+    /// Begins to merge a push/pull: advances our clocks to the peer's, and decides which past
+    /// events and queries to skip.
     pub(crate) fn begin_merge(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -316,8 +316,9 @@ impl Delivery<'_> {
         if !self.history.has_snapshot() && self.history.is_first(self.contacts, peer, before) {
             self.events.begin(ctx.now);
         }
-        // A successful join decides about the deferred events: deliver them if it asks for replay,
-        // and otherwise skip them if it has reached another member.
+        // Past events may have been deferred until a join has a result (`history.rs`). If this
+        // push/pull calls for replay, deliver them. If it is a join without replay that has reached
+        // another member, skip them.
         if past == Past::Replay {
             self.events.deliver_deferred(ctx);
         } else if peer.is_join_target() && peer.is_member {

@@ -19,11 +19,14 @@
 //! In Serf the outcome depends on which push/pull happens to be first. Here it does not:
 //! - Without a snapshot, past events are also skipped if the cluster finds the restarted node
 //!   before the node joins (U-134).
-//! - If a member from the snapshot answers before the join target, past events are *deferred* until
-//!   the join attempt has a result (U-137).
+//! - With a snapshot, the node contacts both its previous members and its join targets. If a
+//!   previous member answers first, past events are *deferred* until the join attempt has a result
+//!   (U-137).
 //!
-//! After the first contact, only an operator's join without replay skips events, as in Serf.
-//! [`History::is_first`] has the one exception.
+//! A join that began before the first contact may reach further targets afterwards. As long as the
+//! event clock has its initial value, those push/pulls also count as the first contact
+//! ([`History::is_first`]). Any other later push/pull skips events only if it is part of an
+//! operator's join without replay, as in Serf.
 
 use alloc::vec::Vec;
 
@@ -41,7 +44,7 @@ use crate::wire::UserEvent;
 pub(crate) struct Peer {
     /// The kind of the exchange if this node has started it.
     pub(crate) kind: Option<ExchangeKind>,
-    /// `false` for this node itself, and for a tool that lists no member.
+    /// `false` if the peer is this node itself, or is a tool that sends an empty member list.
     pub(crate) is_member: bool,
     /// Whether the peer's member list has this node's name.
     pub(crate) lists_us: bool,
@@ -53,8 +56,8 @@ impl Peer {
         self.kind.is_some_and(ExchangeKind::is_join)
     }
 
-    /// Returns `true` if an earlier process of this node may have been in the peer's cluster: this
-    /// node has contacted the peer, or the peer knows this node's name.
+    /// Returns `true` if an earlier process of this node may have been in the peer's cluster. That
+    /// is assumed if this node has started the push/pull, or if the peer knows this node's name.
     pub(super) const fn is_our_cluster(self) -> bool {
         self.kind.is_some() || self.lists_us
     }
@@ -114,8 +117,9 @@ impl History {
         if let Some(join) = contacts.join_kinds().find(|join| !join.is_automatic) {
             return !join.replay;
         }
-        // Follow the `replay` flag of retry-join. With a snapshot, do so only during the first
-        // attempt, because later attempts do not skip past events.
+        // Without a snapshot, the `replay` flag of retry-join always decides. With a snapshot, only
+        // the first join attempt may skip past events, so the flag decides only during that
+        // attempt.
         if let Some(retry) = &config.serf.retry_join
             && (!self.has_snapshot || contacts.has_initial_join())
         {
@@ -169,8 +173,8 @@ impl History {
         } else if peer.is_join_target() {
             Past::Skip
         } else if self.has_snapshot {
-            // This push/pull has arrived before the result of the first join attempt, which may
-            // still fail.
+            // With a snapshot, past events are skipped only if the first join attempt succeeds.
+            // That attempt has no result yet.
             Past::Defer
         } else if peer.is_our_cluster() {
             Past::SkipForNow

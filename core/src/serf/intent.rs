@@ -6,15 +6,17 @@
 //! Rules:
 //! - An intent is *new* if it is later than `status_ltime`. Only new intents are applied and
 //!   rebroadcast, which is what ends their gossip.
-//! - A gossiped join also wins a tie against the leave that made another member `Leaving`.
+//! - A *tie* is an intent whose time equals `status_ltime`. If another member is `Leaving`, a
+//!   gossiped join counts as new even in a tie.
 //! - An intent can overtake the member's `alive` message. For a name that is not listed, the newest
 //!   intent waits in a bounded buffer, until `reap.rs` expires it.
-//! - Unless this node is leaving or has left, it never applies a leave about itself. It refutes the
-//!   leave with a later join, also in a tie.
+//! - While this node means to stay, it never applies a leave about itself. If such a leave is new
+//!   or a tie, the node refutes it with a later join.
 //! - An intent with an implausible time is dropped before the clock witnesses it (U-59).
 //!
-//! Serf drops all ties. A tie occurs when a member restarts without its clock. A process always
-//! leaves later than it joined, so in a tie the leave belongs to an earlier process.
+//! Serf drops all ties. But a member that restarts without its clock can join at the Lamport time
+//! of its previous leave. Within one process, the leave always has a later time than the join. So
+//! if the two times are equal, the leave came from an earlier process, and the join should win.
 
 use serde::{Deserialize, Serialize};
 
@@ -30,8 +32,8 @@ use crate::state::ctx::Ctx;
 use crate::state::members::{Member, Table};
 use crate::wire::{Intent, SerfMessage};
 
-/// An intent about a member that is not listed, or a merged leave of an `Alive` member
-/// (`merge.rs`).
+/// An intent that has not been applied. Either its member is not listed, or it is a leave that a
+/// push/pull has reported for a member that this node sees as `Alive` (`merge.rs`).
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct BufferedIntent {
     pub(super) is_leave: bool,
@@ -110,19 +112,20 @@ impl Serf {
             ltime: known,
         }) = Listed::find(ctx.table, node)
         else {
-            // A member that is not listed may still be a former member. If it is pruned, remove it
-            // from that list and from the snapshot.
+            // This node may still be trying to reconnect to the member (`contacts/former.rs`). If
+            // the intent prunes the member, stop that, and remove the member from the snapshot.
             if prune && self.contacts.on_prune(node) {
                 ctx.append_to_snapshot(&Line::NotAlive(node.clone()));
             }
-            // If the member was pruned, only a leave that is later than the prune counts as new,
-            // because a peer that learns of the prune late gossips it again (U-21).
+            // This node may already have pruned the member. A peer that hears of the prune late
+            // gossips the same leave again. So count only a leave after the prune as new (U-21).
             let pruned_at = ctx.table.named(node).and_then(Member::pruned_at);
             return pruned_at.is_none_or(|known| ltime > known)
                 && self.buffer_intent(ctx, node, IntentKind::Leave, ltime);
         };
-        // Refute a leave about this node even if it has the same Lamport time as our join, because
-        // a peer that got the leave first may drop that join.
+        // Refute a leave about this node. If the leave has the same Lamport time as our join, a
+        // peer that got the leave first may drop the join as stale. So refute the leave in that
+        // case too.
         if slot == ctx.table.me() && ctx.is_member() && ltime >= known {
             ctx.clock.witness(ltime);
             self.refuted = true;
@@ -178,8 +181,9 @@ impl Serf {
         if ltime <= known {
             return false;
         }
-        // A push/pull has a later intent about this node than our own. It is probably the leave of
-        // an earlier process, so refute it.
+        // A push/pull can report an intent about this node that is later than our own join. It
+        // gives only the intent's time, not its kind. The intent is probably the leave of an
+        // earlier process, so refute it.
         if slot == ctx.table.me() && ctx.is_member() {
             announce_join(ctx);
             return false;
@@ -195,8 +199,8 @@ impl Serf {
         true
     }
 
-    /// Makes another `Leaving` member `Alive` if its leave has the same Lamport time as `join`.
-    /// Returns `true` if the status changed.
+    /// Handles a join with the same Lamport time as the member's leave. If the member is `Leaving`
+    /// and is not this node, it becomes `Alive` again. Returns `true` if the status changed.
     fn revert_tied_leave(&mut self, ctx: &mut Ctx<'_>, join: &Intent) -> bool {
         let Some(member) = Listed::find(ctx.table, &join.node) else {
             return false;

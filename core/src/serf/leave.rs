@@ -17,8 +17,8 @@
 //! Invariants:
 //! - During all steps the phase is `Leaving` and `Timer::Leave` is armed. A timeout starts the next
 //!   step, so a leave that has begun cannot fail.
-//! - The command is answered only when the phase is `Left` and the snapshot's leave record has been
-//!   written or has failed, because the process may exit right after the reply.
+//! - The process may exit right after the reply to the command. So the reply waits until the phase
+//!   is `Left`, and until the attempt to record the leave in the snapshot has ended.
 //!
 //! Serf has neither `Confirm` nor `Drain`, and cannot rejoin after a leave (U-15).
 
@@ -62,7 +62,8 @@ pub(super) struct Leave {
 enum Step {
     /// The leave intent is being broadcast.
     Intent,
-    /// Members are fetching the node's last user events, which they do only while it is live.
+    /// Members are fetching the node's last user events. They fetch only from live members, so the
+    /// node delays its `dead` message.
     Confirm,
     /// The node's own dead message is being broadcast.
     Dead,
@@ -81,8 +82,8 @@ impl Serf {
                 reply(ctx, id, Reply::Left);
                 return;
             }
-            // An earlier leave is in progress. In phase `Left`, it still awaits its snapshot
-            // record.
+            // An earlier leave is in progress. If the phase is already `Left`, that leave is
+            // waiting for its snapshot record to be written.
             Phase::Leaving | Phase::Left => {
                 reply(ctx, id, Reply::Failed(CommandError::LeaveInProgress));
                 return;
@@ -171,8 +172,8 @@ impl Serf {
         }
     }
 
-    /// Starts the next step of the leave if no member is left that could receive the broadcast.
-    /// Otherwise the last of several members that leave together would wait for
+    /// Stops waiting for the leave's current broadcast if no other member is live. When all members
+    /// leave together, the last one has nobody to send to, and would otherwise wait for the whole
     /// `broadcast_timeout`.
     pub(super) fn skip_leave_broadcast_if_alone(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
         match self.leave_step() {
@@ -226,8 +227,9 @@ impl Serf {
     /// Ends the step `Confirm` or `Drain` early if no user events are outstanding.
     pub(super) fn resume_leave(&mut self, ctx: &mut Ctx<'_>) {
         match self.leave_step() {
-            // The `dead` message causes SWIM events, and it is too late in this input to handle
-            // them. Let the timer start the next step.
+            // The next step broadcasts the `dead` message, which causes SWIM events. This function
+            // runs at the end of an input, after SWIM's events have been handled. So let the timer
+            // start that step in a new input.
             Some(Step::Confirm) if !self.events.delays_leave() => {
                 ctx.arm(Timer::Leave, ctx.now.next())
             }

@@ -7,8 +7,8 @@
 //! Differences from Serf:
 //! - A merged leave never makes another `Alive` member `Leaving`. The leave is buffered, and
 //!   applies once SWIM declares the member dead (U-20).
-//! - The stored Lamport time is the peer's. Serf adds one to each leave in every push/pull, so its
-//!   clock grows forever (U-22).
+//! - A merged leave is stored with the Lamport time that the peer sent. Serf adds one to that time
+//!   in every push/pull, so its clock grows forever (U-22).
 
 use crate::api::event::Status;
 use crate::base::lamport::LamportTime;
@@ -22,9 +22,9 @@ use crate::state::members::{Member, OrderedLookup};
 use crate::wire::{Clocks, Digest, Intent, NodeState, SerfState};
 
 impl Serf {
-    /// Returns the Serf part of a push/pull that lists `nodes`. If `nodes` is truncated, the
-    /// statuses of the other members are left out too, because a peer refuses a state that is too
-    /// long.
+    /// Returns the Serf part of a push/pull whose member list is `nodes`. A peer refuses a state
+    /// that is too long, so that list may be truncated. In that case, only the statuses of the
+    /// members in `nodes` are included.
     pub(crate) fn local_state(&self, ctx: &Ctx<'_>, nodes: &[NodeState]) -> SerfState {
         let is_truncated = nodes.len() < ctx.table.known();
         let listed: SortedSet<&Name> = if is_truncated {
@@ -69,8 +69,8 @@ impl Serf {
         let events_since = since.max(log.window_floor());
         Digest {
             clocks: self.clocks(ctx),
-            // Before the first contact, flip a bit so that the digest differs from the peer's.
-            // Equal digests would skip the full push/pull, which the first contact requires.
+            // The first contact requires a full push/pull, which is skipped if the digests are
+            // equal. Until that contact, flip a bit so that our digest differs from the peer's.
             members: ctx.table.digest() ^ u64::from(!self.history.has_contact()),
             events_since,
             events: log.digest(events_since..END),
@@ -118,20 +118,22 @@ impl Serf {
     /// Merges a peer's statement that `node` left at `ltime`.
     fn merge_leave(&mut self, ctx: &mut Ctx<'_>, node: &Name, ltime: LamportTime) {
         let Some(Listed { slot, status, .. }) = Listed::find(ctx.table, node) else {
-            // The member left before this node knew it, so if it appears later, it has come back.
-            // Buffer a join instead of the leave, so that all intents up to `ltime` count as stale.
+            // This node does not list the member. If the member appears later, it has come back,
+            // and this leave must not apply to it. Buffer a join instead, which makes all intents
+            // up to `ltime` stale.
             self.on_join_intent(ctx, node, ltime);
             return;
         };
-        // If this node sees the member as alive, only buffer the leave, because the peer's side of
-        // a partition may have forced a healthy member to leave.
+        // During a partition, an operator on the peer's side may have forced a healthy member to
+        // leave. So if this node sees the member as alive, only buffer the leave.
         if status == Status::Alive && slot != ctx.table.me() {
             self.buffer_intent(ctx, node, IntentKind::Leave, ltime);
             return;
         }
-        // For a failed member the leave also wins a tie, so that both sides agree that it left.
-        // With any other status, a tie means that this leave was already applied, and the member
-        // may have come back since (U-22).
+        // The leave may have the same Lamport time as the member's status. If the member has
+        // failed, add one so that the leave applies, and both sides agree that the member left.
+        // With any other status, equal times mean that this leave was already applied. It must not
+        // apply again, because the member may have come back since (U-22).
         let compared = if status == Status::Failed {
             LamportTime(ltime.0.saturating_add(1))
         } else {
@@ -150,8 +152,8 @@ impl Serf {
         }
     }
 
-    /// U-20: repeats the join intent that refuted a leave, if a peer has an older Lamport time for
-    /// this node.
+    /// After this node has refuted a leave, a peer may still report an older Lamport time for it.
+    /// That peer has missed the refutation, so this broadcasts the join intent again (U-20).
     fn repeat_refutation(&self, ctx: &mut Ctx<'_>, node: &Name, heard: LamportTime) {
         let own = ctx.table.own().status_ltime;
         if self.refuted && ctx.is_member() && *node == ctx.config.name && heard < own {

@@ -90,7 +90,8 @@ use why::Why;
 /// The Serf layer of one node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Serf {
-    /// The newest intent per name that could not be applied to the member table.
+    /// Intents that could not be applied to the member table. Only the newest is kept for each
+    /// name.
     intents: SortedMap<Name, BufferedIntent>,
     /// Leaving members except this node, sorted by the time when they started to leave.
     leaving: SortedSet<(Time, Slot)>,
@@ -148,8 +149,8 @@ impl Serf {
             let numbers = parsed.book.numbers();
             *ctx.snapshot = SnapshotLines::new(numbers);
             ctx.clock.witness(numbers.clock);
-            // Ignore the event clock of a snapshot that has no other history. A leave clears the
-            // snapshot, but an event that arrives during the leave still writes its clock.
+            // A leave clears the snapshot's history, but an event that arrives during the leave
+            // writes the event clock again. Ignore such a leftover clock.
             if has_snapshot {
                 layer.events.log_mut().resume_after(numbers.event_clock);
             }
@@ -192,8 +193,8 @@ impl Serf {
             Command::Stop => {
                 self.delivery().with_runs(ctx, swim, Runs::stop_all);
                 self.direct.hurry(ctx.now);
-                // Announce the stop unless this node is leaving or has left, in which case peers
-                // will not report it as failed anyway.
+                // Peers do not report a node as failed if it is leaving or has left. Such a node
+                // does not need to announce its stop.
                 if ctx.is_member() {
                     swim.announce_stop(ctx);
                 }
@@ -235,8 +236,8 @@ impl Serf {
         }
     }
 
-    /// Handles a Serf message from `source`. A new message is rebroadcast, as its `original` bytes
-    /// if those are known.
+    /// Handles a Serf message from `source`, and rebroadcasts it if it is new. The rebroadcast
+    /// reuses `original`, the bytes as received, if they are known.
     pub(crate) fn on_message(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -257,7 +258,7 @@ impl Serf {
                 }
             }
             SerfMessage::Event(event) => self.on_event(ctx, event, original, false),
-            // Carriers only look like queries, so they must be matched before real ones.
+            // A carrier is encoded as a query, so its arm must come before that of real queries.
             SerfMessage::Query(query) if Control::is_in(&query) => {
                 self.delivery()
                     .on_control(ctx, swim, source, Channel::Datagram, &query);

@@ -1,9 +1,9 @@
 //! Pruning (protocol.md 2.4): a leave intent with `prune` makes each node forget the member without
 //! waiting for the reaper.
 //!
-//! A member that has failed or left is forgotten at once. A `Leaving` member may be healthy, so it
-//! first gets the time to leave or refute, and is then checked. A live member is never forgotten.
-//! Serf instead blocks for that time and then hides the member in any case (U-21).
+//! A member that has failed or left is forgotten at once. A `Leaving` member may be healthy, so
+//! this node waits for it to leave or refute, and then checks whether it is gone. A live member is
+//! never forgotten. Serf instead blocks during the wait, and then hides even a live member (U-21).
 
 use alloc::vec::Vec;
 
@@ -76,7 +76,8 @@ impl Serf {
                         .broadcast_timeout
                         .saturating_add(serf.leave_propagate_delay);
                 let at = self.prunes.insert(slot, at);
-                // If the timer is already armed, leave it, because earlier checks are due first.
+                // All checks have the same delay, so a timer that is already armed is due no later
+                // than this check.
                 ctx.arm_if_idle(Timer::Prune, at);
             }
             Status::None | Status::Alive => (),

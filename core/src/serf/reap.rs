@@ -9,7 +9,8 @@
 //! | tombstone | `swim.tombstone` |
 //!
 //! An entry expires when it is strictly older than its timeout. A member's age counts from its last
-//! change of status, whereas Serf keeps the time of the failure after a force-leave (U-36).
+//! change of status, so a force-leave resets the age of a failed member. Serf keeps counting from
+//! the failure (U-36).
 //!
 //! Serf scans every `reap_interval`. Here that is the minimum time between scans, and the timer
 //! sleeps until the next expiry, so that an idle node does not wake up.
@@ -94,8 +95,8 @@ impl Serf {
         let name = member.name().clone();
         let addr = member.identity.addr;
         let ltime = member.status_ltime;
-        // A failed member that expires may still run behind a partition. Keep it as a former
-        // member, so that it is still pinged (U-45) and keeps its line in the snapshot.
+        // A failed member may still be running behind a partition when its entry expires. Let
+        // `Contacts` remember it, so that it is still pinged (U-45) and keeps its snapshot line.
         let may_return = member.status == Status::Failed && removal == Removal::Expired;
         ctx.log(match removal {
             Removal::Pruned => Log::MemberReapForced(name.clone(), addr),
@@ -126,8 +127,8 @@ impl Serf {
     /// Buffers a forgotten member's last Lamport time as a join, so that intents that are still in
     /// flight do not count as new (U-21).
     fn buffer_last_ltime(&mut self, ctx: &mut Ctx<'_>, name: Name, ltime: LamportTime) {
-        // If the buffer is full, evict its oldest entry. The new entry is about a member that was
-        // listed, whereas an attacker may have filled the buffer with forged names.
+        // An attacker may have filled the buffer with forged names. The new entry is about a member
+        // that this node has listed, so it takes priority: evict the oldest entry to make room.
         if self.intents.len() >= limits::INTENTS_BUFFERED_MAX
             && let Some(oldest) = self
                 .intents

@@ -101,8 +101,9 @@ impl SnapshotFile {
         if ctx.snapshot.len() == 0 {
             return;
         }
-        // After a write error, discard the lines, because the next rewrite will include them. But
-        // if a rewrite is already pending, it was built without them, so they must be appended.
+        // After a write error, the file will be rewritten. If that rewrite has yet to be built, it
+        // will cover these lines, so discard them. If it is already pending, it was built without
+        // them, so they must be appended.
         if self.failed && !self.is_rewriting() {
             ctx.snapshot.take();
             return;
@@ -206,7 +207,8 @@ impl SnapshotFile {
     fn on_error(&mut self, ctx: &mut Ctx<'_>, error: PersistError) {
         let PersistError(why) = error;
         let text = alloc::format!("the snapshot cannot be written: {why}. Check the disk.");
-        // The health warning must last until the next retry renews or ends it.
+        // The next retry either renews the health warning or ends it. Let the warning last for two
+        // intervals, so that it does not expire before then.
         ctx.record_trouble(Cause::DiskError, &text, 2 * RETRY_INTERVAL);
         if !self.failed {
             self.failed = true;

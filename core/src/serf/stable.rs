@@ -64,7 +64,8 @@ pub(crate) fn load(serf: &mut Serf, ctx: &mut Ctx<'_>, saved: StableSerf, has_co
         Contacts::pause(ctx);
         ctx.append_to_snapshot(&Line::Leave);
     }
-    // The length of the snapshot file is unknown, so the next input rewrites it.
+    // The saved state does not include the length of the snapshot file. Mark the file as stale, so
+    // that it is rewritten instead of appended to.
     serf.snapshot = SnapshotFile::stale();
     record_clock(ctx);
     ctx.append_to_snapshot(&Line::EventClock(serf.events.log().last()));

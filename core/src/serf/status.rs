@@ -14,17 +14,18 @@
 //! ```
 //!
 //! A SWIM join makes a member `Alive` from any status. `reap.rs` takes `Failed` and `Left` members
-//! back to `None`, which means not listed. Changes between `Alive` and `Leaving` that come from an
-//! intent or the timeout emit no event.
+//! back to `None`, which means not listed. No event is emitted when an intent or the timeout moves
+//! a member between `Alive` and `Leaving`.
 //!
-//! Invariant: `Serf::leaving` holds exactly the other members that are `Leaving`, each under its
-//! `status_since`.
+//! Invariant: `Serf::leaving` holds exactly the members that are `Leaving`, apart from this node.
+//! It is sorted by their `status_since`.
 //!
 //! Differences from Serf:
-//! - An `Alive` member goes straight to `Left` if it sent its own `dead` message (U-19), or if a
-//!   newer leave intent about it is buffered. In Serf, a lost intent turns a leave into a failure.
-//! - A member that keeps responding becomes `Alive` again after [`leaving_timeout`]. In Serf, a
-//!   lost refutation can keep it `Leaving` forever (U-20).
+//! - When SWIM declares an `Alive` member dead, it goes straight to `Left` in two cases: the member
+//!   sent the `dead` message itself (U-19), or a newer leave intent about it is buffered. In Serf,
+//!   a lost intent turns a leave into a failure.
+//! - A `Leaving` member that keeps responding becomes `Alive` again after [`leaving_timeout`]. In
+//!   Serf, a lost refutation can keep it `Leaving` forever (U-20).
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -57,9 +58,9 @@ impl Serf {
         let addr = member.identity.addr;
         let since = member.status_since;
         let has_failed = member.status == Status::Failed;
-        // If a join is buffered for a new member, adopt its Lamport time. Keep a buffered leave in
-        // the buffer: it may be stale, so it applies only once SWIM declares the member dead
-        // (U-20).
+        // An intent about a new member may have arrived earlier, and been buffered. If it is a
+        // join, adopt its Lamport time. If it is a leave, it may be stale, so keep it buffered. It
+        // applies only once SWIM declares the member dead (U-20).
         if member.status == Status::None
             && let Some(intent) = self.intents.get(&name)
             && !intent.is_leave
@@ -77,8 +78,9 @@ impl Serf {
             swim.shared.schedule.maybe_request_early(ctx);
             self.events.on_return(ctx, Absence::Failed);
         }
-        // Gossip has reached this node before its first push/pull, so the cluster already lists it.
-        // Fetch the full state from this member, unless a push/pull is under way.
+        // If this node learns of a member before its first push/pull, others are gossiping to it,
+        // which means that they already list it. Fetch the full state from this member, unless a
+        // push/pull is under way.
         if !self.history.has_contact()
             && slot != ctx.table.me()
             && !swim.streams().has_running_exchange()
@@ -117,8 +119,9 @@ impl Serf {
         };
         if left {
             self.set_status(ctx, slot, Status::Left);
-            // If the member's own `dead` message has not arrived, its agent may still run. Treat
-            // the leave as forced, so that the member is still pinged.
+            // If the member's own `dead` message has not arrived, its agent may still be running.
+            // This node keeps pinging members that were forced to leave, so record the leave as
+            // forced.
             if !is_announced {
                 self.contacts.on_forced_leave(ctx, slot);
             }

@@ -131,7 +131,7 @@ impl TagChanges {
     }
 
     /// Handles the result of writing the tags file, then starts the next change. Returns `false` if
-    /// `id` is the record of something else.
+    /// `id` belongs to another write.
     pub(super) fn on_persisted(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -153,7 +153,8 @@ impl TagChanges {
                 Reply::Failed(CommandError::NotKept(why.clone())),
             ),
         }
-        // A refused change starts no write, so continue until a write is pending.
+        // Begin the queued changes in order until one starts a write. A change that is refused
+        // starts none.
         while self.writing.is_none()
             && let Some(next) = self.queue.pop_front()
         {

@@ -2,8 +2,9 @@
 //!
 //! Serf sends events, queries and responses only in datagrams. Villein also uses streams, but it
 //! can keep only a few open, and a member may be slow, frozen or behind a firewall that drops TCP.
-//! So no member, and no *owner*, may take the streams of all others. Each [`Job`] is an owner,
-//! except that all events together are one.
+//! The streams are therefore shared out, so that no single member or *owner* can occupy them all.
+//! An owner is what a transfer is made for. All [`Job::Event`] jobs together count as one owner,
+//! and every other [`Job`] is a separate owner.
 //!
 //! ```text
 //! add -> waiting --start--> open --take_ended--> ended
@@ -16,14 +17,14 @@
 //! - Open streams are limited to [`limits::TRANSFERS_MAX`], and their expected answers to about
 //!   [`limits::TRANSFER_BYTES_MAX`]. Up to [`limits::TRANSFERS_RESERVED`] further streams are
 //!   reserved for owners that have fewer than [`FEW`].
-//! - A member has at most [`SHARE`] streams. A member is *slow* if its last transfer took at least
-//!   [`SLOW`]. A slow member gets another stream only while it has fewer than [`SLOW_MEMBER_MAX`],
-//!   and all slow members together have fewer than [`SHARE`]. This also lowers the number of
-//!   streams that compete for a narrow link.
+//! - A member has at most [`SHARE`] streams.
+//! - A member is *slow* if its last transfer took at least [`SLOW`]. It then gets no further stream
+//!   if it already has [`SLOW_MEMBER_MAX`], or if all slow members together have [`SHARE`]. These
+//!   limits also lower the number of streams that compete for a narrow link.
 //! - A transfer has no total time limit. It is aborted when its owner no longer needs it, or when
 //!   it makes no progress (`swim/stream.rs`).
-//! - The owner builds the request only once the stream is connected, so that time spent in this
-//!   queue is not charged to the member.
+//! - The owner builds the request only once the stream is connected, so that the wait in this queue
+//!   does not use up the member's time.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -212,7 +213,8 @@ impl Transfers {
             }
         }
         // Forget the slow members when no transfer is left. Under constant load that never happens,
-        // so also forget them if they outnumber the known members, or old names would pile up.
+        // and the names of former members would pile up. So also clear the set when it has more
+        // names than there are known members.
         if self.is_empty() || self.slow.len() > ctx.table.known() {
             self.slow.clear();
         }
@@ -273,7 +275,8 @@ impl Transfers {
             match need(transfer) {
                 Need::Never => return Some(at),
                 Need::Now if may_reserve || self.has_room(transfer) => (),
-                // There is no room or the owner is paused, so it starts nothing in this turn.
+                // There is no room, or the owner's transfers have to wait. The owner skips this
+                // turn.
                 Need::Now | Need::Later => return None,
             }
             // A member at its limit is skipped, so that it does not hold up the members behind it.

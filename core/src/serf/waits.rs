@@ -1,7 +1,7 @@
 //! Commands that are answered when their broadcast ends: force-leaves and tag changes.
 //!
-//! Each command gets exactly one reply, from the end of the broadcast or from its timeout,
-//! whichever comes first.
+//! Each command gets exactly one reply. It is sent when the broadcast ends or when the command
+//! times out, whichever comes first.
 
 use serde::{Deserialize, Serialize};
 

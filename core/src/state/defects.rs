@@ -42,8 +42,8 @@ impl Defects {
         found
     }
 
-    /// Counts the current input's defect, if any. Returns a location to log only for the node's
-    /// first defect.
+    /// Counts the current input's defect, if any. If it is the node's first defect, returns its
+    /// location for the log.
     pub(crate) fn end_input(&mut self) -> Option<String> {
         let location = self.current.0.get_mut().take()?;
         self.count += 1;

@@ -1,9 +1,10 @@
 //! Digests of the member table and the user events.
 //!
 //! memberlist transfers the whole state in every push/pull. Villein agents can compare digests
-//! first, and skip the transfer if they are equal. So a digest covers only what a push/pull
-//! carries, and nothing local such as slots or timestamps. It is the sum of the entries' hashes,
-//! because each node stores the entries in its own order.
+//! first, and skip the transfer if they are equal. For this to work, nodes that agree on the state
+//! must compute the same digest. So a digest covers only what a push/pull carries, and nothing
+//! local such as slots or timestamps. It is the sum of the entries' hashes, which does not depend
+//! on the order in which a node stores them.
 //!
 //! The hash has no key, because all nodes must compute the same value. A malicious member could
 //! craft a collision that keeps two others from repairing lost gossip. This gives it no new power,

@@ -9,8 +9,8 @@
 //! - hosts that connect with another key or label.
 //!
 //! Every list is bounded. Records need no timer to expire, because readers filter them by age.
-//! Failure detection and membership never depend on these records. Only the delivery of user events
-//! is affected by them: it checks for a recent pause.
+//! Failure detection and membership never depend on these records. The delivery of user events
+//! does: it checks for a recent pause.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -29,8 +29,8 @@ use crate::state::members::{Member, Table};
 use crate::state::queues::Queues;
 use crate::wire::WireError;
 
-/// Time for which an unreadable host is reported. It spans several default retry-join intervals, so
-/// a host that keeps retrying stays listed.
+/// How long a host is reported after it has connected with another key or label. It spans several
+/// default retry-join intervals, so a host that keeps retrying stays listed.
 const UNREADABLE_HOST_KEPT: Duration = Duration::from_secs(90);
 /// Maximum bytes that are stored of an unreadable host's label.
 const LABEL_BYTES_MAX: usize = 64;
@@ -48,8 +48,8 @@ pub(crate) struct Evidence {
     unreadable_hosts: VecDeque<UnreadableStream>,
     /// When the driver last failed to send a datagram.
     send_failed: Option<Time>,
-    /// Joins of known members that came back with an empty table, without an announced stop or
-    /// leave.
+    /// Unannounced restarts. One is recorded when a known member has announced neither a stop nor a
+    /// leave, and then sends a push/pull that lists only itself.
     restarts: VecDeque<Sighting>,
     /// The latest announced stop of each member.
     stops: VecDeque<Sighting>,
@@ -100,12 +100,12 @@ pub(crate) struct Exit {
     pub(crate) reason: Option<Reason>,
     pub(crate) reporter: Name,
     pub(crate) suspected_at: Time,
-    /// When the member got the status that it had before this failure or leave.
+    /// When the member's previous status began.
     pub(crate) listed_at: Time,
 }
 
-/// A summary of a process's pauses. Only late timers reveal a pause, so each may have begun up to a
-/// probe interval earlier than measured.
+/// A summary of a process's pauses. A pause is measured from the deadline of a timer that fired
+/// late. The process may have stalled up to a probe interval before that deadline.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Pauses {
     pub(crate) count: usize,
@@ -139,7 +139,7 @@ pub(crate) enum Tcp {
     Answered,
     /// The answer shows that the two sides share no key.
     OtherKey,
-    /// Only a ping without a name was answered.
+    /// The peer answered only when the ping did not name its target.
     OtherName,
     /// The peer closed the connection without an answer.
     Closed,
@@ -223,9 +223,9 @@ impl Evidence {
 
     /// Returns each member's unannounced restarts that are at most `within` old.
     ///
-    /// A restart can show as a refusal while the process is down, and as a join of the new process.
-    /// Any node may see the refusal, but only the join target sees the join. Adding both could
-    /// count a restart twice, so the higher count is used.
+    /// This node can notice a restart in two ways: the member is declared failed after a refused
+    /// connection, or its new process joins through this node. One restart may cause either or
+    /// both. So the two are counted separately, and the higher count is used.
     pub(crate) fn restarts(&self, now: Time, within: Duration) -> SortedMap<Name, Restarts> {
         let mut by_refusals = SortedMap::new();
         for exit in &self.exits {
@@ -269,10 +269,12 @@ impl Evidence {
         self.troubles.retain(|it| it.trouble.cause != cause);
     }
 
-    /// Returns the current troubles. An event flood is not recorded, but derived from the queues.
+    /// Returns the current troubles. These are the recorded ones, plus an event flood if too many
+    /// events or queries are queued.
     pub(crate) fn troubles(&self, now: Time, table: &Table, queues: &Queues) -> Vec<Trouble> {
-        // A trouble with the cause `Undecided` reports a claim to the name of a member that is gone
-        // (`swim/claim.rs`). Leave it out once the member is live again.
+        // `swim/claim.rs` records `Cause::Undecided` if a member that was gone returns at a new
+        // address while its old address still answers. That trouble is over once the member is live
+        // again.
         let is_back = |name: &Name| table.named(name).is_some_and(Member::is_live);
         let is_over = |it: &Trouble| it.cause == Cause::Undecided && is_back(&it.member);
         let mut troubles: Vec<Trouble> = self

@@ -22,7 +22,7 @@ use crate::state::drops::Drops;
 use crate::state::sources::OtherClusters;
 use crate::wire::Encoding;
 
-/// Identifies a queued membership broadcast. Its topic is the member.
+/// Identifies a queued membership broadcast. The queue groups these broadcasts by member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BroadcastKey {
     pub(crate) slot: Slot,
@@ -41,7 +41,8 @@ const _: () = assert!(
 impl BroadcastKind {
     /// The member's latest `alive` or `dead` message.
     pub(crate) const STATE: Self = Self(0);
-    /// A suspicion without an accuser's slot. Such suspicions of one member replace each other.
+    /// A suspicion whose accuser is unknown, or any suspicion that is queued without regard to its
+    /// accuser. It replaces the previous one of this kind about the same member.
     const UNKNOWN_ACCUSER: Self = Self(1);
     /// A message about a claim to the member's name.
     pub(crate) const CLAIM: Self = Self(2);
@@ -122,7 +123,8 @@ pub(crate) struct Queues {
     pub(crate) encoding: Encoding,
     /// The queues are not converted to the native encoding before this time.
     native_not_before: Time,
-    /// Gossip rounds run at whole intervals from this time, which is drawn at random at the start.
+    /// A time that is drawn at random when the node starts. Every gossip round is due a whole
+    /// number of gossip intervals after it.
     pub(crate) gossip_phase: Time,
     pub(crate) drops: Drops,
     pub(crate) other_clusters: OtherClusters,
@@ -161,8 +163,8 @@ impl Picked {
             && self.events.is_empty()
     }
 
-    /// Keeps at most `parts` messages. A share of them is reserved for Serf messages, like the
-    /// share of the packet's bytes (see [`SERF_SHARE_DIVISOR`]).
+    /// Keeps at most `parts` messages. As with the packet's bytes, a share of this limit is
+    /// reserved for Serf messages (see [`SERF_SHARE_DIVISOR`]).
     pub(crate) fn fit(&mut self, parts: usize) {
         let serf = self.intents.len() + self.queries.len() + self.events.len();
         let reserved = serf.min(parts / SERF_SHARE_DIVISOR);
@@ -183,7 +185,7 @@ impl Picked {
     }
 }
 
-/// While Serf messages are queued, a packet's room divided by this number is reserved for them.
+/// While Serf messages are queued, `room / SERF_SHARE_DIVISOR` of a packet is reserved for them.
 const SERF_SHARE_DIVISOR: usize = 4;
 
 impl Queues {
@@ -217,7 +219,8 @@ impl Queues {
         self.swim.is_settled() && self.intents.is_settled()
     }
 
-    /// Takes the waiters whose broadcast has left its queue. Queries and events have no waiters.
+    /// Takes the [`Waiter`]s of the broadcasts that are no longer queued. Nothing waits for the
+    /// broadcast of a query or an event.
     pub(crate) fn take_finished(&mut self) -> Vec<Waiter> {
         let mut finished = self.swim.take_finished();
         finished.append(&mut self.intents.take_finished());
@@ -247,7 +250,7 @@ impl Queues {
         }
     }
 
-    /// Returns the encoding to use if the current members allow `wanted`.
+    /// Returns the encoding to use now. `wanted` is the one that suits the current members.
     ///
     /// A switch to memberlist's encoding is immediate, because a member may be unable to read the
     /// native encoding. Switches to the native encoding are at least [`limits::NATIVE_AGAIN_AFTER`]

@@ -27,8 +27,8 @@ impl SnapshotLines {
         }
     }
 
-    /// Adds a line. Skips a clock or incarnation that has not increased, and any member change or
-    /// further leave after a leave.
+    /// Adds a line. Skips a clock or incarnation that has not increased. Once this node's leave is
+    /// recorded, also skips member changes and further leaves.
     pub(crate) fn add(&mut self, line: &Line) {
         let numbers = &mut self.numbers;
         let is_news = match *line {

@@ -1,12 +1,12 @@
 //! Rate limits per source address.
 //!
 //! An undecodable packet costs one decryption attempt per key. So the node counts these packets in
-//! [`Sources`], and once a source reaches the limit, drops its packets unread until its [`WINDOW`]
-//! ends. Addresses of live members are exempt, because an attacker could otherwise silence a member
-//! by forging its address. `swim/budgets.rs` uses the same type to limit pings.
+//! [`Sources`]. Once a source reaches the limit, its packets are dropped unread for the rest of the
+//! [`WINDOW`]. Addresses of live members are exempt, because an attacker could otherwise silence a
+//! member by forging its address. `swim/budgets.rs` uses the same type to limit pings.
 //!
-//! The table has a fixed size, and fails open: a source whose bucket is taken is not counted. A
-//! source is never blocked for the packets of another [`network`].
+//! The counts are kept in a hash table of fixed size. If two sources hash to the same bucket, only
+//! the first is counted. So a source is never blocked for the packets of another [`network`].
 
 use alloc::vec::Vec;
 use core::hash::BuildHasher;

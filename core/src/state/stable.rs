@@ -1,9 +1,11 @@
 //! The part of a checkpoint that every release reads.
 //!
-//! The encoding of these types must never change, so they contain only public types that cannot get
-//! new fields or variants, which CI compares with the last release. Internal state that is missing
-//! here starts afresh in another release. To keep more, append another struct after the last one:
-//! earlier releases ignore trailing bytes, and later ones use defaults if there are none.
+//! The encoding of these types must never change. So they contain only public types that cannot get
+//! new fields or variants. CI compares those public types with the last release.
+//!
+//! When another release restores a checkpoint, any state that is not stored here starts afresh. To
+//! keep more, append another struct after the last one. An earlier release ignores the extra bytes.
+//! A later release uses defaults if a checkpoint lacks the struct.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;

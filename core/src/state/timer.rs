@@ -15,7 +15,7 @@ macro_rules! timers {
     ($($layer:ident($layer_enum:ident) {
         $($(#[$doc:meta])* $name:ident $(($number:ident: $type:ty))? => $kind:ident $(($value:expr))?,)*
     })*) => {
-        /// A timer. Each value is armed at most once.
+        /// A timer. Each value has at most one deadline at a time.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         pub(crate) enum Timer {
             $($($(#[$doc])* $name $(($type))?,)*)*
@@ -49,8 +49,8 @@ macro_rules! timers {
 }
 
 // Each row is `Timer => TimerKind`. Timers with the same name on both sides are documented at
-// `TimerKind`. The others are reported as `BroadcastWait`, with numbers so high that no command is
-// ever given one.
+// `TimerKind`. The others are reported as `BroadcastWait`. The number in that variant normally
+// identifies a waiting command, so these timers use numbers that are too high for any command.
 timers! {
     Swim(SwimTimer) {
         ProbeTick => ProbeTick,
@@ -83,7 +83,7 @@ timers! {
         UserCoalescePeriod => UserCoalescePeriod,
         UserCoalesceQuiet => UserCoalesceQuiet,
         Why => Why,
-        /// The next direct datagrams are due.
+        /// The next datagrams of a direct send are due.
         DirectSend => BroadcastWait(u64::MAX),
         /// Members that have not responded to our queries are asked again.
         QueryRetry => BroadcastWait(u64::MAX - 1),
@@ -99,7 +99,8 @@ timers! {
 }
 
 impl Timer {
-    /// Returns the activity whose stall delays the timer.
+    /// Returns the timer's [`Activity`]. While the driver stalls that activity, the timer does not
+    /// fire.
     pub(crate) const fn activity(self) -> Activity {
         self.kind().activity()
     }

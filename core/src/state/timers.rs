@@ -39,8 +39,9 @@ impl Armed {
 pub(crate) struct Timers {
     /// Timers that exist once per node. Few are armed at a time, so an unsorted list is enough.
     singletons: Vec<Armed>,
-    /// Numbered timers in firing order. There may be thousands, so each activity has its own queue,
-    /// which a stall skips as a whole.
+    /// Timers that exist once per member, stream or other item (*numbered* timers), in firing
+    /// order. There may be thousands. Each activity has its own queue, so that the search for the
+    /// earliest timer can skip all timers of a stalled activity at once.
     queues: [SortedMap<Key, Timer>; Activity::COUNT],
     numbered: Numbered,
     stalled: [bool; Activity::COUNT],
@@ -50,8 +51,8 @@ pub(crate) struct Timers {
     first: Option<Armed>,
 }
 
-/// Maps each numbered timer to its key in `Timers::queues`. Suspicions come in thousands, so they
-/// have a map that needs no search.
+/// Maps each numbered timer to its key in `Timers::queues`. There may be thousands of suspicion
+/// timers, so their keys are indexed directly by slot.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Numbered {
     suspicions: SlotMap<Key>,

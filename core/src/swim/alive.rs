@@ -13,7 +13,7 @@ use crate::swim::trust::{is_believable, is_far};
 use crate::wire::tags::shows_native;
 use crate::wire::{Alive, SwimState};
 
-/// Whose name an alive message has.
+/// Whether an alive message is about this node or another member.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum About {
     ThisNode,
@@ -61,12 +61,12 @@ pub(super) fn judge_new_address(
     swim: &SwimConfig,
 ) -> NewAddress {
     let Some(state) = member.state() else {
-        // The member was forgotten. Two incarnations are *far* apart if they differ by more than
-        // `INCARNATION_JUMP_MAX` in either direction, which suggests that one is forged. Normally
-        // this node then ignores the message, and asks the member at its stored address
-        // (`trust.rs`). But if the forgotten entry is the forged one, nobody answers there, and the
-        // real member could not join. So accept a far incarnation without a check. No live member
-        // loses its name by that.
+        // The member was forgotten. If the stored and the reported incarnation differ by more than
+        // `INCARNATION_JUMP_MAX`, one of them may be forged. Normally this node then ignores the
+        // message, and asks the member at its stored address (`trust.rs`). But the forgotten entry
+        // may be the forged one. Nobody would answer at its address, and the real member could not
+        // join. So accept such a message without a check. The entry is not live, so no live member
+        // loses its name.
         return if is_far(member.incarnation, reported) {
             NewAddress::Accept
         } else {
@@ -77,7 +77,8 @@ pub(super) fn judge_new_address(
         SwimState::Alive | SwimState::Suspect => false,
         // Anyone can forge a leave, so with `ask_first` the old address is pinged first (U-58).
         SwimState::Left => !swim.lifeguard.ask_first,
-        // This is memberlist's `DeadNodeReclaimTime`, which zero disables (protocol.md 1.7).
+        // `dead_reclaim` is memberlist's `DeadNodeReclaimTime`. A value of zero turns this rule off
+        // (protocol.md 1.7).
         SwimState::Dead => {
             !swim.dead_reclaim.is_zero() && now.since(member.state_since) > swim.dead_reclaim
         }
@@ -129,10 +130,11 @@ pub(super) fn judge_incarnation(member: &Member, about: About, alive: &Alive) ->
 /// Updates whether a member supports the native encoding, from an alive message that is not newer
 /// than its entry.
 ///
-/// An agent that was replaced in place restarts with a low incarnation, so its first alive message
-/// is ignored as stale. If the message shows no native support, gossip switches to memberlist's
-/// encoding, which every agent understands. Only a message with the stored incarnation restores
-/// native support.
+/// An agent may be replaced by one that cannot read the native encoding. The new agent starts with
+/// a low incarnation, so its first alive message looks stale. Any message without native support
+/// therefore clears the member's flag, and gossip switches to memberlist's encoding, which every
+/// agent understands. To set the flag again here, a message must show native support and have the
+/// stored incarnation.
 pub(super) fn record_native_marker(
     table: &mut Table,
     slot: Slot,

@@ -79,8 +79,8 @@ pub(super) fn on_ping(
 }
 
 /// Looks up the sender of a ping. A proven sender becomes a preferred relay, an unproven one may be
-/// pinged back, and an unknown one is reported to the Serf layer, which contacts it. A node that is
-/// alone reports known senders too.
+/// pinged back, and an unknown one is reported to the Serf layer, which contacts it. If this node
+/// lists no other live member, it may report a known sender too.
 ///
 /// `named_sender` is the sender's slot if the ping names a member at the address `from`.
 fn learn_from_sender(
@@ -97,7 +97,8 @@ fn learn_from_sender(
         if !shared.budgets.may_search(ctx) {
             return;
         }
-        // If the sender's address claims a known name, leave it to `claim.rs`.
+        // If a recent alive message has claimed a member's name for the sender's address, leave the
+        // sender to `claim.rs`.
         if rules.claims().is_claimant(from) {
             return;
         }
@@ -111,8 +112,9 @@ fn learn_from_sender(
         shared.relays.record_pinger(slot);
     }
     if !sender.is_proven && ctx.table.proofs.has_silent_unproven() {
-        // Probes currently avoid unproven relays, but a member that sends pings is probably real.
-        // Ping the sender back, so that its ack proves it.
+        // An unproven member has ignored a ping, so probes now avoid unproven relays. This sender
+        // is unproven too, but its ping suggests that it is real. Ping it back: if it answers, it
+        // becomes proven.
         shared.ping_unproven(ctx, slot);
     } else if is_alone {
         // The sender has an entry, but this node lists no other member as live, and so probes
@@ -149,8 +151,8 @@ pub(super) fn on_indirect_ping(
         return;
     }
     shared.pings.relay(ctx, ask, target, originator, piggyback);
-    // If the target has announced its stop, tell the originator. An originator that started after
-    // the announcement would otherwise take a refused connection for a failure.
+    // If the target has announced its stop, tell the originator. The originator may have started
+    // too late to hear the announcement, and would then treat a refused connection as a failure.
     if let Some(slot) = ctx.table.slot(&ask.node)
         && let Some(announcement) = rules.stopping().announcement(ctx.table, slot)
     {
@@ -188,7 +190,8 @@ impl ReplyRoute {
     }
 }
 
-/// Decides how to answer a packet that came `from` one address and asks for a reply to `source`.
+/// Decides how to answer a packet. `from` is where the packet came from. `source` is the sender's
+/// name and the requested reply address, as stated in the packet.
 ///
 /// The requested address is used only if it belongs to the named member or has the packet's source
 /// IP. Broadcasts are added only for a member that is proven at the requested address.
@@ -216,8 +219,9 @@ fn reply_route(table: &Table, from: To, source: Option<&ReplyTo>) -> ReplyRoute 
     }
 }
 
-/// Answers an outdated accusation of another member with that member's alive message. The accuser
-/// has missed the refutation, and gossip may never reach an accuser that has few working links.
+/// Handles an accusation that the accused member has already refuted: sends that member's alive
+/// message to the accuser. The accuser has missed the refutation. If it has few working links,
+/// gossip may never deliver it.
 pub(super) fn answer_accuser(ctx: &mut Ctx<'_>, from: To, accused: &Accused) {
     let swim = &ctx.config.swim;
     let Some(slot) = ctx.table.slot(&accused.node) else {

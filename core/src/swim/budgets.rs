@@ -27,13 +27,13 @@ pub(crate) struct Budgets {
     /// Pings that get a brief answer once `pings` is used up. They must name a member as their
     /// sender, and come from that member's IP address.
     listed_pings: TokenBucket,
-    /// For pings that neither budget above covers, caches whether a proven member has the source
-    /// address.
+    /// Caches whether a ping's source address belongs to a proven member. Used for pings that
+    /// neither budget above covers.
     sources: Sources,
     /// Indirect pings to addresses without a proven member.
     to_unproven: TokenBucket,
-    /// Members listed in push/pull answers. Once this budget is used up, only addresses of proven
-    /// members get an answer.
+    /// Answers to push/pulls. An answer costs one token per member that it lists. Once this budget
+    /// is used up, only addresses of proven members get an answer.
     push_pull_members: TokenBucket,
     /// Pings whose source is looked up among all members.
     searches: TokenBucket,
@@ -70,8 +70,9 @@ impl Budgets {
         true
     }
 
-    /// Returns `true` if this node may ping an address outside its probe cycle. Only the address of
-    /// a proven member gets more than [`limits::AIMED_PINGS_PER_SECOND_MAX`].
+    /// Returns `true` if this node may ping an address outside its probe cycle. Each address gets
+    /// at most [`limits::AIMED_PINGS_PER_SECOND_MAX`] such pings. Addresses of proven members are
+    /// exempt.
     pub(crate) fn may_ping(&mut self, ctx: &mut Ctx<'_>, to: SocketAddr) -> bool {
         if self.destinations.is_blocked(ctx.now, to.ip()) {
             ctx.count_dropped(
@@ -106,7 +107,8 @@ impl Budgets {
         if self.pings.take_one(ctx.now) {
             return Some(Detail::Full);
         }
-        // Always answer a proven member. The caller allows piggybacking only for such a member.
+        // The caller allows piggybacking only if the reply goes to a proven member. Always answer
+        // such a member.
         if piggyback != Piggyback::None {
             return Some(Detail::Brief);
         }

@@ -12,8 +12,8 @@
 //! | Only the claimant | The member was rescheduled        | The name moves                      |
 //! | Neither           | An old or replayed message        | The name stays; nothing is reported |
 //!
-//! A conflict is only reported here. An agent whose own name is in conflict then asks the members
-//! for a vote, and exits if it loses (`serf/query/conflict.rs`).
+//! This file reports a conflict, but does not resolve it. An agent whose own name is in conflict
+//! then asks the members for a vote, and exits if it loses (`serf/query/conflict.rs`).
 //!
 //! A node that has itself moved sees the reverse: other members tell it that its own name is at
 //! another address. That address is then the holder, and this node is the claimant.
@@ -46,15 +46,16 @@
 //! - Another member's name moves only to an address that has answered.
 //! - There is at most one claim per name, and no other claimant interrupts a running check.
 //! - Every claim has an armed timer, and its pings are outstanding only during `Pinging`.
-//! - A process takes its own name over from only one address. Any further address is a conflict,
-//!   but only once the result `TakenOver` has expired. Until then, every address is ignored.
+//! - A process takes its own name over from only one address. While the result `TakenOver` is kept,
+//!   the process ignores all claims to its name. After that, it checks a claim with the same old
+//!   address again, and reports any other address as a conflict.
 //!
 //! # Differences from memberlist
 //!
 //! memberlist pings nobody. It accepts the new address of a member that has left, although anyone
-//! can forge a leave (U-58). Otherwise it reports a conflict, by default until the old entry has
-//! been forgotten, which takes about a minute. Turning `ask_first` off restores that behaviour.
-//! `alive.rs` has the cases in which a new address needs no check.
+//! can forge a leave (U-58). For any other member, it reports a conflict. By default it keeps doing
+//! so until it forgets the old entry, which takes about a minute. Turning `ask_first` off restores
+//! that behaviour. `alive.rs` has the cases in which a new address needs no check.
 
 use alloc::format;
 use alloc::string::String;
@@ -98,8 +99,8 @@ pub(super) struct Claims {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Claim {
-    /// The message whose address differs from the member table. It describes the claimant, or the
-    /// holder if the name is this node's own.
+    /// The message whose address differs from the member table. For another member's name, it
+    /// describes the claimant. For this node's own name, it describes the holder.
     alive: Alive,
     claimant_answered: bool,
     state: State,
@@ -111,11 +112,12 @@ enum State {
     Pinging(Vec<SentPing>),
     /// The holder was declared dead. The timer is due at once, and accepts the claimant.
     Vacated,
-    /// The member has moved, but this node has not yet announced its leave from the old address.
-    /// The leave waits for an incarnation above `old_incarnation` ([`Claims::on_accepted`]).
+    /// The member has moved. HashiCorp's agents accept its new address only after a leave, so this
+    /// node will gossip a leave on the member's behalf. It first waits for the member to announce
+    /// an incarnation above `old_incarnation` ([`Claims::on_accepted`]).
     ///
-    /// If this state expires first, this node never announces the leave. That is then left to the
-    /// members that saw the higher incarnation in time, and to the moved member itself
+    /// If this state expires first, this node never announces the leave. That task then falls to
+    /// the members that saw the higher incarnation in time, and to the moved member itself
     /// ([`Ruling::TakeOwnName`]). If none of them announces it, HashiCorp's agents get no leave.
     Moved { old_incarnation: Incarnation },
     /// The holder has answered, and the conflict was reported.
@@ -209,8 +211,8 @@ fn admission(existing: Option<&Claim>, incoming: &Incoming) -> Admission {
         State::Pinging(_) | State::Vacated => false,
         // Check any new claim, because a member that has moved may move again.
         State::Moved { .. } => true,
-        // Check a third address once the result is stale, because the holder may have stopped since
-        // it answered, and returned at that address.
+        // The holder has answered, but may since have restarted at a third address. So check a
+        // claim with such an address, if the result is at least one probe interval old.
         State::Conflict => !is_duplicate && incoming.is_result_stale,
         // Check any other address at once. The unanswered claim may have been a replayed message,
         // which must not block a real move.
@@ -255,7 +257,7 @@ fn next_step(claim: &Claim, subject: Subject) -> Step {
             return Step::ForgetResult;
         }
     }
-    // This node need not ping itself, and one ack from any other claimant is enough.
+    // The claimant needs no ping if it is this node, or if it has already answered.
     let claimant_exists = subject == Subject::ThisNode || claim.claimant_answered;
     if claim.holder_pings() < HOLDER_PINGS {
         return if claimant_exists {
@@ -319,8 +321,9 @@ impl Claims {
 
     /// Returns `true` if a claim with the address `addr` may be checked with pings.
     fn may_check(&self, swim: &SwimConfig, is_own_name: bool, addr: GossipAddr) -> bool {
-        // Members that were cut off may still list this node's old address, so that address is
-        // checked again. A third address means another agent with this name.
+        // After this node has taken its name over, members that were cut off may still report its
+        // old address. That address may be checked again. Any other address means that another
+        // agent has this name.
         if is_own_name && self.own_old_addr.is_some_and(|old| !old.is_same(addr)) {
             return false;
         }
@@ -329,8 +332,9 @@ impl Claims {
 
     /// Enters `Pinging`, and sends the first pings.
     fn start(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, slot: Slot, alive: Alive) {
-        // Every member checks for itself, so the claim is gossiped at once. Waiting for the result
-        // would add a probe interval per hop. A node does not spread a rival address for itself.
+        // Gossip a claim to another member's name at once, because every member runs its own check.
+        // Waiting for the result would add a probe interval per hop. A claim to this node's own
+        // name is not gossiped.
         if slot != ctx.table.me() {
             ctx.broadcast_alongside(claim_key(slot), &Message::Alive(alive.clone()), None);
         }
@@ -420,8 +424,8 @@ impl Claims {
         }
     }
 
-    /// Pings the holder or the claimant. If a direct datagram may not reach the holder, the same
-    /// ping also goes through a relay or over TCP, and an ack by any route counts.
+    /// Pings the holder or the claimant. The direct UDP path to the holder may be broken, so some
+    /// pings also go through a relay or over TCP. An ack by any route counts.
     fn ping(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -442,9 +446,10 @@ impl Claims {
         // pinged. The limit does not apply to the IP address of a live, proven member.
         let seq = shared.ping_at(ctx, &claim.alive.node, to, purpose);
 
-        // A broken link must not make the holder look silent. Two agents with one name may not
-        // reach each other although other members reach both, so a node always uses a relay for its
-        // own name. For another name it does so if it last reached the holder through a relay.
+        // A broken link must not make the holder look silent. If the name is this node's own,
+        // always ping through a relay too: two agents with one name may be unable to reach each
+        // other, although other members reach both. If the name is another member's, use a relay if
+        // this node last reached the holder through one.
         let is_to_holder = purpose == PingPurpose::Holder(slot);
         if slot == ctx.table.me() || (is_to_holder && shared.relays.has(slot)) {
             shared.relays.ask_relays(ctx, 1, slot, addr, seq, None);
@@ -481,8 +486,9 @@ impl Claims {
             return false;
         };
         claim.claimant_answered = true;
-        // The claimant gets more pings than the holder only after the holder's last ping has timed
-        // out. With equal counts, the holder's ack may still be on its way.
+        // Both addresses are pinged together `HOLDER_PINGS` times. Then the holder's last ping
+        // times out, and further pings go to the claimant alone. So a higher count shows that the
+        // wait for the holder is over.
         claim.claimant_pings() > HOLDER_PINGS
     }
 
@@ -503,8 +509,9 @@ impl Claims {
             return;
         }
         let State::Moved { old_incarnation } = claim.state else {
-            // Another rule, such as `dead_reclaim`, has accepted the claimant. End the check,
-            // because its pings to the holder would now go to the claimant's address.
+            // Another rule, such as `dead_reclaim`, has accepted the claimant. The check reads the
+            // holder's address from the member table, which now has the claimant's address. So end
+            // the check.
             self.end(pings, slot);
             return;
         };
@@ -610,7 +617,8 @@ fn report_conflict(ctx: &mut Ctx<'_>, shared: &mut Shared, slot: Slot, theirs: G
 /// HashiCorp's agents accept a new address only after a leave. Every member that sees the move
 /// announces the leave, because the gossip of the moved member alone does not reach them all.
 pub(super) fn announce_leave(ctx: &mut Ctx<'_>, slot: Slot, incarnation: Incarnation) {
-    // The native encoding is active only while no live member is a HashiCorp agent.
+    // Only HashiCorp's agents need the leave. If the native encoding is active, none of them is
+    // live, so send nothing.
     if ctx.active_encoding() == Encoding::Memberlist
         && let Some(member) = ctx.table.entry(slot)
     {

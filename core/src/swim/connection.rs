@@ -1,4 +1,4 @@
-//! The state of a single stream, and the rules that need no other stream.
+//! The state of a single stream, and the decisions that depend only on that state.
 
 use alloc::boxed::Box;
 use core::net::SocketAddr;
@@ -51,7 +51,8 @@ pub(crate) enum Check {
     Ping(Ping),
     /// An encoded Serf message, which the peer may answer with another one.
     Request(Box<[u8]>),
-    /// An encoded Serf message without an answer. Its result is kept like that of a ping.
+    /// An encoded Serf message that tests whether large messages get through. It gets no answer.
+    /// Its result is kept like that of a ping.
     Padding(Box<[u8]>),
 }
 
@@ -139,7 +140,7 @@ impl Role {
     }
 }
 
-/// Returns the number of stream timeouts that a request of this size may take.
+/// Returns how long a request of this size may take, as a multiple of the stream timeout.
 pub(super) fn timeouts_for(bytes: usize) -> u32 {
     let steps = bytes.min(limits::STREAM_SLOW_BYTES_MAX) / limits::STREAM_PROGRESS_BYTES;
     u32::try_from(steps).unwrap_or_default().saturating_add(1)

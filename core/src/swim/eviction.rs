@@ -21,8 +21,8 @@ pub(super) fn victim_for_new_stream(
     let inbound = || open.iter().filter(|(id, _)| !id.is_ours());
     let source = network(from.ip());
 
-    // First choice: the oldest stream of the busiest source, if that source has more streams than
-    // the new stream's source is about to have.
+    // First choice: if the busiest source has more streams than the new stream's source, close its
+    // oldest stream. The new stream counts in this comparison.
     let shares = shares(inbound(), |_| 1);
     let source_streams = shares.get(&source).map_or(0, |share| share.sum);
     let busiest = shares
@@ -34,7 +34,8 @@ pub(super) fn victim_for_new_stream(
         return Some(busiest.oldest);
     }
 
-    // Second choice: the oldest stream from the same source that has sent nothing.
+    // Second choice: among the streams from the new stream's source, the oldest on which nothing
+    // has arrived.
     for (&id, stream) in inbound() {
         let received = stream.received.len();
         if network(stream.peer.ip()) == source && !stream.digest_received && received == 0 {
@@ -51,7 +52,8 @@ pub(super) fn victim_for_new_stream(
         .map(|(&id, _)| id)
 }
 
-/// Returns the stream to close to free memory: the newest of the source with the most bytes.
+/// Returns the stream to close to free memory. Finds the source with the most buffered bytes, and
+/// picks its newest stream.
 pub(super) fn victim_for_memory(open: &SortedMap<StreamId, Stream>) -> Option<StreamId> {
     shares(open.iter(), |stream| stream.received.len())
         .values()

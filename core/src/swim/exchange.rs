@@ -51,8 +51,8 @@ impl Exchange {
         }
     }
 
-    /// Returns `true` if digests are compared first. Only members that exchange regularly are
-    /// likely to have equal tables.
+    /// Returns `true` if digests are compared first. That saves work only if both tables are equal,
+    /// which is likely only in a periodic exchange.
     pub(crate) fn starts_with_digest(&self) -> bool {
         self.kind == ExchangeKind::Periodic && self.encoding == Encoding::Native
     }
@@ -67,8 +67,8 @@ pub(crate) enum ExchangeKind {
     Join,
     /// A join that is repeated until it succeeds.
     RetryJoin,
-    /// An attempt to reach a failed member or an agent that may not list this node, or to repair
-    /// missed user events.
+    /// An attempt to restore contact, either with a failed member or with an agent that may not
+    /// list this node. Also used to fetch missed user events.
     Reconnect,
     /// An attempt to reach a member that the snapshot lists.
     Snapshot,
@@ -119,9 +119,9 @@ impl ExchangeKind {
         matches!(self, Self::Join | Self::RetryJoin)
     }
 
-    /// Returns a shorter timeout for connecting, in probe intervals, for the kinds that try one
-    /// address after another and repeat. With the full stream timeout, a few dead addresses would
-    /// keep a node alone for a minute.
+    /// Returns the timeout for connecting, in probe intervals, or `None` for the full stream
+    /// timeout. `RetryJoin` and `Snapshot` try one address after another, and retry later. With the
+    /// full timeout, a few dead addresses would keep a node alone for a minute.
     pub(super) const fn connect_intervals(self) -> Option<u32> {
         match self {
             Self::RetryJoin | Self::Snapshot => Some(4),

@@ -33,8 +33,8 @@ pub(super) fn on_tick(ctx: &mut Ctx<'_>) {
         slot != me && !is_long_dead(member)
     });
     let responds = |member: &Member| is_responsive(swim, member);
-    // Checking the targets first usually saves a scan of the table, in which thousands of suspects
-    // can precede the first responsive member.
+    // Find out whether any member is responsive. Check the targets first, because a scan of the
+    // table may pass thousands of suspects before it finds such a member.
     let drawn = targets.iter().filter_map(|&slot| ctx.table.find(slot));
     let nobody_responds = !drawn.chain(ctx.table.live_others()).any(responds);
     for slot in targets {
@@ -55,8 +55,8 @@ pub(super) fn on_tick(ctx: &mut Ctx<'_>) {
     ctx.arm_gossip();
 }
 
-/// Returns `true` if the member is alive and, with `ask_first`, has not missed the direct ping of
-/// its latest probe.
+/// Returns `true` if the member is responsive. It must be alive. If `ask_first` is on, it must also
+/// not have missed the direct ping of its latest probe.
 fn is_responsive(swim: &SwimConfig, member: &Member) -> bool {
     member.is_alive() && (member.unanswered == 0 || !swim.lifeguard.ask_first)
 }

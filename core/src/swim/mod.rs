@@ -270,7 +270,8 @@ impl Swim {
             Message::IndirectPing(ask) => answers::on_indirect_ping(ctx, shared, rules, from, &ask),
             Message::Ack(ack) => self.prober.on_ack(ctx, shared, rules, from.addr, ack),
             Message::Nack(seq) => self.prober.on_nack(ctx, shared, rules, seq),
-            // A member that accuses itself announces its stop (`stopping.rs`).
+            // A member announces that its process is stopping by sending a `suspect` message about
+            // itself (`stopping.rs`).
             Message::Suspect(stop) if stop.from == stop.node => rules.on_stop_announced(ctx, &stop),
             Message::Suspect(accused) => {
                 answers::answer_accuser(ctx, from, &accused);
@@ -284,8 +285,8 @@ impl Swim {
                 }
             }
             Message::Dead(mut accused) => {
-                // The accuser's name may end in a mark for a refusal (`reason.rs`). Remove the mark
-                // before the name is looked up.
+                // If the member's host refused connections, the accuser may have appended a mark to
+                // its own name (`reason.rs`). Remove the mark before the name is looked up.
                 let observed = reason::take_mark(&mut accused);
                 answers::answer_accuser(ctx, from, &accused);
                 rules.on_gossiped_dead(ctx, shared, accused, observed);

@@ -21,8 +21,8 @@
 //!
 //! - No two pings in [`Pings`] have the same sequence number.
 //! - A relayed ping ends with its ack, or after `probe_interval` at the latest.
-//! - A ping for a suspicion or a claim (its *owner*) stays in [`Pings`] exactly as long as the
-//!   owner waits for it.
+//! - If a suspicion or a claim sends a ping, it is the ping's *owner*. The ping stays in [`Pings`]
+//!   exactly as long as the owner waits for it.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
@@ -114,8 +114,8 @@ impl Pings {
         self.own.get(&seq).copied()
     }
 
-    /// Handles an ack, and returns the purpose of its ping. The ping ends, unless it belongs to a
-    /// suspicion or a claim, which end their pings themselves.
+    /// Handles an ack, and returns the purpose of its ping. A ping that belongs to a suspicion or a
+    /// claim stays registered until its owner ends it. Any other ping ends here.
     pub(super) fn answer(&mut self, seq: SeqNo) -> Option<PingPurpose> {
         let purpose = self.purpose(seq)?;
         if !purpose.has_owner() {
@@ -143,7 +143,8 @@ impl Pings {
         self.unanswered
     }
 
-    /// Counts the direct ping of a probe, both for its target and across all targets.
+    /// Records whether the direct ping of a probe was answered. Updates two counts of misses in a
+    /// row: one for the target, and one across all targets.
     pub(super) fn count_direct_ping(&mut self, table: &mut Table, target: Slot, outcome: Outcome) {
         let answered = outcome == Outcome::Answered;
         table.count_ping(target, answered);
@@ -165,8 +166,8 @@ impl Pings {
         }
     }
 
-    /// Returns `true` if UDP seems blocked, for example by a firewall that passes only TCP. The
-    /// fallback to streams is part of `ask_first`.
+    /// Returns `true` if UDP seems blocked, for example by a firewall that passes only TCP. Always
+    /// returns `false` if `ask_first` is off.
     pub(super) fn is_udp_blocked(&self, swim: &SwimConfig) -> bool {
         swim.lifeguard.ask_first && self.unanswered >= UNANSWERED_MIN
     }
@@ -194,7 +195,8 @@ impl Pings {
         let before = self.own.len();
         self.own
             .retain(|_, purpose| !matches!(purpose, PingPurpose::RollCall(_)));
-        // An ack removes its ping, so the pings that were left went unanswered.
+        // Answered pings were removed when their acks arrived, so those removed just now went
+        // unanswered.
         let silent = before.saturating_sub(self.own.len());
         let answered = called.saturating_sub(silent);
         RollCall { answered, silent }

@@ -17,8 +17,9 @@
 //! | the deadline passes without any ack      | failure | +1 per missing nack (*)              |
 //! | the stream is refused, all relays nacked | failure | the same                             |
 //!
-//! (*) or +1 if no nack was expected. A failure goes to [`Rules::on_failed_probe`], which starts or
-//! confirms a suspicion, or declares the target dead if a refusal proves that (`verdict.rs`).
+//! (*) If no nack was expected, the score rises by 1. A failure goes to [`Rules::on_failed_probe`],
+//! which normally starts or confirms a suspicion. If refused streams prove that the target's
+//! process is gone, it declares the target dead (`verdict.rs`).
 //!
 //! # Invariants
 //!
@@ -27,20 +28,22 @@
 //!   stage. The deadline is `probe_interval` after the start, scaled by the health score.
 //! - The direct ping, the requests to relays and the stream ping share one sequence number. Only
 //!   acks, nacks and refusals with that number affect the probe.
-//! - A failed probe accuses the incarnation that the target had when the probe began, so a target
-//!   that has announced a higher one in the meantime is not suspected.
-//! - Two probes in a row are never both out of turn.
+//! - A failed probe accuses the target with the incarnation from the start of the probe. If the
+//!   target has announced a higher one since, it is not suspected.
+//! - A suspect may be probed *out of turn*, outside the order of the list. The next probe then
+//!   always follows the list.
 //!
 //! # Differences from memberlist
 //!
 //! - A refused stream shows that nothing listens on the target's port. If that counts as evidence
 //!   (`verdict.rs`, rule 3), the probe may end before its deadline, and the suspect is probed again
-//!   *out of turn*. A killed process is thus reported before the suspicion timeout.
+//!   out of turn. A killed process is thus reported before the suspicion timeout.
 //! - A nack is expected only if it can arrive before the deadline. If late nacks counted as
 //!   missing, a dead target would worsen the prober's own health score (U-01).
 //! - Relays that have worked before are asked first (`relays.rs`).
 //! - An *unproven* member, one that has never answered at its address, may be forged. Proven
-//!   members are preferred as relays, and also as targets once many unproven ones are silent.
+//!   members are preferred as relays. Once several unproven members have ignored pings, proven ones
+//!   are preferred as targets too.
 
 use alloc::sync::Arc;
 use core::net::SocketAddr;
@@ -147,7 +150,8 @@ impl Stage {
                 let missing = relays.nacks_expected.saturating_sub(relays.nacks_received);
                 i32::try_from(missing).unwrap_or(i32::MAX)
             }
-            // If no nack was expected, add 1, because the fault may be this node's or the target's.
+            // If no nack was expected, nothing shows whether this node's network works. The fault
+            // may be local, so add 1.
             Self::Indirect(_) | Self::Direct => 1,
         }
     }
@@ -164,7 +168,7 @@ impl Prober {
     }
 
     pub(super) fn on_tick(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, rules: &mut Rules) {
-        // With nobody to probe the ticks stop, until `Shared::arm_periodic` restarts them.
+        // If there is nobody to probe, stop the ticks. `Shared::arm_periodic` restarts them.
         if ctx.table.probe_order.count() == 0 {
             return;
         }
@@ -188,8 +192,8 @@ impl Prober {
 
     /// Chooses a suspect that is due for a probe out of turn, or else the next member in turn.
     fn next_target(&mut self, ctx: &mut Ctx<'_>, rules: &mut Rules) -> Option<Slot> {
-        // At least every other probe is a regular one, so that many suspects cannot keep this node
-        // from probing the other members.
+        // Never probe out of turn twice in a row. Otherwise a large number of suspects could keep
+        // this node from probing the other members.
         if !self.was_out_of_turn
             && let Some(suspect) = rules.take_due_reprobe(ctx.now, ctx.table)
         {
@@ -205,9 +209,9 @@ impl Prober {
     fn next_in_turn(&mut self, ctx: &mut Ctx<'_>) -> Option<Slot> {
         self.turns = self.turns.wrapping_add(1);
         // While this node distrusts unproven members, skip them on most turns. Otherwise forged
-        // members would get most probes, and real failures would go unnoticed. Skipping also delays
-        // the probes of real members that are unproven. The weaker test `has_silent_unproven`,
-        // which `relay_pool` uses, is not enough to skip a target.
+        // members would get most probes, and real failures would go unnoticed. But skipping also
+        // delays the probes of real members that are unproven. It starts only after several
+        // unproven members have ignored pings, whereas `relay_pool` reacts to the first.
         let skips_unproven =
             ctx.table.proofs.distrusts_unproven() && !self.turns.is_multiple_of(UNPROVEN_SHARE);
         let mut skipped = 0;
@@ -289,7 +293,8 @@ impl Prober {
     ) {
         let Some(probe) = self.matching(seq) else {
             // The nack may belong to a probe that has ended, because memberlist's relays nack after
-            // the deadline (U-01). If that probe was refused, the nack still corroborates it.
+            // the deadline (U-01). If that probe's stream was refused, the late nack still counts
+            // as evidence that a relay could not reach the target either.
             rules.on_late_nack(shared, seq);
             return;
         };
@@ -382,9 +387,10 @@ impl Probe {
         let incarnation = member.incarnation;
         // If the target is a suspect, send the suspicion with the ping, so that the target can
         // refute it (Lifeguard's buddy system). Otherwise, if the target has announced a stop
-        // (`stopping.rs`), send that announcement back. A process that has restarted with the same
-        // incarnation then raises its incarnation, which cancels the announcement. Until then, this
-        // node does not take refused connections as evidence that the target has failed.
+        // (`stopping.rs`), send that announcement back. While the announcement stands, this node
+        // does not take refused connections as evidence of a failure. If the target has restarted
+        // with the same incarnation, it reacts by raising its incarnation, which cancels the
+        // announcement.
         let to_refute = if member.is_suspect() && swim.lifeguard.buddy {
             Some(Message::Suspect(member.accused_by(&ctx.config.name)))
         } else {
@@ -447,8 +453,8 @@ impl Probe {
                 .streams
                 .open_ping(ctx, self.addr(), ping, self.deadline);
         }
-        // A silent target that has never answered may be one of many forged members. Pinging a
-        // sample of the unproven members shows whether that is so.
+        // If the target is unproven, it may be one of many forged members. Ping a sample of the
+        // unproven members to find out.
         let target = ctx.table.find(self.target);
         if !target.is_some_and(|member| member.is_proven) {
             shared.start_roll_call(ctx);
@@ -576,10 +582,9 @@ impl Probe {
 
 /// Decides from which members a probe draws its `wanted` relays.
 ///
-/// Forged members send no nacks, which would worsen this node's health score. So unproven members
-/// are used only if there are too few proven ones, and nothing suggests forgery. Here one silent
-/// unproven member is enough to suggest it (`has_silent_unproven`), whereas the choice of targets
-/// changes only after several (`distrusts_unproven`).
+/// Forged members send no nacks, and missing nacks worsen this node's health score. So if even one
+/// unproven member has ignored a ping (`has_silent_unproven`), only proven members are drawn.
+/// Otherwise, unproven members are included if there are too few proven ones.
 fn relay_pool(table: &Table, target: &Name, wanted: usize) -> RelayPool {
     if table.proofs.has_silent_unproven() {
         return RelayPool::Proven;

@@ -7,8 +7,8 @@
 //! # Differences from memberlist
 //!
 //! - An incompatible entry is skipped. Only an incompatible peer fails the push/pull (U-14).
-//! - A suspect or dead entry counts as the peer's accusation, and not as this node's. Otherwise one
-//!   failed probe would turn into many independent confirmations (U-06).
+//! - If the peer lists a member as suspect or dead, the peer counts as the accuser. In memberlist
+//!   each receiver of the list does, which turns one failed probe into many confirmations (U-06).
 //! - A node that joins a large cluster does not gossip the whole list again (U-98).
 //! - Suspects that this node does not know are pinged ([`ping_unknown_suspects`]).
 
@@ -65,7 +65,8 @@ pub(super) fn merge_members(
             node: peer.node.clone(),
         });
     }
-    // The speaker is only known to be at its address if this node has connected to that address.
+    // A peer can list any address for itself. Believe that address only if this node has opened the
+    // stream to it.
     let contacted = speaker
         .filter(|peer| exchange.is_some_and(|exchange| exchange.to == peer.addr.socket_addr()));
     if let Some(peer) = contacted {
@@ -78,8 +79,8 @@ pub(super) fn merge_members(
         let slot = walk.slot(ctx.table, &node.alive.node);
         !slot.is_some_and(|slot| is_unchanged(ctx, slot, node))
     });
-    // If the peer lists this node's name at another address, tell Serf. If a vote on the name
-    // conflict gets no responses, Serf counts this peer as a vote against this node.
+    // If the peer lists this node's name at another address, tell Serf. Serf resolves name
+    // conflicts by a vote. If nobody responds, it counts this peer as a vote against this node.
     let has_own_name_elsewhere = |node: &NodeState| {
         node.alive.node == ctx.config.name
             && node.state == SwimState::Alive
@@ -98,9 +99,9 @@ pub(super) fn merge_members(
     }
     // If the peer cannot be identified, this node counts as the accuser, as in memberlist.
     let accuser = speaker.map_or_else(|| ctx.config.name.clone(), |peer| peer.node.clone());
-    // If this node is alone and joins a large cluster, do not gossip the list, because the cluster
-    // already knows these members. But do gossip it if another exchange is running, whose peer may
-    // learn of them only from this node.
+    // When a lone node joins a large cluster, the cluster already knows the listed members, so the
+    // node need not gossip them. But if a second exchange is running, that exchange's peer may have
+    // no other way to learn of them. In that case, gossip them anyway.
     let joins_large_cluster = listed >= REGOSSIP_LIST_BELOW
         && !ctx.table.has_live_others()
         && !shared.streams.has_running_exchange();
@@ -133,17 +134,19 @@ pub(super) fn merge_members(
     if any_accepted {
         shared.arm_periodic(ctx);
     }
-    // If the list has unknown suspects, do another push/pull soon. This node adds them only once
-    // they have refuted, and it may miss the gossip of their refutations.
+    // This node adds an unknown suspect only after the suspect has refuted. It may miss the gossip
+    // of that refutation, so do another push/pull soon.
     if has_unknown_suspects {
         shared.schedule.request_early(ctx);
     }
     Ok(())
 }
 
-/// Pings the suspects in a peer's list that this node does not know, and returns `true` if there
-/// are any. They are not added as members. But this node may be the only one that reaches them, for
-/// example after it has restarted.
+/// Pings each unknown member that a peer lists as suspect, without adding it to the table. Returns
+/// `true` if there are any.
+///
+/// The ping lets the suspect refute. This node may be the only one that can reach the suspect, and
+/// yet not know it, for example because this node has just restarted.
 fn ping_unknown_suspects(ctx: &mut Ctx<'_>, shared: &mut Shared, nodes: &[NodeState]) -> bool {
     let suspects = nodes.iter().filter(|node| {
         node.state == SwimState::Suspect && ctx.table.slot(&node.alive.node).is_none()
@@ -231,9 +234,10 @@ fn entry_meaning(
     match listed {
         SwimState::Alive => Meaning::Alive,
         SwimState::Left => Meaning::Leave,
-        // If the peer lists as dead a member that this node still suspects, this node has missed
-        // the verdict. Treat the entry as that verdict. Otherwise the suspicion could run for the
-        // longest timeout, because nobody gossips confirmations any more.
+        // This node still suspects the member, but the peer already lists it as dead. So this node
+        // has missed the verdict, and treats the entry as that verdict. Nobody gossips
+        // confirmations about a dead member, so the suspicion could otherwise run for the longest
+        // timeout.
         SwimState::Dead if local_state() == Some(SwimState::Suspect) && lifeguard.ask_first => {
             Meaning::Verdict
         }
@@ -245,9 +249,9 @@ fn entry_meaning(
 /// Returns the member list for a push/pull: this node first, then all members that are not
 /// forgotten.
 ///
-/// Forgotten members that `mention` selects are listed as dead, so that they can refute their death
-/// (U-05). These are the peer itself, or members that the peer lists as alive with an old
-/// incarnation.
+/// With `mention`, the caller can add forgotten members. They are listed as dead, so that they can
+/// refute their death (U-05). Callers add the peer itself, or members that the peer lists as alive
+/// with an old incarnation.
 pub(crate) fn local_nodes(ctx: &mut Ctx<'_>, mention: impl Fn(&Member) -> bool) -> Vec<NodeState> {
     let me = ctx.table.me();
     let mut nodes = Vec::with_capacity(ctx.table.known());
@@ -315,8 +319,8 @@ fn is_unchanged(ctx: &Ctx<'_>, slot: Slot, node: &NodeState) -> bool {
             && member.state() == Some(*state)
             && member.incarnation == alive.incarnation
             && alive.is_of(&member.identity)
-            // If the member lacks native support, do not skip its entry, because even an equal
-            // entry can change that flag (`record_native_marker`).
+            // Even an equal entry can change whether the member counts as supporting the native
+            // encoding (`record_native_marker`). It cannot if both of these flags are already set.
             && member.supports_native()
             && member.announces_native()
             && ctx.config.versions.accepts(alive.versions)
@@ -334,8 +338,9 @@ pub(crate) enum Direction {
 
 /// Returns the peer's own entry in a push/pull, or `None` if it cannot be identified.
 ///
-/// In the native encoding it is the first entry. In memberlist's encoding it is the only alive
-/// entry, or else the only alive entry at the peer's address.
+/// In the native encoding, the peer lists itself first. In memberlist's encoding, its entry must be
+/// inferred. If just one entry is alive, that is the peer. Otherwise, exactly one alive entry must
+/// have the peer's address.
 pub(crate) fn speaker(
     state: &PushPull,
     encoding: Encoding,

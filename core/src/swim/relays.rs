@@ -1,8 +1,8 @@
 //! The choice of relays: the members that ping a target on this node's behalf.
 //!
-//! memberlist draws relays at random. But a firewall that separates this node from a healthy member
-//! often blocks most other members too, and the member is then suspected again and again. So this
-//! node chooses relays in this order:
+//! memberlist draws relays at random. But a firewall that separates this node from a healthy target
+//! often blocks most other members too. Random relays then fail, and the target is suspected again
+//! and again. So this node chooses relays in this order:
 //!
 //! 1. the relay that last reached the target, until the target answers directly again,
 //! 2. the proven member that last pinged this node, because the link to that member works,
@@ -119,10 +119,12 @@ impl RelayCache {
             source: source(ctx.config),
         });
         let messages: Vec<Message> = news.into_iter().chain([ask]).collect();
-        // If several relays are wanted while this node distrusts unproven members, ask only proven
-        // ones. A forged member can have any address, so a burst of requests could hit third
-        // parties. Probes avoid unproven relays sooner (`has_silent_unproven`), because a missing
-        // nack worsens the health score. These requests expect no nacks.
+        // A forged member can have any address, so a burst of requests could hit third parties.
+        // While this node distrusts unproven members, it therefore sends bursts only to proven
+        // relays.
+        //
+        // Probes avoid unproven relays sooner (`has_silent_unproven`), because they expect nacks,
+        // and a missing nack worsens the health score. The requests here expect no nacks.
         let pool = if count > 1 && ctx.table.proofs.distrusts_unproven() {
             RelayPool::Proven
         } else {
@@ -147,9 +149,9 @@ impl RelayCache {
             ctx.config.swim.probe_interval,
             ctx.table.live().len().saturating_sub(1),
         );
-        // In a large cluster `misses_min` falls to `MISSES_BEFORE_WARNING`, which is enough for
-        // `node/reach.rs`. This log line is stricter: it also waits for `UNANSWERED_MIN` misses,
-        // the number after which `pings.rs` blames a blocked path instead of random packet loss.
+        // In a large cluster, `misses_min` is as low as `MISSES_BEFORE_WARNING`. `node/reach.rs`
+        // warns after that many misses. This log line also waits for `UNANSWERED_MIN` misses, which
+        // is when `pings.rs` assumes a blocked path instead of random packet loss.
         if let Some(member) = ctx.table.find(target)
             && let Some(relay) = ctx.table.find(relay)
             && member.unanswered >= misses_min.max(UNANSWERED_MIN)

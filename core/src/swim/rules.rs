@@ -90,8 +90,8 @@ pub(super) struct Rules {
     suspects: Suspects,
     stopping: Stopping,
     claims: Claims,
-    /// Whether the latest departure was a leave, not a failure, and left this node without other
-    /// live members. A later join does not clear the flag.
+    /// Updated whenever a member leaves or fails: `true` if the member left and this node had no
+    /// other live members afterwards. A later join does not clear the flag.
     is_left_alone: bool,
 }
 
@@ -321,7 +321,8 @@ impl Rules {
             // Repeat an announced stop, for members that have started since it was gossiped.
             self.stopping.gossip(ctx, slot);
         } else if ctx.config.swim.lifeguard.ask_first && admitted.is_newer {
-            // The suspect must have refuted the running suspicion, so the timeout starts again.
+            // The accusation has a higher incarnation, so the suspect must have refuted the running
+            // suspicion in the meantime. Start the timeout again.
             self.suspects.renew(ctx, slot, accused);
         } else if !admitted.enough_accusers {
             self.suspects.confirm(ctx, slot, &accused, source);
@@ -352,8 +353,8 @@ impl Rules {
             }
             true
         } else if accused.from == accused.node {
-            // Anyone can forge a leave to free a name, so leaves are ignored while the name has a
-            // claim, whether running or recently decided.
+            // Ignore the leave if another address claims the member's name, or if such a claim was
+            // decided recently. The claimant could have forged the leave to free the name.
             !self.claims.contains(slot)
         } else {
             self.suspects.on_verdict(ctx, shared, slot, &accused)
@@ -456,9 +457,9 @@ impl Rules {
             enough_accusers: member.enough_accusers,
             is_newer,
         };
-        // Raise the incarnation even if the member is gone. Otherwise an alive message older than
-        // this accusation could revive it (U-03). This node raises its own incarnation when it
-        // refutes.
+        // Store the higher incarnation even if the member is gone. Otherwise an alive message older
+        // than this accusation could revive the member (U-03). Skip this node's own entry, whose
+        // incarnation is raised when it refutes.
         if slot != me && is_newer {
             ctx.table.entry_mut(slot)?.incarnation = accused.incarnation;
         }
@@ -492,7 +493,7 @@ impl Rules {
             self.mark_dead(ctx, shared, slot, accused, Some(Reason::Refused));
         } else if ctx.table.find(slot).is_some_and(Member::is_live) {
             ctx.log(Log::Suspect(accused.node.clone()));
-            // This node's own failed probe is first-hand evidence, like a gossiped suspicion.
+            // `Gossip` also stands for this node's own failed probe. Both can confirm a suspicion.
             self.on_suspect(ctx, shared, accused, SuspicionSource::Gossip);
             if let Some(probe) = refused {
                 self.suspects
@@ -608,8 +609,8 @@ impl Rules {
 
 /// Adds an entry for the unknown member of an alive message. Returns `None` if it is refused.
 fn insert(ctx: &mut Ctx<'_>, alive: &Alive) -> Option<Slot> {
-    // Agents start at incarnation 1. memberlist ignores incarnation 0 too, but first adds a dead
-    // placeholder, which counts as a member (U-37).
+    // Ignore incarnation 0, because agents start at 1. memberlist ignores it too, but only after
+    // adding a dead placeholder, which then counts as a member (U-37).
     if alive.incarnation == Incarnation(0) {
         return None;
     }
@@ -622,8 +623,9 @@ fn insert(ctx: &mut Ctx<'_>, alive: &Alive) -> Option<Slot> {
 }
 
 /// Answers a stale alive message by gossiping a suspicion with the stored incarnation, so that a
-/// restarted member learns which incarnation to refute (U-04). A suspicion is used even for a
-/// member that is dead or has left, because it does no harm to a running member.
+/// restarted member learns which incarnation to refute (U-04). The answer is a suspicion even if
+/// the member is stored as dead or left. The member may be running again, and a suspicion does it
+/// no harm.
 ///
 /// Returns the suspicion, or `None` if the member was already answered within a probe interval.
 fn accuse_again(ctx: &mut Ctx<'_>, slot: Slot) -> Option<Message> {

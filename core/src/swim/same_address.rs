@@ -26,9 +26,10 @@ impl SameAddress {
         }
     }
 
-    /// Handles a probe that got no UDP ack, and warns if its target has this node's address. This
-    /// covers the node that advertises the wrong address: packets meant for that node go to the
-    /// real owner of the address, so only the owner sees stray pings.
+    /// Handles a probe that got no UDP ack, and warns if its target has this node's address.
+    ///
+    /// If two nodes advertise one address, the pings for both arrive at its real owner. So only the
+    /// owner can warn in [`Self::on_stray_ping`]. The other node warns here.
     pub(super) fn on_silence(&mut self, ctx: &mut Ctx<'_>, member: &Identity) {
         if member.addr.is_same(ctx.config.advertise)
             && self.0.should_log(ctx.now, &member.name, &())

@@ -2,8 +2,8 @@
 //!
 //! Push/pulls repair what gossip has missed. memberlist runs them at an interval that grows with
 //! the cluster, so a repair can take minutes. Villein also runs an *early* push/pull when gossip
-//! has probably missed something, for example after this node has joined or a member has returned,
-//! and to verify an implausible incarnation (`trust.rs`).
+//! has probably missed something, for example after this node has joined or a member has returned.
+//! An early push/pull also serves to verify an implausible incarnation (`trust.rs`).
 //!
 //! The timer is armed again when a push/pull ends, if there are other live members. A request for
 //! an early push/pull only brings an armed timer forward. It never delays the timer, and does
@@ -62,8 +62,8 @@ impl Schedule {
             && !ctx.config.swim.push_pull_interval.is_zero()
             && !ctx.timers.is_armed(Timer::PushPull)
         {
-            // Start with an early push/pull only in the native encoding, where comparing digests
-            // first makes it cheap.
+            // A native push/pull is cheap, because it compares digests first. So the first
+            // push/pull is early only if the native encoding is in use.
             self.is_early &= ctx.active_encoding() == Encoding::Native;
             let first = if self.is_early {
                 self.early_delay(&ctx.config.swim)
@@ -75,9 +75,9 @@ impl Schedule {
     }
 
     fn interval(&self, ctx: &Ctx<'_>) -> Duration {
-        // The interval grows with the cluster. While this node distrusts unproven members, count
-        // only proven ones: forged members make gossip unreliable, so they must not also delay
-        // push/pulls.
+        // The interval grows with the number of members. Forged members would lengthen it, just
+        // when they also make gossip unreliable. So while this node distrusts unproven members,
+        // count only proven ones.
         let members = if ctx.table.proofs.distrusts_unproven() {
             ctx.table
                 .live_others()
@@ -123,9 +123,9 @@ impl Schedule {
         self.start_within(ctx, self.early_delay(&ctx.config.swim));
     }
 
-    /// Brings the next push/pull forward when only TCP reaches the other members, so that
-    /// push/pulls must do the work of gossip. The delay grows with the cluster, because each
-    /// push/pull may contain all members.
+    /// Brings the next push/pull forward. This is called when only TCP reaches the other members:
+    /// gossip is then lost, and push/pulls must do its work. The delay grows with the cluster,
+    /// because each push/pull may contain all members.
     pub(super) fn replace_gossip(&mut self, ctx: &mut Ctx<'_>) {
         self.start_within(ctx, self.staggered_interval(ctx) / EARLY_DIVISOR);
     }
@@ -181,7 +181,8 @@ impl Schedule {
         self.rearm(ctx);
         if let Err(error) = result {
             ctx.log(Log::PushPullFailed(exchange.to, alloc::format!("{error}")));
-            // Retry soon if there seem to be forged members, because gossip to them is lost.
+            // Gossip that goes to forged members is lost, and push/pulls must make up for it. So
+            // retry soon if there seem to be forged members.
             if ctx.table.proofs.distrusts_unproven() {
                 self.request_early(ctx);
             }
@@ -204,8 +205,8 @@ impl Schedule {
     }
 
     /// Returns `true` if the `reported` incarnation of another member is too far from the stored
-    /// one, so that the caller must ignore the message. The member becomes the peer of the next
-    /// push/pull, unless another member is already waiting to be verified.
+    /// one. The caller must then ignore the message. If no member is waiting to be verified yet,
+    /// this member becomes the peer of the next push/pull.
     pub(super) fn verify_if_far(
         &mut self,
         ctx: &mut Ctx<'_>,

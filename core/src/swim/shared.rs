@@ -1,5 +1,5 @@
-//! The state that probes, answers and rules all use, and the sending of pings outside the probe
-//! cycle.
+//! The state that the handlers of SWIM's messages and timers share. This file also sends pings
+//! outside the probe cycle.
 //!
 //! # Roll calls
 //!
@@ -73,8 +73,8 @@ pub(crate) enum SwimEvent {
     /// This node contacted the member at this address, and found its own name listed there with a
     /// different address.
     NamedElsewhere(GossipAddr),
-    /// An agent pinged this node by name from this address. No member has the address, or this node
-    /// has no other live members.
+    /// An agent at this address pinged this node by name, and no member has the address. While this
+    /// node has no other live members, known senders are reported this way too.
     PingedByUnknown(GossipAddr),
     /// A ping to this address, which had no live member, was answered.
     AbsentAnswer(GossipAddr),

@@ -9,8 +9,8 @@
 //! member returns with a higher incarnation, is declared dead or leaves.
 //!
 //! On the wire, the announcement is a `suspect` message in which the member accuses itself, with an
-//! incarnation one below its own. HashiCorp's agents ignore this message as stale. With the current
-//! incarnation, they would start their suspicion timeout at once.
+//! incarnation one below its own. HashiCorp's agents ignore this message as stale. If it carried
+//! the current incarnation, they would start their suspicion timeout at once.
 
 use serde::{Deserialize, Serialize};
 
@@ -86,7 +86,7 @@ impl Stopping {
     }
 }
 
-/// Builds the announcement for the process of `member` that has the incarnation `stops`.
+/// Builds the announcement that `member` stops. `stops` is the incarnation of the stopping process.
 pub(super) fn announcement(member: &Member, stops: Incarnation) -> Message {
     let name = member.name().clone();
     Message::Suspect(Accused {

@@ -9,15 +9,17 @@
 //! accept --------------------+
 //! ```
 //!
-//! Anyone can connect, even without the key, so the time and memory of each stream are limited. At
-//! the limits for inbound streams and buffered bytes, an existing stream is closed (`eviction.rs`).
+//! Anyone can connect, even without the key, so the time and memory of each stream are limited. If
+//! there are too many inbound streams or buffered bytes, an existing stream is closed to make room
+//! (`eviction.rs`).
 //!
 //! # Invariants
 //!
 //! - Every open stream has an armed deadline.
 //! - `buffered` is the sum of the bytes that the open streams hold.
-//! - Every exchange ends with one [`Outcome`], even if its stream could not be opened. After
-//!   [`StreamStep::State`] the node records the outcome, because the merge can still fail.
+//! - Every exchange ends with one [`Outcome`], even if its stream could not be opened. Usually this
+//!   file records it. But once the peer's state has arrived ([`StreamStep::State`]), the outcome
+//!   depends on the merge, so the node records it.
 //! - Diagnoses and transfers leave some outbound streams free for probes and push/pulls.
 
 use alloc::boxed::Box;
@@ -50,8 +52,8 @@ use crate::wire::{
 
 /// Time for a whole [`Check`], and for a transfer to connect. It allows for one lost TCP segment.
 const CHECK_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// Timeout of a check that tells a closed port from a silent host. Windows retries a refused
-/// connection for 2 s before it reports the refusal.
+/// Timeout of a [`Check`] that must distinguish a closed port from a silent host. Windows retries a
+/// refused connection for 2 s before it reports the refusal.
 const REFUSAL_TIMEOUT: Duration = Duration::from_millis(2_250);
 
 /// All open streams of a node.
@@ -334,8 +336,8 @@ impl Streams {
     }
 
     fn receive(&mut self, ctx: &mut Ctx<'_>, id: StreamId, bytes: &[u8]) -> StreamStep {
-        // Ignore bytes that arrive before the connection is established, because they would
-        // determine the encoding of the first message.
+        // Received bytes set the stream's encoding. Ignore any that arrive before the connection is
+        // established, so that they cannot change the encoding of this node's first message.
         let Some(stream) = self.open.get_mut(&id).filter(|stream| stream.connected) else {
             return StreamStep::Done;
         };
@@ -370,8 +372,9 @@ impl Streams {
             }
         }
         let buffered = stream.received.len();
-        // Compression bombs must not keep this node busy. Once the budget is used up, an inbound
-        // stream may expand only to the size of a real member list, so that joins still work.
+        // Inbound streams share a budget for decompression, so that compression bombs cannot keep
+        // this node busy. Joins must work even when the budget is used up, so a stream may then
+        // still expand to the size of a real member list.
         stream.progress.expandable = if is_inbound && self.expansion.left(ctx.now) == 0 {
             limits::EXPANDED_MIN.saturating_add(
                 ctx.table
@@ -477,8 +480,8 @@ impl Streams {
         }
     }
 
-    /// Sends the request of a transfer. This node cannot see how the upload progresses, so it
-    /// allows the longest time for that size. The peer closes the stream if the upload stalls.
+    /// Sends the request of a transfer. This node cannot see how the upload progresses, so it waits
+    /// as long as a request of this size may take. The peer closes the stream if the upload stalls.
     pub(crate) fn send_request(&mut self, ctx: &mut Ctx<'_>, id: StreamId, request: Box<[u8]>) {
         let timeout = ctx.config.swim.stream_timeout;
         ctx.arm_in(

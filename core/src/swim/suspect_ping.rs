@@ -5,15 +5,16 @@
 //! suspect, and an outage makes many suspects, so trying every path every time would flood the
 //! network. The extra paths are mostly saved for the pings that can get the suspect declared dead.
 //!
-//! Every ping is sent directly over UDP. The first matching row says what is added:
+//! Every ping is sent directly over UDP. The first case that matches says what is added:
 //!
-//! | Ping                                                                | Relays | Stream        |
-//! |---------------------------------------------------------------------|--------|---------------|
-//! | The final one, after any missed ping, without enough confirmations  | many   | yes           |
-//! | The first one, if only others accuse and a probe's ping was missed  | one    | yes           |
-//! | The final one, or one that [`is_relay_due`] selects                 | one    | if UDP is bad |
-//! | Any, if the suspect's latest ack came through a relay               | one    | no            |
-//! | Any other                                                           | none   | no            |
+//! 1. This is the final ping, the suspect has already missed a ping, and the suspicion still lacks
+//!    confirmations. Add many relays and a stream.
+//! 2. This is the first ping, and only other members accuse the suspect. But the suspect missed the
+//!    direct ping when this node last probed it. Add one relay and a stream.
+//! 3. This is the final ping, or [`is_relay_due`] selects it. Add one relay. If UDP seems to be
+//!    blocked, add a stream too.
+//! 4. The suspect's latest ack came through a relay. Add one relay.
+//! 5. Otherwise, add nothing.
 
 use crate::base::limits;
 
@@ -51,19 +52,21 @@ pub(super) enum ExtraPaths {
 
 impl SuspectPing {
     pub(super) const fn extra_paths(self) -> ExtraPaths {
-        // If this node is about to declare a member dead that few others accuse, try many paths.
-        // The fault is probably in a link, and perhaps only one relay reaches both sides.
+        // This node is about to declare the suspect dead. If few others accuse the suspect, the
+        // fault is probably in a link. Try many paths, because perhaps only one relay reaches both
+        // sides.
         let missed_any = self.missed_probe_ping || self.missed_suspect_ping;
         if self.is_final && missed_any && !self.is_confirmed {
             return ExtraPaths::ManyRelaysAndStream;
         }
-        // Once the first ping has timed out, another member's verdict counts at once. So the first
-        // ping must not rely on a direct link that has already failed.
+        // If the suspect misses the first ping, this node will believe another member's verdict
+        // without a further check. So if the direct link has already failed in a probe, send the
+        // first ping on other paths too.
         if self.number == 1 && !self.own_probe_failed && self.missed_probe_ping {
             return ExtraPaths::OneRelayAndStream;
         }
         if self.is_final || is_relay_due(self) {
-            // If UDP is bad, add a stream, because relays depend on UDP too.
+            // Relays depend on UDP too, so add a stream if UDP seems to be blocked.
             if self.is_udp_bad {
                 return ExtraPaths::OneRelayAndStream;
             }

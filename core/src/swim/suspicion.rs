@@ -77,8 +77,8 @@ pub(super) struct Suspicion {
     last_ping: Option<SentPing>,
     /// Send time of the latest ping before `last_ping` that timed out.
     missed_ping_at: Option<Time>,
-    /// Whether a probe by this node started the suspicion, or failed while confirmations were still
-    /// needed.
+    /// Whether this node is an accuser, because its own probe has failed. Once the suspicion has
+    /// enough confirmations, a failed probe no longer sets this flag.
     own_probe_failed: bool,
     /// When the suspect last answered a ping.
     answered_at: Option<Time>,
@@ -114,7 +114,8 @@ struct Refusal {
     seq: SeqNo,
     /// When to probe the suspect again out of turn. `None` once that probe has started.
     reprobe_at: Option<Time>,
-    /// Whether a relay's nack arrived after the end of this refused probe, or of an earlier one.
+    /// Whether a relay's nack arrived after its probe had ended. The flag carries over from one
+    /// refused probe to the next.
     is_corroborated: bool,
 }
 
@@ -211,8 +212,8 @@ impl Suspicion {
         self.started + end.since(self.started).saturating_sub(timing.timeout)
     }
 
-    /// Returns `true` if a ping at `sent_at` is the final one: its own timeout and the timeout of a
-    /// further ping do not both fit before the end.
+    /// Returns `true` if a ping at `sent_at` is the final one. That is the case if less than two
+    /// ping timeouts remain until the end: one for this ping, and one for a further ping.
     pub(super) fn is_final_ping(&self, sent_at: Time, timing: PingTiming) -> bool {
         self.end() < sent_at + timing.timeout * 2
     }
@@ -272,9 +273,9 @@ impl Suspicion {
 
     /// Restarts the timeout and discards the evidence, because the suspect has answered a ping.
     ///
-    /// Members that had confirmed may confirm again. If the suspicion was fully confirmed, the
-    /// first accuser's name is no longer stored, so that accuser can now count as a confirmation
-    /// too.
+    /// Members that had confirmed may confirm again. The first accuser normally may not, because
+    /// its name stays in `accusers`. But that list is emptied when a suspicion is fully confirmed.
+    /// If that has happened, the first accuser can now count as a confirmation too.
     pub(super) fn record_answer(&mut self, now: Time) {
         self.started = now;
         self.answered_at = Some(now);
@@ -332,8 +333,8 @@ impl Suspicion {
         now: Time,
         grace: Duration,
     ) -> Option<SeqNo> {
-        // The next probe is due as soon as a refusal can prove the failure. If the grace period is
-        // already over, this refusal was not enough, and the suspect gets another period.
+        // A refusal can prove the failure only after the grace period, so probe again when that
+        // period ends. If it has already ended, wait for another grace period from now.
         let grace_end = self.started + grace;
         let reprobe_at = if grace_end > now {
             grace_end
@@ -362,9 +363,12 @@ impl Suspicion {
             .is_some_and(|refusal| refusal.is_corroborated)
     }
 
-    /// Returns `true` if another member has failed to reach the suspect too: a relay has sent a
-    /// late nack, there is a second accuser, or the first accuser is not `me`. The first accuser is
-    /// not stored, and so does not count, if the suspicion needs no confirmations.
+    /// Returns `true` if another member has failed to reach the suspect too. Any of these shows it:
+    ///
+    /// - A relay has sent a late nack.
+    /// - There is a second accuser.
+    /// - The first accuser is stored, and is not `me`. Only a suspicion that needs confirmations
+    ///   stores its accusers.
     pub(super) fn is_corroborated(&self, me: &Name) -> bool {
         self.has_late_nack()
             || self.confirmations > 0

@@ -1,13 +1,14 @@
 //! Plausibility checks for the incarnations that other members report (U-13).
 //!
-//! Anyone who can gossip can accuse a member with the largest incarnation. A refutation needs a
-//! higher one, so in memberlist one packet bans the member for good. An honest incarnation grows by
-//! one at a time, which allows two defences:
+//! Anyone who can gossip can send an accusation that carries the largest possible incarnation. A
+//! refutation would need a higher one, so in memberlist one packet bans a member for good. An
+//! honest incarnation grows by one at a time, which allows two defences:
 //!
 //! - A message with a huge incarnation is ignored ([`is_believable`]).
-//! - If a reported incarnation [`is_far`] from the stored one, either of them may be forged. The
-//!   message is ignored, and the next push/pull goes to the member itself (`schedule.rs`). This
-//!   node then accepts the incarnation that the member reports ([`adopt_incarnation`]).
+//! - If a reported incarnation is far from the stored one ([`is_far`]), either of them may be
+//!   forged. The message is ignored, and the next push/pull goes to the member itself
+//!   (`schedule.rs`). This node then accepts the incarnation that the member reports
+//!   ([`adopt_incarnation`]).
 
 use crate::base::limits;
 use crate::base::types::Incarnation;

@@ -6,20 +6,24 @@
 //! Lifeguard's timeout and confirmations (protocol.md 1.6), and adds three rules:
 //!
 //! 1. **A suspect is pinged first.** A timeout counts only if the suspect has missed a recent ping
-//!    from this node. The node pings when it hears of the suspicion (in a large cluster, only some
-//!    nodes do), periodically if its own probe failed, and just before the timeout. Each ping
-//!    carries the suspicion, so that the suspect can refute it.
+//!    from this node. Each ping carries the suspicion, so that the suspect can refute it. A node
+//!    pings the suspect:
+//!    - when it hears of the suspicion (in a large cluster, only some nodes do),
+//!    - periodically, if its own probe has failed,
+//!    - just before the timeout.
 //! 2. **A verdict is checked.** A verdict counts at once only if the suspect has missed a recent
 //!    ping. Otherwise the member becomes or stays a suspect, and one ping decides.
 //! 3. **A refusal is evidence.** A host refuses TCP connections to the port of a process that is
 //!    gone. A failed probe with a refusal makes a suspect dead at once, if all of these hold:
 //!    - The member is not presumed to be restarting ([`Suspects::refused_grace`]).
-//!    - The probe is recent, and began at least `refused_grace` after the suspicion.
+//!    - The probe is recent. When it began, the suspicion had run for at least `refused_grace`.
 //!    - The failure is *corroborated*: another member could not reach the suspect either, or there
 //!      was no relay to ask.
-//!    - If the suspect has answered during the suspicion, an earlier probe was refused since then.
+//!    - Enough probes were refused. One is normally enough. A suspect that has answered a ping
+//!      during the suspicion must have refused two probes since its last answer.
 //!
-//!    If the first condition holds but another does not, the suspect is probed again out of turn.
+//!    If the member is presumed to be restarting, the refusal is ignored. Otherwise, if a condition
+//!    is not met, the suspect is probed again out of turn.
 //!
 //! Rules 1 and 2 need the setting `ask_first`, and rule 3 a `refused_grace` above zero.
 //!
@@ -85,7 +89,8 @@ pub(crate) enum SuspicionSource {
     PushPull,
 }
 
-/// A failed probe whose stream ping the target's host refused: nothing listens on the port.
+/// A failed probe in which the target's host refused the TCP connection: nothing listens on the
+/// port.
 #[derive(Clone, Copy)]
 pub(super) struct RefusedProbe {
     pub(super) seq: SeqNo,
@@ -132,9 +137,9 @@ impl Suspects {
         }
         reschedule(ctx, slot, &suspicion);
         self.0.insert(slot, Box::new(suspicion));
-        // Rule 1. If this node is the accuser, its probe has just pinged the suspect. In a large
-        // cluster only a sample of the other members pings, because one refutation serves all.
-        // Otherwise the pings after an outage would grow with the square of the cluster size.
+        // Rule 1: ping the new suspect. The accuser skips this, because its probe has just done so.
+        // If all other members pinged, the pings after an outage would grow with the square of the
+        // cluster size. One refutation serves everyone, so in a large cluster only a sample pings.
         let pingers = limits::SUSPECT_PINGERS as u64;
         if swim.lifeguard.ask_first
             && *accuser != ctx.config.name
@@ -161,9 +166,10 @@ impl Suspects {
         if swim.refused_grace.is_zero() || stopping.contains(slot) {
             return None;
         }
-        // If the member's datagrams were already getting lost, the announcement of its stop may be
-        // lost too. Only misses from before the suspicion count, because a killed process misses
-        // all later pings anyway.
+        // A member that restarts announces its stop over UDP. If it was already missing direct
+        // pings, that announcement may have been lost too, so presume that it is restarting. Count
+        // only misses from before the suspicion, because a killed process misses all later pings
+        // anyway.
         let may_have_announced = match self.0.get(slot) {
             Some(suspicion) => suspicion.was_silent_before(),
             None => table.find(slot).is_some_and(was_silent_before),
@@ -211,9 +217,9 @@ impl Suspects {
     /// started. Returns `None` if no probe is due.
     pub(super) fn take_due_reprobe(&mut self, now: Time, table: &Table) -> Option<Slot> {
         // While this node distrusts unproven members, skip unproven suspects, so that forged
-        // members cannot take these probes away from real ones. The weaker test
-        // `has_silent_unproven` would not do: the failed probe of one real but unproven suspect is
-        // enough to make it true.
+        // members cannot take these probes away from real ones. Do not use `has_silent_unproven`
+        // here. One failed probe of an unproven member makes it true, so even a single real suspect
+        // could be skipped.
         let distrusts_unproven = table.proofs.distrusts_unproven();
         let is_distrusted = |slot| distrusts_unproven && table.is_unproven(slot);
         let (_, slot) = self
@@ -239,8 +245,8 @@ impl Suspects {
         let Some(suspicion) = self.0.get(slot) else {
             return false;
         };
-        // Require a recent probe. If this node is in poor health its probes last longer, so the
-        // refusal may be out of date, and the fault may be this node's own.
+        // Require a recent probe. A probe lasts longer when this node is in poor health. By the end
+        // of such a probe, the refusal may be out of date. The fault may also be this node's own.
         let is_recent = PingTiming::new(&config.swim).is_recent(now, probe.sent_at);
         // Require a probe that began after the grace period, so that a process that restarts within
         // that period is not reported as failed.
@@ -254,8 +260,9 @@ impl Suspects {
         is_recent && is_after_grace && is_corroborated && has_enough_refusals
     }
 
-    /// Restarts a suspicion for an accusation with a higher incarnation. The suspect was running
-    /// when it raised its incarnation, even though this node has missed the alive message.
+    /// Restarts a suspicion because an accusation with a higher incarnation has arrived. Only a
+    /// running member raises its incarnation. So the suspect has refuted in the meantime, and this
+    /// node has missed the alive message.
     pub(super) fn renew(&mut self, ctx: &mut Ctx<'_>, slot: Slot, accused: Accused) {
         let Some(suspicion) = self.0.get_mut(slot) else {
             return;
@@ -268,10 +275,9 @@ impl Suspects {
 
     /// Handles a further accusation of a suspect. A new accuser shortens the timeout.
     ///
-    /// `rules.rs` does not call this if the suspicion already has all the confirmations that it
-    /// needs, or needs none. A probe by this node that fails then is not recorded as
-    /// `own_probe_failed`, so it does not start the periodic pings of rule 1. The final ping before
-    /// the timeout is not affected.
+    /// `rules.rs` calls this only while the suspicion still needs confirmations. If this node's own
+    /// probe fails at any later time, `own_probe_failed` is not set, and the periodic pings of rule
+    /// 1 do not start. The final ping before the timeout is still sent.
     pub(super) fn confirm(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -322,7 +328,8 @@ impl Suspects {
             }
             return None;
         }
-        // The search may read the address of every member, so it is skipped while all are alive.
+        // If all members are alive, there is nothing to find. Skip the search, which may read the
+        // address of every member.
         if self.0.is_empty() && table.known() == table.live().len() {
             return None;
         }
@@ -333,9 +340,9 @@ impl Suspects {
                 continue;
             }
             // Only the first `SUSPECTS_SEARCHED_MAX` suspects in slot order are recognized by
-            // address. The ack to any other suspect does not tell it of the suspicion. The limit is
-            // a leftover: it bounded a scan of all suspects, and saves no work now that `Table::at`
-            // finds the member.
+            // address. Any other suspect gets its ack without being told of the suspicion. The
+            // limit is a leftover: it bounded a scan of all suspects, and saves no work now that
+            // `Table::at` finds the member.
             let mut searched = self.0.slots().take(limits::SUSPECTS_SEARCHED_MAX);
             if member.is_suspect() && searched.any(|suspect| suspect == slot) {
                 return Some(member);
@@ -405,8 +412,9 @@ impl Suspects {
         let ping = Ping {
             seq,
             node: member.name().clone(),
-            // Thousands of members may ping the suspect at once. Naming the sender lets the suspect
-            // answer from its larger budget for listed members (`budgets.rs`).
+            // Thousands of members may ping the suspect at once, and its acks are rate-limited. The
+            // limit is higher for members that it lists (`budgets.rs`), so include this node's
+            // name.
             source: Some(reply_to(ctx.config)),
         };
         let accusation = Message::Suspect(member.accused_by(&ctx.config.name));
@@ -447,10 +455,10 @@ impl Suspects {
             // Send the suspicion to the relays too, so that a relay that knows of a refutation can
             // send it back.
             //
-            // A relay handles the message like any gossiped suspicion with this node as the
-            // accuser, so it can start a suspicion there or count as a confirmation. That holds
-            // even if no probe by this node has failed, which is a gap: such a confirmation is not
-            // always independent evidence.
+            // The message names this node as the accuser, and a relay handles it like any gossiped
+            // suspicion: it may start a suspicion or count a confirmation. This is a known
+            // weakness. This node may only have heard of the suspicion, and its confirmation is
+            // then not independent evidence.
             shared
                 .relays
                 .ask_relays(ctx, paths.relays(), slot, addr, seq, Some(accusation));
@@ -485,8 +493,8 @@ impl Suspects {
         reschedule(ctx, slot, suspicion);
         ctx.log(Log::SuspectAnswered(name));
         if had_answered {
-            // The suspect keeps answering, but no refutation arrives. It may have restarted with no
-            // members to gossip to, which a push/pull repairs.
+            // The suspect keeps answering, but no refutation arrives. It may have restarted and
+            // know no members to gossip its refutation to. A push/pull gives it the member list.
             shared.streams.contact(ctx, ExchangeKind::Reconnect, to);
         }
     }
@@ -574,15 +582,17 @@ fn reschedule(ctx: &mut Ctx<'_>, slot: Slot, suspicion: &Suspicion) {
     };
     ctx.arm(Timer::Suspicion(slot), step);
     if let Some(member) = ctx.table.entry_mut(slot) {
-        // With this copy, `Rules` can drop further accusations without looking up the suspicion.
+        // Copy the flag to the member's entry, so that `Rules` can drop further accusations without
+        // looking up the suspicion.
         member.enough_accusers = suspicion.is_confirmed();
     }
 }
 
 /// Queues a `suspect` message for gossip.
 fn gossip(ctx: &mut Ctx<'_>, slot: Slot, accused: Accused) {
-    // memberlist queues one suspicion per suspect, so confirmations replace each other before they
-    // have spread. With the accuser in the key, they are queued side by side (U-11).
+    // A broadcast replaces any queued one with the same key. memberlist has one key per suspect, so
+    // confirmations replace each other before they have spread. Adding the accuser to the key keeps
+    // them all in the queue (U-11).
     let accuser = if ctx.config.swim.lifeguard.confirmation_copies {
         ctx.table.slot(&accused.from)
     } else {

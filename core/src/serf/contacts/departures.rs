@@ -6,8 +6,8 @@
 //!   they are listed as left. An answer starts a push/pull (`reconnect.rs`).
 //! - *Moved* members. Each side may also start replacements under the names of the other side's
 //!   members, which leaves two complete clusters. Each node pings one old address per
-//!   `reconnect_interval`. While the replacement is alive, an answer is only logged, because no
-//!   vote could decide which cluster should stop.
+//!   `reconnect_interval`. If the old agent answers while its replacement is alive, the node only
+//!   logs that. No vote could decide which of the two clusters should stop.
 //!
 //! Most of these agents are really gone, so the pings are rare.
 
@@ -80,8 +80,8 @@ impl Departures {
     /// Draws the forced members to ping in this tick, at most [`limits::DEPARTED_PINGED_MAX`].
     ///
     /// The live members that know the addresses share the work. If they outnumber the forced
-    /// members, they ping each about once per [`TICKS_PER_PING`] ticks in total. Otherwise, as on
-    /// the smaller side of a partition, every node pings at least one member in every tick.
+    /// members, each forced member gets about one ping per [`TICKS_PER_PING`] ticks. Otherwise, as
+    /// on the smaller side of a partition, every node pings at least one member in every tick.
     pub(super) fn draw_forced(&self, table: &Table, rng: &mut Rng) -> Vec<Slot> {
         let departed = self.forced.iter().count();
         if departed == 0 {

@@ -28,8 +28,8 @@ use crate::state::members::{Member, Table};
 pub(super) struct EntryPoints(SortedMap<Addr, Time>);
 
 impl EntryPoints {
-    /// Adds the address of a successful join if a member has it. The address of a load balancer is
-    /// not added.
+    /// Adds the address at which a join has succeeded, if another live member advertises it. This
+    /// excludes load balancers.
     pub(super) fn add(&mut self, ctx: &mut Ctx<'_>, to: SocketAddr) {
         let addr = Addr(to);
         if !ctx
@@ -64,9 +64,9 @@ impl EntryPoints {
         }
         let needs_entry_point = |member: &Member| match member.status {
             Status::Alive | Status::Leaving => true,
-            // Keep the entry point for a member that failed at the same address, unless the
-            // released member has left. The agent that left may still run there, as part of another
-            // cluster.
+            // A failed member has the same address as the released one. If the released member was
+            // forgotten, keep the entry point for the failed one. If it has left, do not, because
+            // its agent may still run there as part of another cluster.
             Status::Failed => status == Status::None,
             Status::Left | Status::None => false,
         };

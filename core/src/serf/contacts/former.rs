@@ -9,8 +9,8 @@
 //!
 //! Afterwards `reconnect.rs` keeps pinging former members at random.
 //!
-//! Serf makes a single round, without failed members, so a node that starts during an outage stays
-//! alone (U-49).
+//! Serf makes only one round and leaves out failed members. So a Serf node that starts during an
+//! outage stays alone (U-49).
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -51,8 +51,8 @@ pub(crate) struct FormerMembers {
     failed_rounds: u32,
     /// The scan continues after this name. Empty at the start of a scan, and `None` between scans.
     scan_cursor: Option<Name>,
-    /// Set if the snapshot listed a live member, even only this node. The outcome is then logged
-    /// even if no member can be contacted.
+    /// Set if the snapshot listed a live member, which may be this node itself. In that case a
+    /// failed rejoin is logged even if there is no former member to try.
     had_live_member: bool,
     /// Problems in the snapshot file, until they are logged.
     notices: Vec<Notice>,
@@ -168,7 +168,7 @@ impl FormerMembers {
         self.peers.is_empty()
     }
 
-    /// Returns `true` if the snapshot listed a live member, even only this node.
+    /// Returns `true` if the snapshot listed a live member, which may be this node itself.
     pub(super) const fn had_live_member(&self) -> bool {
         self.had_live_member
     }

@@ -12,8 +12,8 @@
 //!
 //! Invariants:
 //! - Only the first join is in progress, and it waits for exactly one lookup or push/pull.
-//! - A join tries all targets, even after a success. It succeeds if any push/pull did, and then
-//!   broadcasts a join intent, unless this node has begun to leave.
+//! - A join tries all targets, even after a success. It succeeds if any push/pull did. A node that
+//!   has not begun to leave then broadcasts a join intent.
 //!
 //! If a target has no port, Serf uses its own bound port. Here the advertised port comes first,
 //! because members behind NAT usually publish the same port. The bound port is tried if that fails
@@ -73,7 +73,8 @@ struct Join {
     errors: Vec<JoinError>,
 }
 
-/// A join's current target, if it has no port and the advertised and bound ports differ (U-138).
+/// A join target without a port, and the two ports to try for it. Used only if this node's
+/// advertised and bound ports differ (U-138).
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Portless {
     target: JoinTarget,
@@ -88,7 +89,7 @@ struct Lookup {
     host: String,
 }
 
-/// The properties of a join that decide whether it skips past user events.
+/// The properties of a join that decide whether user events from before the join are skipped.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(in crate::serf) struct JoinKind {
     pub(in crate::serf) replay: bool,
@@ -97,8 +98,9 @@ pub(in crate::serf) struct JoinKind {
     pub(in crate::serf) is_automatic: bool,
     /// Set if the join was queued before this node's first contact with its cluster.
     pub(in crate::serf) is_first: bool,
-    /// Set if `is_first` holds for an operator's join or for the first retry-join attempt. Only
-    /// these joins make a process with a snapshot skip the events that it has missed.
+    /// Set if the join was queued before the first contact, and is either an operator's join or the
+    /// first retry-join attempt. A process that starts from a snapshot normally delivers the events
+    /// that it has missed. Only such a join can make it skip them.
     pub(in crate::serf) is_initial: bool,
 }
 
@@ -298,8 +300,8 @@ impl Contacts {
         self.join_kinds().any(|join| join.is_initial)
     }
 
-    /// Handles a first contact that did not come from a join. That contact has settled which events
-    /// are past, so the queued joins must not skip the events that are sent after it.
+    /// Handles a first contact that did not come from a join. Events that are sent from now on are
+    /// new to this process, so the joins that are still queued must not skip them.
     pub(in crate::serf) fn on_first_contact_outside_join(&mut self) {
         for join in self.joins.queue.iter_mut().filter(|join| !join.kind.replay) {
             join.kind.is_automatic = true;
@@ -364,8 +366,9 @@ impl Contacts {
         if let Some(Portless { target, ports }) = &join.portless {
             let [advertised, bound] = ports.at(Addr(to));
             if result.is_ok() {
-                // If this node is a seed, it may have reached itself at the bound port. Record its
-                // advertised address then, or it would take the other address for an absent seed.
+                // If this node is a seed, it may have reached itself at the bound port. No member
+                // advertises that address, so it would look like an absent seed. Record this node's
+                // advertised address instead.
                 let is_us = advertised == Addr::from(ctx.config.advertise);
                 let seed = if is_us { advertised } else { Addr(to) };
                 self.joins.seeds.confirm(target, seed, *ports);

@@ -125,8 +125,9 @@ impl Contacts {
         self.departures.is_forced(slot)
     }
 
-    /// Stops pinging a member whose leave came from a push/pull, because the member may have
-    /// announced it. If the leave was forced, the nodes that got the original intent keep pinging.
+    /// Stops pinging a member that a push/pull has reported as left. A push/pull does not say
+    /// whether the leave was forced, and a member that left by itself must not be contacted. If the
+    /// leave was forced, the nodes that got the original intent keep pinging.
     pub(super) fn on_reported_leave(&mut self, slot: Slot) {
         self.departures.remove_forced(slot);
     }

@@ -10,17 +10,18 @@
 //! - The nodes share the random pings, so the whole cluster tries each address about once per tick,
 //!   or less often if there are more addresses than nodes. For entry points, see
 //!   [`Contacts::draw_absent`].
-//! - One tick per interval uses streams, except for the scan, because a network may drop all
-//!   datagrams.
+//! - A network may drop all datagrams, so one tick per interval, the *stream tick*, uses streams.
+//!   The scan always uses datagrams.
 //! - A ping to a member carries the member's name, so no other agent answers. Seeds and entry
-//!   points, together called *join targets*, have no known name. In a stream tick they get a
-//!   push/pull without a ping, unless this node still awaits its first join.
+//!   points, together called *join targets*, have no known name. While this node awaits its first
+//!   join, it only pings them. Afterwards, a stream tick starts a push/pull with them without a
+//!   ping.
 //! - Only the first answer of a tick can start a push/pull. Its sender probably knows the other
 //!   members, and a push/pull with each would overload a large cluster that restarts.
 //! - A node that is leaving or has left contacts nobody.
 //!
-//! Serf starts a push/pull with a failed member's address without a ping. That merges two clusters
-//! if a host of one gets the address of a failed member of the other (U-113).
+//! Serf starts a push/pull with a failed member's address without a ping. If an agent of another
+//! cluster has taken over that address, the two clusters merge (U-113).
 
 use alloc::vec::Vec;
 use core::net::SocketAddr;
@@ -265,8 +266,9 @@ impl Contacts {
     /// Draws an absent address, or returns `None` if it is not this node's turn.
     ///
     /// If `pingers` live members know an address, each draws it with probability `1 / pingers`, or
-    /// less if there are too many addresses. For an entry point, `pingers` is the square root of
-    /// the cluster size, because anything from one member to all of them may have joined there.
+    /// less if there are too many addresses. An entry point is known only to the members that
+    /// joined there, which may be one or all of them. So its `pingers` is estimated as the square
+    /// root of the cluster size.
     fn draw_absent(&self, ctx: &mut Ctx<'_>, channel: Channel) -> Option<Absent> {
         let mut targets = self.absent_seeds(ctx.table, ctx.config.advertise);
         let mut entries = self.entry_points.of(ctx.table.failed_members());
@@ -314,8 +316,8 @@ impl Contacts {
         Some(absent)
     }
 
-    /// Returns the addresses that a node without other members should have joined: absent seeds,
-    /// and members that were alive before the restart.
+    /// For a node that is alone, returns the addresses at which it should have found its cluster:
+    /// absent seeds, and members that were alive before the restart.
     pub(crate) fn missed_addrs(&self, table: &Table, own: GossipAddr) -> SortedSet<Addr> {
         let former = self
             .former
@@ -338,8 +340,8 @@ impl Contacts {
         for (_, member) in table.entries() {
             let is_absent = match member.status {
                 Status::Failed => true,
-                // A reaped member counts as absent only if it was kept as a former member, which
-                // means that it had failed and was not pruned.
+                // This member was forgotten. If it had failed and was kept as a former member, its
+                // address is still absent.
                 Status::None => self.former.has(member.name()),
                 Status::Alive | Status::Leaving | Status::Left => false,
             };
@@ -417,9 +419,10 @@ impl Contacts {
         {
             return;
         }
-        // Do not call back while a join awaits an answer, because the sender may be the join's
-        // target, whose ping can arrive before its answer. This applies only if the join's current
-        // step began recently, because unreachable targets can keep a join busy for a long time.
+        // The sender may be the target of a running join, because a target's ping can arrive before
+        // its answer to the push/pull. So do not call back during the first probe interval of a
+        // join's lookup or push/pull. Do not wait for the whole join, because unreachable targets
+        // can keep it busy for a long time.
         if self
             .joins
             .expects_answer(ctx.now, ctx.config.swim.probe_interval)

@@ -51,8 +51,8 @@ impl Seeds {
         self.0.keys().any(is_name)
     }
 
-    /// Returns the addresses from a target's last successful lookup. With `ports`, each has the
-    /// advertised port, which a join tries first.
+    /// Returns the addresses from a target's last successful lookup. If `ports` is given, they are
+    /// returned with the advertised port, which a join tries first.
     pub(super) fn last_lookup(&self, target: &JoinTarget, ports: Option<Ports>) -> SortedSet<Addr> {
         let addrs = self.0.get(target).into_iter().flat_map(SortedSet::iter);
         addrs

@@ -11,8 +11,9 @@
 //! Invariants:
 //! - Only live, proven members get a push/pull.
 //! - A round begins only when the previous round has opened all its streams.
-//! - A push/pull carries only the last [`limits::SEEN_TIMES`] Lamport times. Events that are about
-//!   to leave that window skip the pause, and then hold back newer events for at most [`SLOW`].
+//! - A push/pull carries only the last [`limits::SEEN_TIMES`] Lamport times. If waiting events are
+//!   about to leave that window, their round starts without the pause. Newer events then wait for
+//!   that round, for at most [`SLOW`].
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -154,8 +155,9 @@ impl EventPush {
     }
 }
 
-/// Returns `true` if the events from `since` on must go out before they leave the window. The
-/// margin allows for the [`limits::DIRECT_EVENTS_MAX`] events that the lane can accept meanwhile.
+/// Returns `true` if the event at `since` is at least halfway through the window, and so must be
+/// sent now. The other half leaves room for the [`limits::DIRECT_EVENTS_MAX`] events that this node
+/// can queue meanwhile.
 const fn is_urgent(clock: LamportTime, since: LamportTime) -> bool {
     clock.0.saturating_sub(since.0) >= limits::SEEN_TIMES / 2
 }

@@ -43,8 +43,8 @@ pub(super) struct Round {
     is_for_all: bool,
     /// Set if the round's packets begin with [`DIRECT_MARK`].
     pub(super) is_marked: bool,
-    /// The members that have yet to get the batch, in reverse order of sending. `None` until a
-    /// round for all members begins.
+    /// The members that have yet to get the batch, in reverse order of sending. In a round for all
+    /// members, this is `None` until the round begins.
     targets: Option<Vec<Slot>>,
 }
 

@@ -1,8 +1,8 @@
 //! Direct send: sends this node's own events and queries to each member, ahead of gossip.
 //!
 //! Serf spreads events and queries by gossip alone, which carries only a few dozen events per
-//! second and loses most of a burst (U-133). Here gossip only covers losses, and a sender that dies
-//! half way.
+//! second and loses most of a burst (U-133). Here gossip is only the fallback, in case a datagram
+//! is lost or the sender dies before it has reached all members.
 //!
 //! A *round* sends one batch of messages to each of its members, and a *lane* is a queue of rounds
 //! (`lane.rs`). A single event starts a round at once. In a burst the pause between rounds grows,
@@ -22,8 +22,9 @@
 //! - A message in a lane is gossiped only after its round, so that it cannot overtake older
 //!   messages. Those could otherwise be lost: all agents reject queries that are
 //!   [`limits::SEEN_TIMES`] behind the newest, and older agents do the same with events.
-//! - A push/pull can still overtake the lane, so at most [`limits::DIRECT_EVENTS_MAX`] events wait,
-//!   which is well within that window.
+//! - A push/pull can still bring a member newer events before the lane has sent the older ones. So
+//!   at most [`limits::DIRECT_EVENTS_MAX`] events wait in the lane, far fewer than
+//!   [`limits::SEEN_TIMES`].
 //! - Datagrams and streams to unproven members are charged to a budget (`unproven.rs`).
 
 mod event_push;
@@ -54,8 +55,8 @@ use pace::STEP;
 use unproven::{Audience, Unproven};
 
 /// The first message in a packet of user events that all members get directly. A receiver with a
-/// long gossip queue need not gossip these events. Agents that do not know the mark ignore it, as a
-/// nack for a probe that they have not sent.
+/// long gossip queue need not gossip these events. Agents that do not know the mark take it for a
+/// nack of an unknown probe, and ignore it.
 pub(crate) const DIRECT_MARK: Message = Message::Nack(SeqNo(0));
 /// A gossip queue counts as long if it has at least this many messages.
 pub(super) const GOSSIP_QUEUE_LONG: usize = 48;
@@ -113,8 +114,8 @@ impl Pause {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct LargeEvent {
     job: Job,
-    /// The next event may be sent once at most this many responsive members are still waiting for
-    /// their transfer of this event to start.
+    /// The next event is held back while more than this many responsive members wait for their
+    /// transfer to start. See [`Transfers::count_responsive`].
     waiting_max: usize,
 }
 
@@ -213,7 +214,8 @@ impl Direct {
         true
     }
 
-    /// Returns the name of a member that may get a stream. A stream is charged as one datagram.
+    /// Returns the member's name if a stream to it is allowed. The budgets for unproven members
+    /// count a stream as one datagram.
     fn admit_stream(&mut self, ctx: &Ctx<'_>, slot: Slot, audience: Audience) -> Option<Name> {
         self.unproven.admit(ctx, slot, audience, 1)?;
         Some(ctx.table.find(slot)?.name().clone())
@@ -248,8 +250,8 @@ impl Direct {
         round.send(ctx, &mut self.unproven, &mut Pace::default());
     }
 
-    /// Lets the waiting events leave in one burst, because this node leaves or stops. When it
-    /// stops, the driver may not perform the outputs of any later input.
+    /// Allows the waiting events to be sent in one burst, because this node is leaving or stopping.
+    /// A driver that is stopping might never send what a later input produces.
     pub(super) fn hurry(&mut self, now: Time) {
         self.hurried = Some(now);
         self.push.hurry();
@@ -290,8 +292,8 @@ impl Direct {
     /// for transfers.
     fn send_events(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, log: &EventLog) -> Option<Time> {
         loop {
-            // Pause only if a single round is queued. The pause lets more events join the round's
-            // batch, but new events join only the last round in the queue.
+            // The pause lets more events join this round's batch. New events join only the last
+            // round in the queue, so pause only if no other round follows.
             let may_pause = self.events.rounds.len() == 1 && self.hurried != Some(ctx.now);
             let round = self.events.rounds.front_mut()?;
             let first = round.messages.first()?;

@@ -30,8 +30,8 @@ impl Pace {
         self.take(now, 0)
     }
 
-    /// Takes `count` datagrams from the budget. Returns `false` only if the budget was already used
-    /// up, so the last batch of a step may exceed it.
+    /// Takes `count` datagrams from the budget. Returns `false` if the budget was already used up.
+    /// If any of it is left, the call succeeds, even if `count` is larger than the rest.
     pub(in crate::serf) fn take(&mut self, now: Time, count: usize) -> bool {
         if now >= self.until {
             self.until = now + STEP;

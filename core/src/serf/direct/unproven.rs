@@ -6,7 +6,7 @@
 //! per second:
 //!
 //! - All of them together get [`limits::DIRECT_UNPROVEN_PER_SECOND_MAX`] datagrams.
-//! - One host gets [`limits::DIRECT_UNPROVEN_PER_HOST_MAX`], unless it also has a proven member.
+//! - Each host without a proven member gets [`limits::DIRECT_UNPROVEN_PER_HOST_MAX`].
 //!
 //! A host is *busy* once it has had [`BUSY`] such datagrams in one second. When a round for all
 //! members makes a host busy, the recipient also gets a ping. A real member answers, and is then
@@ -70,15 +70,16 @@ impl Unproven {
         if member.is_proven {
             return Some(to);
         }
-        // While this node distrusts unproven members, messages for all members skip them. Polls and
-        // runs do not, because heavy packet loss can cause distrust of real members.
+        // While this node distrusts unproven members, leave them out of rounds for all members.
+        // Still send them polls and the messages of runs, because heavy packet loss can make this
+        // node distrust real members.
         if audience == Audience::All && ctx.table.proofs.distrusts_unproven() {
             return None;
         }
         let before = self.take(ctx.now, ctx.table, to, count)?;
         let becomes_busy = before < BUSY && before.saturating_add(count) >= BUSY;
         if audience == Audience::All && becomes_busy {
-            // Charge the ping that `ping_busy` will send to the total budget too.
+            // `ping_busy` will ping this member. Charge that ping to the total budget too.
             self.total = self.total.saturating_add(1);
             self.busy.push(slot);
         }
@@ -95,8 +96,8 @@ impl Unproven {
     }
 
     /// Takes `count` datagrams from both budgets. Returns how many the host has already had in this
-    /// second, or `None` if a budget is too small. That is not logged, because a repair or the next
-    /// poll makes up for the message.
+    /// second, or `None` if a budget is too small. The skipped message is not logged, because event
+    /// repair or the next poll makes up for it.
     pub(super) fn take(&mut self, now: Time, table: &Table, to: To, count: usize) -> Option<usize> {
         if now.since(self.since) >= Duration::from_secs(1) {
             *self = Self {

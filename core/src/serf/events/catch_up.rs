@@ -65,8 +65,9 @@ use crate::state::members::{Member, Table};
 use crate::state::timer::Timer;
 use crate::swim::{ExchangeKind, Streams};
 
-/// The number of fast rounds after a trigger. A partition that is too short for a suspicion ends
-/// without a trigger, so the rounds have to outlast it.
+/// The number of fast rounds after a trigger. A short partition can heal before any member is
+/// suspected, and nothing triggers new rounds then. So the rounds that an event triggered during
+/// the partition must still be running when it heals.
 const ROUNDS: u8 = 8;
 /// The number of fast rounds in which a new hole causes a fetch. The attempts are limited because
 /// the event may be lost everywhere. Summaries can still find it later.
@@ -76,7 +77,7 @@ const SLOW_ROUND_INTERVALS: u32 = 10;
 /// A fast round ends early after this many bytes of new events, so that a loss is found before the
 /// load has pushed the event out of the other members' logs.
 const ROUND_BYTES: usize = limits::EVENTS_KEPT_BYTES_MAX / 8;
-/// The time after the start of a fetch in which summaries and a running hold start no other fetch.
+/// After a fetch has started, neither a summary nor a running hold starts another for this long.
 const FETCH_PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -100,7 +101,8 @@ pub(super) struct CatchUp {
     next_push_pull: Time,
     fetches: Vec<Fetch>,
     /// How far this node has fetched from the members that sent the latest pages, newest first. An
-    /// entry outlives its fetch, because it answers the member's flow control checks (`flow.rs`).
+    /// entry is kept after its fetch has ended, because this node needs it to answer the member's
+    /// flow control checks (`flow.rs`).
     fetched: VecDeque<Progress>,
     hold: Option<Hold>,
 }
@@ -247,8 +249,9 @@ impl CatchUp {
             Control::Summary(summary).send(ctx, slot, query_clock);
         }
 
-        // A fetch has to bring events in every round to count as productive. Otherwise a member
-        // that stops answering would keep the others from being asked.
+        // While a fetch is bringing new events, rounds and summaries start no other fetch. Reset
+        // `has_new_events` in every round, or a member that stops answering would keep this node
+        // from asking others.
         let was_productive = self.has_productive_fetch();
         for fetch in &mut self.fetches {
             fetch.has_new_events = false;
@@ -347,7 +350,8 @@ impl CatchUp {
             && !self.has_productive_fetch()
             && let Some(member) = ctx.table.find(slot)
         {
-            // The member has sent a digest, so it runs Villein and may get a push/pull as fallback.
+            // Only Villein agents send digests. This one may be an older release that does not
+            // answer fetches, so fall back to a push/pull.
             self.start_fetch(ctx.now, transfers, member.name(), Fallback::PushPull);
         }
     }
@@ -423,8 +427,9 @@ impl CatchUp {
         let Some(fetch) = self.fetches.iter_mut().find(|it| it.member == *member) else {
             return;
         };
-        // A member that is out of budget sets `next` to the start of the requested page. Ignore a
-        // `next` that does not advance, or this node would request that page in a busy loop.
+        // A member that has used up its budget for answering fetches sets `next` to the start of
+        // the requested page. Ignore a `next` that does not advance, or this node would request
+        // that page in a busy loop.
         fetch.next = page.next.filter(|&next| next > fetch.since);
         fetch.falls_back = false;
         fetch.has_new_events |= has_new_events;
@@ -483,8 +488,8 @@ impl CatchUp {
 
 // The hold.
 impl CatchUp {
-    /// Starts or extends a hold for the holes in `gap`. `source` is the peer of a push/pull that
-    /// probably has more events than it has sent.
+    /// Starts or extends a hold for the holes in `gap`. If a push/pull suggests that its peer has
+    /// more events than it has sent, `source` names that peer.
     pub(super) fn hold(&mut self, ctx: &Ctx<'_>, gap: Range<LamportTime>, source: Option<&Name>) {
         // Start a hold only if a fetch could fill the gap. Otherwise it would only delay events.
         if self.hold.is_none()
@@ -504,16 +509,17 @@ impl CatchUp {
         }
     }
 
-    /// Tries to get the events of a push/pull again by a fetch, which includes their coalesce
-    /// flags. Returns `true` if the caller can discard the events of the push/pull.
+    /// Tries to fetch the events that a push/pull has just brought. A push/pull lacks their
+    /// coalesce flags, but a fetch includes them. Returns `true` if the caller can discard the
+    /// events of the push/pull.
     pub(super) fn fetch_instead(
         &mut self,
         ctx: &mut Ctx<'_>,
         log: &EventLog,
         peer: Option<&Name>,
     ) -> bool {
-        // If this node has just fallen back from a fetch to a push/pull, this may be that
-        // push/pull. Keep its events then, because another fetch would fail too.
+        // An unanswered fetch falls back to a push/pull. If that has just happened, these events
+        // may come from the fallback. Keep them, because another fetch would fail too.
         let may_be_fallback = ctx.now < self.next_push_pull;
         let member = peer.and_then(|name| ctx.table.named(name));
         if may_be_fallback || !member.is_some_and(Member::supports_native) {

@@ -1,8 +1,9 @@
 //! Passes user events to the driver, and coalesces those that have the coalesce flag.
 //!
 //! A coalescing event stands for a state, such as the version to deploy. It waits in a coalescing
-//! window, where a newer event of the same name replaces it. Unlike in Serf, it is also skipped if
-//! the newer event was delivered earlier, so that handlers end on the newest state (U-140).
+//! window, where a newer event of the same name replaces it. An event can also arrive after a newer
+//! one of the same name has been delivered. Serf delivers such a late event. Villein skips it, so
+//! that handlers see the newest state last (U-140).
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -41,7 +42,8 @@ impl Coalescer {
         let is_outdated = log.is_outdated(&event);
         let event = UserEvent::from(event);
         if event.coalesce {
-            // The period counts from the first event of the window, the quiet time from the last.
+            // The first of two timers to fire closes the window. The period timer starts at the
+            // window's first event. The quiet timer restarts at every coalescing event.
             ctx.arm_if_idle(Timer::UserCoalescePeriod, ctx.now + windows.period);
             ctx.arm_in(Timer::UserCoalesceQuiet, windows.quiet);
         }

@@ -15,14 +15,14 @@
 //! Invariants:
 //! - The ranges of a request are consecutive. They start no lower than the requester's floor, and
 //!   the last one is open-ended, so that it covers events newer than any that the requester has.
-//! - A page has the oldest events first, and has all or none of the events of a Lamport time. So
-//!   the requester has nothing more to get from this server below `next`.
-//! - Every request that is served is charged to a budget, even if no range differs, because an
-//!   attacker can replay it.
+//! - A page has the oldest events first, and has all or none of the events of a Lamport time. After
+//!   a page, the requester therefore needs no more events below `next` from this server.
+//! - The server charges every request that it serves to a budget. Comparing digests takes work even
+//!   if no range differs, and an attacker can replay a request.
 //!
-//! A fetch also tells a requester with a *blank contact* (`log.rs`) which events predate its
-//! process. The request says how long ago that contact was, and the page estimates the event clock
-//! at that time.
+//! A process normally learns at its first contact which events predate it. It cannot learn that
+//! from a peer that knows no events (a *blank contact*, see `log.rs`). In that case its requests
+//! say how long ago the contact was, and the server estimates what the event clock was then.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -111,14 +111,14 @@ impl FetchRequest {
             return page;
         }
         if let Some(age) = self.contact_age {
-            // `age` does not include the request's time in transit, so add the stream timeout. This
-            // errs towards an earlier contact, so that no event from after the contact is mistaken
-            // for a past one.
+            // `age` does not include the request's time in transit, so add the stream timeout. That
+            // may date the contact too early. Dating it too late would be worse: the requester
+            // would assume that some events from after the contact predate its process.
             let age = age.saturating_add(ctx.config.swim.stream_timeout);
             page.contact_clock = log.time_ago(ctx.now, age);
         }
-        // Leave out the events below this time, because the requester will raise its floor to it
-        // (`EventLog::begin_at`).
+        // When the requester gets this page, it raises its floor to one window below
+        // `contact_clock` (`EventLog::begin_at`). Leave out the events below that floor.
         let floor = page.contact_clock.window_start();
         let spent = page.fill(self.differing_events(log, floor));
         budget.take(ctx.now, spent);
@@ -151,8 +151,8 @@ impl Page {
         let mut spent = REQUEST_COST;
         let mut last_ltime = None;
         for event in events {
-            // `next` cannot point between two events of one Lamport time, so even a full page
-            // takes the remaining events of its last time.
+            // `next` is a Lamport time, so a page can end only where the time changes. If the page
+            // is full, keep adding events until then.
             if spent >= limits::FETCH_PAGE_BYTES && last_ltime != Some(event.ltime) {
                 self.next = Some(event.ltime);
                 break;

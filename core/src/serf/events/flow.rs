@@ -11,12 +11,14 @@
 //!        <- Reached(time) ----------
 //! ```
 //!
-//! A member confirms the range if its own digest is equal, or once it has fetched that far from the
-//! sender. A check is over when at most half of the sample is still pending. If the newest segment
-//! fills up before then, the sender accepts no further events.
+//! Such a request is a *check*. The member compares the digest with that of its own events in the
+//! range. If they are equal, it confirms at once. Otherwise it confirms after it has fetched the
+//! range from the sender. A check is over when at most half of the sample is still pending. If the
+//! newest segment fills up before then, the sender accepts no further events.
 //!
-//! A sender that leaves checks all its remaining events at once. It also waits for at least one
-//! confirmation, so that some member can supply the others.
+//! When the sender leaves the cluster, it starts one check for all its unconfirmed events. It waits
+//! until at least one member has confirmed them, so that the other members can fetch them from that
+//! member.
 //!
 //! Invariants:
 //! - While members make progress, only the three segments above are unconfirmed.
@@ -46,10 +48,11 @@ const SEGMENT_BYTES: usize = limits::EVENTS_KEPT_BYTES_MAX / 8;
 /// The number of members that are drawn for each check.
 const SAMPLE: usize = 8;
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
-/// A leave needs no check if this node's last event is at least this old, because summaries have
-/// repaired any loss by then.
+/// The time within which event repair (`catch_up.rs`) is expected to replace a lost event. A leave
+/// starts a check only if this node has sent an event within this time.
 const RECENT: Duration = Duration::from_secs(60);
-/// Probe intervals for which a leave waits for a first answer, so that it outlasts a short outage.
+/// How long a leaving node waits for a member's first answer, in probe intervals. The wait is meant
+/// to outlast a short outage.
 const LEAVE_INTERVALS: u32 = 5;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -59,7 +62,7 @@ pub(super) struct Flow {
     segment_start: LamportTime,
     /// The range of Lamport times that the latest check asks members to confirm.
     checked: Range<LamportTime>,
-    /// The size of the sample, including HashiCorp's agents, which are not asked.
+    /// The size of the sample. HashiCorp's agents count towards it, although they are not asked.
     drawn: usize,
     /// The members of the sample that the sender is still waiting for.
     pending: Vec<Receiver>,
@@ -127,8 +130,9 @@ impl Flow {
     /// Returns `true` if this node is alone because it has lost contact with the other members.
     fn is_cut_off(&self, table: &Table) -> bool {
         let has_failed = |it: &Member| it.status == Status::Failed;
-        // If this node has heard of a member's leave since it sent its last event, it was probably
-        // still connected, so it does not count as cut off.
+        // News of a member's leave shows that this node was probably still connected at that
+        // moment. If such news arrived after this node sent its last event, do not count it as cut
+        // off.
         let has_left =
             |it: &Member| it.status == Status::Left && Some(it.status_since) > self.sent_at;
         !table.has_live_others() && table.listed().any(has_failed) && !table.listed().any(has_left)
@@ -140,8 +144,9 @@ impl Flow {
     }
 
     /// Warns if the log is about to forget events of this node that members are still fetching.
-    /// That happens when other senders fill the log. Their events can have the same Lamport times,
-    /// so the members may see no hole, and only this node can report the loss.
+    /// That happens when other senders fill the log. A member notices a lost event only as a hole,
+    /// and there is no hole if it has another sender's event with the same Lamport time. In that
+    /// case only this node can report the loss.
     pub(super) fn before_forgetting(&self, ctx: &mut Ctx<'_>, log: &EventLog, floor: LamportTime) {
         if let Some(best) = self.best_answer
             && !self.pending.is_empty()
@@ -177,8 +182,9 @@ impl Flow {
             self.pending.retain(|it| it.slot != slot);
         } else if Some(reached) > receiver.reached {
             receiver.reached = Some(reached);
-            // Give the member a long deadline, because its answer rises only after it has fetched a
-            // whole page, and all members that fetch share this node's link.
+            // The member can report further progress only after it has fetched a whole page. That
+            // can be slow, because all fetching members share this node's link. So set a long
+            // deadline.
             receiver.deadline = now + config.stream_timeout.saturating_mul(2);
         }
     }
@@ -247,8 +253,8 @@ impl Flow {
         let mut sample = ctx.draw_others(Purpose::PushPullPeer, count, fits);
         self.drawn = sample.len();
         sample.retain(|&slot| ctx.table.find(slot).is_some_and(answers));
-        // During a leave, wait longer for the first answer. The exception is `-wire=memberlist`,
-        // where the sample may consist of HashiCorp's agents, which never answer.
+        // With `-wire=memberlist`, the sample may consist of HashiCorp's agents, which never
+        // answer. In any other mode an answer is expected, so a leaving node waits longer for it.
         let is_patient = self.is_leaving && wire != Wire::Memberlist;
         let intervals = if is_patient { LEAVE_INTERVALS } else { 1 };
         let receiver = |slot| Receiver {

@@ -5,13 +5,14 @@
 //!
 //! A hold waits for two things:
 //! - its *gap*, a range of Lamport times whose holes must be filled, and
-//! - its *source*, a member whose events must be fetched to the end. Events of different senders
+//! - its *source*, a member from which this node must complete a fetch. Events of different senders
 //!   can share a Lamport time, so a log without holes can still lack some.
 //!
 //! Only events below the *limit* are delivered. The limit is the first hole in the gap or the
 //! progress of the fetch from the source, whichever is lower. The hold ends when neither a hole nor
-//! a source is left. The missing events may be lost everywhere, so it also ends when the limit has
-//! reached no new maximum for a [`timeout`].
+//! a source is left. That may never happen, because it is possible that no member has the missing
+//! events. So the hold also has a [`timeout`], which restarts whenever the limit reaches a new
+//! maximum.
 
 use core::ops::Range;
 use core::time::Duration;
@@ -97,7 +98,7 @@ impl Hold {
         let fetched_until = self.source.as_ref().map(|source| source.fetched_until);
         let limit = [first_hole, fetched_until].into_iter().flatten().min()?;
         // A new source can lower the limit, after which it rises through the same Lamport times
-        // again. So only a new maximum restarts the timeout.
+        // again. That does not count as progress, so restart the timeout only at a new maximum.
         if limit > self.highest_limit {
             self.highest_limit = limit;
             self.restart_timeout(now);

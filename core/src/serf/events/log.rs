@@ -17,7 +17,8 @@
 //!   new one, so without a floor it would deliver events twice. The floor also excludes the past
 //!   events that a process skips (`history.rs`), and can lie inside the window.
 //! - A *hole* is a time without an event, at or above [`EventLog::first_expected`]. It counts as a
-//!   missed event: Villein leaves no time out, and Serf only if two clients send at once.
+//!   missed event, because senders normally use every Lamport time. Villein always does. Serf can
+//!   leave a time unused when two clients send at once.
 //! - The *first contact* is a process's first push/pull. For a process without a snapshot, the
 //!   events below that peer's clock do not count as missed. A *blank contact* is a first contact
 //!   with a peer that knew no events. That peer may have been new itself, so the cluster's clock
@@ -28,8 +29,9 @@
 //! - The clock is above every logged event, and the floor is above every forgotten event.
 //! - The floor never falls, except when [`EventLog::unskip`] undoes a temporary skip.
 //! - Events are forgotten oldest first, a whole Lamport time at once, and never while waiting. The
-//!   log only says what is due ([`EventLog::required_floor`]), so that its owner can first deliver
-//!   the waiting events and report the holes.
+//!   log does not forget on its own. Its owner asks what to forget ([`EventLog::required_floor`]),
+//!   delivers the waiting events in that part, records its holes as losses, and then tells the log
+//!   to forget it.
 
 use alloc::vec::Vec;
 use core::ops::{Bound, Range};
@@ -52,7 +54,7 @@ pub(crate) const END: LamportTime = LamportTime(u64::MAX);
 /// A jump of at least this many Lamport times shows that this node was away. Packet loss leaves
 /// smaller gaps.
 pub(super) const GAP_MIN: u64 = 64;
-/// How long nothing expires after the clock has jumped by [`GAP_MIN`] or more.
+/// After the clock has jumped by [`GAP_MIN`] or more, expiry is suspended for this long.
 const KEPT_AFTER_JUMP: Duration = Duration::from_secs(60);
 /// The fewest events per digest that [`EventLog::range_digests`] aims for.
 const RANGE_EVENTS_MIN: usize = 4;
@@ -140,19 +142,21 @@ pub(crate) struct EventLog {
     permanent_floor: LamportTime,
     /// The floor that [`Self::skip`] has set. It applies if it is above `permanent_floor`.
     temporary_floor: LamportTime,
-    /// Missing events below this time are not holes: they predate this process, or were given up.
+    /// Missing events below this time are not holes: they predate this process, or this node has
+    /// given up on them.
     expected_from: LamportTime,
     /// When the first contact took place, if it was blank.
     ///
-    /// It stays set after a page has supplied the clock at that contact, because that value is only
-    /// an estimate, which errs on the low side and is 0 if the server has no event that old. Later
-    /// fetches therefore ask again, and [`Self::begin_at`] keeps the highest answer. Holes above
-    /// the estimate may still predate this process, so [`Self::first_certain_loss`] also needs this
-    /// field.
+    /// Each fetch then asks the server to estimate what the event clock was at that moment. An
+    /// estimate can be too low, and is 0 if the server has no event that old. So this field stays
+    /// set: later fetches ask again, and [`Self::begin_at`] keeps the highest answer. The field
+    /// also tells [`Self::first_certain_loss`] that a hole above the estimate may still predate
+    /// this process.
     blank_contact: Option<Time>,
     clock_before_first_event: Option<LamportTime>,
-    /// The highest floor that [`Self::forget`] has set. Skipping does not raise it, because other
-    /// members may well have the events that this process skips.
+    /// The highest floor that [`Self::forget`] has set. A member that fetches from this node gives
+    /// up on its holes below this time. Skipping events does not raise it, because that member may
+    /// still get the skipped events elsewhere.
     forgotten: LamportTime,
     /// The clock at the last call of [`Self::watch_clock`].
     watched_clock: LamportTime,
@@ -246,7 +250,8 @@ impl EventLog {
     }
 
     /// Records that the events below `clock` predate this process, so that none of them counts as
-    /// missed. One window of them is still accepted, for a join with replay.
+    /// missed. The events in the window below `clock` are still accepted, because a join with
+    /// replay delivers them.
     pub(super) fn begin_at(&mut self, clock: LamportTime) {
         self.raise_floor(clock.window_start());
         self.expected_from = self.expected_from.max(clock);
@@ -380,7 +385,7 @@ impl EventLog {
     ) -> impl Iterator<Item = Range<LamportTime>> {
         let mut start = range.start.max(self.first_expected());
         let times = self.range(start..range.end).map(|(key, _)| key.ltime);
-        // Each event ends the gap before it, and `range.end` ends the gap after the last event.
+        // A gap runs up to the next event. The last gap runs up to `range.end`.
         let gaps = times.chain([range.end]).map(move |ltime| {
             let gap = start..ltime;
             start = ltime.next();
@@ -392,15 +397,16 @@ impl EventLog {
     /// Returns the Lamport time from which a hole is a *certain loss*: an event that this process
     /// should have received, rather than one that may have been sent before it joined.
     ///
-    /// Every hole is a certain loss, except after a blank contact. Repair tries to fill all holes,
-    /// but `missed.rs` sets a deadline only for certain losses. The other holes are reported only
-    /// if the log forgets their Lamport times.
+    /// A process normally knows which events predate it, and then every hole is a certain loss.
+    /// After a blank contact it does not know that. Repair tries to fill both kinds of hole. If
+    /// that fails, `missed.rs` reports a certain loss after a deadline. It reports any other hole
+    /// only when the log forgets that Lamport time.
     pub(super) fn first_certain_loss(&self) -> LamportTime {
         if self.blank_contact.is_none() {
             return LamportTime(0);
         }
-        // Until the first event arrived, our clock only followed the clocks of peers. The events
-        // below that point may predate this process.
+        // Before this node received its first event, it had only adopted the clock values of peers.
+        // The events below the last such value may have been sent before it joined.
         self.clock_before_first_event.unwrap_or(END)
     }
 
@@ -431,30 +437,32 @@ impl EventLog {
             return Some(oldest.next());
         }
         if self.expiry().is_some_and(|at| at <= now) {
-            // Do not raise the floor into the window. If only a hole has expired, the oldest event
-            // is in the window and has to stay.
+            // What has expired may be a hole below the window, while the oldest event is inside the
+            // window. That event has to stay, so stop at the start of the window.
             return Some(oldest.next().min(window));
         }
         None
     }
 
-    /// Returns when the oldest event or hole expires. Returns `None` if the log is empty or has
-    /// neither below the window.
+    /// Returns when the oldest event or hole expires. Only those below the window expire. Returns
+    /// `None` if there are none, or if the log is empty.
     pub(super) fn expiry(&self) -> Option<Time> {
         let (oldest, entry) = self.entries.first_key_value()?;
         let first_event_or_hole = self.first_expected().min(oldest.ltime);
         if first_event_or_hole >= self.window_start() {
             return None;
         }
-        // A hole has no arrival time, so let it expire at the time computed for the next event. The
-        // missing event is at least as old as that one.
+        // Expiry counts from an event's arrival, but a hole has no arrival time. Use that of the
+        // first event above the hole, because the missing event is at least as old.
         Some((entry.received + limits::EVENTS_KEPT_FOR).max(self.kept_until))
     }
 
     /// Postpones the expiry if the clock has jumped since the last call.
     pub(super) fn watch_clock(&mut self, now: Time) {
-        // When a partition heals, the jump moves our old events out of the window. If they expired
-        // at once, the floor would reject what the other side has sent with the same Lamport times.
+        // During a partition, both sides use the same Lamport times for different events. When it
+        // heals, our clock may jump ahead, which moves our old events out of the window. If they
+        // expired at once, the floor would rise above their times, and this node would reject the
+        // other side's events.
         if self.time().0.saturating_sub(self.watched_clock.0) >= GAP_MIN {
             self.kept_until = now + KEPT_AFTER_JUMP;
         }

@@ -111,7 +111,8 @@ impl Reports {
                 loss: missed.loss,
                 until: ctx.now + WARNING_DURATION,
             });
-            // All kinds of loss share one `Cause`, so its text lists every recent kind.
+            // `serf health` has a single warning for missed events, so list every recent kind of
+            // loss in its text.
             let reasons = Vec::from_iter(self.warnings.iter().map(|it| format!("{}", it.loss)));
             let reasons = reasons.join(", and ");
             let text = format!("this agent has missed user events: {reasons}. See its log.");

@@ -14,15 +14,16 @@
 //! - it is *deferred*: it predates the first contact, and the result of the first join attempt will
 //!   decide whether to skip it (`history.rs`),
 //! - older events are being fetched (`hold.rs`),
-//! - it came with a repair or just after a pause of this process, when more events can arrive at
-//!   once than the driver's queues hold, or
-//! - any other event is waiting, so that a handler does not end on an older event.
+//! - it came with a repair or just after this process was paused (both can bring more events at
+//!   once than the driver's queues hold), or
+//! - another event is already waiting, which the new event must not overtake.
 //!
 //! Invariants:
 //! - Waiting events are delivered in Lamport order, and before the log forgets them.
-//! - Waiting events are gossiped and served like any others, but do not advance the snapshot's
-//!   clock. So for the next process they count as missed.
-//! - Each hole that the floor passes is reported, unless it is skipped on purpose.
+//! - Waiting events are gossiped and served like any others. The snapshot records an event only at
+//!   its delivery. If the process stops before that, the next process counts the event as missed.
+//! - Skipping past events on purpose is not a loss. Whenever else the floor passes a hole, the hole
+//!   is reported.
 
 mod catch_up;
 mod coalesce;
@@ -74,9 +75,10 @@ use outbox::{Outbox, Queued};
 use pace::Pace;
 pub(super) use repair::Merge;
 
-/// How long after a pause of this process new events are paced, because datagrams have piled up.
+/// Datagrams pile up while this process is paused. For this long after it resumes, new events are
+/// delivered in small groups (`pace.rs`).
 const AFTER_PAUSE: Duration = Duration::from_secs(1);
-/// How long after an expiry the timer fires, so that expired events are dropped in batches.
+/// The timer fires this long after the oldest event expires, so that events are dropped in batches.
 const EXPIRY_DELAY: Duration = Duration::from_secs(5);
 
 /// How an event has reached this node.
@@ -86,8 +88,8 @@ enum Via {
     /// Gossip, a direct send or a small push/pull.
     Peer,
     /// A fetch or a large push/pull. Such an event always waits in the log for a paced delivery
-    /// (`pace.rs`). It does not shorten a repair round, and a jump in its Lamport time starts no
-    /// hold.
+    /// (`pace.rs`). Unlike an event that comes via `Peer`, it never ends a repair round early
+    /// (`catch_up.rs`), and never starts a hold (`hold.rs`).
     Repair,
 }
 
@@ -102,8 +104,8 @@ pub(crate) struct UserEvents {
     missed: Reports,
     /// The bytes that members may fetch from this node.
     serve_budget: TokenBucket,
-    /// The event clock at the first contact, while it is undecided whether the events below it are
-    /// delivered or skipped (`history.rs`). While it is set, those events wait and no fetch starts.
+    /// The event clock at the first contact. It is set until `history.rs` has decided whether to
+    /// deliver or skip the events below it. Until then those events wait, and no fetch starts.
     deferred_below: Option<LamportTime>,
     pace: Pace,
     /// Set if [`Self::advance`] may have work.
@@ -211,7 +213,8 @@ impl UserEvents {
         if is_burst {
             self.pace.on_burst_event();
         }
-        // Repaired events are not new load on the cluster, so they do not shorten a round.
+        // A repair round ends early once enough bytes of new events have arrived. Do not count
+        // repaired events, because they are not new load on the cluster.
         let bytes = if via == Via::Repair {
             0
         } else {
@@ -242,8 +245,8 @@ impl UserEvents {
     fn trim(&mut self, ctx: &mut Ctx<'_>) {
         self.log.watch_clock(ctx.now);
         while let Some(floor) = self.log.required_floor(ctx.now) {
-            // Warn only if events in the window are forgotten because there are too many of them.
-            // Do not warn about the limit on bytes, which large events reach in normal use.
+            // The window limits both the number of events and their bytes. Large events reach the
+            // byte limit in normal use, so warn only if the number forces events out of the window.
             let is_early = floor > self.log.window_start() && self.log.is_crowded();
             let count = self.forget(ctx, floor) as u64;
             if is_early {
@@ -299,8 +302,8 @@ impl UserEvents {
         let report_at = self.missed.advance(ctx, &mut self.log);
         let ask_at = self.flow.advance(ctx, &self.log, query_clock);
         let times = [hold_at, release_at, expiry, report_at, ask_at];
-        // The timer is only ever moved to an earlier time. Firing early does no harm, and under
-        // load the expiry changes with every event.
+        // Under load, the expiry changes with every event. To avoid rearming the timer each time,
+        // move it only to an earlier time. It does no harm if it fires too early.
         if let Some(at) = times.into_iter().flatten().min()
             && ctx.timers.deadline(Timer::Events).is_none_or(|it| at < it)
         {
@@ -356,8 +359,8 @@ impl UserEvents {
         }
     }
 
-    /// Handles the start of a leave. A leave may clear the snapshot, so the waiting events cannot
-    /// be left to the next process.
+    /// Handles the start of a leave, and stops holding events back. A leave may clear the snapshot,
+    /// and then the next process could not tell that it has missed them.
     pub(super) fn on_leave(&mut self, ctx: &mut Ctx<'_>) {
         self.needs_advance = true;
         self.catch_up.end_hold();
@@ -416,7 +419,8 @@ impl UserEvents {
 
     /// Applies the decision of `history.rs` to the events below a peer's event `clock`.
     pub(super) fn apply(&mut self, ctx: &mut Ctx<'_>, past: Past, clock: LamportTime) {
-        // Cap the peer's clock at ours, which has followed it only as far as is plausible.
+        // The peer's clock may be implausibly far ahead. Our clock has already advanced towards it
+        // as far as is plausible, so use the lower of the two.
         let until = clock.min(self.log.time());
         match past {
             Past::Deliver => (),

@@ -1,8 +1,9 @@
 //! Commands that wait to send a user event.
 //!
-//! An accepted event is never dropped, so a command gets its reply only once the direct queue and
-//! the flow control have room. The event gets its final Lamport time at that point too, so a
-//! refused command leaves no hole.
+//! Once this node has accepted an event, it must not drop it. So a command waits here until the
+//! queue for direct sends and the flow control both have room. Then the event gets its Lamport
+//! time, and the command gets its reply. A command that is refused has not used up a Lamport time,
+//! so it leaves no hole.
 
 use alloc::collections::VecDeque;
 

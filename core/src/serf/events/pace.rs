@@ -4,10 +4,10 @@
 //! small groups, and the driver pauses the delivery while one of its readers (a handler or an RPC
 //! client) is behind.
 //!
-//! A pause delays the other readers too, so a reader that is too slow must not block them forever.
-//! A pause starts a *period* of [`limits::EVENTS_PAUSE_MAX`], over which progress is measured. If
-//! at that rate the backlog would outlast [`limits::EVENTS_KEPT_FOR`], pauses are ignored until the
-//! backlog is cleared.
+//! A pause stops the delivery to all readers, and one slow reader must not block the others
+//! forever. So a pause starts a *period* of [`limits::EVENTS_PAUSE_MAX`]. At its end, the node
+//! measures how much the backlog has shrunk. If clearing the rest at that rate would take
+//! [`limits::EVENTS_KEPT_FOR`] or longer, the node ignores pauses until the backlog is empty.
 
 use core::time::Duration;
 
@@ -62,8 +62,8 @@ impl Pace {
         if !self.is_paused || backlog == 0 || self.ignores_pauses {
             return self.next_group;
         }
-        // The reader has yet to process the last group. Add that group to the baseline, so that it
-        // counts as progress in a period that starts now.
+        // The last group has left the backlog, but the reader still has to process it. If a period
+        // starts now, add that group to the baseline, so that this work counts as progress.
         let last_group = core::mem::take(&mut self.released).min(limits::EVENTS_RELEASED_PER_STEP);
         let period = self.period.get_or_insert_with(|| Period {
             end: now + limits::EVENTS_PAUSE_MAX,
@@ -90,7 +90,7 @@ impl Pace {
         self.ignores_pauses = false;
     }
 
-    /// Postpones the next group beyond the end of a process that is shutting down.
+    /// Stops the delivery for a shutdown, by postponing the next group until long after the exit.
     pub(super) fn stop(&mut self, now: Time) {
         self.next_group = now + limits::EVENTS_KEPT_FOR;
     }

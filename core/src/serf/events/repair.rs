@@ -47,8 +47,9 @@ impl UserEvents {
             })
         });
         let events = Vec::from_iter(events);
-        // A push/pull has no coalesce flags, so `is_outdated` can only guess. Rather than skip an
-        // event on a guess, fetch it with its flag.
+        // A coalescing event is skipped if a newer one has the same name. A push/pull does not
+        // carry the coalesce flag, so `is_outdated` has to guess it. If the guess would skip a new
+        // event, try a fetch instead, which does carry the flag.
         let needs_flag = |it: &Logged| self.log.is_outdated(it) && self.log.is_new(it);
         if ctx.config.serf.coalesce.is_some()
             && events.iter().any(needs_flag)
@@ -94,8 +95,8 @@ impl UserEvents {
                 last = Some(event);
             }
         }
-        // Other members have probably missed the same events, so gossip the new event if there is
-        // only one. Gossip would reorder several events, so members have to fetch those.
+        // Other members have probably missed the same events. If exactly one event was new, gossip
+        // it. If several were new, gossip could reorder them, so let the members fetch them.
         if merge == Merge::Missed
             && count == 1
             && let Some(event) = last
@@ -106,8 +107,9 @@ impl UserEvents {
         count > 0
     }
 
-    /// Starts repair rounds after a push/pull has advanced the event clock. The peer may have
-    /// skipped the events below its clock, so other members have to be asked.
+    /// Starts repair rounds after a push/pull has advanced the event clock. The push/pull may not
+    /// have brought all events below the new clock, because the peer may have skipped them itself.
+    /// The rounds ask other members for them.
     pub(in crate::serf) fn look_for_missed(&mut self, ctx: &mut Ctx<'_>) {
         // Nothing can be missing if this node skips all events up to the clock.
         if self.log.floor() < self.log.time() {
@@ -163,9 +165,9 @@ impl UserEvents {
                 let reached = if self.log.digest(range.clone()) == digest {
                     range.end
                 } else {
-                    // The digests also differ if this node has more events than the sender, so they
-                    // may never match. Report how far this node has fetched from the sender
-                    // instead.
+                    // This node may have events in the range that the sender lacks. Then the
+                    // digests differ even after it has fetched everything. So report how far it has
+                    // fetched from the sender.
                     self.catch_up.fetched_from(ctx.table, from)
                 };
                 Control::Reached(reached).send(ctx, from, query_clock);
@@ -210,11 +212,12 @@ impl UserEvents {
         }
         self.needs_advance = true;
         let has_new_events = self.receive_all(ctx, page.events(), Via::Repair, Merge::Missed);
-        // The page's times are capped at our clock, so that a forged page cannot block future
-        // events.
+        // Both `contact_clock` and `forgotten` can raise our floor. Cap them at our clock, so that
+        // a forged page cannot make this node reject future events.
         self.log.begin_at(page.contact_clock.min(self.log.time()));
-        // All members have the same limits, so what the server has forgotten is gone everywhere.
-        // Give up on those holes.
+        // The server has forgotten the events below `page.forgotten`. All members limit the age and
+        // size of their logs in the same way, so assume that the others have forgotten them too.
+        // Give up on our holes below that time.
         let forgotten = page.forgotten.min(self.log.time());
         if let Some(hole) = self.log.holes(LamportTime(0)..forgotten).last() {
             self.forget(ctx, hole.end);

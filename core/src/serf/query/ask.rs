@@ -2,13 +2,13 @@
 //!
 //! A query is [`Running`] until its timeout expires, the driver cancels it, or it is complete. Serf
 //! always waits for the timeout. To finish sooner (U-56), the asker lists the live members that
-//! match the filters at the start. Each is *awaited* until its response has arrived, and its ack if
-//! acks are wanted. The query is complete when no awaited member is left. A query without such a
-//! list (see [`Expected`]) is never complete.
+//! match the filters at the start. Each is *awaited* until its response has arrived. If the query
+//! asks for acks, the member's ack must have arrived too. The query is complete when no awaited
+//! member is left. A query without such a list (see [`Expected`]) is never complete.
 //!
 //! Invariants:
 //! - Every running query has a timer, and its [`Owner`] is told of the end exactly once.
-//! - At most one ack and one response count per member name, whether the member is awaited or not.
+//! - At most one ack and one response are accepted from each member name, awaited or not.
 //! - Responses are matched by Lamport time and id. Serf keeps one query per Lamport time, and can
 //!   lose the responses to a concurrent query (U-24).
 
@@ -41,8 +41,8 @@ use crate::wire::{Query, QueryResponse, SerfMessage, memberlist};
 
 /// Oldest Serf protocol version with queries (gossip-wire.md 5.3).
 const QUERY_PROTOCOL: u8 = 4;
-/// How many more responders a query accepts than there were live members at its start. This leaves
-/// room for members that join while the query runs.
+/// A query accepts as many responders as there were live members at its start, plus this number.
+/// This leaves room for members that join while the query runs.
 const LATE_JOINERS_MAX: usize = 64;
 
 /// One of our own queries, waiting for acks and responses.
@@ -212,7 +212,7 @@ impl Queries {
             ctx.broadcast_unique(SerfMessage::Query(Box::new(query)), &[], IfTooLong::Log);
         }
         // If the query exceeds a datagram, it cannot be gossiped, so gossip only its Lamport time.
-        // The extra byte is the message type.
+        // `length` excludes the byte for the message type, so add one.
         if !fits_datagram(ctx, length.saturating_add(1)) {
             self.gossip_clock(ctx, key.ltime);
         }
@@ -383,7 +383,7 @@ impl Queries {
     }
 }
 
-/// Returns the number of running queries at which `owner` may not start another.
+/// Returns the limit on running queries. Once it is reached, `owner` may not start another.
 const fn running_max(owner: Owner) -> usize {
     match owner {
         // Some room is reserved for internal queries. A command chooses its own timeout, so
@@ -405,8 +405,8 @@ enum Expected {
 
 /// Lists the live members that match a query's filters, if there are at most `room`.
 fn expected_responders(table: &Table, owner: Owner, query: &Query, room: usize) -> Expected {
-    // Key queries are the only internal queries to which every member responds: a ping gets only
-    // acks, and this node has no vote about its own name.
+    // Every member responds to a key query, but not to the other internal queries. A ping gets only
+    // acks, and this node does not respond to its own conflict query.
     if owner != Owner::Keys && query.name.starts_with(internal::PREFIX) {
         return Expected::Unknown;
     }

@@ -27,7 +27,7 @@ struct Cached {
 
 impl Cache {
     /// Keeps a response until `until`. A full cache drops the responses to the oldest queries,
-    /// which are the most likely to have arrived.
+    /// because those responses have most likely reached their askers.
     pub(super) fn insert(
         &mut self,
         ctx: &mut Ctx<'_>,

@@ -11,10 +11,10 @@
 //! - Only one vote runs at a time, and a node that is leaving starts none.
 //! - A ballot counts only if it comes from the host of an alive member, and only once per host.
 //! - A ballot against this node counts only if the voter lists the other agent as alive or leaving.
-//! - This node loses only if more ballots are against it than for it, and more than half of the
-//!   hosts with other live members have voted against it.
-//! - If no ballot counts, each of those hosts whose push/pull has listed our name at another
-//!   address counts as a ballot against this node.
+//! - This node loses only if it gets more ballots against it than for it. In addition, more than
+//!   half of all hosts that run other live members must have voted against it.
+//! - If a vote ends without a valid ballot, push/pulls decide. Each of those hosts counts as a
+//!   ballot against this node if its push/pull has listed our name at another address.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -39,8 +39,9 @@ use crate::state::members::{Member, Table};
 
 /// First byte of a response to the conflict query (gossip-wire.md 6.6).
 const CONFLICT_RESPONSE: u8 = 6;
-/// How often a vote that this node has not lost is repeated. After an outage, the conflict is
-/// noticed before this node and the voters list each other again, so the first vote may miss them.
+/// The maximum number of times that a vote is repeated. After an outage, this node notices the
+/// conflict before it and the voters list each other again. The first vote may therefore miss some
+/// voters.
 const REPEATS_MAX: u8 = 3;
 /// The pause after the last repeat. Without it, votes would never stop while both agents run,
 /// because every push/pull can report the conflict again.
@@ -177,7 +178,7 @@ impl Queries {
         }
     }
 
-    /// Votes in the conflict of two other agents about `name`.
+    /// Responds with a ballot when two other agents both use `name`.
     pub(super) fn on_conflict_query(&mut self, ctx: &mut Ctx<'_>, origin: &Origin, name: &[u8]) {
         // If the conflict is about this node's own name, do not vote.
         if name == ctx.config.name.as_bytes() {
@@ -209,8 +210,9 @@ impl Queries {
         self.vote.hosts.clear();
         let hosts = other_hosts(ctx.table);
         if self.vote.tally.total == 0 {
-            // UDP may be blocked while TCP works. So count the hosts whose push/pull has listed our
-            // name at another address as ballots against us.
+            // No valid ballot has arrived. Ballots use UDP, which may be blocked while push/pulls
+            // over TCP still work. So count one ballot against us for each host whose push/pull has
+            // listed our name at another address.
             let against = self
                 .vote
                 .named_elsewhere

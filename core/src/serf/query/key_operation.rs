@@ -7,7 +7,7 @@
 //!
 //! Invariants:
 //! - Operations run one at a time, in the order of their commands, and each gets one reply.
-//! - Only members that were live at the start count, each with its first response.
+//! - Only a member's first response is accepted, and the member must have been live at the start.
 //! - An operation ends only after all of its queries, so a late response cannot count for the next
 //!   operation.
 
@@ -272,7 +272,8 @@ impl Queries {
     }
 }
 
-/// Returns as many of the first `names` as fit into the filter of a key query of `query_bytes`.
+/// Returns the longest prefix of `names` that fits into the filter of a key query. `query_bytes` is
+/// the size limit of the whole query.
 fn names_that_fit(names: &SortedSet<Name>, query_bytes: usize) -> Vec<Name> {
     let mut room = query_bytes.saturating_sub(QUERY_OVERHEAD);
     let mut fitting = Vec::new();

@@ -23,8 +23,8 @@ use crate::base::limits;
 use crate::state::ctx::Ctx;
 use crate::wire::keyring::{Key, KeyError, Keyring};
 
-/// Serf's lower estimate of the response bytes per listed key. It limits the number of keys in the
-/// first attempt at a list response (protocol.md 2.9).
+/// Serf's low estimate of the bytes that one key takes in a list response. Dividing the response's
+/// size limit by this gives the most keys that this node tries to list (protocol.md 2.9).
 const BYTES_PER_LISTED_KEY: usize = 25;
 /// The error message of a node whose configuration refuses key queries.
 const KEY_QUERIES_DISABLED: &str = "key queries are disabled on this node (disable_key_queries)";
@@ -39,7 +39,7 @@ pub(super) enum KeyTask {
 }
 
 impl KeyTask {
-    /// Returns the task for a query name without its prefix.
+    /// Returns the task that a query asks for. `name` is the query's name without the prefix.
     pub(super) fn from_name(name: &[u8]) -> Option<Self> {
         [Self::Install, Self::Use, Self::Remove, Self::List]
             .into_iter()

@@ -101,7 +101,8 @@ pub(crate) struct Queries {
     unsaved: SortedMap<PersistId, Origin>,
     vote: Vote,
     /// Application queries below this Lamport time may have been handled before a restart (see
-    /// `receive.rs`). `None` until a process without a snapshot has made its first contact.
+    /// `receive.rs`). A process without a snapshot learns this time at its first contact, and has
+    /// `None` until then.
     first_trusted: Option<LamportTime>,
 }
 
@@ -155,7 +156,7 @@ impl Queries {
         &mut self.seen
     }
 
-    /// Checks that every running query has a timer, and the responder's invariants.
+    /// Checks that every running query has a timer. Also checks the responder's invariants.
     pub(super) fn check(&self, timers: &Timers) -> Result<(), String> {
         for (key, running) in &self.running {
             let end = timers.deadline(Timer::QueryEnd(running.number));

@@ -5,8 +5,9 @@
 //!
 //! - Could this node have handled the query before a restart? A process without a snapshot cannot
 //!   know. So, unlike Serf, it ignores application queries until its first contact with a cluster.
-//!   If this node may have been in that cluster before, it keeps ignoring the queries from before
-//!   the contact. The asker repeats an ignored query if that is safe (`retry.rs`).
+//!   That contact may suggest that this node was in the same cluster before. It then keeps ignoring
+//!   the queries that are older than the contact. The asker repeats an ignored query if that is
+//!   safe (`retry.rs`).
 //! - Is the query new (`seen.rs`)? Only a new query is gossiped on.
 //! - Do the filters select this node (`filter.rs`)? If not, the query is still gossiped on, so that
 //!   it reaches the members that they do select.
@@ -27,18 +28,20 @@ use crate::swim::Swim;
 use crate::wire::{Query, SerfMessage, memberlist};
 
 impl Queries {
-    /// Rejects all queries older than the latest one that a peer has seen. `clock` is the peer's
-    /// query clock. Otherwise an attacker could replay recorded queries after a restart, for
-    /// example to change our keys back (U-62).
+    /// Rejects all queries older than the latest one that a peer has seen. This keeps an attacker
+    /// from replaying recorded queries after a restart, for example to change our keys back (U-62).
+    /// `clock` is the peer's query clock.
     pub(in crate::serf) fn skip_old(&mut self, clock: LamportTime) {
-        // Cap the peer's clock at ours, which lags behind if the peer's is implausibly far ahead. A
-        // minimum beyond our clock would reject our own queries.
+        // The caller has advanced our clock towards the peer's, but may have stopped short if the
+        // peer's is implausibly far ahead. Use the lower of the two, because a minimum beyond our
+        // clock would reject our own queries.
         let last = clock.min(self.seen.time()).0.saturating_sub(1);
         self.seen.raise_min(LamportTime(last));
     }
 
-    /// Starts to accept application queries. `clock` is the cluster's query clock if a previous
-    /// process of this node may have been a member. With `None`, older queries are accepted too.
+    /// Starts to accept application queries. If a previous process of this node may have been a
+    /// member, the caller passes the cluster's query clock as `clock`, and older queries stay
+    /// ignored. With `None`, they are accepted too.
     pub(in crate::serf) fn on_first_contact(&mut self, clock: Option<LamportTime>) {
         let first = clock.unwrap_or_default().min(self.seen.time());
         self.first_trusted.get_or_insert(first);
@@ -76,8 +79,8 @@ impl Queries {
 
     /// Handles an application query that the asker repeats for the process with the id `process`.
     pub(super) fn on_repeat(&mut self, ctx: &mut Ctx<'_>, process: u64, bytes: &[u8]) {
-        // `first_trusted` does not apply: the asker has checked that the named process is older
-        // than the query.
+        // The asker has checked that the named process started before the query, so no earlier
+        // process can have handled the query. There is no need to check `first_trusted`.
         if self.responder.process() == process
             && let Ok(SerfMessage::Query(query)) = memberlist::decode_serf(bytes)
             && !query.name.starts_with(internal::PREFIX)

@@ -10,11 +10,11 @@
 //!
 //! Invariants:
 //! - Every datagram to an unproven asker is charged to a rate limit.
-//! - A response to an unproven asker uses at most [`UNPROVEN_RELAY_FACTOR_MAX`] relays. These must
-//!   be proven, unless no other member is proven yet.
+//! - A response to an unproven asker uses at most [`UNPROVEN_RELAY_FACTOR_MAX`] relays. While any
+//!   other member is proven, it uses only proven relays.
 //! - As a relay, this node forwards only to the address of a known member.
-//! - If the asker can fetch, a response that exceeds a packet is announced instead of being sent
-//!   directly.
+//! - An asker that supports fetches is never directly sent a response that exceeds a packet. It
+//!   gets an announcement, and then fetches the response on a stream.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -54,7 +54,7 @@ const RETRY_MARK: &[u8] = &[1];
 /// [`Control::Ready`], so the relayed announcement takes this form.
 const READY_MARK: &[u8] = &[2];
 
-/// The kinds of carried messages that this node reacts to. Each kind has its own rate limit, so
+/// The kinds of messages in carriers that this node reacts to. Each kind has its own rate limit, so
 /// that a flood of one kind does not block the others.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::serf) enum Reaction {
@@ -144,8 +144,9 @@ impl Responder {
         }
     }
 
-    /// Pings an unproven asker once more than half of the budget for unproven askers is spent. The
-    /// answer to the ping proves the asker, which exempts its further queries from the budget.
+    /// Datagrams to unproven askers share a budget. If more than half of it is spent, this pings an
+    /// unproven asker. When the asker answers, it is proven, and the budget no longer applies to
+    /// it.
     pub(in crate::serf) fn prove_asker(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -245,8 +246,9 @@ impl Responder {
         if allowed == 0 {
             return;
         }
-        // Whoever has forged the asker may also have forged many members at the victim's address.
-        // So an unproven asker gets only proven relays, if any member is proven.
+        // An unproven asker may be forged. The attacker may also have forged many members at a
+        // victim's address, so that the copies for those relays would hit the victim. So accept
+        // unproven relays in only two cases: the asker is proven, or no other member is proven.
         let accepts_unproven = is_asker_proven || !ctx.table.proofs.has_proven_others();
         // Never pick the asker as a relay, because that copy would use the same link as the direct
         // response (U-25).

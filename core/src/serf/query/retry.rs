@@ -16,14 +16,15 @@
 //! A member that has the query also sends its ack again if the poll asks for that.
 //!
 //! Invariants:
-//! - A repeat never runs a handler twice. A member that has not seen the query may have handled it
-//!   before a restart, so `Unseen` gives the id and the uptime of its process. The asker repeats
-//!   the query only for a process that is older than the query, and only that process accepts the
-//!   repeat.
+//! - A repeat never runs a handler twice. A member that answers `Unseen` may have handled the query
+//!   before a restart. `Unseen` therefore gives the id and the uptime of the member's process. The
+//!   asker repeats the query only if that process started before the query did. No other process
+//!   accepts the repeat.
 //! - A repeat carries the remaining timeout, and is not gossiped.
 //! - A member is not polled while its copy of the query waits for a stream, or while its response
 //!   is being fetched. The polls resume if the fetch fails.
-//! - A member that is no longer polled is still awaited, so its response still counts.
+//! - When the asker stops polling a member, it still waits for the member's response and accepts
+//!   it.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -51,8 +52,8 @@ use crate::wire::{Query, SerfMessage, memberlist};
 /// The poll interval stops growing at the query's timeout divided by this number. If 20 percent of
 /// all packets are lost, this many polls leave fewer than one in a billion responses missing.
 const POLLS_PER_TIMEOUT: u32 = 24;
-/// Under load, one query per this many Lamport times goes to all members, whatever its filters.
-/// That keeps their clocks well within the window of [`limits::SEEN_TIMES`].
+/// Under load, a query is sent to all members if its Lamport time is a multiple of this number,
+/// whatever its filters. Their query clocks then lag by much less than [`limits::SEEN_TIMES`].
 const CLOCK_SYNC_PERIOD: u64 = limits::SEEN_TIMES / 4;
 
 /// The retries of one of our queries.
@@ -353,8 +354,8 @@ impl Queries {
             return None;
         };
         query.timeout = retry.timeout.saturating_sub(ctx.now.since(retry.started));
-        // Tell the receiver not to gossip this copy. If the query exceeds a packet, HashiCorp's
-        // agent would otherwise keep it in its gossip queue forever.
+        // Tell the receiver not to gossip this copy. HashiCorp's agent cannot gossip a query that
+        // exceeds a packet, and would keep it in its gossip queue forever.
         query.no_broadcast = true;
         let Some(process) = process else {
             return Some(query);
@@ -416,7 +417,7 @@ impl Queries {
     }
 }
 
-/// Arms the timer that all queries share for the earliest poll.
+/// Arms the retry timer for the earliest poll of any query. All queries share this timer.
 fn arm_retry(ctx: &mut Ctx<'_>, running: &AllRunning) {
     let retries = running
         .values()

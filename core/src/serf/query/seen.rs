@@ -45,8 +45,9 @@ impl Seen {
             return false;
         }
         self.forget_below(self.clock.window_start());
-        // If too many queries are remembered, forget those with the oldest Lamport time. The window
-        // alone does not limit memory, because any number of queries can share a Lamport time.
+        // If too many queries are remembered, forget those with the oldest Lamport time. Keeping
+        // only recent times does not limit memory, because any number of queries can share one
+        // time.
         if self.queries.len() > limits::QUERIES_SEEN_MAX
             && let Some(&(oldest, _)) = self.queries.first()
         {

@@ -7,10 +7,11 @@
 //! Invariants:
 //! - A member gets its offer only while fewer than `batch` places are taken. It holds its place
 //!   until it settles, and then for as long as [`place_after_settling`] says.
-//! - A member settles at most once. Any status but `ok` then counts as an error. A member does not
-//!   settle if it is skipped, has left before its start, or was not listed as alive when the run
-//!   began.
-//! - Every stop goes through [`Asking::stop`], after which no member gets its first confirmation.
+//! - A member settles at most once. If it settles with a status other than `ok`, that counts as an
+//!   error.
+//! - A member never settles if it is skipped, has left before its start, or was not listed as alive
+//!   when the run began.
+//! - A run is stopped only by [`Asking::stop`]. After that, no further member is allowed to start.
 //! - Each selected member gets exactly one result.
 
 use alloc::boxed::Box;
@@ -34,14 +35,15 @@ use crate::base::types::Name;
 use crate::serf::direct::Pace;
 use crate::state::ctx::Ctx;
 
-/// The time that the program gets to save the results or pause the run, before this node restarts.
+/// How long this node delays its own start in a run that restarts it. The program can use this time
+/// to save the results or to pause the run.
 const OWN_START_DELAY: Duration = Duration::from_secs(2);
 
 /// A run that this node has asked for.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Asking {
     pub(in crate::serf) shared: Shared,
-    /// Set if the operator has named the members. A member that leaves then stays selected.
+    /// Set if the operator has named the members. A named member stays selected even if it leaves.
     is_by_name: bool,
     /// The number of places, which is how many members may run at once. Without a batch size, it is
     /// the number of selected members.
@@ -84,10 +86,11 @@ enum Place {
     HeldUntil(Time),
 }
 
-/// Decides what becomes of the place of a member that has started, and settles with `status`.
+/// Decides when a member's place becomes free. The member has started, and now settles with
+/// `status`.
 fn place_after_settling(now: Time, run: &Run, status: RunStatus, deadline: Time) -> Place {
-    // If the member is `ok` after a restart, do not pause again, because it got that status only
-    // after staying up for `run.pause`.
+    // In a run that waits for restarts, a member becomes `ok` only after it has stayed up for
+    // `run.pause`. Do not pause a second time for such a member.
     let has_paused = status == RunStatus::Ok && run.wait_for_restart.is_some();
     if run.batch.is_none() || has_paused {
         Place::Free
@@ -102,8 +105,8 @@ fn place_after_settling(now: Time, run: &Run, status: RunStatus, deadline: Time)
 /// The state that all members of a run share.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(in crate::serf) struct Shared {
-    /// The request that gets the updates. `None` once the program has abandoned the run, which then
-    /// only logs the results of the members that have started.
+    /// The request that gets the updates. `None` once the program has abandoned the run. An
+    /// abandoned run still waits for the members that have started, but only logs their results.
     pub(super) request: Option<RequestId>,
     pub(super) id: RunId,
     pub(super) run: Run,
@@ -169,7 +172,7 @@ impl Asking {
         asking
     }
 
-    /// Returns `true` from the offer to a member until its result.
+    /// Returns `true` if the member has had its offer, and its result has not been reported yet.
     pub(super) fn awaits(&self, name: &Name) -> bool {
         self.active.contains_key(name)
     }
@@ -240,8 +243,8 @@ impl Asking {
                 let status = result.status;
                 self.release(ctx, net, name);
                 self.report(ctx.notes, name.clone(), result);
-                // Settle the member now, unless it has already settled before its output was
-                // fetched.
+                // A member in `settled` has already settled when the fetch of its output began. Any
+                // other member settles now.
                 if !self.settled.remove(name) {
                     self.settle(ctx, net, status, deadline);
                 }

@@ -59,10 +59,10 @@ impl Env<'_, '_, '_> {
                 Payload::Included => Some(run.payload.clone()),
                 Payload::Omitted => None,
             },
-            // Send the maximum, so that only the confirmation's timeout limits the handlers. The
-            // member counts `remaining` from the offer, so with a lower value, the wait in its
-            // queue could shorten the handlers' time. The asker enforces the deadline for that wait
-            // itself.
+            // On the member, `remaining` covers both the wait in the queue and the handlers. Send
+            // the maximum, so that a long wait takes no time away from the handlers. Both still
+            // have a limit: the asker times the wait, and the confirmation carries the timeout of
+            // the handlers.
             remaining: limits::DURATION_MAX,
         }
     }
@@ -93,14 +93,15 @@ impl Env<'_, '_, '_> {
             timeout: run.timeout,
             name: run.name.clone(),
             payload: run.payload.clone(),
-            // The carrier supplies the key and the filter. Its message is a placeholder that
-            // `payload` replaces.
+            // Build a carrier to get the remaining fields, such as the key and the filter.
+            // `Release` is only a placeholder: the `payload` field above replaces it.
             ..self.carrier(key, Message::Release)
         }
     }
 
-    /// Returns the key for an offer or a plain query. It reuses the run's `shared` Lamport time, if
-    /// any, unless a legacy agent would soon reject that time as too old.
+    /// Returns the key for an offer or a plain query. `shared` is a Lamport time that the run has
+    /// used before. The key reuses it while it is recent, and otherwise takes the current time,
+    /// because legacy agents reject queries that are too old.
     pub(super) fn key(&self, shared: Option<LamportTime>, id: QueryId) -> QueryKey {
         let clock = self.net.clock();
         let is_recent = |it: &LamportTime| clock.0.saturating_sub(it.0) < limits::SEEN_TIMES / 2;

@@ -4,9 +4,12 @@
 //! So the asker gives up after a short silence ([`super::patience`]), or at the deadline.
 //!
 //! After the start, giving up loses the result and leaves the member `unknown`. So the asker waits
-//! longer for a silent member: for [`limits::RUN_SILENCE_MAX`], or, in a run with a batch size, for
-//! as long as the handler may be running. An expected restart has its own time limit. Once the
-//! result has arrived, giving up on the fetch loses only the output.
+//! longer for a silent member:
+//! - Without a batch size, it waits for [`limits::RUN_SILENCE_MAX`].
+//! - With a batch size, it waits for as long as the handler may be running.
+//! - If it expects a restart, the time limit of the restart replaces `RUN_SILENCE_MAX`.
+//!
+//! Once the result has arrived, giving up on the fetch loses only the output.
 
 use alloc::string::String;
 use core::time::Duration;
@@ -93,7 +96,7 @@ impl Wait<'_> {
         if self.is_late() {
             unknown(NO_PLAIN_ANSWER)
         } else if self.absence.is_none() {
-            // A legacy agent cannot be polled, so being listed as alive counts as its answer.
+            // A legacy agent cannot be polled. While it is listed as alive, act as if it answered.
             Decision::ResetSilence
         } else if self.has_lost_contact() && self.run.batch.is_none() {
             unknown(NO_CONTACT)
@@ -103,8 +106,8 @@ impl Wait<'_> {
     }
 
     fn while_confirmed(&self) -> Decision {
-        // Keep waiting for a member that still answers. `Target::on_message` checks its deadline
-        // when it reports `Running`.
+        // Keep waiting for a member that still answers. Its deadline is checked in
+        // `Target::on_message`, each time the member reports `Running`.
         if !self.is_silent() {
             return Decision::KeepWaiting;
         }
@@ -130,9 +133,13 @@ impl Wait<'_> {
         };
         let seems_down = self.is_silent() || self.absence.is_some();
         if restart.has_returned() {
-            // The deadline is now the end of `run.pause`. Before it, the member counts as down if
-            // it has left, or is both silent and not listed as alive. From the deadline on, one of
-            // these signs is enough. A member that is up becomes `ok` in `Restart::on_answer`.
+            // The member has restarted, and must stay up until the deadline, which is now the end
+            // of `run.pause`. It counts as down if:
+            // - it has left,
+            // - it is silent and also not listed as alive, or
+            // - the deadline has passed, and it is either silent or not listed as alive.
+            //
+            // A member that stays up becomes `ok` in `Restart::on_answer`.
             let is_down = self.has_left() || (self.is_silent() && self.absence.is_some());
             if is_down || (seems_down && self.is_late()) {
                 return Decision::Finish(restart.went_down_again());

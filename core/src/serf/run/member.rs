@@ -4,14 +4,15 @@
 //! Offer -> Queued --driver: RunReady--> Ready --Confirm--> Running --driver: RunEnded--> Ended
 //! ```
 //!
-//! The driver owns the queue of handlers. If it has no handlers, a run is `Ready` at once, the
-//! program sees it as a query, and the program's response is the result.
+//! The driver owns the queue of handlers. If the driver has no handlers, a run is `Ready` at once.
+//! After the confirmation, the program sees the run as a query, and its response is the result.
 //!
 //! Invariants:
 //! - Only a `Confirm` with the run's nonce starts the run, and only in the state `Ready`.
 //! - A `Running` run is never dropped. In any other state, a run is dropped when the asker releases
 //!   it or when it expires. An `Ended` run may also have to make room for a new offer.
-//! - A `Ready` run blocks the driver's queue, so polls do not postpone its expiry.
+//! - Polls do not postpone the expiry of a `Ready` run. Such a run blocks the driver's queue, and
+//!   must not do so for long.
 //! - When the core drops or declines a run in the driver's queue, it sends [`Note::RunWithdrawn`].
 
 use alloc::boxed::Box;
@@ -51,8 +52,8 @@ struct Accepted {
     offer: RunOffer,
     nonce: Nonce,
     state: State,
-    /// When the run is dropped or, if it is `Running`, ends as `unknown`. `None` while the driver's
-    /// handlers run, because the driver enforces their timeout.
+    /// When the run expires. At that time, a `Running` run ends as `unknown`, and any other run is
+    /// dropped. `None` while the driver's handlers run, because the driver enforces their timeout.
     expires: Option<Time>,
 }
 
@@ -71,8 +72,8 @@ enum State {
     },
 }
 
-/// Returns until when a run is kept without a poll. The margin allows for an asker whose probe
-/// interval, and so its time between polls, is longer than ours.
+/// Returns the time at which a run expires if no poll arrives. It includes a margin, because an
+/// asker with a longer probe interval than ours polls less often.
 fn keep_until(now: Time, config: &SwimConfig) -> Time {
     now + patience(config).saturating_mul(3)
 }
@@ -105,7 +106,7 @@ impl Offers {
         from: Name,
         message: Message,
     ) {
-        // Handle a `Release` before checking the rate limit for answers, because it gets no answer.
+        // A `Release` gets no answer, so handle it before checking the rate limit for answers.
         if let Message::Release = message {
             self.drop_where(ctx.notes, |it| it.offer.id == id && !it.is_running());
             return;
@@ -204,7 +205,8 @@ impl Offers {
         self.accepted.push(Accepted {
             expires: Some(keep_until(ctx.now, &ctx.config.swim).min(offer.until)),
             offer,
-            // Drivers mix fresh entropy into this generator, so a new process draws other nonces.
+            // A restarted agent must not draw the same nonces again. Drivers ensure that by mixing
+            // fresh entropy into this generator.
             nonce: Nonce(ctx.rng.next_u64(Purpose::Nonce)),
             state: State::Queued,
         });
@@ -218,8 +220,9 @@ impl Offers {
         self.blocker = Some(handler);
     }
 
-    /// Declines the runs that have not started. Their nonces are kept, so that a confirmation in
-    /// flight gets a definite answer.
+    /// Declines the runs that have not started. A confirmation may already be on its way, so each
+    /// run is kept with its nonce. The answer then says that this node is leaving, instead of
+    /// `Lost`.
     pub(super) fn on_leave(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>) {
         for run in self.accepted.iter_mut().filter(|it| it.is_waiting()) {
             run.state = State::Ended {
@@ -255,7 +258,8 @@ impl Offers {
         }
     }
 
-    /// Sends the result of a run to its asker. A result before the start declines the run.
+    /// Sends the result of a run to its asker. If the run has not started, it is declined with that
+    /// result.
     pub(in crate::serf) fn on_end(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -347,8 +351,8 @@ impl Offers {
     pub(super) fn expire(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>) {
         let now = ctx.now;
         let is_due = |it: &Accepted| it.expires.is_some_and(|at| at <= now);
-        // End the overdue running runs first. That postpones their expiry, so `drop_where` below
-        // keeps their results.
+        // First end the runs that are overdue and still `Running`. Ending a run postpones its
+        // expiry, so `drop_where` below keeps its result.
         while let Some(run) = self
             .accepted
             .iter()
@@ -419,13 +423,13 @@ impl Accepted {
         ctx.notes.push(Note::RunConfirmed(Box::new(offer)));
     }
 
-    /// Keeps the run for an asker that still waits, and reports the state.
+    /// Handles a poll: postpones the expiry of a `Queued` or `Ended` run, and reports the state.
     fn on_poll(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>) {
         let keep_until = keep_until(ctx.now, &ctx.config.swim);
         match self.state {
             State::Queued => self.expires = Some(keep_until.min(self.offer.until)),
-            // Keep the result long enough to outlast a partition. An asker that is cut off keeps
-            // polling until the timeout, or for `RUN_SILENCE_MAX`.
+            // If a partition cuts the asker off, it keeps polling until the run's timeout or for
+            // `RUN_SILENCE_MAX`. Keep the result long enough for both cases.
             State::Ended { .. } => {
                 self.expires = Some(keep_until.max(self.offer.until) + limits::RUN_SILENCE_MAX);
             }

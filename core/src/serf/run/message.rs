@@ -11,8 +11,8 @@ use crate::base::lamport::LamportTime;
 use crate::base::types::{Name, QueryId};
 use crate::wire::{Filter, Query};
 
-/// The name of the carriers. Agents ignore variants that they do not know, but a change of a field
-/// needs a new name.
+/// The query name of the carriers. Changing a field of a message requires a new name. Adding a
+/// variant does not, because agents ignore variants that they do not know.
 pub(super) const NAME: &[u8] = b"_serf_run1";
 
 /// A message with its sender and its run.
@@ -136,8 +136,8 @@ pub(super) fn read(carrier: &Query, me: &Name) -> Option<Envelope> {
     if envelope.from == *me {
         return None;
     }
-    // Ignore an offer that does not name this node, which may have taken over the address of the
-    // intended recipient. Other messages name no recipient, so they cannot be checked.
+    // Ignore an offer that does not name this node. It may be meant for a member that had this
+    // address before. Other messages name no recipient, so they cannot be checked.
     if matches!(envelope.message, Message::Offer { .. })
         && !matches!(&carrier.filters[..], [Filter::Nodes(names)] if names.contains(me))
     {

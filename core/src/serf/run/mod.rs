@@ -1,7 +1,7 @@
 //! Runs: one handler on many members, at most once on each, with a result for each.
 //!
-//! Serf has only queries, which cannot tell a failed handler from a dead host (U-136), and which a
-//! frozen member may still handle after the operator has given up. A run adds a handshake:
+//! Serf has only queries. A query cannot tell a failed handler from a dead host (U-136). Also, a
+//! frozen member may wake up and handle it after the operator has given up. A run adds a handshake:
 //!
 //! ```text
 //! asker                    member
@@ -12,10 +12,10 @@
 //!       --- Release ----->        forgets the run
 //! ```
 //!
-//! A member starts only when it gets the nonce that it has drawn, and keeps the nonce only in
-//! memory. The asker confirms one nonce per member, and only while it still waits. So no duplicate,
-//! replay or restart starts a run twice, and a member without a confirmation never starts it. No
-//! clocks are compared.
+//! A member draws a nonce when it accepts the offer, and keeps it only in memory. It starts only
+//! when the asker sends that nonce back. The asker confirms at most one nonce per member, and none
+//! after it has given up on the member. So no duplicate, replay or restart starts a run twice, and
+//! a member without a confirmation never starts it. No clocks are compared.
 //!
 //! Only the asker retransmits: it repeats the offer, and later the confirmation, and the member
 //! answers each with its state. Each repetition is called a *poll*.
@@ -154,7 +154,7 @@ impl Runs {
             .find(|run| run.shared.request == Some(request))
     }
 
-    /// Starts no more members of any run, because this node stops.
+    /// Stops all runs that this node has asked for. Called when this node is stopping.
     pub(super) fn stop_all(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>) {
         for run in &mut self.asked {
             run.stop(ctx, net, "the asking agent is stopping");
@@ -178,9 +178,9 @@ impl Runs {
     ) -> Option<Box<[u8]>> {
         let envelope = message::read(carrier, &ctx.config.name)?;
         let sender = ctx.table.named(&envelope.from)?;
-        // Ignore an offer from an asker that is not live, because it may be a replay. A live asker
-        // cancels a replayed offer by answering our `Ready` with `Release`. Without that answer,
-        // the offer would block this node's other handlers until it expires.
+        // Any offer may be a replay. A live asker cancels a replayed offer by answering our `Ready`
+        // with `Release`. An asker that is gone cannot do that, and the offer would block this
+        // node's other handlers until it expires. So ignore the offer if the asker is not live.
         if matches!(envelope.message, Message::Offer { .. }) && !sender.is_live() {
             return None;
         }
@@ -220,7 +220,8 @@ impl Runs {
             .any(|run| QueryIds::of(run.shared.id).contains(response.id))
     }
 
-    /// Handles an ack or response for which [`Self::is_legacy_response`] holds.
+    /// Handles a legacy agent's ack or response. The caller checks [`Self::is_legacy_response`]
+    /// first.
     pub(super) fn on_response(
         &mut self,
         ctx: &mut Ctx<'_>,

@@ -2,9 +2,11 @@
 //!
 //! The member list does not show restarts reliably: a quick restart goes unnoticed, and a
 //! refutation raises the incarnation without a restart. `Message::Lost` is no proof either, because
-//! the member may just have dropped the run. So the asker polls for a query that cannot exist.
-//! Every agent since 0.2.0 answers with `Control::Unseen`, which contains the random id of its
-//! process.
+//! the member may just have dropped the run.
+//!
+//! Instead, the asker watches the random id of the member's process. Since 0.2.0, an agent that is
+//! polled about an unknown query answers with `Control::Unseen`, which contains that id. So the
+//! asker gets the id by polling about a query that cannot exist.
 //!
 //! The asker first waits for a new process id. The new process then has to stay up for the run's
 //! *pause* (`Run::pause`).
@@ -113,9 +115,9 @@ impl Restart {
         pause: Duration,
     ) -> Option<RunResult> {
         if process == self.old {
-            // If the handler was killed but the old process still answers after
-            // `SHUTDOWN_DELAY_MAX`, report the handler's failure. If the handler has succeeded,
-            // keep waiting for the restart until the deadline.
+            // The old process still answers. If the handler was killed, allow `SHUTDOWN_DELAY_MAX`
+            // for a shutdown, and then report the handler's failure. Otherwise `failure` returns
+            // `None`, and the wait continues until the deadline.
             if self.new.is_none() && now.since(self.since) >= SHUTDOWN_DELAY_MAX {
                 return self.failure().cloned();
             }

@@ -112,8 +112,8 @@ fn with_tags<'a>(
     let mut match_budget = limits::FILTERS_AWAITED_BYTES_MAX;
     for (key, pattern) in patterns {
         let regex = compile_anchored(pattern, &mut compile_budget)?;
-        // Without repetition or alternation, an anchored pattern takes one step per character, so
-        // matching is not charged.
+        // An anchored pattern without repetition or alternation takes only one step per character.
+        // That is cheap, so such a pattern uses none of `match_budget`.
         let has_choice = pattern.iter().any(|byte| b"*+?{|".contains(byte));
         let cost_per_byte = if has_choice { regex.memory() } else { 0 };
         let mut is_match_by_value = SortedMap::new();

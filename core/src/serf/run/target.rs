@@ -10,10 +10,10 @@
 //! [`Target::poll`] repeats the message of the phase until `give_up.rs` ends the wait.
 //!
 //! Invariants:
-//! - At most one nonce is confirmed, and none while the run is paused. From then on, messages with
-//!   any other nonce are ignored.
-//! - `unreachable` promises that the handlers never start. A started member gets that status only
-//!   if it answers the confirmed nonce by saying that it is leaving.
+//! - At most one nonce is confirmed. After that, messages with any other nonce are ignored.
+//! - No member is allowed to start while the run is paused.
+//! - `unreachable` promises that the handlers never start. After the confirmation, a member can get
+//!   that status in only one way: it answers that it is leaving and has not started them.
 //! - The wait in the member's queue, the handler and the restart each have their own deadline.
 //! - Delays of this node (a stall, a paused run, its queue of transfers) are not charged to the
 //!   member.
@@ -117,7 +117,8 @@ impl Target {
         }
     }
 
-    /// Returns `true` once the member was allowed to start, even if it has not got that message.
+    /// Returns `true` once the confirmation or the plain query was sent, even if it has not
+    /// arrived.
     pub(super) const fn has_started(&self) -> bool {
         !(self.is_offered() || matches!(self.phase, Phase::Legacy))
     }
@@ -142,8 +143,8 @@ impl Target {
         matches!(self.phase, Phase::Confirmed(it) | Phase::Fetching(it, _) if it == nonce)
     }
 
-    /// Extends the deadline by the time for which this node was stalled, as shown by a poll that is
-    /// overdue by more than a probe interval.
+    /// If the poll is overdue by more than a probe interval, assumes that this node was stalled,
+    /// and extends the deadline by the lost time.
     pub(super) fn discount_stall(&mut self, now: Time, config: &SwimConfig) {
         let stall = now.since(self.due);
         if stall > config.probe_interval {
@@ -240,8 +241,8 @@ impl Target {
         self.enter(env, Phase::Identifying(nonce))
     }
 
-    /// Lets the member start. If the run is paused or the member has left, [`Self::poll`] handles
-    /// that instead.
+    /// Lets the member start, unless the run is paused or the member has left. [`Self::poll`]
+    /// handles those two cases.
     fn confirm(&mut self, env: &mut Env<'_, '_, '_>, nonce: Nonce) -> Step {
         if env.shared.is_paused || env.has_left() {
             return self.poll(env);
@@ -284,8 +285,8 @@ impl Target {
         mut result: RunResult,
         missing_bytes: usize,
     ) -> Step {
-        // Tell the first copy of the result from later ones, which the member sends in answer to
-        // every poll during the fetch.
+        // During the fetch, the member answers every poll with another copy of the result. Only the
+        // first copy arrives in the phase `Confirmed`.
         let is_first = matches!(self.phase, Phase::Confirmed(_));
         // If the result is `leaving()`, the member began to leave before the confirmation arrived,
         // and has not started the handlers.
@@ -309,8 +310,8 @@ impl Target {
         }
         self.phase = Phase::Fetching(nonce, result.summary());
         let step = self.heard(env.ctx.now, &env.ctx.config.swim);
-        // If the member has yet to restart, do not settle it, because its final status depends on
-        // the restart.
+        // If the member has yet to restart, its final status is not known. It then keeps its place
+        // in the batch, so do not return `Step::Settle`.
         let keeps_place = self.process.is_some() && restart::may_follow(&result);
         if is_first && !keeps_place {
             let update = RunUpdate::Fetching(env.name.clone(), result.summary());
@@ -327,8 +328,8 @@ impl Target {
             result.lose_output(why);
             return self.conclude(env, result);
         }
-        // If the run expects a restart, wait for the new process, because the restart may have
-        // ended the old process before it could send a result.
+        // A restart may have ended the old process before it could send a result. So if the run
+        // expects a restart, wait for the new process.
         self.await_restart(env, None)
             .unwrap_or_else(|| unknown(why))
     }
@@ -357,8 +358,8 @@ impl Target {
             } else {
                 result.lose_output("too many members were restarting");
             }
-            // The program keeps this copy in memory too, so it gets the result only after the size
-            // limit has been applied.
+            // The program also keeps the result in memory during the restart. Pass it the copy to
+            // which the size limit above was applied.
             let update = RunUpdate::Restarting(env.name.clone(), result.clone());
             env.update(update);
         }
@@ -475,8 +476,8 @@ impl Target {
             return;
         }
         self.offers = self.offers.wrapping_add(1);
-        // A legacy agent that has just restarted ignores the run's shared Lamport time, so repeated
-        // offers use the current time.
+        // Only the first offer reuses the run's shared Lamport time. A legacy agent that has just
+        // restarted may reject that time as too old, so repeated offers use the current time.
         let ltime = if self.offers == 1 {
             env.shared.ltime
         } else {
@@ -509,8 +510,9 @@ impl Target {
                 let key = env.key(env.shared.ltime, ids.offer(0));
                 Some(env.carrier(key, env.offer(Payload::Included)))
             }
-            // The plain query uses a stream, which delivers it once. Datagrams would have to be
-            // repeated, and could reach the agent both before and after a restart.
+            // Send the plain query on a stream, which delivers it at most once. Datagrams can be
+            // lost, and would have to be repeated. An agent that restarted between two copies could
+            // then run the handlers twice.
             Phase::Legacy if !env.shared.is_paused => {
                 self.phase = Phase::Queried(env.ctx.now);
                 self.silence = Duration::ZERO;

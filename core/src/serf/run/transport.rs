@@ -45,16 +45,17 @@ impl<'a> Transport<'a> {
         self.queries.seen().time()
     }
 
-    /// Advances the query clock after a legacy agent has seen a query of ours at `ltime`. Once that
-    /// agent restarts, it rejects further queries with the same Lamport time.
+    /// Advances the query clock after a legacy agent has seen a query of ours at `ltime`. If that
+    /// agent restarts, it rejects all queries with that Lamport time, so later queries need a
+    /// higher one.
     pub(super) fn witness(&mut self, ctx: &mut Ctx<'_>, ltime: LamportTime) {
         if ltime >= self.clock() {
             self.queries.gossip_clock(ctx, self.clock());
         }
     }
 
-    /// Takes from the budget for answering run messages, which an attacker can replay. Returns
-    /// `false` if the budget is used up.
+    /// Charges one answer to the budget for run messages. Returns `false` if the budget is used up.
+    /// Answers are limited because an attacker can replay the messages.
     pub(super) fn may_react(&mut self, ctx: &mut Ctx<'_>) -> bool {
         self.queries.responder.may_react(ctx, Reaction::Run)
     }
@@ -121,8 +122,8 @@ impl<'a> Transport<'a> {
         self.send(ctx, to, poll);
     }
 
-    /// Sends a carrier of the asker. It bypasses the queues of [`Direct`], where a delay would
-    /// count as silence of the member.
+    /// Sends a carrier from the asker to a member at once. If it waited in the queues of
+    /// [`Direct`], the asker would mistake the delay for silence of the member.
     pub(super) fn send(&mut self, ctx: &mut Ctx<'_>, to: &Name, carrier: Query) {
         if let Some(slot) = ctx.table.slot(to) {
             self.direct
@@ -130,7 +131,8 @@ impl<'a> Transport<'a> {
         }
     }
 
-    /// Sends a message of a member, within the budget for responses to unproven addresses.
+    /// Sends a member's message to the asker, within the budget for responses to unproven
+    /// addresses.
     pub(super) fn answer(&mut self, ctx: &mut Ctx<'_>, to: &Name, id: RunId, message: Message) {
         if *to == ctx.config.name {
             self.loop_back(&ctx.config.name, id, message);

@@ -1,4 +1,6 @@
-//! The exam: one member's tests of its links to the rest of the panel, which are its *targets*.
+//! The exam: one member tests its links to the other members that take part in a diagnosis (the
+//! *panel*). Those members are its *targets*. An exam is started by a [`Call`], which is the
+//! asker's request to take part.
 //!
 //! | Test | Finds | Targets |
 //! |---|---|---|
@@ -13,12 +15,13 @@
 //! decides on retries. The pings are ordinary memberlist pings, so HashiCorp's agents answer too. A
 //! *stray address* is the source of a packet that matches no target.
 //!
-//! An exam lasts [`ROUNDS`] rounds. During [`MEASURING`], the targets take turns to get small
-//! pings. While a ping is missing in either direction, the target gets a small ping in every round,
-//! even after that period.
+//! An exam lasts [`ROUNDS`] rounds. During the initial [`MEASURING`] period, the targets take turns
+//! to get small pings. If a small ping to a target is unanswered, or one from the target is
+//! missing, that target is pinged in every round, even after this period.
 //!
-//! A target may be a forged member with the address of a third party. Until it has answered, it
-//! gets nothing large, and each datagram counts against the budget for pings to one address.
+//! A target may be a forged member with the address of a third party. So until a target has
+//! answered, this node sends it nothing large, and charges each datagram to the rate limit for
+//! pings to its address.
 
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -50,16 +53,17 @@ pub(super) const ROUND: Duration = Duration::from_millis(250);
 pub(super) const MEASURING: Duration = Duration::from_secs(5);
 /// Number of rounds in an exam. A [`Gauge`] keeps one bit per round in a `u64`.
 const ROUNDS: u8 = 56;
-/// Number of initial rounds in which small pings carry the call.
+/// Number of initial rounds in which small pings pass the [`Call`] on to the targets.
 const CALLING_ROUNDS: u8 = 10;
-/// Maximum targets whose turn for a small ping falls into one round. Targets with a missing ping
-/// are pinged in addition.
+/// Maximum targets that get their regular small ping in one round. Extra pings to targets with a
+/// missing ping do not count against this limit.
 const GOOD_PER_ROUND: usize = 24;
 /// Number of targets that are tested over TCP and from a new port even though small pings work.
 const SAMPLED_TARGETS: usize = 24;
 /// Number of sampled targets whose TCP tests begin in each round.
 const TCP_PER_ROUND: usize = 8;
-/// Maximum stray addresses that are stored, and maximum silent members that are pinged at each.
+/// Maximum stray addresses that are stored. Also the maximum number of silent members that the exam
+/// looks for at those addresses.
 const STRAYS_MAX: usize = 3;
 /// Stray addresses are pinged once in this many rounds.
 const STRAY_INTERVAL: u8 = 4;
@@ -80,8 +84,8 @@ pub(super) struct Exam {
     /// The start time of each round so far.
     rounds: Vec<Time>,
     targets: Vec<Target>,
-    /// `false` if the panel is a sample. Packets from addresses other than the targets' are then
-    /// normal, and no strays are stored.
+    /// `false` if the panel is only a sample of the cluster. Members outside the sample also send
+    /// packets to this node, so no stray addresses are stored in that case.
     covers_cluster: bool,
     /// Stray addresses: sources of packets that could not be attributed to any target.
     strays: Vec<SocketAddr>,
@@ -90,7 +94,8 @@ pub(super) struct Exam {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Target {
     id: Id,
-    /// Empty for a join target, whose name is unknown. Every agent answers a ping without a name.
+    /// Empty if the target is only an address that this node should have joined (a *join target*).
+    /// Its pings then carry no name, and every agent answers such pings.
     name: Name,
     to: To,
     /// The running TCP test.
@@ -206,8 +211,9 @@ impl Target {
         ctx.send(Activity::Serf, self.to, &packet);
     }
 
-    /// Asks the driver to send a ping from a new port. A stateful firewall lets the other tests
-    /// pass as replies to the target's own pings, but has no flow for the new port.
+    /// Asks the driver to send a ping from a new port, to detect a stateful firewall. The other
+    /// pings come from the gossip port, so such a firewall takes them for replies to the target's
+    /// own pings and lets them pass. It has seen no traffic to the new port, and drops this ping.
     fn send_from_new_port(&self, ctx: &mut Ctx<'_>, clock: LamportTime, seq: SeqNo) {
         let mut ping = self.ping(seq);
         // Set the reply address, so that the ack goes to the gossip port instead of the new port.
@@ -245,9 +251,9 @@ impl Target {
                 Check::Padding(padding(ctx, self.id, LARGE_TCP_BYTES).for_stream(ctx, clock))
             }
         };
-        // Windows takes longer than the normal timeout to report a refusal, so retries to a target
-        // that seems down wait longer. All other tests keep the normal timeout, so that a blocked
-        // TCP port can fail twice before the results are due.
+        // Windows takes longer than the normal timeout to report a refused connection. So if the
+        // target seems down, retry with a longer timeout. Otherwise keep the normal one, which
+        // leaves time to try a blocked TCP port twice before the results are due.
         let id = if self.gauge.seems_down() {
             swim.streams().open_long_check(ctx, self.to.addr, check)
         } else {
@@ -278,8 +284,9 @@ impl Exam {
                 Target::new(Id::of(member.name()), member.name().clone(), to)
             })
             .collect();
-        // Sort the targets by name, starting after this node's own name. Each member thus samples
-        // different targets, and all members receive the same number of connections.
+        // Some tests go only to the first `SAMPLED_TARGETS` targets. Sort the targets by name,
+        // starting after this node's own name, so that each member samples different targets and
+        // all members receive the same number of connections.
         targets.compact_sort_by(|one, other| one.name.cmp(&other.name));
         let before = targets.partition_point(|target| target.name < ctx.config.name);
         targets.rotate_left(before);
@@ -315,7 +322,8 @@ impl Exam {
         self.rounds.len() < ROUNDS.into()
     }
 
-    /// Returns `true` if the exam had not finished measuring when the call's command was given.
+    /// Returns `true` if this exam is recent enough to answer `call`: the operator gave the command
+    /// before the exam finished measuring.
     pub(super) fn serves(&self, now: Time, call: &Call) -> bool {
         now.since(self.started) < call.elapsed.saturating_add(MEASURING)
     }
@@ -381,8 +389,8 @@ impl Exam {
             if target.stream.is_none()
                 && let Some(test) = target.gauge.due_tcp_test(is_sampled)
             {
-                // Reuse the sequence number of a small ping, because the result of a TCP test is
-                // matched by its stream id.
+                // The result of a TCP test is matched by its stream id, so the test needs no
+                // sequence number of its own. Reuse that of a small ping.
                 target.open_stream(ctx, swim, clock, seq(PingKind::Small { round: 0 }), test);
             }
         }
@@ -401,8 +409,9 @@ impl Exam {
         Some(call)
     }
 
-    /// Pings silent members by name at the stray addresses. A member that advertises a wrong
-    /// address never gets the call, but its probes still arrive from its real address.
+    /// Looks for silent members at the stray addresses, with pings that carry their names. If a
+    /// member advertises a wrong address, neither the call nor the tests reach it. But it still
+    /// sends probes, so its real address shows up as a stray address.
     fn ping_strays(&self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
         let targets = self.targets.iter().enumerate();
         let silent = targets.filter(|(_, it)| !it.gauge.has_answered() && !it.is_join_target());
@@ -421,8 +430,8 @@ impl Exam {
         }
     }
 
-    /// Records a received packet. `sender` is set if the packet names its sender, and `number` if
-    /// the packet is a small ping of the sender's exam.
+    /// Records a received packet. `sender` is set if the packet names its sender. If the packet is
+    /// a small ping of the sender's exam, `number` is the number of that ping.
     pub(super) fn on_packet(
         &mut self,
         now: Time,
@@ -511,10 +520,9 @@ impl Exam {
                     .evidence
                     .first_listed(&target.name)
                     .unwrap_or(member.status_since);
-                // Count how long the member had been listed at the time of the command, even if
-                // this exam started later. The diagnosis infers a restart if this time exceeds the
-                // member's uptime, so it must not include time that passed after the uptime was
-                // reported.
+                // The diagnosis infers a restart if a member has been listed for longer than the
+                // uptime that it reported. This exam may have started after that report. To avoid a
+                // false restart, count only the time up to the operator's command.
                 link.known_seconds = self.started.since(listed).saturating_sub(delay).as_secs();
                 link.is_listed_failed = member.status == Status::Failed;
             }

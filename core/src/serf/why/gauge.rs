@@ -1,9 +1,9 @@
 //! The gauge of one link: records the results of its tests and decides on retries. It sends
 //! nothing.
 //!
-//! **Small pings** are pending until they are answered or overdue. Pending pings are not reported.
-//! Neither are the pings of an outage ([`Gauge::outage`]), so that a restart of the target during
-//! the exam does not look like packet loss.
+//! **Small pings** are reported only once they are answered or overdue. Pings that were lost while
+//! the target was briefly away (an *outage*, see [`Gauge::outage`]) are left out, so that a restart
+//! of the target during the exam does not look like packet loss.
 //!
 //! **Large pings** go out one at a time, and stop as soon as the full size is answered. A size
 //! limit is reported only after [`FULL_TRIES`] losses, because a single loss may be chance.
@@ -15,9 +15,9 @@
 //! **TCP pings** are repeated until the result is conclusive, or [`TCP_TRIES`] have failed in a
 //! row.
 //!
-//! **Pings from a new port** and **large TCP messages** need to pass only once. Their failure is
-//! reported, as a [`Mark`] on the link, only if loss or delay cannot explain it
-//! ([`Gauge::is_steady`]).
+//! **Pings from a new port** and **large TCP messages** need to pass only once. On a slow or lossy
+//! link they can fail by chance, so a failure counts only if the link is fast and reliable
+//! ([`Gauge::is_steady`]). It is then reported as a [`Mark`] on the link.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -46,7 +46,8 @@ const NEW_PORT_TRIES: u8 = 5;
 const LARGE_TCP_TRIES: u8 = 2;
 /// Minimum consecutive lost pings in an outage.
 const OUTAGE_MIN: usize = 2;
-/// Maximum streaks of lost pings that count as outages rather than as packet loss.
+/// Maximum outages in one exam. If more streaks of lost pings have ended, they all count as packet
+/// loss.
 const OUTAGES_MAX: usize = 2;
 /// Streaks of lost pings count as outages only if the target has answered at least this many pings
 /// per streak.
@@ -198,8 +199,9 @@ impl Gauge {
         self.largest_passed = self.largest_passed.max(size);
     }
 
-    /// Records a packet from the target. `number` is set for a small ping of the target's exam, and
-    /// `elsewhere` if the source is not the target's advertised address.
+    /// Records a packet from the target. If it is a small ping of the target's exam, `number` is
+    /// the number of that ping. If it did not come from the target's advertised address,
+    /// `elsewhere` is its source.
     pub(super) fn on_packet(
         &mut self,
         now: Time,
@@ -223,7 +225,7 @@ impl Gauge {
         self.new_port.has_passed = true;
     }
 
-    /// Returns the TCP test that is due. A link that `is_sampled` is tested even if UDP works.
+    /// Returns the TCP test that is due. If `is_sampled` is set, TCP is tested even if UDP works.
     pub(super) fn due_tcp_test(&self, is_sampled: bool) -> Option<TcpTest> {
         if self.needs_tcp_ping(is_sampled) {
             Some(self.tcp_ping_kind())
@@ -240,7 +242,8 @@ impl Gauge {
             None => is_sampled || silent > SILENT_MIN,
             // Test once more at the moment when UDP falls silent: the process may have stopped.
             Some(Tcp::Answered) => self.has_answered() && silent == SILENT_MIN + 1,
-            // Do not retry, because a different key or name is a conclusive result.
+            // The agent at this address has another encryption key or name. A retry would not
+            // change that.
             Some(Tcp::OtherKey | Tcp::OtherName) => false,
             Some(Tcp::Closed | Tcp::Silent | Tcp::Refused | Tcp::NoConnection) => {
                 self.tcp_failures < TCP_TRIES
@@ -283,8 +286,9 @@ impl Gauge {
     pub(super) fn on_tcp_ping(&mut self, result: Tcp) {
         let is_answered = result == Tcp::Answered;
         let was_unnamed = self.tcp_ping_kind() == TcpTest::UnnamedPing;
-        // If only the unnamed ping was answered, the agent at this address has another name. An
-        // answer to any small ping rules that out, because small pings carry the target's name.
+        // If the named TCP ping failed and the unnamed retry was answered, the agent at this
+        // address seems to have another name. But small pings carry the target's name too. If the
+        // agent has answered one of them, the name is right.
         let is_other_name = is_answered && was_unnamed && !self.has_answered();
         self.tcp_failures = if is_answered {
             0
@@ -307,8 +311,8 @@ impl Gauge {
         self.answered | (self.sent & overdue_rounds)
     }
 
-    /// Returns the bits of the pings that were lost while the target was briefly away, or zero.
-    /// Outages show as a few streaks of lost pings, whereas packet loss scatters single losses.
+    /// Returns the bits of the pings that were lost during an outage, or zero if there was none. A
+    /// few streaks of lost pings count as outages. Scattered single losses count as packet loss.
     fn outage(&self, now: Time, rounds: &[Time]) -> u64 {
         let sent = self.decided(now, rounds);
         let pings = (0..saturating_u8(rounds.len())).filter(|&round| sent & bit(round) != 0);
@@ -338,8 +342,8 @@ impl Gauge {
     /// Returns `true` if the link is fast, and has lost no small ping since its first answer.
     fn is_steady(&self, now: Time, rounds: &[Time]) -> bool {
         let lost = self.decided(now, rounds) & !self.answered;
-        // Ignore losses before the first answer, because a stateful firewall drops our pings until
-        // the target has sent a ping to this node.
+        // A stateful firewall in front of the target drops our pings until the target has pinged
+        // this node. So ignore losses before the first answer.
         let lost_since_first_answer = lost.checked_shr(self.answered.trailing_zeros());
         // Require a fast link, because on a slow link a test that seems to have failed may still be
         // under way.
@@ -363,9 +367,9 @@ impl Gauge {
         let outage = self.outage(now, rounds);
         let sent = self.decided(now, rounds) & !outage;
         let millis = |time: Duration| u16::try_from(time.as_millis()).unwrap_or(u16::MAX);
-        // `is_heard` means that the target's packets arrive although its acks don't. Count only
-        // packets that arrived well after the last ack, so that a target that simply stopped soon
-        // after that ack does not count as heard.
+        // `is_heard` means that the target no longer acks, but that its other packets still arrive.
+        // A target that has simply stopped may also have sent packets shortly after its last ack.
+        // So count only packets that arrived well after that ack.
         let heard_since = self
             .answered_at
             .map_or(Time::ZERO, |at| at + 2 * PING_TIMEOUT);

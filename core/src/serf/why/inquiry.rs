@@ -5,13 +5,15 @@
 //! Calling --after COLLECT_AFTER--> Collecting --no report is awaited, or after ROUNDS--> done
 //! ```
 //!
-//! The most useful reports have to cross the faulty links. So the asker repeats its `Ask` by
-//! datagram, and after [`DIRECT_ATTEMPTS`] also through a relay. [`Attempt::uses_tcp`] decides when
-//! it tries TCP as well. Members never retransmit: they answer each `Ask` with a new report.
+//! The most useful reports come from members with faulty links, where an `Ask` or a report is
+//! easily lost. So the asker repeats its `Ask` datagram. After [`DIRECT_ATTEMPTS`] attempts, it
+//! also sends a copy through a relay. [`Attempt::uses_tcp`] decides when it tries TCP as well.
+//! Members never retransmit: they answer each `Ask` with a new report.
 //!
-//! Parts of a report can be lost, repeated or forged. A repeated part therefore replaces its
-//! earlier copy, and all stored lists are bounded. A report is complete once all its links have
-//! arrived. The loss of optional parts, such as marks, goes unnoticed.
+//! A report arrives in parts, which can be repeated, forged or lost. A repeated part replaces its
+//! earlier copy. All stored lists are bounded, so forged parts cannot exhaust memory. A report
+//! counts as complete once the results for all its links have arrived. If an optional part such as
+//! [`Part::Marked`] is lost, the asker does not notice.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -44,7 +46,8 @@ const ASKED_PER_ROUND: usize = 16;
 const DIRECT_ATTEMPTS: u8 = 2;
 /// One in this many `Ask` datagrams to a member is also sent over TCP.
 const TCP_EVERY: u8 = 4;
-/// Time from the command until the members that received the first call have their results.
+/// Time from the command until the asker starts to collect results. A member that received the
+/// first `Ask` has finished measuring by then.
 const COLLECT_AFTER: Duration = MEASURING.saturating_add(ROUND);
 
 /// The reports collected so far for one diagnosis.
@@ -80,7 +83,8 @@ struct MarkedLink {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
-    /// The exams are measuring. Each member is asked until it has confirmed the call with a report.
+    /// The exams are still measuring. Each member is asked until it sends a first report, which
+    /// shows that the call has arrived.
     Calling,
     /// The results are due. Each reachable member is asked until its report is complete.
     Collecting,
@@ -106,8 +110,8 @@ struct Attempt {
 impl Attempt {
     /// Returns `true` if the `Ask` is also sent over TCP.
     fn uses_tcp(&self) -> bool {
-        // If the TCP ping to this member has failed, do not ask over TCP, because the request would
-        // only occupy a stream.
+        // If the TCP ping to this member has failed, an `Ask` over TCP would probably fail too, and
+        // would only occupy a stream.
         if self.tcp.is_some_and(|tcp| tcp != Tcp::Answered) {
             return false;
         }
@@ -271,8 +275,8 @@ impl Inquiry {
                 Part::AskerFailed(age) => witness.subject.asker_failed = Some(age),
                 Part::Crash(id, failure) => {
                     if let Some(subject) = self.subject_mut(id) {
-                        // Keep the reported failure only if it concerns an earlier process of the
-                        // member.
+                        // Keep the reported failure only if it ended an earlier process of the
+                        // member, not if it concerns the process that is running now.
                         let known = subject.failure.replace(failure);
                         if !subject.failed_before_start() {
                             subject.failure = known;
@@ -350,8 +354,8 @@ impl Inquiry {
         {
             ctx.send(Activity::Serf, relay, &packet);
         }
-        // If the member has not answered a ping, charge the `Ask` to the ping budget of its
-        // address. The member may be forged, with the address of a third party.
+        // A member that has not answered a ping may be forged, with the address of a third party.
+        // So charge the `Ask` to the rate limit for pings to that address.
         if !route.has_answered && !swim.shared.budgets.may_ping(ctx, route.to.addr) {
             return;
         }
@@ -370,8 +374,12 @@ impl Inquiry {
         self.witnesses[index].attempts += 1;
     }
 
-    /// Returns `true` if the member has begun to report, answers any witness, or may only be
-    /// stalled: the host of a stalled process still accepts connections ([`Tcp::Silent`]).
+    /// Returns `true` if the member's report may still arrive. Any of these signs is enough:
+    ///
+    /// - The member has already sent a first report.
+    /// - It answers the pings of some witness, by UDP or TCP.
+    /// - Its host accepts connections, but nothing answers on them ([`Tcp::Silent`]). The process
+    ///   may only be stalled.
     fn is_worth_waiting_for(&self, member: &Witness) -> bool {
         let mut links = self
             .witnesses
@@ -397,8 +405,8 @@ impl Inquiry {
             .copied()
     }
 
-    /// Combines the reports with this node's own records. Members that have left are included if
-    /// they left recently or a command has `named` them.
+    /// Combines the reports with this node's own records. Also adds the members that have recently
+    /// left, and those in `named`, which operators have asked about.
     pub(super) fn finish(
         mut self,
         ctx: &Ctx<'_>,
@@ -416,8 +424,8 @@ impl Inquiry {
         for member in recent.take(limits::PANEL_MAX).chain(named) {
             self.add(Subject::new(member.name().clone(), member.identity.addr));
         }
-        // A member that joined or changed its status during the inquiry does not count as left out
-        // of the sample.
+        // Count the members that the panel left out. The panel was drawn when the inquiry started,
+        // so skip members that have joined or changed their status since then.
         let is_before = |since| since < self.started;
         let untested = testable(ctx.table)
             .filter(|member| is_before(member.status_since) && !self.covers(member.name()));
@@ -450,8 +458,8 @@ impl Inquiry {
         }
     }
 
-    /// Completes a witness's subject with its links and with this node's own records, which take
-    /// precedence over what other members have reported.
+    /// Returns the survey's entry for a witness: what was reported about it, the results for its
+    /// links, and this node's own records of it. Those records take precedence over the reports.
     fn final_subject(
         &self,
         ctx: &Ctx<'_>,
@@ -471,8 +479,8 @@ impl Inquiry {
         }
         let end = ctx.evidence.announced_end(&subject.name);
         subject.since_end = end.map(|at| ctx.now.since(at));
-        // Ignore a reported crash if the subject has recently announced a planned stop, because the
-        // reporting member may have missed that announcement.
+        // A member that misses the announcement of a planned stop reports the stop as a crash. So
+        // ignore a reported crash if this node has recently received such an announcement.
         let reported = subject
             .failure
             .filter(|_| subject.since_end.is_none_or(|age| age > RECENT));

@@ -25,7 +25,8 @@ use crate::state::ctx::Ctx;
 use crate::state::evidence::{Restarts, UnreadableHost};
 use crate::wire::{Message, Query, Received, SerfMessage, memberlist};
 
-/// The name of the carrier query. Changing an encoded field requires a new name.
+/// The name of the carrier query. If an encoded field of a message changes, this name must change
+/// too.
 const NAME: &[u8] = b"_serf_why1";
 
 /// A hash of a member's name. Full names would make messages too large for a link with a small MTU.
@@ -61,7 +62,8 @@ pub(super) enum Body {
     Report(Vec<Part>),
     /// Precedes a small ping in the same packet.
     Test {
-        /// Counts the sender's small pings to this member, so gaps show loss in this direction.
+        /// The sender numbers its small pings to each member consecutively. A gap shows the
+        /// receiver that a ping was lost on the way to it.
         number: u8,
         /// Passes the call on, in case the asker cannot reach this member.
         call: Option<Call>,
@@ -70,8 +72,8 @@ pub(super) enum Body {
     Padding(#[serde(with = "crate::wire::native::fields::bytes")] Box<[u8]>),
 }
 
-/// A piece of a report. Its datagram has at most about 300 bytes, unless names or the label are
-/// long.
+/// A piece of a report. Its datagram normally has at most about 300 bytes. Long member names or a
+/// long cluster label make it larger.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Part {
     /// The state of the sender's process. Every report has this part.

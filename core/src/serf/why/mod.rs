@@ -20,12 +20,14 @@
 //!
 //! Invariants:
 //!
-//! - A node has at most one exam and one inquiry, which overlapping commands share. A call replaces
-//!   the exam only if the exam had finished measuring when the call's command was given.
+//! - A node has at most one exam and one inquiry. Commands that overlap in time share them.
+//! - If an operator gives a command before the current exam has finished measuring, that exam is
+//!   reused. Only the call for a later command replaces it.
 //! - Test results never change the state of a member.
-//! - The source of a datagram may be forged, so every report, forwarded message and ack that this
-//!   module sends in answer to a datagram takes a token from a budget.
-//! - An exam is freed [`KEPT`] after both it and the inquiry have ended. No timer then remains.
+//! - The source of a datagram may be forged. This module therefore rate-limits the reports,
+//!   forwarded messages and acks that it sends in response to datagrams.
+//! - Once both the exam and the inquiry have ended, the exam is kept for [`KEPT`] and then freed.
+//!   After that, no timer is armed.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -78,8 +80,8 @@ pub(crate) struct Why {
     inquiry: Option<Box<Inquiry>>,
     /// The commands that get their reply when the inquiry ends.
     commands: Vec<WaitingCommand>,
-    /// Rate limit for this node's answers to *reached* addresses, at which a member has acked a
-    /// small ping of the exam.
+    /// Rate limit for this node's answers to *reached* addresses. An address is reached once one of
+    /// the exam's small pings to it has been acked.
     reached_budget: TokenBucket,
     /// Limits the answers to all other addresses together.
     unreached_budget: TokenBucket,
@@ -129,7 +131,8 @@ impl Why {
         self.commands.push(WaitingCommand { id, focus });
     }
 
-    /// Returns `true` if too many commands wait, or the running inquiry cannot answer for `focus`.
+    /// Returns `true` if a new command must be refused: either too many commands are waiting, or it
+    /// asks about a member (`focus`) that the running inquiry has left out.
     fn is_busy(&self, table: &Table, focus: Option<&Name>) -> bool {
         if self.commands.len() >= limits::WHY_COMMANDS_MAX {
             return true;
@@ -137,8 +140,8 @@ impl Why {
         let (Some(inquiry), Some(focus)) = (&self.inquiry, focus) else {
             return false;
         };
-        // Refuse the command if its focus needs tests but is not in the running inquiry, because
-        // the panel cannot grow. Unknown names and members that have left need no tests.
+        // The panel of a running inquiry cannot grow. So refuse a command about a member that needs
+        // tests but is not in the panel. Unknown names and members that have left need no tests.
         let needs_tests = table
             .named(focus)
             .is_some_and(|member| !matches!(member.status, Status::None | Status::Left));
@@ -227,8 +230,9 @@ impl Why {
         let links = if age >= MEASURING {
             Some(exam.links(ctx, elapsed.saturating_sub(age)))
         } else if age + CALL_DELAY < elapsed && !self.earlier.is_empty() {
-            // The current exam started so long after this asker's command that a later command must
-            // have started it. Report the results of the exam that it replaced.
+            // A call is assumed to arrive within `CALL_DELAY`. The current exam started more than
+            // that after this asker's command, so it belongs to a later command. Report the results
+            // of the exam that it replaced.
             Some(self.earlier.clone())
         } else {
             None
@@ -307,11 +311,11 @@ impl Why {
         }
     }
 
-    /// Answers and removes the ping that follows a [`WhyMessage`], if the exam has reached its
-    /// source.
+    /// Handles the ping that follows a [`WhyMessage`] in a packet. If the sender has acked one of
+    /// this exam's small pings, answers the ping and removes it from `messages`.
     ///
-    /// `swim/` answers all other pings. Its budget is too small for the tests, and the acks that it
-    /// drops would look like packet loss.
+    /// `swim/` answers all other pings, but its rate limit for acks is too low for an exam. It
+    /// would leave some test pings unanswered, which would look like packet loss.
     fn answer_test_ping(&mut self, ctx: &mut Ctx<'_>, from: To, messages: &mut Vec<Received>) {
         if let [received] = &messages[..]
             && let Message::Ping(ping) = &received.message
@@ -369,7 +373,8 @@ impl Why {
         }
     }
 
-    /// Tells the exam about the acks in an ordinary packet, and that its sender was heard.
+    /// Passes the acks in an ordinary packet to the exam, and records that a packet has arrived
+    /// from this sender.
     fn observe(&mut self, now: Time, from: To, messages: &[Received]) {
         let Some(exam) = &mut self.exam else {
             return;
@@ -391,7 +396,8 @@ impl Why {
         exam.on_packet(now, from.addr, sender, None);
     }
 
-    /// Relays an `Ask` or a `Report`, for one hop only, to a member that has answered the exam.
+    /// Relays an `Ask` or a `Report` if its recipient has acked one of this exam's small pings. A
+    /// message is never relayed twice.
     fn forward(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -426,7 +432,8 @@ impl Why {
     }
 }
 
-/// Adds the addresses that a lone node should have joined, so that the tests show why it is alone.
+/// Adds the addresses that this node should have joined to the exam and the inquiry. Called when
+/// the node knows no other live member, so that the tests can show why.
 fn add_join_targets(ctx: &Ctx<'_>, contacts: &Contacts, exam: &mut Exam, inquiry: &mut Inquiry) {
     let missed = contacts.missed_addrs(ctx.table, ctx.config.advertise);
     for addr in missed.iter().take(limits::PANEL_NAMED_MAX) {

@@ -1,9 +1,10 @@
 //! The panel: the members that test each other in a diagnosis.
 //!
-//! The number of links grows with the square of the cluster size, so a cluster larger than
-//! [`limits::PANEL_MAX`] is sampled. A call must fit into a small datagram, so it describes the
-//! sample by a hash threshold and a short list of extra members. Each member applies this
-//! description to its own table, and members with different tables may get different panels.
+//! The number of links grows with the square of the cluster size. So in a cluster larger than
+//! [`limits::PANEL_MAX`], the panel is only a sample of the members. The asker's request must fit
+//! into a small datagram, which has no room to list them all. Instead it carries a threshold for
+//! the hashes of their names, and a short list of extra members. Each member applies this
+//! description to its own table, so members with different tables may get different panels.
 
 use alloc::vec::Vec;
 
@@ -23,13 +24,16 @@ pub(super) struct Panel {
     salt: u32,
     /// Members whose [`Id::rank`] is at least this value are selected.
     rank_min: u32,
-    /// Members that are selected whatever their rank. A sample always names the asker.
+    /// Members that are selected whatever their rank. Empty if the panel is the whole cluster.
+    /// Otherwise it contains at least the asker.
     named: Vec<Id>,
 }
 
 impl Panel {
-    /// Draws a panel. A sample names `asker`, `focus`, and then members that are not alive or have
-    /// missed pings, latest change of state first.
+    /// Draws a panel. A small cluster is selected whole. In a larger one, the panel is a random
+    /// sample plus the members in `named`. That list starts with `asker` and `focus`. The remaining
+    /// places go to members that are not alive or have missed pings. Among those, the member whose
+    /// state changed most recently comes first.
     pub(super) fn draw(rng: &mut Rng, table: &Table, asker: &Name, focus: Option<&Name>) -> Self {
         let salt = rng.next_u32(Purpose::QueryId);
         let mut members: Vec<&Member> = testable(table).collect();
@@ -42,7 +46,7 @@ impl Panel {
             .collect();
         ranks.compact_sort();
         // Choose the rank threshold so that `PANEL_NAMED_MAX` places in the panel remain for the
-        // named members.
+        // members in `named`.
         let lowest = ranks
             .iter()
             .nth_back(limits::PANEL_MAX - limits::PANEL_NAMED_MAX - 1);
@@ -61,7 +65,8 @@ impl Panel {
         !self.named.is_empty()
     }
 
-    /// Returns `true` if a received panel names more members than [`Self::draw`] ever does.
+    /// Returns `true` if `named` is longer than [`Self::draw`] ever makes it. Used to check
+    /// received panels.
     pub(super) const fn is_oversized(&self) -> bool {
         self.named.len() > limits::PANEL_NAMED_MAX
     }

@@ -27,8 +27,8 @@ pub(super) fn build(ctx: &Ctx<'_>, exam: &Exam, asker: Id, links: Option<&[LinkT
     let mut parts: Vec<Part> = unreadable.map(Part::UnreadableHost).collect();
     if let Some(links) = links {
         let mut troubles = evidence.troubles(now, ctx.table, ctx.queues);
-        // Leave out missed events, because they are not a current fault, and release 0.2.0 cannot
-        // decode this cause.
+        // Do not report that this node has missed events. That is not a current fault, and release
+        // 0.2.0 cannot decode `Cause::EventsMissed`.
         troubles.retain(|trouble| trouble.cause != Cause::EventsMissed);
 
         parts.extend(failed_members(now, ctx.table, exam).take(PARTS_PER_KIND_MAX));
@@ -81,8 +81,9 @@ fn repeated_restarts(now: Time, evidence: &Evidence, exam: &Exam) -> impl Iterat
     })
 }
 
-/// Reports that this node has recently listed the asker as failed for not answering. This tells the
-/// asker that it was the one cut off, although it saw all other members go silent.
+/// Reports that this node has recently listed the asker as failed for not answering. An asker that
+/// was cut off has only seen the other members go silent. This part tells it that it was itself
+/// unreachable.
 fn asker_failure(now: Time, evidence: &Evidence, exam: &Exam, asker: Id) -> Option<Part> {
     let name = exam.names().find(|name| Id::of(name) == asker)?;
     let failure = evidence.failure(now, name)?;
@@ -92,7 +93,8 @@ fn asker_failure(now: Time, evidence: &Evidence, exam: &Exam, asker: Id) -> Opti
     Some(Part::AskerFailed(failure.age))
 }
 
-/// Reports the exam's targets that are live again after a recent refusal.
+/// Reports the exam's targets that recently failed with a refused connection and are now live
+/// again.
 fn crashes(
     now: Time,
     evidence: &Evidence,

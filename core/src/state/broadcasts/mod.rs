@@ -13,17 +13,19 @@
 //! Invariants:
 //!
 //! - Each message has exactly one entry in `order`, under its current rank.
-//! - There is at most one message per [`Subject`], except for `()`, which means "no subject".
-//! - Picking changes nothing, and never puts a message into one packet twice.
-//! - A [`Waiter`] is finished exactly once, however its message leaves the queue. So "finished"
-//!   does not imply that the message was sent.
+//! - There is at most one message per [`Subject`]. Messages without a subject use `()`, and never
+//!   replace each other.
+//! - [`Broadcasts::pick`] does not change the queue, and never puts a message into one packet
+//!   twice.
+//! - When a message leaves the queue for any reason, its [`Waiter`] is reported as *finished*,
+//!   exactly once. This happens even if the message was never sent.
 //!
 //! Differences from memberlist and Serf:
 //!
 //! - Sequence numbers are never reused, so no message overwrites an unrelated one (U-07).
 //! - The queue's bound is enforced on every push instead of periodically (U-23).
 //! - Serf messages are sent oldest first (see [`Preference`]).
-//! - Messages about members that may be forged can be *deferred* behind all others.
+//! - If a member may be forged, messages about it can be *deferred*: they rank behind all others.
 
 mod slab;
 
@@ -75,8 +77,8 @@ pub(crate) struct Rank {
     tier: u16,
 }
 
-/// The bit of `Rank::tier` that marks a deferred broadcast. Transmit limits are far lower, so
-/// counting transmissions never sets this bit.
+/// The bit of `Rank::tier` that marks a deferred broadcast. The lower bits count transmissions. A
+/// message reaches its transmit limit long before that count could overflow into this bit.
 const DEFERRED: u16 = 1 << 15;
 
 impl Rank {
@@ -103,8 +105,9 @@ impl PartialOrd for Rank {
     }
 }
 
-/// With [`Preference::Oldest`] and at least this many queued messages, every second packet starts
-/// with the newest message, which would otherwise wait for the whole backlog.
+/// Number of messages from which a queue counts as long. With [`Preference::Oldest`], a new message
+/// would have to wait for the whole backlog. So while such a queue is long, every second packet
+/// starts with the newest message.
 const LONG_QUEUE: usize = 64;
 /// Maximum length of `Broadcasts::latest`.
 const LATEST_MAX: usize = 8;
@@ -140,8 +143,9 @@ struct Item<K, B> {
     subject: K,
 }
 
-/// The bytes of a membership message, which usually fit inline. Serf messages are boxed instead:
-/// they may contain a key, and the agent's allocator only overwrites memory that is freed.
+/// The bytes of a membership message, which usually fit inline. Serf messages are boxed instead,
+/// because they may contain an encryption key. Removing such a message frees its box, and the
+/// agent's allocator overwrites freed memory. Inline bytes would stay in the queue's storage.
 pub(crate) type ShortMessage = InlineBytes<30>;
 
 const _: () = assert!(
@@ -160,7 +164,8 @@ pub(crate) struct Pick {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Broadcasts<K: Subject, B = Box<[u8]>> {
     preference: Preference,
-    /// Indexes into `items`, by rank. A transmission moves only this entry, not the message.
+    /// Indexes into `items`, by rank. Sending a message changes its rank, which moves its entry in
+    /// this map. The message itself stays in place.
     order: SortedMap<Rank, u32>,
     items: Slab<Item<K, B>>,
     /// Indexes of the empty cells in `items`.
@@ -172,7 +177,8 @@ pub(crate) struct Broadcasts<K: Subject, B = Box<[u8]>> {
     is_turn_of_latest: bool,
     /// Waiters by the index of their message.
     waiting: SortedMap<u32, Waiter>,
-    /// Number of messages ever queued. Never reset, so that ranks are unique.
+    /// Number of messages ever queued, which gives each message its sequence number. It is never
+    /// reset, so that no two messages have the same rank.
     pushes: u64,
     /// Maximum number of queued messages.
     bound: usize,
@@ -231,7 +237,8 @@ impl<K: Subject, B: AsRef<[u8]> + From<Box<[u8]>>> Broadcasts<K, B> {
             self.latest.truncate(LATEST_MAX.saturating_sub(1));
             self.latest.push_front(index);
         }
-        // The new message is inserted first, because it may be the one with the lowest priority.
+        // Enforce the bound only after the insertion, because the new message may itself have the
+        // lowest priority and be the one to drop.
         let fits = self.order.len() <= self.bound;
         if !fits && let Some((_, &last)) = self.order.last_key_value() {
             self.remove(last);
@@ -265,7 +272,7 @@ impl<K: Subject, B: AsRef<[u8]> + From<Box<[u8]>>> Broadcasts<K, B> {
 
     /// Returns the messages in the topic of `subject` with their indexes, newest first.
     fn topic(&self, subject: &K) -> impl Iterator<Item = (u32, &Item<K, B>)> {
-        // No item has `NO_INDEX`, so the walk ends there.
+        // The oldest item links to `NO_INDEX`. Looking that up returns `None`, which ends the walk.
         let at = |index: u32| Some((index, self.items.get(index)?));
         let newest = subject.newest(&self.topics).and_then(at);
         core::iter::successors(newest, move |(_, item)| at(item.older))
@@ -364,7 +371,8 @@ impl<K: Subject, B: AsRef<[u8]> + From<Box<[u8]>>> Broadcasts<K, B> {
             && let Some((&rank, &index)) = order.next()
         {
             let pick = Pick { rank, index };
-            // Reading the length from the rank avoids loading a message that may not fit.
+            // With `Longest`, the rank contains the length. Read it from there, to avoid loading a
+            // message that may not fit.
             let len = match self.preference {
                 Preference::Longest => usize::from(!rank.shortness),
                 Preference::Oldest => self.bytes(pick).len(),
@@ -383,7 +391,8 @@ impl<K: Subject, B: AsRef<[u8]> + From<Box<[u8]>>> Broadcasts<K, B> {
             }
             match self.preference {
                 Preference::Longest => {
-                    // A tier is sorted by length, so jump over its messages that are too long.
+                    // Messages with the same `tier` are sorted longest first. Jump past those that
+                    // are too long for the remaining room.
                     let max_len = room.saturating_sub(overhead);
                     order = self.order.since(Bound::Included(&Rank {
                         shortness: shortness(self.preference, max_len),

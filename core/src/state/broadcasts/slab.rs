@@ -4,8 +4,9 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-/// Cells in chunks of [`CHUNK`], of which only the last may be shorter. A single growing `Vec`
-/// would be up to half empty, and would fragment the heap as it is reallocated.
+/// A list of cells, each empty or holding one item. They are stored in chunks of [`CHUNK`] cells,
+/// and only the last chunk may be shorter. A single growing `Vec` would be up to half empty, and
+/// would fragment the heap as it is reallocated.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Slab<T>(Vec<Vec<Option<T>>>);
 

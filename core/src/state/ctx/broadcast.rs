@@ -1,13 +1,13 @@
 //! Queues messages for gossip.
 //!
-//! A message is encoded when it is queued, replaces the messages that it makes obsolete, and arms
-//! the gossip timer. Unlike in memberlist:
+//! Queueing a message encodes it, removes the messages that it makes obsolete, and arms the gossip
+//! timer. Unlike in memberlist:
 //!
 //! - Every queued message fits into an empty packet. A longer message is refused, because it would
 //!   never be sent and so never leave its queue (U-76).
 //! - While this node distrusts unproven members (`state/members/proofs.rs`), membership broadcasts
-//!   about them are *deferred*: they rank behind the rest of their queue. Proving the member ends
-//!   the deferral, but the end of the distrust does not.
+//!   about them are *deferred*: they rank behind the rest of their queue. A broadcast stays
+//!   deferred until its member is proven, even if the distrust ends earlier.
 
 use alloc::boxed::Box;
 
@@ -25,7 +25,7 @@ use crate::wire::{Encoding, Message, SerfMessage, memberlist};
 pub(crate) enum IfTooLong {
     /// Drops the message and logs the loss.
     Log,
-    /// Drops the message silently, because its delivery does not depend on this broadcast.
+    /// Drops the message silently. For messages whose delivery does not depend on this broadcast.
     Ignore,
 }
 
@@ -41,8 +41,8 @@ impl Ctx<'_> {
             // An `alive` or `dead` message supersedes everything queued about the member.
             self.queues.forget(key.slot);
         } else {
-            // Remove the member's `alive` or `dead` message, but keep the suspicions by other
-            // accusers, because each is a confirmation (U-11).
+            // A suspicion supersedes the member's `alive` or `dead` message. Keep the suspicions by
+            // other accusers, because receivers count each accuser as a confirmation (U-11).
             self.queues.swim.invalidate(&BroadcastKey::state(key.slot));
         }
         self.broadcast_alongside(key, message, waiter);
@@ -122,17 +122,17 @@ impl Ctx<'_> {
         self.arm_gossip();
     }
 
-    /// Marks a member as proven if `addr` is its address, and stops deferring the broadcasts about
-    /// the member.
+    /// If `addr` is the member's address, marks the member as proven and stops deferring the
+    /// broadcasts about it.
     pub(crate) fn prove(&mut self, slot: Slot, addr: GossipAddr) {
         if self.table.prove(slot, addr) {
             self.queues.swim.end_deferral(&BroadcastKey::state(slot));
         }
     }
 
-    /// Records how many unproven members have answered or ignored a ping. Returns `true` if this
-    /// reaches the threshold for distrust, and then defers the queued broadcasts about unproven
-    /// members.
+    /// Records how many unproven members have answered or ignored a ping. If the ignored pings have
+    /// just reached the threshold for distrust, defers the queued broadcasts about unproven members
+    /// and returns `true`.
     pub(crate) fn count_unproven(&mut self, answered: usize, silent: usize) -> bool {
         let reached_threshold = self.table.proofs.count_unproven(answered, silent);
         if reached_threshold {
@@ -165,8 +165,8 @@ impl Ctx<'_> {
     /// Encodes a message for the queues. If no packet has room for the message, the error is its
     /// length in memberlist's encoding (gossip-wire.md 1.6).
     ///
-    /// `original` holds the bytes of a Serf message that was received in memberlist's encoding, and
-    /// is empty otherwise.
+    /// If this is a Serf message that arrived in memberlist's encoding, `original` holds the
+    /// received bytes. Otherwise it is empty.
     fn encode_if_fits(&mut self, message: &Message, original: &[u8]) -> Result<Box<[u8]>, usize> {
         self.sync_encoding();
         let max_len = self.broadcast_room(Encoding::Memberlist);
@@ -229,8 +229,9 @@ impl Ctx<'_> {
         // Dead members receive gossip too, so that a false verdict can be refuted.
         let has_receivers = self.table.has_live_others() || !self.table.dead().is_empty();
         if !self.queues.is_empty() && has_receivers && self.config.swim.gossip_nodes > 0 {
-            // The timer is not armed while the queues are empty. Rounds resume at whole intervals
-            // from `gossip_phase`, so that this node keeps its random phase (U-09).
+            // Gossip rounds pause while the queues are empty. Resume them a whole number of
+            // intervals after `gossip_phase`, so that they keep the random offset that this node
+            // drew at its start (U-09).
             let next = self
                 .now
                 .next_on_grid(self.queues.gossip_phase, self.config.swim.gossip_interval);

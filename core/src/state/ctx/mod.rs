@@ -73,8 +73,8 @@ pub(crate) enum Phase {
 }
 
 impl Ctx<'_> {
-    /// Arms a timer. A deadline that is not in the future is moved to just after `now`, because
-    /// drivers rely on a next deadline that is later than the input.
+    /// Arms a timer. Drivers rely on the next deadline being later than the time of the current
+    /// input. So a deadline at or before `now` is moved to just after `now`.
     pub(crate) fn arm(&mut self, timer: Timer, at: Time) {
         self.timers.arm(timer, at.max(self.now.next()));
     }
@@ -147,8 +147,9 @@ impl Ctx<'_> {
         is_allowed
     }
 
-    /// Counts a message as dropped if its Lamport time is not plausible (see
-    /// [`LamportClock::believes`]). Returns `is_plausible`.
+    /// Counts a message as dropped if `is_plausible` is `false`, and returns `is_plausible`.
+    /// Callers pass the result of checking the message's Lamport time (see
+    /// [`LamportClock::believes`]).
     pub(crate) fn check_time(&mut self, is_plausible: bool, what: &'static str) -> bool {
         if !is_plausible {
             self.count_dropped(

@@ -16,8 +16,9 @@
 //! - Broadcasts only fill a packet up to `packet_bytes` and [`limits::PARTS_MAX`] messages.
 //! - A transmission is only counted for broadcasts that are in the packet.
 //!
-//! memberlist counts every transmission. Here the caller decides, so that answers to replayed
-//! requests and gossip to unreachable members do not use up a broadcast's transmit limit.
+//! memberlist counts every transmission. Here the caller decides whether a packet counts. Otherwise
+//! a broadcast could reach its transmit limit in packets that do not spread it: answers to replayed
+//! requests, and gossip to unreachable members.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -111,8 +112,8 @@ impl Ctx<'_> {
     #[track_caller]
     pub(crate) fn to_slot(&self, slot: Slot) -> Option<To> {
         let member = self.table.entry(slot)?;
-        // If the member is gone, use the fallback encoding. The member may come back as another
-        // kind of agent, and the active encoding is chosen only for the live members.
+        // The active encoding is chosen to suit the live members. A member that is gone may come
+        // back as another kind of agent, so it gets the fallback encoding.
         let encoding = if member.is_live() {
             self.active_encoding()
         } else {
@@ -202,8 +203,8 @@ impl Ctx<'_> {
             .unwrap_or((&encoded, &[]));
         let direct: [&[u8]; 2] = [first, rest];
         let direct = direct.get(..messages.len()).unwrap_or(&direct);
-        // Like memberlist, add a checksum to a ping that is paired with a suspicion, but not to a
-        // single message (gossip-wire.md 1.3).
+        // Like memberlist, add a checksum only if the caller sends two messages, such as a ping and
+        // a suspicion (gossip-wire.md 1.3).
         let to = To {
             crc: to.crc && messages.len() > 1,
             ..to
@@ -254,12 +255,13 @@ impl Ctx<'_> {
         let bytes = if to.encoding == self.queues.encoding {
             self.seal(to, nonce, self.queues.picked())
         } else {
-            // The encodings differ because the receiver is not live. Convert the broadcasts, so
-            // that a receiver that has come back can read and refute the accusations against it.
+            // A member that is gone gets the fallback encoding, which can differ from that of the
+            // queues. Convert the broadcasts: if the member has come back, it can then read and
+            // refute the accusations against it.
             let parts = self.transcode_picked(to.encoding);
             if parts.is_empty() {
-                // Send nothing, but let the round continue, because the broadcasts may fit in the
-                // next receiver's encoding.
+                // After the conversion, even the first broadcast is too large. Let the gossip round
+                // continue, because the next receiver may need no conversion.
                 return true;
             }
             // Messages that did not fit in the receiver's encoding must not count as sent.
@@ -308,8 +310,8 @@ impl Ctx<'_> {
         if !self.keyring.is_empty() {
             self.rng.fill(Purpose::Nonce, &mut nonce);
             self.keyring.count_sealed();
-            // Random nonces eventually repeat, so operators are warned about a heavily used key
-            // (U-95).
+            // The more messages a key encrypts, the likelier it is that a random nonce repeats.
+            // Warn the operator about a heavily used key (U-95).
             if self.keyring.sealed().is_multiple_of(KEY_USAGE_CHECK_EVERY)
                 && let Some(percent) = self.keyring.take_worn(self.cluster_size())
             {

@@ -66,6 +66,6 @@ fn hash(addr: GossipAddr) -> u16 {
         IpAddr::V6(ip) => (ip.to_bits() >> 64) as u64 ^ ip.to_bits() as u64,
     };
     let number = ip.rotate_left(16) ^ u64::from(addr.port());
-    // 2^64 divided by the golden ratio spreads neighbouring numbers evenly.
+    // The factor is 2^64 divided by the golden ratio. It spreads neighbouring numbers evenly.
     (number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 48) as u16
 }

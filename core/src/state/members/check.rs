@@ -57,7 +57,8 @@ impl Table {
         if self.live_others().filter(|it| it.is_proven).count() != self.proofs.live {
             return Err(format!("{} proven members are counted", self.proofs.live));
         }
-        // Members that left are known but in neither list, so the lists may add up to less.
+        // `known` also counts the members that have left, which are in neither list. So it may
+        // exceed the sum of the two lengths.
         if known != self.known || self.live.len().saturating_add(self.dead.len()) > known {
             return Err(format!(
                 "{known} members are known, {} are counted",

@@ -90,8 +90,9 @@ impl Draw {
         drawn
     }
 
-    /// Returns the same slots, in the same order, as filtering the live and dead lists for proven
-    /// members. This is faster in a large cluster, where most members stay unproven for hours.
+    /// Returns the proven candidates, in the order of the live list and then the dead list. In a
+    /// large cluster most members stay unproven for hours, so sorting the few proven ones is faster
+    /// than filtering both lists.
     fn proven_candidates(self, table: &Table) -> Vec<Slot> {
         let candidates = table.proofs.proven.slots().filter_map(|slot| {
             let member = table.find(slot)?;

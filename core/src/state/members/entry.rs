@@ -21,8 +21,8 @@ pub(crate) struct Member {
     pub(crate) identity: Arc<Identity>,
     /// When `state` was last set, or when the entry became a tombstone.
     pub(crate) state_since: Time,
-    /// Lamport time of the last applied intent. Without a Serf status it is zero, unless the member
-    /// was pruned.
+    /// Lamport time of the last applied intent. A pruned member keeps the time of the prune here.
+    /// For any other member without a Serf status, it is zero.
     pub(crate) status_ltime: LamportTime,
     /// When `status` was last set.
     pub(crate) status_since: Time,

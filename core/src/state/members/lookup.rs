@@ -28,8 +28,8 @@ pub(super) struct Lookup {
     /// Chunks of equal capacity, so that growing never copies an entry. All but the last are full.
     chunks: Vec<Vec<Option<Member>>>,
     free: SortedSet<Slot>,
-    /// Counts mutable accesses to entries, which all go through [`Self::cell`] except during a
-    /// restore.
+    /// Counts mutable accesses to entries, in [`Self::cell`]. Only the restore of a checkpoint
+    /// changes entries without being counted.
     #[serde(skip)]
     pub(super) revision: u64,
 }
@@ -127,7 +127,8 @@ impl Lookup {
         self.free.insert(slot);
     }
 
-    /// Restores what a checkpoint omits: the indexes, and the identities shared within the process.
+    /// Rebuilds the indexes, which a checkpoint omits. Also interns the identities, so that the
+    /// nodes of one process share them again.
     #[cfg(feature = "record")]
     pub(super) fn rebuild(&mut self, interner: &crate::base::identity::Interner) {
         interner.rekey(self.key);

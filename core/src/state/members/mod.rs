@@ -179,8 +179,8 @@ impl Table {
     /// Returns a number that changes whenever an entry may have changed. It restarts after a
     /// restore.
     ///
-    /// Lists and counters only change together with an entry, so they need no new [`Table::check`]
-    /// while the revision stays the same.
+    /// The lists and counters only change when an entry does. So [`Table::check`] need not run
+    /// again until this number changes.
     pub(crate) const fn revision(&self) -> u64 {
         self.lookup.revision
     }
@@ -374,8 +374,8 @@ impl Table {
         }
     }
 
-    /// Returns `true` if a stale message about a member may be answered now, at most once per
-    /// `interval`. Records the answer.
+    /// Returns `true` if a stale message about a member may be answered now, and if so records the
+    /// time. One answer per member is allowed in each `interval`.
     pub(crate) fn may_answer_stale(&mut self, slot: Slot, now: Time, interval: Duration) -> bool {
         let last = self.stale_answered_at.get(slot);
         let due = last.is_none_or(|&last| now.since(last) >= interval);
@@ -449,13 +449,13 @@ impl Table {
         if !is_live {
             member.unanswered = 0;
         }
-        // If the entry was a tombstone, remove its key, which contains the old `state_since`.
-        // `record_tombstone` adds the new key if the entry is still a tombstone.
+        // Tombstones are indexed by `state_since`, which has just been overwritten. Remove the old
+        // key. If the entry is still a tombstone, `record_tombstone` adds the new key below.
         if before.is_none() && status == Status::None {
             self.tombstones.by_age.remove(&Tombstone { since, slot });
         }
-        // Remove the member from the list of its old state, and move that list's last member into
-        // the gap, so that a draw can use any random index.
+        // Remove the member from the list of its old state. Members are drawn by random index, so
+        // the list must have no gaps: its last member moves into the vacated place.
         if let Some(moved) = self
             .list_of(before)
             .and_then(|list| swap_remove_slot(list, old_index))
@@ -526,8 +526,8 @@ impl Table {
         &self.left
     }
 
-    /// Restores what a checkpoint omits: the indexes, and the identities shared within the
-    /// process.
+    /// Rebuilds the indexes, which a checkpoint omits. Also interns the identities, so that the
+    /// nodes of one process share them again.
     #[cfg(feature = "record")]
     pub(crate) fn rebuild(&mut self, interner: &crate::base::identity::Interner) {
         self.lookup.rebuild(interner);

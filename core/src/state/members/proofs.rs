@@ -12,8 +12,9 @@
 //! ```
 //!
 //! A proof survives changes of the member's state. Being unproven is normal: in a large cluster it
-//! takes hours to ping everyone. So a node only *distrusts* unproven members while they ignore its
-//! pings, which the *silence score* measures. Heavy packet loss also raises the score.
+//! takes hours to ping everyone. A node therefore keeps a *silence score*, which rises when an
+//! unproven member ignores a ping and falls when one answers. It *distrusts* unproven members only
+//! while the score is high. Heavy packet loss also raises the score.
 
 use serde::{Deserialize, Serialize};
 

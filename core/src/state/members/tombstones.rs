@@ -3,9 +3,9 @@
 //! memberlist deletes a forgotten member, so a stale `alive` message can bring it back (U-05). A
 //! tombstone keeps the last incarnation, which exposes the message as stale.
 //!
-//! A tombstone's slot is freed when the tombstone expires. The oldest tombstone is *evicted* before
-//! then if there are too many, or if a full table needs room for a new member (U-18). Only
-//! tombstones are ever freed, and this node's own entry never becomes a tombstone.
+//! A tombstone's slot is freed when the tombstone expires. If there are too many tombstones, or a
+//! full table needs room for a new member, the oldest is *evicted*: its slot is freed early (U-18).
+//! Only tombstones are ever freed, and this node's own entry never becomes a tombstone.
 
 use serde::{Deserialize, Serialize};
 
