@@ -92,8 +92,10 @@ use crate::wire::{
 /// 12. Report a datagram that cannot be sent with [`Stimulus::SendFailed`]. If the send buffer is
 ///     only full, pass in [`Stimulus::Stalled`], and [`Stimulus::Resumed`] once the data is sent.
 /// 13. Stop the node after [`Event::Shutdown`](crate::Event::Shutdown).
-/// 14. To stop without a leave, pass in [`Request::DrainEvents`], continue while
-///     [`Node::is_sending_events`], and end with [`Command::Stop`](crate::Command::Stop).
+/// 14. To stop without a leave, pass in [`Request::DrainEvents`], continue for a limited time while
+///     [`Node::is_sending_events`], and pass in [`Command::Stop`](crate::Command::Stop). A driver
+///     that queues events reports the rest with [`Request::RecordUnhandled`]. Finish the pending
+///     writes before the exit.
 /// 15. After a restart, pass what it has persisted to the new node: the snapshot and the
 ///     incarnation in [`Saved`], the keys and tags in [`Config`].
 ///

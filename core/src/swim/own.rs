@@ -64,7 +64,8 @@ impl Own {
     }
 
     /// Announces this node after it has taken its name over from another address (`claim.rs`). The
-    /// new incarnation exceeds both this node's own and `old`, the last one at the other address.
+    /// new incarnation normally exceeds both this node's own and `old`, the last one at the other
+    /// address. [`incarnation_above`] has the exceptions.
     pub(super) fn take_over(&mut self, ctx: &mut Ctx<'_>, old: Incarnation) {
         self.incarnation = incarnation_above(self.incarnation, old);
         self.persist(ctx);
@@ -109,7 +110,8 @@ impl Own {
         self.announce(ctx, None);
     }
 
-    /// Queues this node's alive message with the current incarnation, under the node's name (U-12).
+    /// Queues this node's alive message with the current incarnation. It replaces older queued
+    /// messages about this node (U-12).
     pub(super) fn announce(&self, ctx: &mut Ctx<'_>, waiter: Option<Waiter>) {
         ctx.table.own_mut().incarnation = self.incarnation;
         let me = ctx.table.me();

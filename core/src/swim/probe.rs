@@ -582,9 +582,9 @@ impl Probe {
 
 /// Decides from which members a probe draws its `wanted` relays.
 ///
-/// Forged members send no nacks, and missing nacks worsen this node's health score. So if even one
-/// unproven member has ignored a ping (`has_silent_unproven`), only proven members are drawn.
-/// Otherwise, unproven members are included if there are too few proven ones.
+/// Forged members send no nacks, and missing nacks worsen this node's health score. So while
+/// `has_silent_unproven` holds, for which one ignored ping can be enough, only proven members are
+/// drawn. Otherwise, unproven members are included if there are too few proven ones.
 fn relay_pool(table: &Table, target: &Name, wanted: usize) -> RelayPool {
     if table.proofs.has_silent_unproven() {
         return RelayPool::Proven;

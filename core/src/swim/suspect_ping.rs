@@ -11,8 +11,8 @@
 //!    confirmations. Add many relays and a stream.
 //! 2. This is the first ping, and only other members accuse the suspect. But the suspect missed the
 //!    direct ping when this node last probed it. Add one relay and a stream.
-//! 3. This is the final ping, or [`is_relay_due`] selects it. Add one relay. If UDP seems to be
-//!    blocked, add a stream too.
+//! 3. This is the final ping, or [`is_relay_due`] selects it. Add one relay. If UDP may not get
+//!    through, add a stream too.
 //! 4. The suspect's latest ack came through a relay. Add one relay.
 //! 5. Otherwise, add nothing.
 
@@ -66,7 +66,7 @@ impl SuspectPing {
             return ExtraPaths::OneRelayAndStream;
         }
         if self.is_final || is_relay_due(self) {
-            // Relays depend on UDP too, so add a stream if UDP seems to be blocked.
+            // Relays depend on UDP too, so add a stream if UDP may not reach the suspect.
             if self.is_udp_bad {
                 return ExtraPaths::OneRelayAndStream;
             }

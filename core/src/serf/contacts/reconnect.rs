@@ -419,10 +419,10 @@ impl Contacts {
         {
             return;
         }
-        // The sender may be the target of a running join, because a target's ping can arrive before
-        // its answer to the push/pull. So do not call back during the first probe interval of a
-        // join's lookup or push/pull. Do not wait for the whole join, because unreachable targets
-        // can keep it busy for a long time.
+        // This node may already be joining the sender: a join target's ping can arrive before its
+        // answer to the push/pull. So skip the call back if the join's current lookup or push/pull
+        // began less than one probe interval ago. The time limit is needed because unreachable
+        // targets can make a join last long.
         if self
             .joins
             .expects_answer(ctx.now, ctx.config.swim.probe_interval)

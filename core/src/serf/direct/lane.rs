@@ -57,8 +57,8 @@ impl Lane {
         self.rounds.push_back(round);
     }
 
-    /// Like [`Self::push`], but returns `false` if the lane is full. It has room for one message
-    /// per query that can be running.
+    /// Like [`Self::push`], but queues nothing and returns `false` if the lane already holds
+    /// [`limits::QUERIES_RUNNING_MAX`] messages.
     pub(super) fn push_if_room(&mut self, message: Vec<u8>, targets: Option<Vec<Slot>>) -> bool {
         let has_room = self.messages < limits::QUERIES_RUNNING_MAX;
         if has_room {

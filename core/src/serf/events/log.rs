@@ -400,7 +400,7 @@ impl EventLog {
     /// A process normally knows which events predate it, and then every hole is a certain loss.
     /// After a blank contact it does not know that. Repair tries to fill both kinds of hole. If
     /// that fails, `missed.rs` reports a certain loss after a deadline. It reports any other hole
-    /// only when the log forgets that Lamport time.
+    /// only if the log forgets that Lamport time before such a deadline has passed.
     pub(super) fn first_certain_loss(&self) -> LamportTime {
         if self.blank_contact.is_none() {
             return LamportTime(0);

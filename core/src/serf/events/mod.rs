@@ -379,7 +379,7 @@ impl UserEvents {
         self.flow.end_leave(ctx);
     }
 
-    /// Returns `true` if members still depend on this node for an accepted event.
+    /// Returns `true` if this node must still send one of its own events to other members.
     pub(super) fn has_unsent(&self, direct: &Direct) -> bool {
         // Once one member has confirmed the large events, slower members can fetch them from there.
         direct.has_events_except_transfers()

@@ -19,7 +19,8 @@ use crate::state::ctx::Ctx;
 use crate::swim::Streams;
 use crate::wire::EventsAt;
 
-/// Why this node lacks the new events of a push/pull or a page.
+/// Classifies the new events that a push/pull or a fetch brings: history from before the join, or
+/// events that this node missed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::serf) enum Merge {
     /// The past events of a cluster that this node has just joined.

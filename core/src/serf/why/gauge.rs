@@ -46,8 +46,8 @@ const NEW_PORT_TRIES: u8 = 5;
 const LARGE_TCP_TRIES: u8 = 2;
 /// Minimum consecutive lost pings in an outage.
 const OUTAGE_MIN: usize = 2;
-/// Maximum outages in one exam. If more streaks of lost pings have ended, they all count as packet
-/// loss.
+/// Maximum outages that have ended, per link. If more streaks of lost pings have ended, they all
+/// count as packet loss.
 const OUTAGES_MAX: usize = 2;
 /// Streaks of lost pings count as outages only if the target has answered at least this many pings
 /// per streak.

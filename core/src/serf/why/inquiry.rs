@@ -333,7 +333,8 @@ impl Inquiry {
         }
     }
 
-    /// Sends an `Ask` to the witness at `index`, on every path that is due.
+    /// Sends an `Ask` datagram to the witness at `index`. Some attempts also go through a relay or
+    /// over TCP.
     fn ask(
         &mut self,
         ctx: &mut Ctx<'_>,

@@ -230,9 +230,9 @@ impl Why {
         let links = if age >= MEASURING {
             Some(exam.links(ctx, elapsed.saturating_sub(age)))
         } else if age + CALL_DELAY < elapsed && !self.earlier.is_empty() {
-            // A call is assumed to arrive within `CALL_DELAY`. The current exam started more than
-            // that after this asker's command, so it belongs to a later command. Report the results
-            // of the exam that it replaced.
+            // The current exam started more than `CALL_DELAY` after this asker's command. A call is
+            // assumed to arrive sooner, so a later command started this exam. Report the previous
+            // exam's results.
             Some(self.earlier.clone())
         } else {
             None
