@@ -161,7 +161,7 @@ fn refuting_incarnation(own: Incarnation, accused: Incarnation, encoding: Encodi
     // accusation with a far incarnation, so this node need not exceed it. HashiCorp's agents accept
     // any accusation.
     if is_far(own, accused) && encoding == Encoding::Native {
-        return own.next();
+        return incarnation_above(own, own);
     }
     incarnation_above(own, accused)
 }
@@ -172,12 +172,30 @@ fn incarnation_above(own: Incarnation, other: Incarnation) -> Incarnation {
     let above = own.max(other).next();
     if is_believable(above) {
         above
-    } else if is_far(own, other) {
+    } else if is_far(own, other) && is_believable(own.next()) {
         // Villein agents reject the jump to `other`, so they accept a normal increment.
         own.next()
     } else {
         // No higher incarnation is left, so start over. The large jump makes the other members
         // verify the incarnation with this node (`trust.rs`).
         Incarnation(1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::limits::INCARNATION_SUSPICIOUS as LIMIT;
+
+    #[test]
+    fn a_new_incarnation_is_always_believable() {
+        for own in [1, LIMIT - 2, LIMIT - 1].map(Incarnation) {
+            for other in [0, LIMIT - 2, LIMIT - 1, LIMIT, u32::MAX].map(Incarnation) {
+                for encoding in [Encoding::Native, Encoding::Memberlist] {
+                    let new = refuting_incarnation(own, other, encoding);
+                    assert!(is_believable(new), "{own:?} {other:?} {encoding:?}");
+                }
+            }
+        }
     }
 }

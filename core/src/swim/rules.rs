@@ -555,7 +555,10 @@ impl Rules {
             Some(Ruling::TakeOwnName(old)) => {
                 ctx.log(Log::NameMoved(old.node, old.addr));
                 self.own.take_over(ctx, old.incarnation);
-                announce_leave(ctx, slot, old.incarnation);
+                // A leave has no address, so it would hit this node too unless it is outdated.
+                if ctx.table.own().incarnation > old.incarnation {
+                    announce_leave(ctx, slot, old.incarnation);
+                }
             }
             Some(Ruling::DeclareDead(accused)) => {
                 self.mark_dead(ctx, shared, slot, accused, Some(Reason::Moved))

@@ -276,3 +276,24 @@ fn a_forged_claim_with_a_huge_incarnation_does_not_ban_its_victim() {
         assert_eq!(seen_at(&cluster), [Some(addr(1)); 4], "{below_limit}");
     }
 }
+
+#[test]
+fn a_takeover_announces_only_a_leave_that_is_outdated() {
+    for (old, is_announced) in [(5, true), (limits::INCARNATION_SUSPICIOUS - 1, false)] {
+        let mut lone = Lone::new(|config| {
+            config.wire = Wire::Auto;
+            config.swim.lifeguard.ask_first = true;
+        });
+        // Only HashiCorp's agents need the leave.
+        let mut hashicorp = alive(1, 1);
+        hashicorp.meta = Default::default();
+        lone.hear(1, &[Message::Alive(hashicorp)]);
+        let mut claim = alive(0, old);
+        claim.addr = addr(5).into();
+        lone.hear(1, &[Message::Alive(claim)]);
+        lone.wait(3 * SECOND);
+        let leave = Message::Dead(accused(0, old, 0));
+        let is_sent = lone.sent().iter().any(|(_, message)| *message == leave);
+        assert_eq!(is_sent, is_announced, "{old}");
+    }
+}
