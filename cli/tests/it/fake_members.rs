@@ -15,6 +15,9 @@ use villein_core::wire::{
 };
 use villein_core::{Encoding, SwimState};
 
+/// Number of members that also have a UDP socket. More would only use up open files.
+const MEMBERS_WITH_UDP: usize = 3;
+
 /// The behaviour of one member.
 #[derive(Clone)]
 pub(crate) enum Does {
@@ -52,6 +55,7 @@ fn sealed(message: &StreamMessage) -> Box<[u8]> {
 /// reserves during `accept`.
 pub(crate) struct FakeMembers {
     pub(crate) addrs: Vec<SocketAddr>,
+    udp: Vec<UdpSocket>,
     /// The requests, with the number of the member that got each.
     requests: Arc<Mutex<Vec<(usize, StreamMessage)>>>,
     has_ended: Arc<AtomicBool>,
@@ -67,10 +71,17 @@ impl FakeMembers {
     ) -> Self {
         crate::open_files::raise_limit();
         let bind = |_| TcpListener::bind("127.0.0.1:0").expect("binds");
-        let listeners = Vec::from_iter((0..count).map(bind));
         let addr = |listener: &TcpListener| listener.local_addr().expect("is bound");
+        // Another test may be using the UDP port with the same number.
+        let (udp, mut listeners): (Vec<_>, Vec<_>) = (0..1_000)
+            .map(bind)
+            .filter_map(|listener| Some((UdpSocket::bind(addr(&listener)).ok()?, listener)))
+            .take(count.min(MEMBERS_WITH_UDP))
+            .unzip();
+        listeners.extend((udp.len()..count).map(bind));
         let members = Self {
             addrs: listeners.iter().map(addr).collect(),
+            udp,
             requests: Arc::default(),
             has_ended: Arc::default(),
         };
@@ -111,7 +122,7 @@ impl FakeMembers {
 
     /// Returns the UDP socket of a member, which does not block.
     pub(crate) fn udp(&self, number: usize) -> UdpSocket {
-        let socket = UdpSocket::bind(self.addrs[number]).expect("binds");
+        let socket = self.udp[number].try_clone().expect("is a socket");
         socket.set_nonblocking(true).expect("is a socket");
         socket
     }
@@ -124,7 +135,7 @@ impl FakeMembers {
         number: usize,
         answer: impl Fn(&str) -> Option<(Duration, bool)> + Send + 'static,
     ) {
-        let socket = UdpSocket::bind(self.addrs[number]).expect("binds");
+        let socket = self.udp[number].try_clone().expect("is a socket");
         socket
             .set_read_timeout(Some(Duration::from_millis(50)))
             .expect("is a socket");

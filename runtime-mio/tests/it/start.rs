@@ -4,7 +4,7 @@ use std::net::{TcpListener, UdpSocket};
 
 use villein::daemon::Exit;
 use villein_core::types::JoinTarget;
-use villein_testing::Output;
+use villein_testing::{Output, poll};
 
 use crate::support::Running;
 
@@ -36,9 +36,14 @@ fn a_taken_gossip_port_is_named() {
 
 #[test]
 fn a_port_that_is_free_for_streams_only_is_refused() {
-    let taken = UdpSocket::bind("127.0.0.1:0").expect("binds");
-    let addr = taken.local_addr().expect("is bound");
-    let (error, _) = refused(|options| options.bind = addr);
+    let attempt = || {
+        let taken = UdpSocket::bind("127.0.0.1:0").expect("binds");
+        let addr = taken.local_addr().expect("is bound");
+        (addr, refused(|options| options.bind = addr).0)
+    };
+    // Another test may be using the TCP port with the same number.
+    let (addr, error) =
+        poll(attempt, |(_, error)| !error.contains("listen tcp")).expect("a free TCP port");
     assert!(
         error.ends_with(&format!("listen udp {addr}: bind: address already in use")),
         "{error}"
