@@ -164,7 +164,8 @@ impl TagChanges {
     }
 }
 
-/// Broadcasts the new tags. The reply is sent when the broadcast ends or times out.
+/// Broadcasts the new tags. The reply is sent when the broadcast ends or times out, or at once if
+/// the command cannot wait.
 fn announce(ctx: &mut Ctx<'_>, swim: &mut Swim, waits: &mut Waits, id: RequestId, meta: Meta) {
     if ctx.table.own().identity.meta == meta {
         reply(ctx, id, Reply::TagsSet);
@@ -178,11 +179,14 @@ fn announce(ctx: &mut Ctx<'_>, swim: &mut Swim, waits: &mut Waits, id: RequestId
         return;
     }
     // The tags are set even if the broadcast is slow, so a timeout is a success too.
-    let Some(number) = waits.begin(ctx, id, Reply::TagsSet, Reply::TagsSet) else {
-        reply(ctx, id, Reply::Failed(CommandError::Busy));
+    let number = waits.begin(ctx, id, Reply::TagsSet, Reply::TagsSet);
+    swim.update(ctx, meta, number.map(Waiter::Command));
+    let Some(number) = number else {
+        // Too many commands are waiting. It is too late to refuse, because the tags file may
+        // already have the change, and a restart would apply it.
+        reply(ctx, id, Reply::TagsSet);
         return;
     };
-    swim.update(ctx, meta, Waiter::Command(number));
     if !ctx.table.has_live_others() {
         waits.complete(ctx, number);
     }

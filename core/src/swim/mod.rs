@@ -218,7 +218,7 @@ impl Swim {
     }
 
     /// Changes this node's metadata and announces it.
-    pub(crate) fn update(&mut self, ctx: &mut Ctx<'_>, meta: Meta, waiter: Waiter) {
+    pub(crate) fn update(&mut self, ctx: &mut Ctx<'_>, meta: Meta, waiter: Option<Waiter>) {
         self.rules.update(ctx, &mut self.shared, meta, waiter);
     }
 

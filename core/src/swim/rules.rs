@@ -142,12 +142,12 @@ impl Rules {
         ctx: &mut Ctx<'_>,
         shared: &mut Shared,
         meta: Meta,
-        waiter: Waiter,
+        waiter: Option<Waiter>,
     ) {
         self.own.renew(ctx);
         set_own_meta(ctx, meta);
         shared.events.push(SwimEvent::Update(ctx.table.me()));
-        self.own.announce(ctx, Some(waiter));
+        self.own.announce(ctx, waiter);
     }
 
     /// Handles an alive message. Returns `true` if it was stored in the member table.

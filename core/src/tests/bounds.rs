@@ -444,6 +444,29 @@ fn one_more_force_leave_than_can_wait_is_refused() {
 }
 
 #[test]
+fn saved_tags_are_applied_even_if_no_more_commands_can_wait() {
+    let mut lone = Lone::gossiping(|config| config.serf.tags_file = true);
+    let new = tags(&[("role", "db")]);
+    lone.command(Command::ReplaceTags(new.clone()));
+    let (write, _) = lone.persists().pop().expect("a write of the tags file");
+    for number in 0..limits::BROADCAST_WAITS_MAX {
+        lone.command(Command::ForceLeave {
+            node: Name::from(format!("x{number}").as_str()),
+            prune: false,
+        });
+    }
+    lone.persisted(write, Ok(()));
+    assert_eq!(lone.replies(), [Reply::TagsSet]);
+    assert_eq!(lone.node.tags(), new);
+    lone.wait(SECOND);
+    let has_new_tags = |(_, message): &(_, Message)| match message {
+        Message::Alive(alive) => alive.node == name(0) && alive.meta == signed(&new),
+        _ => false,
+    };
+    assert!(lone.sent().iter().any(has_new_tags));
+}
+
+#[test]
 fn a_full_window_of_coalesced_events_is_flushed() {
     let mut lone = Lone::new(|config| {
         config.serf.coalesce = Some(Coalesce {
