@@ -385,13 +385,18 @@ impl Lone {
 
     /// Receives the state of a peer on inbound stream `number`.
     pub(super) fn receive_state(&mut self, number: u64, state: PushPull) {
+        self.receive_state_on(StreamId(number * 2 + 1), state);
+    }
+
+    /// Receives the state of a peer on an inbound or outbound stream.
+    pub(super) fn receive_state_on(&mut self, id: StreamId, state: PushPull) {
         let keyring = Keyring::new(self.node.keys().cloned().collect());
         let envelope = Envelope {
             keyring: &keyring,
             label: &[],
         };
         let frame = native::seal_stream(&StreamMessage::PushPull(state), envelope, [0; 12], true);
-        self.stream(StreamId(number * 2 + 1), StreamEvent::Bytes(&frame));
+        self.stream(id, StreamEvent::Bytes(&frame));
     }
 
     /// Lets node `number` join through this node. That proves its address.

@@ -408,6 +408,33 @@ fn an_even_vote_about_a_name_stops_nobody() {
 }
 
 #[test]
+fn push_pulls_of_an_old_conflict_do_not_decide_a_new_vote() {
+    let mut lone = Lone::with_peers(3, |_| ());
+    let rival = |number| Alive {
+        addr: addr(number).into(),
+        ..alive(0, 1)
+    };
+    // One of three hosts lists our name elsewhere, which is no majority.
+    let mut state = view_of([1, 0]);
+    state.nodes[1].alive = rival(8);
+    lone.command(join_through(&format!("{}", addr(1))));
+    let (stream, _) = lone.dials().pop().expect("a push/pull");
+    lone.stream(stream, StreamEvent::Connected);
+    lone.receive_state_on(stream, state);
+    lone.live(300 * SECOND, |_| true);
+    assert!(lone.logs().contains(&Log::ConflictUndecided(0, 1)));
+
+    // Later, that host is the only other one, and its ballot in a new conflict is lost.
+    lone.hear_all([2, 3].map(|number| Message::Dead(accused(number, 1, number))));
+    lone.out.clear();
+    lone.hear(1, &[Message::Alive(rival(9))]);
+    lone.live(20 * SECOND, |_| true);
+    let logs = lone.logs();
+    assert!(logs.contains(&Log::ConflictUndecided(0, 0)), "{logs:?}");
+    assert!(!lone.events().contains(&"shutdown NameConflict".into()));
+}
+
+#[test]
 fn a_conflict_is_testified_by_everyone_but_the_bearer() {
     let mut lone = Lone::with_peers(2, |_| ());
     lone.sent();

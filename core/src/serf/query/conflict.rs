@@ -14,7 +14,7 @@
 //! - This node loses only if it gets more ballots against it than for it. In addition, more than
 //!   half of all hosts that run other live members must have voted against it.
 //! - If a vote ends without a valid ballot, push/pulls decide. Each of those hosts counts as a
-//!   ballot against this node if its push/pull has listed our name at another address.
+//!   ballot against this node if its push/pull has recently listed our name at another address.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -91,6 +91,12 @@ impl Tally {
 }
 
 impl Vote {
+    /// Forgets push/pulls that may belong to an earlier conflict, whose other agent is gone.
+    fn forget_old_push_pulls(&mut self, now: Time) {
+        self.named_elsewhere
+            .retain(|_, since| now.since(*since) <= BACK_OFF);
+    }
+
     /// Counts a response to our conflict query. `host` is the source address of its packet.
     pub(super) fn count(
         &mut self,
@@ -152,6 +158,7 @@ impl Queries {
         if !resolve || self.vote.is_running || ctx.now < self.vote.not_before || !ctx.is_member() {
             return;
         }
+        self.vote.forget_old_push_pulls(ctx.now);
         self.begin_vote(ctx, 0);
     }
 
@@ -199,9 +206,7 @@ impl Queries {
         self.vote
             .named_elsewhere
             .insert(by.ip().to_canonical(), ctx.now);
-        self.vote
-            .named_elsewhere
-            .retain(|_, since| ctx.now.since(*since) <= BACK_OFF);
+        self.vote.forget_old_push_pulls(ctx.now);
     }
 
     /// Decides the vote when its query ends.
