@@ -150,6 +150,7 @@ pub enum Reply {
     /// The response has been sent.
     Responded,
     /// The tags have been changed. The change has been broadcast, or the broadcast has timed out.
+    /// With a tags file, this reply precedes the broadcast if too many commands are waiting.
     TagsSet,
     /// The result of a key operation.
     Keys(Box<KeyOutcome>),

@@ -180,10 +180,14 @@ fn announce(ctx: &mut Ctx<'_>, swim: &mut Swim, waits: &mut Waits, id: RequestId
     }
     // The tags are set even if the broadcast is slow, so a timeout is a success too.
     let number = waits.begin(ctx, id, Reply::TagsSet, Reply::TagsSet);
+    if number.is_none() && !ctx.config.serf.tags_file {
+        reply(ctx, id, Reply::Failed(CommandError::Busy));
+        return;
+    }
     swim.update(ctx, meta, number.map(Waiter::Command));
     let Some(number) = number else {
-        // Too many commands are waiting. It is too late to refuse, because the tags file may
-        // already have the change, and a restart would apply it.
+        // Too many commands are waiting. It is too late to refuse, because the tags file already
+        // has the change, and a restart would apply it.
         reply(ctx, id, Reply::TagsSet);
         return;
     };

@@ -434,6 +434,10 @@ fn one_more_force_leave_than_can_wait_is_refused() {
         command: leave(limits::BROADCAST_WAITS_MAX),
     });
     assert_eq!(lone.replies(), [Reply::Failed(CommandError::Busy)]);
+    // Without a tags file, a tag change is refused too.
+    lone.command(Command::ReplaceTags(tags(&[("role", "db")])));
+    assert_eq!(lone.node.tags(), Tags::new());
+    assert_eq!(lone.replies(), [Reply::Failed(CommandError::Busy)]);
     lone.wait(6 * SECOND);
     assert_eq!(
         lone.replies().len(),
