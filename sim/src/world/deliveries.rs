@@ -78,6 +78,8 @@ enum Input {
 struct Asked {
     name: String,
     started: u64,
+    /// The asker's query clock just after the start.
+    clock: u64,
     /// The members that can be expected to respond and have not.
     missing: BTreeMap<Name, HostId>,
 }
@@ -184,11 +186,16 @@ impl Deliveries {
             let replay = scene.scenario.nodes[host.index()].options.replay;
             let had_contact = process.has_contact;
             process.after_stream(node, replay, outputs.iter().any(is_gossip));
-            if process.has_contact && !had_contact && !process.has_history() {
+            let is_first_contact = process.has_contact && !had_contact;
+            if is_first_contact && !process.has_history() {
                 let nodes = scene.hosts.iter().filter_map(|it| it.core());
                 let clock = nodes.map(|it| it.stats().event_time.0).max();
                 // A clock that jumps makes later events look older than this contact.
                 process.past = clock.filter(|_| !self.sent.has_jumps).unwrap_or(u64::MAX);
+            }
+            if is_first_contact {
+                // To prevent replays, it now rejects all queries but its peer's latest (U-62).
+                self.excuse(host, |asked| asked.clock < node.stats().query_time.0);
             }
         }
         for output in outputs {
@@ -277,20 +284,17 @@ impl Deliveries {
     ) -> Option<String> {
         // A process that is paused while it reads a query takes it for an older one.
         if *reply == Reply::Failed(CommandError::PastDeadline) {
-            for asked in self
-                .processes
-                .values_mut()
-                .flat_map(|it| it.queries.values_mut())
-            {
-                asked.missing.retain(|_, other| *other != host);
-            }
+            self.excuse(host, |_| true);
         }
         let expected = (*reply == Reply::QueryStarted).then(|| self.responders(scene, host));
         let process = self.processes.get_mut(&host)?;
         process.joins.remove(&id);
         let asked = process.queries.get_mut(&id)?;
         match reply {
-            Reply::QueryStarted => (asked.started, asked.missing) = (scene.agenda.now(), expected?),
+            Reply::QueryStarted => {
+                (asked.started, asked.missing) = (scene.agenda.now(), expected?);
+                asked.clock = scene.hosts[host].core()?.stats().query_time.0;
+            }
             Reply::QueryResponse { from, .. } => _ = asked.missing.remove(from),
             Reply::QueryDone => {
                 let asked = process.queries.remove(&id)?;
@@ -299,6 +303,16 @@ impl Deliveries {
             _ => {}
         }
         None
+    }
+
+    /// Stops expecting a response from `host` to the running queries that `is_excused` selects.
+    fn excuse(&mut self, host: HostId, is_excused: impl Fn(&Asked) -> bool) {
+        let processes = self.processes.values_mut();
+        for asked in processes.flat_map(|it| it.queries.values_mut()) {
+            if is_excused(asked) {
+                asked.missing.retain(|_, other| *other != host);
+            }
+        }
     }
 
     /// Returns the members that an asker lists, unless its query clock was behind theirs before this
