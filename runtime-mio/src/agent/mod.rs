@@ -249,7 +249,7 @@ impl Agent {
     }
 
     /// Sets a tag of this member. The result arrives after the change has been sent to the others.
-    /// If the agent is overloaded, the result can arrive while the change is still queued.
+    /// An overloaded agent can refuse the change, or confirm it while it is still queued.
     pub fn set_tag(&self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Pending<()> {
         let key = key.into();
         let name = text(&key);
