@@ -193,8 +193,9 @@ impl Deliveries {
                 // A clock that jumps makes later events look older than this contact.
                 process.past = clock.filter(|_| !self.sent.has_jumps).unwrap_or(u64::MAX);
             }
-            if is_first_contact {
-                // To prevent replays, it now rejects all queries but its peer's latest (U-62).
+            if is_first_contact || (process.input == Input::Outbound && !process.joins.is_empty()) {
+                // It now rejects the queries before its peer's latest, to prevent replays (U-62).
+                // Its own clock is an upper bound for the peer's.
                 self.excuse(host, |asked| asked.clock < node.stats().query_time.0);
             }
         }
