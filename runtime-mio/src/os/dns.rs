@@ -1,5 +1,8 @@
 //! Encodes and parses DNS messages for multicast discovery and for name servers (RFC 1035, 4;
 //! cli.md 3.10).
+//!
+//! The codec is ours because it has to skip the records that it does not need. `simple-dns` decodes
+//! all of them and refuses a packet if one is malformed, as in the answers of python-zeroconf 0.47.
 
 use std::net::IpAddr;
 
@@ -366,10 +369,10 @@ impl<'a> Reader<'a> {
                 let port = self.word()?;
                 self.name().map(|target| Data::Srv { port, target })
             }
-            TYPE_TXT => {
-                let [len] = self.array()?;
-                self.take(len.into()).map(|line| Data::Txt(line.to_vec()))
-            }
+            TYPE_TXT => self
+                .array()
+                .and_then(|[len]| self.take(len.into()))
+                .map(|line| Data::Txt(line.to_vec())),
             TYPE_A => self.array::<4>().map(|octets| Data::Address(octets.into())),
             TYPE_AAAA => self
                 .array::<16>()
@@ -469,6 +472,21 @@ mod tests {
             let looped = [&b"\0\0\0\0\0\x01\0\0\0\0\0\0"[..], pointer, b"\0\x0c\0\x01"].concat();
             assert_eq!(Message::parse(&looped), None);
         }
+    }
+
+    /// Captured from python-zeroconf 0.47.3. Its NSEC record has an invalid bitmap, and the packet
+    /// ends with a TXT record without data.
+    #[test]
+    fn malformed_records_of_other_types_are_skipped() {
+        let packet = b"\0\0\x84\0\0\x01\0\x01\0\0\0\x04\x07_serf_c\x04_tcp\x05local\0\0\x0c\0\x01\
+            \xc0\x0c\0\x0c\0\x01\0\0\x11\x94\0\x07\x04seed\xc0\x0c\
+            \x04seed\xc0\x19\0\x01\0\x01\0\0\0\x78\0\x04\x0a\x09\0\x01\
+            \xc0\x37\0\x2f\0\x01\0\0\x11\x94\0\x0a\xc0\x37\0\0\0\x04\0\0\0\x08\
+            \xc0\x30\0\x21\0\x01\0\0\0\x78\0\x08\0\0\0\0\x1f\x0e\xc0\x37\
+            \xc0\x30\0\x10\0\x01\0\0\x11\x94\0\0";
+        let message = Message::parse(packet).expect("a message");
+        let found: Vec<_> = message.instances(&name("_serf_c._tcp.local")).collect();
+        assert_eq!(found, [(IpAddr::from([10, 9, 0, 1]), 7950)]);
     }
 
     #[test]
