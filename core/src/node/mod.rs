@@ -33,7 +33,7 @@ pub(crate) use crate::node::checkpoint::CHECKPOINT_VERSION;
 pub use crate::node::checkpoint::RestoreError;
 use crate::node::push_pull::{answer_state, compare_digests, merge, prove, send_state};
 pub use crate::node::reach::Reach;
-pub use crate::node::views::{MemberView, Stats, Violation};
+pub use crate::node::views::{Checked, MemberView, Stats, Violation};
 use crate::serf::{ClockAdvance, DIRECT_MARK, Serf};
 use crate::state::ctx::{Ctx, Phase, To};
 use crate::state::evidence::Evidence;

@@ -4,6 +4,7 @@
 use core::net::{IpAddr, Ipv4Addr};
 
 use super::*;
+use crate::node::Checked;
 use crate::node::MemberView;
 use crate::wire::native;
 
@@ -652,6 +653,7 @@ impl Lone {
 struct Checks {
     /// Number of inputs until the next check.
     skip: usize,
+    checked: BTreeMap<Name, Checked>,
 }
 
 impl Checks {
@@ -660,7 +662,10 @@ impl Checks {
             self.skip -= 1;
             return;
         }
-        node.check()
+        let checked = self.checked.entry(node.config().name.clone()).or_default();
+        // A restored node may have the revision of its predecessor, with another table.
+        checked.table = None;
+        node.check_since(checked)
             .unwrap_or_else(|violation| panic!("{} at {now}: {violation}", node.config().name));
         self.skip = node.entries().saturating_sub(50);
     }

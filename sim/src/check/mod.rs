@@ -16,7 +16,7 @@ use villein_core::command::Reply;
 use villein_core::event::{MemberEventKind, QueryKey, Status, UserEvent};
 use villein_core::io::RequestId;
 use villein_core::lamport::LamportTime;
-use villein_core::node::{MemberView, Stats};
+use villein_core::node::{Checked, MemberView, Node, Stats};
 use villein_core::types::{Incarnation, Name};
 use villein_core::{Time, limits};
 
@@ -83,6 +83,8 @@ struct Life {
     summary: Summary,
     /// The table from which the list was read, if that is known.
     revision: Option<Revision>,
+    /// The parts of the node whose invariants held, and the number of restores before that check.
+    checked: (Checked, u64),
     /// Time of the last full check of the list.
     looked: Time,
     /// `true` if the process has reported a member event since then.
@@ -374,6 +376,23 @@ impl Checkers {
         }
         life.revision = revision;
         Ok(())
+    }
+
+    /// Checks the invariants of a node that has been restored this many times.
+    pub(crate) fn invariants(
+        &mut self,
+        host: HostId,
+        node: &Node,
+        restores: u64,
+    ) -> Result<(), Broken> {
+        let (checked, restores_before) = &mut self.lives[host.index()].checked;
+        if std::mem::replace(restores_before, restores) != restores {
+            *checked = Checked::default();
+        }
+        node.check_since(checked).map_err(|violation| Broken {
+            rule: "the node's own invariants hold",
+            seen: violation.0,
+        })
     }
 
     /// Returns the last member list of a node that has passed the checks.

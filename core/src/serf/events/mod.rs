@@ -68,6 +68,7 @@ use catch_up::CatchUp;
 use coalesce::Coalescer;
 pub(crate) use fetch::{FetchRequest, Page};
 use flow::Flow;
+pub(crate) use log::Totals as EventTotals;
 pub(super) use log::{END, EventLog};
 use log::{Flags, GAP_MIN, Logged};
 use missed::Reports;

@@ -3,7 +3,6 @@
 use std::borrow::Cow;
 
 use super::Observer;
-use crate::check::Broken;
 use crate::scenario::HostId;
 use crate::world::scene::Scene;
 
@@ -16,16 +15,10 @@ impl Observer<'_> {
         let Some(node) = state.core().filter(|_| watched || wanted) else {
             return;
         };
-        let revision = (state.restores(), node.revision());
-        let checked = self.checkers.revision(host);
-        let checked = checked.filter(|checked| checked.0 == revision.0);
-        if let Err(violation) = node.check_since(checked.map(|checked| checked.1)) {
-            let broken = Broken {
-                rule: "the node's own invariants hold",
-                seen: violation.0,
-            };
+        if let Err(broken) = self.checkers.invariants(host, node, state.restores()) {
             return self.fail(agenda, Some(host), broken);
         }
+        let revision = (state.restores(), node.revision());
         let stats = node.stats();
         if watched {
             let key = self.scenario.nodes[host.index()].key.as_ref();
