@@ -12,12 +12,12 @@ use villein_core::lamport::LamportTime;
 use villein_core::msgpack::{Dialect, Writer};
 use villein_core::types::{GossipAddr, Meta, QueryId};
 use villein_core::wire::{Alive, Intent, Message, Query, QueryResponse, SerfMessage, UserEvent};
-use villein_testing::{KEY, OTHER_KEY, PATIENCE};
+use villein_testing::{KEY, OTHER_KEY, PATIENCE, side_by_side};
 
 use crate::attacker::{Attacker, accused, addr, alive};
 use crate::floods::is_closed;
 use crate::open_files::can_open;
-use crate::process::{Agent, Net, Program, original, side_by_side, three_with};
+use crate::process::{Agent, Net, Program, original, three_with};
 
 /// Largest incarnation that agents accept.
 const INCARNATION_MAX: u32 = (1 << 31) - 1;

@@ -6,11 +6,11 @@ use std::fs;
 use std::sync::Mutex;
 
 use rustix::process::Signal;
-use villein_testing::{Folder, KEY, OTHER_KEY, installed, wait_until};
+use villein_testing::{Folder, KEY, OTHER_KEY, installed, side_by_side, wait_until};
 
 use crate::namespaces::{Namespace, not_permitted};
 use crate::play::canonical_line;
-use crate::process::{Agent, Net, Process, Program, side_by_side, wait_for_members};
+use crate::process::{Agent, Net, Process, Program, wait_for_members};
 use crate::upgrade::earlier_release;
 
 /// Observations that differ on purpose from those of a release. The changelog has the reasons.

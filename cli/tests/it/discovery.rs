@@ -1,7 +1,9 @@
 //! Discovery by multicast DNS, in network namespaces.
 
+use villein_testing::side_by_side;
+
 use crate::namespaces::Hosts;
-use crate::process::{Process, Program, UP, original, side_by_side};
+use crate::process::{Process, Program, UP, original};
 
 /// Waits until the agent has tried to join every address, in one attempt or in several.
 fn finds(agent: &Process, addresses: &[&str]) {

@@ -1,7 +1,7 @@
 //! A full disk, then a read-only one. The agent stays a member, logs the failure once, and recovers
 //! by itself.
 
-use villein_testing::{KEY, THIRD_KEY};
+use villein_testing::{KEY, THIRD_KEY, wait_until};
 
 use crate::namespaces::SmallDisk;
 use crate::process::{Agent, Net, Program};
@@ -62,13 +62,11 @@ fn a_full_disk_and_one_that_cannot_be_written_are_lived_through() {
 
     disk.run("cat /dev/zero >fill 2>/dev/null || true");
     // Records that fit into the allocated page are still written. The first one beyond it fails.
-    for number in 0..300 {
-        if output.text().contains(TROUBLE) {
-            break;
-        }
-        one.ask(&["event", &format!("e{number}")]);
-    }
-    output.wait_for(TROUBLE);
+    let mut client = one.client();
+    wait_until(|| {
+        client.event("grow", "");
+        output.text().contains(TROUBLE)
+    });
     assert!(
         output.text().contains("no space left on device\n"),
         "{}",

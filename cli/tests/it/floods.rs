@@ -9,7 +9,7 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use villein_testing::{Client, Folder, KEY, OTHER_KEY, PATIENCE, Value, map, text};
+use villein_testing::{Client, Folder, KEY, OTHER_KEY, PATIENCE, Random, Value, map, text};
 
 use crate::open_files::can_open;
 use crate::process::{Agent, Process, wait_for_gossip};
@@ -108,19 +108,11 @@ impl Drop for Relay {
     }
 }
 
-/// Returns a pseudo-random number that is the same in every run.
-fn scramble(number: usize) -> u64 {
-    (number as u64 + 1)
-        .wrapping_mul(0x9e37_79b9_7f4a_7c15)
-        .rotate_left(29)
-        .wrapping_mul(0xbf58_476d_1ce4_e5b9)
-}
-
+/// Returns up to 1,400 random bytes, which are the same for a number in every run.
 fn noise(number: usize) -> Vec<u8> {
-    let len = scramble(number) as usize % 1_400 + 1;
-    (0..len)
-        .map(|at| (scramble(number ^ at << 16) >> 24) as u8)
-        .collect()
+    let mut random = Random::new(number as u64);
+    let len = random.below(1_400) + 1;
+    random.bytes(len)
 }
 
 /// Returns a compressed memberlist message of zeros that expands about a thousandfold. Each code
@@ -171,7 +163,7 @@ fn flood_with_junk(agents: [Agent; 2], recorded: &[Vec<u8>], stranger: &UdpSocke
         .map(|agent| agent.process.output.text().lines().count());
     let mutated = |number: usize| {
         let mut packet = recorded[number % RECORDED].clone();
-        let at = scramble(number) as usize % packet.len();
+        let at = Random::new(number as u64).below(packet.len());
         packet[at] ^= 1 << (number % 8);
         packet
     };
@@ -214,7 +206,8 @@ fn flood_with_junk(agents: [Agent; 2], recorded: &[Vec<u8>], stranger: &UdpSocke
 }
 
 #[test]
-fn junk_of_each_kind_leaves_two_members_as_they_are() {
+#[ignore = "run by .ci/stress"]
+fn slow_junk_of_each_kind_leaves_two_members_as_they_are() {
     let folder = Folder::new();
     let ring = format!(
         "-keyring-file={}",

@@ -1,9 +1,9 @@
 //! Events, queries, tags and keys. Commands of this program and of HashiCorp's Serf must print the
 //! same for agents of both.
 
-use villein_testing::{KEY, OTHER_KEY};
+use villein_testing::{KEY, OTHER_KEY, side_by_side};
 
-use crate::process::{Agent, Net, Program, original, side_by_side};
+use crate::process::{Agent, Net, Program, original};
 use crate::serf::{Run, without_encoding, without_help};
 
 /// Starts one agent of each program with the same options. They form no cluster.

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 use serde::de::DeserializeOwned;
-use villein_testing::{Client, Folder, KEY, Value, map, text};
+use villein_testing::{Client, Folder, KEY, Random, Value, map, text};
 
 use crate::process::Agent;
 
@@ -35,30 +35,6 @@ const BEYOND_MICROSECONDS: Range<u64> = 0..3_000;
 /// Snapshot size above which an agent compacts the file.
 const COMPACTION_BYTES: u64 = 128 << 10;
 
-/// A random number generator (splitmix64). Tests print its seed.
-struct Draw {
-    seed: u64,
-    state: u64,
-}
-
-impl Draw {
-    fn new() -> Self {
-        let seed = getrandom::u64().expect("entropy");
-        Self { seed, state: seed }
-    }
-
-    fn next(&mut self) -> u64 {
-        self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.state ^ self.state >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ mixed >> 31
-    }
-
-    fn within(&mut self, range: Range<u64>) -> u64 {
-        range.start + self.next() % (range.end - range.start)
-    }
-}
-
 /// Reads the next response. Returns `false` if it is missing or incomplete.
 fn is_acknowledged(client: &mut Client, has_body: bool) -> bool {
     let Some(header) = client.receive() else {
@@ -77,7 +53,7 @@ trait Kept {
     const HAS_BODY: bool;
 
     /// Applies change `number` of the round to `state`, and returns the request for it.
-    fn change(draw: &mut Draw, number: u64, state: &mut Self::State) -> (&'static str, Value);
+    fn change(draw: &mut Random, number: u64, state: &mut Self::State) -> (&'static str, Value);
 
     /// Returns what an agent with this state reports.
     fn shown(state: &Self::State) -> BTreeMap<String, String>;
@@ -92,13 +68,13 @@ impl Kept for Tags {
 
     const HAS_BODY: bool = false;
 
-    fn change(draw: &mut Draw, number: u64, state: &mut Self::State) -> (&'static str, Value) {
+    fn change(draw: &mut Random, number: u64, state: &mut Self::State) -> (&'static str, Value) {
         let (deleted, set) = (
             format!("k{}", draw.within(0..6)),
             format!("k{}", draw.within(0..6)),
         );
         // The lengths differ, because an in-place write would then leave the end of a longer file.
-        let value = format!("{:x}", draw.next()).repeat(draw.within(1..4) as usize);
+        let value = format!("{:x}", draw.within(0..u64::MAX)).repeat(draw.within(1..4) as usize);
         let count = (number + 1).to_string();
         state.remove(&deleted);
         state.extend([
@@ -141,7 +117,7 @@ impl Kept for Keys {
 
     const HAS_BODY: bool = true;
 
-    fn change(draw: &mut Draw, number: u64, keys: &mut Self::State) -> (&'static str, Value) {
+    fn change(draw: &mut Random, number: u64, keys: &mut Self::State) -> (&'static str, Value) {
         let (command, key) = match number % 3 {
             0 if keys.len() < 4 => {
                 // 32 bytes have 43 digits in base64. The last digit has two unused bits.
@@ -215,7 +191,7 @@ impl Snapshot {
     }
 
     /// Lengthens the file, so that one of the next changes causes a compaction.
-    fn lengthen(&mut self, draw: &mut Draw) {
+    fn lengthen(&mut self, draw: &mut Random) {
         let record = format!("query-clock: {}\n", self.recorded());
         let mut content = fs::read_to_string(&self.path).expect("text");
         content.truncate(content.rfind('\n').map_or(0, |end| end + 1));
@@ -265,7 +241,7 @@ impl Snapshot {
 fn kill<K: Kept>(
     agent: Agent,
     mut client: Client,
-    draw: &mut Draw,
+    draw: &mut Random,
     changes: Vec<(&'static str, Value)>,
 ) -> usize {
     let (before, beyond) = (draw.within(BEFORE), draw.within(BEYOND_MICROSECONDS));
@@ -292,8 +268,10 @@ fn kill<K: Kept>(
 
 /// Runs all rounds with an agent named `killed`. `flag` is the option for the file's path.
 fn rounds<K: Kept>(flag: &str, first: &str, with_snapshot: bool) {
-    let (net, mut draw) = (net!(), Draw::new());
-    println!("seed {:#x}", draw.seed);
+    let net = net!();
+    let seed = getrandom::u64().expect("entropy");
+    println!("seed {seed:#x}");
+    let mut draw = Random::new(seed);
     let folder = Folder::new();
     let (path, snapshot_path) = (folder.write("kept", first), folder.path("snapshot"));
     let mut words = vec![flag, &path];
@@ -377,11 +355,13 @@ fn read<K: Kept>(folder: &Folder) -> K::State {
 }
 
 #[test]
-fn no_kill_loses_an_acknowledged_change_of_tags() {
+#[ignore = "run by .ci/stress"]
+fn slow_no_kill_loses_an_acknowledged_change_of_tags() {
     rounds::<Tags>("-tags-file", "{}", false);
 }
 
 #[test]
-fn no_kill_loses_an_acknowledged_change_of_keys() {
+#[ignore = "run by .ci/stress"]
+fn slow_no_kill_loses_an_acknowledged_change_of_keys() {
     rounds::<Keys>("-keyring-file", &format!("[\"{KEY}\"]"), true);
 }

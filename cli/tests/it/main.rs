@@ -13,6 +13,8 @@ macro_rules! net {
     };
 }
 
+// Tests start in alphabetical order, and this module has the longest ones.
+mod address;
 mod agent;
 mod agents;
 mod attacker;

@@ -4,9 +4,9 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 
 use villein_core::keyring::Key;
-use villein_testing::{Folder, KEY, OTHER_KEY, THIRD_KEY};
+use villein_testing::{Folder, KEY, OTHER_KEY, THIRD_KEY, side_by_side};
 
-use crate::process::{Agent, side_by_side, wait_for_members};
+use crate::process::{Agent, wait_for_members};
 
 /// Returns all writable memory of a process: heap, stacks and buffers.
 fn memory(agent: &Agent) -> Vec<Vec<u8>> {

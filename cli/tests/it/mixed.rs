@@ -1,8 +1,8 @@
 //! Mixed clusters with HashiCorp's Serf: membership, tags, events, queries and gossip encodings.
 
-use villein_testing::{KEY, OTHER_KEY};
+use villein_testing::{KEY, OTHER_KEY, side_by_side};
 
-use crate::process::{Agent, Net, Program, original, side_by_side, wait_for_members};
+use crate::process::{Agent, Net, Process, Program, original, wait_for_members};
 
 /// All members alive, in the format of `wait_for_members`.
 pub(crate) const ALL: &str = "n1 alive, n2 alive, n3 alive";
@@ -159,76 +159,58 @@ fn tags_set_on_either_side_are_known_on_both() {
     no_complaints(&agents);
 }
 
-/// Returns the responses to a query, then the acks. Both are sorted by member.
-fn answers(program: &Program, agent: &Agent, words: &[&str]) -> Vec<String> {
-    let words = [&["query", "-format=json", "-timeout=2s"], words].concat();
-    let run = program.client(&agent.rpc_addr, &words);
-    let json: serde_json::Value =
-        serde_json::from_str(&run.stdout).unwrap_or_else(|_| panic!("{}", run.stdout));
-    let of = |key: &str| json[key].as_object().into_iter().flatten();
-    let mut all: Vec<String> = of("Responses")
-        .map(|(name, answer)| format!("{name}={}", answer.as_str().unwrap_or("")))
-        .collect();
-    all.sort();
-    let mut acks: Vec<String> = json["Acks"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .map(|name| format!("{name} has it"))
-        .collect();
-    acks.sort();
-    all.extend(acks);
-    all
+/// Returns the lines of `serf query` for an ack and a response from each of these members, sorted.
+fn answers_of(names: &[&str]) -> Vec<String> {
+    let acks = names.iter().map(|name| format!("Ack from '{name}'"));
+    let responses = names
+        .iter()
+        .map(|name| format!("Response from '{name}': {name}"));
+    acks.chain(responses).collect()
+}
+
+/// Returns the acks and responses that `serf query` has printed, sorted.
+fn answers_in(text: &str) -> Vec<&str> {
+    let mut lines = Vec::from_iter(text.lines().filter(|line| line.contains(" from '")));
+    lines.sort_unstable();
+    lines
 }
 
 #[test]
 fn queries_reach_those_whom_their_filters_mean_and_are_answered() {
     let Some(original) = original() else { return };
     let handler = "-event-handler=query:load=echo -n $SERF_SELF_NAME";
-    let agents = mixed(&original, net!(), &[handler]);
+    // With the profile `local`, HashiCorp's agents gossip a query only twice, which can miss one.
+    let agents = mixed(&original, net!(), &[handler, "-profile=lan"]);
     agents[0].ask(&["tags", "-set", "role=web1"]);
     agents[1].ask(&["tags", "-set", "role=web2"]);
     let knows = |agent: &Agent| agent.ask(&["members", "-tag", "role=web."]).lines().count();
     for agent in &agents {
         agent.wait_until("the tags", knows, |count| *count == 2);
     }
+    let everybody = &["n1", "n2", "n3"][..];
+    let cases = [
+        (&["-node=n2", "-node=n3"][..], &["n2", "n3"][..]),
+        (&["-tag", "role=web"], &["n1", "n2"]),
+        (&["-tag", "role=^web2$", "-node=n2"], &["n2"]),
+        (&["-relay-factor=2"], everybody),
+        (&[], everybody),
+    ];
     for agent in &agents {
-        let asked = |words: &[&str]| answers(&Program::Ours, agent, &[words, &["load"]].concat());
-        let says = |names: &[&str]| {
-            let said = names.iter().map(|name| format!("{name}={name}"));
-            said.chain(names.iter().map(|name| format!("\"{name}\" has it")))
-                .collect::<Vec<_>>()
-        };
-        assert_eq!(
-            asked(&[]),
-            says(&["n1", "n2", "n3"]),
-            "asked at {}",
-            agent.name
-        );
-        assert_eq!(
-            asked(&["-relay-factor=2"]),
-            says(&["n1", "n2", "n3"]),
-            "asked at {}",
-            agent.name
-        );
-        assert_eq!(
-            asked(&["-node=n2", "-node=n3"]),
-            says(&["n2", "n3"]),
-            "asked at {}",
-            agent.name
-        );
-        assert_eq!(
-            asked(&["-tag", "role=web"]),
-            says(&["n1", "n2"]),
-            "asked at {}",
-            agent.name
-        );
-        assert_eq!(
-            asked(&["-tag", "role=^web2$", "-node=n2"]),
-            says(&["n2"]),
-            "asked at {}",
-            agent.name
-        );
+        // The queries stay open until everybody has answered the last two. By then, a member that
+        // ignored a filter would have answered, too.
+        let queries = cases.map(|(filters, names)| {
+            let words = [&["query", "-timeout=90s"], filters, &["load"]].concat();
+            let mut command = Program::Ours.command(&words);
+            let query = Process::spawn(command.env("SERF_RPC_ADDR", &agent.rpc_addr));
+            let wanted = answers_of(names);
+            let is_complete = |text: &str| wanted.iter().all(|line| text.contains(line));
+            query.output.wait_until("all answers", is_complete);
+            (query, filters, wanted)
+        });
+        for (query, filters, wanted) in queries {
+            let text = query.output.text();
+            assert_eq!(answers_in(&text), wanted, "{filters:?} at {}", agent.name);
+        }
     }
 }
 

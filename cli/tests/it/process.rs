@@ -324,21 +324,6 @@ pub(crate) fn wait_for_gossip(agents: &[Agent]) {
     }
 }
 
-/// Calls `play` with all items at the same time, because tests of agents mostly wait.
-pub(crate) fn side_by_side<T: Send>(items: impl IntoIterator<Item = T>, play: impl Fn(T) + Sync) {
-    let play = &play;
-    thread::scope(|scope| {
-        for item in items {
-            // A skipped test is reported with the name of its thread.
-            let name = thread::current().name().unwrap_or("a test").to_owned();
-            thread::Builder::new()
-                .name(name)
-                .spawn_scoped(scope, move || play(item))
-                .expect("a thread");
-        }
-    });
-}
-
 /// Starts agents n1, n2 and n3 on hosts 11 to 13, joined to one cluster.
 pub(crate) fn three(net: Net, words: &[&str]) -> [Agent; 3] {
     three_with(Program::Ours, net, words)

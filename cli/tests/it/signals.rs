@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
+use villein_testing::side_by_side;
+
 use crate::open_files::can_open;
-use crate::process::{Agent, Process, Program, side_by_side, three};
+use crate::process::{Agent, Process, Program, three};
 
 #[test]
 fn numbers_go_to_stderr_and_user_signals_never_end_an_agent() {

@@ -1,8 +1,7 @@
-//! Hosts as people have them: several network cards, odd names, a name server. Each is a network
+//! Hosts as people have them: several interfaces, odd names, a name server. Each is a network
 //! namespace of its own, in which HashiCorp's Serf is the measure if it is installed.
 
 mod balancer;
-mod cards;
 mod daemons;
 mod folders;
 mod names;
@@ -15,15 +14,15 @@ use crate::namespaces::{Namespace, not_permitted};
 use crate::process::{Process, Program, original};
 
 /// A host with its own network and its own files in /etc and /run.
-struct Host {
-    namespace: Namespace,
+pub(crate) struct Host {
+    pub(crate) namespace: Namespace,
     folder: Folder,
 }
 
 impl Host {
     /// Creates a host and runs shell commands on it. Returns `None` if the machine does not permit
     /// namespaces. Panics instead if `CI` is `true`.
-    fn new(setup: &str) -> Option<Self> {
+    pub(crate) fn new(setup: &str) -> Option<Self> {
         // A card whose other end is on the same host is enough to have an address.
         let card = "card() { ip link add $1 type veth peer name at-$1 && ip link set at-$1 up && ip link set $1 up; }";
         let made = Namespace::new(&[], "-rnm", &["-n", "-m"]).and_then(|namespace| {
@@ -53,12 +52,12 @@ impl Host {
     }
 
     /// Starts an agent with the settings that a host has without any: it listens on all addresses.
-    fn agent(&self, program: &Program, words: &[&str]) -> Process {
+    pub(crate) fn agent(&self, program: &Program, words: &[&str]) -> Process {
         self.spawn(program.command(&[&["agent", "-node=n1"], words].concat()))
     }
 }
 
 /// Returns this program, and HashiCorp's if it is installed.
-fn programs() -> Vec<Program> {
+pub(crate) fn programs() -> Vec<Program> {
     std::iter::once(Program::Ours).chain(original()).collect()
 }

@@ -265,6 +265,8 @@ fn with_keyring_files() {
     wait_for_members([&one, &two, &three], "n1 alive, n2 alive, n3 alive");
     drop(three);
     play.run(&["keys-list-partial"]);
+    // As in the capture, the second n2 must not learn of n3 as a live member.
+    wait_for_members([&one, &two], "n1 alive, n2 alive, n3 failed");
     play.end(&["agent-name-conflict"]);
     drop(two);
     play.finish(&KEYED);

@@ -2,10 +2,10 @@
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use villein_testing::KEY;
+use villein_testing::{KEY, side_by_side};
 
 use crate::mixed::{mixed, no_complaints};
-use crate::process::{Agent, original, side_by_side, three};
+use crate::process::{Agent, original, three};
 
 /// Returns the first finding about a member. Checks the exit code.
 fn finding(agent: &Agent, member: &str) -> Value {

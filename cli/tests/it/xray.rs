@@ -7,10 +7,10 @@ use std::process::{Command, Stdio};
 
 use rustix::process::Signal;
 use serde_json::Value;
-use villein_testing::{Folder, KEY, OTHER_KEY, installed, poll};
+use villein_testing::{Folder, KEY, OTHER_KEY, installed, poll, side_by_side};
 
 use crate::mixed::{mixed, no_complaints};
-use crate::process::{Agent, Process, Program, original, side_by_side, three};
+use crate::process::{Agent, Process, Program, original, three};
 use crate::serf::{command, serf};
 
 /// Returns the JSON of one look. Checks that the exit code goes with it.

@@ -295,18 +295,6 @@ fn pairs_of_case_that_are_newer_than_go_do_not_fold() {
     }
 }
 
-/// A small random generator. A failure can be reproduced from its seed.
-struct Draw(u64);
-
-impl Draw {
-    fn below(&mut self, limit: usize) -> usize {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        usize::try_from(self.0 % u64::try_from(limit).unwrap()).unwrap()
-    }
-}
-
 const PARTS: &[&[u8]] = &[
     b"a",
     b"b",
@@ -357,15 +345,16 @@ const PARTS: &[&[u8]] = &[
 fn no_bytes_make_it_panic() {
     let (mut accepted, mut refused) = (0, 0);
     for seed in 1..=5000_u64 {
-        let mut draw = Draw(seed.wrapping_mul(0x9E37_79B9_7F4A_7C15));
-        let pattern: Vec<u8> = (0..draw.below(14))
-            .flat_map(|_| PARTS[draw.below(PARTS.len())].iter().copied())
+        let mut rng = Rng::new(Seed::simulated(seed));
+        let mut below = |count| rng.index(Purpose::Relay, count);
+        let pattern: Vec<u8> = (0..below(14))
+            .flat_map(|_| PARTS[below(PARTS.len())].iter().copied())
             .collect();
         match GoRegex::new(&pattern) {
             Ok(regex) => {
                 accepted += 1;
-                let text: Vec<u8> = (0..draw.below(9))
-                    .flat_map(|_| PARTS[draw.below(PARTS.len())].iter().copied())
+                let text: Vec<u8> = (0..below(9))
+                    .flat_map(|_| PARTS[below(PARTS.len())].iter().copied())
                     .collect();
                 let _found: bool = regex.is_match(&text);
             }

@@ -10,6 +10,7 @@ use core::time::Duration;
 use crate::base::coordinate::Coordinate;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
+use crate::base::rng::{Purpose, Rng, Seed};
 use crate::base::types::{GossipAddr, Incarnation, Meta, Name, QueryId, SeqNo, Versions};
 use crate::wire::keyring::{Key, Keyring};
 use crate::wire::native::push_pull::{NAME_BYTES_MIN, NODE_BYTES_MIN, STATUS_BYTES_MIN};
@@ -335,15 +336,12 @@ fn what_is_sealed_opens_as_it_was() {
     });
 }
 
-/// A small generator, so that a failing case can be run again by its seed.
-struct Draw(u64);
+/// Draws the fields of messages from a seed, with which a failing case can be run again.
+struct Draw(Rng);
 
 impl Draw {
     fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ self.0 >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ mixed >> 31
+        self.0.next_u64(Purpose::Relay)
     }
 
     /// Returns a random number of random magnitude.
@@ -553,7 +551,7 @@ impl Draw {
 #[test]
 fn every_value_comes_back_as_it_was() {
     for seed in 0..500 {
-        let mut draw = Draw(seed);
+        let mut draw = Draw(Rng::new(Seed::simulated(seed)));
         let message = draw.message();
         assert_eq!(decode(&encoded(&message)), Ok(message), "seed {seed}");
         let message = draw.push_pull();

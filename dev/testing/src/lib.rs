@@ -1,20 +1,21 @@
 //! Shared code of the integration tests of `villein` and `villein-cli`: an RPC client,
-//! output and conditions to wait for, temporary files, and keys.
+//! output and conditions to wait for, temporary files, random numbers, and keys.
 
 mod client;
 mod files;
 mod installed;
 mod msgpack;
+mod random;
 mod releases;
-
 mod wait;
 
 pub use client::Client;
 pub use files::Folder;
 pub use installed::{has_loopback_aliases, hashicorp_serf, hashicorp_serf_in, installed, skip};
 pub use msgpack::{Value, map, text};
+pub use random::Random;
 pub use releases::releases;
-pub use wait::{Output, PATIENCE, poll, untimed, wait_until};
+pub use wait::{Output, PATIENCE, poll, side_by_side, untimed, wait_until};
 
 /// Keys of 32 bytes in base64.
 pub const KEY: &str = "HvY8ubRZMgafUOWvrOadwOckVa1wN3QWAo46FVKbVN8=";

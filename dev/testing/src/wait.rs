@@ -39,6 +39,21 @@ pub fn wait_until(holds: impl FnMut() -> bool) {
     );
 }
 
+/// Calls `play` with all items at the same time, because tests of agents mostly wait.
+pub fn side_by_side<T: Send>(items: impl IntoIterator<Item = T>, play: impl Fn(T) + Sync) {
+    let play = &play;
+    thread::scope(|scope| {
+        for item in items {
+            // A skipped test is reported with the name of its thread.
+            let name = thread::current().name().unwrap_or("a test").to_owned();
+            thread::Builder::new()
+                .name(name)
+                .spawn_scoped(scope, move || play(item))
+                .expect("a thread");
+        }
+    });
+}
+
 /// Replaces the timestamp of a log line, as in `    2026/11/23 06:22:05 [INFO] agent: `.
 pub fn untimed(line: &str, replacement: &str) -> String {
     let (indent, rest) = line.split_at(line.len() - line.trim_start().len());

@@ -11,6 +11,7 @@ use villein_core::io::PersistError;
 use villein_core::lamport::LamportTime;
 use villein_core::snapshot::{Line, Numbers, SnapshotState, parse};
 use villein_core::types::{GossipAddr, Incarnation, Name};
+use villein_testing::Random;
 
 use super::writer::{Job, Writer};
 use crate::files::durable::simulated::{DIRECTORY, Loss, SimulatedDisk, Trouble};
@@ -56,18 +57,6 @@ struct Counts {
     /// Intermediate states: a file that holds part of the unsynced data, or a `.new` file beside
     /// it.
     between: usize,
-}
-
-/// A seeded random number generator (splitmix64).
-struct Draw(u64);
-
-impl Draw {
-    fn below(&mut self, bound: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ self.0 >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((mixed ^ mixed >> 31) % bound as u64) as usize
-    }
 }
 
 fn open<K: Kind>(disk: &SimulatedDisk) -> Option<Writer<SimulatedDisk>> {
@@ -160,7 +149,7 @@ impl<const KEYS: bool> Kind for Replaced<KEYS> {
     const SNAPSHOT: bool = false;
 
     fn jobs(seed: u64) -> Vec<Job> {
-        let mut draw = Draw(seed);
+        let mut draw = Random::new(seed);
         (0..6)
             .map(|number| {
                 let entries: Vec<String> = (0..1 + draw.below(if KEYS { 8 } else { 24 }))
@@ -231,7 +220,7 @@ impl Kind for Snapshot {
     const SNAPSHOT: bool = true;
 
     fn jobs(seed: u64) -> Vec<Job> {
-        let mut draw = Draw(seed);
+        let mut draw = Random::new(seed);
         let mut book = SnapshotState::new(false);
         let mut time = 0;
         let mut jobs = vec![];

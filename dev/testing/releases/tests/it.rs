@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use villein::{Agent, Feed};
 use villein_core::{Config, Event, Node, Status};
 use villein_releases::{Cluster, config, describe, event};
-use villein_testing::{Folder, PATIENCE, releases, wait_until};
+use villein_testing::{Folder, PATIENCE, releases, side_by_side, wait_until};
 
 const IP: &str = "127.0.0.1";
 
@@ -150,9 +150,10 @@ fn has_left(event: &villein::Event) -> bool {
 
 #[test]
 fn examples_of_the_agent_join_answer_and_leave() {
-    for (version, _) in releases() {
+    side_by_side(releases(), |(version, _)| {
         let of_threads = if version == "0.1.0" { "load" } else { "uptime" };
-        for (name, query) in [("tasks", "version"), ("threads", of_threads)] {
+        let examples = [("tasks", "version"), ("threads", of_threads)];
+        side_by_side(examples, |(name, query)| {
             let (agent, mut events, program) = beside_an_agent(name, &version);
             // The example may not listen for queries yet.
             wait_until(|| {
@@ -163,13 +164,13 @@ fn examples_of_the_agent_join_answer_and_leave() {
             agent.event("stop", "").wait().expect("it is sent");
             wait_for(&mut events, has_left);
             program.succeeds();
-        }
-    }
+        });
+    });
 }
 
 #[test]
 fn the_example_of_the_core_joins_sends_and_leaves() {
-    for (version, _) in releases() {
+    side_by_side(releases(), |(version, _)| {
         let (_agent, mut events, mut program) = beside_an_agent("std_sockets", &version);
         writeln!(program.0.stdin.as_mut().expect("a pipe"), "hello").expect("it reads");
         wait_for(&mut events, |event| {
@@ -177,14 +178,14 @@ fn the_example_of_the_core_joins_sends_and_leaves() {
         });
         program.succeeds();
         wait_for(&mut events, has_left);
-    }
+    });
 }
 
 #[test]
 fn failures_keep_their_variants() {
-    for (version, _) in releases() {
+    side_by_side(releases(), |(version, _)| {
         Program::start("errors", &version, &[IP]).succeeds();
-    }
+    });
 }
 
 /// `cargo add` writes a requirement that only versions 0.2.x meet.

@@ -9,6 +9,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use villein_testing::Random;
+
 use crate::files::durable::{Attributes, Disk};
 
 /// The only directory of the disk.
@@ -59,7 +61,7 @@ struct State {
     names: Vec<BTreeMap<PathBuf, usize>>,
     trouble: Trouble,
     operations: u32,
-    random: u64,
+    random: Random,
 }
 
 #[derive(Clone, Debug)]
@@ -79,7 +81,7 @@ impl SimulatedDisk {
             names: vec![BTreeMap::new()],
             trouble,
             operations: 0,
-            random: seed,
+            random: Random::new(seed),
         };
         Self(Rc::new(RefCell::new(state)))
     }
@@ -122,15 +124,6 @@ impl SimulatedDisk {
 impl State {
     fn visible(&self) -> &BTreeMap<PathBuf, usize> {
         self.names.last().expect("a directory")
-    }
-
-    fn below(&mut self, count: usize) -> usize {
-        // A linear congruential generator. Its high bits are random enough for these tests.
-        self.random = self
-            .random
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        (self.random >> 33) as usize % count
     }
 
     /// Counts an operation. Returns an error if it has to fail.
@@ -253,7 +246,7 @@ impl Disk for SimulatedDisk {
     fn write(&mut self, file: &mut usize, bytes: &[u8]) -> io::Result<usize> {
         let mut state = self.0.borrow_mut();
         state.operate()?;
-        let count = state.below(bytes.len()) + 1;
+        let count = state.random.below(bytes.len()) + 1;
         state.change_content(*file, |content| content.extend_from_slice(&bytes[..count]));
         Ok(count)
     }

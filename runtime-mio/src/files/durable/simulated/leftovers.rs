@@ -24,7 +24,9 @@ impl SimulatedDisk {
         let mut all = vec![];
         for file in 0..state.files.len() {
             let contents = state.files[file].contents.clone();
-            all.push(leftovers(&contents, step, |count| state.below(count)));
+            all.push(leftovers(&contents, step, |count| {
+                state.random.below(count)
+            }));
         }
         for names in 0..state.names.len() {
             // A file without a directory entry is unreachable, so its content does not matter.
@@ -50,7 +52,7 @@ impl SimulatedDisk {
                     names,
                     trouble: Trouble::None,
                     operations: 0,
-                    random: state.random,
+                    random: state.random.clone(),
                 };
                 visit(&Self(Rc::new(RefCell::new(found))));
             }

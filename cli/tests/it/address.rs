@@ -1,7 +1,9 @@
-//! The address that an agent announces on hosts with several network cards.
+//! The address that an agent announces on hosts with several interfaces.
 
-use super::{Host, programs};
-use crate::process::{Program, side_by_side};
+use villein_testing::side_by_side;
+
+use crate::process::Program;
+use crate::surroundings::{Host, programs};
 
 /// Hosts, and the address that both programs announce there.
 const HOSTS: [(&str, &str); 12] = [
