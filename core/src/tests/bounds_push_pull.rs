@@ -73,7 +73,8 @@ const NAME: usize = size_of::<Name>();
 const STATUS: usize = size_of::<(Name, LamportTime)>();
 
 #[test]
-fn members_take_what_they_hold_in_memory_and_no_more_than_the_bound() {
+#[ignore = "run by .ci/stress"]
+fn slow_members_take_what_they_hold_in_memory_and_no_more_than_the_bound() {
     for encoding in [Encoding::Native, Encoding::Memberlist] {
         for (name, meta, bytes) in [
             (SHORT, 22, MEMBER),
@@ -95,7 +96,8 @@ fn members_take_what_they_hold_in_memory_and_no_more_than_the_bound() {
 }
 
 #[test]
-fn all_lists_of_a_push_pull_share_the_bound() {
+#[ignore = "run by .ci/stress"]
+fn slow_all_lists_of_a_push_pull_share_the_bound() {
     let some = members(fit(2 * MEMBER), SHORT, 0);
     let rest = PUSH_PULL_ALLOCATED_MAX - some.len() * MEMBER;
     let names = |count: usize| (left(count, SHORT), left(count + 1, SHORT));

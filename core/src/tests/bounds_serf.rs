@@ -383,7 +383,8 @@ fn an_event_about_a_member_of_many_tags_holds_its_metadata_as_it_came() {
 }
 
 #[test]
-fn a_query_with_which_more_names_are_awaited_than_the_bound_ends_at_its_time() {
+#[ignore = "run by .ci/stress"]
+fn slow_a_query_with_which_more_names_are_awaited_than_the_bound_ends_at_its_time() {
     const MEMBERS: usize = 2_048;
     let quiet =
         |config: &mut Config| (config.swim.gossip_nodes, config.swim.probe_interval) = (0, HOUR);

@@ -77,7 +77,8 @@ fn an_idle_node_sends_two_packets_a_period() {
 /// distributed time with mean T (N - 1) / H. With a fixed suspicion timeout, the failure is
 /// reported T plus that timeout later.
 #[test]
-fn the_first_verdict_comes_after_an_exponential_time() {
+#[ignore = "run by .ci/stress"]
+fn slow_the_first_verdict_comes_after_an_exponential_time() {
     let nodes = 16_u32;
     let config = "awareness = false, confirmations = false, buddy = false, suspicion_mult = 2";
     let scenario = scenario(nodes, config, "");

@@ -50,7 +50,8 @@ fn shown(times: [u64; 3]) -> String {
 }
 
 #[test]
-fn the_median_of_the_model_and_that_of_ten_real_runs_lie_within_each_others_spread() {
+#[ignore = "run by .ci/stress"]
+fn slow_the_median_of_the_model_and_that_of_ten_real_runs_lie_within_each_others_spread() {
     let directory = super::shipped().join("calibration");
     let real = std::fs::read(directory.join("real.json")).expect("the measurements");
     let real: BTreeMap<String, Vec<Vec<Option<f64>>>> =

@@ -374,7 +374,8 @@ fn yaml_value<'a>(text: &'a str, key: &str) -> &'a str {
 }
 
 #[test]
-fn the_pods_of_the_kubernetes_job_play_the_whole_sweep() {
+#[ignore = "run by .ci/stress"]
+fn slow_the_pods_of_the_kubernetes_job_play_the_whole_sweep() {
     let job = fs::read_to_string(format!("{MANIFESTS}/job.yaml")).expect("the manifest");
     assert_eq!(yaml_value(&job, "completionMode"), "Indexed");
     let pods: u64 = yaml_value(&job, "completions").parse().expect("a number");

@@ -215,11 +215,6 @@ fn options_that_would_mislead_are_refused_or_explained() {
             "warning: B behaved exactly like A",
         ),
         (
-            "tune --nodes 3 --seeds 1 --set profile=local",
-            0,
-            "3 nodes, profile=local",
-        ),
-        (
             "run x.toml --against suspicion_mult=6 --against config.suspicion_mult=8",
             2,
             "setting suspicion_mult=6: a later --against has the same key",
@@ -228,11 +223,6 @@ fn options_that_would_mislead_are_refused_or_explained() {
             "run x.toml --seeds 0..1 --set loss=1% --set dead_reclaim=off --against loss=2%",
             1,
             "\nB         dead_reclaim=off: loss=2%: ",
-        ),
-        (
-            "tune --nodes 3 --seeds 1 --set profile=local --against persist=false",
-            0,
-            "warning: B has exactly the results of A",
         ),
         (
             "run x.toml --set loss=1% --set link.loss=5%",
@@ -248,6 +238,26 @@ fn options_that_would_mislead_are_refused_or_explained() {
             "tune --set until=1s",
             2,
             "setting until=1s: tune chooses until itself",
+        ),
+    ] {
+        let (got, text) = sim(&example(), words);
+        assert!(got == code && text.contains(part), "{words}: {text}");
+    }
+}
+
+#[test]
+#[ignore = "run by .ci/stress"]
+fn slow_tune_names_its_settings_and_warns_if_they_change_nothing() {
+    for (words, code, part) in [
+        (
+            "tune --nodes 3 --seeds 1 --set profile=local",
+            0,
+            "3 nodes, profile=local",
+        ),
+        (
+            "tune --nodes 3 --seeds 1 --set profile=local --against persist=false",
+            0,
+            "warning: B has exactly the results of A",
         ),
     ] {
         let (got, text) = sim(&example(), words);

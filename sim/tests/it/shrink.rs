@@ -446,7 +446,8 @@ fn asking(fault: &str, command: &str, expect: &str) -> String {
 }
 
 #[test]
-fn the_result_passes_without_its_faults() {
+#[ignore = "run by .ci/stress"]
+fn slow_the_result_passes_without_its_faults() {
     for fault in ["cut = [['a..c'], ['d', 'e']]", "crash = ['d', 'e']"] {
         for (command, expect, nodes) in [
             ("run", "replies = '5 ok'", 5),

@@ -43,7 +43,8 @@ fn no_seed_fails_and_every_fault_fires() {
 }
 
 #[test]
-fn seeds_that_once_failed_stay_green() {
+#[ignore = "run by .ci/stress"]
+fn slow_seeds_that_once_failed_stay_green() {
     for (seeds, why) in [
         (
             &[9_129_872][..],
