@@ -49,7 +49,9 @@ class Benchmark:
     def __init__(self, program: str, size: int, folder: str) -> None:
         self.cluster = Cluster(size, [("", program)], SETTINGS, folder)
         self.agents: list[Agent] = self.cluster.agents
+        self.failed = Counter[str]()
         self.killed: Agent | None = None
+        self.step = "start"
 
     def start(self, rate: float) -> None:
         seed, begin = self.agents[0], now()
@@ -60,18 +62,19 @@ class Benchmark:
             for number, agent in enumerate(self.agents):
                 time.sleep(max(0, begin + number / rate - now()))
                 agent.start(HANDLER, joins=[seed], prefix=PREFIX)
-                connections.append(connector.submit(agent.connect))
+                connections.append(connector.submit(connect, agent))
                 if agent is seed:
                     connections[0].result()
             last_start = now()
             report("started", f"{len(self.agents)} agents in {last_start - begin:.1f} s")
+            self.step = "listing of all agents"
             for connection in connections:
                 connection.result()
         finally:
             connector.shutdown(wait=False, cancel_futures=True)
         seconds = wait_for_count(self.agents, "members", len(self.agents), last_start)
         cpu = self.cluster.cpu()
-        report("all listed", f"{seconds:.1f} s after the last start, with {cpu:.0f} s of CPU")
+        report("all listed", f"within {seconds:.1f} s of the last start, with {cpu:.0f} s of CPU")
 
     def idle(self) -> None:
         time.sleep(SETTLE_SECONDS)
@@ -81,13 +84,12 @@ class Benchmark:
 
     def query(self) -> None:
         rpc, begin, responded = self.agents[0].rpc, now(), set[bytes]()
-        rpc.socket.settimeout(None)
         rpc.send("query", Name="ok", Payload=b"", Timeout=QUERY_SECONDS * 10**9)
         while len(responded) < len(self.agents):
             records = [response.body for response in rpc.receive() if response.body]
             responded.update(it["From"] for it in records if it["Type"] == b"response")
             if len(responded) < len(self.agents) and any(it["Type"] == b"done" for it in records):
-                raise Incomplete(f"query: {len(responded)} responses in {QUERY_SECONDS} s")
+                raise Incomplete(f"{len(responded)} responses in {QUERY_SECONDS} s")
         report("query", f"all responses after {now() - begin:.1f} s")
 
     def run(self) -> None:
@@ -98,14 +100,17 @@ class Benchmark:
         command = [asker.program, "run", asker.rpc_option(), "ok"]
         result = subprocess.run(command, stdout=subprocess.PIPE, text=True)
         if result.returncode != 0:
-            raise Incomplete(f"run: {result.stdout[-1000:]}")
+            raise Incomplete(result.stdout[-1000:])
         report("run", f"all ok after {now() - begin:.1f} s")
 
     def kill_one(self) -> None:
+        self.count_failures()
+        if self.failed:
+            raise Incomplete("other agents have failed, so the killed one cannot be told apart")
         *others, self.killed = self.agents
         self.killed.kill()
         seconds = wait_for_count(others, "failed", 1, now())
-        report("killed agent", f"failed at all others after {seconds:.1f} s")
+        report("killed agent", f"failed at all others within {seconds:.1f} s")
 
     def stop(self) -> None:
         # Waiting for each in turn would leave the others running on an overloaded host.
@@ -113,18 +118,22 @@ class Benchmark:
             agent.process.kill()
         self.cluster.kill()
 
-    def false_failures(self) -> Counter[str]:
-        """Returns how often each agent that was not killed is logged as failed."""
-        failed = Counter[str]()
+    def count_failures(self) -> None:
+        """Counts how often the logs report each running agent as failed."""
+        self.failed.clear()
         for agent in self.agents:
             try:
                 _, *reports = agent.log().split("EventMemberFailed: ")
             except FileNotFoundError:  # The deadline came before its start.
                 continue
-            failed.update(text.partition(" ")[0] for text in reports)
+            self.failed.update(text.partition(" ")[0] for text in reports)
         if self.killed:
-            del failed[self.killed.name]
-        return failed
+            del self.failed[self.killed.name]
+
+
+def connect(agent: Agent) -> None:
+    """Connects to an agent, with no time limit other than the deadline."""
+    agent.connect(limit=float("inf")).rpc.socket.settimeout(None)
 
 
 def wait_for_count(agents: list[Agent], key: str, count: int, begin: float) -> float:
@@ -166,16 +175,16 @@ def main() -> None:
         signal.alarm(args.deadline)
         try:
             benchmark.start(args.rate)
-            benchmark.idle()
-            benchmark.query()
-            benchmark.run()
-            benchmark.kill_one()
+            for step in (benchmark.idle, benchmark.query, benchmark.run, benchmark.kill_one):
+                benchmark.step = step.__name__
+                step()
         except (Incomplete, OSError, SystemExit) as error:
-            problems.append(str(error))
+            problems.append(f"{benchmark.step}: {error}")
         finally:
             signal.alarm(0)
             benchmark.stop()
-        failed = benchmark.false_failures()
+        benchmark.count_failures()
+    failed = benchmark.failed
     report("false failures", f"{failed.total()} reports about {len(failed)} agents")
     if failed:
         problems.append("running agents were reported as failed")

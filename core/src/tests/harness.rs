@@ -4,7 +4,6 @@
 use core::net::{IpAddr, Ipv4Addr};
 
 use super::*;
-use crate::node::Checked;
 use crate::node::MemberView;
 use crate::wire::native;
 
@@ -653,7 +652,6 @@ impl Lone {
 struct Checks {
     /// Number of inputs until the next check.
     skip: usize,
-    checked: BTreeMap<Name, Checked>,
 }
 
 impl Checks {
@@ -662,10 +660,7 @@ impl Checks {
             self.skip -= 1;
             return;
         }
-        let checked = self.checked.entry(node.config().name.clone()).or_default();
-        // A restored node may have the revision of its predecessor, with another table.
-        checked.table = None;
-        node.check_since(checked)
+        node.check()
             .unwrap_or_else(|violation| panic!("{} at {now}: {violation}", node.config().name));
         self.skip = node.entries().saturating_sub(50);
     }
