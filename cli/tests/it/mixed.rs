@@ -196,8 +196,8 @@ fn queries_reach_those_whom_their_filters_mean_and_are_answered() {
         (&[], everybody),
     ];
     for agent in &agents {
-        // The queries stay open until everybody has answered the last two. By then, a member that
-        // ignored a filter would have answered, too.
+        // HashiCorp's agents keep a query open until its timeout. Once everybody has answered the
+        // last two, a member that ignored a filter would have answered, too.
         let queries = cases.map(|(filters, names)| {
             let words = [&["query", "-timeout=90s"], filters, &["load"]].concat();
             let mut command = Program::Ours.command(&words);

@@ -632,7 +632,13 @@ fn the_time_limit_ends_only_the_script_that_it_is_over_for() {
 #[test]
 fn a_failed_script_with_windows_line_ends_is_named() {
     let folder = Folder::new();
-    let script = folder.write("script", "#!/bin/sh\r\necho joined\r\n");
+    // Another test's child could inherit a descriptor of ours, and keep the script from starting.
+    let text = folder.write("text", "#!/bin/sh\r\necho joined\r\n");
+    let script = folder.path("script");
+    let copied = std::process::Command::new("cp")
+        .args([&text, &script])
+        .status();
+    assert!(copied.expect("cp starts").success());
     std::fs::set_permissions(&script, std::fs::Permissions::from_mode(0o755))
         .expect("is executable");
     let one = start(&[

@@ -2,9 +2,10 @@
 
 use std::fs;
 use std::io::Write as _;
-use std::net::{TcpListener, UdpSocket};
+use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU16, Ordering};
 
 use villein::{Agent, Feed};
 use villein_core::{Config, Event, Node, Status};
@@ -124,14 +125,24 @@ impl Drop for Program {
     }
 }
 
+/// Returns an address for a program that cannot bind port 0. Its port is below those that the
+/// system hands out, so that no other test gets it before the program has started.
+fn free_addr() -> SocketAddr {
+    static TAKEN: AtomicU16 = AtomicU16::new(0);
+    let first = 20_000 + (std::process::id() % 100) as u16 * 100;
+    let ports = std::iter::repeat_with(|| first + TAKEN.fetch_add(1, Ordering::Relaxed));
+    ports
+        .filter_map(|port| TcpListener::bind((IP, port)).ok()?.local_addr().ok())
+        .find(|addr| UdpSocket::bind(addr).is_ok())
+        .expect("a port")
+}
+
 /// Starts an agent, and a frozen example that joins it. Returns once the example is a member.
 fn beside_an_agent(name: &str, version: &str) -> (Agent, Feed<villein::Event>, Program) {
     let agent = Agent::builder("today").bind(format!("{IP}:0")).start();
     let agent = agent.expect("it starts");
     let mut events = agent.events();
-    let free = std::iter::repeat_with(|| TcpListener::bind((IP, 0))?.local_addr())
-        .find_map(|addr| addr.ok().filter(|addr| UdpSocket::bind(addr).is_ok()));
-    let [own, member] = [free.expect("a port"), agent.addr()].map(|addr| addr.to_string());
+    let [own, member] = [free_addr(), agent.addr()].map(|addr| addr.to_string());
     let program = Program::start(name, version, &["frozen", &own, &member]);
     wait_for(
         &mut events,
