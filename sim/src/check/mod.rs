@@ -64,6 +64,10 @@ const WINDOW_MAX: Duration = Duration::from_secs(20);
 /// Minimum time between two full checks of an unchanged member list.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Time after which all invariants of a node are checked again. Otherwise a defect that changes an
+/// event without any counter would look like an unchanged log.
+const FULL_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
 /// Identifies the content of a node's member table within one process: a number that changes with
 /// each restore, and `Node::revision`.
 pub(crate) type Revision = (u64, u64);
@@ -83,8 +87,12 @@ struct Life {
     summary: Summary,
     /// The table from which the list was read, if that is known.
     revision: Option<Revision>,
-    /// The parts of the node whose invariants held, and the number of restores before that check.
-    checked: (Checked, u64),
+    /// The parts of the node whose invariants have held since `checked_from`.
+    checked: Checked,
+    /// Time of the last check of all invariants.
+    checked_from: Time,
+    /// The number of restores at that time.
+    restores: u64,
     /// Time of the last full check of the list.
     looked: Time,
     /// `true` if the process has reported a member event since then.
@@ -383,16 +391,20 @@ impl Checkers {
         &mut self,
         host: HostId,
         node: &Node,
+        at: Time,
         restores: u64,
     ) -> Result<(), Broken> {
-        let (checked, restores_before) = &mut self.lives[host.index()].checked;
-        if std::mem::replace(restores_before, restores) != restores {
-            *checked = Checked::default();
+        let life = &mut self.lives[host.index()];
+        if life.restores != restores || at.since(life.checked_from) >= FULL_CHECK_INTERVAL {
+            life.checked = Checked::default();
+            life.checked_from = at;
+            life.restores = restores;
         }
-        node.check_since(checked).map_err(|violation| Broken {
-            rule: "the node's own invariants hold",
-            seen: violation.0,
-        })
+        node.check_since(&mut life.checked)
+            .map_err(|violation| Broken {
+                rule: "the node's own invariants hold",
+                seen: violation.0,
+            })
     }
 
     /// Returns the last member list of a node that has passed the checks.

@@ -15,7 +15,10 @@ impl Observer<'_> {
         let Some(node) = state.core().filter(|_| watched || wanted) else {
             return;
         };
-        if let Err(broken) = self.checkers.invariants(host, node, state.restores()) {
+        if let Err(broken) = self
+            .checkers
+            .invariants(host, node, state.last_at(), state.restores())
+        {
             return self.fail(agenda, Some(host), broken);
         }
         let revision = (state.restores(), node.revision());
