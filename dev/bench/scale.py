@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures one large cluster of real agents, of Villein or of HashiCorp's Serf.
 
-    dev/bench/scale.py --serf target/release/serf --agents 1000
+    dev/bench/scale.py --serf target/release/serf --agents 750
 
 Agents with default settings start at a fixed rate and join the first one. The script then measures
 the time until each lists all others, the CPU of the idle cluster, a query and a run that every
@@ -155,7 +155,7 @@ def on_deadline(*_: object) -> NoReturn:
 
 def main() -> None:
     parser = script.parser(__doc__)
-    parser.add_argument("--agents", type=int, default=1000, help="number of agents (default 1000)")
+    parser.add_argument("--agents", type=int, default=750, help="number of agents (default 750)")
     parser.add_argument("--rate", type=float, default=20, help="starts per second (default 20)")
     parser.add_argument("--deadline", type=int, default=420, help="in seconds (default 420)")
     args = parser.parse_args()
