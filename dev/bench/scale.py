@@ -6,11 +6,11 @@
 Agents with default settings start at a fixed rate and join the first one. The script then measures
 the time until each lists all others, the CPU of the idle cluster, a query and a run that every
 agent answers with a handler, and the detection of a killed agent. It exits with 1 if a step is
-incomplete, or if a running agent was reported as failed.
+incomplete, or if a running agent was reported as failed. The idle step alone takes a minute.
 
 A cluster that needs more CPU than the host has does not recover, and stalls other programs. So the
 agents run at the lowest priority, and are killed at the deadline. They have a network namespace of
-their own.
+their own, and need `setpriv`.
 """
 
 import argparse
@@ -149,8 +149,8 @@ def report(step: str, result: str) -> None:
     print(f"{step:<15} {result}", flush=True)
 
 
-def on_deadline(*_: object) -> NoReturn:
-    raise Incomplete("the deadline has passed")
+def on_signal(number: int, _: object) -> NoReturn:
+    raise Incomplete("the deadline has passed" if number == signal.SIGALRM else "interrupted")
 
 
 def main() -> None:
@@ -159,8 +159,8 @@ def main() -> None:
     parser.add_argument("--rate", type=float, default=20, help="starts per second (default 20)")
     parser.add_argument("--deadline", type=int, default=420, help="in seconds (default 420)")
     args = parser.parse_args()
-    if args.agents < 2 or args.rate <= 0 or args.deadline <= 0:
-        parser.error("--agents must be at least 2, and --rate and --deadline above 0")
+    if args.agents < 2 or not args.rate > 0 or not 0 < args.deadline <= 86_400:
+        parser.error("--agents must be at least 2, --rate above 0, and --deadline 1 to 86400")
     _, files = resource.getrlimit(resource.RLIMIT_NOFILE)
     if files < args.agents + 64:
         parser.error(f"each agent needs a connection, and `ulimit -Hn` allows {files} open files")
@@ -171,7 +171,8 @@ def main() -> None:
     problems = []
     with tempfile.TemporaryDirectory(prefix="scale.") as folder:
         benchmark = Benchmark(args.serf, args.agents, folder)
-        signal.signal(signal.SIGALRM, on_deadline)
+        for number in (signal.SIGALRM, signal.SIGINT, signal.SIGTERM):
+            signal.signal(number, on_signal)
         signal.alarm(args.deadline)
         try:
             benchmark.start(args.rate)
