@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Mutex;
 
 use villein_core::types::GossipAddr;
+use villein_testing::untimed;
 
 use crate::limits::OUTPUT_TEXTS_MAX;
 
@@ -107,7 +108,9 @@ fn a_line_that_is_too_long_is_cut_and_that_is_said() {
     journal.info(format_args!("{}\u{e4}xyz", line_of(LOG_LINE_BYTES_MAX - 1)));
     let lines: Vec<_> = journal.since(0).map(|line| line.text.clone()).collect();
     assert_eq!(lines[0].len(), LOG_LINE_BYTES_MAX);
-    assert_eq!(lines[1], format!("{}... (1 more bytes)", lines[0]));
+    // The second can change between two lines.
+    let [whole, cut] = [0, 1].map(|index| untimed(&lines[index], ""));
+    assert_eq!(cut, format!("{whole}... (1 more bytes)"));
     assert!(
         lines[2].ends_with("x... (5 more bytes)"),
         "{}",
