@@ -58,5 +58,7 @@ jobs:
       options: --privileged --init
     steps:
       - uses: actions/checkout@v4
-      - run: git config --global --add safe.directory "$PWD"
+      - run: |
+          git config --global --add safe.directory "$PWD"
+          rustup component add clippy
       - run: .ci/stress
