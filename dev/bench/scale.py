@@ -104,12 +104,12 @@ class Benchmark:
         report("run", f"all ok after {now() - begin:.1f} s")
 
     def kill_one(self) -> None:
-        self.count_failures()
-        if self.failed:
-            raise Incomplete("other agents have failed, so the killed one cannot be told apart")
         *others, self.killed = self.agents
         self.killed.kill()
         seconds = wait_for_count(others, "failed", 1, now())
+        self.count_failures()
+        if self.failed:
+            raise Incomplete("other agents have failed, so the killed one cannot be told apart")
         report("killed agent", f"failed at all others within {seconds:.1f} s")
 
     def stop(self) -> None:
