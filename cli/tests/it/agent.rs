@@ -78,7 +78,8 @@ fn a_check_shows_the_settings_and_what_this_host_lacks() {
     let run = serf(&["agent", "-check", &bind, &file]);
     assert_eq!(run.code, Some(1), "{}", run.stdout);
     for wanted in [
-        format!("  \"{}\"      -bind\n", net.ip(11)),
+        // The widest value is the snapshot's path, and the length of the address varies.
+        format!("  {:18}  -bind\n", format!("\"{}\"", net.ip(11))),
         format!("{config} (HashiCorp's Serf ignores this setting)\n"),
         "==> 'snapshot_path': this user cannot write to the directory /nosuch: no such file or directory\n".to_owned(),
     ] {
