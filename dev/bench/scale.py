@@ -104,13 +104,17 @@ class Benchmark:
         report("run", f"all ok after {now() - begin:.1f} s")
 
     def kill_one(self) -> None:
+        self.require_no_failures()
         *others, self.killed = self.agents
         self.killed.kill()
         seconds = wait_for_count(others, "failed", 1, now())
+        self.require_no_failures()
+        report("killed agent", f"failed at all others within {seconds:.1f} s")
+
+    def require_no_failures(self) -> None:
         self.count_failures()
         if self.failed:
             raise Incomplete("other agents have failed, so the killed one cannot be told apart")
-        report("killed agent", f"failed at all others within {seconds:.1f} s")
 
     def stop(self) -> None:
         # Waiting for each in turn would leave the others running on an overloaded host.
