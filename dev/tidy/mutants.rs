@@ -1,5 +1,5 @@
 //! Checks that the deliberate defects in `sim/mutants/` and `runtime-mio/mutants/` still fit the
-//! code. `.ci/run` plays only one of them.
+//! code. `.ci/stress` runs only five of them.
 
 use std::process::Command;
 
