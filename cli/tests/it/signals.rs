@@ -38,16 +38,13 @@ fn numbers_go_to_stderr_and_user_signals_never_end_an_agent() {
             .map(|line| line.expect("text"))
             .try_for_each(|line| sender.send(line))
     });
-    // Measurements are written only after a complete interval of ten seconds.
-    let first = (0..100).find_map(|_| {
+    // Measurements are written only for finished intervals of ten seconds. The first one lacks this
+    // gauge if the agent has started just before its end.
+    villein_testing::wait_until(|| {
         process.signal(Signal::USR1);
-        lines.recv_timeout(Duration::from_millis(200)).ok()
+        let mut dump = std::iter::from_fn(|| lines.recv_timeout(Duration::from_millis(200)).ok());
+        dump.any(|line| line.contains(" +0000 UTC][G] 'serf-agent.memberlist.health.score': 0.000"))
     });
-    let first = first.expect("is written");
-    assert!(
-        first.contains(" +0000 UTC][G] 'serf-agent.memberlist.health.score': 0.000"),
-        "{first}"
-    );
     let text = process.end_by(Signal::INT, 0);
     assert!(!text.contains("user defined"), "{text}");
 }
