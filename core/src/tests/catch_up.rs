@@ -60,6 +60,15 @@ fn a_new_event_waits_for_the_missed_ones() {
 }
 
 #[test]
+fn a_new_event_also_waits_if_it_overtakes_the_first_member_list() {
+    let mut lone = Lone::new(|_| ());
+    lone.hear(1, &[event(500, "new")]);
+    assert_eq!(lone.events(), [""; 0]);
+    lone.wait(4 * SECOND);
+    assert_eq!(lone.events().len(), 1);
+}
+
+#[test]
 fn a_new_event_does_not_wait_long_if_nobody_has_the_missed_ones() {
     let mut cluster = settled(2);
     cluster.inject(1, &packet(&[event(1_000, "late")]));

@@ -607,7 +607,12 @@ fn a_program_gets_the_events_that_members_remember_and_learns_of_the_rest() {
     }
     // The feed holds fewer events than this.
     let remembered = (4 << 20) / (404 + 128);
-    assert!(numbers.ends_with(&Vec::from_iter(total + 1 - remembered..=total)));
+    let runs = numbers.chunk_by(|one, next| one + 1 == *next);
+    let runs = Vec::from_iter(runs.map(|run| run[0]..=run[run.len() - 1]));
+    assert!(
+        numbers.ends_with(&Vec::from_iter(total + 1 - remembered..=total)),
+        "{runs:?}"
+    );
     assert_eq!(1 + numbers.len() as u64 + missed, total);
     assert!(missed > 1_000, "{missed}");
 }

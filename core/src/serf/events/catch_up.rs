@@ -621,7 +621,8 @@ pub(super) fn may_be_villein(wire: Wire, member: &Member) -> bool {
 
 fn may_have_villein_peer(config: &Config, table: &Table) -> bool {
     let is_villein_peer = |it: &Member| it.supports_native() && *it.name() != config.name;
-    config.wire == Wire::Memberlist || table.listed().any(is_villein_peer)
+    // Gossip can overtake the reply to a join, so a node that knows nobody may be about to meet one.
+    config.wire == Wire::Memberlist || table.known() == 1 || table.listed().any(is_villein_peer)
 }
 
 /// Draws another alive member that `fits`. Unproven members may be forged, so they are left out
