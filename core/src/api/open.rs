@@ -107,6 +107,9 @@ pub enum Request {
     DrainEvents,
     /// Names the handler that keeps the offered runs waiting, for the reason in their results.
     RunsWaitFor(String),
+    /// Pings these members directly, over UDP and then over TCP. [`Note::Pinged`] has the result.
+    /// Names beyond [`PING_NODES_MAX`](crate::limits::PING_NODES_MAX) are not pinged.
+    Ping(Vec<Name>),
 }
 
 /// User events that this node has missed.
@@ -149,8 +152,8 @@ impl fmt::Display for Loss {
     }
 }
 
-/// A notification. A driver that uses neither [`Request::Run`] nor [`Options::run_handlers`] only
-/// has to log it.
+/// A notification. A driver that uses none of [`Request::Run`], [`Request::Ping`] and
+/// [`Options::run_handlers`] only has to log it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub enum Note {
@@ -186,13 +189,15 @@ pub enum Note {
     /// A run of this node has the result of a member, also after [`Request::EndRun`]. It is for the
     /// log, and has no output.
     RunReported(Box<(RunId, Name, RunResult)>),
+    /// The members that have answered the [`Request::Ping`] with this id.
+    Pinged(RequestId, Vec<Name>),
 }
 
 impl Note {
     /// Returns the level of its log line.
     pub const fn level(&self) -> Level {
         match self {
-            Self::Run(..) | Self::SendFromNewPort(..) => Level::Trace,
+            Self::Run(..) | Self::SendFromNewPort(..) | Self::Pinged(..) => Level::Trace,
             Self::RunOffered(_) => Level::Debug,
             Self::Coalesced(..)
             | Self::RunWithdrawn(_)
@@ -262,6 +267,7 @@ impl fmt::Display for Note {
                 let (id, name, result) = &**reported;
                 write!(f, "serf: Run {id} on '{name}': {result}")
             }
+            Self::Pinged(_, answered) => write!(f, "serf: {} members answered a ping", answered.len()),
             Self::SendFromNewPort(to, _) => write!(f, "serf: Testing {to} from a new port"),
             Self::RunOffered(offer) => write!(f, "serf: {offer} offered"),
             Self::RunWithdrawn(offer) => write!(f, "serf: {offer} withdrawn before its start"),

@@ -76,6 +76,12 @@ pub const STREAMS_OUT_MAX: usize = 64;
 pub const PASSED_OVER_MAX: usize = 4_096;
 /// Maximum pings on behalf of other members that wait for an ack.
 pub const RELAYS_MAX: usize = 4_096;
+/// Maximum members of one [`Request::Ping`](crate::Request::Ping).
+pub const PING_NODES_MAX: usize = 32;
+/// Maximum such requests that wait for answers.
+pub const PING_REQUESTS_MAX: usize = 256;
+/// Longest wait for their answers, if `probe_interval` is even longer.
+pub const PING_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 /// Bytes per second that a node decompresses for inbound streams. Beyond it, a stream may only
 /// expand to [`EXPANDED_MIN`] and [`EXPANDED_PER_MEMBER`] for each known member. A stream of 30 kB
 /// can expand to 40 MB, which take half a second of work.

@@ -110,6 +110,7 @@ impl Delivery<'_> {
             }),
             Request::Trouble(cause, Some(text)) => ctx.record_trouble(cause, &text, TROUBLE_KEPT),
             Request::Trouble(cause, None) => ctx.evidence.end_trouble(cause),
+            Request::Ping(names) => swim.ping(ctx, id, names),
             Request::PauseEvents => self.events.set_paused(true),
             Request::ResumeEvents => self.events.set_paused(false),
             Request::DrainEvents => self.events.drain(ctx, self.direct),

@@ -63,6 +63,8 @@ timers! {
         Gossip => Gossip,
         PushPull => PushPull,
         Stream(id: StreamId) => Stream(id),
+        /// A client's pings are repeated over TCP, or time out.
+        OnDemandPings => BroadcastWait(u64::MAX - 6),
     }
     Serf(SerfTimer) {
         Reap => Reap,

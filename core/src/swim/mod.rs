@@ -18,6 +18,7 @@
 //! | Job                                         | Modules                                        |
 //! |---------------------------------------------|------------------------------------------------|
 //! | Probing members, and answering their probes | `probe`, `answers`, `relays`, `awareness`      |
+//! | Pings that a client requests                | `on_demand`                                    |
 //! | Applying `alive`, `suspect` and `dead`      | `rules`, `alive`, and `own` for this node      |
 //! | Rejecting implausible incarnations          | `trust`                                        |
 //! | Deciding when a suspect is dead             | `verdict`, `suspicion`, `suspect_ping`         |
@@ -48,9 +49,9 @@ use core::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::api::command::ExchangeError;
-use crate::api::io::Activity;
+use crate::api::io::{Activity, RequestId};
 use crate::base::time::Time;
-use crate::base::types::{Incarnation, Meta, SeqNo, Slot};
+use crate::base::types::{Incarnation, Meta, Name, SeqNo, Slot};
 use crate::state::broadcasts::Waiter;
 use crate::state::ctx::{Ctx, To};
 use crate::state::members::Table;
@@ -63,6 +64,8 @@ use crate::wire::{Alive, Message, NodeState, Ping};
 mod gossip;
 
 mod probe;
+
+mod on_demand;
 
 pub(crate) mod answers;
 
@@ -115,6 +118,7 @@ pub(crate) use exchange::{Exchange, ExchangeKind, StreamStep};
 pub(crate) use shared::{SwimEvent, phase};
 pub(crate) use stream::Streams;
 
+use on_demand::OnDemandPings;
 use pings::PingPurpose;
 use probe::Prober;
 use rules::Rules;
@@ -125,6 +129,7 @@ use verdict::SuspicionSource;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Swim {
     prober: Prober,
+    on_demand: OnDemandPings,
     rules: Rules,
     pub(crate) shared: Shared,
     /// When another agent last pinged this node by datagram.
@@ -136,6 +141,7 @@ impl Swim {
     pub(crate) fn new(ctx: &mut Ctx<'_>, used: Incarnation) -> Self {
         Self {
             prober: Prober::default(),
+            on_demand: OnDemandPings::default(),
             rules: Rules::new(used),
             shared: Shared::new(ctx),
             pinged_at: ctx.now,
@@ -175,6 +181,11 @@ impl Swim {
 
     pub(crate) const fn streams(&mut self) -> &mut Streams {
         &mut self.shared.streams
+    }
+
+    /// Pings members on a client's request.
+    pub(crate) fn ping(&mut self, ctx: &mut Ctx<'_>, id: RequestId, names: Vec<Name>) {
+        self.on_demand.start(ctx, &mut self.shared, id, names);
     }
 
     /// Announces that this process is about to end without a leave.
@@ -268,7 +279,11 @@ impl Swim {
                 shared.same_address.on_stray_ping(ctx, from.addr, &node)
             }
             Message::IndirectPing(ask) => answers::on_indirect_ping(ctx, shared, rules, from, &ask),
-            Message::Ack(ack) => self.prober.on_ack(ctx, shared, rules, from.addr, ack),
+            Message::Ack(ack) => {
+                if !self.on_demand.on_ack(ctx, ack.seq) {
+                    self.prober.on_ack(ctx, shared, rules, from.addr, ack);
+                }
+            }
             Message::Nack(seq) => self.prober.on_nack(ctx, shared, rules, seq),
             // A member announces that its process is stopping by sending a `suspect` message about
             // itself (`stopping.rs`).
@@ -306,6 +321,7 @@ impl Swim {
             SwimTimer::RelayEnd(seq) => shared.pings.end_relay(ctx, seq),
             SwimTimer::Suspicion(slot) => rules.advance_suspicion(ctx, shared, slot),
             SwimTimer::Claim(slot) => rules.advance_claim(ctx, shared, slot),
+            SwimTimer::OnDemandPings => self.on_demand.on_timer(ctx, shared),
             SwimTimer::Gossip => gossip::on_tick(ctx),
             SwimTimer::PushPull => shared.schedule.on_tick(ctx, &mut shared.streams),
             SwimTimer::Stream(id) => shared.streams.on_deadline(ctx, id),
@@ -323,7 +339,8 @@ impl Swim {
     /// Handles the ack of a stream ping, which belongs either to a ping outside the probe cycle or
     /// to the running probe.
     pub(crate) fn on_stream_ack(&mut self, ctx: &mut Ctx<'_>, seq: SeqNo) {
-        if !self.rules.on_ack(ctx, &mut self.shared, None, seq) {
+        if !self.on_demand.on_ack(ctx, seq) && !self.rules.on_ack(ctx, &mut self.shared, None, seq)
+        {
             self.prober.on_stream_ack(seq);
         }
     }

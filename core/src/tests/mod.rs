@@ -65,6 +65,7 @@ mod memberlist_peers;
 mod memberlist_vectors;
 mod msgpack;
 mod native;
+mod on_demand;
 mod probe;
 mod promises;
 mod random_inputs;

@@ -13,7 +13,7 @@ use villein_core::command::{Command, JoinErrors, Reply};
 use villein_core::event::Event;
 use villein_core::io::PersistId;
 use villein_core::types::JoinTarget;
-use villein_core::{Loss, Node, Note, Output, Request, RunUpdate, Time};
+use villein_core::{Loss, Name, Node, Note, Output, Request, RunUpdate, Time};
 
 use crate::daemon::discovery::Joiner;
 use crate::daemon::handlers::Cause;
@@ -170,10 +170,10 @@ impl Daemon {
     }
 
     /// Tells the core about the queries that no handler will respond to any more. A client with a
-    /// stream may still respond.
+    /// stream of queries may still respond.
     fn decline_queries(&mut self, context: &mut Context<'_>) {
         let finished = self.scripts.take_finished();
-        if !finished.is_empty() && !self.clients.is_subscribed() {
+        if !finished.is_empty() && !self.clients.streams_queries() {
             for query in finished {
                 context.request(Asker::Nobody, Request::Decline(query));
             }
@@ -267,6 +267,12 @@ impl Parts for Daemon {
     fn on_update(&mut self, context: &mut Context<'_>, ticket: &Ticket, update: RunUpdate) {
         if let Ticket::Client(request) = ticket {
             self.clients.report(context, request, update);
+        }
+    }
+
+    fn on_pinged(&mut self, context: &mut Context<'_>, ticket: &Ticket, answered: &[Name]) {
+        if let Ticket::Client(request) = ticket {
+            self.clients.report_pings(context, request, answered);
         }
     }
 

@@ -51,6 +51,14 @@ impl Driver {
         match note {
             // Of the updates only results are logged, which have their own note.
             Note::Run(id, update) => return self.updated(id, *update),
+            Note::Pinged(id, answered) => {
+                if let Some(Asker::Part(ticket)) = &self.commands.asker(id) {
+                    self.call(self.last, |parts, context| {
+                        parts.on_pinged(context, ticket, &answered)
+                    });
+                }
+                return;
+            }
             Note::SendFromNewPort(to, bytes) => {
                 if self.network.send_from_new_port(to, &bytes).is_ok() {
                     self.request(Asker::Nobody, Request::SentFromNewPort(to));

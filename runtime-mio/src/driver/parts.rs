@@ -5,7 +5,7 @@ use std::time::Duration;
 use villein_core::command::Reply;
 use villein_core::event::Event;
 use villein_core::io::PersistId;
-use villein_core::{Node, Note, Output, RunUpdate, Time};
+use villein_core::{Name, Node, Note, Output, RunUpdate, Time};
 
 use crate::driver::context::Context;
 use crate::gossip::Arrival;
@@ -35,6 +35,9 @@ pub(crate) trait Parts {
 
     /// Handles the progress of a run that a part has requested.
     fn on_update(&mut self, _desk: &mut Context<'_>, _ticket: &Ticket, _update: RunUpdate) {}
+
+    /// Handles the result of pings that a part has requested.
+    fn on_pinged(&mut self, _desk: &mut Context<'_>, _ticket: &Ticket, _answered: &[Name]) {}
 
     /// Handles any other note of the core.
     fn on_note(&mut self, _desk: &mut Context<'_>, _note: &Note) {}

@@ -335,6 +335,7 @@ impl Process {
             | Note::Unsent
             | Note::Unconfirmed
             | Note::RunReported(..)
+            | Note::Pinged(..)
             | _ => {}
         }
     }

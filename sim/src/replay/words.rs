@@ -79,6 +79,7 @@ pub(super) fn request(request: &Request) -> String {
         | Request::EventDropped(..)
         | Request::DrainEvents
         | Request::RunsWaitFor(..)
+        | Request::Ping(..)
         | _ => {
             let mut text = "request:".to_owned();
             for char in format!("{request:?}")

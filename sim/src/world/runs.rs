@@ -144,6 +144,7 @@ impl<'a> Runs<'a> {
             | Note::Unconfirmed
             | Note::Missed(..)
             | Note::RunReported(..)
+            | Note::Pinged(..)
             | _ => return Ok(None),
         };
         agenda.arrive(

@@ -344,6 +344,13 @@ impl RpcServer {
             .any(|client| client.session.is_subscribed())
     }
 
+    /// Returns `true` if any client has a stream that can carry queries.
+    pub(crate) fn streams_queries(&self) -> bool {
+        self.clients
+            .values()
+            .any(|client| client.session.streams_queries())
+    }
+
     /// Queues new log lines for the monitors.
     pub(crate) fn pump_log(&mut self, journal: &mut Journal) {
         let mut dropping = Vec::new();

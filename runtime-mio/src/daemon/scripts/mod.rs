@@ -114,6 +114,7 @@ impl Scripts {
             | Note::Unconfirmed
             | Note::Missed(..)
             | Note::RunReported(..)
+            | Note::Pinged(..)
             | _ => return,
         }
         self.start_scripts(context, live);

@@ -144,6 +144,20 @@ impl Clients {
         self.rpc.settle(pending.client, context.journal);
     }
 
+    /// Tells a client which members have answered its pings.
+    pub(in crate::daemon) fn report_pings(
+        &mut self,
+        context: &mut Context<'_>,
+        pending: &Pending,
+        answered: &[Name],
+    ) {
+        if let Some(client) = self.rpc.client(pending.client) {
+            let names = answered.iter().map(|it| it.as_bytes().to_vec()).collect();
+            client.session.reply(&rpc::Reply::with(Body::Pinged(names)));
+        }
+        self.rpc.settle(pending.client, context.journal);
+    }
+
     /// Sends an event to the subscribed clients.
     /// Returns `true` if a client had no room for it.
     pub(in crate::daemon) fn publish(&mut self, context: &mut Context<'_>, event: &Event) -> bool {

@@ -174,9 +174,12 @@ enum Follows {
 /// Returns `true` if an error reply has no body, even if a successful one has (rpc.md 6).
 const fn has_no_error_body(kind: BodyKind) -> bool {
     match kind {
-        BodyKind::None | BodyKind::Members | BodyKind::Stats | BodyKind::Why | BodyKind::Run => {
-            true
-        }
+        BodyKind::None
+        | BodyKind::Members
+        | BodyKind::Stats
+        | BodyKind::Why
+        | BodyKind::Run
+        | BodyKind::Pinged => true,
         BodyKind::Joined | BodyKind::Keys | BodyKind::Coordinate => false,
     }
 }

@@ -173,6 +173,9 @@ commands! {
     "stop-run" => StopRun {
         0 b"Stop" seq: Reader::uint,
     },
+    "ping" => Ping {
+        0 b"Nodes" nodes: Reader::list(text),
+    },
 }
 
 impl CommandName {
@@ -302,6 +305,7 @@ pub(super) fn write_reply(seq: u64, error: &[u8], body: &Body) -> Vec<u8> {
         Body::Keys(report) => report.encode(&mut w),
         Body::Why(report) => report.encode(&mut w),
         Body::Run(selection) => selection.encode(&mut w),
+        Body::Pinged(answered) => _ = w.structure().field(b"Answered", answered),
         Body::Coordinate(coordinate) => {
             let zero = Coordinate::default();
             w.structure()
@@ -403,6 +407,8 @@ pub enum BodyKind {
     Why,
     /// The members of a run.
     Run,
+    /// The members that have answered a ping.
+    Pinged,
 }
 
 impl BodyKind {
@@ -416,6 +422,7 @@ impl BodyKind {
             Request::GetCoordinate { .. } => Self::Coordinate,
             Request::Why { .. } => Self::Why,
             Request::Run(_) => Self::Run,
+            Request::Ping { .. } => Self::Pinged,
             Request::Handshake { .. }
             | Request::Auth { .. }
             | Request::Event { .. }
@@ -443,6 +450,7 @@ impl BodyKind {
             Self::Keys => Body::Keys(KeyReport::read(reader)?),
             Self::Why => Body::Why(WhyReport::read(reader)?),
             Self::Run => Body::Run(RunSelection::read(reader)?),
+            Self::Pinged => Body::Pinged(reader.only_field(b"Answered", |names| names.list(text))?),
             Self::Coordinate => {
                 let (mut coordinate, mut known) = (Coordinate::default(), false);
                 read_fields!(reader,
@@ -473,7 +481,8 @@ impl Body {
             | BodyKind::Members
             | BodyKind::Stats
             | BodyKind::Why
-            | BodyKind::Run => Self::None,
+            | BodyKind::Run
+            | BodyKind::Pinged => Self::None,
         }
     }
 }

@@ -49,6 +49,13 @@ impl StreamFilter {
     pub fn matches(&self, event: &StreamEvent) -> bool {
         self.0.iter().any(|kind| kind.matches(event))
     }
+
+    /// Returns `true` if some queries match the filter.
+    pub fn has_queries(&self) -> bool {
+        self.0
+            .iter()
+            .any(|kind| matches!(kind, Kind::All | Kind::Query(_)))
+    }
 }
 
 impl Kind {

@@ -190,6 +190,11 @@ pub enum Request {
         /// The number of the request that started it.
         seq: u64,
     },
+    /// Pings members directly. Only our agents support this command.
+    Ping {
+        /// Their names.
+        nodes: Vec<Vec<u8>>,
+    },
 }
 
 /// A key operation.
@@ -303,6 +308,8 @@ pub enum Body {
     Why(WhyReport),
     /// The members of a run.
     Run(RunSelection),
+    /// The names of the members that have answered a ping.
+    Pinged(Vec<Vec<u8>>),
 }
 
 /// The reply to [`Request::Why`]. It has the fields of [`Diagnosis`](villein_core::Diagnosis).
@@ -370,22 +377,25 @@ pub struct Member {
 }
 
 impl Member {
-    /// Returns the address as `ip:port` or `[v6]:port`. Like Go, shows an IPv4-mapped IPv6 address
-    /// as IPv4.
+    /// Returns the IP address, unless its length is invalid. Like Go, treats an IPv4-mapped IPv6
+    /// address as IPv4.
+    pub fn ip(&self) -> Option<IpAddr> {
+        match <[u8; 4]>::try_from(&self.addr[..]) {
+            Ok(v4) => Some(v4.into()),
+            Err(_) => Some(IpAddr::from(<[u8; 16]>::try_from(&self.addr[..]).ok()?).to_canonical()),
+        }
+    }
+
+    /// Returns the address as `ip:port` or `[v6]:port`.
     pub fn address(&self) -> String {
-        let ip = match (
-            <[u8; 4]>::try_from(&self.addr[..]),
-            <[u8; 16]>::try_from(&self.addr[..]),
-        ) {
-            (Ok(v4), _) => IpAddr::from(v4),
-            (_, Ok(v6)) => IpAddr::from(v6).to_canonical(),
-            (Err(_), Err(_)) if self.addr.is_empty() => return format!(":{}", self.port),
-            (Err(_), Err(_)) => {
+        match self.ip() {
+            Some(ip) => SocketAddr::new(ip, self.port).to_string(),
+            None if self.addr.is_empty() => format!(":{}", self.port),
+            None => {
                 let digits: String = self.addr.iter().map(|byte| format!("{byte:02x}")).collect();
-                return format!("?{digits}:{}", self.port);
+                format!("?{digits}:{}", self.port)
             }
-        };
-        SocketAddr::new(ip, self.port).to_string()
+        }
     }
 }
 

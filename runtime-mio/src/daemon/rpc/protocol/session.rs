@@ -360,6 +360,7 @@ impl Session {
             | Request::Key { .. }
             | Request::Stats
             | Request::Why { .. }
+            | Request::Ping { .. }
             | Request::Run(_)
             | Request::StopRun { .. }
             | Request::GetCoordinate { .. }) => {
@@ -551,6 +552,11 @@ impl Session {
     /// Returns `true` if a stream or the monitor is open.
     pub fn is_subscribed(&self) -> bool {
         !self.streams.is_empty() || self.monitor.is_some()
+    }
+
+    /// Returns `true` if a stream can carry queries.
+    pub fn streams_queries(&self) -> bool {
+        self.streams.values().any(|it| it.filter.has_queries())
     }
 
     /// Removes and returns the next reply or record, for one write to the socket.
