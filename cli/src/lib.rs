@@ -30,10 +30,12 @@ pub fn pages() -> Vec<(String, String)> {
 /// Runs the command given by the process's arguments.
 pub fn main() -> ExitCode {
     let words: Vec<OsString> = std::env::args_os().skip(1).collect();
-    // `-v` and `--version` count anywhere, even after `--`, because scripts rely on it. A run must
-    // not exit with 0 without having run.
-    let is_run = words.first().is_some_and(|word| word == "run");
-    if !is_run && words.iter().any(|word| word == "-v" || word == "--version") {
+    // `-v` and `--version` count anywhere, even after `--`, because scripts rely on it. A run or a
+    // watcher must not exit with 0 without having run.
+    let is_exempt = words
+        .first()
+        .is_some_and(|word| word == "run" || word == "watch");
+    if !is_exempt && words.iter().any(|word| word == "-v" || word == "--version") {
         if let Some(entry) = ENTRIES
             .iter()
             .find(|it| words[0] == it.name && it.name != "version")

@@ -9,12 +9,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use socket2::Socket;
-use villein::daemon::keep_alive;
 use villein::daemon::rpc::protocol::{
     self as rpc, Body, Coordinate, Incoming, KeyOperation, KeyReport, Member, Request, RunRecord,
     RunSelection, Stats, WhyReport,
 };
 use villein::daemon::sys::{socket_file, wait_readable};
+use villein::daemon::{address, keep_alive};
 use villein_core::msgpack::Value;
 
 use crate::go;
@@ -55,6 +55,16 @@ impl RpcArgs {
         let text = |value: OsString| value.to_string_lossy().into_owned();
         let address = || variable("SERF_RPC_ADDR").map_or_else(|| ADDRESS.into(), text);
         self.rpc_addr.clone().unwrap_or_else(address)
+    }
+
+    /// Fails if no agent could ever be reached with these flags. The error is a complete message.
+    pub(crate) fn validate(&self) -> Result<(), String> {
+        let text = self.address();
+        if !text.starts_with("unix:") {
+            address::split(&text)
+                .map_err(|error| format!("Error: invalid RPC address: {error}"))?;
+        }
+        self.token().map(drop)
     }
 
     /// Returns the token, if there is one. The error is a complete message.
@@ -106,6 +116,34 @@ impl fmt::Display for RpcError {
                 TIMEOUT.as_secs()
             ),
         }
+    }
+}
+
+/// Reason why there is no usable connection. `Display` is a complete message.
+#[derive(Debug)]
+pub(crate) enum ConnectError {
+    /// The file with the token cannot be read.
+    Token(String),
+    /// Nothing accepts the connection.
+    Dial(String),
+    /// The handshake or the authentication has failed.
+    Rpc(RpcError),
+}
+
+impl From<RpcError> for ConnectError {
+    fn from(error: RpcError) -> Self {
+        Self::Rpc(error)
+    }
+}
+
+impl fmt::Display for ConnectError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let reason: &dyn fmt::Display = match self {
+            Self::Token(message) => return f.write_str(message),
+            Self::Dial(reason) => reason,
+            Self::Rpc(error) => error,
+        };
+        write!(f, "Error connecting to Serf agent: {reason}")
     }
 }
 
@@ -230,15 +268,19 @@ impl Client {
 
     /// Connects, performs the handshake and authenticates. The error is a complete message.
     pub(crate) fn connect(args: &RpcArgs) -> Result<Self, String> {
-        let doing = "connecting to Serf agent";
-        let token = args.token()?;
+        Self::try_connect(args).map_err(|error| error.to_string())
+    }
+
+    /// Same as [`Self::connect`], for callers that look at the error.
+    pub(crate) fn try_connect(args: &RpcArgs) -> Result<Self, ConnectError> {
+        let token = args.token().map_err(ConnectError::Token)?;
         let address = args.address();
-        let agent = dial(&address).map_err(|error| format!("Error {doing}: {error}"))?;
+        let agent = dial(&address).map_err(ConnectError::Dial)?;
         let mut client = Self::new(address, agent);
         let version = rpc::VERSION;
-        client.perform(doing, &Request::Handshake { version })?;
+        client.ask(&Request::Handshake { version })?;
         if let Some(key) = token {
-            client.perform(doing, &Request::Auth { key })?;
+            client.ask(&Request::Auth { key })?;
         }
         Ok(client)
     }
@@ -272,12 +314,37 @@ impl Client {
 
     /// Returns the agent's statistics, by section. The error is a complete message.
     pub(crate) fn stats(&mut self) -> Result<Stats, String> {
-        let error = match self.ask(&Request::Stats) {
-            Ok(Body::Stats(stats)) => return Ok(stats),
-            Ok(_) => RpcError::Closed,
-            Err(error) => error,
+        self.try_stats()
+            .map_err(|error| format!("Error querying agent: {error}"))
+    }
+
+    /// Same as [`Self::stats`], for callers that look at the error.
+    pub(crate) fn try_stats(&mut self) -> Result<Stats, RpcError> {
+        let Body::Stats(stats) = self.ask(&Request::Stats)? else {
+            return Err(RpcError::Closed);
         };
-        Err(format!("Error querying agent: {error}"))
+        Ok(stats)
+    }
+
+    /// Pings members, and returns those that have answered.
+    pub(crate) fn ping(&mut self, nodes: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, RpcError> {
+        let Body::Pinged(answered) = self.ask(&Request::Ping { nodes })? else {
+            return Err(RpcError::Closed);
+        };
+        Ok(answered)
+    }
+
+    /// Returns the next record of a stream, or `None` if none has arrived within `wait`.
+    pub(crate) fn next_event(&mut self, wait: Duration) -> Result<Option<Value>, RpcError> {
+        if let Some((_, event)) = self.waiting.pop_front() {
+            return Ok(Some(event));
+        }
+        self.timeout = Some(wait);
+        match self.incoming() {
+            Ok(Incoming::Record { value, .. }) => Ok(Some(value)),
+            Ok(Incoming::Reply { .. }) | Err(RpcError::Silent(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// Lets the members test their links, and returns the findings about `node`, or all if it is
@@ -432,7 +499,7 @@ impl Client {
     }
 
     /// Sends a request and waits for its reply.
-    fn ask(&mut self, request: &Request) -> Result<Body, RpcError> {
+    pub(crate) fn ask(&mut self, request: &Request) -> Result<Body, RpcError> {
         let seq = self.send(request)?;
         self.reply(seq)
     }

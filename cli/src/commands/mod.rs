@@ -12,12 +12,14 @@ mod keys;
 mod leave;
 mod members;
 mod monitor;
+mod node_set;
 mod query;
 mod reachability;
 mod rtt;
 mod run;
 mod tags;
 pub(crate) mod version;
+mod watch;
 mod why;
 mod xray;
 
@@ -37,7 +39,7 @@ use crate::rpc::Client;
 use crate::{args, help, ui};
 
 /// All commands, sorted by name.
-pub(crate) const ENTRIES: [Entry; 20] = [
+pub(crate) const ENTRIES: [Entry; 21] = [
     entry("agent", crate::agent::command, agent::run_command),
     entry("demo", demo::Demo::command, demo::run),
     client::<event::Event>("event"),
@@ -82,6 +84,14 @@ pub(crate) const ENTRIES: [Entry; 20] = [
             Operands::Ignored(""),
             words,
             version::run,
+        )
+    }),
+    entry("watch", watch::WatchArgs::command, |words| {
+        point_out(
+            watch::WatchArgs::command,
+            Operands::Command,
+            words,
+            watch::run,
         )
     }),
     client::<why::Why>("why"),

@@ -73,8 +73,8 @@ fn doubtful_tags(flags: &[Flag<'_>], kind: Operands) -> Option<String> {
         if key.ends_with(' ') || value.starts_with([' ', '=']) {
             return Some(format!("-{name} takes KEY=VALUE. A space or a second '=' becomes part of the key or value"));
         }
-        // `serf run` applies all its filters.
-        let is_replaced = kind != Operands::CheckedPayload && tags[index..].iter().any(|(_, it)| it.0 == key && it.1 != value);
+        // `serf run` and `serf watch` apply all their filters.
+        let is_replaced = !matches!(kind, Operands::CheckedPayload | Operands::Command) && tags[index..].iter().any(|(_, it)| it.0 == key && it.1 != value);
         is_replaced.then(|| format!("only the last -{name} for '{key}' counts"))
     })
 }

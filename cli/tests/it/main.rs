@@ -62,6 +62,7 @@ mod start;
 mod surroundings;
 mod transcripts;
 mod upgrade;
+mod watch;
 mod why;
 mod xray;
 mod xray_rules;

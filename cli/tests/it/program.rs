@@ -60,7 +60,7 @@ fn every_command_has_its_help() {
         .skip(3)
         .filter_map(|line| line.split_whitespace().next())
         .collect();
-    assert_eq!(names.len(), 20);
+    assert_eq!(names.len(), 21);
     for name in names {
         insta::assert_snapshot!(format!("help_{name}"), serf(&[name, "-h"]));
     }

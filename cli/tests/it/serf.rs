@@ -71,6 +71,7 @@ pub(crate) fn without_own_commands(usage: &str) -> String {
             "    demo ",
             "    health ",
             "    run ",
+            "    watch ",
             "    why ",
             "    xray ",
         ]

@@ -19,8 +19,10 @@ mod scripts;
 pub mod settings;
 pub mod shell;
 mod signals;
+pub mod subprocess;
 
 pub use crate::daemon::handlers::event_script::{EventKind, EventScript};
+pub use crate::daemon::handlers::invocation::member_line;
 pub use crate::daemon::limits::HANDLER_CONCURRENCY_MAX;
 pub use crate::daemon::mdns::MdnsOptions;
 pub use crate::daemon::metrics::TelemetryOptions;
@@ -30,7 +32,7 @@ pub use crate::driver::controls::{Control, Controls, Counters, OnReply, OnUpdate
 pub use crate::driver::options::{Exit, Options, StartError};
 pub use crate::driver::program::Feeds;
 pub use crate::driver::{Driver, advertised};
-pub use crate::files::durable::written_file;
+pub use crate::files::durable::{replace_shared, written_file};
 pub use crate::files::recorder::RecordOptions;
 pub use crate::files::{FileOptions, KeptFile};
 pub use crate::log::LogFormat;
@@ -41,6 +43,7 @@ pub use crate::os::address;
 pub use crate::os::dns::reread_mdns;
 pub use crate::os::errors::os_error;
 pub use crate::os::interfaces::DefaultAddress;
+pub use crate::os::local_time::rfc3339_now;
 pub use crate::os::signals::Signal;
 pub use crate::os::sockets::keep_alive;
 pub use crate::os::sys;

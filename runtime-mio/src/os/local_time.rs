@@ -68,6 +68,12 @@ pub(crate) fn rfc3339(unix: i64) -> String {
     Zone::default().stamp(unix).dashed().replace(' ', "T") + "Z"
 }
 
+/// Formats the current time like `2026-11-23T05:25:00Z`.
+#[cfg(feature = "daemon")]
+pub fn rfc3339_now() -> String {
+    rfc3339(super::clock::Clock::wall())
+}
+
 /// A local time. `Display` is the format of log lines: `2026/11/23 06:22:05`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp(UtcDateTime);

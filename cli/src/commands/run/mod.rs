@@ -2,7 +2,6 @@
 
 mod follow;
 mod json;
-mod node_set;
 mod own_restart;
 mod printer;
 mod report;
@@ -28,7 +27,7 @@ use self::printer::{Format, Printer};
 use self::report::{Report, left_line};
 use self::results::Results;
 use self::stdout::Stdout;
-use super::stopwatch;
+use super::{node_set, stopwatch};
 use crate::agent::tag_pair;
 use crate::go::duration;
 use crate::rpc::{Client, RpcArgs, RpcError, newer_command};

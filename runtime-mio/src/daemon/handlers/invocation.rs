@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt;
 use std::io;
+use std::net::IpAddr;
 
 use villein_core::event::{Event, MemberInfo, QueryKey};
 use villein_core::types::{Name, Tags};
@@ -160,24 +161,26 @@ fn line_of(payload: &[u8]) -> Box<[u8]> {
     }
 }
 
-/// Formats one line for each member: name, IP address, role and all tags.
 fn member_lines(members: &[MemberInfo]) -> Vec<u8> {
-    let mut lines = Vec::new();
-    for member in members {
-        let tags = member.tags();
-        let pairs: Vec<_> = tags
-            .iter()
-            .map(|(key, value)| [key.as_slice(), b"=", value].concat())
-            .collect();
-        let role = tags.get(ROLE).map_or(&[][..], Vec::as_slice);
-        push_clean(&mut lines, member.name.as_bytes());
-        lines.extend(format!("\t{}\t", member.addr.ip()).bytes());
-        push_clean(&mut lines, role);
-        lines.push(b'\t');
-        push_clean(&mut lines, &pairs.join(&b','));
-        lines.push(b'\n');
-    }
-    lines
+    let line = |it: &MemberInfo| member_line(it.name.as_bytes(), it.addr.ip(), &it.tags());
+    members.iter().flat_map(line).collect()
+}
+
+/// Formats the line that handlers read about a member: name, IP address, role and all tags.
+pub fn member_line(name: &[u8], ip: IpAddr, tags: &Tags) -> Vec<u8> {
+    let pairs: Vec<_> = tags
+        .iter()
+        .map(|(key, value)| [key.as_slice(), b"=", value].concat())
+        .collect();
+    let role = tags.get(ROLE).map_or(&[][..], Vec::as_slice);
+    let mut line = Vec::new();
+    push_clean(&mut line, name);
+    line.extend(format!("\t{ip}\t").bytes());
+    push_clean(&mut line, role);
+    line.push(b'\t');
+    push_clean(&mut line, &pairs.join(&b','));
+    line.push(b'\n');
+    line
 }
 
 /// Appends a field and escapes the tabs and line breaks in it.

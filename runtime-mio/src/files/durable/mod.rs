@@ -178,13 +178,39 @@ pub(crate) fn replace<D: Disk>(
     content: &[u8],
     mode: u32,
 ) -> Result<(), DurableError> {
+    replace_through(disk, path, content, mode, beside)
+}
+
+/// Replaces a file that other programs read, like the agent's own files. Its temporary file is
+/// hidden, because those programs may read all files of the directory.
+///
+/// # Errors
+/// Returns the complete message about the step that failed.
+#[cfg(feature = "daemon")]
+pub fn replace_shared(path: &Path, content: &[u8]) -> Result<(), String> {
+    let hidden = |path: &Path| {
+        let mut name = OsString::from(".");
+        name.push(path.file_name().unwrap_or_default());
+        beside(&path.with_file_name(name))
+    };
+    replace_through(&mut RealDisk, path, content, SHARED, hidden).map_err(|error| error.to_string())
+}
+
+/// Same as [`replace`]. `temporary` returns the path of the temporary file for that of the target.
+fn replace_through<D: Disk>(
+    disk: &mut D,
+    path: &Path,
+    content: &[u8],
+    mode: u32,
+    temporary: fn(&Path) -> PathBuf,
+) -> Result<(), DurableError> {
     let path = &follow(disk, path)?;
     let old = Operation::Stat.on(path, disk.attributes(path))?;
     if old.is_some_and(|old| !old.regular) {
         let mut device = Operation::Open.on(path, disk.open(path))?;
         return Operation::Write.on(path, write_all(disk, &mut device, content));
     }
-    let beside = &beside(path);
+    let beside = &temporary(path);
     let like = old.map(|old| (old, path.as_path()));
     let written = write_beside(disk, beside, content, like, mode)
         .and_then(|()| Operation::Rename.on(path, disk.rename(beside, path)));

@@ -57,6 +57,12 @@ pub(crate) fn pipe_to_child() -> io::Result<(Writer, File)> {
     Ok((ours, OwnedFd::from(theirs).into()))
 }
 
+/// Returns a pipe to a child whose writes block: our end and the child's.
+pub(crate) fn blocking_pipe_to_child() -> io::Result<(io::PipeWriter, File)> {
+    let (theirs, ours) = io::pipe()?;
+    Ok((ours, OwnedFd::from(theirs).into()))
+}
+
 /// Returns a pipe from a child: our end, which does not block, and the child's.
 pub(crate) fn pipe_from_child() -> io::Result<(Reader, File)> {
     let (ours, theirs) = descriptors::retry_with_raised_limit(io::pipe)?;

@@ -2,7 +2,7 @@
 
 use std::fs::{File, OpenOptions};
 use std::io;
-use std::os::windows::io::AsRawHandle as _;
+use std::os::windows::io::{AsRawHandle as _, OwnedHandle};
 use std::os::windows::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{Command, ExitStatus};
 
@@ -38,6 +38,12 @@ pub fn detach(command: &mut Command) -> &mut Command {
 
 pub(crate) fn pipe_to_child() -> io::Result<(Writer, File)> {
     pipe_from_child()
+}
+
+/// Returns a pipe to a child whose writes block: our end and the child's.
+pub(crate) fn blocking_pipe_to_child() -> io::Result<(io::PipeWriter, File)> {
+    let (theirs, ours) = io::pipe()?;
+    Ok((ours, OwnedHandle::from(theirs).into()))
 }
 
 /// Anonymous pipes cannot be polled, so the pipe has a random name. It has one instance: if another

@@ -1,0 +1,62 @@
+//! Passes news to the main thread. Senders never wait, and a newer list replaces an unread one.
+
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use super::member::Member;
+
+/// The shared [`Mail`].
+#[derive(Default)]
+pub(super) struct Mailbox {
+    mail: Mutex<Mail>,
+    posted: Condvar,
+}
+
+/// What the observer and the signals tell the main thread.
+#[derive(Default)]
+pub(super) struct Mail {
+    /// A new list.
+    pub(super) list: Option<Vec<Member>>,
+    /// Whether somebody has answered the last pings.
+    pub(super) has_witness: bool,
+    /// The message of an error that ends the watcher.
+    pub(super) fatal: Option<String>,
+    pub(super) must_reload: bool,
+    pub(super) must_stop: bool,
+}
+
+impl Mail {
+    /// Returns `true` if the main thread has something to do.
+    pub(super) const fn has_news(&self) -> bool {
+        self.list.is_some() || self.fatal.is_some() || self.must_reload || self.must_stop
+    }
+}
+
+impl Mailbox {
+    pub(super) fn post(&self, change: impl FnOnce(&mut Mail)) {
+        change(&mut self.lock());
+        self.posted.notify_one();
+    }
+
+    /// Waits until `is_ready`, for at most `timeout`, and takes the news.
+    pub(super) fn take(&self, timeout: Duration, is_ready: impl Fn(&Mail) -> bool) -> Mail {
+        let waited = self
+            .posted
+            .wait_timeout_while(self.lock(), timeout, |mail| !is_ready(mail));
+        let (mut mail, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        Mail {
+            list: mail.list.take(),
+            fatal: mail.fatal.take(),
+            must_reload: std::mem::take(&mut mail.must_reload),
+            ..*mail
+        }
+    }
+
+    pub(super) fn must_stop(&self) -> bool {
+        self.lock().must_stop
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Mail> {
+        self.mail.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

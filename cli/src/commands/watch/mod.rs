@@ -1,0 +1,225 @@
+//! The `serf watch` command: keeps a file current with the member list.
+//!
+//! ```text
+//!          observer thread                    main thread
+//! agent --> observer.rs --> mailbox.rs --> publisher.rs --> check, file, command
+//!           selection.rs                   template.rs
+//!           roster.rs, witnesses.rs        schedule.rs
+//! ```
+//!
+//! There are two threads so that a slow command does not interrupt the pings. `roster.rs` decides
+//! who is listed, and `schedule.rs` when to write and run. Both are pure state machines.
+
+mod mailbox;
+mod member;
+mod observer;
+mod publisher;
+mod roster;
+mod schedule;
+mod selection;
+mod target;
+mod template;
+mod witnesses;
+
+use std::ffi::OsString;
+use std::fmt::Display;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use clap::Parser;
+use villein::daemon::{Signal, escape_line, rfc3339_now, sys};
+use villein_core::Time;
+
+use self::mailbox::Mailbox;
+use self::observer::Observer;
+use self::publisher::Publisher;
+use self::roster::{FirstList, Roster};
+use self::selection::Selection;
+use self::target::Target;
+use self::template::Renderer;
+use super::stopwatch;
+use crate::go::duration;
+use crate::rpc::RpcArgs;
+use crate::{args, mistakes, ui};
+
+/// Writes the list of the selected members to a file whenever it changes, and then runs the command
+/// with the same text on its standard input. A member that has failed or left is removed only while
+/// a witness answers, which is a selected member on another host. So the list stays as it is while
+/// this host is cut off or its agent restarts. SIGHUP rereads the template.
+///
+/// The exit code is 0 after SIGTERM or Ctrl-C, and 1 if the watcher cannot work. With -once, it is 0
+/// after the first list, 1 after any error, and 3 if no witness answers.
+#[derive(Debug, Parser)]
+#[command(about = "Keep a load balancer or host list current", long_about)]
+#[command(override_usage = "serf watch [options] [-- command [args]]")]
+#[command(after_help = "serf watch -tag role=web\n\
+    serf watch -tag role=web -template=web.j2 -out=web.cfg -- ./reload.sh")]
+pub(crate) struct WatchArgs {
+    #[arg(long, value_name = "SET")]
+    #[arg(help = "Select only these members: names or ranges, such as web[01-30],db1")]
+    node: Vec<OsString>,
+    /// Remove these members from the selection
+    #[arg(long, value_name = "SET")]
+    exclude: Vec<OsString>,
+    /// Select only members with a tag whose whole value matches
+    #[arg(long, value_name = "KEY=REGEXP")]
+    tag: Vec<OsString>,
+    /// Jinja template, in which each of 'members' has name, ip, host, port, tags and raw_tags
+    /// (default: a line with name, IP address, role and tags for each member)
+    #[arg(long, value_name = "FILE")]
+    template: Option<OsString>,
+    /// File to replace when its content changes (default: standard output)
+    #[arg(long, value_name = "FILE")]
+    out: Option<OsString>,
+    /// Shell command that must accept the new file, $SERF_FILE, before it is installed
+    #[arg(long, value_name = "COMMAND")]
+    check: Option<String>,
+    /// How long a member that leaves stays listed, and how long witnesses must answer at the start
+    /// and after an outage
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse, default_value = "10s")]
+    grace: i64,
+    /// Time limit for the check, for the command, and with -once for a witness to answer
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse, default_value = "30s")]
+    timeout: i64,
+    /// Handle the first list, and exit
+    #[arg(long)]
+    once: bool,
+    #[command(flatten)]
+    rpc: RpcArgs,
+}
+
+/// Why the watcher ends without success.
+enum Error {
+    /// A complete message.
+    Fatal(String),
+    /// With `-once`, no witness has answered in time.
+    NoWitness,
+}
+
+impl From<String> for Error {
+    fn from(message: String) -> Self {
+        Self::Fatal(message)
+    }
+}
+
+/// Runs the command. Errors go to standard error, so that standard output has only lists.
+pub(crate) fn run(words: &[OsString]) -> ExitCode {
+    match execute(words) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(Error::Fatal(message)) => {
+            ui::complain(escape_line(message.as_bytes()));
+            mistakes::for_rpc_error(&message)
+                .into_iter()
+                .for_each(ui::hint);
+            ExitCode::FAILURE
+        }
+        Err(Error::NoWitness) => {
+            ui::complain("Error: no witness has answered within -timeout. Nothing was written");
+            ExitCode::from(3)
+        }
+    }
+}
+
+fn execute(words: &[OsString]) -> Result<(), Error> {
+    let usage = |error: String| format!("Error: {error}. See serf watch -help");
+    let (args, command) = args::parse::<WatchArgs>(words).map_err(|it| usage(it.to_string()))?;
+    let flags = &words[..words.len() - command.len()];
+    if !command.is_empty() && flags.last().is_none_or(|word| word != "--") {
+        let word = command[0].display();
+        return Err(usage(format!(
+            "unexpected argument '{word}': put -- before a command"
+        ))
+        .into());
+    }
+    let nanos = |nanos: i64| u64::try_from(nanos).ok().map(Duration::from_nanos);
+    let grace = nanos(args.grace).ok_or_else(|| usage("-grace must not be negative".into()))?;
+    let timeout = nanos(args.timeout).filter(|it| !it.is_zero());
+    let timeout = timeout.ok_or_else(|| usage("-timeout must be positive".into()))?;
+    let selection = Selection::new(&args.node, &args.exclude, &args.tag).map_err(usage)?;
+
+    let template = args.template.map(PathBuf::from);
+    let target = Target {
+        file: args.out.map(PathBuf::from),
+        check: args.check,
+        command,
+        timeout,
+    };
+    let invalid = |error: String| format!("Error: {error}");
+    target.validate(template.as_deref()).map_err(invalid)?;
+    let renderer = Renderer::load(template).map_err(invalid)?;
+    args.rpc.validate()?;
+
+    let first_list = if !target.is_missing() {
+        FirstList::AfterGrace
+    } else if args.once {
+        FirstList::AtFirstAnswer
+    } else {
+        FirstList::AtFirstAnswerOrAfterGrace
+    };
+    let (clock, mailbox) = (Clock(stopwatch()), Arc::new(Mailbox::default()));
+    listen_to_signals(Arc::clone(&mailbox))?;
+    if first_list == FirstList::AfterGrace && !grace.is_zero() {
+        log(
+            Level::Info,
+            format!("The first list follows when witnesses have answered for {grace:?}"),
+        );
+    }
+    // Watchers on many hosts must not all choose the same witnesses.
+    let seed = getrandom::u32().map_err(|error| invalid(error.to_string()))?;
+    let roster = Roster::new(grace, first_list, seed as usize);
+    Observer::new(args.rpc, selection, roster, Arc::clone(&mailbox), clock).spawn()?;
+
+    let publisher = Publisher::new(renderer, target, mailbox, clock);
+    if args.once {
+        publisher.publish_once()
+    } else {
+        publisher.keep_current()
+    }
+}
+
+fn listen_to_signals(mailbox: Arc<Mailbox>) -> Result<(), String> {
+    let signals = [Signal::Interrupt, Signal::Terminate, Signal::Hangup];
+    let post = move |signal| {
+        mailbox.post(|mail| match signal {
+            Signal::Hangup => mail.must_reload = true,
+            _ => mail.must_stop = true,
+        });
+    };
+    sys::on_signal(&signals, post).map_err(|error| format!("Error handling signals: {error}"))
+}
+
+/// The time since the watcher's start.
+#[derive(Clone, Copy)]
+struct Clock(Instant);
+
+impl Clock {
+    fn now(self) -> Time {
+        Time::ZERO + self.0.elapsed()
+    }
+}
+
+/// The level of a log line.
+#[derive(Clone, Copy)]
+enum Level {
+    Info,
+    Warn,
+    Err,
+}
+
+/// Writes a line to standard error.
+fn log(level: Level, text: impl Display) {
+    let level = match level {
+        Level::Info => "INFO",
+        Level::Warn => "WARN",
+        Level::Err => "ERR",
+    };
+    let line = format!("{} [{level}] {text}", rfc3339_now());
+    ui::complain(escape_line(line.as_bytes()));
+}
+
+/// Returns names as ranges, for a log line.
+fn folded(names: &[member::Name]) -> String {
+    crate::output::lossy(&super::node_set::fold(names.iter().map(Vec::as_slice)))
+}

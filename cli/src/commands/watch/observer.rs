@@ -1,0 +1,245 @@
+//! Connects the roster with the agent: reads the members, sends the pings, and posts each new list.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use villein::daemon::rpc::protocol::{self as rpc, Request, texts};
+use villein_core::msgpack::Value;
+use villein_core::{Status, Time};
+
+use super::mailbox::Mailbox;
+use super::member::{Member, Name};
+use super::roster::{Change, Roster, Sighting};
+use super::schedule::BATCH_TIME;
+use super::selection::Selection;
+use super::{Clock, Level, folded, log};
+use crate::rpc::{Client, ConnectError, RpcArgs, RpcError, statistic};
+
+const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
+const MEMBER_EVENTS: &str = "member-join,member-leave,member-failed,member-update,member-reap";
+/// How long after the start the log says why there is no list yet.
+const EXPLAIN_AFTER: Duration = Duration::from_secs(3);
+
+/// The watcher's side of the connection to the agent.
+pub(super) struct Observer {
+    rpc: RpcArgs,
+    selection: Selection,
+    roster: Roster,
+    mailbox: Arc<Mailbox>,
+    clock: Clock,
+    /// Whether an agent has ever accepted this watcher.
+    was_accepted: bool,
+    /// The error of the connection that was logged last, while it lasts.
+    logged_error: Option<String>,
+    has_explained_wait: bool,
+}
+
+/// A connection on which the agent has accepted the watcher.
+struct Session {
+    client: Client,
+    agent_name: Name,
+}
+
+impl Observer {
+    pub(super) const fn new(
+        rpc: RpcArgs,
+        selection: Selection,
+        roster: Roster,
+        mailbox: Arc<Mailbox>,
+        clock: Clock,
+    ) -> Self {
+        Self {
+            rpc,
+            selection,
+            roster,
+            mailbox,
+            clock,
+            was_accepted: false,
+            logged_error: None,
+            has_explained_wait: false,
+        }
+    }
+
+    /// Observes the agent in a new thread, until the process ends or an error is posted.
+    pub(super) fn spawn(mut self) -> Result<(), String> {
+        let observe = move || {
+            let error = self.run();
+            self.mailbox.post(|mail| mail.fatal = Some(error));
+        };
+        let thread = thread::Builder::new().spawn(observe);
+        thread.map(drop).map_err(|error| format!("Error: {error}"))
+    }
+
+    /// Returns the message of an error that waiting does not fix.
+    fn run(&mut self) -> String {
+        loop {
+            let error = match self.connect() {
+                Ok(session) => {
+                    let Err(error) = self.follow(session);
+                    format!("Lost the agent: {error}")
+                }
+                Err(ConnectError::Rpc(RpcError::Refused(text)))
+                    if text == texts::UNSUPPORTED_COMMAND.as_bytes() =>
+                {
+                    return "Error: the agent lacks the RPC command 'ping', which serf watch needs. It \
+                            is HashiCorp's or older than Villein 0.2.2: upgrade and restart it"
+                        .into();
+                }
+                // Later, a token may be refused only because it is being replaced.
+                Err(error @ ConnectError::Rpc(RpcError::Refused(_))) if !self.was_accepted => {
+                    return error.to_string();
+                }
+                Err(error) => error.to_string(),
+            };
+            if self.logged_error.as_ref() != Some(&error) {
+                log(Level::Warn, format!("{error}. Trying again"));
+                self.logged_error = Some(error);
+            }
+            self.roster.on_agent_lost();
+            self.report();
+            thread::park_timeout(RECONNECT_PAUSE);
+        }
+    }
+
+    fn connect(&mut self) -> Result<Session, ConnectError> {
+        let mut client = Client::try_connect(&self.rpc)?;
+        // An agent without this command is noticed now, and not at the first failure.
+        client.ping(Vec::new())?;
+        let stats = client.try_stats()?;
+        let agent_name = statistic(&stats, "agent", "name").ok_or(RpcError::Closed)?;
+        let kind = MEMBER_EVENTS.into();
+        client.ask(&Request::Stream { kind })?;
+        self.was_accepted = true;
+        self.logged_error = None;
+        let agent_name = agent_name.to_vec();
+        let name = folded(std::slice::from_ref(&agent_name));
+        log(Level::Info, format!("Connected to the agent {name}"));
+        Ok(Session { client, agent_name })
+    }
+
+    /// Feeds the roster until the connection fails.
+    fn follow(&mut self, mut session: Session) -> Result<Infallible, RpcError> {
+        let mut pruned = BTreeSet::new();
+        // The time for one more look after a change, so that a batch of changes is complete.
+        let mut batch_end = None;
+        loop {
+            let members = session.client.members()?;
+            let interval = read_interval(members.len());
+            let sighting = |member| self.sighting(member, &session.agent_name);
+            let view = Vec::from_iter(members.into_iter().filter_map(sighting));
+            let read_at = self.clock.now();
+            self.roster.on_members(read_at, &view, &pruned);
+            pruned.clear();
+            batch_end.take_if(|end| *end <= read_at);
+            if self.report() {
+                batch_end.get_or_insert(read_at + BATCH_TIME);
+            }
+
+            let mut next_read = batch_end.unwrap_or(Time::MAX).min(read_at + interval);
+            let next_ping = self.roster.next_ping().unwrap_or(Time::MAX);
+            while self.clock.now() < next_read.min(next_ping) {
+                let wait = next_read.min(next_ping).since(self.clock.now());
+                if let Some(event) = session.client.next_event(wait)? {
+                    pruned.extend(pruned_members(&event));
+                    // A storm of events must not keep the agent busy with lists.
+                    next_read = next_read.min(read_at + interval / 5);
+                }
+            }
+            if next_ping <= self.clock.now() {
+                let names = self.roster.start_ping(self.clock.now());
+                self.roster.on_answers(session.client.ping(names)?);
+            }
+        }
+    }
+
+    fn sighting(&self, listed: rpc::Member, agent_name: &Name) -> Option<Sighting> {
+        let status = match &listed.status[..] {
+            b"alive" => Status::Alive,
+            b"leaving" => Status::Leaving,
+            b"left" => Status::Left,
+            b"failed" => Status::Failed,
+            _ => Status::None,
+        };
+        let member = Member {
+            addr: SocketAddr::new(listed.ip()?, listed.port),
+            name: listed.name,
+            tags: listed.tags.into_iter().collect(),
+        };
+        Some(Sighting {
+            status,
+            is_selected: self.selection.includes(&member),
+            is_agent: member.name == *agent_name,
+            member,
+        })
+    }
+
+    /// Logs what the roster has decided, and posts its list. Returns `true` if there is a new one.
+    fn report(&mut self) -> bool {
+        for (change, names) in self.roster.take_changes() {
+            let (level, text) = describe(change);
+            log(level, format!("{text}: {}", folded(&names)));
+        }
+        let now = self.clock.now();
+        let list = self.roster.take_list(now);
+        let has_witness = self.roster.has_witness();
+        let is_waiting = self.roster.is_starting() && now >= Time::ZERO + EXPLAIN_AFTER;
+        if is_waiting && !has_witness && !std::mem::replace(&mut self.has_explained_wait, true) {
+            let text = "Waiting for a witness: no selected member on another host answers";
+            log(Level::Warn, text);
+        }
+        let is_new = list.is_some();
+        self.mailbox.post(|mail| {
+            mail.has_witness = has_witness;
+            if is_new {
+                mail.list = list;
+            }
+        });
+        is_new
+    }
+}
+
+/// Returns the time between two reads of the member list if no event arrives. The agent coalesces
+/// member events for up to 3 s, and may drop them. A long list costs more to read.
+fn read_interval(members: usize) -> Duration {
+    let millis = 500 + 2 * members as u64;
+    Duration::from_millis(millis.min(5_000))
+}
+
+/// Returns the members of a `member-reap` event that had left. The others had failed, which may have
+/// been an error of a cut-off agent.
+fn pruned_members(event: &Value) -> Vec<Name> {
+    fn text<'a>(record: &'a Value, key: &str) -> Option<&'a [u8]> {
+        match record.get(key)? {
+            Value::Text(bytes) | Value::Blob(bytes) => Some(bytes),
+            _ => None,
+        }
+    }
+    let (Some(b"member-reap"), Some(Value::Array(members))) =
+        (text(event, "Event"), event.get("Members"))
+    else {
+        return Vec::new();
+    };
+    let left = members
+        .iter()
+        .filter(|it| text(it, "Status") == Some(b"left"));
+    left.filter_map(|it| Some(text(it, "Name")?.to_vec()))
+        .collect()
+}
+
+const fn describe(change: Change) -> (Level, &'static str) {
+    match change {
+        Change::Added => (Level::Info, "Added"),
+        Change::Returned => (Level::Info, "Alive again"),
+        Change::Drained => (Level::Info, "Removed because of a tag"),
+        Change::Left => (Level::Info, "Left, and listed for the time of -grace"),
+        Change::Failed => (Level::Info, "Failed"),
+        Change::Unknown => (Level::Info, "Unknown to the agent"),
+        Change::Held => (Level::Warn, "Holding until witnesses answer"),
+        Change::Removed => (Level::Info, "Removed"),
+        Change::Pruned => (Level::Info, "Removed because the agent has pruned them"),
+    }
+}

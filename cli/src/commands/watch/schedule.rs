@@ -1,0 +1,133 @@
+//! Decides when to install the output and when to run the command. This is a pure state machine.
+//!
+//! A new output is installed at once. The command follows a little later, so that one run covers a
+//! batch of changes. Each of the two steps is retried on its own: an installed file still needs its
+//! reload while a newer one fails the check.
+
+use std::time::Duration;
+
+use villein_core::Time;
+
+/// Changes within this time cause one run of the command.
+pub(super) const BATCH_TIME: Duration = Duration::from_secs(1);
+/// The delay of a run. It leaves the observer time for a last look at the end of the batch.
+const RUN_DELAY: Duration = BATCH_TIME.saturating_add(Duration::from_millis(200));
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
+
+/// A step of publishing a list.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// Check the newest output and write it.
+    Install,
+    /// Run the command with the installed output.
+    Run,
+}
+
+/// When each step is due.
+#[derive(Default)]
+pub(super) struct Schedule {
+    install: Task,
+    run: Task,
+}
+
+#[derive(Default)]
+struct Task {
+    due: Option<Time>,
+    /// The delay after the last failure. `None` after a success.
+    backoff: Option<Duration>,
+}
+
+impl Schedule {
+    /// Makes a step due for a new output, even if it waits for a retry.
+    pub(super) fn request(&mut self, step: Step, now: Time) {
+        let at = match step {
+            Step::Install => now,
+            Step::Run => now + RUN_DELAY,
+        };
+        let task = self.task(step);
+        task.due = Some(task.due.map_or(at, |due| due.min(at)));
+    }
+
+    /// Returns the step that is due first, so that a stream of changes cannot starve the command.
+    pub(super) fn next(&self) -> Option<(Time, Step)> {
+        let install = self.install.due.map(|at| (at, Step::Install));
+        let run = self.run.due.map(|at| (at, Step::Run));
+        install.into_iter().chain(run).min_by_key(|(at, _)| *at)
+    }
+
+    pub(super) const fn is_install_pending(&self) -> bool {
+        self.install.due.is_some()
+    }
+
+    /// Returns `true` if the command only waits for the end of a batch.
+    pub(super) const fn is_batch_open(&self) -> bool {
+        self.run.due.is_some() && self.run.backoff.is_none()
+    }
+
+    /// Ends a step that has succeeded or is no longer needed.
+    pub(super) fn finish(&mut self, step: Step) {
+        *self.task(step) = Task::default();
+    }
+
+    /// Schedules the retry of a failed step, and returns its delay.
+    pub(super) fn retry(&mut self, step: Step, now: Time) -> Duration {
+        let task = self.task(step);
+        let delay = task.backoff.map_or(RETRY_DELAY_MIN, |last| last * 2);
+        let delay = delay.min(RETRY_DELAY_MAX);
+        task.backoff = Some(delay);
+        task.due = Some(now + delay);
+        delay
+    }
+
+    const fn task(&mut self, step: Step) -> &mut Task {
+        match step {
+            Step::Install => &mut self.install,
+            Step::Run => &mut self.run,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retries_double_up_to_ten_seconds_and_start_again_after_a_success() {
+        let mut schedule = Schedule::default();
+        let delays = [(); 6].map(|()| schedule.retry(Step::Run, Time::ZERO).as_secs());
+        assert_eq!(delays, [1, 2, 4, 8, 10, 10]);
+        assert_eq!(
+            schedule.next(),
+            Some((Time::from_millis(10_000), Step::Run))
+        );
+        schedule.finish(Step::Run);
+        assert_eq!(schedule.next(), None);
+        assert_eq!(schedule.retry(Step::Run, Time::ZERO).as_secs(), 1);
+    }
+
+    #[test]
+    fn a_new_output_does_not_wait_for_the_retry_of_an_old_one() {
+        let mut schedule = Schedule::default();
+        schedule.retry(Step::Install, Time::ZERO);
+        schedule.request(Step::Install, Time::from_millis(5));
+        assert_eq!(schedule.next(), Some((Time::from_millis(5), Step::Install)));
+    }
+
+    #[test]
+    fn a_stream_of_changes_causes_one_run_per_batch() {
+        let (mut schedule, mut runs) = (Schedule::default(), Vec::new());
+        for millis in (0..4_000).step_by(500) {
+            let now = Time::from_millis(millis);
+            schedule.request(Step::Install, now);
+            while let Some((_, step)) = schedule.next().filter(|(at, _)| *at <= now) {
+                schedule.finish(step);
+                match step {
+                    Step::Install => schedule.request(Step::Run, now),
+                    Step::Run => runs.push(millis),
+                }
+            }
+        }
+        assert_eq!(runs, [1_500, 3_000]);
+    }
+}

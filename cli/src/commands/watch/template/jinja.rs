@@ -1,0 +1,257 @@
+//! The settings of the template engine, and the values that a template sees.
+
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use minijinja::syntax::SyntaxConfig;
+use minijinja::value::{Enumerator, Kwargs, Object, StringInput, ValueKind};
+use minijinja::{
+    AutoEscape, Environment, Error, ErrorKind, State, UndefinedBehavior, Value, filters,
+};
+
+use crate::commands::watch::member::Member;
+use crate::output::lossy;
+
+/// Steps of one rendering. The engine also charges for data, so this bounds memory too.
+const FUEL_MAX: u64 = 5_000_000;
+const OUTPUT_BYTES_MAX: usize = 16 << 20;
+const RECURSION_MAX: usize = 100;
+
+/// Returns `true` if text cannot change the structure of a configuration file.
+pub(super) fn is_plain(text: &[u8]) -> bool {
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"._-:/@+".contains(byte);
+    !text.is_empty() && text.iter().all(is_plain)
+}
+
+/// A compiled template. Its errors start with the file and the line.
+pub(in crate::commands::watch) struct Template {
+    environment: Environment<'static>,
+    file: String,
+}
+
+impl Template {
+    /// Fails for a syntax error, and for the mistakes that a trial with a made-up member shows.
+    pub(super) fn compile(file: String, source: String) -> Result<Self, String> {
+        let mut template = Self {
+            environment: Environment::new(),
+            file,
+        };
+        configure(&mut template.environment)
+            .and_then(|()| {
+                let name = template.file.clone();
+                template.environment.add_template_owned(name, source)
+            })
+            .and_then(|()| template.try_out())
+            .map_err(|error| template.describe(&error))?;
+        Ok(template)
+    }
+
+    pub(super) fn render(&self, members: &[&Member]) -> Result<Vec<u8>, String> {
+        self.render_values(members.iter().copied().map(member_value).collect())
+            .map_err(|error| self.describe(&error))
+    }
+
+    fn render_values(&self, members: Value) -> Result<Vec<u8>, Error> {
+        let mut output = Bounded(Vec::new());
+        let template = self.environment.get_template(&self.file)?;
+        template.render_captured_to(Value::from_pairs([("members", members)]), &mut output)?;
+        Ok(output.0)
+    }
+
+    /// The engine looks up names only when it renders, and the first real list may be far away.
+    fn try_out(&self) -> Result<(), Error> {
+        let sample = Arc::new(Sample::default());
+        let members = Value::from_iter([Value::from_dyn_object(Arc::clone(&sample))]);
+        let Err(error) = self.render_values(members) else {
+            return Ok(());
+        };
+        let is_mistake = match error.kind() {
+            ErrorKind::UnknownFilter
+            | ErrorKind::UnknownFunction
+            | ErrorKind::UnknownMethod
+            | ErrorKind::UnknownTest
+            | ErrorKind::MissingArgument
+            | ErrorKind::TooManyArguments
+            | ErrorKind::OutOfFuel
+            | ErrorKind::WriteFailure => true,
+            ErrorKind::UndefinedError => {
+                sample.has_missed.load(Ordering::Relaxed) || self.has_unknown_variable()?
+            }
+            // Real members may have the tags that the template expects.
+            _ => false,
+        };
+        if is_mistake { Err(error) } else { Ok(()) }
+    }
+
+    fn has_unknown_variable(&self) -> Result<bool, Error> {
+        let template = self.environment.get_template(&self.file)?;
+        let mut names = template.undeclared_variables(false);
+        names.remove("members");
+        for (global, _) in self.environment.globals() {
+            names.remove(global);
+        }
+        Ok(!names.is_empty())
+    }
+
+    fn describe(&self, error: &Error) -> String {
+        let problem = match (error.kind(), error.detail()) {
+            (ErrorKind::OutOfFuel, _) => format!("rendering takes more than {FUEL_MAX} steps"),
+            (ErrorKind::WriteFailure, _) => {
+                format!("the output exceeds {} MiB", OUTPUT_BYTES_MAX >> 20)
+            }
+            (ErrorKind::UnknownMethod, _) => {
+                "unknown method: Python's methods are filters here, as in `m.tags | items`".into()
+            }
+            (kind, Some(detail)) => format!("{kind}: {detail}"),
+            (kind, None) => kind.to_string(),
+        };
+        match error.line() {
+            Some(line) => format!("{}:{line}: {problem}", self.file),
+            None => format!("{}: {problem}", self.file),
+        }
+    }
+}
+
+fn configure(environment: &mut Environment<'_>) -> Result<(), Error> {
+    let mut syntax = SyntaxConfig::builder();
+    syntax.trim_blocks(true).keep_trailing_newline(true);
+    environment.set_syntax(syntax.build()?);
+    // Otherwise the name of the template's file would decide how values are printed.
+    environment.set_auto_escape_callback(|_| AutoEscape::None);
+    // With this, errors name the undefined value.
+    environment.set_debug(true);
+    environment.set_fuel(Some(FUEL_MAX));
+    environment.set_recursion_limit(RECURSION_MAX);
+    environment.set_undefined_behavior(UndefinedBehavior::Strict);
+    // Even in strict mode, these two would write a missing tag as nothing or as `null`.
+    environment.add_filter("join", strict_join);
+    environment.add_filter("tojson", strict_tojson);
+    Ok(())
+}
+
+fn strict_join(
+    state: &mut State,
+    mut items: Value,
+    joiner: Option<StringInput<'_>>,
+    attribute: Option<&str>,
+    kwargs: Kwargs,
+) -> Result<Value, Error> {
+    if let Some(path) = attribute.or(kwargs.get("attribute")?) {
+        let path = Kwargs::from_iter([("attribute", Value::from(path))]);
+        items = state.apply_filter("map", &[items, path.into()])?;
+    }
+    require_defined(state, &items)?;
+    let separator = kwargs.get::<Option<Value>>("d")?;
+    kwargs.assert_all_used()?;
+    let kwargs = Kwargs::from_iter(separator.map(|it| ("d", it)));
+    filters::join(state, &items, joiner, None, kwargs)
+}
+
+fn strict_tojson(
+    state: &mut State,
+    value: &Value,
+    indent: Option<Value>,
+    kwargs: Kwargs,
+) -> Result<Value, Error> {
+    require_defined(state, value)?;
+    filters::tojson(value, indent, kwargs)
+}
+
+/// Fails if a value is undefined or contains an undefined one.
+fn require_defined(state: &mut State, value: &Value) -> Result<(), Error> {
+    let mut unvisited = vec![value.clone()];
+    while let Some(value) = unvisited.pop() {
+        let is_map = match value.kind() {
+            ValueKind::Undefined => return Err(ErrorKind::UndefinedError.into()),
+            ValueKind::Map => true,
+            ValueKind::Seq | ValueKind::Iterable => false,
+            // A list can hold one long string many times, for which the engine has charged once.
+            _ => {
+                state.consume_fuel(value.as_str().map_or(0, str::len) as u64 / 16)?;
+                continue;
+            }
+        };
+        for item in value.try_iter()? {
+            state.consume_fuel(1)?;
+            unvisited.push(if is_map { value.get_item(&item)? } else { item });
+        }
+    }
+    Ok(())
+}
+
+fn member_value(member: &Member) -> Value {
+    let ip = member.addr.ip();
+    let host = match ip {
+        IpAddr::V4(_) => ip.to_string(),
+        IpAddr::V6(_) => format!("[{ip}]"),
+    };
+    let tags = || member.tags.iter();
+    let plain_tags = tags().filter(|(key, value)| is_plain(key) && is_plain(value));
+    let text = |(key, value): (&Vec<u8>, &Vec<u8>)| (lossy(key), lossy(value));
+    Value::from_pairs([
+        ("name", Value::from(lossy(&member.name))),
+        ("ip", ip.to_string().into()),
+        ("host", host.into()),
+        ("port", member.addr.port().into()),
+        ("tags", Value::from_pairs(plain_tags.map(text))),
+        ("raw_tags", Value::from_pairs(tags().map(text))),
+    ])
+}
+
+/// A made-up member that has every tag.
+#[derive(Debug, Default)]
+struct Sample {
+    /// Whether the template has asked for an attribute that no member has.
+    has_missed: AtomicBool,
+}
+
+impl Object for Sample {
+    fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
+        match key.as_str()? {
+            "name" => Some("sample".into()),
+            "ip" | "host" => Some("127.0.0.1".into()),
+            "port" => Some(7946.into()),
+            "tags" | "raw_tags" => Some(Value::from_object(SampleTags)),
+            _ => {
+                self.has_missed.store(true, Ordering::Relaxed);
+                None
+            }
+        }
+    }
+}
+
+#[derive(Debug)]
+struct SampleTags;
+
+impl Object for SampleTags {
+    fn get_value(self: &Arc<Self>, _: &Value) -> Option<Value> {
+        Some("1".into())
+    }
+
+    fn enumerate(self: &Arc<Self>) -> Enumerator {
+        Enumerator::Str(&["role"])
+    }
+
+    /// By default, `tags.items()` would call the tag `items`.
+    fn call_method(self: &Arc<Self>, _: &mut State, _: &str, _: &[Value]) -> Result<Value, Error> {
+        Err(ErrorKind::UnknownMethod.into())
+    }
+}
+
+/// A buffer that refuses more than [`OUTPUT_BYTES_MAX`].
+struct Bounded(Vec<u8>);
+
+impl io::Write for Bounded {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.0.len() + bytes.len() > OUTPUT_BYTES_MAX {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        self.0.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
