@@ -326,12 +326,18 @@ impl Client {
         Ok(stats)
     }
 
-    /// Pings members, and returns those that have answered.
-    pub(crate) fn ping(&mut self, nodes: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, RpcError> {
-        let Body::Pinged(answered) = self.ask(&Request::Ping { nodes })? else {
-            return Err(RpcError::Closed);
-        };
-        Ok(answered)
+    /// Returns who has answered a posted ping, or `None` if there is no reply within `wait`.
+    pub(crate) fn ping_reply(&mut self, wait: Duration) -> Result<Option<Vec<Vec<u8>>>, RpcError> {
+        self.timeout = Some(wait);
+        match self.incoming() {
+            Ok(Incoming::Reply {
+                body: Body::Pinged(answered),
+                ..
+            }) => Ok(Some(answered)),
+            Ok(_) => Err(RpcError::Closed),
+            Err(RpcError::Silent(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
     }
 
     /// Returns the next record of a stream, or `None` if none has arrived within `wait`.

@@ -144,6 +144,22 @@ fn an_isolated_agent_that_forgets_everybody_changes_nothing_and_heals_without_a_
 }
 
 #[test]
+fn a_prune_counts_while_no_ping_is_answered() {
+    let site = Site::new(net!());
+    let config = r#"{"gossip": {"suspicion_mult": 64}}"#;
+    site.folder.write("lb.json", config);
+    let site = site.restart_lb();
+    let [web1, web2] = [1, 2].map(|number| site.web(number));
+    let watcher = site.watch(&format!("-grace=90s {LIST}"));
+    site.wait_for("list", "web1 web2 ");
+    web1.process.end_by(Signal::INT, 0);
+    web2.process.signal(Signal::STOP);
+    watcher.output.wait_for("Holding until witnesses answer");
+    site.lb.ask(&["force-leave", "-prune", "web1"]);
+    site.wait_for("list", "web2 ");
+}
+
+#[test]
 fn a_new_watcher_writes_nothing_without_a_witness() {
     let site = Site::new(net!());
     site.folder.write("list", "old");

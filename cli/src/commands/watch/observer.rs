@@ -21,6 +21,8 @@ use crate::rpc::{Client, ConnectError, RpcArgs, RpcError, statistic};
 
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 const MEMBER_EVENTS: &str = "member-join,member-leave,member-failed,member-update,member-reap";
+/// How often events are read while the reply to a ping is awaited.
+const EVENT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long after the start the log says why there is no list yet.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(3);
 
@@ -38,9 +40,12 @@ pub(super) struct Observer {
     has_explained_wait: bool,
 }
 
-/// A connection on which the agent has accepted the watcher.
+/// The connections on which the agent has accepted the watcher.
 struct Session {
+    /// For the member list and its events.
     client: Client,
+    /// An agent serves the requests of a connection in turn, and a ping can take seconds.
+    pinger: Client,
     agent_name: Name,
 }
 
@@ -106,9 +111,10 @@ impl Observer {
     }
 
     fn connect(&mut self) -> Result<Session, ConnectError> {
-        let mut client = Client::try_connect(&self.rpc)?;
+        let mut pinger = Client::try_connect(&self.rpc)?;
         // An agent without this command is noticed now, and not at the first failure.
-        client.ping(Vec::new())?;
+        pinger.ask(&Request::Ping { nodes: Vec::new() })?;
+        let mut client = Client::try_connect(&self.rpc)?;
         let stats = client.try_stats()?;
         let agent_name = statistic(&stats, "agent", "name").ok_or(RpcError::Closed)?;
         let kind = MEMBER_EVENTS.into();
@@ -118,7 +124,11 @@ impl Observer {
         let agent_name = agent_name.to_vec();
         let name = folded(std::slice::from_ref(&agent_name));
         log(Level::Info, format!("Connected to the agent {name}"));
-        Ok(Session { client, agent_name })
+        Ok(Session {
+            client,
+            pinger,
+            agent_name,
+        })
     }
 
     /// Feeds the roster until the connection fails.
@@ -140,18 +150,29 @@ impl Observer {
             }
 
             let mut next_read = batch_end.unwrap_or(Time::MAX).min(read_at + interval);
-            let next_ping = self.roster.next_ping().unwrap_or(Time::MAX);
-            while self.clock.now() < next_read.min(next_ping) {
-                let wait = next_read.min(next_ping).since(self.clock.now());
-                if let Some(event) = session.client.next_event(wait)? {
+            while self.clock.now() < next_read {
+                let now = self.clock.now();
+                if self.roster.next_ping().is_some_and(|at| at <= now) {
+                    let nodes = self.roster.start_ping(now);
+                    session.pinger.post(&Request::Ping { nodes });
+                }
+                let mut wait = next_read
+                    .min(self.roster.next_ping().unwrap_or(Time::MAX))
+                    .since(now);
+                if session.pinger.unanswered() > 0 {
+                    if let Some(answered) =
+                        session.pinger.ping_reply(wait.min(EVENT_CHECK_INTERVAL))?
+                    {
+                        self.roster.on_answers(answered);
+                        next_read = now;
+                    }
+                    wait = Duration::ZERO;
+                }
+                while let Some(event) = session.client.next_event(std::mem::take(&mut wait))? {
                     pruned.extend(pruned_members(&event));
                     // A storm of events must not keep the agent busy with lists.
                     next_read = next_read.min(read_at + interval / 5);
                 }
-            }
-            if next_ping <= self.clock.now() {
-                let names = self.roster.start_ping(self.clock.now());
-                self.roster.on_answers(session.client.ping(names)?);
             }
         }
     }
@@ -205,7 +226,7 @@ impl Observer {
 /// Returns the time between two reads of the member list if no event arrives. The agent coalesces
 /// member events for up to 3 s, and may drop them. A long list costs more to read.
 fn read_interval(members: usize) -> Duration {
-    let millis = 500 + 2 * members as u64;
+    let millis = 500 + members as u64;
     Duration::from_millis(millis.min(5_000))
 }
 

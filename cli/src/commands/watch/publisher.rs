@@ -57,7 +57,7 @@ impl Publisher {
             let mail = self.mailbox.take(wait, Mail::has_news);
             if mail.must_stop || mail.fatal.is_some() {
                 // An installed file must not be left without its reload.
-                if self.schedule.is_batch_open()
+                if self.schedule.is_run_owed()
                     && let Err(error) = self.run_command()
                 {
                     log(Level::Err, error);

@@ -21,8 +21,8 @@
 //!
 //! - Every member that the agent last reported as alive and selected is listed.
 //! - A missing member is removed only outside a hold, and only by a ping that was sent after it went
-//!   missing, or `grace` later if it has left. The exception is a member that had left and that the
-//!   agent has forgotten, which is also how a prune appears.
+//!   missing, or `grace` later if it has left. The exceptions are a member that was drained before,
+//!   and one that had left and that the agent has forgotten, which is also how a prune appears.
 //! - There is no list before [`FirstList`] allows it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -112,13 +112,13 @@ impl Roster {
     /// agent has forgotten since the last call.
     pub(super) fn on_members(&mut self, now: Time, view: &[Sighting], pruned: &BTreeSet<Name>) {
         for sighting in view {
-            self.apply_live(sighting);
+            self.apply_announcement(sighting);
         }
         self.mark_missing(now, view);
         self.remove_missing(Change::Pruned, |name, _| pruned.contains(name));
         self.apply_witnesses();
         self.witnesses.set_candidates(candidates(view));
-        if self.witnesses.next_round().is_none() {
+        if !self.witnesses.has_candidates() {
             self.on_silence();
         }
         if !self.misses_somebody() {
@@ -130,7 +130,7 @@ impl Roster {
     /// Handles the loss of the connection to the agent.
     pub(super) fn on_agent_lost(&mut self) {
         self.witnesses.set_candidates(Vec::new());
-        self.on_silence();
+        self.on_answers(Vec::new());
     }
 
     /// Returns when [`Self::start_ping`] is due, if pings are needed.
@@ -183,8 +183,8 @@ impl Roster {
         std::mem::take(&mut self.changes)
     }
 
-    /// Applies what a live member says about itself. That needs no witness.
-    fn apply_live(&mut self, sighting: &Sighting) {
+    /// Applies what a member has said about itself. That needs no witness.
+    fn apply_announcement(&mut self, sighting: &Sighting) {
         let member = &sighting.member;
         match (sighting.status, sighting.is_selected) {
             (Status::Alive, true) => {
@@ -200,14 +200,14 @@ impl Roster {
                     Some(_) => {}
                 }
             }
-            // A server is often stopped right after it has been drained.
-            (Status::Alive | Status::Leaving, false) => {
+            // A server may be stopped right after it has been drained, so its status does not matter.
+            (_, false) => {
                 if self.entries.remove(&member.name).is_some() {
                     self.is_changed = true;
                     self.log(Change::Drained, &member.name);
                 }
             }
-            (Status::Leaving, true) | (Status::Left | Status::Failed | Status::None, _) => {}
+            (_, true) => {}
         }
     }
 

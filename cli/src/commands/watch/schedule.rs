@@ -36,6 +36,8 @@ struct Task {
     due: Option<Time>,
     /// The delay after the last failure. `None` after a success.
     backoff: Option<Duration>,
+    /// Whether the step has not been tried with the newest output.
+    is_untried: bool,
 }
 
 impl Schedule {
@@ -46,6 +48,7 @@ impl Schedule {
             Step::Run => now + RUN_DELAY,
         };
         let task = self.task(step);
+        task.is_untried = true;
         task.due = Some(task.due.map_or(at, |due| due.min(at)));
     }
 
@@ -60,9 +63,9 @@ impl Schedule {
         self.install.due.is_some()
     }
 
-    /// Returns `true` if the command only waits for the end of a batch.
-    pub(super) const fn is_batch_open(&self) -> bool {
-        self.run.due.is_some() && self.run.backoff.is_none()
+    /// Returns `true` if the command has not yet been started for the installed output.
+    pub(super) const fn is_run_owed(&self) -> bool {
+        self.run.is_untried
     }
 
     /// Ends a step that has succeeded or is no longer needed.
@@ -75,6 +78,7 @@ impl Schedule {
         let task = self.task(step);
         let delay = task.backoff.map_or(RETRY_DELAY_MIN, |last| last * 2);
         let delay = delay.min(RETRY_DELAY_MAX);
+        task.is_untried = false;
         task.backoff = Some(delay);
         task.due = Some(now + delay);
         delay
@@ -112,6 +116,15 @@ mod tests {
         schedule.retry(Step::Install, Time::ZERO);
         schedule.request(Step::Install, Time::from_millis(5));
         assert_eq!(schedule.next(), Some((Time::from_millis(5), Step::Install)));
+    }
+
+    #[test]
+    fn a_run_is_owed_for_a_new_output_even_if_the_last_one_has_failed() {
+        let mut schedule = Schedule::default();
+        schedule.retry(Step::Run, Time::ZERO);
+        assert!(!schedule.is_run_owed());
+        schedule.request(Step::Run, Time::ZERO);
+        assert!(schedule.is_run_owed());
     }
 
     #[test]

@@ -27,6 +27,7 @@ pub(super) struct Witnesses {
     /// luck while many candidates are dead.
     answered: Vec<Name>,
     last_round: Option<Time>,
+    is_round_open: bool,
     streak: Option<Streak>,
 }
 
@@ -45,6 +46,7 @@ impl Witnesses {
             cursor: seed,
             answered: Vec::new(),
             last_round: None,
+            is_round_open: false,
             streak: None,
         }
     }
@@ -64,15 +66,20 @@ impl Witnesses {
         self.streak = None;
     }
 
-    /// Returns when the next round may start, or `None` if there is nobody to ask.
+    pub(super) const fn has_candidates(&self) -> bool {
+        !self.candidates.is_empty()
+    }
+
+    /// Returns when the next round may start, or `None` if one is open or there is nobody to ask.
     pub(super) fn next_round(&self) -> Option<Time> {
         let at = self.last_round.map_or(Time::ZERO, |it| it + ROUND_INTERVAL);
-        (!self.candidates.is_empty()).then_some(at)
+        (self.has_candidates() && !self.is_round_open).then_some(at)
     }
 
     /// Starts a round, and returns the members to ping.
     pub(super) fn start_round(&mut self, now: Time) -> Vec<Name> {
         self.last_round = Some(now);
+        self.is_round_open = true;
         let mut names = std::mem::take(&mut self.answered);
         while names.len() < ROUND_SIZE.min(self.candidates.len()) {
             self.cursor = self.cursor.wrapping_add(1) % self.candidates.len();
@@ -86,6 +93,7 @@ impl Witnesses {
 
     /// Ends the round that was started last.
     pub(super) fn end_round(&mut self, answered: Vec<Name>) {
+        self.is_round_open = false;
         self.answered = answered;
         let Some(round) = self.last_round.filter(|_| !self.answered.is_empty()) else {
             return self.end_streak();

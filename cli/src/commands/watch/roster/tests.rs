@@ -131,7 +131,7 @@ fn live_members_count_at_once_without_pings() {
     bench.replace(moved);
     assert_eq!(bench.run(1), "web1 web2");
     assert_eq!(bench.list.as_ref().unwrap()[0].addr.port(), 1);
-    for (number, status) in [(1, Status::Alive), (2, Status::Leaving)] {
+    for (number, status) in [(1, Status::Alive), (2, Status::Left)] {
         bench.replace(Sighting {
             status,
             is_selected: false,

@@ -1,14 +1,15 @@
 //! The settings of the template engine, and the values that a template sees.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use minijinja::syntax::SyntaxConfig;
-use minijinja::value::{Enumerator, Kwargs, Object, StringInput, ValueKind};
+use minijinja::value::{Enumerator, Kwargs, Object, Rest, StringInput, ValueKind, ValueOrKwargs};
 use minijinja::{
-    AutoEscape, Environment, Error, ErrorKind, State, UndefinedBehavior, Value, filters,
+    AutoEscape, Environment, Error, ErrorKind, State, UndefinedBehavior, Value, escape_formatter,
+    filters,
 };
 
 use crate::commands::watch::member::Member;
@@ -49,22 +50,21 @@ impl Template {
     }
 
     pub(super) fn render(&self, members: &[&Member]) -> Result<Vec<u8>, String> {
-        self.render_values(members.iter().copied().map(member_value).collect())
+        let members = members.iter().copied().map(member_value).collect::<Value>();
+        self.render_with(Value::from_pairs([("members", members)]))
             .map_err(|error| self.describe(&error))
     }
 
-    fn render_values(&self, members: Value) -> Result<Vec<u8>, Error> {
+    fn render_with(&self, context: Value) -> Result<Vec<u8>, Error> {
         let mut output = Bounded(Vec::new());
         let template = self.environment.get_template(&self.file)?;
-        template.render_captured_to(Value::from_pairs([("members", members)]), &mut output)?;
+        template.render_captured_to(context, &mut output)?;
         Ok(output.0)
     }
 
     /// The engine looks up names only when it renders, and the first real list may be far away.
     fn try_out(&self) -> Result<(), Error> {
-        let sample = Arc::new(Sample::default());
-        let members = Value::from_iter([Value::from_dyn_object(Arc::clone(&sample))]);
-        let Err(error) = self.render_values(members) else {
+        let Err(error) = self.render_sample(UnknownNames::Undefined) else {
             return Ok(());
         };
         let is_mistake = match error.kind() {
@@ -76,8 +76,10 @@ impl Template {
             | ErrorKind::TooManyArguments
             | ErrorKind::OutOfFuel
             | ErrorKind::WriteFailure => true,
+            // The cause is a misspelled name if the error goes away once all names exist.
             ErrorKind::UndefinedError => {
-                sample.has_missed.load(Ordering::Relaxed) || self.has_unknown_variable()?
+                let again = self.render_sample(UnknownNames::Defined);
+                !again.is_err_and(|it| (it.kind(), it.range()) == (error.kind(), error.range()))
             }
             // Real members may have the tags that the template expects.
             _ => false,
@@ -85,14 +87,20 @@ impl Template {
         if is_mistake { Err(error) } else { Ok(()) }
     }
 
-    fn has_unknown_variable(&self) -> Result<bool, Error> {
-        let template = self.environment.get_template(&self.file)?;
-        let mut names = template.undeclared_variables(false);
-        names.remove("members");
-        for (global, _) in self.environment.globals() {
-            names.remove(global);
+    fn render_sample(&self, unknown: UnknownNames) -> Result<Vec<u8>, Error> {
+        let mut context = BTreeMap::new();
+        if let Some(value) = unknown.value() {
+            let template = self.environment.get_template(&self.file)?;
+            for name in template.undeclared_variables(false) {
+                context.insert(name, value.clone());
+            }
+            for (global, _) in self.environment.globals() {
+                context.remove(global);
+            }
         }
-        Ok(!names.is_empty())
+        let members = Value::from_iter([Value::from_object(Sample(unknown))]);
+        context.insert("members".to_owned(), members);
+        self.render_with(Value::from_pairs(context))
     }
 
     fn describe(&self, error: &Error) -> String {
@@ -100,9 +108,6 @@ impl Template {
             (ErrorKind::OutOfFuel, _) => format!("rendering takes more than {FUEL_MAX} steps"),
             (ErrorKind::WriteFailure, _) => {
                 format!("the output exceeds {} MiB", OUTPUT_BYTES_MAX >> 20)
-            }
-            (ErrorKind::UnknownMethod, _) => {
-                "unknown method: Python's methods are filters here, as in `m.tags | items`".into()
             }
             (kind, Some(detail)) => format!("{kind}: {detail}"),
             (kind, None) => kind.to_string(),
@@ -125,9 +130,29 @@ fn configure(environment: &mut Environment<'_>) -> Result<(), Error> {
     environment.set_fuel(Some(FUEL_MAX));
     environment.set_recursion_limit(RECURSION_MAX);
     environment.set_undefined_behavior(UndefinedBehavior::Strict);
-    // Even in strict mode, these two would write a missing tag as nothing or as `null`.
+    // Even in strict mode, these filters and printed lists would show a missing tag as nothing, as
+    // `null` or as `undefined`.
     environment.add_filter("join", strict_join);
-    environment.add_filter("tojson", strict_tojson);
+    for (name, builtin) in [
+        ("e", Value::from_function(filters::escape)),
+        ("escape", Value::from_function(filters::escape)),
+        ("pprint", Value::from_function(filters::pprint)),
+        ("string", Value::from_function(filters::string)),
+        ("tojson", Value::from_function(filters::tojson)),
+    ] {
+        environment.add_filter(name, move |state: &mut State, args: Rest<ValueOrKwargs>| {
+            let args = args.into_values();
+            args.iter().try_for_each(|it| require_defined(state, it))?;
+            builtin.call(state, &args)
+        });
+    }
+    environment.set_formatter(|out, state, value| {
+        // The only undefined value that the engine passes on is that of an `if` without `else`.
+        if !value.is_undefined() {
+            require_defined(state, value)?;
+        }
+        escape_formatter(out, state, value)
+    });
     Ok(())
 }
 
@@ -147,16 +172,6 @@ fn strict_join(
     kwargs.assert_all_used()?;
     let kwargs = Kwargs::from_iter(separator.map(|it| ("d", it)));
     filters::join(state, &items, joiner, None, kwargs)
-}
-
-fn strict_tojson(
-    state: &mut State,
-    value: &Value,
-    indent: Option<Value>,
-    kwargs: Kwargs,
-) -> Result<Value, Error> {
-    require_defined(state, value)?;
-    filters::tojson(value, indent, kwargs)
 }
 
 /// Fails if a value is undefined or contains an undefined one.
@@ -200,12 +215,22 @@ fn member_value(member: &Member) -> Value {
     ])
 }
 
-/// A made-up member that has every tag.
-#[derive(Debug, Default)]
-struct Sample {
-    /// Whether the template has asked for an attribute that no member has.
-    has_missed: AtomicBool,
+/// What a trial does with variables and attributes that do not exist.
+#[derive(Clone, Copy, Debug)]
+enum UnknownNames {
+    Undefined,
+    Defined,
 }
+
+impl UnknownNames {
+    fn value(self) -> Option<Value> {
+        matches!(self, Self::Defined).then(|| Value::from_object(SampleTags))
+    }
+}
+
+/// A made-up member that has every tag.
+#[derive(Debug)]
+struct Sample(UnknownNames);
 
 impl Object for Sample {
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
@@ -214,10 +239,7 @@ impl Object for Sample {
             "ip" | "host" => Some("127.0.0.1".into()),
             "port" => Some(7946.into()),
             "tags" | "raw_tags" => Some(Value::from_object(SampleTags)),
-            _ => {
-                self.has_missed.store(true, Ordering::Relaxed);
-                None
-            }
+            _ => self.0.value(),
         }
     }
 }
@@ -234,9 +256,10 @@ impl Object for SampleTags {
         Enumerator::Str(&["role"])
     }
 
-    /// By default, `tags.items()` would call the tag `items`.
+    /// After `UnknownMethod`, `tags.items()` would try to call the tag `items`.
     fn call_method(self: &Arc<Self>, _: &mut State, _: &str, _: &[Value]) -> Result<Value, Error> {
-        Err(ErrorKind::UnknownMethod.into())
+        let hint = "tags have no methods. Use a filter, as in `m.tags | items`";
+        Err(Error::new(ErrorKind::UnknownFunction, hint))
     }
 }
 

@@ -51,6 +51,9 @@ fn members_that_cannot_be_rendered_are_left_out_however_a_tag_is_used() {
         (each("[m.name, m.tags.port] | join(':')"), "a:80"),
         (each("{'p': [m.tags.port]} | tojson"), r#"{"p": ["80"]}"#),
         (each("m.tags.port | int"), "80"),
+        (each("[m.tags.port]"), "['80']"),
+        (each("m.tags.port | e"), "80"),
+        (each("m.tags.port }}{{ ',' if not loop.last"), "80"),
         (each("'%s' | format(m.tags.port)"), "80"),
         (
             "{{ members | map(attribute='tags.port') | join(',') }}".into(),
@@ -111,7 +114,10 @@ fn mistakes_are_found_at_the_start_with_file_and_line() {
         ("\n{{ memebers }}".into(), "FILE:2: undefined value"),
         (each("m.nmae"), "FILE:2: undefined value: `m.nmae`"),
         (each("m.name | uper"), "FILE:2: unknown filter"),
-        (each("m.tags.items()"), "FILE:2: unknown method"),
+        (
+            each("m.tags.items()"),
+            "FILE:2: unknown function: tags have no methods",
+        ),
         (b"\ncaf\xe9".into(), "FILE:2: the text is not UTF-8"),
         (" \r\n".into(), "FILE:1: the template is empty"),
         (
@@ -127,7 +133,8 @@ fn mistakes_are_found_at_the_start_with_file_and_line() {
 
 #[test]
 fn a_template_that_needs_particular_members_is_accepted() {
-    let source = "{% for i in range(1) %}{{ members[1].name }}{% endfor %}";
+    let source =
+        "{% for i in range(1) %}{{ members[1].name }}{{ other | default('') }}{% endfor %}";
     let (output, _) = render(&load(source).unwrap(), &[web("a", &[]), web("b", &[])]);
     assert_eq!(output.unwrap(), "b");
 }

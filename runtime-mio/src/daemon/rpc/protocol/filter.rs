@@ -97,6 +97,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_stream_of_other_events_has_no_queries() {
+        let has_queries =
+            |text: &str| StreamFilter::parse(text.as_bytes()).map(|it| it.has_queries());
+        assert_eq!(
+            ["", "*", "user,query:load"].map(has_queries),
+            [Some(true); 3]
+        );
+        assert_eq!(has_queries("member-reap,user"), Some(false));
+    }
+
+    #[test]
     fn the_grammar_is_upstreams() {
         for text in [
             "",
