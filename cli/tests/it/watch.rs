@@ -146,7 +146,7 @@ fn an_isolated_agent_that_forgets_everybody_changes_nothing_and_heals_without_a_
 #[test]
 fn a_prune_counts_while_no_ping_is_answered() {
     let site = Site::new(net!());
-    let config = r#"{"gossip": {"suspicion_mult": 64}}"#;
+    let config = r#"{"gossip": {"suspicion_mult": 10, "suspicion_max_mult": 64}}"#;
     site.folder.write("lb.json", config);
     let site = site.restart_lb();
     let [web1, web2] = [1, 2].map(|number| site.web(number));
@@ -164,7 +164,9 @@ fn a_new_watcher_writes_nothing_without_a_witness() {
     let site = Site::new(net!());
     site.folder.write("list", "old");
     let watcher = site.watch(&format!("-grace=0 {LIST} {RECORD}"));
-    watcher.output.wait_for("Waiting for a witness");
+    watcher
+        .output
+        .wait_for("Waiting for a witness: no live member is selected");
     assert_eq!([site.read("list"), site.read("runs")], ["old", ""]);
     let _web1 = site.web(1);
     site.wait_for("runs", "web1\n");

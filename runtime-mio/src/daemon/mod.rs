@@ -27,6 +27,7 @@ pub use crate::daemon::limits::HANDLER_CONCURRENCY_MAX;
 pub use crate::daemon::mdns::MdnsOptions;
 pub use crate::daemon::metrics::TelemetryOptions;
 pub use crate::daemon::options::{DaemonOptions, LiveOptions, Reload, Reloader};
+pub use crate::daemon::ready::notify_ready;
 pub use crate::daemon::rpc::views::member_json;
 pub use crate::driver::controls::{Control, Controls, Counters, OnReply, OnUpdate};
 pub use crate::driver::options::{Exit, Options, StartError};

@@ -34,6 +34,18 @@ pub(super) struct Supervisor {
     next: Option<Time>,
 }
 
+/// Tells systemd, if it expects that, that a command has started.
+#[expect(clippy::disallowed_methods, reason = "only commands call it")]
+pub fn notify_ready() {
+    let Some(supervisor) = Supervisor::find() else {
+        return;
+    };
+    // systemd's queue can be full during a boot.
+    while !supervisor.send("READY=1\n") {
+        std::thread::sleep(LOOK_INTERVAL);
+    }
+}
+
 impl Supervisor {
     /// Returns `None` if systemd expects no messages from this process.
     pub(super) fn find() -> Option<Self> {

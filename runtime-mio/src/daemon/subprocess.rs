@@ -11,6 +11,7 @@ use std::{fmt, thread};
 
 use villein_core::limits::HANDLER_KILL_DELAY;
 
+use crate::daemon::handlers::process::SUPERVISOR_VARIABLES;
 use crate::os::errors::os_error;
 use crate::os::sys::process::{self, Killer};
 
@@ -45,7 +46,10 @@ pub fn shell(line: &str) -> Command {
 ///
 /// # Errors
 /// Fails unless the process exits with 0 in time.
-pub fn run(command: Command, input: Arc<[u8]>, timeout: Duration) -> Result<(), Failure> {
+pub fn run(mut command: Command, input: Arc<[u8]>, timeout: Duration) -> Result<(), Failure> {
+    for name in SUPERVISOR_VARIABLES {
+        command.env_remove(name);
+    }
     let (mut writer, stdin) = process::blocking_pipe_to_child().map_err(Failure::Start)?;
     // The process need not read its input, and may pass the pipe on to a service that outlives it.
     // So nobody waits for this thread.

@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use villein::daemon::{Signal, escape_line, rfc3339_now, sys};
+use villein::daemon::{Signal, escape_line, notify_ready, rfc3339_now, sys};
 use villein_core::Time;
 
 use self::mailbox::Mailbox;
@@ -139,6 +139,14 @@ fn execute(words: &[OsString]) -> Result<(), Error> {
     let timeout = timeout.ok_or_else(|| usage("-timeout must be positive".into()))?;
     let selection = Selection::new(&args.node, &args.exclude, &args.tag).map_err(usage)?;
 
+    // A shell on another host may be meant to read it.
+    if command
+        .iter()
+        .any(|word| ["&&", "||", "|"].iter().any(|it| word == it))
+    {
+        ui::warn("the command runs without a shell. For && or |, write -- sh -c '...'");
+    }
+
     let template = args.template.map(PathBuf::from);
     let target = Target {
         file: args.out.map(PathBuf::from),
@@ -170,6 +178,8 @@ fn execute(words: &[OsString]) -> Result<(), Error> {
     let seed = getrandom::u32().map_err(|error| invalid(error.to_string()))?;
     let roster = Roster::new(grace, first_list, seed as usize);
     Observer::new(args.rpc, selection, roster, Arc::clone(&mailbox), clock).spawn()?;
+
+    notify_ready();
 
     let publisher = Publisher::new(renderer, target, mailbox, clock);
     if args.once {

@@ -17,14 +17,16 @@ use super::roster::{Change, Roster, Sighting};
 use super::schedule::BATCH_TIME;
 use super::selection::Selection;
 use super::{Clock, Level, folded, log};
+use crate::mistakes::for_rpc_error;
 use crate::rpc::{Client, ConnectError, RpcArgs, RpcError, statistic};
+use crate::ui;
 
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 const MEMBER_EVENTS: &str = "member-join,member-leave,member-failed,member-update,member-reap";
 /// How often events are read while the reply to a ping is awaited.
 const EVENT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// How long after the start the log says why there is no list yet.
-const EXPLAIN_AFTER: Duration = Duration::from_secs(3);
+const EXPLAIN_AFTER: Duration = Duration::from_secs(2);
 
 /// The watcher's side of the connection to the agent.
 pub(super) struct Observer {
@@ -37,7 +39,8 @@ pub(super) struct Observer {
     was_accepted: bool,
     /// The error of the connection that was logged last, while it lasts.
     logged_error: Option<String>,
-    has_explained_wait: bool,
+    /// The reason for having no first list that was logged last.
+    logged_wait: Option<&'static str>,
 }
 
 /// The connections on which the agent has accepted the watcher.
@@ -65,7 +68,7 @@ impl Observer {
             clock,
             was_accepted: false,
             logged_error: None,
-            has_explained_wait: false,
+            logged_wait: None,
         }
     }
 
@@ -102,6 +105,7 @@ impl Observer {
             };
             if self.logged_error.as_ref() != Some(&error) {
                 log(Level::Warn, format!("{error}. Trying again"));
+                for_rpc_error(&error).into_iter().for_each(ui::hint);
                 self.logged_error = Some(error);
             }
             self.roster.on_agent_lost();
@@ -144,6 +148,7 @@ impl Observer {
             let read_at = self.clock.now();
             self.roster.on_members(read_at, &view, &pruned);
             pruned.clear();
+            self.explain_wait(read_at, &view);
             batch_end.take_if(|end| *end <= read_at);
             if self.report() {
                 batch_end.get_or_insert(read_at + BATCH_TIME);
@@ -198,20 +203,36 @@ impl Observer {
         })
     }
 
+    /// Logs why there is no first list, if that is not just the time of `-grace`.
+    fn explain_wait(&mut self, now: Time, view: &[Sighting]) {
+        if !self.roster.is_starting()
+            || self.roster.has_witness()
+            || now < Time::ZERO + EXPLAIN_AFTER
+        {
+            return;
+        }
+        let is_listed = |it: &Sighting| it.is_selected && it.status == Status::Alive;
+        let reason = if view.iter().any(is_listed) {
+            "no selected member on another host answers"
+        } else {
+            "no live member is selected. Compare -tag and -node with 'serf members'"
+        };
+        if self.logged_wait.replace(reason) != Some(reason) {
+            log(Level::Warn, format!("Waiting for a witness: {reason}"));
+        }
+    }
+
     /// Logs what the roster has decided, and posts its list. Returns `true` if there is a new one.
     fn report(&mut self) -> bool {
+        let list = self.roster.take_list(self.clock.now());
         for (change, names) in self.roster.take_changes() {
             let (level, text) = describe(change);
             log(level, format!("{text}: {}", folded(&names)));
         }
-        let now = self.clock.now();
-        let list = self.roster.take_list(now);
-        let has_witness = self.roster.has_witness();
-        let is_waiting = self.roster.is_starting() && now >= Time::ZERO + EXPLAIN_AFTER;
-        if is_waiting && !has_witness && !std::mem::replace(&mut self.has_explained_wait, true) {
-            let text = "Waiting for a witness: no selected member on another host answers";
-            log(Level::Warn, text);
+        if list.as_ref().is_some_and(Vec::is_empty) {
+            log(Level::Warn, "The list is empty");
         }
+        let has_witness = self.roster.has_witness();
         let is_new = list.is_some();
         self.mailbox.post(|mail| {
             mail.has_witness = has_witness;

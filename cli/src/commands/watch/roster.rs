@@ -168,7 +168,7 @@ impl Roster {
         if self.awaited == Some(FirstList::AtFirstAnswerOrAfterGrace)
             && now.since(Time::ZERO) >= self.grace
         {
-            self.awaited = None;
+            self.finish_start();
         }
         if self.is_starting() || !std::mem::take(&mut self.is_changed) {
             return None;
@@ -178,9 +178,25 @@ impl Roster {
         Some(list)
     }
 
-    /// Returns what has happened since the last call, and to whom.
+    /// Returns what has happened to the list since the last call, and to whom.
     pub(super) fn take_changes(&mut self) -> BTreeMap<Change, Vec<Name>> {
+        if self.is_starting() {
+            self.changes.clear();
+        }
         std::mem::take(&mut self.changes)
+    }
+
+    /// Allows the first list, in which everybody is new.
+    fn finish_start(&mut self) {
+        if self.awaited.take().is_some() {
+            self.changes.clear();
+            for name in self.entries.keys() {
+                self.changes
+                    .entry(Change::Added)
+                    .or_default()
+                    .push(name.clone());
+            }
+        }
     }
 
     /// Applies what a member has said about itself. That needs no witness.
@@ -237,7 +253,7 @@ impl Roster {
         };
         let is_steady = streak.last.since(streak.first) >= self.grace;
         if is_steady || self.awaited != Some(FirstList::AfterGrace) {
-            self.awaited = None;
+            self.finish_start();
         }
         if is_steady {
             self.is_holding = false;

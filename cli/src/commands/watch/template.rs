@@ -17,6 +17,7 @@ use villein::daemon::{member_line, os_error};
 use self::jinja::{Template, is_plain};
 use super::member::{Member, Name};
 use crate::commands::stopwatch;
+use crate::output::lossy;
 
 const SOURCE_BYTES_MAX: usize = 1 << 20;
 /// Time for trying the members one by one. The limits of a single rendering are in `jinja.rs`.
@@ -87,7 +88,7 @@ impl Renderer {
             }
             match template.render(&[member]) {
                 Ok(_) => usable.push(member),
-                Err(reason) => leave_out(member, reason),
+                Err(reason) => leave_out(member, reason + &hidden_tags(member)),
             }
         }
         if usable.is_empty() {
@@ -95,6 +96,17 @@ impl Renderer {
         }
         template.render(&usable)
     }
+}
+
+/// Returns a remark about the tags that `tags` omits, because they may be the undefined value.
+fn hidden_tags(member: &Member) -> String {
+    let is_hidden = |(key, value): &(&Vec<u8>, &Vec<u8>)| !is_plain(key) || !is_plain(value);
+    let hidden = member.tags.iter().filter(is_hidden);
+    let keys = Vec::from_iter(hidden.map(|(key, _)| lossy(key)));
+    if keys.is_empty() {
+        return String::new();
+    }
+    format!(" (tags that are not plain text: {})", keys.join(", "))
 }
 
 /// Reads a template as editors save it. As in Jinja, the output has Unix line endings.

@@ -30,7 +30,8 @@ const KILL_AGAIN: Duration = Duration::from_millis(100);
 /// Variables with which systemd invites only the agent to report its state (sd_notify(3),
 /// sd_watchdog_enabled(3)). A container runtime that inherits `NOTIFY_SOCKET` waits until its
 /// container reports that it is ready.
-const SUPERVISOR_VARIABLES: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"];
+pub(crate) const SUPERVISOR_VARIABLES: [&str; 3] =
+    ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"];
 
 /// Running time after which a script is logged as slow.
 pub(crate) const SLOW: Duration = Duration::from_secs(1);
