@@ -148,7 +148,9 @@ impl Observer {
             let read_at = self.clock.now();
             self.roster.on_members(read_at, &view, &pruned);
             pruned.clear();
-            self.explain_wait(read_at, &view);
+            if session.pinger.unanswered() == 0 {
+                self.explain_wait(read_at, &view);
+            }
             batch_end.take_if(|end| *end <= read_at);
             if self.report() {
                 batch_end.get_or_insert(read_at + BATCH_TIME);

@@ -21,8 +21,8 @@ const ROUND_GAP_MAX: Duration = PING_TIMEOUT_MAX.saturating_add(Duration::from_s
 pub(super) struct Witnesses {
     /// The members that would be witnesses if they answered, sorted.
     candidates: Vec<Name>,
-    /// The position in `candidates` at which the search for further witnesses continues.
-    cursor: usize,
+    /// Counts the candidates that were drawn, starting at the seed.
+    draws: usize,
     /// Those who answered the last round. They are asked again, so that a streak does not depend on
     /// luck while many candidates are dead.
     answered: Vec<Name>,
@@ -43,7 +43,7 @@ impl Witnesses {
     pub(super) const fn new(seed: usize) -> Self {
         Self {
             candidates: Vec::new(),
-            cursor: seed,
+            draws: seed,
             answered: Vec::new(),
             last_round: None,
             is_round_open: false,
@@ -82,8 +82,11 @@ impl Witnesses {
         self.is_round_open = true;
         let mut names = std::mem::take(&mut self.answered);
         while names.len() < ROUND_SIZE.min(self.candidates.len()) {
-            self.cursor = self.cursor.wrapping_add(1) % self.candidates.len();
-            let name = &self.candidates[self.cursor];
+            // Neighbouring names often fail together, so draw from each third of the list in turn.
+            self.draws = self.draws.wrapping_add(1);
+            let len = self.candidates.len();
+            let third = self.draws % ROUND_SIZE * len / ROUND_SIZE;
+            let name = &self.candidates[(third + self.draws / ROUND_SIZE) % len];
             if !names.contains(name) {
                 names.push(name.clone());
             }

@@ -266,7 +266,7 @@ fn witnesses_are_selected_and_on_another_host_except_on_localhost() {
 #[test]
 fn watchers_ping_three_members_a_second_and_spread_their_pings() {
     let mut pinged = BTreeMap::<Name, usize>::new();
-    for seed in 0..30 {
+    for seed in 0..90 {
         let mut bench = Bench::starting(30, FirstList::AfterGrace, seed);
         bench.run(20);
         assert_eq!(bench.pings.len(), 11);
@@ -275,7 +275,21 @@ fn watchers_ping_three_members_a_second_and_spread_their_pings() {
             *pinged.entry(name).or_default() += 1;
         }
     }
-    assert!(pinged.values().all(|&count| count == 33), "{pinged:?}");
+    assert!(pinged.values().all(|&count| count == 99), "{pinged:?}");
+}
+
+#[test]
+fn a_rack_of_neighbouring_names_does_not_contain_all_witnesses() {
+    for seed in 0..27 {
+        let mut bench = Bench::starting(9, FirstList::AfterGrace, seed);
+        bench.run(12);
+        bench
+            .reachable
+            .retain(|it| !(name(3)..=name(7)).contains(it));
+        bench.set(3, Status::Failed);
+        bench.run(1);
+        assert!(!bench.is_listed(3), "{seed}");
+    }
 }
 
 #[test]

@@ -77,10 +77,7 @@ impl Template {
             | ErrorKind::OutOfFuel
             | ErrorKind::WriteFailure => true,
             // The cause is a misspelled name if the error goes away once all names exist.
-            ErrorKind::UndefinedError => {
-                let again = self.render_sample(UnknownNames::Defined);
-                !again.is_err_and(|it| (it.kind(), it.range()) == (error.kind(), error.range()))
-            }
+            ErrorKind::UndefinedError => self.render_sample(UnknownNames::Defined).is_ok(),
             // Real members may have the tags that the template expects.
             _ => false,
         };
@@ -133,6 +130,7 @@ fn configure(environment: &mut Environment<'_>) -> Result<(), Error> {
     // Even in strict mode, these filters and printed lists would show a missing tag as nothing, as
     // `null` or as `undefined`.
     environment.add_filter("join", strict_join);
+    environment.add_filter("map", strict_map);
     for (name, builtin) in [
         ("e", Value::from_function(filters::escape)),
         ("escape", Value::from_function(filters::escape)),
@@ -154,6 +152,12 @@ fn configure(environment: &mut Environment<'_>) -> Result<(), Error> {
         escape_formatter(out, state, value)
     });
     Ok(())
+}
+
+fn strict_map(state: &mut State, items: Value, args: Rest<ValueOrKwargs>) -> Result<Value, Error> {
+    let mapped = Value::from(filters::map(state, items, args)?);
+    require_defined(state, &mapped)?;
+    Ok(mapped)
 }
 
 fn strict_join(
@@ -244,6 +248,7 @@ impl Object for Sample {
     }
 }
 
+/// A map that has every key, and over which a loop does nothing.
 #[derive(Debug)]
 struct SampleTags;
 
@@ -253,7 +258,7 @@ impl Object for SampleTags {
     }
 
     fn enumerate(self: &Arc<Self>) -> Enumerator {
-        Enumerator::Str(&["role"])
+        Enumerator::Empty
     }
 
     /// After `UnknownMethod`, `tags.items()` would try to call the tag `items`.

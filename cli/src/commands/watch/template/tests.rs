@@ -53,6 +53,10 @@ fn members_that_cannot_be_rendered_are_left_out_however_a_tag_is_used() {
         (each("m.tags.port | int"), "80"),
         (each("[m.tags.port]"), "['80']"),
         (each("m.tags.port | e"), "80"),
+        (
+            each("[m] | map(attribute='tags.port') | list | trim"),
+            "['80']",
+        ),
         (each("m.tags.port }}{{ ',' if not loop.last"), "80"),
         (each("'%s' | format(m.tags.port)"), "80"),
         (
@@ -108,11 +112,16 @@ fn templates_work_as_editors_save_them() {
 #[test]
 fn mistakes_are_found_at_the_start_with_file_and_line() {
     let each = |text| format!("{{% for m in members %}}\n{{{{ {text} }}}}{{% endfor %}}").into();
-    let rows: [(Vec<u8>, &str); 9] = [
+    let rows: [(Vec<u8>, &str); 11] = [
         ("\n{% for".into(), "FILE:2: syntax error"),
         ("\n{% include 'other' %}".into(), "FILE:2: syntax error"),
         ("\n{{ memebers }}".into(), "FILE:2: undefined value"),
         (each("m.nmae"), "FILE:2: undefined value: `m.nmae`"),
+        (
+            "\n{% for m in memebers %}{{ m.name }}{% endfor %}".into(),
+            "FILE:2: undefined value",
+        ),
+        (each("m.tag.port"), "FILE:2: undefined value"),
         (each("m.name | uper"), "FILE:2: unknown filter"),
         (
             each("m.tags.items()"),
