@@ -328,15 +328,13 @@ impl Client {
 
     /// Returns who has answered a posted ping, or `None` if there is no reply within `wait`.
     pub(crate) fn ping_reply(&mut self, wait: Duration) -> Result<Option<Vec<Vec<u8>>>, RpcError> {
-        self.timeout = Some(wait);
-        match self.incoming() {
-            Ok(Incoming::Reply {
+        match self.incoming_within(wait)? {
+            Some(Incoming::Reply {
                 body: Body::Pinged(answered),
                 ..
             }) => Ok(Some(answered)),
-            Ok(_) => Err(RpcError::Closed),
-            Err(RpcError::Silent(_)) => Ok(None),
-            Err(error) => Err(error),
+            Some(_) => Err(RpcError::Closed),
+            None => Ok(None),
         }
     }
 
@@ -345,11 +343,9 @@ impl Client {
         if let Some((_, event)) = self.waiting.pop_front() {
             return Ok(Some(event));
         }
-        self.timeout = Some(wait);
-        match self.incoming() {
-            Ok(Incoming::Record { value, .. }) => Ok(Some(value)),
-            Ok(Incoming::Reply { .. }) | Err(RpcError::Silent(_)) => Ok(None),
-            Err(error) => Err(error),
+        match self.incoming_within(wait)? {
+            Some(Incoming::Record { value, .. }) => Ok(Some(value)),
+            Some(Incoming::Reply { .. }) | None => Ok(None),
         }
     }
 
@@ -398,11 +394,9 @@ impl Client {
         run: u64,
         wait: Duration,
     ) -> Result<Option<RunRecord>, RpcError> {
-        self.timeout = Some(wait);
-        match self.incoming() {
-            Ok(Incoming::Record { seq, value }) if seq == run => Ok(RunRecord::read(&value)),
-            Ok(_) | Err(RpcError::Silent(_)) => Ok(None),
-            Err(error) => Err(error),
+        match self.incoming_within(wait)? {
+            Some(Incoming::Record { seq, value }) if seq == run => Ok(RunRecord::read(&value)),
+            Some(_) | None => Ok(None),
         }
     }
 
@@ -547,6 +541,15 @@ impl Client {
                     self.waiting.push_back((seq, value));
                 }
             }
+        }
+    }
+
+    /// Returns the next message, or `None` if the agent is silent for `wait`.
+    fn incoming_within(&mut self, wait: Duration) -> Result<Option<Incoming>, RpcError> {
+        self.timeout = Some(wait);
+        match self.incoming() {
+            Err(RpcError::Silent(_)) => Ok(None),
+            result => result.map(Some),
         }
     }
 

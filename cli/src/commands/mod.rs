@@ -29,7 +29,7 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::{Command, CommandFactory, Parser};
-use villein::daemon::{Signal, sys};
+use villein::daemon::{Signal, escape_line, sys};
 use villein_core::go_regex::GoRegex;
 
 use crate::agent::tag_pair;
@@ -144,6 +144,28 @@ impl From<String> for Failure {
     fn from(sentence: String) -> Self {
         Self::Said(sentence)
     }
+}
+
+/// The flags that select members for `run` and `watch`.
+#[derive(Debug, clap::Args)]
+struct SelectionArgs {
+    #[arg(long, value_name = "SET")]
+    #[arg(help = "Select only these members: names or ranges, such as web[01-30],db1")]
+    node: Vec<OsString>,
+    /// Remove these members from the selection
+    #[arg(long, value_name = "SET")]
+    exclude: Vec<OsString>,
+    /// Select only members with a tag whose whole value matches
+    #[arg(long, value_name = "KEY=REGEXP")]
+    tag: Vec<OsString>,
+}
+
+/// Prints an error on stderr, with the hint that fits it.
+fn report_error(message: &str) {
+    ui::complain(escape_line(message.as_bytes()));
+    mistakes::for_rpc_error(message)
+        .into_iter()
+        .for_each(ui::hint);
 }
 
 /// Returns the operands of `event` and `query`. `missing` is the error message if there are none.

@@ -15,7 +15,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{CommandFactory as _, Parser};
-use villein::daemon::escape_line;
 use villein::daemon::rpc::protocol::{self as rpc, RunSelection};
 use villein_core::limits::RUN_PAYLOAD_BYTES_MAX;
 use villein_core::time::nanos;
@@ -27,7 +26,7 @@ use self::printer::{Format, Printer};
 use self::report::{Report, left_line};
 use self::results::Results;
 use self::stdout::Stdout;
-use super::{node_set, stopwatch};
+use super::{SelectionArgs, node_set, report_error, stopwatch};
 use crate::agent::tag_pair;
 use crate::go::duration;
 use crate::rpc::{Client, RpcArgs, RpcError, newer_command};
@@ -55,15 +54,8 @@ pub(crate) struct RunArgs {
     /// Output format: text, json, or jsonl for one line per result as it arrives
     #[arg(long, value_name = "FORMAT", default_value = "text")]
     format: String,
-    #[arg(long, value_name = "SET")]
-    #[arg(help = "Select only these members: names or ranges, such as web[01-30],db1")]
-    node: Vec<OsString>,
-    /// Remove these members from the selection
-    #[arg(long, value_name = "SET")]
-    exclude: Vec<OsString>,
-    /// Select only members with a tag whose whole value matches
-    #[arg(long, value_name = "KEY=REGEXP")]
-    tag: Vec<OsString>,
+    #[command(flatten)]
+    selection: SelectionArgs,
     /// Run on at most this many members at once, such as 5 or 10% (default all)
     #[arg(long, value_name = "NUMBER")]
     batch: Option<Amount>,
@@ -95,10 +87,7 @@ const STDIN: &[u8] = b"-";
 /// Runs the command. Errors go to standard error, so that standard output is only the report.
 pub(crate) fn run(words: &[OsString]) -> ExitCode {
     ExitCode::from(execute(words).unwrap_or_else(|error| {
-        ui::complain(escape_line(error.as_bytes()));
-        mistakes::for_rpc_error(&error)
-            .into_iter()
-            .for_each(ui::hint);
+        report_error(&error);
         1
     }))
 }
@@ -257,9 +246,13 @@ impl RunArgs {
             return Err("-pause needs -batch, because otherwise all members start at once".into());
         }
         let mut run = Run::new(name);
-        run.nodes = Some(names("-node", &self.node)?).filter(|it| !it.is_empty());
-        run.exclude = names("-exclude", &self.exclude)?;
-        let tags = self.tag.iter().map(|tag| tag_pair(tag.as_encoded_bytes()));
+        run.nodes = Some(names("-node", &self.selection.node)?).filter(|it| !it.is_empty());
+        run.exclude = names("-exclude", &self.selection.exclude)?;
+        let tags = self
+            .selection
+            .tag
+            .iter()
+            .map(|tag| tag_pair(tag.as_encoded_bytes()));
         run.tags = tags
             .collect::<Result<_, _>>()
             .map_err(|error| format!("{error}: expected KEY=REGEXP"))?;

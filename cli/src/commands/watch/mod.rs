@@ -30,7 +30,7 @@ use std::time::{Duration, Instant};
 
 use clap::Parser;
 use villein::daemon::{Signal, escape_line, notify_ready, rfc3339_now, sys};
-use villein_core::Time;
+use villein_core::{Level, Time};
 
 use self::mailbox::Mailbox;
 use self::observer::Observer;
@@ -39,10 +39,10 @@ use self::roster::{FirstList, Roster};
 use self::selection::Selection;
 use self::target::Target;
 use self::template::Renderer;
-use super::stopwatch;
+use super::{SelectionArgs, report_error, stopwatch};
 use crate::go::duration;
 use crate::rpc::RpcArgs;
-use crate::{args, mistakes, ui};
+use crate::{args, ui};
 
 /// Writes the list of the selected members to a file whenever it changes, and then runs the command
 /// with the same text on its standard input. A member that has failed or left is removed only while
@@ -57,15 +57,8 @@ use crate::{args, mistakes, ui};
 #[command(after_help = "serf watch -tag role=web\n\
     serf watch -tag role=web -template=web.j2 -out=web.cfg -- ./reload.sh")]
 pub(crate) struct WatchArgs {
-    #[arg(long, value_name = "SET")]
-    #[arg(help = "Select only these members: names or ranges, such as web[01-30],db1")]
-    node: Vec<OsString>,
-    /// Remove these members from the selection
-    #[arg(long, value_name = "SET")]
-    exclude: Vec<OsString>,
-    /// Select only members with a tag whose whole value matches
-    #[arg(long, value_name = "KEY=REGEXP")]
-    tag: Vec<OsString>,
+    #[command(flatten)]
+    selection: SelectionArgs,
     /// Jinja template, in which each of 'members' has name, ip, host, port, tags and raw_tags
     /// (default: a line with name, IP address, role and tags for each member)
     #[arg(long, value_name = "FILE")]
@@ -109,10 +102,7 @@ pub(crate) fn run(words: &[OsString]) -> ExitCode {
     match execute(words) {
         Ok(()) => ExitCode::SUCCESS,
         Err(Error::Fatal(message)) => {
-            ui::complain(escape_line(message.as_bytes()));
-            mistakes::for_rpc_error(&message)
-                .into_iter()
-                .for_each(ui::hint);
+            report_error(&message);
             ExitCode::FAILURE
         }
         Err(Error::NoWitness) => {
@@ -137,7 +127,8 @@ fn execute(words: &[OsString]) -> Result<(), Error> {
     let grace = nanos(args.grace).ok_or_else(|| usage("-grace must not be negative".into()))?;
     let timeout = nanos(args.timeout).filter(|it| !it.is_zero());
     let timeout = timeout.ok_or_else(|| usage("-timeout must be positive".into()))?;
-    let selection = Selection::new(&args.node, &args.exclude, &args.tag).map_err(usage)?;
+    let SelectionArgs { node, exclude, tag } = &args.selection;
+    let selection = Selection::new(node, exclude, tag).map_err(usage)?;
 
     // A shell on another host may be meant to read it.
     if command
@@ -210,21 +201,8 @@ impl Clock {
     }
 }
 
-/// The level of a log line.
-#[derive(Clone, Copy)]
-enum Level {
-    Info,
-    Warn,
-    Err,
-}
-
 /// Writes a line to standard error.
 fn log(level: Level, text: impl Display) {
-    let level = match level {
-        Level::Info => "INFO",
-        Level::Warn => "WARN",
-        Level::Err => "ERR",
-    };
     let line = format!("{} [{level}] {text}", rfc3339_now());
     ui::complain(escape_line(line.as_bytes()));
 }

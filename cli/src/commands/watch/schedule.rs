@@ -68,7 +68,7 @@ impl Schedule {
         self.run.is_untried
     }
 
-    /// Ends a step that has succeeded or is no longer needed.
+    /// Clears a step and its backoff.
     pub(super) fn finish(&mut self, step: Step) {
         *self.task(step) = Task::default();
     }
