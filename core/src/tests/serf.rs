@@ -726,3 +726,21 @@ fn where_coordinates_are_off_none_is_said_kept_or_shown() {
         );
     }
 }
+
+#[test]
+fn a_short_failure_after_a_tag_change_is_no_second_join() {
+    let mut lone = Lone::with_peers(2, |config| config.serf.coalesce = Some(Coalesce::AGENT));
+    let tagged = |incarnation| {
+        Message::Alive(Alive {
+            meta: signed(&tags(&[("load", "1")])),
+            ..alive(1, incarnation)
+        })
+    };
+    lone.live(5 * SECOND, |_| true);
+    lone.hear(1, &[tagged(2)]);
+    lone.live(5 * SECOND, |_| true);
+    assert!(lone.events().contains(&"member-update n1".to_owned()));
+    lone.hear(2, &[Message::Dead(accused(1, 2, 2)), tagged(3)]);
+    lone.live(5 * SECOND, |_| true);
+    assert_eq!(lone.events(), [""; 0]);
+}
