@@ -64,7 +64,13 @@ impl RandomScenario {
             match self.doing[node] {
                 Doing::Moved => (),
                 Doing::Running if !self.taken_back[node] => (),
-                Doing::Down => self.script.on(at + 500, "restart", [name]),
+                Doing::Down if self.seeded => self.script.on(at + 500, "restart", [name]),
+                // By default it would join the first host that runs. That may be a member whose
+                // stalled leave has yet to end, and which is restarted next.
+                Doing::Down => {
+                    let keys = format!("join = [{:?}]", self.there[self.join_target()]);
+                    self.script.with(at + 500, "restart", [name], &keys);
+                }
                 Doing::Running | Doing::Out => {
                     // A process that was paused starts its leave only now, and refuses to rejoin
                     // until it is complete.
@@ -79,20 +85,19 @@ impl RandomScenario {
     /// Joins the members that cannot find the cluster by themselves, as an operator would, and no
     /// others.
     fn join_the_lost(&mut self, at: u64) {
-        let (lost, others): (Vec<usize>, Vec<usize>) =
-            (0..self.names.len()).partition(|&node| self.is_lost(node));
-        // A member that was down has joined the first host that ran, which may be one of the lost.
-        let target = others
-            .iter()
-            .chain(&lost)
-            .find(|&&node| self.doing[node] != Doing::Down)
-            .map_or(0, |&node| node);
-        let lost = lost.into_iter().filter(|&node| node != target);
+        let target = self.join_target();
+        let lost = (0..self.names.len()).filter(|&node| node != target && self.is_lost(node));
         let lost: Vec<&String> = lost.map(|node| &self.there[node]).collect();
         if !lost.is_empty() {
             let keys = format!("targets = [{:?}]", self.there[target]);
             self.script.with(at, "join", lost, &keys);
         }
+    }
+
+    /// Returns a member that keeps running, if possible one that knows the cluster.
+    fn join_target(&self) -> usize {
+        let running = (0..self.names.len()).filter(|&node| self.doing[node] != Doing::Down);
+        running.min_by_key(|&node| self.is_lost(node)).unwrap_or(0)
     }
 
     /// Returns `true` if a member may have an empty member table while no other member reconnects
