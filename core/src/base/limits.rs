@@ -97,8 +97,6 @@ pub const EXPANDED_PER_MEMBER: usize = 1 << 10;
 /// a cluster of 10,000 that allows 25 joins per second at each member, which take a quarter of a
 /// processor.
 pub const UNPROVEN_MEMBERS_PER_SECOND_MAX: u32 = 250_000;
-/// Maximum suspects that are searched for the sender of a ping.
-pub const SUSPECTS_SEARCHED_MAX: usize = 64;
 /// Maximum members whose names are claimed by another address at a time.
 pub const CLAIMS_MAX: usize = 1_024;
 /// Maximum queued broadcasts about members.

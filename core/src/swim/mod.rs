@@ -238,6 +238,12 @@ impl Swim {
         self.rules.leave(ctx, &mut self.shared);
     }
 
+    /// Pings the other agent that uses this node's name. Returns `false` if it cannot be checked.
+    /// Otherwise [`SwimEvent::RivalAnswered`] follows if that agent still runs.
+    pub(crate) fn recheck_rival(&mut self, ctx: &mut Ctx<'_>) -> bool {
+        self.rules.recheck_rival(ctx, &mut self.shared)
+    }
+
     /// Returns `true` if a member has announced that its process stops.
     pub(crate) fn is_stopping(&self, slot: Slot) -> bool {
         self.rules.stopping().contains(slot)
@@ -287,7 +293,9 @@ impl Swim {
             Message::Nack(seq) => self.prober.on_nack(ctx, shared, rules, seq),
             // A member announces that its process is stopping by sending a `suspect` message about
             // itself (`stopping.rs`).
-            Message::Suspect(stop) if stop.from == stop.node => rules.on_stop_announced(ctx, &stop),
+            Message::Suspect(stop) if stop.from == stop.node => {
+                rules.on_stop_announced(ctx, shared, &stop)
+            }
             Message::Suspect(accused) => {
                 answers::answer_accuser(ctx, from, &accused);
                 rules.on_suspect(ctx, shared, accused, SuspicionSource::Gossip);

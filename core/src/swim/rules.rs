@@ -22,8 +22,8 @@
 //!
 //! # Differences from memberlist
 //!
-//! - A verdict may be checked with pings before it counts (`verdict.rs`), and so may a new address
-//!   (`claim.rs`). The setting `ask_first` controls both.
+//! - A verdict may be checked with pings before it counts (`verdict.rs`). So may a new address, and
+//!   a leave that arrives meanwhile (`claim.rs`). The setting `ask_first` controls both.
 //! - An accusation raises the stored incarnation even if it changes no state (U-03).
 //! - A stale alive message is answered, so that a restarted member learns what to refute (U-04).
 //! - Implausible incarnations are ignored (U-13, `trust.rs`).
@@ -343,6 +343,15 @@ impl Rules {
         accused: Accused,
         observed: Option<Reason>,
     ) {
+        let is_leave = accused.from == accused.node;
+        // If two addresses use the name, the claim has to find out whose leave this is.
+        if is_leave
+            && accused.node != ctx.config.name
+            && let Some(slot) = ctx.table.slot(&accused.node)
+            && self.claims.on_leave(ctx, shared, slot, &accused)
+        {
+            return;
+        }
         let Some(Admitted { slot, .. }) = self.admit_accusation(ctx, shared, &accused) else {
             return;
         };
@@ -352,12 +361,8 @@ impl Rules {
                 return;
             }
             true
-        } else if accused.from == accused.node {
-            // Ignore the leave if another address claims the member's name, or if such a claim was
-            // decided recently. The claimant could have forged the leave to free the name.
-            !self.claims.contains(slot)
         } else {
-            self.suspects.on_verdict(ctx, shared, slot, &accused)
+            is_leave || self.suspects.on_verdict(ctx, shared, slot, &accused)
         };
         if counts {
             self.mark_dead(ctx, shared, slot, accused, observed);
@@ -467,12 +472,23 @@ impl Rules {
     }
 
     /// Handles a member's announcement that its process is stopping (`stopping.rs`).
-    pub(super) fn on_stop_announced(&mut self, ctx: &mut Ctx<'_>, announced: &Accused) {
+    pub(super) fn on_stop_announced(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        shared: &mut Shared,
+        announced: &Accused,
+    ) {
         if announced.node == ctx.config.name {
             // An announcement carries an incarnation one below that of the stopping process.
             self.own.refute_stop(ctx, announced.incarnation.next());
         } else if let Some(slot) = ctx.table.slot(&announced.node) {
-            self.stopping.on_announced(ctx, slot, announced);
+            let is_news = self.stopping.on_announced(ctx, slot, announced);
+            // Only a running member raises its incarnation. So a suspect that stops with a higher
+            // one has refuted the suspicion, and this node has missed the alive message.
+            let has_refuted = |member: &Member| announced.incarnation.next() > member.incarnation;
+            if is_news && ctx.table.find(slot).is_some_and(has_refuted) {
+                self.suspects.restart(ctx, &mut shared.pings, slot);
+            }
         }
     }
 
@@ -552,6 +568,8 @@ impl Rules {
     /// Runs the next step of the claim to a member's name, and applies its ruling (`claim.rs`).
     pub(super) fn advance_claim(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, slot: Slot) {
         match self.claims.advance(ctx, shared, slot) {
+            // The announcement of a takeover would undo this node's leave.
+            Some(Ruling::TakeOwnName(_)) if self.own.is_leaving() => (),
             Some(Ruling::TakeOwnName(old)) => {
                 ctx.log(Log::NameMoved(old.node, old.addr));
                 self.own.take_over(ctx, old.incarnation);
@@ -563,12 +581,22 @@ impl Rules {
             Some(Ruling::DeclareDead(accused)) => {
                 self.mark_dead(ctx, shared, slot, accused, Some(Reason::Moved))
             }
+            Some(Ruling::Leave(leave)) => {
+                if self.admit_accusation(ctx, shared, &leave).is_some() {
+                    self.mark_dead(ctx, shared, slot, leave, None);
+                }
+            }
             Some(Ruling::Move(alive)) => {
                 self.accept(ctx, shared, slot, alive, Rebroadcast::Yes);
                 shared.arm_periodic(ctx);
             }
             None => (),
         }
+    }
+
+    /// See [`Claims::recheck_rival`].
+    pub(super) fn recheck_rival(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared) -> bool {
+        self.claims.recheck_rival(ctx, shared)
     }
 
     /// Announces that this node leaves. The node continues to answer pings.

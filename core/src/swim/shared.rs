@@ -70,6 +70,8 @@ pub(crate) enum SwimEvent {
     Update(Slot),
     /// Another address claims a member's name.
     Conflict(Slot, GossipAddr),
+    /// The other agent with this node's name has answered the pings of `Swim::recheck_rival`.
+    RivalAnswered,
     /// This node contacted the member at this address, and found its own name listed there with a
     /// different address.
     NamedElsewhere(GossipAddr),

@@ -273,6 +273,19 @@ impl Suspects {
         gossip(ctx, slot, accused);
     }
 
+    /// Restarts the timeout of a suspicion and discards its evidence, because the suspect was
+    /// running a moment ago.
+    pub(super) fn restart(&mut self, ctx: &mut Ctx<'_>, pings: &mut Pings, slot: Slot) {
+        let Some(suspicion) = self.0.get_mut(slot) else {
+            return;
+        };
+        for seq in suspicion.pings() {
+            pings.end(seq);
+        }
+        suspicion.record_answer(ctx.now);
+        reschedule(ctx, slot, suspicion);
+    }
+
     /// Handles a further accusation of a suspect. A new accuser shortens the timeout.
     ///
     /// `rules.rs` calls this only while the suspicion still needs confirmations. If this node's own
@@ -335,16 +348,11 @@ impl Suspects {
         }
         // Several members can have the same address. A suspect among them takes priority.
         let mut dead_or_left = None;
-        for (slot, member) in table.at(addr.into()) {
+        for (_, member) in table.at(addr.into()) {
             if member.socket_addr() != addr {
                 continue;
             }
-            // Only the first `SUSPECTS_SEARCHED_MAX` suspects in slot order are recognized by
-            // address. Any other suspect gets its ack without being told of the suspicion. The
-            // limit is a leftover: it bounded a scan of all suspects, and saves no work now that
-            // `Table::at` finds the member.
-            let mut searched = self.0.slots().take(limits::SUSPECTS_SEARCHED_MAX);
-            if member.is_suspect() && searched.any(|suspect| suspect == slot) {
+            if member.is_suspect() {
                 return Some(member);
             }
             if dead_or_left.is_none() && is_dead_or_left(member) {
@@ -455,10 +463,11 @@ impl Suspects {
             // Send the suspicion to the relays too, so that a relay that knows of a refutation can
             // send it back.
             //
-            // The message names this node as the accuser, and a relay handles it like any gossiped
-            // suspicion: it may start a suspicion or count a confirmation. This is a known
-            // weakness. This node may only have heard of the suspicion, and its confirmation is
-            // then not independent evidence.
+            // The message must name this node as the accuser, because a relay sends the refutation
+            // only to the accuser (`answers.rs`), and HashiCorp's encoding has no other message for
+            // the question. The relay may therefore count a confirmation although this node has
+            // only heard of the suspicion. That can shorten the relay's timeout, but never below
+            // the minimum, and the relay still needs a missed ping of its own (rule 1).
             shared
                 .relays
                 .ask_relays(ctx, paths.relays(), slot, addr, seq, Some(accusation));
@@ -477,7 +486,7 @@ impl Suspects {
         let Some(member) = ctx.table.entry(slot) else {
             return;
         };
-        let Some(suspicion) = self.0.get_mut(slot) else {
+        let Some(had_answered) = self.get(slot).map(Suspicion::has_answered) else {
             return;
         };
         let name = member.name().clone();
@@ -485,12 +494,7 @@ impl Suspects {
         if let Some(from) = from {
             shared.relays.learn(ctx, slot, from);
         }
-        for seq in suspicion.pings() {
-            shared.pings.end(seq);
-        }
-        let had_answered = suspicion.has_answered();
-        suspicion.record_answer(ctx.now);
-        reschedule(ctx, slot, suspicion);
+        self.restart(ctx, &mut shared.pings, slot);
         ctx.log(Log::SuspectAnswered(name));
         if had_answered {
             // The suspect keeps answering, but no refutation arrives. It may have restarted and

@@ -297,3 +297,82 @@ fn a_takeover_announces_only_a_leave_that_is_outdated() {
         assert_eq!(is_sent, is_announced, "{old}");
     }
 }
+
+/// Runs the cluster until the leave of the agent on `host` is answered, and ends its process.
+fn finish_leave(cluster: &mut Cluster, host: usize, leave: u64) {
+    while !cluster.replies.contains_key(&(host, leave)) {
+        cluster.run(10 * MILLISECOND);
+    }
+    cluster.crash(host);
+}
+
+#[test]
+fn a_replacement_takes_over_from_an_agent_that_is_leaving() {
+    for tenths in 0..16 {
+        let mut cluster = cluster();
+        let before = cluster.events(2).len();
+        let leave = cluster.command(1, Command::Leave);
+        cluster.run(tenths * SECOND / 10);
+        cluster.start_as(5, 1);
+        cluster.join(5, 0);
+        finish_leave(&mut cluster, 1, leave);
+        cluster.run(2 * SECOND);
+        assert_eq!(seen_at(&cluster), [Some(addr(5)); 4], "{tenths}");
+        cluster.run(30 * SECOND);
+        assert_eq!(cluster.count_events("shutdown"), 0, "{tenths}");
+        let events = &cluster.events(2)[before..];
+        assert_eq!(events, ["member-leave n1", "member-join n1"], "{tenths}");
+    }
+}
+
+#[test]
+fn a_member_that_leaves_right_after_its_move_has_left() {
+    for tenths in 0..30 {
+        let mut cluster = cluster();
+        // The old process has a higher incarnation than the new one starts with.
+        let tags = tags(&[("turn", &tenths.to_string())]);
+        cluster.command(1, Command::ReplaceTags(tags));
+        cluster.run(2 * SECOND);
+        cluster.crash(1);
+        cluster.start_as(5, 1);
+        cluster.join(5, 0);
+        cluster.run(10 * MILLISECOND + tenths * SECOND / 10);
+        let leave = cluster.command(5, Command::Leave);
+        finish_leave(&mut cluster, 5, leave);
+        cluster.run(30 * SECOND);
+        for at in [0, 2, 3, 4] {
+            assert_eq!(cluster.status(at, 1), Some(Status::Left), "{tenths}");
+        }
+    }
+}
+
+#[test]
+fn a_lost_vote_does_not_stop_an_agent_whose_rival_has_ended() {
+    let mut cluster = cluster();
+    // A voter that does not respond makes the vote last until its timeout.
+    cluster.muted.insert((4, 5));
+    cluster.start_as(5, 1);
+    cluster.join(5, 0);
+    cluster.run(SECOND);
+    cluster.crash(1);
+    cluster.run(60 * SECOND);
+    assert_eq!(cluster.count_events("shutdown"), 0, "{:?}", cluster.log);
+    assert_eq!(seen_at(&cluster), [Some(addr(5)); 4]);
+}
+
+#[test]
+fn the_leave_of_a_rival_does_not_remove_the_holder_of_the_name() {
+    let mut cluster = Cluster::new(6, |config| config.serf.resolve_conflicts = false);
+    cluster.crash(5);
+    cluster.join_all(1..5, 0);
+    cluster.run(5 * SECOND);
+    cluster.start_as(5, 1);
+    cluster.join(5, 0);
+    cluster.run(2 * SECOND);
+    let before = cluster.events(2).len();
+    let leave = cluster.command(5, Command::Leave);
+    finish_leave(&mut cluster, 5, leave);
+    cluster.run(60 * SECOND);
+    assert_eq!(seen_at(&cluster), [Some(addr(1)); 4]);
+    assert_eq!(cluster.events(2)[before..], [""; 0]);
+}

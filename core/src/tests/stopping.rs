@@ -196,3 +196,16 @@ fn is_in_ping(lone: &mut Lone, message: &Message) -> bool {
     }
     panic!("no ping within ten seconds");
 }
+
+#[test]
+fn a_stop_with_a_newer_incarnation_restarts_the_suspicion() {
+    let mut lone = Lone::with_peers(2, |config| config.swim.lifeguard.ask_first = true);
+    lone.hear(2, &[Message::Suspect(accused(1, 1, 2))]);
+    lone.live(3 * SECOND, |number| number == 2);
+    // Member 1 has refuted the suspicion with incarnation 2, unnoticed by this node, and stops.
+    lone.hear(2, &[Message::Suspect(accused(1, 1, 1))]);
+    lone.live(3 * SECOND, |number| number == 2);
+    assert_eq!(lone.status(1), Some(Status::Alive));
+    lone.live(2 * SECOND, |number| number == 2);
+    assert_eq!(lone.status(1), Some(Status::Failed));
+}
