@@ -13,6 +13,7 @@ use crate::api::event::QueryKey;
 use crate::api::io::RequestId;
 use crate::api::run::{Run, RunId, RunOffer, RunResult, RunUpdate};
 use crate::api::why::Cause;
+use crate::base::faults;
 use crate::base::lamport::LamportTime;
 use crate::base::level::Level;
 use crate::base::types::{JoinTarget, Name, socket_addr};
@@ -152,6 +153,45 @@ impl fmt::Display for Loss {
     }
 }
 
+/// Whether a node is in touch with its cluster, and so whether its member list can be trusted.
+///
+/// It only informs: members are reported as failed in the same way in every state. It is no lock
+/// either. Members that are cut off together answer each other, and stay `Connected`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Contact {
+    /// It has join targets other than itself, or members in its snapshot, and has reached none yet.
+    Joining,
+    /// It has nobody to reach: it is the first member, or all others have left.
+    Alone,
+    /// Another member has answered within the last three probe intervals.
+    Connected,
+    /// Other members should be there, but none has answered for three probe intervals. Either this
+    /// member's network is down, or its process was stalled, or all the others have failed.
+    CutOff,
+}
+
+impl Contact {
+    /// All states.
+    pub const ALL: &[Self] = &[Self::Joining, Self::Alone, Self::Connected, Self::CutOff];
+
+    /// Returns the name that `serf info` shows: `joining`, `alone`, `connected` or `cut-off`.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Joining => "joining",
+            Self::Alone => "alone",
+            Self::Connected => "connected",
+            Self::CutOff => "cut-off",
+        }
+    }
+}
+
+impl fmt::Display for Contact {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
 /// A notification. A driver that uses none of [`Request::Run`], [`Request::Ping`] and
 /// [`Options::run_handlers`] only has to log it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -191,6 +231,13 @@ pub enum Note {
     RunReported(Box<(RunId, Name, RunResult)>),
     /// The members that have answered the [`Request::Ping`] with this id.
     Pinged(RequestId, Vec<Name>),
+    /// [`Node::contact`](crate::Node::contact) has changed to this state.
+    Contact(Contact),
+    /// Other members had declared this node failed, and may have acted on that.
+    DeclaredFailed,
+    /// This member has told this node of these failed members. They are now listed, without an
+    /// event.
+    Inherited(Name, Vec<Name>),
 }
 
 impl Note {
@@ -199,7 +246,10 @@ impl Note {
         match self {
             Self::Run(..) | Self::SendFromNewPort(..) | Self::Pinged(..) => Level::Trace,
             Self::RunOffered(_) => Level::Debug,
+            Self::Contact(Contact::CutOff) | Self::DeclaredFailed => Level::Warn,
             Self::Coalesced(..)
+            | Self::Contact(_)
+            | Self::Inherited(..)
             | Self::RunWithdrawn(_)
             | Self::RunConfirmed(_)
             | Self::RunReported(_)
@@ -268,6 +318,21 @@ impl fmt::Display for Note {
                 write!(f, "serf: Run {id} on '{name}': {result}")
             }
             Self::Pinged(_, answered) => write!(f, "serf: {} members answered a ping", answered.len()),
+            Self::Contact(contact) => {
+                let meaning = match contact {
+                    Contact::Joining => "no other member has been reached yet",
+                    Contact::Alone => "there is no other member to reach",
+                    Contact::Connected => "other members answer",
+                    Contact::CutOff => "no other member answers, so the member list may be out of date",
+                };
+                write!(f, "serf: Contact changed to {contact}: {meaning}")
+            }
+            Self::DeclaredFailed => f.write_str("serf: Other members had declared this one failed"),
+            Self::Inherited(informant, failed) => write!(
+                f,
+                "serf: Learned of failed members from {informant}: {}",
+                faults::list(failed, 5)
+            ),
             Self::SendFromNewPort(to, _) => write!(f, "serf: Testing {to} from a new port"),
             Self::RunOffered(offer) => write!(f, "serf: {offer} offered"),
             Self::RunWithdrawn(offer) => write!(f, "serf: {offer} withdrawn before its start"),

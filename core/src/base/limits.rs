@@ -377,9 +377,16 @@ pub const SNAPSHOT_FAILED_MAX: usize = 65_536;
 pub const FORMER_PINGED_MAX: usize = 256;
 /// Members that a node pings at a time although others forced them to leave.
 pub const DEPARTED_PINGED_MAX: usize = 2;
-/// Maximum prunes that one push/pull repeats for a peer that has missed them. The next push/pull
-/// repeats more.
+/// Maximum leaves and prunes that one push/pull repeats for a peer that has missed them. The next
+/// push/pull repeats more.
 pub const PRUNES_REPEATED_MAX: usize = 256;
+/// Maximum leaves and prunes that are remembered, so that a peer that has missed one cannot undo
+/// it. Beyond it the oldest is forgotten.
+pub const REMOVALS_MAX: usize = 1_024;
+/// Maximum bytes of one page of failed and removed members.
+pub const GONE_PAGE_BYTES: usize = 128 << 10;
+/// Such pages that a node sends per second. An agent that starts asks several members.
+pub const GONE_PAGES_PER_SECOND_MAX: u32 = 64;
 /// Maximum problems that are listed for one snapshot file. More are only counted.
 pub const SNAPSHOT_NOTICES_MAX: usize = 256;
 /// Maximum bytes of one entry of a recording. Checkpoints are the largest entries.

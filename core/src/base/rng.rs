@@ -81,10 +81,13 @@ pub(crate) enum Purpose {
     Retry = 13,
     /// Sequence numbers of pings.
     Sequence = 14,
+    /// Chooses the members that a silent node pings, the informants of a new node, and the senders
+    /// of a failure notice.
+    Contact = 15,
 }
 
 impl Purpose {
-    const COUNT: usize = 15;
+    const COUNT: usize = 16;
 }
 
 /// One ChaCha8 generator per [`Purpose`], so that an additional draw for one purpose does not

@@ -289,7 +289,7 @@ impl Node {
             &mut ctx,
             saved.incarnation.unwrap_or_default().max(recorded),
         );
-        let serf = Serf::new(&mut ctx, options, recalled.as_ref(), file.len());
+        let serf = Serf::new(&mut ctx, &swim, options, recalled.as_ref(), file.len());
         Ok(Self {
             config,
             interner,

@@ -5,7 +5,8 @@
 //! Both encodings can express such a query, and other agents drop it without a warning. Villein
 //! recognises a carrier by its name, before the duplicate detection and the filters of queries.
 //!
-//! This file also defines [`Control`], the carried messages that repair queries and user events.
+//! This file also defines [`Control`], the carried messages about members, and those that repair
+//! queries and user events.
 //! `run/` and `why/` have their own messages, under other names. The offer of a run is an unusual
 //! carrier, because its filter selects the recipient (`run/transport.rs`).
 
@@ -21,7 +22,9 @@ use crate::api::io::Activity;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::types::{Name, QueryId, Slot};
+use crate::serf::declared::FailureNotice;
 use crate::serf::events::{FetchRequest, Page};
+use crate::serf::inherit::GonePage;
 use crate::state::ctx::Ctx;
 use crate::wire::{Filter, Message, Query, SerfMessage, memberlist};
 
@@ -54,11 +57,14 @@ pub(super) fn carrier(
 }
 
 /// A message that repairs the delivery of a query (`query/retry.rs`) or of user events
-/// (`events/catch_up.rs`, `events/flow.rs`).
+/// (`events/catch_up.rs`, `events/flow.rs`), or a [`MemberControl`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Control {
     /// Asks a member to send its response again, and with `wants_ack` also its ack.
-    Poll { key: QueryKey, wants_ack: bool },
+    Poll {
+        key: QueryKey,
+        wants_ack: bool,
+    },
     /// Answers a poll if the member has not seen the query. Carries the id and the uptime of the
     /// member's process.
     Unseen {
@@ -68,11 +74,17 @@ pub(crate) enum Control {
     },
     /// Answers `Unseen` by sending the query again, in memberlist's encoding. Only the process with
     /// the id `process` may handle it.
-    Repeat { process: u64, query: Box<[u8]> },
+    Repeat {
+        process: u64,
+        query: Box<[u8]>,
+    },
     /// Answers a poll for a query to which the member will not respond.
     Declined(QueryKey),
     /// Announces a response that is too large for a datagram, with the length of its payload.
-    Ready { key: QueryKey, bytes: usize },
+    Ready {
+        key: QueryKey,
+        bytes: usize,
+    },
     /// Requests the response that `Ready` has announced. Only valid on a stream.
     Fetch(QueryKey),
     /// Lets the receiver compare its user events with those of the sender.
@@ -89,6 +101,19 @@ pub(crate) enum Control {
     },
     /// Answers `Check`: the member has the checked events below this Lamport time.
     Reached(LamportTime),
+    Members(MemberControl),
+}
+
+/// A message about failed members.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum MemberControl {
+    /// Requests the failed and removed members after this name (`inherit.rs`). Only valid on a
+    /// stream.
+    AskGone { after: Option<Name> },
+    /// Answers `AskGone`.
+    Gone(GonePage),
+    /// Tells a member that returns that it was listed as failed (`declared.rs`).
+    WasFailed(FailureNotice),
 }
 
 /// The digest of the user events in a range of Lamport times.

@@ -20,12 +20,13 @@ use crate::api::event::QueryKey;
 use crate::api::io::{RequestId, StreamId};
 use crate::api::open::{Note, Request};
 use crate::base::lamport::LamportTime;
-use crate::base::types::{JoinTarget, Name};
-use crate::serf::carrier::Control;
+use crate::base::types::{GossipAddr, JoinTarget, Name};
+use crate::serf::carrier::{Control, MemberControl};
 use crate::serf::contacts::{Contacts, JoinKind};
 use crate::serf::direct::Direct;
 use crate::serf::events::{Merge, UserEvents};
 use crate::serf::history::{History, Past, Peer};
+use crate::serf::inherit::Inheritance;
 use crate::serf::query::{Queries, Reaction};
 use crate::serf::reply;
 use crate::serf::run::{Runs, Transport};
@@ -34,7 +35,7 @@ use crate::serf::why::Why;
 use crate::state::ctx::{Channel, Ctx};
 use crate::state::evidence::TROUBLE_KEPT;
 use crate::swim::Swim;
-use crate::wire::{Clocks, EventsAt, Query, SerfState, UserEvent};
+use crate::wire::{Clocks, EventsAt, SerfState, UserEvent};
 
 /// How far [`Delivery::witness_clocks`] follows the clocks of a peer.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -64,6 +65,7 @@ pub(crate) struct Delivery<'a> {
     pub(super) queries: &'a mut Queries,
     pub(super) runs: &'a mut Runs,
     pub(super) why: &'a mut Why,
+    pub(super) inheritance: &'a mut Inheritance,
 }
 
 impl Delivery<'_> {
@@ -157,7 +159,7 @@ impl Delivery<'_> {
     /// Starts queued transfers, and tells each part which of its transfers have ended.
     fn advance_transfers(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
         let need = |Transfer { job, member, .. }: &Transfer| match *job {
-            Job::Event(_) | Job::Repair => Need::Now,
+            Job::Event(_) | Job::Repair | Job::Inherit => Need::Now,
             Job::Query { key, .. } | Job::Fetch(key) => self.queries.need(key, *job, member),
             Job::Run(id) => self.runs.need(id, member),
         };
@@ -173,6 +175,9 @@ impl Delivery<'_> {
                     self.events
                         .on_stream_end(ctx, swim.streams(), transfers, &member);
                 }
+                Job::Inherit => self
+                    .inheritance
+                    .on_transfer_end(&self.direct.transfers, &member),
                 Job::Event(_) | Job::Query { .. } => (),
             }
         }
@@ -190,6 +195,11 @@ impl Delivery<'_> {
             Job::Event(ltime) => self.events.encode_own(ltime),
             Job::Repair => {
                 let request = Control::FetchRequest(self.events.request(ctx.now, &member)?);
+                Some(request.encoded(ctx, self.queries.seen().time()))
+            }
+            Job::Inherit => {
+                let after = self.inheritance.cursor(&member);
+                let request = Control::Members(MemberControl::AskGone { after });
                 Some(request.encoded(ctx, self.queries.seen().time()))
             }
             Job::Query { key, process } => self.queries.encode_own(ctx, key, process),
@@ -382,17 +392,17 @@ impl Delivery<'_> {
             .on_round(ctx, self.queries.seen().time(), transfers);
     }
 
-    /// Handles the control message in a carrier. If the carrier came on a stream, returns the
-    /// encoded answer to send on that stream.
+    /// Handles a control message about events or queries. `from` and `origin` are the name and the
+    /// address that its sender states. Returns the encoded answer for a stream.
     pub(super) fn on_control(
         &mut self,
         ctx: &mut Ctx<'_>,
         swim: &mut Swim,
         source: SocketAddr,
         channel: Channel,
-        carrier: &Query,
+        (from, origin): (Name, GossipAddr),
+        control: Control,
     ) -> Option<Box<[u8]>> {
-        let (from, control) = Control::read(carrier)?;
         let clock = self.queries.seen().time();
         match control {
             Control::FetchRequest(request) if channel == Channel::Stream => {
@@ -402,7 +412,7 @@ impl Delivery<'_> {
                 self.events.on_page(ctx, &from, &page)
             }
             Control::Summary(_) | Control::Check { .. } | Control::Reached(_) => {
-                let (slot, member) = ctx.table.named_at(&from, carrier.origin)?;
+                let (slot, member) = ctx.table.named_at(&from, origin)?;
                 // Require that the member is proven or that the message came from its address.
                 // Otherwise a forged message could make this node open streams to a third party.
                 let is_at_address = member.is_proven || member.socket_addr() == source;
@@ -419,20 +429,17 @@ impl Delivery<'_> {
             }
             // Ignore these messages in a datagram, because fetches use only streams.
             Control::FetchRequest(_) | Control::Page(_) => (),
+            // `Serf` handles these itself.
+            Control::Members(_) => (),
             Control::Poll { .. }
             | Control::Unseen { .. }
             | Control::Repeat { .. }
             | Control::Declined(_)
             | Control::Ready { .. }
             | Control::Fetch(_) => {
-                return self.queries.on_control(
-                    ctx,
-                    self.direct,
-                    from,
-                    carrier.origin,
-                    channel,
-                    control,
-                );
+                return self
+                    .queries
+                    .on_control(ctx, self.direct, from, origin, channel, control);
             }
         }
         None

@@ -27,7 +27,7 @@ use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::{Name, Slot};
 use crate::formats::snapshot::Line;
-use crate::serf::Serf;
+use crate::serf::{Serf, inherit};
 use crate::state::ctx::Ctx;
 use crate::state::members::{Member, Table};
 use crate::wire::{Intent, SerfMessage};
@@ -151,7 +151,8 @@ impl Serf {
                 }
                 self.emit(ctx, slot, MemberEventKind::Leave);
             }
-            Status::Leaving | Status::Left | Status::None => (),
+            Status::Left => inherit::record_removal_of(ctx, slot, false),
+            Status::Leaving | Status::None => (),
         }
         if prune && slot != ctx.table.me() {
             self.prune(ctx, slot);

@@ -10,7 +10,7 @@
 //!
 //! An entry expires when it is strictly older than its timeout. A member's age counts from its last
 //! change of status, so a force-leave resets the age of a failed member. Serf keeps counting from
-//! the failure (U-36).
+//! the failure (U-36). The age of an inherited failure includes the time before this node heard of it.
 //!
 //! Serf scans every `reap_interval`. Here that is the minimum time between scans, and the timer
 //! sleeps until the next expiry, so that an idle node does not wake up.
@@ -26,17 +26,19 @@ use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::{Name, Slot};
 use crate::formats::snapshot::Line;
-use crate::serf::Serf;
 use crate::serf::intent::BufferedIntent;
+use crate::serf::{Serf, inherit};
 use crate::state::ctx::Ctx;
 use crate::state::members::Table;
 use crate::state::timer::Timer;
 
 /// Why a member is forgotten.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Removal {
+pub(super) enum Erasure {
     Expired,
     Pruned,
+    /// It was inherited as failed from a member that had missed its leave (`inherit.rs`).
+    Disproved,
 }
 
 /// The last time at which an entry about a member is still kept.
@@ -48,10 +50,7 @@ struct Expiry {
 impl Serf {
     /// Arms the reap timer for `reap_interval` from now, unless it is due sooner.
     pub(super) fn arm_reap(&self, ctx: &mut Ctx<'_>) {
-        let soon = ctx.now + ctx.config.serf.reap_interval;
-        if ctx.timers.deadline(Timer::Reap).is_none_or(|at| at > soon) {
-            ctx.arm(Timer::Reap, soon);
-        }
+        arm_by(ctx, ctx.now + ctx.config.serf.reap_interval);
     }
 
     /// Returns the time when the next entry expires.
@@ -75,7 +74,7 @@ impl Serf {
         let due = member_expiries(ctx.table, ctx.config)
             .filter(|expiry| expiry.at < now && expiry.slot != ctx.table.me());
         for expiry in due.collect::<Vec<_>>() {
-            self.erase(ctx, expiry.slot, Removal::Expired);
+            self.erase(ctx, expiry.slot, Erasure::Expired);
         }
         self.contacts.expire(ctx);
         self.intents
@@ -88,7 +87,7 @@ impl Serf {
     }
 
     /// Forgets a member and emits a reap event.
-    pub(super) fn erase(&mut self, ctx: &mut Ctx<'_>, slot: Slot, removal: Removal) {
+    pub(super) fn erase(&mut self, ctx: &mut Ctx<'_>, slot: Slot, erasure: Erasure) {
         let Some(member) = ctx.table.entry(slot) else {
             return;
         };
@@ -97,10 +96,10 @@ impl Serf {
         let ltime = member.status_ltime;
         // A failed member may still be running behind a partition when its entry expires. Let
         // `Contacts` remember it, so that it is still pinged (U-45) and keeps its snapshot line.
-        let may_return = member.status == Status::Failed && removal == Removal::Expired;
-        ctx.log(match removal {
-            Removal::Pruned => Log::MemberReapForced(name.clone(), addr),
-            Removal::Expired => Log::MemberReap(name.clone()),
+        let may_return = member.status == Status::Failed && erasure == Erasure::Expired;
+        ctx.log(match erasure {
+            Erasure::Pruned => Log::MemberReapForced(name.clone(), addr),
+            Erasure::Expired | Erasure::Disproved => Log::MemberReap(name.clone()),
         });
         let is_former = self.contacts.forget(slot, &name, addr, may_return);
         if !is_former {
@@ -108,17 +107,21 @@ impl Serf {
         }
         ctx.coordinates.forget(slot);
         self.prunes.remove(slot);
-        self.buffer_last_ltime(ctx, name, ltime);
+        if erasure == Erasure::Pruned {
+            inherit::record_removal_of(ctx, slot, true);
+        }
+        self.buffer_last_ltime(ctx, name.clone(), ltime);
         self.arm_reap(ctx);
         // Emit first, so that the event shows the member's last status.
         self.emit(ctx, slot, MemberEventKind::Reap);
+        ctx.table.past.inherited.remove(&name);
         self.set_status(ctx, slot, Status::None);
         if let Some(member) = ctx.table.find_mut(slot) {
             // Keep the Lamport time only for a pruned member, because `Member::pruned_at` takes a
             // nonzero time to mean that the member was pruned.
-            member.status_ltime = match removal {
-                Removal::Pruned => ltime,
-                Removal::Expired => LamportTime(0),
+            member.status_ltime = match erasure {
+                Erasure::Pruned => ltime,
+                Erasure::Expired | Erasure::Disproved => LamportTime(0),
             };
             member.last_event = None;
         }
@@ -150,6 +153,17 @@ impl Serf {
     }
 }
 
+/// Arms the reap timer for `latest`, unless it is due sooner.
+pub(super) fn arm_by(ctx: &mut Ctx<'_>, latest: Time) {
+    if ctx
+        .timers
+        .deadline(Timer::Reap)
+        .is_none_or(|at| at > latest)
+    {
+        ctx.arm(Timer::Reap, latest);
+    }
+}
+
 /// Returns the expiries of the failed members, and then of the members that left.
 fn member_expiries(table: &Table, config: &Config) -> impl Iterator<Item = Expiry> {
     let serf = &config.serf;
@@ -164,7 +178,8 @@ fn expiries<'a>(
     timeout: Duration,
 ) -> impl Iterator<Item = Expiry> {
     slots.filter_map(move |&slot| {
-        let at = table.find(slot)?.status_since + timeout;
+        let member = table.find(slot)?;
+        let at = member.status_since + timeout.saturating_sub(table.inherited_age(member));
         Some(Expiry { slot, at })
     })
 }

@@ -10,6 +10,7 @@ use crate::serf::contacts::Contacts;
 use crate::serf::snapshot::{SnapshotFile, record_clock};
 use crate::state::ctx::Ctx;
 use crate::state::stable::{StableDelivery, StableJoins, StableSerf};
+use crate::swim::Swim;
 
 /// Returns the state that survives an upgrade.
 pub(crate) fn save(serf: &Serf) -> StableSerf {
@@ -43,9 +44,17 @@ pub(crate) const fn save_joins(serf: &Serf) -> StableJoins {
 }
 
 /// Loads the result of [`save`] into a new layer. The member table must be filled already.
-pub(crate) fn load(serf: &mut Serf, ctx: &mut Ctx<'_>, saved: StableSerf, has_contact: bool) {
+pub(crate) fn load(
+    serf: &mut Serf,
+    ctx: &mut Ctx<'_>,
+    swim: &mut Swim,
+    saved: StableSerf,
+    has_contact: bool,
+) {
     if has_contact {
         serf.delivery().assume_contact();
+        // The time of the last answer is not saved, so the silence starts afresh.
+        swim.end_silence(ctx);
     }
     let me = ctx.table.me();
     serf.leaving = ctx
@@ -58,6 +67,7 @@ pub(crate) fn load(serf: &mut Serf, ctx: &mut Ctx<'_>, saved: StableSerf, has_co
     serf.arm_reap(ctx);
     serf.coalescer.load(ctx, saved.held_members);
     serf.contacts.load(ctx, saved.has_joined, saved.former);
+    serf.contacts.begin_contact(ctx, swim);
     serf.events.load(ctx, saved.events, saved.held_events);
     serf.queries.seen_mut().load(saved.queries);
     if !ctx.is_member() {

@@ -14,7 +14,7 @@
 //! ```
 //!
 //! A SWIM join makes a member `Alive` from any status. `reap.rs` takes `Failed` and `Left` members
-//! back to `None`, which means not listed. No event is emitted when an intent or the timeout moves
+//! back to `None`, which means not listed, and `inherit.rs` adds members as `Failed`. No event is emitted when an intent or the timeout moves
 //! a member between `Alive` and `Leaving`.
 //!
 //! Invariant: `Serf::leaving` holds exactly the members that are `Leaving`, apart from this node.
@@ -37,8 +37,8 @@ use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::Slot;
 use crate::formats::snapshot::Line;
-use crate::serf::Serf;
 use crate::serf::events::Absence;
+use crate::serf::{Serf, declared, inherit};
 use crate::state::ctx::Ctx;
 use crate::state::members::Member;
 use crate::state::timer::Timer;
@@ -56,7 +56,7 @@ impl Serf {
         };
         let name = member.name().clone();
         let addr = member.identity.addr;
-        let since = member.status_since;
+        let status_age = ctx.table.status_age(member, ctx.now);
         let has_failed = member.status == Status::Failed;
         // An intent about a new member may have arrived earlier, and been buffered. If it is a
         // join, adopt its Lamport time. If it is a leave, it may be stale, so keep it buffered. It
@@ -69,9 +69,14 @@ impl Serf {
             member.status_ltime = intent.ltime;
             self.intents.remove(&name);
         }
-        if has_failed && ctx.now.since(since) < FLAP_TIMEOUT {
+        if has_failed && status_age < FLAP_TIMEOUT {
             ctx.measure(Measurement::Flap);
         }
+        if has_failed || self.contacts.is_forced(slot) {
+            declared::notify(ctx, &self.contacts, slot, self.queries.seen().time());
+        }
+        ctx.table.past.inherited.remove(&name);
+        ctx.table.past.removals.remove(&name);
         // A returning member may mean that a partition has healed, so look for the members and user
         // events that this node has missed.
         if self.contacts.on_arrival(slot, &name) || has_failed {
@@ -157,6 +162,9 @@ impl Serf {
         if matches!(status, Status::Failed | Status::Left) {
             self.arm_reap(ctx);
         }
+        if status == Status::Left {
+            inherit::record_removal_of(ctx, slot, false);
+        }
         if matches!(status, Status::Left | Status::None)
             && let Some(addr) = ctx.table.find(slot).map(|member| member.identity.addr)
         {
@@ -164,11 +172,15 @@ impl Serf {
         }
     }
 
-    /// Emits a member event, through the coalescer if it is enabled.
+    /// Emits a member event, through the coalescer if it is enabled. Emits nothing about a member
+    /// that this process has never seen alive (`inherit.rs`).
     pub(super) fn emit(&mut self, ctx: &mut Ctx<'_>, slot: Slot, kind: MemberEventKind) {
         let Some(info) = ctx.table.entry(slot).map(Member::info) else {
             return;
         };
+        if ctx.table.past.inherited.contains_key(&info.name) {
+            return;
+        }
         ctx.measure(Measurement::Member(kind));
         if ctx.config.serf.coalesce.is_some() {
             self.coalescer.add(ctx, kind, info);

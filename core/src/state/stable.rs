@@ -9,6 +9,7 @@
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -91,4 +92,14 @@ pub(crate) struct StableDelivery {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct StableJoins {
     pub(crate) bind_port: Option<u16>,
+}
+
+/// What the node has for agents that start, stored after [`StableJoins`]. Absent in checkpoints of
+/// 0.2.1 and earlier.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct StablePast {
+    /// Each removed member with the Lamport time of its removal, and whether that was a prune.
+    pub(crate) removals: Vec<(Name, LamportTime, bool)>,
+    /// Each inherited member with the age of its failure at that time, and the informant.
+    pub(crate) inherited: Vec<(Name, Duration, Name)>,
 }

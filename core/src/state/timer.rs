@@ -65,6 +65,8 @@ timers! {
         Stream(id: StreamId) => Stream(id),
         /// A client's pings are repeated over TCP, or time out.
         OnDemandPings => BroadcastWait(u64::MAX - 6),
+        /// No member has answered for a while, so several are pinged.
+        Silence => BroadcastWait(u64::MAX - 7),
     }
     Serf(SerfTimer) {
         Reap => Reap,

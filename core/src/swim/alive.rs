@@ -15,14 +15,14 @@ use crate::wire::{Alive, SwimState};
 
 /// Whether an alive message is about this node or another member.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum About {
+pub(crate) enum About {
     ThisNode,
     Other,
 }
 
 /// Returns `true` if the message describes an agent that can be a member of this cluster. Logs the
 /// problems that an operator can fix.
-pub(super) fn is_valid(ctx: &mut Ctx<'_>, alive: &Alive, about: About) -> bool {
+pub(crate) fn is_valid(ctx: &mut Ctx<'_>, alive: &Alive, about: About) -> bool {
     if !alive.versions.is_sane() || !is_believable(alive.incarnation) {
         return false;
     }

@@ -19,6 +19,7 @@
 //! |---------------------------------------------|------------------------------------------------|
 //! | Probing members, and answering their probes | `probe`, `answers`, `relays`, `awareness`      |
 //! | Pings that a client requests                | `on_demand`                                    |
+//! | Noticing that nobody answers                | `silence`                                      |
 //! | Applying `alive`, `suspect` and `dead`      | `rules`, `alive`, and `own` for this node      |
 //! | Rejecting implausible incarnations          | `trust`                                        |
 //! | Deciding when a suspect is dead             | `verdict`, `suspicion`, `suspect_ping`         |
@@ -73,7 +74,7 @@ pub(crate) mod push_pull;
 
 pub(crate) mod rules;
 
-mod alive;
+pub(crate) mod alive;
 
 mod verdict;
 
@@ -90,6 +91,8 @@ mod own;
 mod stopping;
 
 mod shared;
+
+mod silence;
 
 pub(crate) mod relays;
 
@@ -177,6 +180,21 @@ impl Swim {
     /// Returns when another agent last pinged this node by datagram, or when the node started.
     pub(crate) const fn pinged_at(&self) -> Time {
         self.pinged_at
+    }
+
+    /// Returns when another member last answered this node.
+    pub(crate) const fn answered_at(&self) -> Option<Time> {
+        self.shared.silence.answered_at()
+    }
+
+    /// Returns `true` if that is so long ago that this node seems to be cut off.
+    pub(crate) fn is_silent(&self, ctx: &Ctx<'_>) -> bool {
+        self.shared.silence.is_silent(ctx.now, &ctx.config.swim)
+    }
+
+    /// Records an answer that this layer has not seen itself.
+    pub(crate) fn end_silence(&mut self, ctx: &mut Ctx<'_>) {
+        self.shared.end_silence(ctx);
     }
 
     pub(crate) const fn streams(&mut self) -> &mut Streams {
@@ -330,6 +348,7 @@ impl Swim {
             SwimTimer::Suspicion(slot) => rules.advance_suspicion(ctx, shared, slot),
             SwimTimer::Claim(slot) => rules.advance_claim(ctx, shared, slot),
             SwimTimer::OnDemandPings => self.on_demand.on_timer(ctx, shared),
+            SwimTimer::Silence => shared.on_silence_timer(ctx),
             SwimTimer::Gossip => gossip::on_tick(ctx),
             SwimTimer::PushPull => shared.schedule.on_tick(ctx, &mut shared.streams),
             SwimTimer::Stream(id) => shared.streams.on_deadline(ctx, id),
@@ -349,7 +368,7 @@ impl Swim {
     pub(crate) fn on_stream_ack(&mut self, ctx: &mut Ctx<'_>, seq: SeqNo) {
         if !self.on_demand.on_ack(ctx, seq) && !self.rules.on_ack(ctx, &mut self.shared, None, seq)
         {
-            self.prober.on_stream_ack(seq);
+            self.prober.on_stream_ack(ctx, &mut self.shared, seq);
         }
     }
 

@@ -277,6 +277,7 @@ impl Prober {
         ack: Ack,
     ) {
         if let Some(probe) = self.matching(ack.seq) {
+            shared.end_silence(ctx);
             probe.succeed(ctx, shared, from, &ack);
             self.end_probe(ctx, shared, rules);
         } else if !rules.on_ack(ctx, shared, Some(from), ack.seq) {
@@ -298,6 +299,7 @@ impl Prober {
             rules.on_late_nack(shared, seq);
             return;
         };
+        shared.end_silence(ctx);
         if let Stage::Indirect(relays) = &mut probe.stage {
             relays.nacks_received = relays.nacks_received.saturating_add(1);
         }
@@ -306,8 +308,9 @@ impl Prober {
 
     /// Records the ack of the stream ping. The probe keeps running, to find out whether UDP works
     /// too.
-    pub(super) fn on_stream_ack(&mut self, seq: SeqNo) {
+    pub(super) fn on_stream_ack(&mut self, ctx: &mut Ctx<'_>, shared: &mut Shared, seq: SeqNo) {
         if let Some(probe) = self.matching(seq) {
+            shared.end_silence(ctx);
             probe.stream_acked = true;
         }
     }

@@ -344,6 +344,11 @@ impl Rules {
         observed: Option<Reason>,
     ) {
         let is_leave = accused.from == accused.node;
+        // This counts even with an old incarnation, because this node often refutes the suspicion
+        // before the verdict arrives.
+        if !is_leave && accused.node == ctx.config.name {
+            shared.events.push(SwimEvent::DeclaredDead);
+        }
         // If two addresses use the name, the claim has to find out whose leave this is.
         if is_leave
             && accused.node != ctx.config.name
@@ -533,7 +538,14 @@ impl Rules {
         seq: SeqNo,
     ) -> bool {
         match shared.pings.answer(seq) {
-            Some(PingPurpose::Suspect(slot)) => self.suspects.on_answer(ctx, shared, slot, from),
+            Some(PingPurpose::Suspect(slot)) => {
+                shared.end_silence(ctx);
+                self.suspects.on_answer(ctx, shared, slot, from);
+            }
+            Some(PingPurpose::Contact(slot)) => {
+                shared.silence.record_responder(slot);
+                shared.end_silence(ctx);
+            }
             Some(PingPurpose::Holder(slot)) => self.claims.on_holder_ack(ctx, shared, slot),
             Some(PingPurpose::Claimant(slot)) => {
                 if self.claims.on_claimant_ack(slot) {
@@ -542,6 +554,7 @@ impl Rules {
             }
             Some(PingPurpose::Absent(addr)) => shared.events.push(SwimEvent::AbsentAnswer(addr)),
             Some(PingPurpose::Unproven(slot) | PingPurpose::RollCall(slot)) => {
+                shared.end_silence(ctx);
                 if let Some(addr) = ctx.table.find(slot).map(|member| member.identity.addr) {
                     ctx.prove(slot, addr);
                 }
@@ -582,7 +595,8 @@ impl Rules {
                 self.mark_dead(ctx, shared, slot, accused, Some(Reason::Moved))
             }
             Some(Ruling::Leave(leave)) => {
-                if self.admit_accusation(ctx, shared, &leave).is_some() {
+                let is_current = self.admit_accusation(ctx, shared, &leave).is_some();
+                if is_current {
                     self.mark_dead(ctx, shared, slot, leave, None);
                 }
             }

@@ -33,6 +33,7 @@ use crate::swim::pings::{Outcome, PingPurpose, Pings, RollCall, ping};
 use crate::swim::relays::RelayCache;
 use crate::swim::same_address::SameAddress;
 use crate::swim::schedule::Schedule;
+use crate::swim::silence::Silence;
 use crate::swim::stream::Streams;
 use crate::wire::{Message, Ping};
 
@@ -49,6 +50,7 @@ pub(crate) struct Shared {
     pub(super) relays: RelayCache,
     pub(super) awareness: Awareness,
     pub(super) same_address: SameAddress,
+    pub(super) silence: Silence,
     /// Events that Serf has not processed yet.
     pub(super) events: Vec<SwimEvent>,
     /// Probe ticks fall on this time plus multiples of `probe_interval`.
@@ -58,6 +60,8 @@ pub(crate) struct Shared {
 /// An event for Serf.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum SwimEvent {
+    /// A peer has stated that this node is dead.
+    DeclaredDead,
     /// A suspect has refuted its suspicion.
     Refuted,
     /// A member joined or came back.
@@ -96,6 +100,7 @@ impl Shared {
             relays: RelayCache::default(),
             awareness: Awareness::default(),
             same_address: SameAddress::default(),
+            silence: Silence::default(),
             events: Vec::new(),
         }
     }
@@ -112,6 +117,17 @@ impl Shared {
     /// Returns when the next probe is due.
     pub(super) fn next_probe(&self, now: Time, swim: &SwimConfig) -> Time {
         now.next_on_grid(self.probe_phase, swim.probe_interval)
+    }
+
+    /// Records that another member has answered.
+    pub(super) fn end_silence(&mut self, ctx: &mut Ctx<'_>) {
+        self.silence.end(ctx, &mut self.pings);
+    }
+
+    pub(super) fn on_silence_timer(&mut self, ctx: &mut Ctx<'_>) {
+        let (pings, streams, budgets) = (&mut self.pings, &mut self.streams, &mut self.budgets);
+        self.silence
+            .on_timer(ctx, pings, streams, budgets, self.relays.pinger());
     }
 
     /// Sends a ping outside the probe cycle, and returns its sequence number. A ping beyond the

@@ -677,10 +677,10 @@ fn a_single_voter_decides_nothing_while_most_hosts_are_silent() {
 }
 
 #[test]
-fn a_namesake_that_has_failed_or_left_wins_no_votes() {
+fn a_namesake_that_has_failed_or_leaves_wins_no_votes() {
     for (status, votes) in [
         (Status::Alive, 1),
-        (Status::Leaving, 1),
+        (Status::Leaving, 0),
         (Status::Left, 0),
         (Status::Failed, 0),
     ] {

@@ -504,6 +504,22 @@ impl Lone {
         dials
     }
 
+    /// Answers the lookups that the node has requested, and those that follow from the answers.
+    /// Returns their host names.
+    pub(super) fn resolve(&mut self, result: Result<&[SocketAddr], &str>) -> Vec<String> {
+        let is_lookup = |output: &mut Output| matches!(output, Output::Resolve { .. });
+        let mut names = Vec::new();
+        loop {
+            let Some(Output::Resolve { id, host }) = self.out.extract_if(.., is_lookup).next()
+            else {
+                return names;
+            };
+            names.push(host.name);
+            let result = result.map(Box::from).map_err(|it| ResolveError(it.into()));
+            self.give(Stimulus::Resolved { id, result });
+        }
+    }
+
     /// Delivers the response of node `from` to a query.
     pub(super) fn answer(&mut self, query: &Query, from: usize, payload: &[u8]) {
         self.hear(

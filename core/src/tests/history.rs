@@ -184,6 +184,8 @@ fn a_slow_join_skips_only_the_events_before_the_first_contact() {
     for is_retried in [true, false] {
         let (mut lone, member, dead) = restart(&["10.0.0.8", "10.0.0.9"], is_retried);
         answer_one(&mut lone, member, &state(3, &[1, 0]));
+        let (failed_members, _) = lone.dials()[0];
+        lone.refuse(failed_members);
         lone.hear(1, &[event(4, "deploy")]);
         lone.refuse(dead);
         assert_eq!(handled(&mut lone), [0; 0]);

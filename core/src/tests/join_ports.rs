@@ -16,6 +16,8 @@ fn start(retried: &[&str]) -> Lone {
     let (seed, saved) = (Seed::simulated(1), Saved::default());
     let node = Node::with_options(config, &options, seed, Time::ZERO, saved);
     let mut lone = Lone::running(node.expect("a valid configuration"), Time::ZERO);
+    // After a first contact, it would open one more stream to ask for failed members.
+    lone.node.serf.delivery().assume_contact();
     lone.wait(MILLISECOND);
     lone
 }
@@ -35,10 +37,9 @@ fn serve(lone: &mut Lone, open: u16) -> Vec<String> {
     dialed
 }
 
-fn resolve(lone: &mut Lone, id: u64, hosts: &[usize]) {
+fn resolve(lone: &mut Lone, hosts: &[usize]) {
     let at = |&host: &usize| SocketAddr::new(addr(host).ip(), ADVERTISED);
-    let (id, result) = (ResolveId(id), Ok(hosts.iter().map(at).collect()));
-    lone.give(Stimulus::Resolved { id, result });
+    lone.resolve(Ok(&Vec::from_iter(hosts.iter().map(at))));
 }
 
 #[test]
@@ -70,22 +71,22 @@ fn each_address_of_a_name_is_tried_at_both_ports_also_without_a_name_server() {
         "10.0.0.2:17946",
         "10.0.0.2:7946",
     ];
-    resolve(&mut lone, 1, &[1, 2]);
+    resolve(&mut lone, &[1, 2]);
     assert_eq!(serve(&mut lone, 0), wanted);
     lone.wait(SECOND);
-    resolve(&mut lone, 2, &[]);
+    resolve(&mut lone, &[]);
     assert_eq!(serve(&mut lone, 0), wanted);
 }
 
 #[test]
 fn a_seed_at_the_bound_port_counts_as_alive() {
     let mut lone = start(&["seed"]);
-    resolve(&mut lone, 1, &[1]);
+    resolve(&mut lone, &[1]);
     assert_eq!(serve(&mut lone, BOUND).len(), 2);
     // The name is looked up again, but nothing is joined or pinged at the advertised port.
-    for id in 2..20 {
+    for _ in 2..20 {
         lone.live(6 * SECOND, |_| true);
-        resolve(&mut lone, id, &[1]);
+        resolve(&mut lone, &[1]);
         let is_astray = |output: &Output| match output {
             Output::Datagram { to, .. }
             | Output::Stream {

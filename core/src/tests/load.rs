@@ -254,6 +254,11 @@ fn a_sender_that_has_just_joined_reaches_all_members_directly() {
     assert!((1..20).all(|number| handled(&cluster, number).len() == 1_000));
 }
 
+fn delivery_notes(cluster: &Cluster) -> Vec<(usize, Note)> {
+    let notes = cluster.notes.iter().cloned();
+    Vec::from_iter(notes.filter(|(_, note)| !matches!(note, Note::Contact(_))))
+}
+
 #[test]
 fn a_leave_waits_until_members_have_fetched_what_the_network_dropped() {
     let mut cluster = settled(3);
@@ -267,7 +272,7 @@ fn a_leave_waits_until_members_have_fetched_what_the_network_dropped() {
     cluster.run(6 * SECOND);
     assert_eq!(count_replies(&cluster, &Reply::Left), 1);
     assert_eq!([1, 2].map(|it| handled(&cluster, it).len()), [100; 2]);
-    assert_eq!(cluster.notes, []);
+    assert_eq!(delivery_notes(&cluster), []);
 }
 
 #[test]
@@ -280,7 +285,8 @@ fn a_leave_warns_if_no_member_confirms_the_last_events() {
         cluster.command(0, Command::Leave);
         cluster.run(8 * SECOND);
         assert_eq!(count_replies(&cluster, &Reply::Left), 1);
-        assert_eq!(cluster.notes, [(0, Note::Unconfirmed)], "{outage}");
+        let notes = delivery_notes(&cluster);
+        assert_eq!(notes, [(0, Note::Unconfirmed)], "{outage}");
     }
 }
 

@@ -20,7 +20,7 @@ use crate::api::io::{
     Saved, Stimulus, StreamAction, StreamError, StreamEvent, StreamId,
 };
 use crate::api::log::{Level, Log};
-use crate::api::open::{Note, Options, Request};
+use crate::api::open::{Contact, Note, Options, Request};
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::rng::{Purpose, Rng, Seed};
@@ -46,6 +46,7 @@ mod bounds_serf;
 mod catch_up;
 mod claim;
 mod cluster;
+mod contact;
 mod contract;
 mod coordinate;
 mod digest;
@@ -54,6 +55,7 @@ mod events_queries;
 mod go_regex;
 mod harness;
 mod history;
+mod inherit;
 mod join_ports;
 mod junk;
 mod key_queries;

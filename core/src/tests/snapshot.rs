@@ -5,7 +5,9 @@ use crate::base::limits::{
     NAME_BYTES_MAX, SNAPSHOT_BYTES_MAX, SNAPSHOT_FAILED_MAX, SNAPSHOT_LINE_BYTES_MAX,
     SNAPSHOT_NOTICES_MAX,
 };
-use crate::formats::snapshot::{Line, NoticeKind, Parsed, SnapshotState, parse, should_compact};
+use crate::formats::snapshot::{
+    Line, NoticeKind, Parsed, Removal, SnapshotState, parse, should_compact,
+};
 
 /// A file that a Serf 0.9.4 agent wrote.
 const CAPTURED: &[u8] = include_bytes!("vectors/snapshot.txt");
@@ -20,6 +22,11 @@ fn alive(name: &str, at: &str) -> Line {
 
 fn failed(name: &str, at: &str) -> Line {
     Line::Failed(Name::from(name), addr(at))
+}
+
+fn removed(name: &str, ltime: u64, is_prune: bool) -> Line {
+    let ltime = LamportTime(ltime);
+    Line::Removed(Name::from(name), Removal { ltime, is_prune })
 }
 
 fn text(lines: &[Line]) -> Vec<u8> {
@@ -127,6 +134,8 @@ fn a_compacted_file_reads_like_this() {
         alive("six", "[::1]:7946"),
         Line::NotAlive(Name::from("b")),
         failed("b", "127.42.0.3:7946"),
+        removed("c d", 7, false),
+        removed("g", 9, true),
         Line::Incarnation(Incarnation(4)),
     ] {
         book.apply(&line);
@@ -391,7 +400,11 @@ impl Generator {
     fn line(&mut self) -> Line {
         let shift = self.below(64);
         let number = LamportTime(self.0.next_u64(Purpose::Relay) >> shift);
-        match self.below(16) {
+        let removal = Removal {
+            ltime: number,
+            is_prune: shift.is_multiple_of(2),
+        };
+        match self.below(18) {
             0..=5 => Line::Alive(self.name(), self.addr()),
             6..=7 => Line::NotAlive(self.name()),
             8..=10 => Line::Failed(self.name(), self.addr()),
@@ -399,6 +412,7 @@ impl Generator {
             12 => Line::EventClock(number),
             13 => Line::QueryClock(number),
             14 => Line::Incarnation(Incarnation(number.0 as u32)),
+            15..=16 => Line::Removed(self.name(), removal),
             _ => Line::Leave,
         }
     }

@@ -412,10 +412,7 @@ fn what_the_name_server_said_last_is_tried_while_it_says_nothing() {
         lone.refuse(id);
     }
     lone.wait(6 * SECOND);
-    lone.give(Stimulus::Resolved {
-        id: ResolveId(2),
-        result: Err(ResolveError("server misbehaving".into())),
-    });
+    lone.resolve(Err("server misbehaving"));
     assert_eq!(
         lone.dials().iter().map(|(_, to)| *to).collect::<Vec<_>>(),
         [addr(5)]

@@ -325,16 +325,20 @@ fn a_trouble_of_the_driver_is_reported_until_it_ends_or_is_old() {
 
 #[test]
 fn a_member_that_joined_after_a_failure_learns_of_it_from_the_others() {
-    let mut cluster = Cluster::joined(4, |_| ());
-    cluster.crash(2);
-    cluster.run(60 * SECOND);
-    cluster.add(0);
-    cluster.run(5 * SECOND);
-    assert_eq!(cluster.status(4, 2), None);
-    assert_eq!(
-        causes(&why(&mut cluster, 4, None)),
-        [(Cause::ProcessDead, name(2))]
-    );
+    let brief: fn(&mut Config) = |config| config.serf.reconnect_timeout = 30 * SECOND;
+    for (change, listed) in [(brief, None), (|_| (), Some(Status::Failed))] {
+        let mut cluster = Cluster::joined(4, |_| ());
+        cluster.crash(2);
+        cluster.run(60 * SECOND);
+        cluster.set_change(change);
+        cluster.add(0);
+        cluster.run(5 * SECOND);
+        assert_eq!(cluster.status(4, 2), listed);
+        assert_eq!(
+            causes(&why(&mut cluster, 4, None)),
+            [(Cause::ProcessDead, name(2))]
+        );
+    }
 }
 
 #[test]

@@ -456,8 +456,15 @@ fn listing(
         let since = before
             .filter(|(before, _)| before.info.status == status)
             .map_or(at, |(_, since)| since);
-        if !life.coalesces || at.since(since) >= WINDOW_MAX {
-            agreement(name, status, life.events.get(name).copied())?;
+        let last = life.events.get(name).copied();
+        // An agent that starts learns of failed members from its peers, and reports nothing about
+        // them until they return.
+        let is_inherited = member.state.is_none()
+            && matches!(status, Status::Failed | Status::Left)
+            && before.is_none_or(|(before, _)| before.state.is_none())
+            && last.is_none();
+        if !is_inherited && (!life.coalesces || at.since(since) >= WINDOW_MAX) {
+            agreement(name, status, last)?;
         }
         times.push(since);
     }

@@ -145,6 +145,9 @@ impl<'a> Runs<'a> {
             | Note::Missed(..)
             | Note::RunReported(..)
             | Note::Pinged(..)
+            | Note::Contact(..)
+            | Note::DeclaredFailed
+            | Note::Inherited(..)
             | _ => return Ok(None),
         };
         agenda.arrive(

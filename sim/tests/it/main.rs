@@ -2,6 +2,7 @@
 
 mod checkers;
 mod clusters;
+mod contact;
 mod controls;
 mod determinism;
 mod expectations;

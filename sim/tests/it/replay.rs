@@ -86,7 +86,8 @@ impl Life {
         };
         let input = Input { at, stimulus };
         writer.input(&input, &mut self.bytes);
-        writer.outputs(&self.node.handle(input), &[]);
+        let outputs = self.node.handle(input);
+        writer.outputs(&outputs, self.node.notes());
     }
 
     /// Sends a tick to the node at every deadline up to `end`.

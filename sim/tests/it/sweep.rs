@@ -55,6 +55,14 @@ fn slow_seeds_that_once_failed_stay_green() {
             "agents without snapshots that meet each other first get only the last 512 past events",
         ),
         (
+            &[38_331],
+            "a second announced stop restarts the suspicion of a member that missed the return",
+        ),
+        (
+            &[59_322_156],
+            "a restart in the calm phase joins through a member that keeps running",
+        ),
+        (
             &[9_180_670],
             "members that lost the cluster join one that knows it, not one that was just started",
         ),

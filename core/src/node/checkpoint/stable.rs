@@ -8,15 +8,16 @@ use crate::api::open::Options;
 use crate::base::identity::Identity;
 use crate::base::lamport::LamportTime;
 use crate::base::rng::Seed;
+use crate::formats::snapshot::Removal;
 use crate::node::Node;
 use crate::state::ctx::{Ctx, Phase};
-use crate::state::members::Member;
-use crate::state::stable::{StableDelivery, StableJoins, StableMember, StableState};
+use crate::state::members::{Inherited, Member, Table};
+use crate::state::stable::{StableDelivery, StableJoins, StableMember, StablePast, StableState};
 use crate::wire::SwimState;
 use crate::wire::keyring::Keyring;
 
 /// Returns the stable part of a node's state.
-pub(super) fn save(node: &Node) -> (StableState, StableDelivery, StableJoins) {
+pub(super) fn save(node: &Node) -> (StableState, StableDelivery, StableJoins, StablePast) {
     let members = node.table.entries().filter(|_| node.started);
     let state = StableState {
         config: node.config.clone(),
@@ -29,7 +30,36 @@ pub(super) fn save(node: &Node) -> (StableState, StableDelivery, StableJoins) {
         serf: crate::serf::stable::save(&node.serf),
     };
     let delivery = crate::serf::stable::save_delivery(&node.serf);
-    (state, delivery, crate::serf::stable::save_joins(&node.serf))
+    let joins = crate::serf::stable::save_joins(&node.serf);
+    (state, delivery, joins, save_past(&node.table))
+}
+
+fn save_past(table: &Table) -> StablePast {
+    let removals = table.past.removals.iter();
+    let inherited = table.past.inherited.iter();
+    StablePast {
+        removals: removals
+            .map(|(name, it)| (name.clone(), it.ltime, it.is_prune))
+            .collect(),
+        inherited: inherited
+            .map(|(name, it)| (name.clone(), it.age, it.informant.clone()))
+            .collect(),
+    }
+}
+
+fn load_past(table: &mut Table, saved: StablePast) {
+    for (name, ltime, is_prune) in saved.removals {
+        let removal = Removal { ltime, is_prune };
+        table.past.removals.insert(&name, removal);
+    }
+    for (name, age, informant) in saved.inherited {
+        let inherited = Inherited {
+            age,
+            reason: None,
+            informant,
+        };
+        table.past.inherited.insert(name, inherited);
+    }
 }
 
 fn save_member(member: &Member) -> StableMember {
@@ -53,13 +83,15 @@ pub(super) fn load(
     entropy: &[u8; 32],
 ) -> Result<Node, ConfigError> {
     let mut options = Options::default();
+    let mut past = StablePast::default();
     let mut has_contact = state.members.len() > 1 || !state.serf.former.is_empty();
     if let Ok((delivery, more)) = postcard::take_from_bytes::<StableDelivery>(more) {
         (options.replay, options.direct_send) = (delivery.replay, delivery.direct_send);
         (options.accept_runs, options.run_handlers) = (delivery.accept_runs, delivery.run_handlers);
         has_contact = delivery.has_contact;
-        if let Ok(joins) = postcard::from_bytes::<StableJoins>(more) {
+        if let Ok((joins, more)) = postcard::take_from_bytes::<StableJoins>(more) {
             options.bind_port = joins.bind_port;
+            past = postcard::from_bytes(more).unwrap_or_default();
         }
     }
     let saved = Saved {
@@ -81,10 +113,11 @@ pub(super) fn load(
         for member in state.members {
             load_member(ctx, member);
         }
+        load_past(ctx.table, past);
         if has_started {
             swim.resume(ctx);
         }
-        crate::serf::stable::load(serf, ctx, state.serf, has_contact);
+        crate::serf::stable::load(serf, ctx, swim, state.serf, has_contact);
     });
     Ok(node)
 }

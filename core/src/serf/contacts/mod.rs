@@ -17,7 +17,8 @@
 //! stay apart (U-45). Like Serf, Villein does not contact a member that announced its leave or was
 //! pruned.
 //!
-//! This file keeps the lists up to date as members come and go.
+//! This file keeps the lists up to date as members come and go. `contact.rs` tells whether the
+//! cluster has been found, and `lookups.rs` follows the names of the seeds while it has not.
 
 use serde::{Deserialize, Serialize};
 
@@ -30,19 +31,23 @@ use crate::state::members::Table;
 use crate::state::timer::Timer;
 use crate::swim::Swim;
 
+mod contact;
 mod departures;
 mod entry_points;
 pub(super) mod former;
 mod join;
+mod lookups;
 mod reconnect;
 mod retry_join;
 mod seeds;
 
+use contact::ContactState;
 use departures::Departures;
 use entry_points::EntryPoints;
 use former::FormerMembers;
 pub(super) use join::JoinKind;
 use join::Joins;
+use lookups::SeedLookup;
 use reconnect::Reconnects;
 
 /// The addresses at which this node looks for its cluster, and the state of its joins and
@@ -54,6 +59,8 @@ pub(crate) struct Contacts {
     departures: Departures,
     former: FormerMembers,
     reconnects: Reconnects,
+    lookup: Option<SeedLookup>,
+    state: ContactState,
 }
 
 impl Contacts {
@@ -73,6 +80,8 @@ impl Contacts {
                 .map(|parsed| FormerMembers::new(ctx.config, parsed))
                 .unwrap_or_default(),
             reconnects: Reconnects::new(ctx),
+            lookup: None,
+            state: ContactState::new(),
         }
     }
 
@@ -149,7 +158,9 @@ impl Contacts {
     ) -> bool {
         self.departures.forget(slot);
         let is_kept = may_return && self.former.remember(name, addr);
-        if !is_kept {
+        if is_kept {
+            self.state.has_forgotten_failed = true;
+        } else {
             self.former.forget(name);
         }
         is_kept

@@ -615,7 +615,7 @@ const fn is_enabled(config: &SwimConfig) -> bool {
 
 /// Returns `true` if `member` may run Villein. With `-wire=memberlist` any member may, because
 /// Villein's agents then look like HashiCorp's.
-pub(super) fn may_be_villein(wire: Wire, member: &Member) -> bool {
+pub(in crate::serf) fn may_be_villein(wire: Wire, member: &Member) -> bool {
     wire == Wire::Memberlist || member.supports_native()
 }
 

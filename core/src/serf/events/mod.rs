@@ -63,8 +63,8 @@ use crate::state::stable::{StableEvent, StableSeen};
 use crate::state::timer::Timer;
 use crate::wire::{SerfMessage, UserEvent, memberlist};
 
-pub(super) use catch_up::Absence;
 use catch_up::CatchUp;
+pub(super) use catch_up::{Absence, may_be_villein};
 use coalesce::Coalescer;
 pub(crate) use fetch::{FetchRequest, Page};
 use flow::Flow;

@@ -34,7 +34,7 @@ pub(super) fn build(ctx: &Ctx<'_>, exam: &Exam, asker: Id, links: Option<&[LinkT
         parts.extend(failed_members(now, ctx.table, exam).take(PARTS_PER_KIND_MAX));
         parts.extend(troubles.into_iter().map(Part::Trouble));
         parts.extend(repeated_restarts(now, evidence, exam).take(PARTS_PER_KIND_MAX));
-        parts.extend(asker_failure(now, evidence, exam, asker));
+        parts.extend(asker_failure(now, evidence, ctx.table, exam, asker));
         for mark in Mark::ALL {
             let ids: Vec<Id> = exam.marked(now, mark).take(MARKED_MAX).collect();
             if !ids.is_empty() {
@@ -68,7 +68,7 @@ fn failed_members(now: Time, table: &Table, exam: &Exam) -> impl Iterator<Item =
         .map(move |member| Part::Failed {
             name: member.name().clone(),
             addr: member.identity.addr,
-            age: now.since(member.status_since),
+            age: table.status_age(member, now),
         })
 }
 
@@ -84,9 +84,15 @@ fn repeated_restarts(now: Time, evidence: &Evidence, exam: &Exam) -> impl Iterat
 /// Reports that this node has recently listed the asker as failed for not answering. An asker that
 /// was cut off has only seen the other members go silent. This part tells it that it was itself
 /// unreachable.
-fn asker_failure(now: Time, evidence: &Evidence, exam: &Exam, asker: Id) -> Option<Part> {
+fn asker_failure(
+    now: Time,
+    evidence: &Evidence,
+    table: &Table,
+    exam: &Exam,
+    asker: Id,
+) -> Option<Part> {
     let name = exam.names().find(|name| Id::of(name) == asker)?;
-    let failure = evidence.failure(now, name)?;
+    let failure = evidence.failure(now, table, name)?;
     if failure.reason != Reason::Silent || failure.age > RECENT {
         return None;
     }
@@ -102,7 +108,9 @@ fn crashes(
     exam: &Exam,
 ) -> impl Iterator<Item = Part> {
     exam.names().filter_map(move |name| {
-        let failure = evidence.failure(now, name).filter(|it| it.age <= RECENT)?;
+        let failure = evidence
+            .failure(now, table, name)
+            .filter(|it| it.age <= RECENT)?;
         // Report only failures that were due to a refused connection. Silence is no sign of a
         // crash, because this node may have been cut off itself.
         if failure.reason != Reason::Refused || !table.named(name)?.is_live() {

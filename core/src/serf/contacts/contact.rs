@@ -1,0 +1,107 @@
+//! Decides this node's [`Contact`]: whether its member list can be trusted (U-143).
+//!
+//! ```text
+//!            first answer               silence (`swim/silence.rs`)
+//! Joining -----------------> Connected ----------------------------> CutOff
+//!    ^                        ^     |  <----------------------------    |
+//!    | a join begins or ends  |     |            an answer              |
+//!    v                        |     | no other member is expected       |
+//!  Alone ---------------------+     v                                   |
+//!    ^------------------------------+-----------------------------------+
+//! ```
+//!
+//! Another member is *expected* while it is live or listed as failed. A node cannot tell whether
+//! its last peer has crashed or its own network is down, so both end in `CutOff`.
+//!
+//! # Invariants
+//!
+//! - The state only informs. Failure detection does not read it.
+//! - `Joining` never follows the first answer.
+//! - A node that is cut off does not become `Alone` by forgetting its failed members after
+//!   `reconnect_timeout`, because that says nothing about the outage.
+
+use serde::{Deserialize, Serialize};
+
+use crate::api::open::{Contact, Note};
+use crate::base::time::Time;
+use crate::serf::contacts::Contacts;
+use crate::state::ctx::Ctx;
+use crate::swim::Swim;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct ContactState {
+    current: Contact,
+    /// When the node last stopped being cut off.
+    returned_at: Option<Time>,
+    /// Set if a failed member was forgotten while no other member was live.
+    pub(super) has_forgotten_failed: bool,
+}
+
+impl ContactState {
+    pub(super) const fn new() -> Self {
+        Self {
+            current: Contact::Alone,
+            returned_at: None,
+            has_forgotten_failed: false,
+        }
+    }
+}
+
+impl Contacts {
+    pub(crate) const fn contact(&self) -> Contact {
+        self.state.current
+    }
+
+    /// Returns `true` if this node is cut off, or has been at any time since `since`.
+    pub(in crate::serf) fn was_cut_off_since(&self, since: Time) -> bool {
+        self.contact() == Contact::CutOff || self.state.returned_at.is_some_and(|at| at >= since)
+    }
+
+    /// Sets the contact of a node that has just been created, which is no change to report.
+    pub(in crate::serf) fn begin_contact(&mut self, ctx: &Ctx<'_>, swim: &Swim) {
+        self.state.current = self.judge_contact(ctx, swim);
+    }
+
+    /// Reports a change of the contact. Called at the end of every input.
+    pub(in crate::serf) fn update_contact(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
+        let before = self.contact();
+        if ctx.table.has_live_others() {
+            self.state.has_forgotten_failed = false;
+            // Nobody could answer while this node was alone, so that silence does not count against
+            // a member that has returned by gossip.
+            if before == Contact::Alone && swim.answered_at().is_some() {
+                swim.end_silence(ctx);
+            }
+        }
+        let contact = self.judge_contact(ctx, swim);
+        if contact == before {
+            return;
+        }
+        self.state.current = contact;
+        if before == Contact::CutOff {
+            self.state.returned_at = Some(ctx.now);
+        }
+        ctx.notes.push(Note::Contact(contact));
+        self.arm_reconnect(ctx);
+    }
+
+    fn judge_contact(&self, ctx: &Ctx<'_>, swim: &Swim) -> Contact {
+        let expects_others = ctx.table.has_live_others()
+            || !ctx.table.failed().is_empty()
+            || (self.state.has_forgotten_failed && !self.former.is_empty());
+        if swim.answered_at().is_none() {
+            let has_targets = !self.former.is_empty() || self.joins.has_other_target(ctx.config);
+            if expects_others || has_targets {
+                Contact::Joining
+            } else {
+                Contact::Alone
+            }
+        } else if !expects_others {
+            Contact::Alone
+        } else if swim.is_silent(ctx) {
+            Contact::CutOff
+        } else {
+            Contact::Connected
+        }
+    }
+}

@@ -1,0 +1,329 @@
+//! Lets an agent that starts learn which members are failed, and since when (U-142).
+//!
+//! A push/pull adds only members that are alive. So in Serf, a restart forgets the hosts that are
+//! down, and a rolling restart clears every alert about them. Here a node asks Villein peers, its
+//! *informants*, for their failed members:
+//!
+//! - After its first push/pull it asks [`FIRST_INFORMANTS`] members, because some of them may have
+//!   just started too, or run a release that ignores the request.
+//! - It asks one more whenever a push/pull names a member that it has never heard of. That covers a
+//!   lost answer, and a member that was still a suspect at the start.
+//!
+//! An informant may have missed a leave, a force-leave or a prune. So an answer also has the
+//! informant's *removals*, which each node passes on in turn and keeps in its snapshot. A removal
+//! with a later Lamport time overrides a failure. A node also corrects the peers that still list
+//! such a failure (`node/push_pull.rs`).
+//!
+//! # Invariants
+//!
+//! - An answer only adds members without an entry, and never changes one that this process has seen
+//!   alive.
+//! - An inherited member has the informant's entry, including its tags and incarnation, and expires
+//!   when it does there.
+//! - No event is emitted about an inherited member until it returns. Handlers have not seen it join.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::api::event::Status;
+use crate::api::open::Note;
+use crate::api::why::Reason;
+use crate::base::lamport::LamportTime;
+use crate::base::limits;
+use crate::base::rng::Purpose;
+use crate::base::token_bucket::TokenBucket;
+use crate::base::types::{Name, Slot};
+use crate::formats::snapshot::{Line, Removal};
+use crate::serf::Serf;
+use crate::serf::events::may_be_villein;
+use crate::serf::reap;
+use crate::serf::transfers::{Job, Transfers};
+use crate::state::ctx::Ctx;
+use crate::state::members::{Inherited, Member};
+use crate::swim::alive::{About, is_valid};
+use crate::wire::Alive;
+use crate::wire::native::fields;
+
+/// Number of members that are asked after the first push/pull.
+const FIRST_INFORMANTS: usize = 3;
+/// Upper bound for the encoded bytes of a [`Record`] besides its name and tags.
+const RECORD_OVERHEAD_BYTES: usize = 64;
+
+/// A part of an informant's answer, in name order.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct GonePage {
+    records: Vec<Record>,
+    has_more: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Record {
+    Failed(FailedMember),
+    Removed(#[serde(deserialize_with = "fields::member")] Name, Removal),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct FailedMember {
+    alive: Alive,
+    /// The Lamport time of the member's last intent.
+    ltime: LamportTime,
+    age: Duration,
+    reason: Option<Reason>,
+}
+
+impl Record {
+    const fn name(&self) -> &Name {
+        match self {
+            Self::Failed(failed) => &failed.alive.node,
+            Self::Removed(name, _) => name,
+        }
+    }
+
+    fn bytes(&self) -> usize {
+        let tags = match self {
+            Self::Failed(failed) => failed.alive.meta.as_bytes().len(),
+            Self::Removed(..) => 0,
+        };
+        self.name().as_bytes().len() + tags + RECORD_OVERHEAD_BYTES
+    }
+}
+
+/// Both sides of the exchange.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Inheritance {
+    /// The informants that are being asked, each with the last name that it has sent.
+    asked: BTreeMap<Name, Option<Name>>,
+    /// Limits the pages that this node sends, because an attacker can replay a request.
+    pages: TokenBucket,
+}
+
+impl Inheritance {
+    pub(super) const fn new() -> Self {
+        Self {
+            asked: BTreeMap::new(),
+            pages: TokenBucket::new(limits::GONE_PAGES_PER_SECOND_MAX),
+        }
+    }
+
+    /// Asks the first informants, or else one more. `peer` is the other side of the push/pull that
+    /// gives the reason.
+    pub(super) fn ask(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        transfers: &mut Transfers,
+        peer: Option<&Name>,
+        is_first: bool,
+    ) {
+        if !self.asked.is_empty() || !ctx.is_member() {
+            return;
+        }
+        let count = if is_first { FIRST_INFORMANTS } else { 1 };
+        let wire = ctx.config.wire;
+        // A node that has just started has no proven members. Later, require the proof, so that
+        // forged push/pulls cannot make this node open streams to a third party.
+        let fits = |member: &Member| {
+            member.is_alive() && may_be_villein(wire, member) && (is_first || member.is_proven)
+        };
+        let peer = peer.and_then(|name| ctx.table.slot(name));
+        let random = ctx.draw_others(Purpose::Contact, count, fits);
+        for slot in peer.into_iter().chain(random) {
+            if let Some(member) = ctx.table.find(slot).filter(|member| fits(member))
+                && self.asked.len() < count
+                && self.asked.insert(member.name().clone(), None).is_none()
+            {
+                transfers.add(Job::Inherit, member.name().clone(), 0);
+            }
+        }
+    }
+
+    /// Returns the name after which an informant's next page begins.
+    pub(super) fn cursor(&self, informant: &Name) -> Option<Name> {
+        self.asked.get(informant)?.clone()
+    }
+
+    /// Stops asking an informant whose stream has ended, unless its next page is queued.
+    pub(super) fn on_transfer_end(&mut self, transfers: &Transfers, informant: &Name) {
+        if !transfers.has(Job::Inherit, informant) {
+            self.asked.remove(informant);
+        }
+    }
+
+    /// Returns this node's records after the name `after`, or `None` if it has sent too many.
+    pub(super) fn serve(&mut self, ctx: &mut Ctx<'_>, after: Option<&Name>) -> Option<GonePage> {
+        if !ctx.take_one(&mut self.pages, "requests for failed members") {
+            return None;
+        }
+        let failed = ctx.table.failed_members().map(Member::name);
+        let removed = ctx.table.past.removals.iter().map(|(name, _)| name);
+        let mut names = Vec::from_iter(failed.chain(removed).filter(|&name| Some(name) > after));
+        names.sort();
+        let mut page = GonePage {
+            records: Vec::new(),
+            has_more: false,
+        };
+        let mut bytes = 0;
+        for record in names.into_iter().filter_map(|name| record_of(ctx, name)) {
+            bytes += record.bytes();
+            if bytes > limits::GONE_PAGE_BYTES {
+                page.has_more = true;
+                break;
+            }
+            page.records.push(record);
+        }
+        Some(page)
+    }
+}
+
+fn record_of(ctx: &Ctx<'_>, name: &Name) -> Option<Record> {
+    let member = ctx.table.named(name);
+    let Some(member) = member.filter(|member| member.status == Status::Failed) else {
+        let removal = ctx.table.past.removals.get(name)?;
+        return Some(Record::Removed(name.clone(), removal));
+    };
+    Some(Record::Failed(FailedMember {
+        alive: member.alive(),
+        ltime: member.status_ltime,
+        age: ctx.table.status_age(member, ctx.now),
+        reason: ctx
+            .evidence
+            .failure(ctx.now, ctx.table, name)
+            .map(|failure| failure.reason),
+    }))
+}
+
+/// Remembers a removal, also across restarts.
+fn record_removal(ctx: &mut Ctx<'_>, name: &Name, removal: Removal) {
+    if ctx.table.past.removals.insert(name, removal) {
+        ctx.append_to_snapshot(&Line::Removed(name.clone(), removal));
+    }
+}
+
+/// Remembers that a listed member has left or is being pruned.
+pub(super) fn record_removal_of(ctx: &mut Ctx<'_>, slot: Slot, is_prune: bool) {
+    if let Some(member) = ctx.table.entry(slot).filter(|_| slot != ctx.table.me()) {
+        let (name, ltime) = (member.name().clone(), member.status_ltime);
+        record_removal(ctx, &name, Removal { ltime, is_prune });
+    }
+}
+
+impl Serf {
+    /// See [`Inheritance::ask`].
+    pub(crate) fn ask_for_failed(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        peer: Option<&Name>,
+        is_first: bool,
+    ) {
+        let transfers = &mut self.direct.transfers;
+        self.inheritance.ask(ctx, transfers, peer, is_first);
+    }
+
+    /// Applies a page of an informant, and asks for the next one.
+    pub(super) fn on_gone_page(&mut self, ctx: &mut Ctx<'_>, informant: &Name, page: GonePage) {
+        let Some(cursor) = self.inheritance.asked.get_mut(informant) else {
+            return;
+        };
+        let last = page.records.last().map(Record::name);
+        if page.has_more && last > cursor.as_ref() {
+            *cursor = last.cloned();
+            let transfers = &mut self.direct.transfers;
+            transfers.add(Job::Inherit, informant.clone(), 0);
+        }
+        let mut learned = Vec::new();
+        for record in page.records {
+            match record {
+                Record::Failed(failed) => {
+                    learned.extend(self.inherit_failure(ctx, informant, failed))
+                }
+                Record::Removed(name, removal) => self.inherit_removal(ctx, &name, removal),
+            }
+        }
+        if !learned.is_empty() {
+            self.contacts.arm_reconnect(ctx);
+            ctx.notes.push(Note::Inherited(informant.clone(), learned));
+        }
+    }
+
+    /// Returns `true` if a member that this node has no entry for may be failed, given that a peer
+    /// lists it with the Lamport time `ltime`.
+    pub(super) fn may_be_failed(&self, ctx: &Ctx<'_>, name: &Name, ltime: LamportTime) -> bool {
+        // A buffered intent may be a leave that the peer has missed, or the member's return.
+        let removed = ctx.table.past.removals.get(name).map(|it| it.ltime);
+        let intent = self.intents.get(name).map(|it| it.ltime);
+        removed.max(intent).is_none_or(|later| later <= ltime)
+    }
+
+    /// Lists a member as failed. Returns its name, unless this node knows better.
+    fn inherit_failure(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        informant: &Name,
+        failed: FailedMember,
+    ) -> Option<Name> {
+        let FailedMember {
+            alive,
+            ltime,
+            age,
+            reason,
+        } = failed;
+        let name = alive.node.clone();
+        let remaining = ctx.config.serf.reconnect_timeout.checked_sub(age)?;
+        if ctx.table.slot(&name).is_some()
+            || !self.may_be_failed(ctx, &name, ltime)
+            || !ctx.clock.believes(ctx.now, ltime)
+            || !is_valid(ctx, &alive, About::Other)
+        {
+            return None;
+        }
+        let identity = ctx.interner.share(alive.identity());
+        let Some(slot) = ctx.table.insert(identity, ctx.now) else {
+            ctx.count_dropped("member table", limits::MEMBERS_MAX, 1);
+            return None;
+        };
+        let member = ctx.table.entry_mut(slot)?;
+        (member.incarnation, member.status_ltime) = (alive.incarnation, ltime);
+        // A force-leave on this node must be later than the member's last intent.
+        ctx.clock.witness(ltime);
+        let inherited = Inherited {
+            age,
+            reason,
+            informant: informant.clone(),
+        };
+        ctx.table.past.inherited.insert(name.clone(), inherited);
+        ctx.table.past.removals.remove(&name);
+        self.intents.remove(&name);
+        self.contacts.former().forget(&name);
+        self.set_status(ctx, slot, Status::Failed);
+        reap::arm_by(ctx, (ctx.now + remaining).next());
+        // As after any failure, Serf needs the first line to drop the member.
+        ctx.append_to_snapshot(&Line::NotAlive(name.clone()));
+        ctx.append_to_snapshot(&Line::Failed(name.clone(), alive.addr));
+        Some(name)
+    }
+
+    fn inherit_removal(&mut self, ctx: &mut Ctx<'_>, name: &Name, removal: Removal) {
+        if !ctx.clock.believes(ctx.now, removal.ltime) {
+            return;
+        }
+        if let Some(slot) = ctx.table.slot(name)
+            && let Some(member) = ctx.table.find(slot)
+            && member.status != Status::None
+        {
+            let is_outdated = member.status == Status::Failed
+                && member.status_ltime < removal.ltime
+                && ctx.table.past.inherited.contains_key(name);
+            if !is_outdated {
+                return;
+            }
+            // An earlier informant had missed the removal.
+            self.erase(ctx, slot, reap::Erasure::Disproved);
+        }
+        if removal.is_prune && self.contacts.on_prune(name) {
+            ctx.append_to_snapshot(&Line::NotAlive(name.clone()));
+        }
+        record_removal(ctx, name, removal);
+    }
+}
