@@ -71,7 +71,7 @@
 //! | Calls | How long they block their thread |
 //! |---|---|
 //! | `wait`, `wait_for`, iterating over a [`Feed`] | Until there is a result |
-//! | [`Agent::members`], [`Agent::events`], [`Agent::on_query`], [`Agent::stats`], [`Agent::health`], [`Agent::round_trip`] | Until the agent has taken the earlier requests, which is brief except after a burst |
+//! | [`Agent::members`], [`Agent::contact`], [`Agent::events`], [`Agent::on_query`], [`Agent::stats`], [`Agent::health`], [`Agent::round_trip`] | Until the agent has taken the earlier requests, which is brief except after a burst |
 //! | [`Builder::start`] | While it resolves its own addresses and reads the snapshot |
 //! | Dropping the last clone of an [`Agent`] | Until it has left |
 //!
@@ -98,6 +98,49 @@
 //! events reach the others after the join, but nobody answers its queries. A program that makes
 //! decisions about the whole cluster awaits [`Agent::joined`] first. [`Builder::snapshot`]
 //! remembers the members for the next start.
+//!
+//! # When this member is cut off
+//!
+//! A service that divides its work among the members takes over the share of one that has failed.
+//! But that member may be running behind a broken network, and needs half a minute to give up on
+//! the others. It notices within three seconds that nobody answers, and should stop working then:
+//!
+//! ```no_run
+//! use villein::{Agent, Contact, Event};
+//!
+//! # fn work_on_share_of(_: &[String]) {}
+//! # fn stop_working() {}
+//! # fn reload_progress() {}
+//! # async fn run(me: Agent) {
+//! let mut events = me.events();
+//! while let Some(event) = events.next().await {
+//!     if let Event::DeclaredFailed = event {
+//!         // The others have done this member's jobs meanwhile.
+//!         reload_progress();
+//!     }
+//!     match me.contact() {
+//!         Contact::Connected | Contact::Alone => {
+//!             let alive = me.members().into_iter().filter(|it| it.is_alive());
+//!             work_on_share_of(&Vec::from_iter(alive.map(|it| it.name)));
+//!         }
+//!         _ => stop_working(),
+//!     }
+//! }
+//! # }
+//! ```
+//!
+//! **This is no lock.** It makes double work rare and short, but two members can still work on the
+//! same job:
+//!
+//! - Members that are cut off together answer each other, and stay [`Contact::Connected`]. To stop
+//!   them too, work only while a majority of the members that you expect are alive and not
+//!   [suspected](Member::is_suspected). That can take half a minute.
+//! - A process that was stalled continues its job before it can read any event.
+//! - After an outage, the member lists differ for a few seconds.
+//!
+//! If a job must never run twice, use a lock or a conditional write in your database. Note also that
+//! the last survivor of a cluster is `CutOff`, because it cannot tell whether the others have
+//! crashed. [`Agent::force_leave`] of the failed members makes it [`Contact::Alone`].
 //!
 //! # The end
 //!
@@ -160,4 +203,4 @@ pub use agent::{
     Pending, Profile, Query, Question, Run, RunResult, Stats, Status, UserEvent, WeakAgent,
     new_key,
 };
-pub use villein_core::{Amount, RunStatus};
+pub use villein_core::{Amount, Contact, RunStatus};

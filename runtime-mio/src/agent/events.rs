@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 
 use villein_core::command::Command;
 use villein_core::event::{MemberInfo, QueryEvent, QueryKey, Status as CoreStatus};
+use villein_core::{Contact, MemberView, SwimState};
 
 use crate::agent::feed::Pending;
 use crate::agent::request::request_or_warn;
@@ -38,12 +39,21 @@ pub enum Event {
     NameTaken,
     /// This number of events was dropped, because too many were waiting. User events, queries and
     /// member events each have room for 4,096, so a flood of one kind does not displace the others.
-    /// [`Agent::members`](crate::Agent::members) has the current state. Member events that follow
-    /// can be older than that, and lead to the same state.
+    /// [`Agent::members`](crate::Agent::members) and [`Agent::contact`](crate::Agent::contact) have
+    /// the current state. Member events that follow can be older than that, and lead to the same
+    /// state.
     Lost(u64),
     /// User events never reached this agent, and it could not fetch them. The other members
     /// keep the events of the last 10 minutes, up to 4 MiB.
     Missed(Missed),
+    /// [`Agent::contact`](crate::Agent::contact) has changed to this state. A feed does not begin
+    /// with the current one.
+    Contact(Contact),
+    /// Other members had declared this one failed, because it was cut off or its process was
+    /// stalled. They may have taken over its work meanwhile. The event arrives when this member is
+    /// back. After a partition, each side can get it, unless the other side was a single member.
+    /// If all other members run HashiCorp's Serf or Villein 0.2.1, it can be missing.
+    DeclaredFailed,
 }
 
 /// User events that this agent has missed.
@@ -70,6 +80,7 @@ pub struct Member {
     pub tags: BTreeMap<String, String>,
     /// Its state.
     pub status: Status,
+    is_suspected: bool,
 }
 
 /// The state of a member.
@@ -173,7 +184,22 @@ impl Member {
         self.status == Status::Alive
     }
 
-    /// Converts a member of the core.
+    /// Returns `true` if the member has missed a probe, and is reported as failed unless it responds
+    /// soon. It [is alive](Self::is_alive) until then. No event reports a suspicion, but
+    /// [`Agent::watch_members`](crate::Agent::watch_members) does.
+    pub const fn is_suspected(&self) -> bool {
+        self.is_suspected
+    }
+
+    /// Converts an entry of the core's member list.
+    pub(super) fn listed(member: &MemberView) -> Self {
+        Self {
+            is_suspected: is_suspected(member),
+            ..Self::of(&member.info)
+        }
+    }
+
+    /// Converts the member of an event.
     pub(super) fn of(info: &MemberInfo) -> Self {
         Self {
             name: text(info.name.as_bytes()),
@@ -189,6 +215,11 @@ impl Member {
                 CoreStatus::Left => Status::Left,
                 CoreStatus::Failed | CoreStatus::None => Status::Failed,
             },
+            is_suspected: false,
         }
     }
+}
+
+pub(super) fn is_suspected(member: &MemberView) -> bool {
+    member.state == Some(SwimState::Suspect)
 }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use villein_core::{Command, JoinTarget, Node, Reply, Status, Time};
+use villein_core::{Command, JoinTarget, MemberView, Node, Reply, Status, Time};
 
-use crate::agent::events::Member;
+use crate::agent::events::{Member, is_suspected};
 use crate::agent::feed::{Feed, Pending, Sender, feed, pending};
 use crate::agent::request::{Error, refusal, request};
 use crate::driver::controls::{Control, Controls};
@@ -22,9 +22,12 @@ pub(super) fn watch(controls: &Controls) -> Feed<Vec<Member>> {
                 return Some(not_before);
             }
             // The revision also changes with details that a `Member` lacks.
-            let members = Vec::from_iter(node.members().into_iter().map(|it| it.info));
-            if members != known {
-                sender.replace(members.iter().map(Member::of).collect());
+            let members = node.members();
+            let is_same = |(one, other): (&MemberView, &MemberView)| {
+                one.info == other.info && is_suspected(one) == is_suspected(other)
+            };
+            if members.len() != known.len() || !members.iter().zip(&known).all(is_same) {
+                sender.replace(members.iter().map(Member::listed).collect());
             }
             not_before = now + WATCH_PAUSE * members.len() as u32;
             (known, revision) = (members, Some(node.revision()));

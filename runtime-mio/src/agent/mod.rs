@@ -19,9 +19,9 @@ use std::sync::{Arc, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use villein_core::Node;
 use villein_core::command::Command;
 use villein_core::types::{JoinTarget, Name};
+use villein_core::{Contact, Node};
 
 pub use builder::{Builder, Profile};
 pub use events::{Event, Member, Missed, Query, Status, UserEvent};
@@ -119,17 +119,24 @@ impl Agent {
     }
 
     /// Returns all members that the cluster knows, sorted by name, also those that have failed or
-    /// left. Returns none if the agent has ended.
+    /// left. Returns none if the agent has ended. Members that failed before this agent started are
+    /// listed without an event.
     ///
     /// This call [blocks briefly](crate#which-calls-block), unlike [`Agent::watch_members`].
     pub fn members(&self) -> Vec<Member> {
-        self.look(|node, _| {
-            node.members()
-                .iter()
-                .map(|member| Member::of(&member.info))
-                .collect()
-        })
-        .unwrap_or_default()
+        self.look(|node, _| node.members().iter().map(Member::listed).collect())
+            .unwrap_or_default()
+    }
+
+    /// Returns whether this member is in touch with its cluster, and so whether [`Agent::members`]
+    /// can be trusted. [`Event::Contact`] reports each change. An agent that has ended is
+    /// [`Contact::CutOff`]. The crate's documentation shows
+    /// [how a service uses it](crate#when-this-member-is-cut-off).
+    ///
+    /// This call [blocks briefly](crate#which-calls-block).
+    pub fn contact(&self) -> Contact {
+        self.look(|node, _| node.contact())
+            .unwrap_or(Contact::CutOff)
     }
 
     /// Returns a feed with the list of [`Agent::members`] now, and again whenever it changes. A new
@@ -321,7 +328,8 @@ impl Agent {
     }
 
     /// Returns the health score of this member: 0 is healthy. Up to 8 means that its process is
-    /// slow, or that its network loses packets.
+    /// slow, or that its network loses packets. The score is also 0 while no other member is alive,
+    /// so use [`Agent::contact`] to find out whether this member is cut off.
     pub fn health(&self) -> u8 {
         self.look(|node, _| node.stats().health_score)
             .unwrap_or_default()

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use villein_core::{Event as CoreEvent, MemberEventKind, MemberView, Status as CoreStatus, Time};
+use villein_core::{
+    Contact, Event as CoreEvent, MemberEventKind, MemberView, Status as CoreStatus, Time,
+};
 
 use crate::agent::events::{Event, Member, Missed, Query, UserEvent, text};
 use crate::agent::feed::{Bound, Feed, Lane, Sender, feed};
@@ -60,7 +62,7 @@ impl Readers {
         let mut state = self.0.lock();
         for member in members {
             if member.info.status == CoreStatus::Alive {
-                state.lost += reader.offer(&Event::Joined(Member::of(&member.info)));
+                state.lost += reader.offer(&Event::Joined(Member::listed(member)));
             }
         }
         state.readers.push(reader);
@@ -123,6 +125,14 @@ impl Feeds for Readers {
     fn on_missed(&self, missed: &villein_core::Missed) {
         let (count, first, last) = (missed.count, missed.first.0, missed.last.0);
         self.publish(&Event::Missed(Missed { count, first, last }));
+    }
+
+    fn on_contact(&self, contact: Contact) {
+        self.publish(&Event::Contact(contact));
+    }
+
+    fn on_declared_failed(&self) {
+        self.publish(&Event::DeclaredFailed);
     }
 
     fn is_behind(&self, now: Time) -> bool {

@@ -66,6 +66,8 @@ impl Driver {
                 return;
             }
             Note::Missed(missed) => self.program.on_missed(&missed),
+            Note::Contact(contact) => self.program.on_contact(contact),
+            Note::DeclaredFailed => self.program.on_declared_failed(),
             Note::Coalesced(..)
             | Note::Unhandled(..)
             | Note::RunOffered(..)
@@ -77,6 +79,7 @@ impl Driver {
             | Note::Unsent
             | Note::Unconfirmed
             | Note::RunReported(..)
+            | Note::Inherited(..)
             | _ => {}
         }
         self.journal.log(note.level(), format_args!("{note}"));

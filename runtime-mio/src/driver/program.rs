@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use villein_core::{
-    Command, Event, Missed, Node, Output, Reply, Request, RequestId, RunUpdate, Stimulus,
+    Command, Contact, Event, Missed, Node, Output, Reply, Request, RequestId, RunUpdate, Stimulus,
     StreamAction, StreamEvent, Time,
 };
 
@@ -25,6 +25,12 @@ pub trait Feeds: Send {
 
     /// Tells them that user events were lost.
     fn on_missed(&self, missed: &Missed);
+
+    /// Tells them that the contact with the cluster has changed.
+    fn on_contact(&self, contact: Contact);
+
+    /// Tells them that other members had declared this one failed.
+    fn on_declared_failed(&self);
 
     /// Returns `true` if half of a reader's queue is in use, and it has not stalled.
     fn is_behind(&self, now: Time) -> bool;
@@ -155,6 +161,18 @@ impl Program {
         self.counters.missed_events = self.counters.missed_events.saturating_add(missed.count);
         if let Some(feeds) = &self.feeds {
             feeds.on_missed(missed);
+        }
+    }
+
+    pub(crate) fn on_contact(&self, contact: Contact) {
+        if let Some(feeds) = &self.feeds {
+            feeds.on_contact(contact);
+        }
+    }
+
+    pub(crate) fn on_declared_failed(&self) {
+        if let Some(feeds) = &self.feeds {
+            feeds.on_declared_failed();
         }
     }
 

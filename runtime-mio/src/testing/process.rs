@@ -318,6 +318,8 @@ impl Process {
         self.log(env, note.level(), &note);
         match note {
             Note::Missed(missed) => self.program.on_missed(&missed),
+            Note::Contact(contact) => self.program.on_contact(contact),
+            Note::DeclaredFailed => self.program.on_declared_failed(),
             Note::Run(id, update) => {
                 if let Some(request) = self.program.on_update(id, *update) {
                     self.request(env, OWN, request);
@@ -336,6 +338,7 @@ impl Process {
             | Note::Unconfirmed
             | Note::RunReported(..)
             | Note::Pinged(..)
+            | Note::Inherited(..)
             | _ => {}
         }
     }

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use villein::{
-    Agent, Builder, Error, Event, Feed, LogLevel, Member, Query, Question, Run, RunStatus, Status,
-    new_key,
+    Agent, Builder, Contact, Error, Event, Feed, LogLevel, Member, Query, Question, Run, RunStatus,
+    Status, new_key,
 };
 use villein_testing::{Folder, KEY, PATIENCE};
 
@@ -15,6 +15,8 @@ use crate::{Net, agent, drain, secs, status};
 crate::on_both_drivers! {
     a_round_trip_is_estimated_once_a_member_has_been_probed,
     a_program_sees_members_come_change_and_go,
+    a_program_follows_its_contact_and_sees_a_suspicion,
+    a_restarted_program_lists_a_failed_member_without_an_event,
     members_send_events_and_answer_each_others_queries,
     a_function_that_answers_queries_can_use_the_agent_and_does_not_keep_it_running,
     a_run_has_a_result_for_each_program,
@@ -124,6 +126,49 @@ fn a_program_sees_members_come_change_and_go(net: &Net) {
     });
     a.force_leave("c").wait().expect("is sent");
     assert_eq!(status(&a, "c"), Some(Status::Left));
+}
+
+fn a_program_follows_its_contact_and_sees_a_suspicion(net: &Net) {
+    let a = net.start(agent("a")).expect("starts");
+    assert_eq!(a.contact(), Contact::Alone);
+    let (mut events, mut lists) = (a.events(), a.watch_members());
+    let mut next_contact = || {
+        find(&mut events, |event| match event {
+            Event::Contact(contact) => Some(contact),
+            _ => None,
+        })
+    };
+    let b = agent("b").join([a.addr().to_string()]).crash_on_drop();
+    let b = net.start(b).expect("starts");
+    assert_eq!(next_contact(), Contact::Connected);
+    drop(b);
+    let mut lists = std::iter::from_fn(|| lists.wait_for(PATIENCE));
+    let suspect = lists.find_map(|list| list.into_iter().find(Member::is_suspected));
+    assert!(suspect.is_some_and(|it| it.name == "b" && it.is_alive()));
+    assert_eq!(next_contact(), Contact::CutOff);
+    net.wait_until(|| status(&a, "b") == Some(Status::Failed));
+    assert!(!a.members().iter().any(Member::is_suspected));
+    a.force_leave("b").wait().expect("is sent");
+    assert_eq!(
+        (next_contact(), a.contact()),
+        (Contact::Alone, Contact::Alone)
+    );
+
+    let c = net.start(agent("c").join(["127.0.0.1:1"])).expect("starts");
+    assert_eq!(c.contact(), Contact::Joining);
+}
+
+fn a_restarted_program_lists_a_failed_member_without_an_event(net: &Net) {
+    let [a, b] = net.pair(Builder::crash_on_drop);
+    drop(b);
+    net.wait_until(|| status(&a, "b") == Some(Status::Failed));
+    let c = net.start(agent("c")).expect("starts");
+    let mut events = c.events();
+    c.join([a.addr().to_string()]).wait().expect("joins");
+    net.wait_until(|| status(&c, "b") == Some(Status::Failed));
+    let is_about_b =
+        |event: &Event| matches!(event, Event::Joined(it) | Event::Failed(it) if it.name == "b");
+    assert!(!drain(&mut events).iter().any(is_about_b));
 }
 
 fn members_send_events_and_answer_each_others_queries(net: &Net) {
@@ -442,12 +487,17 @@ fn a_flood_of_user_events_displaces_no_other_event(net: &Net) {
     net.drop(b);
     net.wait_until(|| status(&a, "b") == Some(Status::Left));
     let stats = a.stats();
-    assert_eq!((stats.lost_events, stats.unread_events), (4, 2 + 4_096 + 2));
+    assert_eq!((stats.lost_events, stats.unread_events), (4, 2 + 4_096 + 3));
     let events = drain(&mut events).split_off(2 + 4_096);
     assert!(
         matches!(
             events[..],
-            [Event::Lost(4), Event::Query(_), Event::Left(_)]
+            [
+                Event::Lost(4),
+                Event::Query(_),
+                Event::Left(_),
+                Event::Contact(Contact::Alone)
+            ]
         ),
         "{events:?}"
     );

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use villein::testing::Cluster;
-use villein::{Agent, Error, Event, Query, Question, Run, Status};
+use villein::{Agent, Contact, Error, Event, Query, Question, Run, Status};
 
 use crate::{drain, secs, status};
 
@@ -54,6 +54,34 @@ fn every_fault(seed: u64) -> String {
 fn a_seed_determines_the_timeline() {
     insta::assert_snapshot!(every_fault(1));
     assert_ne!(every_fault(1), every_fault(2));
+}
+
+#[test]
+fn a_program_learns_that_it_was_cut_off_and_declared_failed() {
+    let faults: [[fn(&Cluster); 2]; 2] = [
+        [|it| it.cut(&["a", "b"], &["c"]), Cluster::heal],
+        [|it| it.pause("c"), |it| it.resume("c")],
+    ];
+    for [begin, end] in faults {
+        let (cluster, agents) = three(1);
+        let mut feeds = agents.each_ref().map(Agent::events);
+        begin(&cluster);
+        cluster.run_for(secs(60));
+        end(&cluster);
+        cluster.run_for(secs(60));
+        let [a, b, c] = feeds.each_mut().map(|feed| {
+            let about_itself = drain(feed).into_iter().filter_map(|event| match event {
+                Event::Contact(contact) => Some(Some(contact)),
+                Event::DeclaredFailed => Some(None),
+                _ => None,
+            });
+            Vec::from_iter(about_itself)
+        });
+        assert_eq!((a, b), (vec![], vec![]));
+        let contacts = Vec::from_iter(c.iter().flatten());
+        assert_eq!(contacts, [&Contact::CutOff, &Contact::Connected]);
+        assert_eq!(c.iter().filter(|it| it.is_none()).count(), 1);
+    }
 }
 
 #[test]
