@@ -260,6 +260,27 @@ fn watching_does_not_agree_during_an_outage_and_finds_any_member_that_returns() 
 }
 
 #[test]
+fn watching_reports_the_members_that_only_a_returning_outsider_does_not_list() {
+    let (net, key) = (net!(), format!("-encrypt={KEY}"));
+    let [one, two, three] = three(net, &[&key]);
+    let xray = Process::spawn(&mut command(&["xray", "-watch=100ms", &key, &one.ip]));
+    xray.output.wait_for("all agree, 3 alive");
+    drop((one, two, three));
+    xray.output.wait_for("no member answers");
+    let _rekeyed = Agent::start(net, 11, "n1", &["-encrypt", OTHER_KEY]);
+    let _outsider = Agent::start(net, 13, "n3", &[&key]);
+    xray.output.wait_until("n1 and n2 are missed", |text| {
+        let is_missed = |name: &str| {
+            let has_finding = |it: &str| it.contains(name) && it.contains("do not list it");
+            text.lines().any(has_finding)
+        };
+        is_missed(" n1") && is_missed(" n2")
+    });
+    let text = xray.end_by(Signal::INT, 2);
+    assert!(!text.contains("all agree, 1 alive"), "{text}");
+}
+
+#[test]
 fn an_agent_at_the_advertised_address_of_another_is_not_taken_for_it() {
     for program in [Program::Ours].into_iter().chain(original()) {
         let net = net!();

@@ -87,6 +87,9 @@ pub(super) struct Survey<'a> {
     addr_places: BTreeMap<SocketAddr, u32>,
     /// The addresses of members that must not be asked.
     too_old: BTreeSet<SocketAddr>,
+    /// With `-watch`, the members that have answered, and that the cluster has not removed since.
+    /// They stay in the picture even if the members that answer now have never heard of them.
+    watched: BTreeSet<Member>,
     looks: u32,
     pub(super) answers: BTreeMap<SocketAddr, Result<View, Silence>>,
     /// Bytes of the answers, and the time that they took.
@@ -106,6 +109,7 @@ impl<'a> Survey<'a> {
             addrs: Vec::new(),
             addr_places: BTreeMap::new(),
             too_old: BTreeSet::new(),
+            watched: BTreeSet::new(),
             looks: 0,
             answers: BTreeMap::new(),
             bytes: 0,
@@ -143,7 +147,7 @@ impl<'a> Survey<'a> {
             known.retain(|addr| is_host(addr) && !self.too_old.contains(addr));
             known.sort_by_cached_key(|_| random::<4>());
         }
-        self.answers.clear();
+        let before = std::mem::take(&mut self.answers);
         (self.looks, self.bytes, self.estimate) = (self.looks + 1, 0, None);
         let mut problems = Vec::new();
         let first = known
@@ -190,6 +194,8 @@ impl<'a> Survey<'a> {
         } else {
             named.extend(known);
         }
+        let unlisted = self.watched.iter().filter(|&&member| self.is_lost(member));
+        named.extend(unlisted.filter_map(|&member| self.addr_of(member)));
         let mut seen = BTreeSet::from_iter(self.answers.keys().copied());
         let queue = seeds
             .iter()
@@ -212,8 +218,54 @@ impl<'a> Survey<'a> {
                     .filter(|&addr| seen.insert(addr)),
             ))
         });
+        if self.limits.is_watching {
+            self.update_watched(&before);
+        }
         self.took = began.elapsed();
         Ok(())
+    }
+
+    /// Returns `true` for a watched member that no answer lists.
+    pub(super) fn is_lost(&self, member: Member) -> bool {
+        let is_unlisted = |(_, view): (_, &View)| view.cell(member).belief == Belief::Unknown;
+        self.watched.contains(&member) && self.views().all(is_unlisted)
+    }
+
+    /// Watches the members that have answered, and no longer those that were removed. `before` has
+    /// the answers of the previous look.
+    fn update_watched(&mut self, before: &BTreeMap<SocketAddr, Result<View, Silence>>) {
+        let mut watched = std::mem::take(&mut self.watched);
+        watched.retain(|&member| !self.is_removed(member, before));
+        let is_member = |view: &View| view.me.filter(|&me| view.cell(me).is_live());
+        watched.extend(self.views().filter_map(|(_, view)| is_member(view)));
+        self.watched = watched;
+    }
+
+    /// Returns `true` if a member has left, was replaced, or was dropped by a member that listed it
+    /// in the previous look.
+    fn is_removed(
+        &self,
+        member: Member,
+        before: &BTreeMap<SocketAddr, Result<View, Silence>>,
+    ) -> bool {
+        let belief = |view: &View| view.cell(member).belief;
+        if self.views().any(|(_, view)| belief(view) == Belief::Left) {
+            return true;
+        }
+        if self
+            .views()
+            .any(|(_, view)| belief(view) != Belief::Unknown)
+        {
+            return false;
+        }
+        match self.addr_of(member).and_then(|at| self.answers.get(&at)) {
+            Some(Ok(_)) => true,
+            // It still runs. The members that have dropped it cannot read it either.
+            Some(Err(silence)) if silence.is_mismatch() => false,
+            Some(Err(_)) | None => self.views().any(|(at, _)| {
+                matches!(before.get(&at), Some(Ok(old)) if belief(old) != Belief::Unknown)
+            }),
+        }
     }
 
     /// Replaces the answers of some addresses.

@@ -92,12 +92,15 @@ pub(super) fn watch(
                 Ok(picture.findings.is_empty())
             };
         }
-        let has_failed = survey.look(seeds).is_err();
+        let problems = survey.look(seeds).err();
         picture = Picture::new(&survey);
         let keys = picture.keys();
         picture.confirm(&std::mem::replace(&mut earlier, keys));
-        let was_lost = std::mem::replace(&mut is_lost, has_failed);
+        let was_lost = std::mem::replace(&mut is_lost, problems.is_some());
         lines = Vec::from_iter((was_lost != is_lost).then(|| text::headline(&survey, &picture)));
+        if !was_lost {
+            lines.extend(problems.iter().flat_map(|it| it.lines()).map(str::to_owned));
+        }
         if !is_lost {
             lines.extend(printed.changes(&survey, &picture, all));
         }
@@ -144,9 +147,10 @@ impl Printed {
         }
         let mut changed: BTreeMap<Belief, Vec<Member>> = BTreeMap::new();
         for member in 0..survey.members.len() {
-            // A suspicion is too short to be news.
+            // A suspicion is too short to be news, and a lost member has a finding.
             let belief = usual_belief(survey, member).0;
             if belief != Belief::Suspect
+                && !survey.is_lost(member)
                 && self.beliefs.insert(member, belief).unwrap_or_default() != belief
             {
                 changed.entry(belief).or_default().push(member);
