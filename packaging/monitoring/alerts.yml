@@ -17,6 +17,10 @@ groups:
         for: 1m
         annotations:
           summary: "{{ $labels.instance }} reaches no other member: it is cut off, or all others are"
+      - alert: SerfHandlerFailed
+        expr: increase(serf_agent_agent_handlers_failures_total[10m]) > 0
+        annotations:
+          summary: "An event handler has failed on {{ $labels.instance }}, and is not run again: its log has the error"
       - alert: SerfMembersFlap
         expr: increase(serf_agent_serf_member_flap_total[15m]) > 3
         annotations:

@@ -9,8 +9,9 @@ use std::time::Duration;
 use clap::{CommandFactory, Parser};
 use villein::daemon::escape_line;
 use villein::daemon::rpc::protocol::{Member, Request, Stats};
-use villein_core::{Cause, faults};
+use villein_core::{Cause, Contact, faults};
 
+use super::contact;
 use crate::output::lossy;
 use crate::rpc::{Client, RpcArgs, statistic};
 use crate::{args, go, help, ui};
@@ -46,6 +47,9 @@ pub(crate) struct Health {
     /// Warn if an event handler blocks others for more than N seconds
     #[arg(long, value_name = "N", default_value_t = faults::BLOCKED_MAX.as_secs())]
     max_blocked: u64,
+    /// Warn while the last run of a handler for a member event has failed
+    #[arg(long)]
+    check_handlers: bool,
     #[command(flatten)]
     rpc: RpcArgs,
 }
@@ -101,13 +105,13 @@ impl Health {
             self.max_silent,
             self.max_blocked,
         ];
-        let rpc = self.rpc;
+        let (rpc, check_handlers) = (self.rpc, self.check_handlers);
         // A thread, because connecting and reading can each take longer than the whole check may.
         let (sender, answer) = sync_channel(1);
         let asked = thread::Builder::new().spawn(move || sender.send(ask(&rpc)));
         asked.map_err(|error| error.to_string())?;
         let problem = match answer.recv_timeout(timeout) {
-            Ok(Ok(answer)) => return Ok(judge(&answer, limits)),
+            Ok(Ok(answer)) => return Ok(judge(&answer, limits, check_handlers)),
             Ok(Err(problem)) => problem,
             Err(RecvTimeoutError::Timeout) => format!("no answer from the agent in {timeout:?}"),
             Err(RecvTimeoutError::Disconnected) => return Err("the check has failed".to_owned()),
@@ -182,6 +186,15 @@ fn congestion(stats: &Stats, max_blocked: u64) -> Option<String> {
     })
 }
 
+/// Describes the handlers whose last run for a member event has failed.
+fn failed_handlers(stats: &Stats) -> impl Iterator<Item = String> {
+    let section = stats.iter().filter(|(name, _)| name == b"failed_handlers");
+    section.flat_map(|(_, entries)| entries).map(|(line, why)| {
+        let (line, why) = (lossy(line), lossy(why));
+        format!("the last run of the event handler '{line:.80}' failed ({why})")
+    })
+}
+
 fn judge(
     answer: &Answer,
     [
@@ -192,6 +205,7 @@ fn judge(
         max_silent,
         max_blocked,
     ]: [u64; 6],
+    check_handlers: bool,
 ) -> (State, String) {
     let number = |name| {
         statistic(&answer.stats, "serf", name)
@@ -211,6 +225,11 @@ fn judge(
             format!("no other member is alive ({failed} failed): this host may be cut off"),
         );
     }
+    let contact = contact(&answer.stats);
+    if contact == Some(Contact::CutOff) {
+        let line = "no other member answers: this host may be cut off";
+        return (State::Critical, line.to_owned());
+    }
     let alive = members.saturating_sub(failed);
     if alive < min_alive {
         return (
@@ -226,8 +245,13 @@ fn judge(
         let names = names.join(", ");
         problems.push(format!("{failed} of {members} members failed ({names})"));
     }
-    problems.extend(unreached(&answer.stats, max_silent));
+    let joining = "this agent is still joining, and has reached no other member: run 'serf why' here for the cause";
+    let joining = (contact == Some(Contact::Joining)).then(|| joining.to_owned());
+    problems.extend(unreached(&answer.stats, max_silent).or(joining));
     problems.extend(congestion(&answer.stats, max_blocked));
+    if check_handlers {
+        problems.extend(failed_handlers(&answer.stats));
+    }
     // These two have limits of their own here.
     let others = Cause::ALL
         .iter()
@@ -289,6 +313,7 @@ mod tests {
                 failed: failed.iter().map(member).collect(),
             },
             [2, 0, 2, 1024, 0, 30],
+            false,
         )
     }
 
@@ -310,6 +335,7 @@ mod tests {
                 failed: Vec::new(),
             },
             [1, 0, 2, 1024, 1, 30],
+            false,
         )
     }
 

@@ -29,13 +29,15 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::{Command, CommandFactory, Parser};
+use villein::daemon::rpc::protocol::Stats;
 use villein::daemon::{Signal, escape_line, sys};
+use villein_core::Contact;
 use villein_core::go_regex::GoRegex;
 
 use crate::agent::tag_pair;
 use crate::mistakes::{self, Operands, point_out};
 use crate::output::shown;
-use crate::rpc::Client;
+use crate::rpc::{Client, RpcError, statistic};
 use crate::{args, help, ui};
 
 /// All commands, sorted by name.
@@ -224,6 +226,32 @@ fn explain_tag_patterns(tags: &BTreeMap<Vec<u8>, Vec<u8>>) {
     for (key, pattern) in tags {
         explain_pattern(&format!("-tag {}", String::from_utf8_lossy(key)), pattern);
     }
+}
+
+/// Returns the agent's contact with its cluster. HashiCorp's agents and 0.2.1 do not tell it.
+fn contact(stats: &Stats) -> Option<Contact> {
+    let name = statistic(stats, "gossip", "contact")?;
+    let mut all = Contact::ALL.iter().copied();
+    all.find(|contact| contact.name().as_bytes() == name)
+}
+
+/// Warns on stderr if the agent's member list cannot be trusted. A refusal is left to the command's
+/// own request, which follows.
+fn warn_without_contact(client: &mut Client) -> Result<(), RpcError> {
+    let contact = match client.try_stats() {
+        Err(RpcError::Refused(_)) => None,
+        stats => contact(&stats?),
+    };
+    if contact == Some(Contact::Joining) {
+        ui::warn(
+            "the agent is still joining, and has reached no other member. Members may be missing",
+        );
+    } else if contact == Some(Contact::CutOff) {
+        ui::warn(
+            "the agent is cut off: no other member answers. Its member list may be out of date",
+        );
+    }
+    Ok(())
 }
 
 /// Prints on stderr which of the names belong to no member.

@@ -39,13 +39,13 @@ fn a_pipe_gets_exact_responses_and_escaped_names() {
         ("response", HOSTILE, "1\t2\n\x1b[2J3\u{202e}\n"),
         ("done", "", ""),
     ];
-    let (run, _) = against(vec![query(2, &records)], &["query", "x"]);
+    let (run, _) = against(vec![query(3, &records)], &["query", "x"]);
     let answers = format!("Ack from '{SHOWN}'\nResponse from '{SHOWN}': 1\t2\n\x1b[2J3\u{202e}\n");
     assert_eq!(
         success(run),
         format!("Query 'x' dispatched\n{answers}Total Acks: 1\nTotal Responses: 1\n")
     );
-    let (run, _) = against(vec![query(2, &records)], &["query", "-format=json", "x"]);
+    let (run, _) = against(vec![query(3, &records)], &["query", "-format=json", "x"]);
     let json: serde_json::Value = serde_json::from_str(&success(run)).expect("JSON");
     assert_eq!(json["Responses"][HOSTILE], "1\t2\n\x1b[2J3\u{202e}\n");
 }

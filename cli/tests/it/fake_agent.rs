@@ -127,7 +127,15 @@ fn serve(listener: &TcpListener, steps: Vec<Step>, heard: &SyncSender<&'static s
             );
             break;
         }
-        let header = Value::read(&mut requests).expect("a header");
+        let mut header = Value::read(&mut requests).expect("a header");
+        // Several commands begin by asking for the agent's contact, which scripts may leave out.
+        if *header.field("Command") == text("stats") && step.command != "stats" {
+            let mut bytes = Vec::new();
+            self::header("", header.field("Seq").uint()).encode(&mut bytes);
+            map([]).encode(&mut bytes);
+            stream.write_all(&bytes).expect("the client reads");
+            header = Value::read(&mut requests).expect("a header");
+        }
         assert_eq!(*header.field("Command"), text(step.command));
         bodies.push(if step.has_body {
             Value::read(&mut requests).expect("a body")

@@ -22,6 +22,7 @@ mod attacks;
 mod client;
 mod commands;
 mod compared;
+mod contact;
 mod container;
 mod demo;
 mod discovery;

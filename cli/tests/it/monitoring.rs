@@ -76,6 +76,8 @@ fn monitoring_and_systemd_follow_the_state_of_the_agent() {
     let wanted = [
         "serf_agent_serf_members_failed 1\n",
         "serf_agent_member_up{member=\"n2\"} 0\n",
+        "serf_agent_serf_contact{state=\"connected\"} 0\n",
+        "serf_agent_serf_contact{state=\"cut-off\"} 1\n",
     ];
     let metrics = poll(
         || get(&one, "/metrics").1,

@@ -264,12 +264,16 @@ impl Play {
             ];
             // Attempts to reach join targets and failed members come at random times.
             const RECONNECT: &str = "serf: attempting reconnect to ";
-            // Serf has only one encoding.
-            const ENCODING: &str = "agent: switching the gossip encoding";
+            // Serf has only one encoding, and does not know its contact.
+            const OURS: [&str; 3] = [
+                "agent: switching the gossip encoding",
+                "serf: Contact changed to ",
+                "serf: Learned of failed members from ",
+            ];
             let said = |line: &&str| {
                 !RACES.iter().any(|race| line.ends_with(race))
                     && !line.contains(RECONNECT)
-                    && !line.contains(ENCODING)
+                    && !OURS.iter().any(|part| line.contains(part))
             };
             let mut lines: Vec<String> = text.lines().filter(said).map(without_chance).collect();
             if name == "agent-n2-joined" {

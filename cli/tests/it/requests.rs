@@ -90,7 +90,7 @@ fn a_query_shows_each_word_when_it_comes_and_counts_them() {
         "sh",
         "x",
     ];
-    let (run, bodies) = against(vec![query(2, &SAID)], &words);
+    let (run, bodies) = against(vec![query(3, &SAID)], &words);
     assert_eq!(success(run), transcript("query-text"));
     let asked = &bodies[1];
     assert_eq!(
@@ -103,13 +103,13 @@ fn a_query_shows_each_word_when_it_comes_and_counts_them() {
         (&Value::Uint(1_500_000_000), &Value::Uint(2))
     );
     assert_eq!(*asked.field("RequestAck"), Value::Bool(true));
-    let (run, _) = against(vec![query(2, &SAID)], &["query", "-format=json", "sh"]);
+    let (run, _) = against(vec![query(3, &SAID)], &["query", "-format=json", "sh"]);
     assert_eq!(success(run), transcript("query-json"));
-    let (run, bodies) = against(vec![query(2, &SAID[5..])], &["query", "-no-ack", "sh"]);
+    let (run, bodies) = against(vec![query(3, &SAID[5..])], &["query", "-no-ack", "sh"]);
     assert_eq!(success(run), "Query 'sh' dispatched\nTotal Responses: 0\n");
     assert_eq!(*bodies[1].field("RequestAck"), Value::Bool(false));
     let (run, _) = against(
-        vec![query(2, &SAID[5..])],
+        vec![query(3, &SAID[5..])],
         &["query", "-no-ack", "-format=json", "sh"],
     );
     assert_eq!(success(run), transcript("query-noack-json"));
@@ -117,7 +117,7 @@ fn a_query_shows_each_word_when_it_comes_and_counts_them() {
 
 #[test]
 fn filters_of_a_query_that_cannot_match_are_explained() {
-    let done = || query(2, &SAID[5..]);
+    let done = || query(3, &SAID[5..]);
     let (run, _) = against(vec![done()], &["query", "-tag=role=[", "x"]);
     let wrong =
         "Invalid regular expression in -tag role: error parsing regexp: missing closing ]: `[`\n";
@@ -139,7 +139,7 @@ fn filters_of_a_query_that_cannot_match_are_explained() {
 fn a_query_ends_with_what_it_has_when_the_agent_goes_away_or_speaks_for_nobody() {
     let begun = "Query 'x' dispatched\nAck from 'a'\n";
     let (run, _) = against(
-        vec![query(2, &[("ack", "a", ""), ("response", "a", "p\n\n")])],
+        vec![query(3, &[("ack", "a", ""), ("response", "a", "p\n\n")])],
         &["query", "x"],
     );
     assert_eq!(
@@ -148,7 +148,7 @@ fn a_query_ends_with_what_it_has_when_the_agent_goes_away_or_speaks_for_nobody()
     );
     for nobody in [("ack", "", ""), ("response", "", "x")] {
         let (run, _) = against(
-            vec![query(2, &[("ack", "a", ""), nobody, ("ack", "b", "")])],
+            vec![query(3, &[("ack", "a", ""), nobody, ("ack", "b", "")])],
             &["query", "x"],
         );
         assert_eq!(
@@ -159,7 +159,7 @@ fn a_query_ends_with_what_it_has_when_the_agent_goes_away_or_speaks_for_nobody()
     // Unknown record types are skipped, because later agents may send new ones.
     let (run, _) = against(
         vec![query(
-            2,
+            3,
             &[("new", "c", ""), ("ack", "a", ""), ("done", "", "")],
         )],
         &["query", "x"],
@@ -178,7 +178,7 @@ fn an_interrupted_query_has_no_totals() {
     ] {
         let agent = FakeAgent::start(vec![
             Step::ok("handshake"),
-            query(2, &[("ack", "a", "")]),
+            query(3, &[("ack", "a", "")]),
             Step::idle(),
         ]);
         let words = ["query", "-format", format, "-rpc-addr", &agent.address, "x"];
@@ -460,7 +460,7 @@ fn a_query_takes_its_responses_while_nobody_reads_its_output() {
     );
     let responses = names.iter().map(|name| ("response", &**name, &*payload));
     let records = Vec::from_iter(responses.chain([("done", "", "")]));
-    let agent = FakeAgent::start(vec![Step::ok("handshake"), query(2, &records)]);
+    let agent = FakeAgent::start(vec![Step::ok("handshake"), query(3, &records)]);
     let mut command = command(&["query", "dump"]);
     command.env("SERF_RPC_ADDR", &agent.address);
     // With a terminal as standard error, the command would first ask for the members.

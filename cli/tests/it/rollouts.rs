@@ -380,7 +380,7 @@ fn with_fake_agent(flag: &str, records: Vec<Packed>) -> (crate::serf::Run, Packe
     then.extend(
         records
             .into_iter()
-            .flat_map(|record| [header("", 2), record]),
+            .flat_map(|record| [header("", 3), record]),
     );
     let reply = Step::with("run", Answer::Reply { error: "", then });
     let agent = FakeAgent::start(vec![Step::ok("handshake"), reply]);

@@ -124,7 +124,8 @@ fn a_join_at_the_start_is_said_before_the_log() {
     });
     two.output.wait_for("[INFO] agent: joined: 1 nodes");
     let target = one.gossip;
-    let lines = two.output.lines();
+    let mut lines = two.output.lines();
+    lines.retain(|line| !line.contains("Contact changed"));
     assert_eq!(
         lines.get(4..15).unwrap_or(&lines),
         [

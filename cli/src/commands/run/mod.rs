@@ -26,7 +26,7 @@ use self::printer::{Format, Printer};
 use self::report::{Report, left_line};
 use self::results::Results;
 use self::stdout::Stdout;
-use super::{SelectionArgs, node_set, report_error, stopwatch};
+use super::{SelectionArgs, node_set, report_error, stopwatch, warn_without_contact};
 use crate::agent::tag_pair;
 use crate::go::duration;
 use crate::rpc::{Client, RpcArgs, RpcError, newer_command};
@@ -103,6 +103,7 @@ fn execute(words: &[OsString]) -> Result<u8, String> {
     let format = Format::parse(&args.format).map_err(usage)?;
     let run = args.request(&operands).map_err(usage)?;
     let mut client = Client::connect(&args.rpc)?;
+    warn_without_contact(&mut client).map_err(|it| format!("Error: {it}. Nothing was started"))?;
     check_support(&mut client, &run)?;
     if run.dry_run {
         let mut selection = select(&mut client, &run)?;

@@ -457,6 +457,11 @@ impl Handlers {
         }
     }
 
+    /// Returns the kind of the event at the index that [`Self::next_line`] returned.
+    pub(crate) fn kind_at(&self, at: usize) -> Option<EventKind> {
+        Some(self.current.get(at)?.occurrence.kind)
+    }
+
     /// Runs a command line for the event at the index that [`Self::next_line`] returned.
     pub(crate) fn start(
         &mut self,

@@ -7,7 +7,8 @@ use crate::log::text::{Breaks, LogText};
 
 /// Names that end with a word that somebody chose: the beginning, the name in Prometheus, and the
 /// label for the word.
-const LABELLED: [(&str, &str, &str); 3] = [
+const LABELLED: [(&str, &str, &str); 4] = [
+    ("serf.contact.", "serf.contact", "state"),
     ("serf.events.", "serf.events.by_name", "event"),
     ("serf.queries.", "serf.queries.by_name", "query"),
     ("agent.invoke.", "agent.invoke", "handler"),

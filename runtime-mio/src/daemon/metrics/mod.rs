@@ -16,7 +16,7 @@ use std::mem;
 use std::time::Duration;
 
 use villein_core::keyring::SEALED_MAX;
-use villein_core::{Node, Stats, Time};
+use villein_core::{Contact, Node, Stats, Time};
 
 use self::aggregate::Aggregate;
 use self::exposition::Exposition;
@@ -270,6 +270,10 @@ impl Telemetry {
             ("serf.members.left", stats.left),
         ] {
             self.gauge(now, name, to_float(members as u64));
+        }
+        for &contact in Contact::ALL {
+            let is_current = u8::from(contact == node.contact());
+            self.gauge(now, format!("serf.contact.{contact}"), is_current.into());
         }
         stats
     }

@@ -2,6 +2,7 @@
 
 mod warnings;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use villein_core::time::About;
 use villein_core::{LamportTime, Note, Request, RunStatus, Time};
 
 use crate::daemon::handlers::check::HandlerCheck;
+use crate::daemon::handlers::event_script::EventKind;
 use crate::daemon::handlers::process::{Ended, Tail};
 use crate::daemon::handlers::run::decline;
 use crate::daemon::handlers::{Cause, Counts, Handlers};
@@ -41,6 +43,9 @@ pub(super) struct Scripts {
     congested: Option<Time>,
     /// The figures that the metrics have, once there are handlers.
     reported: Option<Counts>,
+    /// The command lines whose last run for a member event has failed, each with the event and the
+    /// error. What such a script maintains is out of date until it runs again.
+    failed: BTreeMap<String, String>,
 }
 
 /// How busy the handlers are, for `serf info` and `serf health`.
@@ -51,6 +56,8 @@ pub(in crate::daemon) struct Load<'a> {
     /// How long one of these scripts has kept other events waiting.
     pub(in crate::daemon) blocked: Duration,
     pub(in crate::daemon) is_full: bool,
+    /// The command lines whose last run for a member event has failed, with the reason.
+    pub(in crate::daemon) failed: &'a BTreeMap<String, String>,
 }
 
 impl Scripts {
@@ -62,6 +69,7 @@ impl Scripts {
             waiting_since: None,
             congested: None,
             reported: None,
+            failed: BTreeMap::new(),
         }
     }
 
@@ -115,6 +123,9 @@ impl Scripts {
             | Note::Missed(..)
             | Note::RunReported(..)
             | Note::Pinged(..)
+            | Note::Contact(..)
+            | Note::DeclaredFailed
+            | Note::Inherited(..)
             | _ => return,
         }
         self.start_scripts(context, live);
@@ -145,6 +156,9 @@ impl Scripts {
                 };
                 let problem = format_args!("agent: Error invoking script '{line}': {reason}");
                 context.journal.error(problem);
+                if let Some(kind) = self.handlers.kind_at(at) {
+                    self.record_result(&line, kind, Some(&reason));
+                }
             }
         }
         for request in self.handlers.take_requests() {
@@ -152,6 +166,19 @@ impl Scripts {
         }
         let is_waiting = self.handlers.counts().waiting > 0;
         self.waiting_since = is_waiting.then(|| self.waiting_since.unwrap_or(context.now));
+    }
+
+    fn record_result(&mut self, line: &str, kind: EventKind, problem: Option<&str>) {
+        if !matches!(kind, EventKind::Members(_)) {
+            return;
+        }
+        match problem {
+            Some(problem) => {
+                let why = format!("{}: {problem}", kind.as_str());
+                self.failed.insert(line.to_owned(), why);
+            }
+            None => _ = self.failed.remove(line),
+        }
     }
 
     /// Passes on to the metrics what has changed. The first call creates all series.
@@ -181,6 +208,7 @@ impl Scripts {
             waiting,
             blocked: since.map_or(Duration::ZERO, |(one, other)| now.since(one.max(other))),
             is_full: self.handlers.is_full(),
+            failed: &self.failed,
         }
     }
 
@@ -242,6 +270,7 @@ impl Scripts {
         let has_ended = !ended.is_empty();
         for (cause, ended) in ended {
             metrics.on_script(&cause.line, ended.took, context.clock.now());
+            self.record_result(&cause.line, cause.kind, ended.problem.as_deref());
             conclude(cause, ended, context);
         }
         if has_ended {

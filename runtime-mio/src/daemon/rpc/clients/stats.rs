@@ -37,6 +37,7 @@ pub(in crate::daemon) fn sections(node: &Node, scripts: &[EventScript], load: &L
     }
     let config = node.config();
     let mut gossip = vec![
+        ("contact", node.contact().to_string()),
         ("encoding", stats.encoding.to_string()),
         ("wire", config.wire.to_string()),
     ];
@@ -90,6 +91,13 @@ pub(in crate::daemon) fn sections(node: &Node, scripts: &[EventScript], load: &L
             busy.push(("queue_full", "true".to_owned()));
         }
         sections.push(("running_handlers".into(), pairs(busy)));
+    }
+    // A reload may have removed a handler since its failure.
+    let is_configured = |line: &str| scripts.iter().any(|it| it.script == line);
+    let failed = load.failed.iter().filter(|(line, _)| is_configured(line));
+    let failed = pairs(failed.map(|(line, why)| (line.as_str(), why.as_str())));
+    if !failed.is_empty() {
+        sections.push(("failed_handlers".into(), failed));
     }
     sections
 }
