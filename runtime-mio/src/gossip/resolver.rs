@@ -1,9 +1,8 @@
-//! Looks up host names in a separate thread.
+//! Looks up host names in separate threads.
 
-use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
+use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
 
 use mio::Waker;
 use villein_core::io::{Host, ResolveError, ResolveId};
@@ -13,22 +12,19 @@ use crate::os::errors::os_error;
 use crate::os::names::TargetNames;
 use crate::os::threads;
 
-/// Stack size of the thread in bytes. The system's resolver needs far less.
+/// Stack size of a thread in bytes. The system's resolver needs far less.
 const STACK_BYTES: usize = 512 << 10;
 
+type Addrs = Result<Box<[SocketAddr]>, ResolveError>;
 /// The result of a lookup.
-pub(crate) type Found = (ResolveId, Result<Box<[SocketAddr]>, ResolveError>);
+pub(crate) type Found = (ResolveId, Addrs);
 
-/// Resolves names in a thread that starts with the first lookup and ends after the last one.
+/// Resolves each name in a thread of its own, so that a slow lookup delays no other. The core has
+/// at most two at a time: one for a join, and one for its seeds.
 pub(crate) struct Resolver {
     waker: Arc<Waker>,
-    worker: Option<Worker>,
-}
-
-struct Worker {
-    names: SyncSender<(ResolveId, Box<Host>)>,
-    found: Receiver<Found>,
-    waiting: usize,
+    /// Where the results of the running lookups arrive.
+    pending: Vec<(ResolveId, Receiver<Addrs>)>,
 }
 
 impl Resolver {
@@ -36,66 +32,47 @@ impl Resolver {
     pub(crate) const fn new(waker: Arc<Waker>) -> Self {
         Self {
             waker,
-            worker: None,
+            pending: Vec::new(),
         }
     }
 
-    /// Queues a lookup. The waker wakes the loop when the result is available.
+    /// Starts a lookup. The waker wakes the loop when the result is available.
     ///
     /// # Errors
     /// Fails if too many lookups are pending, or if no thread can be started.
     pub(crate) fn ask(&mut self, id: ResolveId, host: Box<Host>) -> Result<(), ResolveError> {
         let name = host.name.clone();
         let refused = |why: &str| ResolveError(format!("lookup {name}: {why}"));
-        let no_thread = |error| refused(&format!("no thread for it: {}", os_error(&error)));
-        let worker = match &mut self.worker {
-            Some(worker) => worker,
-            none => none.insert(Worker::start(&self.waker).map_err(no_thread)?),
-        };
-        if worker.waiting == NAMES_WAITING_MAX {
+        if self.pending.len() == NAMES_WAITING_MAX {
             let why = format!("{NAMES_WAITING_MAX} other names are being looked up");
             return Err(refused(&why));
         }
-        let sent = worker.names.try_send((id, host));
-        sent.map_err(|_| refused("the resolver has ended"))?;
-        worker.waiting += 1;
+        let (sender, result) = sync_channel(1);
+        let waker = Arc::clone(&self.waker);
+        #[expect(clippy::disallowed_methods, reason = "runs in this new thread")]
+        let spawned = threads::spawn("resolver", STACK_BYTES, move || {
+            let addrs = TargetNames::default().look_up(&host.name, host.port);
+            if sender.send(addrs.map_err(ResolveError)).is_ok() {
+                // If this fails, the loop takes the result in its next iteration.
+                let _ = waker.wake();
+            }
+        });
+        spawned.map_err(|error| refused(&format!("no thread for it: {}", os_error(&error))))?;
+        self.pending.push((id, result));
         Ok(())
     }
 
     /// Returns the next available result.
     pub(crate) fn take(&mut self) -> Option<Found> {
-        let worker = self.worker.as_mut()?;
-        let found = worker.found.try_recv();
-        if found.is_ok() {
-            worker.waiting -= 1;
-        }
-        if worker.waiting == 0 || found == Err(TryRecvError::Disconnected) {
-            self.worker = None;
-        }
-        found.ok()
-    }
-}
-
-impl Worker {
-    fn start(waker: &Arc<Waker>) -> io::Result<Self> {
-        let (names, asked) = sync_channel::<(ResolveId, Box<Host>)>(NAMES_WAITING_MAX);
-        let (answers, found) = sync_channel(NAMES_WAITING_MAX);
-        let waker = Arc::clone(waker);
-        #[expect(clippy::disallowed_methods, reason = "runs in this new thread")]
-        threads::spawn("resolver", STACK_BYTES, move || {
-            let mut names = TargetNames::default();
-            for (id, host) in asked {
-                let result = names.look_up(&host.name, host.port).map_err(ResolveError);
-                if answers.send((id, result)).is_err() || waker.wake().is_err() {
-                    return;
-                }
+        let mut pending = self.pending.iter().enumerate();
+        let (index, addrs) = pending.find_map(|(index, (_, result))| match result.try_recv() {
+            Ok(addrs) => Some((index, addrs)),
+            Err(TryRecvError::Empty) => None,
+            Err(TryRecvError::Disconnected) => {
+                Some((index, Err(ResolveError("the resolver has ended".into()))))
             }
         })?;
-        Ok(Self {
-            names,
-            found,
-            waiting: 0,
-        })
+        Some((self.pending.remove(index).0, addrs))
     }
 }
 
@@ -133,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_looked_up_by_a_thread_that_ends_with_the_last_of_them() {
+    fn each_lookup_gets_its_own_result() {
         let mut poll = Poll::new().expect("a poll");
         let waker = Arc::new(Waker::new(poll.registry(), Token(0)).expect("a waker"));
         let mut resolver = Resolver::new(waker);
@@ -154,6 +131,7 @@ mod tests {
                 None => crate::os::wait(&mut poll, &mut events),
             }
         }
+        found.sort_by_key(|(id, _)| id.0);
         let want = ["127.0.0.9:7", "127.0.0.8:7"].map(|addr| addr.parse().expect("an address"));
         for (index, (id, result)) in found.into_iter().enumerate() {
             assert_eq!(
@@ -161,9 +139,6 @@ mod tests {
                 (ResolveId(index as u64), Ok([want[index]].into()))
             );
         }
-        assert!(
-            resolver.worker.is_none(),
-            "the thread has nothing left to do"
-        );
+        assert!(resolver.pending.is_empty());
     }
 }
