@@ -281,6 +281,23 @@ fn watching_reports_the_members_that_only_a_returning_outsider_does_not_list() {
 }
 
 #[test]
+fn watching_does_not_take_a_restart_between_two_scans_for_a_removal() {
+    let net = net!();
+    let [one, two, three] = three(net, &[]);
+    let xray = Process::spawn(&mut command(&["xray", "-watch=100ms", &one.ip]));
+    xray.output.wait_for("all agree, 3 alive");
+    drop((two, three));
+    xray.output.wait_for("GONE");
+    xray.signal(Signal::STOP);
+    drop(one);
+    let _restarted = Agent::start(net, 11, "n1", &[]);
+    xray.signal(Signal::CONT);
+    xray.output.wait_for("do not list it");
+    let text = xray.end_by(Signal::INT, 2);
+    assert!(!text.contains("forgotten"), "{text}");
+}
+
+#[test]
 fn an_agent_at_the_advertised_address_of_another_is_not_taken_for_it() {
     for program in [Program::Ours].into_iter().chain(original()) {
         let net = net!();

@@ -75,6 +75,12 @@ impl View {
     pub(super) fn cell(&self, of: Member) -> Cell {
         self.cells.get(of).copied().unwrap_or_default()
     }
+
+    /// Returns `true` if the view has no entry but one.
+    fn is_alone(&self) -> bool {
+        let listed = self.cells.iter().filter(|it| it.belief != Belief::Unknown);
+        listed.count() <= 1
+    }
 }
 
 /// The answers of the last look, and the names of all looks.
@@ -262,8 +268,11 @@ impl<'a> Survey<'a> {
             Some(Ok(_)) => true,
             // It still runs. The members that have dropped it cannot read it either.
             Some(Err(silence)) if silence.is_mismatch() => false,
-            Some(Err(_)) | None => self.views().any(|(at, _)| {
-                matches!(before.get(&at), Some(Ok(old)) if belief(old) != Belief::Unknown)
+            // An agent that is alone may have restarted, and lost its list that way.
+            Some(Err(_)) | None => self.views().any(|(at, view)| {
+                let was_listed =
+                    matches!(before.get(&at), Some(Ok(old)) if belief(old) != Belief::Unknown);
+                was_listed && !view.is_alone()
             }),
         }
     }
