@@ -18,9 +18,9 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} reaches no other member: it is cut off, or all others are"
       - alert: SerfHandlerFailed
-        expr: increase(serf_agent_agent_handlers_failures_total[10m]) > 0
+        expr: serf_agent_agent_handlers_failures_total and serf_agent_agent_handlers_failing > 0
         annotations:
-          summary: "An event handler has failed on {{ $labels.instance }}, and is not run again: its log has the error"
+          summary: "A handler on {{ $labels.instance }} has missed a member event ({{ $value }} handler failures so far): run serf health -check-handlers there"
       - alert: SerfMembersFlap
         expr: increase(serf_agent_serf_member_flap_total[15m]) > 3
         annotations:

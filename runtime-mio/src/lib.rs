@@ -129,6 +129,10 @@
 //! # }
 //! ```
 //!
+//! The loop also waits while the member is [`Contact::Joining`]. Give every member join targets
+//! other than itself, or a [snapshot](Builder::snapshot): otherwise one that restarts is
+//! [`Contact::Alone`], and takes all the work until the others find it.
+//!
 //! **This is no lock.** It makes double work rare and short, but two members can still work on the
 //! same job:
 //!
@@ -140,7 +144,8 @@
 //!
 //! If a job must never run twice, use a lock or a conditional write in your database. Note also that
 //! the last survivor of a cluster is `CutOff`, because it cannot tell whether the others have
-//! crashed. [`Agent::force_leave`] of the failed members makes it [`Contact::Alone`].
+//! crashed. [`Agent::force_leave`] of the failed members makes it [`Contact::Alone`], as long as they
+//! are listed.
 //!
 //! # The end
 //!

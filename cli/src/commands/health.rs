@@ -227,7 +227,11 @@ fn judge(
     }
     let contact = contact(&answer.stats);
     if contact == Some(Contact::CutOff) {
-        let line = "no other member answers: this host may be cut off";
+        let line = if members > 1 {
+            "no other member answers: this host may be cut off"
+        } else {
+            "the other members failed, and have been forgotten: this host may be cut off. If they are gone for good, restart this agent without its snapshot"
+        };
         return (State::Critical, line.to_owned());
     }
     let alive = members.saturating_sub(failed);
@@ -245,7 +249,8 @@ fn judge(
         let names = names.join(", ");
         problems.push(format!("{failed} of {members} members failed ({names})"));
     }
-    let joining = "this agent is still joining, and has reached no other member: run 'serf why' here for the cause";
+    let joining =
+        "this agent is still joining, and no join target or member of its snapshot has answered";
     let joining = (contact == Some(Contact::Joining)).then(|| joining.to_owned());
     problems.extend(unreached(&answer.stats, max_silent).or(joining));
     problems.extend(congestion(&answer.stats, max_blocked));
@@ -271,7 +276,10 @@ fn judge(
     if queue > max_queue && alive > 1 {
         problems.push(format!("{queue} messages are queued"));
     }
-    if problems.is_empty() {
+    if problems.is_empty() && check_handlers && contact.is_none() {
+        let line = "-check-handlers needs an agent of Villein 0.2.2 or later";
+        (State::Unknown, line.to_owned())
+    } else if problems.is_empty() {
         (
             State::Ok,
             format!("{members} members, {failed} failed, health score {score}"),

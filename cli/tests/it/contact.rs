@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 use villein_testing::Folder;
 
-use crate::process::{Agent, three};
+use crate::process::{Agent, original, three};
 
 fn wait_for_contact(agent: &Agent, state: &str) {
     let line = format!("contact = {state}\n");
@@ -85,6 +85,14 @@ fn a_restarted_agent_lists_the_failed_member_and_runs_no_handler_for_it() {
         handled.contains("n1") && !handled.contains("n3"),
         "{handled}"
     );
+}
+
+#[test]
+fn health_does_not_vouch_for_the_handlers_of_an_agent_that_cannot_tell() {
+    let Some(program) = original() else { return };
+    let agent = Agent::start_program(program, net!(), 11, "n1", &[]);
+    let run = agent.run(&["health", "-check-handlers"]);
+    assert!(run.code == Some(3) && run.stdout.contains("0.2.2"), "{run}");
 }
 
 #[test]

@@ -35,6 +35,10 @@ const SENDERS: u64 = 8;
 /// Number of probe intervals for which accusations from an outage still arrive after its end.
 const AFTERMATH_INTERVALS: u32 = 10;
 
+/// Number of probe intervals after a report in which members still declare the same failure,
+/// because they have missed the return. A new outage takes longer to be declared.
+const STRAGGLER_INTERVALS: u32 = 3;
+
 /// Says that the sender listed the receiver as failed until now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct FailureNotice {
@@ -117,9 +121,13 @@ impl Declared {
         }
     }
 
-    /// Reports a failure that began at `failed_at`, unless there has been a report since.
+    /// Reports a failure that began at `failed_at`, unless it belongs to the last report.
     fn report(&mut self, ctx: &mut Ctx<'_>, failed_at: Time) {
-        if ctx.is_member() && self.reported_at.is_none_or(|at| at < failed_at) {
+        let stragglers = ctx.config.swim.probe_interval * STRAGGLER_INTERVALS;
+        let is_new = self
+            .reported_at
+            .is_none_or(|at| at + stragglers < failed_at);
+        if ctx.is_member() && is_new {
             self.reported_at = Some(ctx.now);
             ctx.notes.push(Note::DeclaredFailed);
         }

@@ -175,9 +175,10 @@ impl Delivery<'_> {
                     self.events
                         .on_stream_end(ctx, swim.streams(), transfers, &member);
                 }
-                Job::Inherit => self
-                    .inheritance
-                    .on_transfer_end(&self.direct.transfers, &member),
+                Job::Inherit => {
+                    self.inheritance
+                        .on_transfer_end(ctx, &mut self.direct.transfers, &member)
+                }
                 Job::Event(_) | Job::Query { .. } => (),
             }
         }

@@ -4,10 +4,12 @@
 //! down, and a rolling restart clears every alert about them. Here a node asks Villein peers, its
 //! *informants*, for their failed members:
 //!
-//! - After its first push/pull it asks [`FIRST_INFORMANTS`] members, because some of them may have
-//!   just started too, or run a release that ignores the request.
-//! - It asks one more whenever a push/pull names a member that it has never heard of. That covers a
-//!   lost answer, and a member that was still a suspect at the start.
+//! - Its first push/pull begins a *search*, which asks [`INFORMANTS_AT_ONCE`] members at a time. They
+//!   may have just started too, or run a release that ignores the request. So the search goes on
+//!   until an informant is not searching itself, or until it reaches its limits.
+//! - It asks one more whenever a push/pull or a `dead` message names a member that it has never heard
+//!   of. That covers a lost answer, and a member that was still a suspect at the start. Suspects
+//!   themselves are not passed on, because most of them are only restarting.
 //!
 //! An informant may have missed a leave, a force-leave or a prune. So an answer also has the
 //! informant's *removals*, which each node passes on in turn and keeps in its snapshot. A removal
@@ -22,18 +24,20 @@
 //!   when it does there.
 //! - No event is emitted about an inherited member until it returns. Handlers have not seen it join.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use crate::api::config::Wire;
 use crate::api::event::Status;
 use crate::api::open::Note;
 use crate::api::why::Reason;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::rng::Purpose;
+use crate::base::time::Time;
 use crate::base::token_bucket::TokenBucket;
 use crate::base::types::{Name, Slot};
 use crate::formats::snapshot::{Line, Removal};
@@ -47,8 +51,12 @@ use crate::swim::alive::{About, is_valid};
 use crate::wire::Alive;
 use crate::wire::native::fields;
 
-/// Number of members that are asked after the first push/pull.
-const FIRST_INFORMANTS: usize = 3;
+/// Number of members that a search asks at a time.
+const INFORMANTS_AT_ONCE: usize = 3;
+/// Maximum number of members that a search asks. In a new cluster, all members are searching.
+const INFORMANTS_MAX: usize = 16;
+/// Number of probe intervals after which a search ends.
+const SEARCH_INTERVALS: u32 = 30;
 /// Upper bound for the encoded bytes of a [`Record`] besides its name and tags.
 const RECORD_OVERHEAD_BYTES: usize = 64;
 
@@ -57,6 +65,8 @@ const RECORD_OVERHEAD_BYTES: usize = 64;
 pub(crate) struct GonePage {
     records: Vec<Record>,
     has_more: bool,
+    /// Whether the informant may itself still lack failed members.
+    is_searching: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,46 +106,82 @@ impl Record {
 pub(super) struct Inheritance {
     /// The informants that are being asked, each with the last name that it has sent.
     asked: BTreeMap<Name, Option<Name>>,
+    search: Option<Search>,
     /// Limits the pages that this node sends, because an attacker can replay a request.
     pages: TokenBucket,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Search {
+    ends_at: Time,
+    tried: BTreeSet<Name>,
 }
 
 impl Inheritance {
     pub(super) const fn new() -> Self {
         Self {
             asked: BTreeMap::new(),
+            search: None,
             pages: TokenBucket::new(limits::GONE_PAGES_PER_SECOND_MAX),
         }
     }
 
-    /// Asks the first informants, or else one more. `peer` is the other side of the push/pull that
-    /// gives the reason.
-    pub(super) fn ask(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        transfers: &mut Transfers,
-        peer: Option<&Name>,
-        is_first: bool,
-    ) {
-        if !self.asked.is_empty() || !ctx.is_member() {
+    /// Begins the search, after the first push/pull.
+    pub(super) fn begin_search(&mut self, ctx: &mut Ctx<'_>, transfers: &mut Transfers) {
+        self.search = Some(Search {
+            ends_at: ctx.now + ctx.config.swim.probe_interval * SEARCH_INTERVALS,
+            tried: BTreeSet::new(),
+        });
+        self.continue_search(ctx, transfers);
+    }
+
+    /// Asks members that the search has not tried. Called when there may be new ones, or room for
+    /// more.
+    pub(super) fn continue_search(&mut self, ctx: &mut Ctx<'_>, transfers: &mut Transfers) {
+        self.search.take_if(|search| ctx.now >= search.ends_at);
+        let Some(search) = &mut self.search else {
+            return;
+        };
+        let room = INFORMANTS_AT_ONCE.saturating_sub(self.asked.len());
+        let count = room.min(INFORMANTS_MAX.saturating_sub(search.tried.len()));
+        if count == 0 || !ctx.is_member() {
             return;
         }
-        let count = if is_first { FIRST_INFORMANTS } else { 1 };
         let wire = ctx.config.wire;
-        // A node that has just started has no proven members. Later, require the proof, so that
-        // forged push/pulls cannot make this node open streams to a third party.
-        let fits = |member: &Member| {
-            member.is_alive() && may_be_villein(wire, member) && (is_first || member.is_proven)
-        };
-        let peer = peer.and_then(|name| ctx.table.slot(name));
-        let random = ctx.draw_others(Purpose::Contact, count, fits);
-        for slot in peer.into_iter().chain(random) {
-            if let Some(member) = ctx.table.find(slot).filter(|member| fits(member))
-                && self.asked.len() < count
+        let fits =
+            |member: &Member| can_inform(wire, member) && !search.tried.contains(member.name());
+        for slot in ctx.draw_others(Purpose::Contact, count, fits) {
+            if let Some(member) = ctx.table.find(slot)
+                && search.tried.insert(member.name().clone())
                 && self.asked.insert(member.name().clone(), None).is_none()
             {
                 transfers.add(Job::Inherit, member.name().clone(), 0);
             }
+        }
+    }
+
+    /// Asks one more informant, because `peer` has named an unknown member.
+    pub(super) fn ask_again(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        transfers: &mut Transfers,
+        peer: Option<Slot>,
+    ) {
+        if !self.asked.is_empty() || !ctx.is_member() {
+            return;
+        }
+        // Unlike the search, this has no limit. So require the proof, or forged messages could
+        // make this node open streams to a third party.
+        let wire = ctx.config.wire;
+        let fits = |member: &Member| can_inform(wire, member) && member.is_proven;
+        let random = ctx.draw_others(Purpose::Contact, 1, fits);
+        let mut members = peer
+            .into_iter()
+            .chain(random)
+            .filter_map(|slot| ctx.table.find(slot));
+        if let Some(member) = members.find(|member| fits(member)) {
+            self.asked.insert(member.name().clone(), None);
+            transfers.add(Job::Inherit, member.name().clone(), 0);
         }
     }
 
@@ -145,9 +191,15 @@ impl Inheritance {
     }
 
     /// Stops asking an informant whose stream has ended, unless its next page is queued.
-    pub(super) fn on_transfer_end(&mut self, transfers: &Transfers, informant: &Name) {
+    pub(super) fn on_transfer_end(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        transfers: &mut Transfers,
+        informant: &Name,
+    ) {
         if !transfers.has(Job::Inherit, informant) {
             self.asked.remove(informant);
+            self.continue_search(ctx, transfers);
         }
     }
 
@@ -163,6 +215,7 @@ impl Inheritance {
         let mut page = GonePage {
             records: Vec::new(),
             has_more: false,
+            is_searching: self.search.as_ref().is_some_and(|it| ctx.now < it.ends_at),
         };
         let mut bytes = 0;
         for record in names.into_iter().filter_map(|name| record_of(ctx, name)) {
@@ -175,6 +228,10 @@ impl Inheritance {
         }
         Some(page)
     }
+}
+
+fn can_inform(wire: Wire, member: &Member) -> bool {
+    member.is_alive() && may_be_villein(wire, member)
 }
 
 fn record_of(ctx: &Ctx<'_>, name: &Name) -> Option<Record> {
@@ -210,7 +267,8 @@ pub(super) fn record_removal_of(ctx: &mut Ctx<'_>, slot: Slot, is_prune: bool) {
 }
 
 impl Serf {
-    /// See [`Inheritance::ask`].
+    /// Asks for failed members after this node's first push/pull, or after one with `peer` that has
+    /// named an unknown member.
     pub(crate) fn ask_for_failed(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -218,7 +276,12 @@ impl Serf {
         is_first: bool,
     ) {
         let transfers = &mut self.direct.transfers;
-        self.inheritance.ask(ctx, transfers, peer, is_first);
+        if is_first {
+            self.inheritance.begin_search(ctx, transfers);
+        } else {
+            let peer = peer.and_then(|name| ctx.table.slot(name));
+            self.inheritance.ask_again(ctx, transfers, peer);
+        }
     }
 
     /// Applies a page of an informant, and asks for the next one.
@@ -231,6 +294,8 @@ impl Serf {
             *cursor = last.cloned();
             let transfers = &mut self.direct.transfers;
             transfers.add(Job::Inherit, informant.clone(), 0);
+        } else if !page.is_searching {
+            self.inheritance.search = None;
         }
         let mut learned = Vec::new();
         for record in page.records {

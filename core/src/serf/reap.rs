@@ -10,7 +10,8 @@
 //!
 //! An entry expires when it is strictly older than its timeout. A member's age counts from its last
 //! change of status, so a force-leave resets the age of a failed member. Serf keeps counting from
-//! the failure (U-36). The age of an inherited failure includes the time before this node heard of it.
+//! the failure (U-36). The age of an inherited failure includes the time before this node heard of
+//! it.
 //!
 //! Serf scans every `reap_interval`. Here that is the minimum time between scans, and the timer
 //! sleeps until the next expiry, so that an idle node does not wake up.

@@ -14,8 +14,8 @@
 //! ```
 //!
 //! A SWIM join makes a member `Alive` from any status. `reap.rs` takes `Failed` and `Left` members
-//! back to `None`, which means not listed, and `inherit.rs` adds members as `Failed`. No event is emitted when an intent or the timeout moves
-//! a member between `Alive` and `Leaving`.
+//! back to `None`, which means not listed, and `inherit.rs` adds members as `Failed`. No event is
+//! emitted when an intent or the timeout moves a member between `Alive` and `Leaving`.
 //!
 //! Invariant: `Serf::leaving` holds exactly the members that are `Leaving`, apart from this node.
 //! It is sorted by their `status_since`.
@@ -76,7 +76,13 @@ impl Serf {
             declared::notify(ctx, &self.contacts, slot, self.queries.seen().time());
         }
         ctx.table.past.inherited.remove(&name);
-        ctx.table.past.removals.remove(&name);
+        // A member that returns from its snapshot sends no join intent. Without this, a peer that
+        // still has the removal would apply it to the member's next failure.
+        if let Some(removal) = ctx.table.past.removals.remove(&name)
+            && let Some(member) = ctx.table.entry_mut(slot)
+        {
+            member.status_ltime = member.status_ltime.max(removal.ltime);
+        }
         // A returning member may mean that a partition has healed, so look for the members and user
         // events that this node has missed.
         if self.contacts.on_arrival(slot, &name) || has_failed {
@@ -96,6 +102,8 @@ impl Serf {
         ctx.append_to_snapshot(&Line::Alive(name.clone(), addr));
         ctx.log(Log::MemberJoin(name, addr));
         self.emit(ctx, slot, MemberEventKind::Join);
+        self.inheritance
+            .continue_search(ctx, &mut self.direct.transfers);
     }
 
     /// Handles a member whose metadata has changed.

@@ -53,6 +53,13 @@ pub(super) fn on_ping(
     }
     let ack = ack(ctx.coordinate());
     let sender_addr = GossipAddr::from(to.addr);
+    // An agent with the same name would take a bare ack as a reason to shut down (`claim.rs`).
+    // Gossip does not reliably tell it of this leave, because nobody lists its address yet.
+    if !ctx.is_member() && rules.claims().is_rival(sender_addr) {
+        let leave = Message::Dead(ctx.table.own().accused_by(&ctx.config.name));
+        ctx.send(Activity::Receiver, to, &[leave, ack]);
+        return;
+    }
     let named_sender = ping
         .source
         .as_ref()

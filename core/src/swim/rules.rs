@@ -349,13 +349,21 @@ impl Rules {
         if !is_leave && accused.node == ctx.config.name {
             shared.events.push(SwimEvent::DeclaredDead);
         }
-        // If two addresses use the name, the claim has to find out whose leave this is.
-        if is_leave
-            && accused.node != ctx.config.name
-            && let Some(slot) = ctx.table.slot(&accused.node)
-            && self.claims.on_leave(ctx, shared, slot, &accused)
+        if ctx.table.slot(&accused.node).is_none()
+            && let Some(accuser) = ctx.table.slot(&accused.from)
         {
-            return;
+            shared.events.push(SwimEvent::UnknownDead(accuser));
+        }
+        // If two addresses use the name, the claim has to find out whose leave this is.
+        if is_leave && let Some(slot) = ctx.table.slot(&accused.node) {
+            if slot != ctx.table.me() {
+                if self.claims.on_leave(ctx, shared, slot, &accused) {
+                    return;
+                }
+            } else if !self.own.is_leaving() {
+                // It may be the leave of this node's rival. It is refuted all the same.
+                self.claims.on_leave(ctx, shared, slot, &accused);
+            }
         }
         let Some(Admitted { slot, .. }) = self.admit_accusation(ctx, shared, &accused) else {
             return;
@@ -554,7 +562,10 @@ impl Rules {
             }
             Some(PingPurpose::Absent(addr)) => shared.events.push(SwimEvent::AbsentAnswer(addr)),
             Some(PingPurpose::Unproven(slot) | PingPurpose::RollCall(slot)) => {
-                shared.end_silence(ctx);
+                // A seed that joins itself through a gateway pings its own address.
+                if slot != ctx.table.me() {
+                    shared.end_silence(ctx);
+                }
                 if let Some(addr) = ctx.table.find(slot).map(|member| member.identity.addr) {
                     ctx.prove(slot, addr);
                 }

@@ -62,6 +62,8 @@ pub(crate) struct Shared {
 pub(crate) enum SwimEvent {
     /// A peer has stated that this node is dead.
     DeclaredDead,
+    /// This member has declared one dead that this node has no entry for.
+    UnknownDead(Slot),
     /// A suspect has refuted its suspicion.
     Refuted,
     /// A member joined or came back.

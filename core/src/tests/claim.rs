@@ -347,6 +347,51 @@ fn a_member_that_leaves_right_after_its_move_has_left() {
 }
 
 #[test]
+fn a_lost_vote_does_not_stop_an_agent_whose_rival_is_leaving() {
+    for tenths in (10..32).step_by(3) {
+        let mut cluster = cluster();
+        cluster.start_as(5, 1);
+        cluster.join(5, 0);
+        cluster.run(tenths * SECOND / 10);
+        let leave = cluster.command(1, Command::Leave);
+        finish_leave(&mut cluster, 1, leave);
+        cluster.run(5 * SECOND);
+        assert_eq!(cluster.count_events("shutdown"), 0, "{tenths}");
+        assert_eq!(seen_at(&cluster), [Some(addr(5)); 4], "{tenths}");
+    }
+}
+
+#[test]
+fn a_takeover_reopens_a_conflict_with_an_agent_that_has_ended() {
+    let mut cluster = cluster();
+    cluster.start_as(5, 1);
+    cluster.join(5, 0);
+    cluster.run(SECOND / 3);
+    cluster.crash(1);
+    cluster.run(7 * SECOND);
+    assert_eq!(seen_at(&cluster), [Some(addr(5)); 4]);
+}
+
+#[test]
+fn a_replacement_can_leave_while_its_predecessor_is_still_leaving() {
+    for tenths in 2..12 {
+        let mut cluster = cluster();
+        cluster.command(1, Command::Leave);
+        cluster.run(tenths * SECOND / 10);
+        cluster.start_as(5, 1);
+        cluster.join(5, 0);
+        cluster.run(SECOND / 4);
+        let leave = cluster.command(5, Command::Leave);
+        cluster.run(SECOND / 2);
+        cluster.crash(1);
+        finish_leave(&mut cluster, 5, leave);
+        cluster.run(30 * SECOND);
+        cluster.assert_status([0, 2, 3, 4], 1, Some(Status::Left));
+        assert_eq!(cluster.count_events("member-failed"), 0, "{tenths}");
+    }
+}
+
+#[test]
 fn a_lost_vote_does_not_stop_an_agent_whose_rival_has_ended() {
     let mut cluster = cluster();
     // A voter that does not respond makes the vote last until its timeout.

@@ -80,6 +80,24 @@ fn a_seed_whose_name_leads_only_to_itself_is_alone_until_it_has_more_addresses()
 }
 
 #[test]
+fn a_seed_that_reaches_itself_through_a_gateway_has_reached_nobody() {
+    let mut cluster = Cluster::new(2, |config| {
+        config.serf.retry_join = retry_join(&["10.0.0.0", "10.0.0.1"], 5 * SECOND, 0);
+    });
+    cluster.has_gateway = true;
+    cluster.crash(1);
+    cluster.run(SECOND);
+    cluster.start(0, 2);
+    cluster.run(60 * SECOND);
+    assert_eq!(cluster.node(0).contact(), Joining);
+    cluster.start(1, 2);
+    cluster.run(10 * SECOND);
+    cluster.crash(1);
+    cluster.run(300 * SECOND);
+    assert_eq!(changes(&cluster, 0), [Connected, CutOff]);
+}
+
+#[test]
 fn a_join_that_fails_leaves_the_node_alone_and_one_that_succeeds_connects_both() {
     let mut cluster = Cluster::new(3, |_| ());
     cluster.crash(2);
@@ -187,6 +205,18 @@ fn only_the_member_that_was_cut_off_is_told_that_it_was_declared_failed() {
                 assert_eq!(declared(&cluster), vec![1; round], "{size}, {outage} s");
             }
         }
+    }
+}
+
+#[test]
+fn members_that_declare_the_failure_just_after_the_return_cause_no_second_report() {
+    for tenths in 45..75 {
+        let mut cluster = formed(5);
+        cluster.cut(&[1], &[0, 2, 3, 4]);
+        cluster.run(tenths * SECOND / 10);
+        cluster.heal();
+        cluster.run(20 * SECOND);
+        assert!(declared(&cluster).len() <= 1, "{tenths}");
     }
 }
 

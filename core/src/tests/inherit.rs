@@ -107,8 +107,28 @@ fn a_member_that_is_a_suspect_at_the_start_is_learned_after_its_failure() {
         .seconds_until(10, is_suspect)
         .expect("it is suspected");
     restart(&mut cluster, 0, 1);
-    let learned = cluster.seconds_until(45, |cluster| lists_as_failed(cluster, 0));
-    assert!(learned.is_some());
+    cluster
+        .seconds_until(45, |cluster| lists_as_failed(cluster, 1))
+        .expect("it fails");
+    cluster.run(SECOND);
+    assert!(lists_as_failed(&cluster, 0));
+}
+
+#[test]
+fn agents_that_restart_together_find_the_one_that_has_kept_running() {
+    let mut cluster = Cluster::joined(12, |_| ());
+    cluster.crash(DOWN);
+    cluster.run(90 * SECOND);
+    let restarted = Vec::from_iter((0..11).filter(|&number| number != DOWN));
+    for &number in &restarted {
+        cluster.start(number, 2);
+    }
+    cluster.join_all(restarted[1..].iter().copied(), 0);
+    cluster
+        .seconds_until(30, Cluster::all_see_all)
+        .expect("they meet");
+    cluster.run(SECOND);
+    cluster.assert_status(restarted, DOWN, Some(Status::Failed));
 }
 
 #[test]

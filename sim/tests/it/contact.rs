@@ -152,6 +152,28 @@ fn a_snapshot_keeps_a_removal_that_the_only_informant_has_missed() {
 }
 
 #[test]
+fn a_removal_in_an_old_snapshot_does_not_clear_a_later_failure() {
+    for prune in [false, true] {
+        let remove = format!("force_leave = {{ nodes = \"b\", target = \"x\", prune = {prune} }}");
+        met(&play(&format!(
+            "{}{}{}",
+            joined("a b c x", "600s", "snapshot = true"),
+            steps(&[
+                ("5s", "crash = \"x\""),
+                ("20s", &remove),
+                ("30s", "stop = \"a\""),
+                ("32s", "restart = { nodes = \"b\", join = \"c\" }"),
+                ("36s", "restart = { nodes = \"c\", join = \"b\" }"),
+                ("400s", "restart = { nodes = \"x\", join = [] }"),
+                ("450s", "crash = \"x\""),
+                ("480s", "restart = { nodes = \"a\", join = \"b\" }"),
+            ]),
+            expects(&["sees = { x = \"failed\" }"])
+        )));
+    }
+}
+
+#[test]
 fn a_new_member_learns_the_failed_ones_from_villein_peers_behind_a_hashicorp_seed() {
     let nodes =
         "[[node]]\nname = \"seed\"\nlike = \"serf-0.9\"\n[[node]]\nname = \"new\"\ndown = true";

@@ -46,6 +46,8 @@ pub(super) struct Scripts {
     /// The command lines whose last run for a member event has failed, each with the event and the
     /// error. What such a script maintains is out of date until it runs again.
     failed: BTreeMap<String, String>,
+    /// Their number, as the metrics have it.
+    reported_failing: usize,
 }
 
 /// How busy the handlers are, for `serf info` and `serf health`.
@@ -70,6 +72,7 @@ impl Scripts {
             congested: None,
             reported: None,
             failed: BTreeMap::new(),
+            reported_failing: 0,
         }
     }
 
@@ -198,6 +201,10 @@ impl Scripts {
         if counts.waiting != old.waiting || before.is_none() {
             metrics.gauge(now, "agent.handlers.waiting", counts.waiting);
         }
+        let failing = self.failed.len();
+        if std::mem::replace(&mut self.reported_failing, failing) != failing || before.is_none() {
+            metrics.gauge(now, "agent.handlers.failing", failing);
+        }
     }
 
     pub(super) fn load(&self, now: Time) -> Load<'_> {
@@ -276,6 +283,9 @@ impl Scripts {
         if has_ended {
             self.start_scripts(context, live);
         }
+        // A reload may have removed a handler since its failure.
+        self.failed
+            .retain(|line, _| live.event_handlers.iter().any(|it| it.script == *line));
         if self.reported.is_some() || !live.event_handlers.is_empty() {
             self.report(context.now, metrics);
         }

@@ -92,10 +92,11 @@ pub(in crate::daemon) fn sections(node: &Node, scripts: &[EventScript], load: &L
         }
         sections.push(("running_handlers".into(), pairs(busy)));
     }
-    // A reload may have removed a handler since its failure.
-    let is_configured = |line: &str| scripts.iter().any(|it| it.script == line);
-    let failed = load.failed.iter().filter(|(line, _)| is_configured(line));
-    let failed = pairs(failed.map(|(line, why)| (line.as_str(), why.as_str())));
+    let failed = pairs(
+        load.failed
+            .iter()
+            .map(|(line, why)| (line.as_str(), why.as_str())),
+    );
     if !failed.is_empty() {
         sections.push(("failed_handlers".into(), failed));
     }
