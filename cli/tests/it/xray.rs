@@ -281,20 +281,34 @@ fn watching_reports_the_members_that_only_a_returning_outsider_does_not_list() {
 }
 
 #[test]
-fn watching_does_not_take_a_restart_between_two_scans_for_a_removal() {
-    let net = net!();
-    let [one, two, three] = three(net, &[]);
-    let xray = Process::spawn(&mut command(&["xray", "-watch=100ms", &one.ip]));
-    xray.output.wait_for("all agree, 3 alive");
-    drop((two, three));
-    xray.output.wait_for("GONE");
-    xray.signal(Signal::STOP);
-    drop(one);
-    let _restarted = Agent::start(net, 11, "n1", &[]);
-    xray.signal(Signal::CONT);
-    xray.output.wait_for("do not list it");
-    let text = xray.end_by(Signal::INT, 2);
-    assert!(!text.contains("forgotten"), "{text}");
+fn watching_tells_a_restart_between_two_scans_from_a_prune() {
+    side_by_side([(false, 2), (true, 0)], |(is_pruned, code)| {
+        let net = net!();
+        let mut one = Agent::start(net, 11, "n1", &[]);
+        let two = Agent::start(net, 12, "n2", &["-join", &one.ip]);
+        let xray = Process::spawn(&mut command(&[
+            "xray",
+            "-watch=100ms",
+            "-format=json",
+            &one.ip,
+        ]));
+        xray.output.wait_for("\"answered\":2");
+        drop(two);
+        one.wait_for_members("n1 alive, n2 failed");
+        xray.signal(Signal::STOP);
+        if is_pruned {
+            one.ask(&["force-leave", "-prune", "n2"]);
+        } else {
+            drop(one);
+            one = Agent::start(net, 11, "n1", &[]);
+        }
+        one.wait_for_members("n1 alive");
+        let scans = xray.output.lines().len();
+        xray.signal(Signal::CONT);
+        xray.output
+            .wait_until("more scans", |text| text.lines().count() > scans + 4);
+        xray.end_by(Signal::INT, code);
+    });
 }
 
 #[test]

@@ -66,6 +66,8 @@ pub(super) struct View {
     pub(super) shared: Vec<Shared>,
     /// Its query clock, if it is built on Serf.
     pub(super) query_time: Option<LamportTime>,
+    /// Its member clock, likewise.
+    member_time: Option<LamportTime>,
     pub(super) took: Duration,
     /// `true` if it was asked without the key.
     pub(super) is_plain: bool,
@@ -76,10 +78,19 @@ impl View {
         self.cells.get(of).copied().unwrap_or_default()
     }
 
-    /// Returns `true` if the view has no entry but one.
-    fn is_alone(&self) -> bool {
-        let listed = self.cells.iter().filter(|it| it.belief != Belief::Unknown);
-        listed.count() <= 1
+    /// Returns `true` if a member that this view lacks was reaped or pruned since the `old` one.
+    ///
+    /// A restart loses members too, and no answer identifies its process. But a restart with a
+    /// snapshot raises the agent's incarnation, and one without turns its member clock back.
+    fn has_dropped(&self, member: Member, old: &Self) -> bool {
+        let incarnation = |view: &Self| view.me.map(|me| view.cell(me).incarnation);
+        let listed = old.cell(member);
+        if listed.belief == Belief::Unknown || incarnation(self) != incarnation(old) {
+            return false;
+        }
+        // Only a failed member is reaped. A prune advances the clock.
+        self.member_time > old.member_time
+            || (self.member_time == old.member_time && !listed.is_live())
     }
 }
 
@@ -268,11 +279,8 @@ impl<'a> Survey<'a> {
             Some(Ok(_)) => true,
             // It still runs. The members that have dropped it cannot read it either.
             Some(Err(silence)) if silence.is_mismatch() => false,
-            // An agent that is alone may have restarted, and lost its list that way.
             Some(Err(_)) | None => self.views().any(|(at, view)| {
-                let was_listed =
-                    matches!(before.get(&at), Some(Ok(old)) if belief(old) != Belief::Unknown);
-                was_listed && !view.is_alone()
+                matches!(before.get(&at), Some(Ok(old)) if view.has_dropped(member, old))
             }),
         }
     }
@@ -406,6 +414,7 @@ impl<'a> Survey<'a> {
             me: name.and_then(|name| self.places.get(&name).copied()),
             cells,
             shared,
+            member_time: listing.serf.as_ref().map(|serf| serf.ltime),
             query_time: listing.serf.map(|serf| serf.query_ltime),
             took,
             is_plain,
