@@ -230,7 +230,7 @@ fn judge(
         let line = if members > 1 {
             "no other member answers: this host may be cut off"
         } else {
-            "the other members failed, and have been forgotten: this host may be cut off. If they are gone for good, restart this agent without its snapshot"
+            "the other members failed, and have been forgotten: this host may be cut off. If they are gone for good, run 'serf force-leave -prune' for those that its log tries to reconnect to"
         };
         return (State::Critical, line.to_owned());
     }

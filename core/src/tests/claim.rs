@@ -362,6 +362,22 @@ fn a_lost_vote_does_not_stop_an_agent_whose_rival_is_leaving() {
 }
 
 #[test]
+fn coalescing_reports_the_leave_of_a_replaced_agent_as_a_leave() {
+    let mut cluster = Cluster::new(3, |config| config.serf.coalesce = Some(Coalesce::AGENT));
+    cluster.crash(2);
+    cluster.join(1, 0);
+    cluster.run(10 * SECOND);
+    cluster.log.clear();
+    cluster.start_as(2, 1);
+    cluster.join(2, 0);
+    cluster.run(SECOND / 2);
+    let leave = cluster.command(1, Command::Leave);
+    finish_leave(&mut cluster, 1, leave);
+    cluster.run(15 * SECOND);
+    assert_eq!(cluster.events(0), ["member-leave n1", "member-join n1"]);
+}
+
+#[test]
 fn a_takeover_reopens_a_conflict_with_an_agent_that_has_ended() {
     let mut cluster = cluster();
     cluster.start_as(5, 1);
