@@ -70,6 +70,33 @@ fn the_helper_that_reached_a_silent_member_is_asked_at_each_further_probe() {
 }
 
 #[test]
+fn the_helper_that_reached_one_silent_member_is_asked_about_the_next() {
+    let mut lone = node(30);
+    let (mut way, mut asked) = (None, BTreeSet::new());
+    while asked.len() < 10 {
+        lone.wait(10 * MILLISECOND);
+        let mut probe = Vec::new();
+        for (to, message) in lone.sent() {
+            let number = (1..=30).find(|&number| addr(number) == to);
+            match (message, number.expect("a known address")) {
+                (Message::Ping(ping), number) if way == Some(number) => lone.ack(number, ping.seq),
+                (Message::IndirectPing(ask), number) => probe.push((number, ask)),
+                _ => (),
+            }
+        }
+        if let Some((last, ask)) = probe.last() {
+            let helper = *way.get_or_insert(*last);
+            assert!(
+                probe.iter().any(|(number, _)| *number == helper),
+                "{probe:?}"
+            );
+            lone.ack(helper, ask.seq);
+            asked.insert(ask.node.clone());
+        }
+    }
+}
+
+#[test]
 fn a_report_about_a_member_that_others_reach_is_not_believed() {
     let mut cluster = parted();
     for _ in 0..20 {

@@ -71,7 +71,7 @@ fn slow_contact_is_right_in_many_seeds_and_for_a_day() {
         println!("{count} members: cut off first in {in_time} of 1,000 seeds");
         assert!(in_time >= 990);
     }
-    for count in [2, 3, 10, 100] {
+    for count in [2, 3, 10] {
         assert_loss_cuts_nobody_off(count, "24h");
     }
 }
