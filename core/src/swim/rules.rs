@@ -344,31 +344,30 @@ impl Rules {
         observed: Option<Reason>,
     ) {
         let is_leave = accused.from == accused.node;
-        // This counts even with an old incarnation, because this node often refutes the suspicion
-        // before the verdict arrives.
-        if !is_leave && accused.node == ctx.config.name {
-            shared.events.push(SwimEvent::DeclaredDead);
-        }
-        if ctx.table.slot(&accused.node).is_none()
-            && let Some(accuser) = ctx.table.slot(&accused.from)
-        {
-            shared.events.push(SwimEvent::UnknownDead(accuser));
-        }
-        // If two addresses use the name, the claim has to find out whose leave this is.
-        if is_leave && let Some(slot) = ctx.table.slot(&accused.node) {
-            if slot != ctx.table.me() {
-                if self.claims.on_leave(ctx, shared, slot, &accused) {
-                    return;
-                }
-            } else if !self.own.is_leaving() {
-                // It may be the leave of this node's rival. It is refuted all the same.
-                self.claims.on_leave(ctx, shared, slot, &accused);
-            }
-        }
-        let Some(Admitted { slot, .. }) = self.admit_accusation(ctx, shared, &accused) else {
+        let Some(slot) = ctx.table.slot(&accused.node) else {
+            let accuser = ctx.table.slot(&accused.from);
+            shared.events.extend(accuser.map(SwimEvent::UnknownDead));
             return;
         };
-        let counts = if slot == ctx.table.me() {
+        let is_own_name = slot == ctx.table.me();
+        // This counts even with an old incarnation, because this node often refutes the suspicion
+        // before the verdict arrives.
+        if is_own_name && !is_leave {
+            shared.events.push(SwimEvent::DeclaredDead);
+        }
+        // If two addresses use the name, the claim has to find out whose leave this is. A leave with
+        // this node's own name may be its rival's, and is refuted all the same.
+        let is_own_leave = is_own_name && self.own.is_leaving();
+        if is_leave && !is_own_leave {
+            let is_claimed = self.claims.on_leave(ctx, shared, slot, &accused);
+            if is_claimed && !is_own_name {
+                return;
+            }
+        }
+        if self.admit_accusation(ctx, shared, &accused).is_none() {
+            return;
+        }
+        let counts = if is_own_name {
             if !self.own.is_leaving() {
                 self.own.refute(ctx, shared, accused, Accusation::Dead);
                 return;
