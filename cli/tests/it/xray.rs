@@ -293,6 +293,8 @@ fn watching_tells_a_restart_between_two_scans_from_a_prune() {
             &one.ip,
         ]));
         xray.output.wait_for("\"answered\":2");
+        // Until the join intent of n2 arrives, n1 has the member clock of a new process.
+        one.wait_until("a join", |one| one.stat("member_time"), |&time| time > 1);
         drop(two);
         one.wait_for_members("n1 alive, n2 failed");
         xray.signal(Signal::STOP);
