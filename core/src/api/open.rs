@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::event::QueryKey;
 use crate::api::io::RequestId;
-use crate::api::run::{Run, RunId, RunOffer, RunResult, RunUpdate};
+use crate::api::run::{InheritedRun, Run, RunId, RunOffer, RunResult, RunUpdate};
 use crate::api::why::Cause;
 use crate::base::faults;
 use crate::base::lamport::LamportTime;
@@ -111,6 +111,9 @@ pub enum Request {
     /// Pings these members directly, over UDP and then over TCP. [`Note::Pinged`] has the result.
     /// Names beyond [`PING_NODES_MAX`](crate::limits::PING_NODES_MAX) are not pinged.
     Ping(Vec<Name>),
+    /// Passes in a run that an earlier process has started, for an asker that waits for this
+    /// member's restart. The driver sends it before any packet, and again when the handlers end.
+    RunInherited(Box<InheritedRun>),
 }
 
 /// User events that this node has missed.
@@ -309,6 +312,8 @@ impl fmt::Display for Note {
                 RunUpdate::Result(name, result) => write!(f, "serf: Run on '{name}': {result}"),
                 RunUpdate::Done => f.write_str("serf: Run is over"),
                 RunUpdate::Left(name) => write!(f, "serf: Run omits '{name}', which has left"),
+                RunUpdate::Deferred(name) => write!(f, "serf: Run defers '{name}', which has left"),
+                RunUpdate::AskerStops => f.write_str("serf: Run ends with the stop of this node"),
                 RunUpdate::Restarting(name, _) => write!(f, "serf: Run waits for the restart of '{name}'"),
                 RunUpdate::Fetching(name, _) => write!(f, "serf: Run fetches the output of '{name}'"),
                 RunUpdate::AskerIsNext => f.write_str("serf: Run starts on this node next"),

@@ -94,8 +94,9 @@ pub struct Run {
     /// stay up for this long.
     #[serde(default, deserialize_with = "appended")]
     pub pause: Duration,
-    /// Set if the handlers restart their agent or host. A member is then `ok` once a new process is
-    /// alive, and `timeout` if that takes longer than this. This node starts last.
+    /// Set if the handlers restart their agent or host. A member is then `ok` once they have ended
+    /// and a new process is alive, and `timeout` if it is down for longer than this. Without their
+    /// result, its stop must have been orderly. This node starts last.
     #[serde(default, deserialize_with = "appended")]
     pub wait_for_restart: Option<Duration>,
 }
@@ -342,6 +343,14 @@ impl RunResult {
         self.reason.truncate(end);
     }
 
+    /// Replaces `unreachable` and `skipped` with `unknown`, for a member that was allowed to start
+    /// its handlers. Both promise that nothing has run.
+    pub(crate) const fn deny_non_start(&mut self) {
+        if matches!(self.status, RunStatus::Unreachable | RunStatus::Skipped) {
+            self.status = RunStatus::Unknown;
+        }
+    }
+
     /// Replaces the status and the reason, except for the part that says why the output is lost.
     pub fn conclude(&mut self, status: RunStatus, reason: impl Into<String>) {
         self.status = status;
@@ -400,6 +409,8 @@ pub enum RunUpdate {
         left: Vec<Name>,
         /// The random id of this node's process, by which a client can tell that it has restarted.
         process: u64,
+        /// The runs that this process has inherited, by which a client can tell how it has restarted.
+        inherited: Vec<InheritedRun>,
     },
     /// This member was told to start.
     Started(Name),
@@ -407,8 +418,8 @@ pub enum RunUpdate {
     Result(Name, RunResult),
     /// The run is over. No other update follows.
     Done,
-    /// This member is not in [`Run::nodes`], and has left before its start. Its `unreachable`
-    /// result follows, and is no error.
+    /// This member is not in [`Run::nodes`], has left before its start, and has not returned in
+    /// time. Its `unreachable` result follows, and does not count towards [`Run::max_errors`].
     Left(Name),
     /// The handlers of this member have ended with this result, and its restart is awaited.
     Restarting(Name, RunResult),
@@ -417,6 +428,11 @@ pub enum RunUpdate {
     AskerIsNext,
     /// The result of this member without its output, which is still being fetched.
     Fetching(Name, RunResult),
+    /// This member has left before its start, even if `Started` has come. It gets another turn
+    /// after all others.
+    Deferred(Name),
+    /// This node is stopping in order or leaving, in a run that waits for restarts.
+    AskerStops,
 }
 
 impl RunUpdate {
@@ -449,4 +465,40 @@ impl fmt::Display for RunOffer {
         let (id, name, from) = (self.id, Name::new(&self.name), &self.from);
         write!(f, "Run {id} of '{name}' from '{from}'")
     }
+}
+
+/// A run whose handlers an earlier process of this member has started.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct InheritedRun {
+    /// The id of the run.
+    pub id: RunId,
+    /// Whether that process and all later ones have stopped in order, instead of crashing.
+    pub is_orderly: bool,
+    /// What has become of the handlers.
+    pub handlers: InheritedHandlers,
+}
+
+impl InheritedRun {
+    /// Creates the description of a run.
+    pub const fn new(id: RunId, is_orderly: bool, handlers: InheritedHandlers) -> Self {
+        Self {
+            id,
+            is_orderly,
+            handlers,
+        }
+    }
+}
+
+/// The state of the handlers of an [`InheritedRun`].
+// Members send it as it is, so an asker ignores an answer with a variant that it does not know.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum InheritedHandlers {
+    /// They have outlived their agent, and this process has adopted them.
+    Running,
+    /// They have outlived their agent, and have ended since. Their exit code is unknown.
+    Ended,
+    /// They have ended with this result, which has no output.
+    Finished(RunResult),
 }

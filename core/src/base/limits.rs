@@ -298,6 +298,9 @@ pub const HANDLER_KILL_DELAY: Duration = Duration::from_secs(3);
 pub const RUNS_ASKED_MAX: usize = 16;
 /// Maximum runs that wait or are running on a member, or whose results it keeps.
 pub const RUNS_ACCEPTED_MAX: usize = 64;
+/// Runs of earlier processes that a member can tell their askers about. Beyond that, it forgets the
+/// oldest.
+pub const RUNS_INHERITED_MAX: usize = 2 * RUNS_ACCEPTED_MAX;
 /// Maximum bytes of output that a member keeps for its askers. Beyond it the oldest is dropped.
 /// A run keeps as much for the members that have yet to restart.
 pub const RUN_OUTPUTS_KEPT_BYTES_MAX: usize = 16 << 20;

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::event::QueryKey;
 use crate::api::io::Activity;
+use crate::api::run::InheritedRun;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::types::{Name, QueryId, Slot};
@@ -102,6 +103,13 @@ pub(crate) enum Control {
     /// Answers `Check`: the member has the checked events below this Lamport time.
     Reached(LamportTime),
     Members(MemberControl),
+    /// Answers the poll of a run that waits for a restart (`run/restart.rs`), with the id of the
+    /// member's process and what that has inherited of the run.
+    Process {
+        key: QueryKey,
+        process: u64,
+        run: Option<Box<InheritedRun>>,
+    },
 }
 
 /// A message about failed members.

@@ -29,7 +29,7 @@ use crate::serf::history::{History, Past, Peer};
 use crate::serf::inherit::Inheritance;
 use crate::serf::query::{Queries, Reaction};
 use crate::serf::reply;
-use crate::serf::run::{Runs, Transport};
+use crate::serf::run::{ProcessAnswer, Runs, Transport};
 use crate::serf::transfers::{Job, Need, Transfer, Transfers};
 use crate::serf::why::Why;
 use crate::state::ctx::{Channel, Ctx};
@@ -101,6 +101,7 @@ impl Delivery<'_> {
                     run.abandon(ctx, net);
                 }
             }),
+            Request::RunInherited(run) => self.runs.offers.inherit(*run),
             Request::RunsWaitFor(handler) => self.runs.offers.set_blocker(handler),
             Request::RunReady(run) => {
                 self.with_runs(ctx, swim, |runs, ctx, net| {
@@ -128,7 +129,7 @@ impl Delivery<'_> {
         swim: &mut Swim,
         act: impl FnOnce(&mut Runs, &mut Ctx<'_>, &mut Transport<'_>) -> T,
     ) -> T {
-        let mut net = Transport::new(swim, self.direct, self.queries);
+        let mut net = Transport::new(swim, self.direct, self.queries, self.contacts);
         let result = act(self.runs, ctx, &mut net);
         self.runs.advance(ctx, &mut net);
         result
@@ -423,9 +424,29 @@ impl Delivery<'_> {
                         .on_control(ctx, swim.streams(), transfers, clock, slot, control);
                 }
             }
-            Control::Unseen { key, process, .. } if self.runs.polling_for(key).is_some() => {
+            Control::Poll { key, .. } if self.runs.offers.answers_poll(key) => {
                 self.with_runs(ctx, swim, |runs, ctx, net| {
-                    runs.on_process(ctx, net, key, &from, process);
+                    runs.offers.on_process_poll(ctx, net, &from, key);
+                });
+            }
+            Control::Unseen { key, process, .. } if self.runs.polling_for(key).is_some() => {
+                let answer = ProcessAnswer {
+                    id: process,
+                    can_adopt: false,
+                    run: None,
+                };
+                self.with_runs(ctx, swim, |runs, ctx, net| {
+                    runs.on_process(ctx, net, key, &from, &answer);
+                });
+            }
+            Control::Process { key, process, run } => {
+                let answer = ProcessAnswer {
+                    id: process,
+                    can_adopt: true,
+                    run: run.map(|run| *run),
+                };
+                self.with_runs(ctx, swim, |runs, ctx, net| {
+                    runs.on_process(ctx, net, key, &from, &answer);
                 });
             }
             // Ignore these messages in a datagram, because fetches use only streams.

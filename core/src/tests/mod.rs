@@ -76,6 +76,7 @@ mod reconnect;
 mod record;
 mod relays;
 mod replayed;
+mod restarts;
 mod retries;
 mod rollouts;
 mod rules_alive;

@@ -86,7 +86,9 @@ pub(super) fn results(cluster: &Cluster) -> String {
         RunUpdate::Refused(error) => Some(error.to_string()),
         RunUpdate::Done => Some("done".into()),
         RunUpdate::Left(name) => Some(format!("{name} excused")),
+        RunUpdate::Deferred(name) => Some(format!("{name} deferred")),
         RunUpdate::AskerIsNext => Some("own turn".into()),
+        RunUpdate::AskerStops => Some("own stop".into()),
         RunUpdate::Selected { .. }
         | RunUpdate::Started(_)
         | RunUpdate::Restarting(..)
@@ -200,6 +202,9 @@ fn an_unknown_member_counts_and_keeps_its_place_until_the_timeout() {
     assert_eq!((&*results(&cluster), offered(&cluster).len()), ("", 1));
     cluster.run(5 * SECOND);
     assert_eq!(results(&cluster), "n1 unknown, contact was lost");
+    // The member may have got the last of the confirmations, five seconds after the first.
+    assert_eq!(offered(&cluster).len(), 1);
+    cluster.run(5 * SECOND);
     ready(&mut cluster);
     end(&mut cluster, 2, RunStatus::Failed, 0);
     assert!(results(&cluster).ends_with("n2 failed; n3 skipped, error limit exceeded; done"));

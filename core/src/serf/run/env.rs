@@ -1,11 +1,14 @@
 //! The context of the asker's handshake with one member, and the queries that are built from it.
 
 use super::asker::Shared;
+use super::give_up::Outage;
 use super::message::Message;
 use super::select::{NotAlive, has_left};
 use super::transport::{Transport, fits};
 use crate::api::event::QueryKey;
+use crate::api::open::Contact;
 use crate::api::run::RunUpdate;
+use crate::api::why::Reason;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::types::{Name, QueryId};
@@ -40,6 +43,30 @@ impl Env<'_, '_, '_> {
 
     pub(super) fn absence(&self) -> Option<NotAlive> {
         NotAlive::of(self.ctx.now, self.ctx.table, self.name)
+    }
+
+    /// Returns `true` if the member is listed as failed, and for a better reason than silence.
+    pub(super) fn has_exited(&self) -> bool {
+        matches!(self.absence(), Some(NotAlive::FailedFor(_)))
+            && matches!(
+                self.ctx.evidence.last_exit(self.name).map(|it| it.reason),
+                Some(Some(Reason::Refused | Reason::Stopped))
+            )
+    }
+
+    pub(super) fn outage(&self) -> Outage {
+        let recently = self.ctx.now.earlier(limits::RUN_SILENCE_MAX);
+        if self.net.contacts.contact() != Contact::CutOff {
+            if self.net.contacts.was_cut_off_since(recently) {
+                Outage::JustEnded
+            } else {
+                Outage::None
+            }
+        } else if self.shared.spares_a_peer {
+            Outage::Ongoing
+        } else {
+            Outage::Possible
+        }
     }
 
     pub(super) fn update(&mut self, update: RunUpdate) {

@@ -10,11 +10,14 @@
 //! - If it expects a restart, the time limit of the restart replaces `RUN_SILENCE_MAX`.
 //!
 //! Once the result has arrived, giving up on the fetch loses only the output.
+//!
+//! Silence alone does not show that a restarted member is down, because the asker may be the one
+//! that is cut off ([`Outage`]). The same process id proves later that the member has stayed up.
 
 use alloc::string::String;
 use core::time::Duration;
 
-use super::restart::{self, Restart};
+use super::restart::Restart;
 use super::select::NotAlive;
 use super::target::Phase;
 use crate::api::run::{Run, RunResult, RunStatus};
@@ -25,6 +28,7 @@ pub(super) const NO_PAYLOAD: &str = "the payload could not be sent over TCP";
 pub(super) const NO_CONNECTION: &str = "it could not be reached over TCP";
 pub(super) const NO_OUTPUT: &str = "it could not be fetched over TCP";
 const NO_CONTACT: &str = "contact was lost";
+const CUT_OFF: &str = "the asking agent was cut off";
 const NO_PLAIN_ANSWER: &str = "no answer to a plain query (Serf or Villein 0.1.0): it has no handler, or that failed, \
                                was slow, or printed nothing or too much";
 pub(super) const TOO_OLD: &str =
@@ -42,7 +46,21 @@ pub(super) struct Wait<'a> {
     pub(super) is_in_transfer: bool,
     pub(super) transfers: u8,
     pub(super) blocker: Option<&'a str>,
-    pub(super) expects_restart: bool,
+    pub(super) restart: Option<&'a Restart>,
+    /// Set if the member's host refuses connections, or its agent has stopped and not returned.
+    pub(super) has_exited: bool,
+    pub(super) outage: Outage,
+}
+
+/// Whether the asker itself is cut off from the cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Outage {
+    None,
+    /// Nobody answers, but the run may have taken all other members down.
+    Possible,
+    Ongoing,
+    /// It ended so recently that a member may not have been heard, or listed as alive, since.
+    JustEnded,
 }
 
 pub(super) enum Decision {
@@ -67,7 +85,7 @@ impl Wait<'_> {
             Phase::Fetching(..) if self.is_transfer_late() => Decision::LoseOutput(NO_OUTPUT),
             Phase::Fetching(..) if self.has_lost_contact() => Decision::LoseOutput(NO_CONTACT),
             Phase::Fetching(..) => Decision::KeepWaiting,
-            Phase::Restarting(restart) => self.while_restarting(restart),
+            Phase::Restarting => self.while_restarting(),
         }
     }
 
@@ -113,45 +131,51 @@ impl Wait<'_> {
         }
         let has_batch = self.run.batch.is_some();
         let may_still_run = self.now < self.deadline + limits::HANDLER_KILL_DELAY;
-        let has_left_to_restart = self.expects_restart && self.has_left();
+        let has_left_to_restart = self.restart.is_some() && self.has_left();
         // In a run with a batch size, keep waiting while the handler may be running. Giving up
         // would not let the next member start sooner, because this member's place would stay held.
         if has_batch && may_still_run && !has_left_to_restart {
             return Decision::KeepWaiting;
         }
-        match self.run.wait_for_restart {
+        match self.restart.zip(self.run.wait_for_restart) {
             // The silence may be the restart itself, so the time limit of the restart applies.
-            Some(wait) if self.silence >= wait => Decision::Finish(restart::not_back(wait)),
+            Some((restart, wait)) if self.silence >= wait => {
+                self.stayed_down(restart, self.silence.saturating_sub(wait))
+            }
             None if has_batch || self.has_lost_contact() => unknown(NO_CONTACT),
             Some(_) | None => Decision::KeepWaiting,
         }
     }
 
-    fn while_restarting(&self, restart: &Restart) -> Decision {
-        let Some(wait) = self.run.wait_for_restart else {
+    fn while_restarting(&self) -> Decision {
+        let Some(restart) = self.restart else {
             return Decision::KeepWaiting;
         };
-        let seems_down = self.is_silent() || self.absence.is_some();
-        if restart.has_returned() {
-            // The member has restarted, and must stay up until the deadline, which is now the end
-            // of `run.pause`. It counts as down if:
-            // - it has left,
-            // - it is silent and also not listed as alive, or
-            // - the deadline has passed, and it is either silent or not listed as alive.
-            //
-            // A member that stays up becomes `ok` in `Restart::on_answer`.
-            let is_down = self.has_left() || (self.is_silent() && self.absence.is_some());
-            if is_down || (seems_down && self.is_late()) {
-                return Decision::Finish(restart.went_down_again());
-            }
-            return Decision::KeepWaiting;
+        // A firewall that cuts this node off may refuse its connections too.
+        let is_gone = self.has_left() || (self.has_exited && self.outage == Outage::None);
+        if restart.is_pausing() && is_gone {
+            return Decision::Finish(restart.stayed_down());
         }
         if !self.is_late() {
             Decision::KeepWaiting
-        } else if seems_down {
-            Decision::Finish(restart.stayed_down(wait))
+        } else if self.is_silent() || self.absence.is_some() {
+            self.stayed_down(restart, self.now.since(self.deadline))
+        } else if restart.has_returned() {
+            // `Restart::on_answer` decides about a member that answers.
+            Decision::KeepWaiting
         } else {
-            Decision::Finish(restart.stayed_up(wait))
+            Decision::Finish(restart.stayed_up())
+        }
+    }
+
+    /// Decides about a member that seems down, `overdue` after the time limit of its restart.
+    fn stayed_down(&self, restart: &Restart, overdue: Duration) -> Decision {
+        match self.outage {
+            Outage::None | Outage::Possible => Decision::Finish(restart.stayed_down()),
+            Outage::JustEnded if overdue < limits::RUN_SILENCE_MAX => Decision::KeepWaiting,
+            Outage::JustEnded | Outage::Ongoing => {
+                Decision::Finish(restart.result(RunStatus::Unknown, CUT_OFF))
+            }
         }
     }
 
@@ -181,6 +205,7 @@ impl Wait<'_> {
 
     fn no_answer(&self) -> Decision {
         match self.absence {
+            _ if self.outage == Outage::Ongoing => unreachable(CUT_OFF),
             Some(absence) => unreachable(absence.reason()),
             None => unreachable("no answer"),
         }

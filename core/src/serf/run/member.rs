@@ -24,16 +24,20 @@ use serde::{Deserialize, Serialize};
 
 use super::message::{Message, Nonce, QueryIds, leaving};
 use super::patience;
+use super::restart::{is_poll_key, poll_key};
 use super::transport::{Transport, fits};
 use crate::api::command::CommandError;
 use crate::api::config::SwimConfig;
 use crate::api::event::{Event, QueryEvent, QueryKey};
 use crate::api::open::{Note, Options};
-use crate::api::run::{RunId, RunOffer, RunResult, RunStatus, is_run_name};
+use crate::api::run::{
+    InheritedHandlers, InheritedRun, RunId, RunOffer, RunResult, RunStatus, is_run_name,
+};
 use crate::base::limits;
 use crate::base::rng::Purpose;
 use crate::base::time::Time;
 use crate::base::types::Name;
+use crate::serf::carrier::Control;
 use crate::state::ctx::Ctx;
 
 /// The runs that were offered to this node, oldest first.
@@ -45,6 +49,8 @@ pub(crate) struct Offers {
     /// The handler that queued runs wait for, if the driver has named one.
     blocker: Option<String>,
     accepted: Vec<Accepted>,
+    /// The runs that earlier processes have started.
+    inherited: Vec<InheritedRun>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -55,6 +61,9 @@ struct Accepted {
     /// When the run expires. At that time, a `Running` run ends as `unknown`, and any other run is
     /// dropped. `None` while the driver's handlers run, because the driver enforces their timeout.
     expires: Option<Time>,
+    /// Set if the asker waits for a restart. It is then told of the start at once, because the
+    /// handlers may stop this process before the next poll.
+    is_watched: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -85,6 +94,7 @@ impl Offers {
             has_handlers: options.run_handlers,
             blocker: None,
             accepted: Vec::new(),
+            inherited: Vec::new(),
         }
     }
 
@@ -182,6 +192,9 @@ impl Offers {
         };
         if let State::Ready = run.state {
             run.start(ctx, timeout, has_handlers);
+            if run.is_watched {
+                run.report(ctx, net);
+            }
         } else {
             run.on_poll(ctx, net);
         }
@@ -209,10 +222,57 @@ impl Offers {
             // fresh entropy into this generator.
             nonce: Nonce(ctx.rng.next_u64(Purpose::Nonce)),
             state: State::Queued,
+            is_watched: false,
         });
         if !self.has_handlers {
             self.on_ready(ctx, net, id);
         }
+    }
+
+    pub(super) fn inherited(&self) -> &[InheritedRun] {
+        &self.inherited
+    }
+
+    /// Stores the state of a run that an earlier process has started.
+    pub(in crate::serf) fn inherit(&mut self, mut run: InheritedRun) {
+        if let InheritedHandlers::Finished(result) = &mut run.handlers {
+            *result = result.summary();
+            result.limit();
+        }
+        self.inherited.retain(|it| it.id != run.id);
+        if self.inherited.len() >= limits::RUNS_INHERITED_MAX {
+            self.inherited.remove(0);
+        }
+        self.inherited.push(run);
+    }
+
+    /// Returns `true` if a poll is for [`Self::on_process_poll`]. Without handlers, nothing outlives
+    /// this process, and it answers as for any unknown query.
+    pub(in crate::serf) fn answers_poll(&self, key: QueryKey) -> bool {
+        self.has_handlers && is_poll_key(key)
+    }
+
+    /// Tells an asker that waits for a restart about this process.
+    pub(in crate::serf) fn on_process_poll(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        net: &mut Transport<'_>,
+        from: &Name,
+        key: QueryKey,
+    ) {
+        if !net.may_react(ctx) {
+            return;
+        }
+        for run in &mut self.accepted {
+            run.is_watched |= poll_key(run.offer.id) == key;
+        }
+        let run = self.inherited.iter().find(|it| poll_key(it.id) == key);
+        let answer = Control::Process {
+            key,
+            process: net.process(),
+            run: run.cloned().map(Box::new),
+        };
+        net.send_answer(ctx, from, answer.query(ctx, net.clock()));
     }
 
     pub(in crate::serf) fn set_blocker(&mut self, mut handler: String) {

@@ -65,6 +65,7 @@ use select::Selection;
 use target::Step;
 
 pub(super) use message::is_carrier;
+pub use restart::{ProcessAnswer, Restart};
 pub(super) use transport::Transport;
 
 /// The runs that this node has asked for, and those that it was offered.
@@ -135,6 +136,7 @@ impl Runs {
             members: members.clone(),
             left,
             process: net.process(),
+            inherited: self.offers.inherited().to_vec(),
         };
         update(ctx.notes, request, selected);
         if run.dry_run {
@@ -158,6 +160,9 @@ impl Runs {
     pub(super) fn stop_all(&mut self, ctx: &mut Ctx<'_>, net: &mut Transport<'_>) {
         for run in &mut self.asked {
             run.stop(ctx, net, "the asking agent is stopping");
+            if run.shared.run.wait_for_restart.is_some() {
+                run.shared.update(ctx.notes, RunUpdate::AskerStops);
+            }
         }
     }
 
@@ -249,10 +254,10 @@ impl Runs {
         net: &mut Transport<'_>,
         key: QueryKey,
         from: &Name,
-        process: u64,
+        answer: &ProcessAnswer,
     ) {
         if let Some(run) = self.polling_for(key) {
-            run.step(ctx, net, from, |it, env| it.on_process(env, process));
+            run.step(ctx, net, from, |it, env| it.on_process(env, answer));
         }
     }
 

@@ -2,20 +2,28 @@
 //!
 //! The member list does not show restarts reliably: a quick restart goes unnoticed, and a
 //! refutation raises the incarnation without a restart. `Message::Lost` is no proof either, because
-//! the member may just have dropped the run.
+//! the member may just have dropped the run. So the asker polls the random id of the member's
+//! process.
 //!
-//! Instead, the asker watches the random id of the member's process. Since 0.2.0, an agent that is
-//! polled about an unknown query answers with `Control::Unseen`, which contains that id. So the
-//! asker gets the id by polling about a query that cannot exist.
+//! A new process alone is no success. The host may have crashed, or a package may have restarted
+//! the agent while the handler still runs and has yet to reboot. So the answer also has what the
+//! process has inherited from its predecessors ([`InheritedRun`]).
 //!
-//! The asker first waits for a new process id. The new process then has to stay up for the run's
-//! *pause* (`Run::pause`).
+//! | [`Stage`] | Waits for | If a new process answers |
+//! |---|---|---|
+//! | `Old` | a new process | `Pause` if the handlers' result is known, otherwise `Adopted` |
+//! | `Adopted` | the end of handlers that have outlived their agent | `Adopted` |
+//! | `Grace` | the pause, at least [`GRACE_MIN`], in case their last step was a reboot | `Pause` |
+//! | `Pause` | the pause | the member has failed |
 //!
 //! Invariants:
 //! - The old id is requested after `Ready` and before the confirmation, so an earlier restart never
 //!   counts.
-//! - A member is `ok` only if the same new process has answered before and after the pause, both
-//!   times while the member was listed as alive.
+//! - Unless the handlers have reported success, a member is `ok` only if they have started and each
+//!   process since has stopped in order. The inherited run says so. Without one, the stop must have
+//!   been announced.
+//! - A member is `ok` only if the same new process has answered before and after the last stage,
+//!   both times while the member was listed as alive.
 
 use alloc::format;
 use alloc::string::String;
@@ -24,9 +32,10 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::event::QueryKey;
-use crate::api::run::{RunId, RunResult, RunStatus};
+use crate::api::run::{InheritedHandlers, InheritedRun, Run, RunId, RunResult, RunStatus};
 use crate::base::go_text::GoDuration;
 use crate::base::lamport::LamportTime;
+use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::QueryId;
 
@@ -34,13 +43,26 @@ use crate::base::types::QueryId;
 /// part of a shutdown.
 const SHUTDOWN_DELAY_MAX: Duration = Duration::from_secs(5);
 
+/// Time within which a reboot that a handler has requested is expected to stop the agent.
+const GRACE_MIN: Duration = Duration::from_secs(10);
+
+/// Time that an agent gets to end an adopted handler that is overdue.
+const KILL_WAIT: Duration = limits::HANDLER_KILL_DELAY.saturating_mul(3);
+
 /// Returns the query key with which a run polls for process ids. Its Lamport time is so high that
-/// no real query can have this key.
+/// no real query can have this key, so agents since 0.2.0 answer with `Control::Unseen`, which
+/// contains the id. Since 0.2.2, those with handlers answer with `Control::Process` instead, unless
+/// the query id is the 0 that older askers send.
 pub(super) const fn poll_key(run: RunId) -> QueryKey {
     QueryKey {
         ltime: LamportTime(run.0 | 0b11 << 62),
-        id: QueryId(0),
+        id: QueryId(1),
     }
+}
+
+/// Returns `true` if `key` is the [`poll_key`] of some run.
+pub(super) fn is_poll_key(key: QueryKey) -> bool {
+    key == poll_key(RunId(key.ltime.0))
 }
 
 /// Returns `true` if a restart may follow this result: the handler has succeeded, or was killed by
@@ -60,107 +82,274 @@ pub(super) fn may_follow(result: &RunResult) -> bool {
     result.status == RunStatus::Ok || (result.status == RunStatus::Failed && is_killed)
 }
 
-/// Returns the result of a member that has gone down and stayed away.
-pub(super) fn not_back(wait: Duration) -> RunResult {
-    RunResult::new(
-        RunStatus::Timeout,
-        format!("it did not return within {}", GoDuration(wait)),
-    )
+/// A member's answer to a poll for its process id.
+#[derive(Clone, Debug)]
+pub struct ProcessAnswer {
+    /// The id of the process.
+    pub id: u64,
+    /// Unset for an agent before 0.2.2, and for a program without handlers.
+    pub can_adopt: bool,
+    /// What the process has inherited of the run.
+    pub run: Option<InheritedRun>,
 }
 
-/// The wait for a new process.
+/// The wait for the restart of one member. `serf run` also uses it for the asking agent, which
+/// cannot report its own restart.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Restart {
-    /// When the wait began.
-    since: Time,
-    /// The id of the process that got the confirmation.
-    old: u64,
-    new: Option<NewProcess>,
-    /// The result of the handlers, if the old process has reported one.
+pub struct Restart {
+    pause: Duration,
+    wait: Duration,
+    stage: Stage,
+    /// The newest process that has answered.
+    current: Process,
+    /// The id of the process before it, whose answers may still be on their way.
+    previous: Option<u64>,
+    /// Set once the member has said that the handlers are running.
+    has_started: bool,
+    /// Set once a process has said that it has adopted them.
+    is_adopted: bool,
+    /// The result of the handlers, if it is known.
     handlers: Option<RunResult>,
+    /// The time by which the handlers time out. `None` once they are known to have ended.
+    busy_until: Option<Time>,
 }
 
-/// The first process that has answered with a new id.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-struct NewProcess {
+enum Stage {
+    Old { since: Time },
+    Adopted,
+    Grace { until: Time },
+    Pause { until: Time },
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+struct Process {
     id: u64,
-    end_of_pause: Time,
+    can_adopt: bool,
+    first_answer: Time,
+    has_announced_end: bool,
+}
+
+impl Process {
+    const fn new(now: Time, answer: &ProcessAnswer) -> Self {
+        Self {
+            id: answer.id,
+            can_adopt: answer.can_adopt,
+            first_answer: now,
+            has_announced_end: false,
+        }
+    }
 }
 
 impl Restart {
-    pub(super) const fn new(since: Time, old: u64, handlers: Option<RunResult>) -> Self {
+    /// Remembers the process that is about to start the handlers.
+    pub fn new(now: Time, run: &Run, old: &ProcessAnswer) -> Self {
         Self {
-            since,
-            old,
-            new: None,
-            handlers,
+            pause: run.pause,
+            wait: run.wait_for_restart.unwrap_or_default(),
+            stage: Stage::Old { since: now },
+            current: Process::new(now, old),
+            previous: None,
+            has_started: false,
+            is_adopted: false,
+            handlers: None,
+            busy_until: None,
         }
     }
 
-    /// Returns the size of the output that is kept during the wait.
-    pub(super) fn bytes(&self) -> usize {
-        self.handlers.as_ref().map_or(0, RunResult::bytes)
+    /// Records that the handlers are running.
+    pub const fn on_running(&mut self) {
+        self.has_started = true;
     }
 
-    pub(super) fn end_of_pause(&self) -> Option<Time> {
-        self.new.map(|new| new.end_of_pause)
+    /// Records that the member has announced its stop or its leave at this time.
+    pub fn on_announced_end(&mut self, at: Time) {
+        self.current.has_announced_end |= at >= self.current.first_answer;
     }
 
-    /// Handles the process id of a member that is listed as alive. Returns the member's result, or
+    /// Begins the wait after the handlers have ended with this result.
+    pub fn begin_after(&mut self, now: Time, handlers: RunResult) {
+        self.stage = Stage::Old { since: now };
+        self.has_started = true;
+        self.handlers = Some(handlers);
+    }
+
+    /// Begins the wait without a result. The handlers may be running until `busy_until`.
+    pub const fn begin_without_result(&mut self, now: Time, busy_until: Time) {
+        self.stage = Stage::Old { since: now };
+        self.busy_until = Some(busy_until);
+    }
+
+    /// Returns the time until which the handlers may be running, unless they have ended.
+    pub(super) const fn busy_until(&self) -> Option<Time> {
+        self.busy_until
+    }
+
+    /// Returns the time at which the next answer makes the member `ok`, if that is known.
+    pub(super) const fn end(&self) -> Option<Time> {
+        match self.stage {
+            Stage::Grace { until } | Stage::Pause { until } => Some(until),
+            Stage::Old { .. } | Stage::Adopted => None,
+        }
+    }
+
+    /// Handles the answer of a member that is listed as alive. Returns the member's result, or
     /// `None` to keep waiting.
-    pub(super) fn on_answer(
-        &mut self,
-        now: Time,
-        process: u64,
-        pause: Duration,
-    ) -> Option<RunResult> {
-        if process == self.old {
-            // The old process still answers. If the handler was killed, allow `SHUTDOWN_DELAY_MAX`
-            // for a shutdown, and then report the handler's failure. Otherwise `failure` returns
-            // `None`, and the wait continues until the deadline.
-            if self.new.is_none() && now.since(self.since) >= SHUTDOWN_DELAY_MAX {
-                return self.failure().cloned();
-            }
+    pub fn on_answer(&mut self, now: Time, answer: &ProcessAnswer) -> Option<RunResult> {
+        if self.previous == Some(answer.id) {
             return None;
         }
-        let new = *self.new.get_or_insert(NewProcess {
-            id: process,
-            end_of_pause: now + pause,
-        });
-        if process != new.id {
+        if let Some(run) = &answer.run {
+            self.learn(&run.handlers);
+        }
+        if let Some(failure) = self.handlers.as_ref().filter(|it| !may_follow(it)) {
+            return Some(failure.clone());
+        }
+        if answer.id != self.current.id
+            && let Some(result) = self.on_new_process(now, answer)
+        {
+            return Some(result);
+        }
+        match self.stage {
+            Stage::Old { since } => self.on_old_process(now.since(since)),
+            Stage::Adopted => self.while_adopted(now, answer),
+            Stage::Grace { until } | Stage::Pause { until } if now >= until => Some(self.success()),
+            Stage::Grace { .. } | Stage::Pause { .. } => None,
+        }
+    }
+
+    /// Takes over what a process knows about the handlers.
+    fn learn(&mut self, handlers: &InheritedHandlers) {
+        match handlers {
+            InheritedHandlers::Running => self.is_adopted = true,
+            InheritedHandlers::Ended => (self.is_adopted, self.busy_until) = (true, None),
+            InheritedHandlers::Finished(result) if self.handlers.is_none() => {
+                let mut result = result.clone();
+                result.limit();
+                result.deny_non_start();
+                result.lose_output("the agent restarted");
+                (self.handlers, self.busy_until) = (Some(result), None);
+            }
+            InheritedHandlers::Finished(_) => (),
+        }
+    }
+
+    /// Enters the stage for a process that has answered for the first time, unless its restart
+    /// decides the result.
+    fn on_new_process(&mut self, now: Time, answer: &ProcessAnswer) -> Option<RunResult> {
+        let old = core::mem::replace(&mut self.current, Process::new(now, answer));
+        self.previous = Some(old.id);
+        if self.is_pausing() {
             return Some(self.result(RunStatus::Failed, "it restarted again during the pause"));
         }
-        if now < new.end_of_pause {
+        if !self.has_succeeded()
+            && let Some(doubt) = self.doubt(old, answer)
+        {
+            let unknown = self.result(RunStatus::Unknown, doubt);
+            return Some(self.handlers.clone().unwrap_or(unknown));
+        }
+        if self.handlers.is_some() || matches!(self.stage, Stage::Grace { .. }) {
+            let until = now + self.pause;
+            self.stage = Stage::Pause { until };
             return None;
         }
-        Some(match &self.handlers {
-            Some(result) if result.status == RunStatus::Ok => result.clone(),
-            Some(_) | None => self.result(RunStatus::Ok, "restarted before the handler finished"),
-        })
+        // An agent that could adopt handlers, but has no record of them, is awaited until they time
+        // out. Older ones never have a record, and that wait would stall each upgrade from them.
+        if answer.run.is_none() && !(old.can_adopt && answer.can_adopt) {
+            self.busy_until = None;
+        }
+        self.stage = Stage::Adopted;
+        None
     }
 
-    /// Returns `true` once a new process has answered.
-    pub(super) const fn has_returned(&self) -> bool {
-        self.new.is_some()
+    /// Returns why a restart cannot stand in for the handlers' success, if it cannot.
+    const fn doubt(&self, old: Process, answer: &ProcessAnswer) -> Option<&'static str> {
+        const CRASHED: &str = "it restarted without an orderly stop, as after a crash";
+        match &answer.run {
+            Some(run) if run.is_orderly => None,
+            Some(_) => Some(CRASHED),
+            None if !old.has_announced_end => Some(CRASHED),
+            None if !self.has_started => Some("it restarted, and may not have started the handler"),
+            None => None,
+        }
     }
 
-    /// Returns the result of a member that is still down at the end of the wait.
-    pub(super) fn stayed_down(&self, wait: Duration) -> RunResult {
-        self.result(RunStatus::Timeout, not_back(wait).reason)
+    /// Handles an answer of the process that got the confirmation.
+    fn on_old_process(&mut self, waited: Duration) -> Option<RunResult> {
+        match &self.handlers {
+            // Only `Lost` begins the wait without a result, and this process has not restarted.
+            None => {
+                self.busy_until = None;
+                Some(self.result(RunStatus::Unknown, "it dropped the run without restarting"))
+            }
+            Some(_) if waited >= SHUTDOWN_DELAY_MAX => self.failure().cloned(),
+            Some(_) => None,
+        }
+    }
+
+    fn while_adopted(&mut self, now: Time, answer: &ProcessAnswer) -> Option<RunResult> {
+        if let Some(busy_until) = self.busy_until {
+            if answer.run.is_some() {
+                // The process may have started after the timeout, and only then ends the handlers.
+                let limit = busy_until.max(self.current.first_answer) + KILL_WAIT;
+                let stuck = self.result(RunStatus::Unknown, "still running after the timeout");
+                return Some(stuck).filter(|_| now >= limit);
+            }
+            if now < busy_until {
+                return None;
+            }
+        }
+        self.busy_until = None;
+        let until = now + self.pause.max(GRACE_MIN);
+        self.stage = Stage::Grace { until };
+        None
+    }
+
+    fn success(&self) -> RunResult {
+        const EARLY: &str = "restarted before the handler finished";
+        match &self.handlers {
+            Some(result) if self.has_succeeded() => result.clone(),
+            None if self.is_adopted => {
+                let reason = format!("{EARLY}, so its exit code is unknown");
+                self.result(RunStatus::Ok, reason)
+            }
+            Some(_) | None => self.result(RunStatus::Ok, EARLY),
+        }
+    }
+
+    /// Returns `true` once a new process has answered. Each answer then begins the wait for the
+    /// member's return anew.
+    pub const fn has_returned(&self) -> bool {
+        !matches!(self.stage, Stage::Old { .. })
+    }
+
+    /// Returns `true` if the member has completed its restart, and must not go down any more.
+    pub const fn is_pausing(&self) -> bool {
+        matches!(self.stage, Stage::Pause { .. })
+    }
+
+    /// Returns the result of a member that is down when the asker stops waiting.
+    pub fn stayed_down(&self) -> RunResult {
+        if self.is_pausing() {
+            return self.result(RunStatus::Failed, "it went down again during the pause");
+        }
+        self.missed("return")
     }
 
     /// Returns the result of a member whose old process is still up at the end of the wait.
-    pub(super) fn stayed_up(&self, wait: Duration) -> RunResult {
-        if let Some(failure) = self.failure() {
-            return failure.clone();
-        }
-        let reason = format!("it did not restart within {}", GoDuration(wait));
+    pub fn stayed_up(&self) -> RunResult {
+        let failure = self.failure().cloned();
+        failure.unwrap_or_else(|| self.missed("restart"))
+    }
+
+    /// Returns the result of a member that has not done `what` by the end of the wait.
+    pub fn missed(&self, what: &str) -> RunResult {
+        let reason = format!("it did not {what} within {}", GoDuration(self.wait));
         self.result(RunStatus::Timeout, reason)
     }
 
-    /// Returns the result of a member whose new process has not survived the pause.
-    pub(super) fn went_down_again(&self) -> RunResult {
-        self.result(RunStatus::Failed, "it went down again during the pause")
+    fn has_succeeded(&self) -> bool {
+        self.handlers.is_some() && self.failure().is_none()
     }
 
     /// Returns the result of the handlers if they have failed.
@@ -171,10 +360,15 @@ impl Restart {
     }
 
     /// Returns a result with the output of the handlers.
-    fn result(&self, status: RunStatus, reason: impl Into<String>) -> RunResult {
+    pub(super) fn result(&self, status: RunStatus, reason: impl Into<String>) -> RunResult {
         let handlers = self.handlers.clone();
         let mut result = handlers.unwrap_or_else(|| RunResult::new(status, ""));
         result.conclude(status, reason);
         result
+    }
+
+    /// Returns the size of the output that is kept during the wait.
+    pub(super) fn bytes(&self) -> usize {
+        self.handlers.as_ref().map_or(0, RunResult::bytes)
     }
 }

@@ -18,6 +18,7 @@
 //! - Delays of this node (a stall, a paused run, its queue of transfers) are not charged to the
 //!   member.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use core::time::Duration;
 
@@ -27,7 +28,7 @@ use super::env::{Env, Payload};
 use super::give_up::{Decision, NO_CONNECTION, NO_OUTPUT, NO_PAYLOAD, TOO_OLD, Wait};
 use super::message::{Message, Nonce, QueryIds, leaving};
 use super::patience;
-use super::restart::{self, Restart};
+use super::restart::{self, ProcessAnswer, Restart};
 use crate::api::config::SwimConfig;
 use crate::api::run::{RunResult, RunStatus, RunUpdate};
 use crate::base::limits;
@@ -51,13 +52,23 @@ pub(super) enum Step {
     Left,
 }
 
+/// What the asker knows about the handlers of a member.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) enum Progress {
+    NotStarted,
+    /// Their end is unknown. By this time they have timed out and are killed.
+    MayRunUntil(Time),
+    Ended,
+}
+
 /// A member that has had its offer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Target {
     phase: Phase,
-    /// The end of the current wait: for the start, for the handlers, for the restart, or for the
-    /// end of the pause after the restart.
+    /// The end of the current wait: for the start, for the handlers, or for the member's return
+    /// from a restart.
     deadline: Time,
+    progress: Progress,
     /// The time of the next poll.
     pub(super) due: Time,
     /// The time since the last answer, as of the next poll. It adds up the scheduled delays between
@@ -71,8 +82,8 @@ pub(super) struct Target {
     transfers: u8,
     /// The handler that the run waits for, if the member has named one.
     blocker: Option<String>,
-    /// The id of the member's process before the start. Only set if the run waits for restarts.
-    process: Option<u64>,
+    /// Set once the member's process is known, if the run waits for restarts.
+    restart: Option<Box<Restart>>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -91,7 +102,7 @@ pub(super) enum Phase {
     /// The result has arrived without its output.
     Fetching(Nonce, RunResult),
     /// The handlers have ended or the member has lost the run, and a new process is expected.
-    Restarting(Restart),
+    Restarting,
 }
 
 fn unreachable(reason: &str) -> Step {
@@ -107,13 +118,14 @@ impl Target {
         Self {
             phase: Phase::Offered,
             deadline: now + timeout,
+            progress: Progress::NotStarted,
             due: now,
             silence: Duration::ZERO,
             offers: 0,
             is_in_transfer: false,
             transfers: 0,
             blocker: None,
-            process: None,
+            restart: None,
         }
     }
 
@@ -123,12 +135,8 @@ impl Target {
         !(self.is_offered() || matches!(self.phase, Phase::Legacy))
     }
 
-    pub(super) const fn deadline_if_started(&self) -> Option<Time> {
-        if self.has_started() {
-            Some(self.deadline)
-        } else {
-            None
-        }
+    pub(super) const fn progress(&self) -> Progress {
+        self.progress
     }
 
     /// Returns `true` in the phases that lead up to a confirmation.
@@ -194,6 +202,7 @@ impl Target {
             Message::Declined(result) if is_offered => return declined(env, result),
             Message::Ready(nonce) if is_offered => return self.on_ready(env, nonce),
             Message::Running(nonce) if self.is_confirmed(nonce) => {
+                self.on_running(env);
                 // Allow extra time past the deadline before giving up, because the confirmation may
                 // have arrived late, and the handler may ignore SIGTERM.
                 let limit =
@@ -229,6 +238,16 @@ impl Target {
         self.heard(env.ctx.now, &env.ctx.config.swim)
     }
 
+    /// Records that the handlers have started, at the latest now.
+    fn on_running(&mut self, env: &Env<'_, '_, '_>) {
+        if let Progress::MayRunUntil(end) = &mut self.progress {
+            *end = (*end).min(env.ctx.now + env.shared.run.timeout + limits::HANDLER_KILL_DELAY);
+        }
+        if let Some(restart) = &mut self.restart {
+            restart.on_running();
+        }
+    }
+
     fn on_ready(&mut self, env: &mut Env<'_, '_, '_>, nonce: Nonce) -> Step {
         if env.shared.run.wait_for_restart.is_none() {
             return self.confirm(env, nonce);
@@ -247,34 +266,63 @@ impl Target {
         if env.shared.is_paused || env.has_left() {
             return self.poll(env);
         }
-        self.start(env);
+        // The member's timeout begins when a confirmation arrives, which it awaits for `patience`.
+        let margin = patience(&env.ctx.config.swim).saturating_add(limits::HANDLER_KILL_DELAY);
+        self.start(env, margin);
         self.enter(env, Phase::Confirmed(nonce))
     }
 
-    /// Begins the handlers' timeout, and reports the start to the program.
-    fn start(&mut self, env: &mut Env<'_, '_, '_>) {
+    /// Begins the handlers' timeout, which they may outlast by `margin`, and reports the start to
+    /// the program.
+    fn start(&mut self, env: &mut Env<'_, '_, '_>, margin: Duration) {
         self.deadline = env.ctx.now + env.shared.run.timeout;
+        self.progress = Progress::MayRunUntil(self.deadline + margin);
         env.update(RunUpdate::Started(env.name.clone()));
     }
 
     /// Handles the id of the member's process.
-    pub(super) fn on_process(&mut self, env: &mut Env<'_, '_, '_>, process: u64) -> Step {
+    pub(super) fn on_process(&mut self, env: &mut Env<'_, '_, '_>, answer: &ProcessAnswer) -> Step {
+        let now = env.ctx.now;
         if let Phase::Identifying(nonce) = self.phase {
-            self.process = Some(process);
+            self.restart = Some(Box::new(Restart::new(now, &env.shared.run, answer)));
             return self.confirm(env, nonce);
         }
-        let Phase::Restarting(restart) = &mut self.phase else {
+        self.watch_for_announced_end(env);
+        let (Phase::Restarting, Some(restart)) = (&self.phase, &mut self.restart) else {
             return Step::Continue;
         };
         // Count the process id only if the member is listed as alive, because a restart is not
         // complete until the member is back in the cluster.
-        if env.absence().is_none()
-            && let Some(result) = restart.on_answer(env.ctx.now, process, env.shared.run.pause)
-        {
-            return Step::Finish(result);
+        if env.absence().is_none() {
+            let result = restart.on_answer(now, answer);
+            if restart.busy_until().is_none() {
+                self.progress = Progress::Ended;
+            }
+            if let Some(result) = result {
+                return Step::Finish(result);
+            }
+            if restart.has_returned() {
+                self.deadline = now + env.shared.run.wait_for_restart.unwrap_or_default();
+            }
         }
-        self.deadline = restart.end_of_pause().unwrap_or(self.deadline);
-        self.heard(env.ctx.now, &env.ctx.config.swim)
+        // Poll exactly at the end of the pause, so that the next member does not start late.
+        let interval = env.ctx.config.swim.probe_interval;
+        let end = restart.end().filter(|&end| end > now);
+        self.silence = Duration::ZERO;
+        self.poll_after(
+            now,
+            end.map_or(interval, |end| end.since(now).min(interval)),
+        )
+    }
+
+    /// Passes the member's last leave or announced stop on to the wait for its restart. Each poll
+    /// does so, because the evidence has only the latest ones of all members.
+    fn watch_for_announced_end(&mut self, env: &Env<'_, '_, '_>) {
+        if let Some(restart) = &mut self.restart
+            && let Some(at) = env.ctx.evidence.announced_end(env.name)
+        {
+            restart.on_announced_end(at);
+        }
     }
 
     /// Handles the result of the handlers, and fetches the output if that was left out.
@@ -293,12 +341,9 @@ impl Target {
         if is_first && result == leaving() {
             return Step::Left;
         }
+        self.progress = Progress::Ended;
         result.limit();
-        // Replace `unreachable` and `skipped` with `unknown`. Both promise that nothing has run,
-        // but this member was allowed to start its handlers.
-        if matches!(result.status, RunStatus::Unreachable | RunStatus::Skipped) {
-            result.status = RunStatus::Unknown;
-        }
+        result.deny_non_start();
         // Skip the fetch if no output is missing, or if the run is abandoned and nobody would read
         // the output.
         if missing_bytes == 0 || env.shared.request.is_none() {
@@ -312,7 +357,7 @@ impl Target {
         let step = self.heard(env.ctx.now, &env.ctx.config.swim);
         // If the member has yet to restart, its final status is not known. It then keeps its place
         // in the batch, so do not return `Step::Settle`.
-        let keeps_place = self.process.is_some() && restart::may_follow(&result);
+        let keeps_place = self.restart.is_some() && restart::may_follow(&result);
         if is_first && !keeps_place {
             let update = RunUpdate::Fetching(env.name.clone(), result.summary());
             env.update(update);
@@ -330,47 +375,41 @@ impl Target {
         }
         // A restart may have ended the old process before it could send a result. So if the run
         // expects a restart, wait for the new process.
-        self.await_restart(env, None)
-            .unwrap_or_else(|| unknown(why))
+        let (Some(restart), Progress::MayRunUntil(end)) = (&mut self.restart, self.progress) else {
+            return unknown(why);
+        };
+        restart.begin_without_result(env.ctx.now, end);
+        self.await_restart(env)
     }
 
     /// Finishes with the result of the handlers, unless a restart has to follow.
-    fn conclude(&mut self, env: &mut Env<'_, '_, '_>, result: RunResult) -> Step {
-        if !restart::may_follow(&result) {
+    fn conclude(&mut self, env: &mut Env<'_, '_, '_>, mut result: RunResult) -> Step {
+        let restart = self.restart.as_mut();
+        let Some(restart) = restart.filter(|_| restart::may_follow(&result)) else {
             return Step::Finish(result);
+        };
+        let bytes = env.shared.kept_bytes.saturating_add(result.bytes());
+        if bytes <= limits::RUN_OUTPUTS_KEPT_BYTES_MAX {
+            env.shared.kept_bytes = bytes;
+        } else {
+            result.lose_output("too many members were restarting");
         }
-        self.await_restart(env, Some(&result))
-            .unwrap_or(Step::Finish(result))
+        // The program also keeps the result in memory during the restart. Pass it the copy to which
+        // the size limit above was applied.
+        env.update(RunUpdate::Restarting(env.name.clone(), result.clone()));
+        restart.begin_after(env.ctx.now, result);
+        self.await_restart(env)
     }
 
-    /// Begins to wait for a new process. Returns `None` if the run expects no restart.
-    fn await_restart(
-        &mut self,
-        env: &mut Env<'_, '_, '_>,
-        result: Option<&RunResult>,
-    ) -> Option<Step> {
-        let (process, wait) = self.process.zip(env.shared.run.wait_for_restart)?;
-        let mut kept = result.cloned();
-        if let Some(result) = &mut kept {
-            let bytes = env.shared.kept_bytes.saturating_add(result.bytes());
-            if bytes <= limits::RUN_OUTPUTS_KEPT_BYTES_MAX {
-                env.shared.kept_bytes = bytes;
-            } else {
-                result.lose_output("too many members were restarting");
-            }
-            // The program also keeps the result in memory during the restart. Pass it the copy to
-            // which the size limit above was applied.
-            let update = RunUpdate::Restarting(env.name.clone(), result.clone());
-            env.update(update);
-        }
-        self.deadline = env.ctx.now + wait;
-        let restart = Restart::new(env.ctx.now, process, kept);
-        Some(self.enter(env, Phase::Restarting(restart)))
+    /// Begins to poll for a new process.
+    fn await_restart(&mut self, env: &mut Env<'_, '_, '_>) -> Step {
+        self.deadline = env.ctx.now + env.shared.run.wait_for_restart.unwrap_or_default();
+        self.enter(env, Phase::Restarting)
     }
 
     /// Lets the member forget the run.
     pub(super) fn release(self, env: &mut Env<'_, '_, '_>) {
-        if let Phase::Restarting(restart) = &self.phase {
+        if let Some(restart) = &self.restart {
             env.shared.kept_bytes = env.shared.kept_bytes.saturating_sub(restart.bytes());
         }
         env.ask(Message::Release);
@@ -400,6 +439,7 @@ impl Target {
         let Phase::Queried(sent) = self.phase else {
             return Step::Continue;
         };
+        self.progress = Progress::Ended;
         let mut result = RunResult::new(RunStatus::Ok, "");
         result.stdout = response.payload.into();
         result.duration = env.ctx.now.since(sent);
@@ -421,6 +461,7 @@ impl Target {
             self.deadline = now + interval + env.shared.run.timeout;
             return self.poll_after(now, interval / POLLS);
         }
+        self.watch_for_announced_end(env);
         match self.wait(env).decide(&self.phase) {
             Decision::KeepWaiting => (),
             Decision::ResetSilence => self.silence = Duration::ZERO,
@@ -429,10 +470,16 @@ impl Target {
         }
         match self.phase {
             Phase::Offered | Phase::Queued => self.send_offer(env),
-            Phase::Identifying(_) | Phase::Restarting(_) if env.is_local() => {
-                return self.on_process(env, env.net.process());
+            Phase::Identifying(_) | Phase::Restarting if env.is_local() => {
+                // This node only ever sees its old process, so the rest of the answer has no effect.
+                let answer = ProcessAnswer {
+                    id: env.net.process(),
+                    can_adopt: false,
+                    run: None,
+                };
+                return self.on_process(env, &answer);
             }
-            Phase::Identifying(_) | Phase::Restarting(_) => {
+            Phase::Identifying(_) | Phase::Restarting => {
                 env.net.ask_process(env.ctx, env.name, env.shared.id);
             }
             Phase::Confirmed(nonce) | Phase::Fetching(nonce, _) => {
@@ -466,7 +513,9 @@ impl Target {
             is_in_transfer: self.is_in_transfer,
             transfers: self.transfers,
             blocker: self.blocker.as_deref(),
-            expects_restart: self.process.is_some(),
+            restart: self.restart.as_deref(),
+            has_exited: env.has_exited(),
+            outage: env.outage(),
         }
     }
 
@@ -519,7 +568,7 @@ impl Target {
                 let key = env.key(env.shared.ltime, ids.plain_query());
                 env.shared.ltime = Some(key.ltime);
                 env.net.witness(env.ctx, key.ltime);
-                self.start(env);
+                self.start(env, Duration::ZERO);
                 Some(env.plain_query(key))
             }
             Phase::Fetching(nonce, _) => Some(env.net.carrier(
@@ -531,7 +580,7 @@ impl Target {
             | Phase::Queried(_)
             | Phase::Identifying(_)
             | Phase::Confirmed(_)
-            | Phase::Restarting(_) => None,
+            | Phase::Restarting => None,
         }
     }
 }

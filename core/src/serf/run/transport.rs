@@ -10,6 +10,7 @@ use crate::api::run::RunId;
 use crate::base::lamport::LamportTime;
 use crate::base::types::Name;
 use crate::serf::carrier::{Control, carrier};
+use crate::serf::contacts::Contacts;
 use crate::serf::direct::{Direct, fits_datagram};
 use crate::serf::query::{Queries, Reaction};
 use crate::serf::transfers::Job;
@@ -22,6 +23,7 @@ pub(in crate::serf) struct Transport<'a> {
     swim: &'a mut Swim,
     direct: &'a mut Direct,
     queries: &'a mut Queries,
+    pub(super) contacts: &'a Contacts,
     /// Messages from this node to itself. `Runs::advance` handles them within the same input.
     local: VecDeque<Envelope>,
 }
@@ -31,11 +33,13 @@ impl<'a> Transport<'a> {
         swim: &'a mut Swim,
         direct: &'a mut Direct,
         queries: &'a mut Queries,
+        contacts: &'a Contacts,
     ) -> Self {
         Self {
             swim,
             direct,
             queries,
+            contacts,
             local: VecDeque::new(),
         }
     }
@@ -138,8 +142,13 @@ impl<'a> Transport<'a> {
             self.loop_back(&ctx.config.name, id, message);
             return;
         }
+        self.send_answer(ctx, to, self.carrier(ctx, id, message));
+    }
+
+    /// Sends any carrier as [`Self::answer`] does.
+    pub(super) fn send_answer(&mut self, ctx: &mut Ctx<'_>, to: &Name, carrier: Query) {
         if let Some(addr) = ctx.table.named(to).map(|member| member.identity.addr) {
-            let message = SerfMessage::Query(Box::new(self.carrier(ctx, id, message)));
+            let message = SerfMessage::Query(Box::new(carrier));
             let responder = &mut self.queries.responder;
             responder.send_message(ctx, to, addr, message);
             responder.prove_asker(ctx, self.swim, to, addr);
