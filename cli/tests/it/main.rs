@@ -15,6 +15,7 @@ macro_rules! net {
 
 // Tests start in alphabetical order, and this module has the longest ones.
 mod address;
+mod adoption;
 mod agent;
 mod agents;
 mod attacker;

@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use villein_testing::{Folder, Value as Packed, map, text, wait_until};
+use villein_testing::{Folder, Value as Packed, map, side_by_side, text, wait_until};
 
 use crate::fake_agent::{Answer, FakeAgent, Step, header};
 use crate::process::{Agent, Process, three};
@@ -336,9 +336,44 @@ fn an_asking_agent_whose_peers_have_left_may_return_alone() {
     command.output.wait_for("selection");
     two.process.signal(Signal::INT);
     wait_for_start(&folder, "n2\nn1\n");
-    drop((one, two));
+    unblock(&folder);
+    one.process.output.wait_for("from 'n1' ended: ok");
+    one.process.end_by(Signal::TERM, 1);
     let _alone = Agent::start(net, 11, "n1", &[]);
-    command.end_with(0);
+    let text = command.end_with(3);
+    assert!(text.contains(r#""name":"n1","status":"ok""#), "{text}");
+}
+
+#[test]
+fn a_member_that_has_left_at_its_turn_runs_last_or_is_unreachable() {
+    side_by_side([true, false], |returns| {
+        let (net, folder) = (net!(), Folder::new());
+        // Each member is blocked by a file with its name.
+        let handler = deploy(&folder).replace("blocked", "$SERF_SELF_NAME");
+        let [first, last] = ["n1", "n3"].map(|name| folder.write(name, ""));
+        let [one, two, _three] = three(net, &[&handler]);
+        let command = spawn(&one, &["run", "-batch=1", "-format=json", "deploy"]);
+        wait_for_start(&folder, "n1\n");
+        two.process.end_by(Signal::INT, 0);
+        one.wait_for_members("n1 alive, n2 left, n3 alive");
+        fs::remove_file(first).expect("it exists");
+        wait_for_start(&folder, "n1\nn3\n");
+        let _two = returns.then(|| {
+            let two = Agent::start(net, 12, "n2", &[&handler, "-join", &one.ip]);
+            one.wait_for_members("n1 alive, n2 alive, n3 alive");
+            two
+        });
+        fs::remove_file(last).expect("it exists");
+        let text = command.end_with(if returns { 0 } else { 3 });
+        let report: Value = serde_json::from_str(&text).expect("one document");
+        let (status, left) = match returns {
+            true => ("ok", "[]"),
+            false => ("unreachable", r#"["n2"]"#),
+        };
+        assert_eq!(report["members"][1]["status"], status);
+        assert_eq!(report["left"].to_string(), left);
+        assert_eq!(report["summary"]["selected"], 3);
+    });
 }
 
 #[test]

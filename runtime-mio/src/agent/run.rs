@@ -56,7 +56,8 @@ impl Run {
     }
 
     /// Says that the handlers restart their agent or host. A member keeps its place in the batch
-    /// until a new process is alive, and times out if that takes longer than `limit`.
+    /// until they have ended and a new process is alive, and times out if it is down for longer than
+    /// `limit`. Without their result, it is `Ok` only after an orderly stop.
     ///
     /// If this agent is selected, it starts two seconds after the last other result. Its restart
     /// ends the feed without a result for it.
@@ -112,8 +113,9 @@ pub struct RunResult {
     pub truncated: bool,
     /// The time that the handlers took.
     pub duration: Duration,
-    /// Whether the member is unreachable because it left before its turn, which is no error. It is
-    /// never set for a member that [`Run::to`] names.
+    /// Whether the member is unreachable because it left before its turn, and was not back after all
+    /// others. That does not count towards [`Run::max_errors`]. It is never set for a member that
+    /// [`Run::to`] names, or with [`Run::wait_for_restart`].
     pub has_left: bool,
 }
 
@@ -153,6 +155,8 @@ pub(super) fn start(controls: &Controls, run: Run) -> Pending<Feed<RunResult>> {
             | RunUpdate::Restarting(..)
             | RunUpdate::AskerIsNext
             | RunUpdate::Fetching(..)
+            | RunUpdate::Deferred(..)
+            | RunUpdate::AskerStops
             | _ => {}
         }
         results.is_read()

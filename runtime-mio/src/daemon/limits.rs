@@ -57,6 +57,16 @@ pub(crate) const SEARCHES_MAX: usize = 8;
 /// pipes.
 pub const HANDLER_CONCURRENCY_MAX: usize = 64;
 
+/// Time for which an adopted handler without a timeout keeps its place in the queue. Restarting the
+/// agent is the only way to get past a handler that hangs, so the wait must end.
+pub(crate) const ADOPTED_WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// Runs that are recorded for the next agent. Those that are running are kept even beyond that.
+pub(crate) const RUNS_RECORDED_MAX: usize = 16;
+
+/// Bytes that are read from the file of handlers, which is far shorter.
+pub(crate) const HANDLER_STATE_BYTES_MAX: u64 = 1 << 20;
+
 /// Events waiting for their scripts. Upstream has the same limit (cli.md 4.4).
 pub(crate) const EVENTS_WAITING_MAX: usize = 1_024;
 

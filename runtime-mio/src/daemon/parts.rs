@@ -5,6 +5,7 @@
 
 use std::mem;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use villein_core::{Loss, Name, Node, Note, Output, Request, RunUpdate, Time};
 use crate::daemon::discovery::Joiner;
 use crate::daemon::handlers::Cause;
 use crate::daemon::handlers::process::Tail;
+use crate::daemon::handlers::succession::Succession;
 use crate::daemon::http::HttpServer;
 use crate::daemon::measure::Metrics;
 use crate::daemon::options::DaemonOptions;
@@ -102,6 +104,7 @@ impl Daemon {
     pub(crate) fn start(
         options: DaemonOptions,
         node: &Node,
+        snapshot: Option<&Path>,
         registry: &Registry,
         waker: &Arc<Waker>,
         journal: &mut Journal,
@@ -125,7 +128,7 @@ impl Daemon {
             joiner,
             signals: SignalSource::new(options.signals, Arc::clone(waker)),
             configuration: Configuration::new(options.reload, options.live, Arc::clone(waker)),
-            scripts: Scripts::new(waker),
+            scripts: Scripts::new(waker, Succession::open(snapshot, journal)),
             clients,
             http,
             supervisor: options.signals.then(Supervisor::find).flatten(),
@@ -203,6 +206,7 @@ impl Daemon {
 impl Parts for Daemon {
     fn begin(&mut self, context: &mut Context<'_>) {
         self.scripts.warn(context, self.configuration.live(), &[]);
+        self.scripts.report_runs(context);
         context
             .journal
             .print(format_args!("==> Serf agent running!\n{}", self.banner));
@@ -365,7 +369,7 @@ impl Parts for Daemon {
         self.report_dropped(context);
         context.request(Asker::Nobody, self.scripts.handlers().unhandled());
         self.clients.log_missed(context.journal);
-        self.scripts.hand_over(context.journal);
+        self.scripts.hand_over(context);
     }
 
     fn flush(&mut self, context: &mut Context<'_>) -> bool {
@@ -373,6 +377,7 @@ impl Parts for Daemon {
     }
 
     fn finish(&mut self, timeout: Duration) {
+        self.scripts.handlers().finish(timeout);
         self.metrics.finish(timeout);
     }
 

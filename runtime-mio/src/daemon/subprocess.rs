@@ -60,7 +60,7 @@ pub fn run(mut command: Command, input: Arc<[u8]>, timeout: Duration) -> Result<
     let (sender, ended) = sync_channel(1);
     let wait = {
         let killer = Arc::clone(&killer);
-        move || _ = sender.send(process::run(command, stdin, Some(&killer)))
+        move || _ = sender.send(process::run(command, stdin, Some(&killer), drop))
     };
     thread::Builder::new().spawn(wait).map_err(Failure::Start)?;
 

@@ -211,7 +211,14 @@ impl Driver {
             ));
         }
         #[cfg(feature = "daemon")]
-        let parts = Installed::start(daemon, &node, poll.registry(), &waker, &mut journal)?;
+        let parts = Installed::start(
+            daemon,
+            &node,
+            files.snapshot(),
+            poll.registry(),
+            &waker,
+            &mut journal,
+        )?;
         #[cfg(not(feature = "daemon"))]
         let parts = Installed;
         let mut driver = Self {

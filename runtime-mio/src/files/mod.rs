@@ -118,6 +118,11 @@ impl Files {
         Ok((files, found))
     }
 
+    #[cfg(feature = "daemon")]
+    pub(crate) fn snapshot(&self) -> Option<&Path> {
+        self.options.snapshot.as_deref()
+    }
+
     /// Queues a record for writing. The waker wakes the poll loop when the result is ready.
     ///
     /// # Errors

@@ -17,6 +17,7 @@ use villein_core::{Name, RunResult, RunStatus};
 
 use super::own_restart::OwnRestart;
 use super::printer::Printer;
+use super::report::Report;
 use crate::commands::stopwatch;
 use crate::rpc::Client;
 
@@ -76,6 +77,8 @@ pub(super) struct Follower<'a> {
     ending: Option<Instant>,
     /// The asking member, once only its restart remains.
     own: Option<Vec<u8>>,
+    /// Set once the agent has said that it stops in order.
+    has_stopped: bool,
     /// The results whose output has yet to arrive.
     fetching: BTreeMap<Name, RunResult>,
     /// For how long the agent has sent nothing.
@@ -90,6 +93,7 @@ impl<'a> Follower<'a> {
             signal: None,
             ending: None,
             own: None,
+            has_stopped: false,
             fetching: BTreeMap::new(),
             silence: Duration::ZERO,
         }
@@ -166,7 +170,9 @@ impl<'a> Follower<'a> {
         match record {
             RunRecord::Started(name) => printer.on_start(name.as_bytes()),
             RunRecord::Restarting(name, result) => printer.on_restarting(name.as_bytes(), result),
-            RunRecord::Left(name) => printer.on_left(name.as_bytes()),
+            RunRecord::Deferred(name) => printer.on_deferred(name.as_bytes()),
+            RunRecord::Left(name) => printer.report.results.departed.push(name.as_bytes().into()),
+            RunRecord::AskerStops => self.has_stopped = true,
             RunRecord::Fetching(name, result) => _ = self.fetching.insert(name, result),
             RunRecord::Result(name, result) => {
                 self.fetching.remove(&name);
@@ -218,16 +224,19 @@ impl<'a> Follower<'a> {
     }
 
     fn await_own_restart(&mut self, own: &[u8], mut restart: OwnRestart) {
-        let left = &self.printer.report.results.left;
-        restart.alive.retain(|name| !left.contains(name));
-        let handlers = self.printer.report.results.handlers(own);
-        let has_finished = handlers.is_some_and(|it| it.status == RunStatus::Ok);
+        let Report { results, run, .. } = &self.printer.report;
+        restart.alive.retain(|name| !results.is_unreachable(name));
+        if self.has_stopped {
+            restart.on_stop();
+        }
+        let remaining = run.timeout.saturating_sub(results.running_for(own));
+        restart.begin(results.handlers(own).cloned(), remaining);
         // Connecting can block, and a signal must not wait for that.
         let (sender, outcome) = sync_channel(1);
-        std::thread::spawn(move || sender.send(restart.watch(has_finished)));
+        std::thread::spawn(move || sender.send(restart.watch()));
         while self.ending.is_none() {
-            if let Ok((status, reason)) = outcome.recv_timeout(TICK) {
-                return self.printer.conclude(own, status, &reason);
+            if let Ok(result) = outcome.recv_timeout(TICK) {
+                return self.printer.on_result(own, result);
             }
             self.take_signal();
             self.printer.show_progress();

@@ -22,7 +22,7 @@ pub(super) fn write_document(report: &Report<'_>, out: &mut dyn Write) -> io::Re
         ("id", lossy(report.id).into()),
         ("name", lossy(&report.run.name).into()),
         ("summary", counts(results)),
-        ("left", names(&results.left)),
+        ("left", left(results)),
     ] {
         writeln!(
             out,
@@ -83,7 +83,7 @@ pub(super) fn result_line(name: &[u8], result: &RunResult) -> String {
 pub(super) fn summary_line(Report { id, results, .. }: &Report<'_>) -> String {
     line(
         "summary",
-        json!({ "id": lossy(id), "summary": counts(results), "left": names(&results.left) }),
+        json!({ "id": lossy(id), "summary": counts(results), "left": left(results) }),
     )
 }
 
@@ -100,6 +100,11 @@ fn pretty(value: &Value) -> String {
 
 fn names(names: &[Vec<u8>]) -> Value {
     names.iter().map(|name| lossy(name)).collect()
+}
+
+/// Lists the matching members that have left, whether they were selected or not.
+fn left(results: &Results) -> Value {
+    names(&[&results.left[..], &results.departed].concat())
 }
 
 fn counts(results: &Results) -> Value {

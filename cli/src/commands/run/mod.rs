@@ -136,6 +136,7 @@ fn execute(words: &[OsString]) -> Result<u8, String> {
         }
     };
     let adopted = adopt_named(&mut selection);
+    let restart = OwnRestart::new(args.rpc.clone(), &run, &selection, alive);
     let report = Report {
         id: &selection.id,
         run: &run,
@@ -148,13 +149,6 @@ fn execute(words: &[OsString]) -> Result<u8, String> {
     for name in adopted {
         printer.on_result(&name, RunResult::new(RunStatus::Unreachable, "it has left"));
     }
-    let restart = OwnRestart {
-        rpc: args.rpc.clone(),
-        old: selection.process,
-        wait: run.wait_for_restart.unwrap_or_default(),
-        pause: run.pause,
-        alive,
-    };
     Ok(Follower::new(printer, signals).follow(client, seq, restart))
 }
 

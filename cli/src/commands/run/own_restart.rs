@@ -1,25 +1,29 @@
-//! Waits for the restart of the asking agent, which cannot report that itself. The rules and the
-//! reasons are those that it applies to other members.
+//! Waits for the restart of the asking agent, which cannot report that itself. The core's
+//! [`Restart`] decides, as it does for other members, from answers that are polled over RPC.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use villein_core::go_text::GoDuration;
-use villein_core::{Run, RunStatus};
+use villein::daemon::rpc::protocol::RunSelection;
+use villein_core::limits::HANDLER_KILL_DELAY;
+use villein_core::{ProcessAnswer, Restart, Run, RunError, RunResult, Time};
 
 use crate::commands::stopwatch;
-use crate::rpc::{Client, RpcArgs};
+use crate::rpc::{Client, RpcArgs, RpcError};
 
 const INTERVAL: Duration = Duration::from_millis(250);
 
 pub(super) struct OwnRestart {
-    pub(super) rpc: RpcArgs,
-    /// The id of the process that has started the handler.
-    pub(super) old: Vec<u8>,
-    pub(super) wait: Duration,
-    pub(super) pause: Duration,
+    rpc: RpcArgs,
+    run_id: Vec<u8>,
+    wait: Duration,
     /// The members that should be alive, this one included. If there are others, the new process
     /// has to find one.
     pub(super) alive: Vec<Vec<u8>>,
+    /// The origin of the times of `restart`.
+    began: Instant,
+    /// The id of the process that has accepted the run.
+    old: u64,
+    restart: Restart,
 }
 
 /// Returns the names of the members that the agent lists as alive.
@@ -31,54 +35,117 @@ pub(super) fn alive_members(client: &mut Client) -> Result<Vec<Vec<u8>>, String>
     Ok(alive.map(|it| it.name).collect())
 }
 
-/// An agent that answers and is not leaving.
-struct Agent {
-    process: Vec<u8>,
-    has_joined: bool,
+/// The state of the agent at one poll.
+enum Agent {
+    Down,
+    Leaving,
+    /// It has not found its cluster.
+    Alone,
+    Member(ProcessAnswer),
+}
+
+/// Returns what a selection says about the agent's process and the run with this id.
+fn answer(selection: &RunSelection, run_id: &[u8]) -> ProcessAnswer {
+    let id = String::from_utf8_lossy(&selection.process);
+    let run = selection.inherited.iter().find(|it| it.id == run_id);
+    ProcessAnswer {
+        id: u64::from_str_radix(&id, 16).unwrap_or_default(),
+        can_adopt: true,
+        run: run.and_then(|it| it.read_run()),
+    }
 }
 
 impl OwnRestart {
-    /// Returns the member's status and reason. `has_finished` says that its handler has succeeded.
+    /// Remembers the process that has accepted the run.
+    pub(super) fn new(
+        rpc: RpcArgs,
+        run: &Run,
+        selection: &RunSelection,
+        alive: Vec<Vec<u8>>,
+    ) -> Self {
+        let old = answer(selection, &selection.id);
+        Self {
+            rpc,
+            run_id: selection.id.clone(),
+            wait: run.wait_for_restart.unwrap_or_default(),
+            alive,
+            began: stopwatch(),
+            old: old.id,
+            restart: Restart::new(Time::ZERO, run, &old),
+        }
+    }
+
+    fn now(&self) -> Time {
+        Time::ZERO + self.began.elapsed()
+    }
+
+    /// Records that the agent is stopping in order.
+    pub(super) fn on_stop(&mut self) {
+        self.restart.on_announced_end(self.now());
+    }
+
+    /// Begins the wait. Without a result, the handlers may run for the `remaining` time of their
+    /// timeout.
+    pub(super) fn begin(&mut self, handlers: Option<RunResult>, remaining: Duration) {
+        let now = self.now();
+        self.restart.on_running();
+        match handlers {
+            Some(result) => self.restart.begin_after(now, result),
+            None => {
+                let busy_until = now + remaining + HANDLER_KILL_DELAY;
+                self.restart.begin_without_result(now, busy_until);
+            }
+        }
+    }
+
+    /// Returns the member's result.
     #[expect(
         clippy::disallowed_methods,
         reason = "an agent that is down can only be polled"
     )]
-    pub(super) fn watch(&self, has_finished: bool) -> (RunStatus, String) {
-        let began = stopwatch();
-        let new = loop {
-            let is_late = began.elapsed() >= self.wait;
-            let missing = match self.look() {
-                None => "return",
-                Some(agent) if agent.process == self.old => "restart",
-                Some(agent) if !agent.has_joined => "rejoin the cluster",
-                Some(agent) => break agent.process,
-            };
-            if is_late {
-                return (
-                    RunStatus::Timeout,
-                    format!("it did not {missing} within {}", GoDuration(self.wait)),
-                );
+    pub(super) fn watch(mut self) -> RunResult {
+        let mut deadline = self.now() + self.wait;
+        loop {
+            let now = self.now();
+            let agent = self.look();
+            // The old process still answers if only the connection was lost.
+            if let Agent::Member(answer) = &agent
+                && answer.id != self.old
+            {
+                if let Some(result) = self.restart.on_answer(self.now(), answer) {
+                    return result;
+                }
+                if self.restart.has_returned() {
+                    deadline = self.now() + self.wait;
+                }
+            }
+            match agent {
+                Agent::Leaving if self.restart.is_pausing() => return self.restart.stayed_down(),
+                Agent::Leaving if now < deadline => self.on_stop(),
+                _ if now < deadline => (),
+                Agent::Down | Agent::Leaving => return self.restart.stayed_down(),
+                Agent::Alone => return self.restart.missed("rejoin the cluster"),
+                Agent::Member(_) => return self.restart.stayed_up(),
             }
             std::thread::sleep(INTERVAL);
-        };
-        std::thread::sleep(self.pause);
-        let (status, reason) = match self.look() {
-            None => (RunStatus::Failed, "it went down again during the pause"),
-            Some(agent) if agent.process != new => {
-                (RunStatus::Failed, "it restarted again during the pause")
-            }
-            Some(_) if has_finished => (RunStatus::Ok, ""),
-            Some(_) => (RunStatus::Ok, "restarted before the handler finished"),
-        };
-        (status, reason.into())
+        }
     }
 
-    fn look(&self) -> Option<Agent> {
-        let mut client = Client::connect(&self.rpc).ok()?;
-        let all = super::dry_run(&mut client, &Run::new("any")).ok()?;
-        Some(Agent {
-            process: all.process,
-            has_joined: self.alive.len() <= 1 || alive_members(&mut client).ok()?.len() > 1,
-        })
+    fn look(&self) -> Agent {
+        let Ok(mut client) = Client::connect(&self.rpc) else {
+            return Agent::Down;
+        };
+        let selection = match super::dry_run(&mut client, &Run::new("any")) {
+            Ok(selection) => selection,
+            Err(error) if error == RpcError::Refused(RunError::NotMember.to_string().into()) => {
+                return Agent::Leaving;
+            }
+            Err(_) => return Agent::Down,
+        };
+        match alive_members(&mut client) {
+            Ok(alive) if alive.len() <= 1 && self.alive.len() > 1 => Agent::Alone,
+            Ok(_) => Agent::Member(answer(&selection, &self.run_id)),
+            Err(_) => Agent::Down,
+        }
     }
 }

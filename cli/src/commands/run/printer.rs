@@ -157,9 +157,9 @@ impl<'a> Printer<'a> {
         self.trace(name, &format!("waiting for the restart{then}"));
     }
 
-    pub(super) fn on_left(&mut self, name: &[u8]) {
-        self.report.results.leave(name);
-        self.trace(name, "has left");
+    pub(super) fn on_deferred(&mut self, name: &[u8]) {
+        self.report.results.defer(name);
+        self.trace(name, "has left, and gets another turn at the end");
     }
 
     pub(super) fn on_result(&mut self, name: &[u8], mut result: RunResult) {

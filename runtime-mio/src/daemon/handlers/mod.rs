@@ -6,14 +6,19 @@
 //! wait for processes that a script leaves running.
 //!
 //! Runs wait among the events, unless `run_concurrency` gives them their own queue and limit.
+//! Handlers that an earlier agent has left running count against the same limits (`succession.rs`).
 
 pub(crate) mod check;
+mod current;
 pub(crate) mod event_script;
+mod identity;
 pub(crate) mod invocation;
 mod left_open;
 pub(crate) mod process;
 pub(crate) mod run;
 mod script_file;
+mod state_file;
+pub(crate) mod succession;
 #[cfg(test)]
 mod tests;
 
@@ -30,11 +35,14 @@ use villein_core::log::Level;
 use villein_core::types::{Name, Tags};
 use villein_core::{LamportTime, Request, RunId, RunOffer, RunStatus, Time};
 
+use crate::daemon::handlers::current::Current;
 use crate::daemon::handlers::event_script::{EventKind, EventScript};
 use crate::daemon::handlers::invocation::Occurrence;
 use crate::daemon::handlers::left_open::LeftOpen;
 use crate::daemon::handlers::process::{Ended, Output, SLOW, Script, Tail};
 use crate::daemon::handlers::run::{ActiveRun, decline};
+use crate::daemon::handlers::state_file::Handler;
+use crate::daemon::handlers::succession::Succession;
 use crate::daemon::limits::{
     EVENTS_NAMED_PER_LINE, EVENTS_WAITING_BYTES_MAX, EVENTS_WAITING_MAX, HANDLER_CONCURRENCY_MAX,
     OUTPUTS_LEFT_OPEN_MAX, SCRIPT_READS_PER_TURN,
@@ -55,6 +63,7 @@ pub(crate) struct Handlers {
     dropped: u64,
     /// Events being handled, in the order in which they started.
     current: Vec<Current>,
+    succession: Succession,
     left_open: VecDeque<LeftOpen>,
     /// Number of pipes created so far; the next pipe's id.
     pipes: u64,
@@ -81,14 +90,6 @@ pub(crate) struct Counts {
     pub(crate) waiting: usize,
 }
 
-/// An event whose scripts are running.
-struct Current {
-    occurrence: Occurrence,
-    lines: VecDeque<String>,
-    script: Option<Script>,
-    run: Option<ActiveRun>,
-}
-
 /// A finished script's command line and the event that it was run for.
 #[derive(Clone, Debug)]
 pub(crate) struct Cause {
@@ -102,7 +103,7 @@ pub(crate) struct Cause {
 
 impl Handlers {
     /// Creates an empty queue.
-    pub(crate) fn new(waker: Arc<Waker>) -> Self {
+    pub(crate) fn new(waker: Arc<Waker>, succession: Succession) -> Self {
         Self {
             waker,
             waiting: VecDeque::new(),
@@ -112,6 +113,7 @@ impl Handlers {
             blocker: None,
             dropped: 0,
             current: Vec::new(),
+            succession,
             left_open: VecDeque::new(),
             pipes: 0,
             counts: Counts::default(),
@@ -144,10 +146,17 @@ impl Handlers {
         all.filter(move |it| self.is_separate(&it.occurrence) == separate)
     }
 
+    /// Returns the adopted handlers that occupy the same queue.
+    fn adopted(&self, separate: bool) -> impl Iterator<Item = &Handler> {
+        let all = self.succession.adopted();
+        all.filter(move |it| (it.run.is_some() && self.run_concurrency.is_some()) == separate)
+    }
+
     /// Takes the next run or event that may be handled now.
     fn pop(&mut self, most: NonZeroUsize) -> Option<Occurrence> {
         let has_room = |separate, most: NonZeroUsize| {
-            self.occupants(separate).count() < most.get().min(HANDLER_CONCURRENCY_MAX)
+            let taken = self.occupants(separate).count() + self.adopted(separate).count();
+            taken < most.get().min(HANDLER_CONCURRENCY_MAX)
         };
         if !self.runs.is_empty() && has_room(true, self.run_concurrency?) {
             return self.runs.pop_front();
@@ -202,6 +211,7 @@ impl Handlers {
                 .extend(blocker.clone().map(Request::RunsWaitFor));
             self.blocker = blocker;
         }
+        self.requests.extend(self.succession.take_requests());
         std::mem::take(&mut self.requests)
     }
 
@@ -212,12 +222,14 @@ impl Handlers {
             .iter()
             .chain(&self.waiting)
             .find(|it| it.run.is_some())?;
-        self.occupants(self.is_separate(run)).find_map(|it| {
-            let name = String::from_utf8_lossy(&it.occurrence.name);
-            let colon = if name.is_empty() { "" } else { ":" };
-            let (kind, line) = (it.occurrence.kind.as_str(), &it.script.as_ref()?.line);
-            Some(format!("{kind}{colon}{name:.60}={line:.80}"))
-        })
+        let separate = self.is_separate(run);
+        let adopted = self.adopted(separate);
+        let own = self.occupants(separate);
+        let (filter, line) = adopted
+            .map(|it| (it.filter.clone(), &it.line))
+            .chain(own.filter_map(|it| Some((it.filter(), &it.script.as_ref()?.line))))
+            .next()?;
+        Some(format!("{filter}={line:.80}"))
     }
 
     /// Records that no script will start for an event.
@@ -317,7 +329,9 @@ impl Handlers {
     pub(crate) fn oldest_start(&self) -> Option<Time> {
         let events = self.current.iter().filter(|event| event.run.is_none());
         let scripts = events.flat_map(|event| &event.script);
-        scripts.map(|script| script.started).min()
+        let has_adopted = self.succession.adopted().any(|it| it.run.is_none());
+        let adopted_at = self.succession.adopted_at().filter(|_| has_adopted);
+        scripts.map(|script| script.started).chain(adopted_at).min()
     }
 
     /// Takes the queries that no script and no background process will respond to any more.
@@ -354,7 +368,8 @@ impl Handlers {
                 }
                 let done = self.current.remove(at);
                 self.finished.extend(done.occurrence.query);
-                self.requests.extend(done.run.map(ActiveRun::end));
+                let ended = done.run.map(|run| run.end(&mut self.succession));
+                self.requests.extend(ended);
             } else {
                 let next = self.pop(most)?;
                 self.take_up(next, scripts, journal);
@@ -401,8 +416,9 @@ impl Handlers {
 
     /// Returns the command lines that are running, and the number of events that wait.
     pub(crate) fn state(&self) -> (Vec<&str>, usize) {
-        let lines = self.running().map(|script| script.line.as_str());
-        (lines.collect(), self.waiting.len())
+        let adopted = self.succession.adopted().map(|it| it.line.as_str());
+        let own = self.running().map(|script| script.line.as_str());
+        (adopted.chain(own).collect(), self.waiting.len())
     }
 
     fn running(&self) -> impl Iterator<Item = &Script> {
@@ -443,7 +459,16 @@ impl Handlers {
     }
 
     /// Lets running scripts, and the services that scripts have started, outlive the agent.
-    pub(crate) fn hand_over(&mut self, journal: &mut Journal) {
+    /// Ends the runs that have no script to continue.
+    pub(crate) fn hand_over(&mut self, now: Time, journal: &mut Journal) {
+        for current in &mut self.current {
+            current.script.iter_mut().for_each(Script::await_launch);
+            let ended = current.take_cut_run();
+            self.requests
+                .extend(ended.map(|run| run.end(&mut self.succession)));
+        }
+        let own = self.current.iter().filter_map(|it| it.record(now));
+        self.succession.stop(own.collect(), journal);
         let scripts = self.current.drain(..).filter_map(|event| event.script);
         let services = self.left_open.drain(..).map(|it| it.output.hand_over());
         for error in scripts
@@ -455,6 +480,27 @@ impl Handlers {
                 "agent: Failed to keep the output of a script open after shutdown: {error}"
             ));
         }
+    }
+
+    /// Checks on the adopted handlers. Returns `true` if one has made room in its queue.
+    pub(crate) fn poll_adopted(&mut self, now: Time, journal: &mut Journal) -> bool {
+        self.succession.poll(now, journal)
+    }
+
+    /// Records the running scripts and the latest runs for the next agent.
+    pub(crate) fn save(&mut self, now: Time) {
+        for script in self.current.iter_mut().flat_map(|event| &mut event.script) {
+            if script.identify() {
+                self.succession.on_start();
+            }
+        }
+        let own = self.current.iter().filter_map(|it| it.record(now));
+        self.succession.save(own);
+    }
+
+    /// Waits until the record of the stop is written, for `timeout` at most.
+    pub(crate) fn finish(&self, timeout: Duration) {
+        self.succession.finish(timeout);
     }
 
     /// Returns the kind of the event at the index that [`Self::next_line`] returned.
@@ -622,14 +668,8 @@ impl Handlers {
             .filter_map(Script::deadline)
             .chain(left_open)
             .chain(unsaid)
+            .chain(self.succession.deadline())
             .min()
-    }
-}
-
-impl Current {
-    /// Returns `true` if its next script can start, or none is left.
-    fn is_idle(&self) -> bool {
-        self.script.is_none() && self.run.as_ref().is_none_or(|run| run.until.is_some())
     }
 }
 

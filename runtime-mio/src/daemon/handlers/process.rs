@@ -13,12 +13,13 @@ use villein_core::Time;
 use villein_core::go_text::GoDuration;
 use villein_core::limits::HANDLER_KILL_DELAY;
 
+use crate::daemon::handlers::identity::ProcessId;
 use crate::daemon::handlers::invocation::RUN_VARIABLES;
 use crate::daemon::handlers::script_file;
 use crate::daemon::limits::{LATE_OUTPUT_MAX, SCRIPT_OUTPUT_BYTES_MAX};
 use crate::os::errors::{attempt, os_error};
 use crate::os::sys::process::{self, Killer, Reader, SHELL, Writer, status_text};
-use crate::os::threads;
+use crate::os::threads::{self, Watched};
 use crate::os::tokens::Source;
 
 /// Stack size of the thread that starts and waits for the process.
@@ -26,6 +27,9 @@ const STACK_BYTES: usize = 128 << 10;
 
 /// Delay before the next attempt to kill a process that has not started yet.
 const KILL_AGAIN: Duration = Duration::from_millis(100);
+
+/// Time for which a stop waits for a process that is being started.
+const LAUNCH_WAIT: Duration = Duration::from_millis(500);
 
 /// Variables with which systemd invites only the agent to report its state (sd_notify(3),
 /// sd_watchdog_enabled(3)). A container runtime that inherits `NOTIFY_SOCKET` waits until its
@@ -50,6 +54,9 @@ pub(crate) struct Script {
     errors: Option<(Output, Tail)>,
     ended: Receiver<ProcessEnd>,
     killer: Arc<Killer>,
+    launch: Arc<Watched<Launch>>,
+    /// The process, once [`Self::identify`] has found it.
+    pub(super) process: Option<ProcessId>,
     /// Maximum running time; `None` for no limit.
     limit: Option<Duration>,
     /// When the process gets its next signal: SIGTERM at the limit, and then SIGKILL.
@@ -58,6 +65,13 @@ pub(crate) struct Script {
     pub(super) killed: bool,
     /// The end of the process; `None` while it runs.
     end: Option<(ProcessEnd, Time)>,
+}
+
+/// What the thread of a script reports about the start of its process.
+#[derive(Default)]
+struct Launch {
+    has_started: bool,
+    process: Option<ProcessId>,
 }
 
 /// The end of a process.
@@ -131,9 +145,19 @@ impl Script {
         let killer = Arc::<Killer>::default();
         let if_limited = limit.map(|_| Arc::clone(&killer));
         let words = line.strip_prefix(ARGV).unwrap_or(&line).to_owned();
+        let launch = Arc::<Watched<Launch>>::default();
+        let launched = Arc::clone(&launch);
         #[expect(clippy::disallowed_methods, reason = "runs in this new thread")]
         threads::spawn("script", STACK_BYTES, move || {
-            let status = process::run(command, stdin, if_limited.as_deref());
+            let status = process::run(command, stdin, if_limited.as_deref(), |pid| {
+                let process = ProcessId::of(pid);
+                *launched.lock() = Launch {
+                    has_started: true,
+                    process,
+                };
+                launched.notify();
+                let _ = waker.wake();
+            });
             // The receiver is gone if the agent has shut down.
             let _ = sender.send(ProcessEnd::new(status, &words));
             let _ = waker.wake();
@@ -148,11 +172,32 @@ impl Script {
             errors,
             ended,
             killer,
+            launch,
+            process: None,
             limit,
             kill_at: limit.map(|limit| now + limit),
             killed: false,
             end: None,
         })
+    }
+
+    /// Returns `true` once, when the process has become known.
+    pub(super) fn identify(&mut self) -> bool {
+        if self.process.is_some() {
+            return false;
+        }
+        self.process = self.launch.lock().process;
+        self.process.is_some()
+    }
+
+    /// Waits until the process has started, and identifies it.
+    #[expect(clippy::disallowed_methods, reason = "runs only at the end")]
+    pub(super) fn await_launch(&mut self) {
+        self.process = self.launch.wait(LAUNCH_WAIT, |it| it.has_started).process;
+    }
+
+    pub(super) fn times_out_at(&self) -> Option<Time> {
+        self.limit.map(|limit| self.started + limit)
     }
 
     /// Keeps at least this many bytes of each output.

@@ -6,6 +6,7 @@ use villein_core::limits::RUN_OUTPUT_BYTES_MAX;
 use villein_core::{Request, RunId, RunResult, RunStatus, Time};
 
 use crate::daemon::handlers::process::Ended;
+use crate::daemon::handlers::succession::Succession;
 
 /// A run that waits for its confirmation, or whose scripts are running.
 pub(super) struct ActiveRun {
@@ -73,8 +74,9 @@ impl ActiveRun {
         self.result.exit_code = ended.code;
     }
 
-    /// Returns the request that reports the result.
-    pub(super) fn end(self) -> Request {
+    /// Records the result, and returns the request that reports it.
+    pub(super) fn end(self, succession: &mut Succession) -> Request {
+        succession.on_run_end(self.id, &self.result);
         Request::RunEnded(self.id, Box::new(self.result))
     }
 }

@@ -20,7 +20,7 @@ fn make() -> (Handlers, Journal, Vec<EventScript>) {
     let waker = Arc::new(Waker::new(poll.registry(), Token(0)).expect("a waker"));
     let journal = Journal::new(Box::new(io::sink()), Level::Err);
     (
-        Handlers::new(waker),
+        Handlers::new(waker, Succession::default()),
         journal,
         EventScript::parse("user:a=x").expect("reads"),
     )
@@ -163,7 +163,7 @@ fn no_configuration_handles_more_events_at_the_same_time_than_there_may_be() {
     let _files = crate::os::lock_many_files();
     let mut ended = Poll::new().expect("a poll");
     let waker = Waker::new(ended.registry(), Token(0)).expect("a waker");
-    let mut handlers = Handlers::new(Arc::new(waker));
+    let mut handlers = Handlers::new(Arc::new(waker), Succession::default());
     let mut journal = Journal::new(Box::new(io::sink()), Level::Err);
     let scripts = EventScript::parse("user:a=argv:/nonexistent").expect("reads");
     let poll = Poll::new().expect("a poll");

@@ -17,6 +17,7 @@ use crate::daemon::handlers::check::HandlerCheck;
 use crate::daemon::handlers::event_script::EventKind;
 use crate::daemon::handlers::process::{Ended, Tail};
 use crate::daemon::handlers::run::decline;
+use crate::daemon::handlers::succession::Succession;
 use crate::daemon::handlers::{Cause, Counts, Handlers};
 use crate::daemon::limits::SCRIPT_OUTPUT_BYTES_MAX;
 use crate::daemon::measure::Metrics;
@@ -63,9 +64,9 @@ pub(in crate::daemon) struct Load<'a> {
 }
 
 impl Scripts {
-    pub(super) fn new(waker: &Arc<Waker>) -> Self {
+    pub(super) fn new(waker: &Arc<Waker>, succession: Succession) -> Self {
         Self {
-            handlers: Handlers::new(Arc::clone(waker)),
+            handlers: Handlers::new(Arc::clone(waker), succession),
             check: HandlerCheck::new(Arc::clone(waker)),
             shared_variables: Vec::new(),
             waiting_since: None,
@@ -164,11 +165,16 @@ impl Scripts {
                 }
             }
         }
+        self.report_runs(context);
+        let is_waiting = self.handlers.counts().waiting > 0;
+        self.waiting_since = is_waiting.then(|| self.waiting_since.unwrap_or(context.now));
+    }
+
+    /// Passes the news about runs on to the core.
+    pub(super) fn report_runs(&mut self, context: &mut Context<'_>) {
         for request in self.handlers.take_requests() {
             context.request(Asker::Nobody, request);
         }
-        let is_waiting = self.handlers.counts().waiting > 0;
-        self.waiting_since = is_waiting.then(|| self.waiting_since.unwrap_or(context.now));
     }
 
     fn record_result(&mut self, line: &str, kind: EventKind, problem: Option<&str>) {
@@ -274,7 +280,8 @@ impl Scripts {
             trim_and_log(&cause, &mut output, context.journal);
             answer_query(cause, output, context);
         }
-        let has_ended = !ended.is_empty();
+        let has_ended =
+            self.handlers.poll_adopted(context.now, context.journal) || !ended.is_empty();
         for (cause, ended) in ended {
             metrics.on_script(&cause.line, ended.took, context.clock.now());
             self.record_result(&cause.line, cause.kind, ended.problem.as_deref());
@@ -283,6 +290,7 @@ impl Scripts {
         if has_ended {
             self.start_scripts(context, live);
         }
+        self.handlers.save(context.clock.now());
         // A reload may have removed a handler since its failure.
         self.failed
             .retain(|line, _| live.event_handlers.iter().any(|it| it.script == *line));
@@ -329,8 +337,10 @@ impl Scripts {
         context.journal.warn(problem);
     }
 
-    pub(super) fn hand_over(&mut self, journal: &mut Journal) {
-        self.handlers.hand_over(journal);
+    pub(super) fn hand_over(&mut self, context: &mut Context<'_>) {
+        self.handlers
+            .hand_over(context.clock.now(), context.journal);
+        self.report_runs(context);
     }
 
     /// Records that a pipe of a script is ready.

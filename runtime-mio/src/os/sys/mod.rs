@@ -41,6 +41,15 @@ pub enum Access {
     Execute,
 }
 
+/// How processes are ended.
+#[cfg(feature = "daemon")]
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Ending {
+    /// They may clean up first.
+    Terminate,
+    Kill,
+}
+
 /// The permission bits, user id and group id of a file.
 pub(crate) type Permissions = (u32, u32, u32);
 

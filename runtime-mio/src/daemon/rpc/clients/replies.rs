@@ -100,6 +100,7 @@ impl Clients {
                 members,
                 left,
                 process,
+                inherited,
                 ..
             } => {
                 if !run.dry_run {
@@ -115,6 +116,7 @@ impl Clients {
                     members: bytes(members),
                     left: bytes(left),
                     process: format!("{process:016x}").into(),
+                    inherited: inherited.iter().map(Into::into).collect(),
                 })));
             }
             RunUpdate::Started(name) => {
@@ -126,7 +128,13 @@ impl Clients {
                 }
             }
             // Clients of 0.2.0 may not expect other types of records.
-            RunUpdate::Left(_) | RunUpdate::Fetching(..) if run.heartbeat == 0 => {}
+            RunUpdate::Left(_)
+            | RunUpdate::Deferred(_)
+            | RunUpdate::Fetching(..)
+            | RunUpdate::AskerStops
+                if run.heartbeat == 0 => {}
+            RunUpdate::Deferred(name) => session.run_record(seq, &RunRecord::Deferred(name)),
+            RunUpdate::AskerStops => session.run_record(seq, &RunRecord::AskerStops),
             RunUpdate::Left(name) => session.run_record(seq, &RunRecord::Left(name)),
             RunUpdate::Restarting(name, result) => {
                 session.run_record(seq, &RunRecord::Restarting(name, result))

@@ -2,8 +2,9 @@
 //! `formats/msgpack/structure.rs` explains the rows of the declarations.
 
 use super::{
-    Body, Coordinate, KeyOperation, KeyReport, Member, Query, QueryRecord, REQUEST_BYTES_MAX,
-    Request, Rings, RunRequest, RunSelection, StreamEvent, WhyFinding, WhyReport,
+    Body, Coordinate, Inherited, KeyOperation, KeyReport, Member, Query, QueryRecord,
+    REQUEST_BYTES_MAX, Request, Rings, RunRequest, RunSelection, StreamEvent, WhyFinding,
+    WhyReport,
 };
 use villein_core::msgpack::{
     Dialect, Encode, Limits, Optional, ReadError, Reader, Writer, WrittenBy, nil_if_empty,
@@ -218,9 +219,19 @@ structure! {
 structure! {
     RunSelection {
         0 b"ID" id: text,
+        4 b"Inherited" inherited: Reader::list(Inherited::read),
         1 b"Left" left: Reader::list(text),
         2 b"Members" members: Reader::list(text),
         3 b"Process" process: text,
+    }
+}
+
+structure! {
+    Inherited {
+        0 b"ID" id: text,
+        1 b"Orderly" is_orderly: Reader::boolean,
+        2 b"Reason" reason: text,
+        3 b"State" state: text,
     }
 }
 

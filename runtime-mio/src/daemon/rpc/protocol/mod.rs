@@ -26,7 +26,7 @@ mod tests;
 pub use client::{Client, Incoming};
 pub use codec::BodyKind;
 pub use filter::StreamFilter;
-pub use run::{RunRecord, RunRequest, RunSelection};
+pub use run::{Inherited, RunRecord, RunRequest, RunSelection};
 pub use session::{CloseReason, Dropped, Refusal, Session, SessionAction};
 
 /// The only protocol version.

@@ -7,7 +7,7 @@ use super::codec::{blob, header};
 use villein_core::msgpack::{Value, WrittenBy};
 use villein_core::time::nanos;
 use villein_core::types::Name;
-use villein_core::{Amount, RunResult, RunStatus};
+use villein_core::{Amount, InheritedHandlers, InheritedRun, RunId, RunResult, RunStatus};
 
 /// The parameters of a run. They are those of [`villein_core::Run`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -104,6 +104,51 @@ pub struct RunSelection {
     pub left: Vec<Vec<u8>>,
     /// The id of the agent's process. It is empty in 0.2.0.
     pub process: Vec<u8>,
+    /// The runs that the agent has inherited from its predecessors.
+    pub inherited: Vec<Inherited>,
+}
+
+/// An [`InheritedRun`] in a [`RunSelection`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Inherited {
+    /// The id of the run.
+    pub id: Vec<u8>,
+    pub(super) is_orderly: bool,
+    /// `running`, `ended`, or the status of the handlers' result.
+    pub(super) state: Vec<u8>,
+    pub(super) reason: Vec<u8>,
+}
+
+impl From<&InheritedRun> for Inherited {
+    fn from(run: &InheritedRun) -> Self {
+        let (state, reason) = match &run.handlers {
+            InheritedHandlers::Running => ("running", ""),
+            InheritedHandlers::Finished(result) => (result.status.as_str(), &*result.reason),
+            InheritedHandlers::Ended | _ => ("ended", ""),
+        };
+        Self {
+            id: run.id.to_string().into(),
+            is_orderly: run.is_orderly,
+            state: state.into(),
+            reason: reason.into(),
+        }
+    }
+}
+
+impl Inherited {
+    /// Returns the run, unless the id is invalid or the state is one of a newer agent.
+    pub fn read_run(&self) -> Option<InheritedRun> {
+        let id = u64::from_str_radix(str::from_utf8(&self.id).ok()?, 16).ok()?;
+        let handlers = match &*self.state {
+            b"running" => InheritedHandlers::Running,
+            b"ended" => InheritedHandlers::Ended,
+            status => InheritedHandlers::Finished(RunResult::new(
+                RunStatus::from_name(status)?,
+                String::from_utf8_lossy(&self.reason),
+            )),
+        };
+        Some(InheritedRun::new(RunId(id), self.is_orderly, handlers))
+    }
 }
 
 /// A record of a run, for the client that has started it.
@@ -113,7 +158,9 @@ pub enum RunRecord {
     Started(Name),
     /// The result of a member.
     Result(Name, RunResult),
-    /// This member has left before its start. Its result follows, and is no error.
+    /// This member has left before its start, and gets another turn after all others.
+    Deferred(Name),
+    /// This member has not returned for that turn. Its result follows.
     Left(Name),
     /// The handlers of this member have ended, and its restart is awaited.
     Restarting(Name, RunResult),
@@ -121,6 +168,8 @@ pub enum RunRecord {
     Fetching(Name, RunResult),
     /// Only the asking agent has yet to start.
     AskerIsNext,
+    /// The asking agent is stopping in order.
+    AskerStops,
     /// The run is over.
     Done,
 }
@@ -136,7 +185,11 @@ impl RunRecord {
             Self::Left(name) => record
                 .field(b"From", name.as_bytes())
                 .field(b"Type", "left"),
+            Self::Deferred(name) => record
+                .field(b"From", name.as_bytes())
+                .field(b"Type", "deferred"),
             Self::AskerIsNext => record.field(b"Type", "self-next"),
+            Self::AskerStops => record.field(b"Type", "self-stop"),
             Self::Result(name, result)
             | Self::Restarting(name, result)
             | Self::Fetching(name, result) => {
@@ -190,7 +243,9 @@ impl RunRecord {
             b"restarting" => Some(Self::Restarting(from, result())),
             b"fetching" => Some(Self::Fetching(from, result())),
             b"left" => Some(Self::Left(from)),
+            b"deferred" => Some(Self::Deferred(from)),
             b"self-next" => Some(Self::AskerIsNext),
+            b"self-stop" => Some(Self::AskerStops),
             b"done" => Some(Self::Done),
             _ => None,
         }

@@ -101,6 +101,18 @@ pub(crate) fn open_to_append(path: &Path) -> io::Result<File> {
     open(path, OFlags::WRONLY | OFlags::APPEND | OFlags::NOFOLLOW)
 }
 
+/// Opens an existing file for reading and writing, unless another user could have written it.
+#[cfg(feature = "daemon")]
+pub(crate) fn open_own(path: &Path) -> io::Result<File> {
+    let file = open(path, OFlags::RDWR | OFlags::NOFOLLOW)?;
+    let found = file.metadata()?;
+    let is_own = found.uid() == geteuid().as_raw() && found.mode() & 0o022 == 0;
+    if found.is_file() && found.nlink() == 1 && is_own {
+        return Ok(file);
+    }
+    Err(io::Error::other("another user could have written it"))
+}
+
 /// Opens a file for reading, without waiting for the writer of a pipe.
 ///
 /// # Errors

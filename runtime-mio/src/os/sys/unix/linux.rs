@@ -33,7 +33,9 @@ pub(crate) fn wall_seconds() -> i64 {
 
 /// Returns the content of a file below `/proc`, such as `self/status`.
 pub fn read_proc(name: &str) -> Option<String> {
-    fs::read_to_string(Path::new("/proc").join(name)).ok()
+    // The name of a process is cut after 15 bytes, which may be inside a character.
+    let bytes = fs::read(Path::new("/proc").join(name)).ok()?;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// Returns an error's number on Linux, which the core and recordings use on all systems.

@@ -10,7 +10,7 @@ use std::time::Duration;
 pub(crate) use mio::unix::pipe::{Receiver as Reader, Sender as Writer};
 use rustix::io::Errno;
 use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, getpgid, kill_process, kill_process_group,
+    Pid, Signal, WaitId, WaitIdOptions, getpgid, getpgrp, kill_process, kill_process_group,
     test_kill_process_group, waitid,
 };
 use signal_hook::consts::{
@@ -19,6 +19,7 @@ use signal_hook::consts::{
 };
 
 use super::descriptors;
+use crate::os::sys::Ending;
 use crate::os::threads::Watched;
 
 /// The program that runs command lines.
@@ -167,13 +168,46 @@ fn signal(process: Pid, signal: Signal) -> bool {
     (has_left && kill_process(process, signal).is_ok()) || group
 }
 
-/// Starts a process with this input and waits for its end. With a `killer`, it gets its own process
-/// group.
+/// Returns the group that a process leads. No handler has the pid 1, and as a group it means all
+/// processes.
+fn group_of(leader: u32) -> Option<Pid> {
+    Pid::from_raw(leader.try_into().ok()?).filter(|leader| !leader.is_init())
+}
+
+/// Returns `true` while the group of a process that is not our child has members.
+pub(crate) fn has_group(leader: u32) -> bool {
+    group_of(leader).is_some_and(|group| test_kill_process_group(group).is_ok())
+}
+
+/// Signals such a process and its group. Returns `true` if that has worked.
+pub(crate) fn end_group(leader: u32, ending: Ending) -> bool {
+    let Some(leader) = group_of(leader) else {
+        return false;
+    };
+    // A handler that has started this agent shares its group with it.
+    let send = |what| match leader == getpgrp() {
+        true => kill_process(leader, what).is_ok(),
+        false => signal(leader, what),
+    };
+    match ending {
+        // A stopped process could not clean up.
+        Ending::Terminate => {
+            let is_sent = send(Signal::TERM);
+            send(Signal::CONT);
+            is_sent
+        }
+        Ending::Kill => send(Signal::KILL),
+    }
+}
+
+/// Starts a process with this input, passes its pid to `on_start`, and waits for its end. With a
+/// `killer`, it gets its own process group.
 #[expect(clippy::disallowed_methods, reason = "its callers say why")]
 pub(crate) fn run(
     mut command: Command,
     input: File,
     killer: Option<&Killer>,
+    on_start: impl FnOnce(u32),
 ) -> io::Result<ExitStatus> {
     if killer.is_some() {
         detach(&mut command);
@@ -183,6 +217,7 @@ pub(crate) fn run(
     // Closes our copies of the child's pipe ends. Otherwise its output would never end.
     drop(command);
     let mut child = child?;
+    on_start(child.id());
     let Some(killer) = killer else {
         return child.wait();
     };
@@ -263,7 +298,9 @@ mod tests {
         let killer = std::sync::Arc::new(Killer::default());
         let (_writer, input) = pipe_to_child().expect("a pipe");
         let (theirs, (sender, ended)) = (killer.clone(), std::sync::mpsc::sync_channel(1));
-        std::thread::spawn(move || sender.send(run(shell("kill -STOP $$"), input, Some(&theirs))));
+        std::thread::spawn(move || {
+            sender.send(run(shell("kill -STOP $$"), input, Some(&theirs), drop))
+        });
         let options = WaitIdOptions::STOPPED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
         let is_stopped = |pid| matches!(waitid(WaitId::Pid(pid), options), Ok(Some(_)));
         villein_testing::wait_until(|| killer.0.lock().process.is_some_and(is_stopped));

@@ -119,3 +119,8 @@ pub(crate) fn sync(file: &File, method: fn(&File) -> io::Result<()>) -> io::Resu
 pub(crate) const fn sync_directory(_path: &Path) -> io::Result<()> {
     Ok(())
 }
+
+#[cfg(feature = "daemon")]
+pub(crate) fn open_own(_: &Path) -> io::Result<File> {
+    Err(io::ErrorKind::Unsupported.into())
+}

@@ -9,6 +9,7 @@ use std::process::{Command, ExitStatus};
 pub(crate) use mio::windows::{NamedPipe as Reader, NamedPipe as Writer};
 use win32job::{ExtendedLimitInfo, Job};
 
+use crate::os::sys::Ending;
 use crate::os::threads::Watched;
 
 pub(crate) const SHELL: &str = "cmd";
@@ -86,16 +87,27 @@ impl Killer {
     }
 }
 
+/// No handler survives its agent.
+pub(crate) const fn has_group(_leader: u32) -> bool {
+    false
+}
+
+pub(crate) const fn end_group(_leader: u32, _: Ending) -> bool {
+    false
+}
+
 #[expect(clippy::disallowed_methods, reason = "its callers say why")]
 pub(crate) fn run(
     mut command: Command,
     input: File,
     killer: Option<&Killer>,
+    on_start: impl FnOnce(u32),
 ) -> io::Result<ExitStatus> {
     let child = command.stdin(input).spawn();
     // Closes our copies of the child's pipe ends. Otherwise its output would never end.
     drop(command);
     let mut child = child?;
+    on_start(child.id());
     let Some(Killer(slot)) = killer else {
         return child.wait();
     };
