@@ -1,6 +1,6 @@
 //! The guarantees of a run: at most one start per member, none on a member that was reported as not
-//! started or after the error limit, the size of the batch, a restart before `ok` where one is
-//! awaited, and one result for each member. Times are those of the asker.
+//! started or after the error limit, the size of the batch, no `ok` that the handlers have not
+//! earned, and one result for each member. Times are those of the asker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,13 +28,22 @@ struct History {
     errors_left: Option<usize>,
     /// When the slots of finished members become free.
     pausing: Vec<Time>,
-    /// The members whose process has ended since the run began, and since their start if they had one.
-    ended: BTreeSet<Name>,
+    /// The members whose handler really runs, with the time at which it times out.
+    busy: BTreeMap<Name, Time>,
     /// The selected members, with their results.
     members: BTreeMap<Name, Option<RunStatus>>,
     /// The members that were confirmed and have no result yet.
     running: BTreeSet<Name>,
     started: BTreeSet<Name>,
+}
+
+/// What has really happened on a member since its handler started.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Truth {
+    /// The handler has run to its end, and exited with 0.
+    pub(crate) has_succeeded: bool,
+    pub(crate) has_stopped_in_order: bool,
+    pub(crate) has_restarted: bool,
 }
 
 fn check(holds: bool, rule: &'static str, seen: impl FnOnce() -> String) -> Result<(), Broken> {
@@ -89,10 +98,53 @@ impl RunRules {
         })
     }
 
-    pub(crate) fn process_ended(&mut self, name: &Name) {
-        for history in self.runs.values_mut().filter(|it| it.awaits_restart) {
-            history.ended.insert(name.clone());
-        }
+    /// Records that a member has not started after all.
+    pub(crate) fn deferred(&mut self, id: RunId, name: &Name) {
+        self.runs.entry(id).or_default().running.remove(name);
+    }
+
+    /// Records that a handler really runs, and times out after `allowed`.
+    pub(crate) fn handler_runs(
+        &mut self,
+        id: RunId,
+        name: &Name,
+        now: Time,
+        allowed: Duration,
+    ) -> Result<(), Broken> {
+        let history = self.runs.entry(id).or_default();
+        history.busy.retain(|_, &mut timeout| timeout > now);
+        history.busy.insert(name.clone(), now + allowed);
+        let (busy, batch) = (history.busy.len(), history.batch);
+        let rule = "no more handlers than the batch run within their timeout";
+        check(busy <= batch, rule, || {
+            format!("{busy} run in a batch of {batch} once {name} starts")
+        })
+    }
+
+    pub(crate) fn handler_ended(&mut self, id: RunId, name: &Name) {
+        self.runs.entry(id).or_default().busy.remove(name);
+    }
+
+    /// Checks a result `ok` against what has really happened.
+    pub(crate) fn success(
+        &mut self,
+        id: RunId,
+        name: &Name,
+        truth: Truth,
+        now: Time,
+    ) -> Result<(), Broken> {
+        let history = self.runs.entry(id).or_default();
+        let awaits_restart = history.awaits_restart;
+        let rule = "a member that has to restart is ok only with a new process";
+        check(!awaits_restart || truth.has_restarted, rule, || {
+            format!("{name} still has its old one")
+        })?;
+        let rule = "a member is ok only if its handler has succeeded, or it has restarted in order";
+        let is_earned = truth.has_succeeded || (awaits_restart && truth.has_stopped_in_order);
+        check(is_earned, rule, || format!("{name} is ok"))?;
+        let rule = "a member is ok only once its handler has ended or timed out";
+        let is_busy = history.busy.get(name).is_some_and(|&timeout| timeout > now);
+        check(!is_busy, rule, || format!("it still runs on {name}"))
     }
 
     /// Records that a member starts its handler.
@@ -101,7 +153,6 @@ impl RunRules {
         let rule = "a run starts at most once on a member, and only on a selected one";
         let is_due = history.members.contains_key(name) && history.started.insert(name.clone());
         check(is_due, rule, || format!("{name} starts run {id}"))?;
-        history.ended.remove(name);
         history.agrees(name)
     }
 
@@ -115,10 +166,6 @@ impl RunRules {
         let history = self.runs.entry(id).or_default();
         let status = result.status;
         let has_restarted = history.awaits_restart && status == RunStatus::Ok;
-        let rule = "a member that has to restart is ok only with a new process";
-        check(!has_restarted || history.ended.contains(name), rule, || {
-            format!("{name} still has its old one")
-        })?;
         // The pause comes before the result of a restart, and overlaps with fetching an output.
         let was_fetched = result.truncated || result.stdout.len() > FETCHED_BYTES_MIN;
         if history.running.remove(name)
@@ -128,8 +175,9 @@ impl RunRules {
         {
             history.pausing.push(now + history.pause);
         }
-        let was_absent = status == RunStatus::Unreachable
-            && (history.began == Some(now) || result.reason == "it has left");
+        let has_left = !history.awaits_restart && result.reason == "it has left";
+        let was_absent =
+            status == RunStatus::Unreachable && (history.began == Some(now) || has_left);
         if status != RunStatus::Ok && !was_absent {
             history.errors_left = history.errors_left.and_then(|left| left.checked_sub(1));
         }
@@ -217,12 +265,44 @@ mod tests {
     }
 
     #[test]
-    fn only_a_restart_after_the_start_counts() {
-        let (mut rules, a, _) = two_members(|run| run.wait_for_restart = Some(Run::TIMEOUT));
-        rules.process_ended(&a);
-        assert!(rules.started(ID, &a).is_ok());
-        assert!(rules.end(&a, RunStatus::Ok).is_err());
-        rules.process_ended(&a);
-        assert!(rules.end(&a, RunStatus::Ok).is_ok());
+    fn an_unearned_success_is_found() {
+        for (awaits_restart, [has_succeeded, has_stopped_in_order, has_restarted], is_ok) in [
+            (false, [true, false, false], true),
+            (false, [false, true, true], false),
+            (true, [true, false, false], false),
+            (true, [true, false, true], true),
+            (true, [false, false, true], false),
+            (true, [false, true, true], true),
+        ] {
+            let (mut rules, a, _) = match awaits_restart {
+                true => two_members(|run| run.wait_for_restart = Some(Run::TIMEOUT)),
+                false => two_members(|_| ()),
+            };
+            let truth = Truth {
+                has_succeeded,
+                has_stopped_in_order,
+                has_restarted,
+            };
+            assert_eq!(rules.success(ID, &a, truth, Time::ZERO).is_ok(), is_ok);
+        }
+    }
+
+    #[test]
+    fn a_handler_occupies_its_slot_until_it_ends_or_times_out() {
+        let truth = Truth {
+            has_succeeded: true,
+            ..Truth::default()
+        };
+        for (seconds, has_ended, is_ok) in [(59, false, false), (59, true, true), (60, false, true)]
+        {
+            let (mut rules, a, b) = two_members(|_| ());
+            assert!(rules.handler_runs(ID, &a, Time::ZERO, Run::TIMEOUT).is_ok());
+            if has_ended {
+                rules.handler_ended(ID, &a);
+            }
+            let now = Time::ZERO + Duration::from_secs(seconds);
+            assert_eq!(rules.success(ID, &a, truth, now).is_ok(), is_ok);
+            assert_eq!(rules.handler_runs(ID, &b, now, Run::TIMEOUT).is_ok(), is_ok);
+        }
     }
 }

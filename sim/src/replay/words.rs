@@ -80,6 +80,7 @@ pub(super) fn request(request: &Request) -> String {
         | Request::DrainEvents
         | Request::RunsWaitFor(..)
         | Request::Ping(..)
+        | Request::RunInherited(..)
         | _ => {
             let mut text = "request:".to_owned();
             for char in format!("{request:?}")

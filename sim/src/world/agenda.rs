@@ -31,6 +31,8 @@ pub(crate) enum WorldEvent {
         life: u32,
         what: ProcessEvent,
     },
+    /// The handler with this index may end or time out. It outlives its process.
+    Handler(usize),
     /// A step of the scenario.
     Step(usize),
     /// The window of an expectation opens, or its verdict is due.

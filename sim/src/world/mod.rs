@@ -8,6 +8,7 @@
 mod agenda;
 mod deliveries;
 mod effects;
+mod handlers;
 pub(crate) mod hosts;
 mod losses;
 mod meter;
@@ -35,6 +36,7 @@ use crate::record::tapes::Given;
 use crate::record::timeline::EntrySink;
 use crate::scenario::{HostId, Scenario};
 use crate::world::agenda::{Agenda, ProcessEvent, WorldEvent};
+use crate::world::handlers::Exit;
 use crate::world::hosts::{Down, Host, Hosts, Inbound};
 use crate::world::network::{Arrival, Links, Network};
 use crate::world::observer::{Observer, Seen};
@@ -238,6 +240,12 @@ impl<'a> World<'a> {
                 let arrivals = self.network.broken(number, error).into_iter().flatten();
                 arrivals.for_each(|arrival| self.arrive(arrival));
             }
+            WorldEvent::Handler(index) => {
+                let news = self
+                    .runs
+                    .advance_handler(index, &self.hosts, &mut self.agenda);
+                news.into_iter().for_each(|arrival| self.arrive(arrival));
+            }
             WorldEvent::Step(index) => self.step(index),
             WorldEvent::Judge { expect, verdict } => self.observe(|observer, scene| {
                 if verdict {
@@ -274,11 +282,12 @@ impl<'a> World<'a> {
             ProcessEvent::Revive => self.restart(host, true, None),
             ProcessEvent::Restart { down } => {
                 self.observer.note_change();
-                self.stop(host, Down::Process);
+                self.runs.record_all(host);
+                self.end_process(host, Down::Process, Exit::Orderly);
                 self.agenda.push_for(host, down, ProcessEvent::Revive);
             }
             ProcessEvent::Stop { revives } => {
-                self.stop(host, Down::Process);
+                self.end_process(host, Down::Process, Exit::Orderly);
                 if revives {
                     self.agenda
                         .push_for(host, 1_000_000_000, ProcessEvent::Revive);

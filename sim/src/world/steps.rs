@@ -1,15 +1,16 @@
 //! Performs the steps of the scenario.
 
-use villein_core::Stimulus;
 use villein_core::command::{Command, KeyRequest};
 use villein_core::io::Activity;
 use villein_core::types::{JoinTarget, Name};
+use villein_core::{Status, Stimulus};
 
 use crate::record::timeline::Entry;
 use crate::record::words;
 use crate::scenario::{HostId, KeyOperation, Start, Verb, across, addr, one_way};
 use crate::world::World;
 use crate::world::agenda::ProcessEvent;
+use crate::world::handlers::Exit;
 use crate::world::hosts::{Down, Gate, Inbound};
 use crate::world::reach::memory;
 
@@ -166,17 +167,35 @@ impl World<'_> {
         self.hosts.start(host, &mut self.agenda);
         self.observe(|observer, scene| observer.started(scene, host));
         self.input_now(host, Stimulus::Tick);
+        for request in self
+            .runs
+            .on_process_start(host, &self.hosts, &mut self.agenda)
+        {
+            self.arrive((host, request));
+        }
     }
 
-    /// Ends a process. A host can lose its power without one, too.
+    /// Kills a process. A host can lose its power without one, too.
     pub(crate) fn stop(&mut self, host: HostId, down: Down) {
+        let state = &self.hosts[host];
+        let exit = match state.node().map(|node| node.status(state.name())) {
+            Some(Status::Leaving | Status::Left) => Exit::CrashInLeave,
+            _ => Exit::Crash,
+        };
+        self.end_process(host, down, exit);
+        if down == Down::Power {
+            self.runs.on_power_loss(host);
+        }
+    }
+
+    pub(super) fn end_process(&mut self, host: HostId, down: Down, exit: Exit) {
         if self.hosts[host].node().is_some() {
             let agenda = &mut self.agenda;
             self.network
                 .close_streams(host, down == Down::Power, agenda);
             self.hosts.stop(host, down, agenda);
             self.script.forget(host);
-            self.runs.forget(host, self.hosts[host].name());
+            self.runs.on_process_end(host, exit);
             self.observe(|observer, scene| observer.stopped(scene, host));
         } else if down == Down::Power {
             self.hosts[host].power_off();
@@ -199,6 +218,7 @@ impl World<'_> {
         self.stop(host, Down::Process);
         if !disk {
             self.hosts[host].erase_disk();
+            self.runs.erase_records(host);
         }
         self.faults.restarts += 1;
         self.start(host);

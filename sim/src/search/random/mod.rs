@@ -1,6 +1,6 @@
-//! Random scenarios, drawn from a seed. Half of them are incidents (`incident.rs`) or load
-//! (`load.rs`). Each of the others has a phase of faults and then a calm phase, in which every fault has ended and the
-//! cluster must converge.
+//! Random scenarios, drawn from a seed. Half of them are incidents (`incident.rs`), load
+//! (`load.rs`) or rollouts (`rollout.rs`). Each of the others has a phase of faults and then a calm
+//! phase, in which every fault has ended and the cluster must converge.
 //!
 //! The result is the text of a scenario file, so a failing seed can be replayed, read and shrunk.
 
@@ -12,6 +12,7 @@ mod faults;
 mod head;
 mod incident;
 mod load;
+mod rollout;
 mod traffic;
 
 /// Time of the first fault, in milliseconds.
@@ -124,11 +125,14 @@ struct RandomScenario {
     script: Script,
 }
 
-/// Returns the text of the scenario for `seed`. Odd seeds draw an incident or load, even ones any
-/// combination of faults.
+/// Returns the text of the scenario for `seed`. Odd seeds draw an incident, load or a rollout, even
+/// ones any combination of faults.
 pub fn scenario(seed: u64) -> String {
     if seed % 16 == 7 {
         return load::scenario(seed);
+    }
+    if seed % 16 == 13 {
+        return rollout::scenario(seed);
     }
     if !seed.is_multiple_of(2) {
         return incident::scenario(seed);

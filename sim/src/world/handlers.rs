@@ -1,0 +1,134 @@
+//! The handlers of runs. Like real ones, they outlive their agent, and end with the host's power.
+//!
+//! An agent with a snapshot records them, and the next agent adopts them. A handler that nobody
+//! adopts escapes its timeout.
+
+use villein_core::{InheritedHandlers, InheritedRun, Name, Request, RunId, RunResult, RunStatus};
+
+use crate::check::runs::Truth;
+use crate::scenario::HostId;
+
+/// How a process ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Exit {
+    Crash,
+    /// A crash after the process has begun to leave, which its peers may take for an orderly stop.
+    CrashInLeave,
+    Orderly,
+}
+
+/// The handler of one run on one host.
+pub(super) struct Handler {
+    pub(super) host: HostId,
+    pub(super) member: Name,
+    pub(super) run: RunId,
+    /// The true times at which it ends by itself, and at which it times out.
+    pub(super) ends_at: u64,
+    pub(super) times_out_at: u64,
+    /// Its result if it ends by itself.
+    pub(super) result: RunResult,
+    /// The downtime of the restart that its success causes.
+    pub(super) restart: Option<u64>,
+    /// Set while the next agent on its host would learn of it.
+    pub(super) is_recorded: bool,
+    pub(super) state: State,
+    /// How the agents of its host have ended since its start.
+    pub(super) exits: Vec<Exit>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum State {
+    /// It runs under the agent that has started it.
+    Supervised,
+    Adopted,
+    /// It runs, and no agent knows of it.
+    Orphaned,
+    /// Its agent has seen it end.
+    Finished,
+    /// It has ended by itself after its agent.
+    Outlived,
+    TimedOut,
+    PoweredOff,
+}
+
+impl Handler {
+    pub(super) const fn is_running(&self) -> bool {
+        matches!(
+            self.state,
+            State::Supervised | State::Adopted | State::Orphaned
+        )
+    }
+
+    pub(super) fn has_succeeded(&self) -> bool {
+        matches!(self.state, State::Finished | State::Outlived)
+            && self.result.status == RunStatus::Ok
+    }
+
+    /// Ends the handler if that is due. Returns the news for the agent, if one knows of it.
+    pub(super) fn advance(&mut self, now: u64) -> Option<Request> {
+        let before = self.state;
+        self.state = match before {
+            State::Supervised | State::Adopted if now >= self.times_out_at => State::TimedOut,
+            State::Supervised if now >= self.ends_at => State::Finished,
+            State::Adopted | State::Orphaned if now >= self.ends_at => State::Outlived,
+            _ => return None,
+        };
+        match before {
+            State::Supervised => Some(Request::RunEnded(self.run, Box::new(self.outcome()))),
+            State::Adopted => Some(self.inherited()),
+            _ => None,
+        }
+    }
+
+    fn outcome(&self) -> RunResult {
+        match self.state {
+            State::TimedOut => RunResult::new(RunStatus::Timeout, ""),
+            _ => self.result.clone(),
+        }
+    }
+
+    pub(super) fn on_agent_end(&mut self, exit: Exit) {
+        self.exits.push(exit);
+        if self.is_running() {
+            self.state = State::Orphaned;
+        }
+    }
+
+    pub(super) const fn on_power_loss(&mut self) {
+        if self.is_running() {
+            self.state = State::PoweredOff;
+        }
+    }
+
+    /// Lets a new agent take over. Returns what it tells its core, if it finds a record.
+    pub(super) fn on_agent_start(&mut self) -> Option<Request> {
+        if !self.is_recorded {
+            return None;
+        }
+        if self.is_running() {
+            self.state = State::Adopted;
+        }
+        Some(self.inherited())
+    }
+
+    fn inherited(&self) -> Request {
+        let handlers = match self.state {
+            State::Supervised | State::Adopted | State::Orphaned => InheritedHandlers::Running,
+            State::Outlived | State::PoweredOff => InheritedHandlers::Ended,
+            State::Finished | State::TimedOut => InheritedHandlers::Finished(self.outcome()),
+        };
+        let is_orderly = self.exits.iter().all(|&exit| exit == Exit::Orderly);
+        Request::RunInherited(Box::new(InheritedRun::new(self.run, is_orderly, handlers)))
+    }
+
+    /// Returns what has really happened, for the checks.
+    pub(super) fn truth(&self) -> Truth {
+        // Without a record, the asker cannot tell which of the processes has announced its end.
+        let counted = if self.is_recorded { 1 } else { usize::MAX };
+        Truth {
+            has_succeeded: self.has_succeeded(),
+            has_stopped_in_order: self.exits.iter().take(counted).any(|&it| it != Exit::Crash),
+            has_restarted: !self.exits.is_empty(),
+        }
+    }
+}
