@@ -222,17 +222,16 @@ fn the_asking_agent_follows_the_same_rules() {
 }
 
 #[test]
-fn a_run_whose_later_handlers_never_start_has_failed() {
+fn a_run_whose_later_handlers_never_start_is_not_ok() {
     let folder = blocked();
     let words = [&deploy(&folder), "-event-handler=query:deploy=echo second"];
     let host = Host::start(net!(), 1, &folder, &words);
     let command = spawn(&host.agent, &["run", "-wait-for-restart=1m", "deploy"]);
     wait_for_start(&folder, "n1\n");
     let _host = host.restart(Signal::TERM);
-    unblock(&folder);
-    let text = command.end_with(2);
+    let text = command.end_with(3);
     assert!(
-        text.starts_with("== n1: failed, its later handlers did not run"),
+        text.starts_with("== n1: unknown, the agent stopped during a handler, so the later ones"),
         "{text}"
     );
 }

@@ -313,6 +313,7 @@ impl fmt::Display for Note {
                 RunUpdate::Done => f.write_str("serf: Run is over"),
                 RunUpdate::Left(name) => write!(f, "serf: Run omits '{name}', which has left"),
                 RunUpdate::Deferred(name) => write!(f, "serf: Run defers '{name}', which has left"),
+                RunUpdate::Interrupted(name) => write!(f, "serf: Run waits for the handlers that have outlived '{name}'"),
                 RunUpdate::AskerStops => f.write_str("serf: Run ends with the stop of this node"),
                 RunUpdate::Restarting(name, _) => write!(f, "serf: Run waits for the restart of '{name}'"),
                 RunUpdate::Fetching(name, _) => write!(f, "serf: Run fetches the output of '{name}'"),

@@ -343,6 +343,11 @@ impl RunResult {
         self.reason.truncate(end);
     }
 
+    /// Returns `true` unless a member's result leaves open whether a handler still runs.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.status != RunStatus::Unknown
+    }
+
     /// Replaces `unreachable` and `skipped` with `unknown`, for a member that was allowed to start
     /// its handlers. Both promise that nothing has run.
     pub(crate) const fn deny_non_start(&mut self) {
@@ -433,6 +438,9 @@ pub enum RunUpdate {
     Deferred(Name),
     /// This node is stopping in order or leaving, in a run that waits for restarts.
     AskerStops,
+    /// This member has restarted before its handlers ended. Their end is awaited, and then a reboot
+    /// that may follow.
+    Interrupted(Name),
 }
 
 impl RunUpdate {

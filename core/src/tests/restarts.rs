@@ -9,6 +9,8 @@ use crate::api::run::{Amount, InheritedRun, RunResult, RunStatus, RunUpdate};
 const EARLY: &str = "n1 ok, restarted before the handler finished; own turn";
 const ADOPTED: &str =
     "n1 ok, restarted before the handler finished, so its exit code is unknown; own turn";
+const UNSEEN: &str =
+    "n1 ok, restarted before the handler finished, and no agent has seen it end; own turn";
 const CRASHED: &str = "unknown, it restarted without an orderly stop, as after a crash";
 
 /// Returns a cluster in which n1 runs the handler of a rolling reboot, and the asker is next.
@@ -104,7 +106,7 @@ fn an_orderly_reboot_may_kill_the_handler() {
             cluster.run(80 * SECOND);
             restart(&mut cluster, 2);
             cluster.run(10 * SECOND);
-            assert_eq!(results(&cluster), EARLY);
+            assert_eq!(results(&cluster), if is_reported { EARLY } else { UNSEEN });
         }
     }
 }
@@ -192,6 +194,51 @@ fn a_reboot_after_an_adopted_handler_is_awaited() {
 }
 
 #[test]
+fn a_reboot_is_awaited_if_the_handler_has_ended_during_the_leave() {
+    for is_orderly in [true, false] {
+        let mut cluster = rebooting();
+        cluster.command(1, Command::Leave);
+        cluster.run(SECOND);
+        end(&mut cluster, 1, RunStatus::Ok, 0);
+        cluster.run(2 * SECOND);
+        restart(&mut cluster, 2);
+        if is_orderly {
+            stop(&mut cluster, Command::Leave);
+            cluster.run(60 * SECOND);
+        }
+        restart(&mut cluster, 3);
+        cluster.run(10 * SECOND);
+        match is_orderly {
+            true => assert_eq!(results(&cluster), "n1 ok; own turn"),
+            false => assert_stopped_by(&cluster, "failed, it restarted again during the pause"),
+        }
+    }
+}
+
+#[test]
+fn an_older_agent_that_stops_at_once_is_known_to_have_started() {
+    let mut cluster = Cluster::joined(3, |_| ());
+    start(&mut cluster, &[1], |run| {
+        run.wait_for_restart = Some(100 * SECOND)
+    });
+    stop(&mut cluster, Command::Stop);
+    restart(&mut cluster, 2);
+    cluster.run(10 * SECOND);
+    assert_eq!(
+        results(&cluster),
+        "n1 ok, restarted before the handler finished; done"
+    );
+}
+
+#[test]
+fn a_member_that_is_alive_but_cannot_be_polled_is_unknown() {
+    let mut cluster = pausing();
+    cluster.muted.insert((0, 1));
+    cluster.run(102 * SECOND);
+    assert_stopped_by(&cluster, "unknown, contact was lost");
+}
+
+#[test]
 fn a_new_process_reports_a_result_that_was_lost() {
     let lost = "output lost: the agent restarted";
     for (status, wanted) in [
@@ -226,7 +273,7 @@ fn a_handler_without_a_record_keeps_the_slot_until_its_timeout() {
     cluster.run(65 * SECOND);
     assert_eq!(results(&cluster), "");
     cluster.run(7 * SECOND);
-    assert_eq!(results(&cluster), EARLY);
+    assert_eq!(results(&cluster), UNSEEN);
 }
 
 #[test]
@@ -242,7 +289,13 @@ fn an_agent_that_cannot_adopt_is_not_awaited_until_the_timeout() {
 
 #[test]
 fn an_error_frees_the_slot_only_once_the_handler_has_ended() {
-    for (handlers, is_held) in [(Some(Running), true), (Some(Ended), false), (None, true)] {
+    let cut_short = Finished(RunResult::new(RunStatus::Unknown, ""));
+    for (handlers, is_held) in [
+        (Some(Running), true),
+        (Some(Ended), false),
+        (Some(cut_short), true),
+        (None, true),
+    ] {
         let mut cluster = cluster(3);
         start(&mut cluster, &[1, 2], |run| {
             one_by_one(run);

@@ -97,6 +97,16 @@ fn a_member_that_stays_away_is_unreachable_but_does_not_stop_the_run() {
 }
 
 #[test]
+fn a_pruned_member_counts_as_one_that_has_left() {
+    let (mut cluster, _) = with_absent_member();
+    let (node, prune) = (name(2), true);
+    cluster.command(0, Command::ForceLeave { node, prune });
+    cluster.run(10 * SECOND);
+    end(&mut cluster, 3, RunStatus::Ok, 0);
+    assert!(results(&cluster).ends_with("n2 excused; n2 unreachable, it has left; done"));
+}
+
+#[test]
 fn a_member_that_returns_runs_last() {
     let (mut cluster, _) = with_absent_member();
     cluster.start(2, 2);

@@ -92,6 +92,7 @@ pub(super) fn results(cluster: &Cluster) -> String {
         RunUpdate::Selected { .. }
         | RunUpdate::Started(_)
         | RunUpdate::Restarting(..)
+        | RunUpdate::Interrupted(_)
         | RunUpdate::Fetching(..) => None,
     });
     Vec::from_iter(lines).join("; ")

@@ -157,6 +157,7 @@ pub(super) fn start(controls: &Controls, run: Run) -> Pending<Feed<RunResult>> {
             | RunUpdate::Fetching(..)
             | RunUpdate::Deferred(..)
             | RunUpdate::AskerStops
+            | RunUpdate::Interrupted(..)
             | _ => {}
         }
         results.is_read()

@@ -292,6 +292,7 @@ impl<'a> Runs<'a> {
             | RunUpdate::Restarting(..)
             | RunUpdate::AskerIsNext
             | RunUpdate::AskerStops
+            | RunUpdate::Interrupted(..)
             | RunUpdate::Fetching(..)
             | _ => return Ok(None),
         };

@@ -15,7 +15,7 @@ use villein::daemon::{Signal, sys};
 use villein_core::go_text::GoDuration;
 use villein_core::{Name, RunResult, RunStatus};
 
-use super::own_restart::OwnRestart;
+use super::own_restart::{News, OwnRestart, Stop};
 use super::printer::Printer;
 use super::report::Report;
 use crate::commands::stopwatch;
@@ -77,8 +77,7 @@ pub(super) struct Follower<'a> {
     ending: Option<Instant>,
     /// The asking member, once only its restart remains.
     own: Option<Vec<u8>>,
-    /// Set once the agent has said that it stops in order.
-    has_stopped: bool,
+    stop: Stop,
     /// The results whose output has yet to arrive.
     fetching: BTreeMap<Name, RunResult>,
     /// For how long the agent has sent nothing.
@@ -93,7 +92,7 @@ impl<'a> Follower<'a> {
             signal: None,
             ending: None,
             own: None,
-            has_stopped: false,
+            stop: Stop::Unannounced,
             fetching: BTreeMap::new(),
             silence: Duration::ZERO,
         }
@@ -171,8 +170,14 @@ impl<'a> Follower<'a> {
             RunRecord::Started(name) => printer.on_start(name.as_bytes()),
             RunRecord::Restarting(name, result) => printer.on_restarting(name.as_bytes(), result),
             RunRecord::Deferred(name) => printer.on_deferred(name.as_bytes()),
-            RunRecord::Left(name) => printer.report.results.departed.push(name.as_bytes().into()),
-            RunRecord::AskerStops => self.has_stopped = true,
+            RunRecord::Interrupted(name) => printer.on_interrupted(name.as_bytes()),
+            RunRecord::AskerStops if self.stop == Stop::Unannounced => {
+                let own = self.own.as_ref();
+                self.stop = match own.and_then(|own| printer.report.results.handlers(own)) {
+                    Some(_) => Stop::AfterHandlers,
+                    None => Stop::DuringHandlers,
+                };
+            }
             RunRecord::Fetching(name, result) => _ = self.fetching.insert(name, result),
             RunRecord::Result(name, result) => {
                 self.fetching.remove(&name);
@@ -182,7 +187,7 @@ impl<'a> Follower<'a> {
                 self.own = printer.report.results.names.last().cloned();
                 self.own.iter().for_each(|own| printer.on_own_turn(own));
             }
-            RunRecord::Done => (),
+            RunRecord::AskerStops | RunRecord::Done => (),
         }
     }
 
@@ -226,17 +231,19 @@ impl<'a> Follower<'a> {
     fn await_own_restart(&mut self, own: &[u8], mut restart: OwnRestart) {
         let Report { results, run, .. } = &self.printer.report;
         restart.alive.retain(|name| !results.is_unreachable(name));
-        if self.has_stopped {
-            restart.on_stop();
-        }
         let remaining = run.timeout.saturating_sub(results.running_for(own));
-        restart.begin(results.handlers(own).cloned(), remaining);
+        restart.begin(results.handlers(own).cloned(), remaining, self.stop);
         // Connecting can block, and a signal must not wait for that.
-        let (sender, outcome) = sync_channel(1);
-        std::thread::spawn(move || sender.send(restart.watch()));
+        let (sender, news) = sync_channel(1);
+        std::thread::spawn(move || {
+            let result = restart.watch(|| _ = sender.send(News::Interrupted));
+            sender.send(News::Result(result))
+        });
         while self.ending.is_none() {
-            if let Ok(result) = outcome.recv_timeout(TICK) {
-                return self.printer.on_result(own, result);
+            match news.recv_timeout(TICK) {
+                Ok(News::Result(result)) => return self.printer.on_result(own, result),
+                Ok(News::Interrupted) => self.printer.on_interrupted(own),
+                Err(_) => (),
             }
             self.take_signal();
             self.printer.show_progress();

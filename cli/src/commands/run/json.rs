@@ -22,7 +22,7 @@ pub(super) fn write_document(report: &Report<'_>, out: &mut dyn Write) -> io::Re
         ("id", lossy(report.id).into()),
         ("name", lossy(&report.run.name).into()),
         ("summary", counts(results)),
-        ("left", left(results)),
+        ("left", left(report)),
     ] {
         writeln!(
             out,
@@ -80,10 +80,11 @@ pub(super) fn result_line(name: &[u8], result: &RunResult) -> String {
     )
 }
 
-pub(super) fn summary_line(Report { id, results, .. }: &Report<'_>) -> String {
+pub(super) fn summary_line(report: &Report<'_>) -> String {
+    let Report { id, results, .. } = report;
     line(
         "summary",
-        json!({ "id": lossy(id), "summary": counts(results), "left": left(results) }),
+        json!({ "id": lossy(id), "summary": counts(results), "left": left(report) }),
     )
 }
 
@@ -102,9 +103,11 @@ fn names(names: &[Vec<u8>]) -> Value {
     names.iter().map(|name| lossy(name)).collect()
 }
 
-/// Lists the matching members that have left, whether they were selected or not.
-fn left(results: &Results) -> Value {
-    names(&[&results.left[..], &results.departed].concat())
+/// Lists the matching members that have left, before the run or their turn, unless they are named.
+fn left(Report { run, results, .. }: &Report<'_>) -> Value {
+    let departed = results.departed().filter(|_| run.nodes.is_none());
+    let all = results.left.iter().chain(departed);
+    all.map(|name| lossy(name)).collect()
 }
 
 fn counts(results: &Results) -> Value {

@@ -35,6 +35,21 @@ pub(super) fn alive_members(client: &mut Client) -> Result<Vec<Vec<u8>>, String>
     Ok(alive.map(|it| it.name).collect())
 }
 
+/// When the agent has said that it stops in order.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stop {
+    Unannounced,
+    DuringHandlers,
+    AfterHandlers,
+}
+
+/// What the wait has to report.
+pub(super) enum News {
+    /// The agent has restarted before its handlers ended.
+    Interrupted,
+    Result(RunResult),
+}
+
 /// The state of the agent at one poll.
 enum Agent {
     Down,
@@ -47,10 +62,14 @@ enum Agent {
 /// Returns what a selection says about the agent's process and the run with this id.
 fn answer(selection: &RunSelection, run_id: &[u8]) -> ProcessAnswer {
     let id = String::from_utf8_lossy(&selection.process);
-    let run = selection.inherited.iter().find(|it| it.id == run_id);
+    let run = selection
+        .inherited
+        .iter()
+        .flatten()
+        .find(|it| it.id == run_id);
     ProcessAnswer {
         id: u64::from_str_radix(&id, 16).unwrap_or_default(),
-        can_adopt: true,
+        can_adopt: selection.inherited.is_some(),
         run: run.and_then(|it| it.read_run()),
     }
 }
@@ -64,6 +83,11 @@ impl OwnRestart {
         alive: Vec<Vec<u8>>,
     ) -> Self {
         let old = answer(selection, &selection.id);
+        let mut restart = Restart::new(Time::ZERO, run, &old);
+        // An agent before 0.2.2 does not say how it stops, and accepts any restart of the others.
+        if !old.can_adopt {
+            restart.on_announced_end(Time::ZERO);
+        }
         Self {
             rpc,
             run_id: selection.id.clone(),
@@ -71,7 +95,7 @@ impl OwnRestart {
             alive,
             began: stopwatch(),
             old: old.id,
-            restart: Restart::new(Time::ZERO, run, &old),
+            restart,
         }
     }
 
@@ -79,18 +103,18 @@ impl OwnRestart {
         Time::ZERO + self.began.elapsed()
     }
 
-    /// Records that the agent is stopping in order.
-    pub(super) fn on_stop(&mut self) {
-        self.restart.on_announced_end(self.now());
-    }
-
     /// Begins the wait. Without a result, the handlers may run for the `remaining` time of their
     /// timeout.
-    pub(super) fn begin(&mut self, handlers: Option<RunResult>, remaining: Duration) {
+    pub(super) fn begin(&mut self, handlers: Option<RunResult>, remaining: Duration, stop: Stop) {
         let now = self.now();
         self.restart.on_running();
+        if stop != Stop::Unannounced {
+            self.restart.on_announced_end(now);
+        }
         match handlers {
-            Some(result) => self.restart.begin_after(now, result),
+            Some(result) => self
+                .restart
+                .begin_after(now, result, stop == Stop::DuringHandlers),
             None => {
                 let busy_until = now + remaining + HANDLER_KILL_DELAY;
                 self.restart.begin_without_result(now, busy_until);
@@ -98,12 +122,12 @@ impl OwnRestart {
         }
     }
 
-    /// Returns the member's result.
+    /// Returns the member's result, and calls `on_interrupted` if it restarts before its handlers end.
     #[expect(
         clippy::disallowed_methods,
         reason = "an agent that is down can only be polled"
     )]
-    pub(super) fn watch(mut self) -> RunResult {
+    pub(super) fn watch(mut self, on_interrupted: impl Fn()) -> RunResult {
         let mut deadline = self.now() + self.wait;
         loop {
             let now = self.now();
@@ -112,8 +136,12 @@ impl OwnRestart {
             if let Agent::Member(answer) = &agent
                 && answer.id != self.old
             {
+                let was_interrupted = self.restart.is_interrupted();
                 if let Some(result) = self.restart.on_answer(self.now(), answer) {
                     return result;
+                }
+                if self.restart.is_interrupted() && !was_interrupted {
+                    on_interrupted();
                 }
                 if self.restart.has_returned() {
                     deadline = self.now() + self.wait;
@@ -121,7 +149,7 @@ impl OwnRestart {
             }
             match agent {
                 Agent::Leaving if self.restart.is_pausing() => return self.restart.stayed_down(),
-                Agent::Leaving if now < deadline => self.on_stop(),
+                Agent::Leaving if now < deadline => self.restart.on_announced_end(now),
                 _ if now < deadline => (),
                 Agent::Down | Agent::Leaving => return self.restart.stayed_down(),
                 Agent::Alone => return self.restart.missed("rejoin the cluster"),

@@ -159,7 +159,11 @@ impl<'a> Printer<'a> {
 
     pub(super) fn on_deferred(&mut self, name: &[u8]) {
         self.report.results.defer(name);
-        self.trace(name, "has left, and gets another turn at the end");
+        self.trace(name, "has left, and goes last");
+    }
+
+    pub(super) fn on_interrupted(&mut self, name: &[u8]) {
+        self.trace(name, "restarted during its handler: waiting for that to end, then pausing in case it reboots");
     }
 
     pub(super) fn on_result(&mut self, name: &[u8], mut result: RunResult) {

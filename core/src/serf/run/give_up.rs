@@ -170,13 +170,15 @@ impl Wait<'_> {
 
     /// Decides about a member that seems down, `overdue` after the time limit of its restart.
     fn stayed_down(&self, restart: &Restart, overdue: Duration) -> Decision {
-        match self.outage {
-            Outage::None | Outage::Possible => Decision::Finish(restart.stayed_down()),
-            Outage::JustEnded if overdue < limits::RUN_SILENCE_MAX => Decision::KeepWaiting,
-            Outage::JustEnded | Outage::Ongoing => {
-                Decision::Finish(restart.result(RunStatus::Unknown, CUT_OFF))
+        Decision::Finish(match self.outage {
+            Outage::JustEnded if overdue < limits::RUN_SILENCE_MAX => return Decision::KeepWaiting,
+            Outage::JustEnded | Outage::Ongoing => restart.result(RunStatus::Unknown, CUT_OFF),
+            // A member that is down would be listed as failed by now, so only our datagrams are lost.
+            _ if self.absence.is_none() && self.has_lost_contact() => {
+                restart.result(RunStatus::Unknown, NO_CONTACT)
             }
-        }
+            Outage::None | Outage::Possible => restart.stayed_down(),
+        })
     }
 
     fn is_late(&self) -> bool {

@@ -11,7 +11,7 @@
 //!
 //! | [`Stage`] | Waits for | If a new process answers |
 //! |---|---|---|
-//! | `Old` | a new process | `Pause` if the handlers' result is known, otherwise `Adopted` |
+//! | `Old` | a new process | `Pause` if the handlers had ended before the stop, otherwise `Adopted` |
 //! | `Adopted` | the end of handlers that have outlived their agent | `Adopted` |
 //! | `Grace` | the pause, at least [`GRACE_MIN`], in case their last step was a reboot | `Pause` |
 //! | `Pause` | the pause | the member has failed |
@@ -106,8 +106,11 @@ pub struct Restart {
     previous: Option<u64>,
     /// Set once the member has said that the handlers are running.
     has_started: bool,
-    /// Set once a process has said that it has adopted them.
-    is_adopted: bool,
+    /// Set if they are known to have ended before the stop began. A restart that interrupts them
+    /// is not the one that their last step may ask for.
+    has_ended_first: bool,
+    /// How their end was awaited without their result.
+    awaited: Awaited,
     /// The result of the handlers, if it is known.
     handlers: Option<RunResult>,
     /// The time by which the handlers time out. `None` once they are known to have ended.
@@ -120,6 +123,13 @@ enum Stage {
     Adopted,
     Grace { until: Time },
     Pause { until: Time },
+}
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+enum Awaited {
+    No,
+    ByAdoption,
+    UntilTimeout,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -151,7 +161,8 @@ impl Restart {
             current: Process::new(now, old),
             previous: None,
             has_started: false,
-            is_adopted: false,
+            has_ended_first: false,
+            awaited: Awaited::No,
             handlers: None,
             busy_until: None,
         }
@@ -167,8 +178,10 @@ impl Restart {
         self.current.has_announced_end |= at >= self.current.first_answer;
     }
 
-    /// Begins the wait after the handlers have ended with this result.
-    pub fn begin_after(&mut self, now: Time, handlers: RunResult) {
+    /// Begins the wait after the handlers have ended with this result. `is_leaving` says that the
+    /// member had begun to leave by then.
+    pub fn begin_after(&mut self, now: Time, handlers: RunResult, is_leaving: bool) {
+        self.has_ended_first = !is_leaving;
         self.stage = Stage::Old { since: now };
         self.has_started = true;
         self.handlers = Some(handlers);
@@ -221,14 +234,17 @@ impl Restart {
     /// Takes over what a process knows about the handlers.
     fn learn(&mut self, handlers: &InheritedHandlers) {
         match handlers {
-            InheritedHandlers::Running => self.is_adopted = true,
-            InheritedHandlers::Ended => (self.is_adopted, self.busy_until) = (true, None),
+            InheritedHandlers::Running => self.awaited = Awaited::ByAdoption,
+            InheritedHandlers::Ended => {
+                (self.awaited, self.busy_until) = (Awaited::ByAdoption, None)
+            }
             InheritedHandlers::Finished(result) if self.handlers.is_none() => {
                 let mut result = result.clone();
                 result.limit();
                 result.deny_non_start();
                 result.lose_output("the agent restarted");
-                (self.handlers, self.busy_until) = (Some(result), None);
+                self.busy_until.take_if(|_| result.has_ended());
+                self.handlers = Some(result);
             }
             InheritedHandlers::Finished(_) => (),
         }
@@ -239,16 +255,17 @@ impl Restart {
     fn on_new_process(&mut self, now: Time, answer: &ProcessAnswer) -> Option<RunResult> {
         let old = core::mem::replace(&mut self.current, Process::new(now, answer));
         self.previous = Some(old.id);
-        if self.is_pausing() {
+        let (doubt, has_succeeded) = (self.doubt(old, answer), self.has_succeeded());
+        let is_in_grace = matches!(self.stage, Stage::Grace { .. });
+        if self.is_pausing() || (is_in_grace && has_succeeded && doubt.is_some()) {
             return Some(self.result(RunStatus::Failed, "it restarted again during the pause"));
         }
-        if !self.has_succeeded()
-            && let Some(doubt) = self.doubt(old, answer)
-        {
+        if let Some(doubt) = doubt.filter(|_| !has_succeeded) {
             let unknown = self.result(RunStatus::Unknown, doubt);
             return Some(self.handlers.clone().unwrap_or(unknown));
         }
-        if self.handlers.is_some() || matches!(self.stage, Stage::Grace { .. }) {
+        // Handlers that were killed have not reached their last step.
+        if is_in_grace || self.has_ended_first || self.failure().is_some() {
             let until = now + self.pause;
             self.stage = Stage::Pause { until };
             return None;
@@ -298,6 +315,7 @@ impl Restart {
             if now < busy_until {
                 return None;
             }
+            self.awaited = Awaited::UntilTimeout;
         }
         self.busy_until = None;
         let until = now + self.pause.max(GRACE_MIN);
@@ -307,20 +325,24 @@ impl Restart {
 
     fn success(&self) -> RunResult {
         const EARLY: &str = "restarted before the handler finished";
-        match &self.handlers {
-            Some(result) if self.has_succeeded() => result.clone(),
-            None if self.is_adopted => {
-                let reason = format!("{EARLY}, so its exit code is unknown");
-                self.result(RunStatus::Ok, reason)
-            }
-            Some(_) | None => self.result(RunStatus::Ok, EARLY),
-        }
+        let caveat = match (&self.handlers, self.awaited) {
+            (Some(result), _) if self.has_succeeded() => return result.clone(),
+            (None, Awaited::ByAdoption) => ", so its exit code is unknown",
+            (None, Awaited::UntilTimeout) => ", and no agent has seen it end",
+            (None, Awaited::No) | (Some(_), _) => "",
+        };
+        self.result(RunStatus::Ok, format!("{EARLY}{caveat}"))
     }
 
     /// Returns `true` once a new process has answered. Each answer then begins the wait for the
     /// member's return anew.
     pub const fn has_returned(&self) -> bool {
         !matches!(self.stage, Stage::Old { .. })
+    }
+
+    /// Returns `true` if the member has restarted before its handlers ended, and may yet reboot.
+    pub const fn is_interrupted(&self) -> bool {
+        matches!(self.stage, Stage::Adopted | Stage::Grace { .. })
     }
 
     /// Returns `true` if the member has completed its restart, and must not go down any more.

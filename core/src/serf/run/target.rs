@@ -29,6 +29,7 @@ use super::give_up::{Decision, NO_CONNECTION, NO_OUTPUT, NO_PAYLOAD, TOO_OLD, Wa
 use super::message::{Message, Nonce, QueryIds, leaving};
 use super::patience;
 use super::restart::{self, ProcessAnswer, Restart};
+use super::select::NotAlive;
 use crate::api::config::SwimConfig;
 use crate::api::run::{RunResult, RunStatus, RunUpdate};
 use crate::base::limits;
@@ -285,7 +286,14 @@ impl Target {
         let now = env.ctx.now;
         if let Phase::Identifying(nonce) = self.phase {
             self.restart = Some(Box::new(Restart::new(now, &env.shared.run, answer)));
-            return self.confirm(env, nonce);
+            let step = self.confirm(env, nonce);
+            // An older agent says `Running` only when it is polled, and its handlers may stop it
+            // before the next poll is due.
+            if !answer.can_adopt && self.is_confirmed(nonce) {
+                let timeout = env.shared.run.timeout;
+                env.ask(Message::Confirm { nonce, timeout });
+            }
+            return step;
         }
         self.watch_for_announced_end(env);
         let (Phase::Restarting, Some(restart)) = (&self.phase, &mut self.restart) else {
@@ -294,12 +302,16 @@ impl Target {
         // Count the process id only if the member is listed as alive, because a restart is not
         // complete until the member is back in the cluster.
         if env.absence().is_none() {
+            let was_interrupted = restart.is_interrupted();
             let result = restart.on_answer(now, answer);
             if restart.busy_until().is_none() {
                 self.progress = Progress::Ended;
             }
             if let Some(result) = result {
                 return Step::Finish(result);
+            }
+            if restart.is_interrupted() && !was_interrupted {
+                env.update(RunUpdate::Interrupted(env.name.clone()));
             }
             if restart.has_returned() {
                 self.deadline = now + env.shared.run.wait_for_restart.unwrap_or_default();
@@ -341,9 +353,11 @@ impl Target {
         if is_first && result == leaving() {
             return Step::Left;
         }
-        self.progress = Progress::Ended;
         result.limit();
         result.deny_non_start();
+        if result.has_ended() {
+            self.progress = Progress::Ended;
+        }
         // Skip the fetch if no output is missing, or if the run is abandoned and nobody would read
         // the output.
         if missing_bytes == 0 || env.shared.request.is_none() {
@@ -397,7 +411,7 @@ impl Target {
         // The program also keeps the result in memory during the restart. Pass it the copy to which
         // the size limit above was applied.
         env.update(RunUpdate::Restarting(env.name.clone(), result.clone()));
-        restart.begin_after(env.ctx.now, result);
+        restart.begin_after(env.ctx.now, result, env.has_left());
         self.await_restart(env)
     }
 
@@ -451,7 +465,9 @@ impl Target {
     pub(super) fn poll(&mut self, env: &mut Env<'_, '_, '_>) -> Step {
         let now = env.ctx.now;
         let interval = env.ctx.config.swim.probe_interval;
-        if !self.has_started() && env.has_left() {
+        // A member that is forgotten so soon was pruned.
+        let is_gone = matches!(env.absence(), Some(NotAlive::Left | NotAlive::Forgotten));
+        if !self.has_started() && is_gone {
             return Step::Left;
         }
         if !self.has_started() && env.shared.is_paused {

@@ -40,25 +40,29 @@ impl Current {
             process: script.process?,
             filter: self.filter(),
             line: format!("{:.1000}", script.line),
-            run: self.run.as_ref().map(|run| run.id),
-            is_last: self.lines.is_empty(),
+            run: self.occurrence.run_id(),
             limit: timeout.map(|at| Limit::Timeout(uptime() + at.since(now))),
         })
     }
 
-    /// Takes the run if the agent's stop decides its result, because no script of it continues.
+    /// Takes the run if the agent's stop decides its result. That leaves a run that has not been
+    /// confirmed, and one whose last script continues.
     pub(super) fn take_cut_run(&mut self) -> Option<ActiveRun> {
-        let has_timed_out = self.script.as_ref().is_some_and(|script| script.killed);
-        if !has_timed_out && !self.is_idle() {
-            return None;
+        let has_more = !self.lines.is_empty();
+        let run = self.run.as_mut().filter(|run| run.until.is_some())?;
+        match &self.script {
+            Some(script) if script.killed => run.fail(RunStatus::Timeout, ""),
+            Some(_) if has_more => {
+                let reason = "the agent stopped during a handler, so the later ones did not run";
+                run.fail(RunStatus::Unknown, reason);
+            }
+            Some(_) => return None,
+            None if has_more && run.goes_on() => {
+                let reason = "the agent stopped before it could start a handler";
+                run.fail(RunStatus::Failed, reason);
+            }
+            None => (),
         }
-        let mut run = self.run.take()?;
-        if has_timed_out {
-            run.fail(RunStatus::Timeout, "");
-        } else if run.goes_on() && !self.lines.is_empty() {
-            let reason = "the agent stopped before it could start a handler";
-            run.fail(RunStatus::Failed, reason);
-        }
-        Some(run)
+        self.run.take()
     }
 }

@@ -29,6 +29,8 @@ struct Status {
     id: ProcessId,
     /// Set if the process has exited, and only waits to be reaped.
     is_zombie: bool,
+    parent: u32,
+    group: u32,
 }
 
 impl Status {
@@ -36,13 +38,19 @@ impl Status {
         Self::parse(pid, &read_proc(&format!("{pid}/stat"))?)
     }
 
-    /// Reads the fields 3 and 22 of proc_pid_stat(5). The name before them may contain anything.
+    /// Reads the fields 3 to 5 and 22 of proc_pid_stat(5). The name before them may contain anything.
     fn parse(pid: u32, stat: &str) -> Option<Self> {
         let mut fields = stat.rsplit_once(") ")?.1.split(' ');
         let is_zombie = matches!(fields.next()?, "Z" | "X");
-        let started = fields.nth(18)?.parse().ok()?;
-        let id = ProcessId { pid, started };
-        Some(Self { id, is_zombie })
+        let parent = fields.next()?.parse().ok()?;
+        let group = fields.next()?.parse().ok()?;
+        let started = fields.nth(16)?.parse().ok()?;
+        Some(Self {
+            id: ProcessId { pid, started },
+            is_zombie,
+            parent,
+            group,
+        })
     }
 }
 
@@ -52,11 +60,15 @@ impl ProcessId {
         Status::of(pid).map(|status| status.id)
     }
 
-    /// Returns `true` while the process runs. A handler that has become this agent with `exec` does
-    /// not count.
     pub(super) fn is_running(self) -> bool {
-        self.pid != std::process::id()
-            && Status::of(self.pid).is_some_and(|it| it.id == self && !it.is_zombie)
+        Status::of(self.pid).is_some_and(|it| it.id == self && !it.is_zombie)
+    }
+
+    /// Returns `true` if the process is this agent, one of its ancestors, or the leader of its group.
+    pub(super) fn has_started_this_agent(self) -> bool {
+        let own = Status::of(std::process::id());
+        let mut lineage = std::iter::successors(own, |it| Status::of(it.parent));
+        lineage.any(|it| it.id == self || it.group == self.pid)
     }
 
     /// Returns `true` while the process or the rest of its group runs. The caller must have seen
@@ -71,11 +83,9 @@ impl ProcessId {
         self.is_running() && process::end_group(self.pid, Ending::Terminate)
     }
 
-    /// Kills what [`Self::terminate`] has left running.
-    pub(super) fn kill(self) {
-        if self.has_survivors() {
-            process::end_group(self.pid, Ending::Kill);
-        }
+    /// Kills what [`Self::terminate`] has left running. Returns `true` if there was any that it could.
+    pub(super) fn kill(self) -> bool {
+        self.has_survivors() && process::end_group(self.pid, Ending::Kill)
     }
 }
 
@@ -88,6 +98,7 @@ mod tests {
         let stat = "7 (a) Z 1 (b) S 1 7 7 0 -1 4194304 90 0 0 0 0 0 0 0 20 0 1 0 4242 2654208 224";
         let status = Status::parse(7, stat).expect("it is valid");
         assert_eq!((status.id.started, status.is_zombie), (4242, false));
+        assert_eq!((status.parent, status.group), (1, 7));
     }
 
     #[cfg(all(target_os = "linux", not(feature = "posix")))]
@@ -104,7 +115,7 @@ mod tests {
             ..id
         };
         assert!(!earlier.is_running() && !earlier.has_survivors() && !earlier.terminate());
-        earlier.kill();
+        assert!(!earlier.kill());
         assert!(id.terminate());
         villein_testing::wait_until(|| !id.is_running());
         assert_eq!(child.wait().expect("it has ended").signal(), Some(15));

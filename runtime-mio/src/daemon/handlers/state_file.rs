@@ -1,8 +1,8 @@
 //! The file beside the snapshot in which an agent tells its successor about handlers and runs.
 //!
-//! A handler may kill its agent at once, and thousands may start in a row. So the file is
-//! overwritten in place, which takes microseconds, instead of being replaced durably. A power cut
-//! also ends all handlers, and a damaged file is treated like none.
+//! A handler is lost if the agent crashes before it is recorded, and thousands may start in a row.
+//! So the file is overwritten in place, which takes microseconds, instead of being replaced
+//! durably. A power cut also ends all handlers, and a damaged file is treated like none.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read as _, Write as _};
@@ -44,8 +44,6 @@ pub(super) struct Handler {
     pub(super) filter: String,
     pub(super) line: String,
     pub(super) run: Option<RunId>,
-    /// Unset if further handlers wait for the same event or run.
-    pub(super) is_last: bool,
     /// `None` for a handler without a timeout, until it is adopted.
     pub(super) limit: Option<Limit>,
 }
@@ -151,7 +149,7 @@ fn read(path: &Path) -> io::Result<State> {
     file.take(HANDLER_STATE_BYTES_MAX).read_to_end(&mut bytes)?;
     // An agent that was killed before the truncation has left the end of a longer state behind.
     let line = bytes.split(|&byte| byte == b'\n').next();
-    Ok(serde_json::from_slice(line.unwrap_or_default())?)
+    serde_json::from_slice(line.unwrap_or_default()).map_err(|_| io::Error::other("it is damaged"))
 }
 
 /// Writes until the mailbox is empty.

@@ -8,8 +8,10 @@
 //! Invariants:
 //! - A process is adopted only if `identity.rs` proves that it is the handler itself. Once that has
 //!   exited in time, its background processes are neither awaited nor signalled.
-//! - A handler keeps its limit through any number of restarts.
-//! - The core is told that a run is `Running` exactly while its handler is adopted.
+//! - A handler that has started this agent is not adopted. It may last as long as the agent, and its
+//!   timeout would end both.
+//! - A handler keeps its limit through any number of restarts, and then frees its place in any case.
+//! - The core is told that a run is `Running` only while its handler is adopted.
 
 use std::path::Path;
 use std::time::Duration;
@@ -47,7 +49,7 @@ pub(crate) struct Succession {
 
 struct Adopted {
     handler: Handler,
-    /// When SIGKILL follows, once the handler has had SIGTERM.
+    /// When SIGKILL follows, once the handler has timed out.
     kill_at: Option<Duration>,
 }
 
@@ -56,12 +58,23 @@ struct Adopted {
 enum Fate {
     Ended,
     TimedOut,
+    /// It has timed out, but runs as another user.
+    Unstoppable,
     Released,
 }
 
 /// Returns the time since the boot, which all agents of a host agree on.
 pub(super) fn uptime() -> Duration {
     time_with_sleep().unwrap_or_default()
+}
+
+/// Returns `true` if the run ends with this handler.
+fn is_awaiting(run: &InheritedRun, handler: &Handler) -> bool {
+    handler.run == Some(run.id) && run.handlers == InheritedHandlers::Running
+}
+
+fn request(run: &InheritedRun) -> Request {
+    Request::RunInherited(Box::new(run.clone()))
 }
 
 impl Succession {
@@ -81,16 +94,17 @@ impl Succession {
         };
         for run in &mut succession.runs {
             run.is_orderly &= state.has_stopped;
-            let request = Request::RunInherited(Box::new(run.clone()));
-            succession.requests.push(request);
         }
         for handler in state.handlers {
-            if is_same_boot && handler.process.is_running() {
-                succession.adopt(handler, journal);
-            } else {
+            if !is_same_boot || !handler.process.is_running() {
                 succession.end_inherited_run(&handler, Fate::Ended);
+            } else if handler.process.has_started_this_agent() {
+                succession.runs.retain(|run| !is_awaiting(run, &handler));
+            } else {
+                succession.adopt(handler, journal);
             }
         }
+        succession.requests = succession.runs.iter().map(request).collect();
         succession
     }
 
@@ -149,6 +163,10 @@ impl Succession {
             Fate::TimedOut => journal.error(format_args!(
                 "agent: Adopted script '{line}' has timed out, and was ended"
             )),
+            Fate::Unstoppable => journal.error(format_args!(
+                "agent: Adopted script '{line}' (pid {}) has timed out, but this user cannot end it. It no longer delays other handlers",
+                handler.process.pid
+            )),
             Fate::Released => journal.warn(format_args!(
                 "agent: Adopted script '{line}' still runs after {}, and no longer delays other handlers. Set event_handler_timeout to end such scripts",
                 GoDuration(ADOPTED_WAIT_MAX)
@@ -160,17 +178,17 @@ impl Succession {
 
     /// Ends the run of a handler that an earlier agent has started, if it has one.
     fn end_inherited_run(&mut self, handler: &Handler, fate: Fate) {
-        let Some(run) = self.runs.iter_mut().find(|it| Some(it.id) == handler.run) else {
+        let Some(run) = self.runs.iter_mut().find(|run| is_awaiting(run, handler)) else {
             return;
         };
-        let finished = |status, reason| InheritedHandlers::Finished(RunResult::new(status, reason));
+        let timeout =
+            |reason| InheritedHandlers::Finished(RunResult::new(RunStatus::Timeout, reason));
         run.handlers = match fate {
-            Fate::TimedOut | Fate::Released => finished(RunStatus::Timeout, ""),
-            Fate::Ended if handler.is_last => InheritedHandlers::Ended,
-            Fate::Ended => finished(RunStatus::Failed, "its later handlers did not run"),
+            Fate::Ended => InheritedHandlers::Ended,
+            Fate::TimedOut => timeout(""),
+            Fate::Unstoppable | Fate::Released => timeout("the handler still runs"),
         };
-        self.requests
-            .push(Request::RunInherited(Box::new(run.clone())));
+        self.requests.push(request(run));
     }
 
     /// Records the result of one of this agent's runs, in case it does not reach the asker.
@@ -201,9 +219,8 @@ impl Succession {
     /// Kills the adopted handlers that have timed out, and records the orderly stop.
     pub(super) fn stop(&mut self, own: Vec<Handler>, journal: &mut Journal) {
         let overdue = self.adopted.extract_if(.., |it| it.kill_at.is_some());
-        for Adopted { handler, .. } in Vec::from_iter(overdue) {
-            handler.process.kill();
-            self.end(&handler, Fate::TimedOut, journal);
+        for adopted in Vec::from_iter(overdue) {
+            self.end(&adopted.handler, adopted.kill(), journal);
         }
         if !(own.is_empty() && self.adopted.is_empty() && self.runs.is_empty()) {
             self.write(own, true);
@@ -221,6 +238,8 @@ impl Succession {
         });
         let Some(file) = &self.file else { return };
         let running = own.iter().filter_map(|handler| handler.run);
+        // The stop has already ended a run whose handler is not its last one.
+        let running = running.filter(|&id| self.runs.iter().all(|run| run.id != id));
         let running = running.map(|id| InheritedRun::new(id, true, InheritedHandlers::Running));
         file.write(&State {
             boot_id: self.boot_id.clone(),
@@ -237,6 +256,14 @@ impl Succession {
 }
 
 impl Adopted {
+    fn kill(&self) -> Fate {
+        let process = self.handler.process;
+        if !process.kill() && process.is_running() {
+            return Fate::Unstoppable;
+        }
+        Fate::TimedOut
+    }
+
     fn poll(&mut self) -> Option<Fate> {
         let (process, now) = (self.handler.process, uptime());
         if let Some(kill_at) = self.kill_at {
@@ -244,14 +271,14 @@ impl Adopted {
             if now < kill_at && process.has_survivors() {
                 return None;
             }
-            process.kill();
-            return Some(Fate::TimedOut);
+            return Some(self.kill());
         }
         if !process.is_running() {
             return Some(Fate::Ended);
         }
         match self.handler.limit? {
-            Limit::Timeout(at) if now >= at && process.terminate() => {
+            Limit::Timeout(at) if now >= at => {
+                process.terminate();
                 self.kill_at = Some(now + HANDLER_KILL_DELAY);
                 None
             }
@@ -280,6 +307,8 @@ mod tests {
         folder: Folder,
         journal: Journal,
         child: Child,
+        /// The process that [`Self::record`] names.
+        pid: u32,
     }
 
     impl Host {
@@ -287,18 +316,20 @@ mod tests {
             let folder = Folder::new();
             folder.write("snapshot", "");
             let child = detach(&mut shell("exec sleep 600")).spawn();
+            let child = child.expect("it starts");
             Self {
+                pid: child.id(),
                 folder,
                 journal: Journal::new(Box::new(std::io::sink()), Level::Err),
-                child: child.expect("it starts"),
+                child,
             }
         }
 
         /// Writes the file of an agent that has stopped during run 7. It shows the stored format.
         fn record(&self, boot_id: &str, limit: &str, mode: u32) {
-            let process = serde_json::to_string(&ProcessId::of(self.child.id())).expect("JSON");
+            let process = serde_json::to_string(&ProcessId::of(self.pid)).expect("JSON");
             let handler = format!(
-                r#"{{"process":{process},"filter":"query:x","line":"x","run":7,"is_last":true,"limit":{limit}}}"#
+                r#"{{"process":{process},"filter":"query:x","line":"x","run":7,"limit":{limit}}}"#
             );
             let runs = r#"[{"id":7,"is_orderly":true,"handlers":"Running"}]"#;
             let state = format!(
@@ -369,6 +400,17 @@ mod tests {
         second.adopted[0].handler.limit = Some(Limit::Release(uptime()));
         assert!(second.poll(Time::ZERO + 2 * POLL_INTERVAL, &mut host.journal));
         assert!(matches!(host.child.try_wait(), Ok(None)));
+    }
+
+    #[test]
+    fn a_handler_that_has_started_this_agent_is_forgotten() {
+        let mut host = Host::new();
+        for pid in [std::process::id(), std::os::unix::process::parent_id()] {
+            host.pid = pid;
+            host.record(&this_boot(), "null", 0o600);
+            let succession = host.open();
+            assert_eq!((succession.adopted.len(), succession.runs.len()), (0, 0));
+        }
     }
 
     #[test]

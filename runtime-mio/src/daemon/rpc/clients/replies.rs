@@ -116,7 +116,7 @@ impl Clients {
                     members: bytes(members),
                     left: bytes(left),
                     process: format!("{process:016x}").into(),
-                    inherited: inherited.iter().map(Into::into).collect(),
+                    inherited: Some(inherited.iter().map(Into::into).collect()),
                 })));
             }
             RunUpdate::Started(name) => {
@@ -128,14 +128,16 @@ impl Clients {
                 }
             }
             // Clients of 0.2.0 may not expect other types of records.
-            RunUpdate::Left(_)
+            RunUpdate::Interrupted(_)
             | RunUpdate::Deferred(_)
             | RunUpdate::Fetching(..)
             | RunUpdate::AskerStops
                 if run.heartbeat == 0 => {}
             RunUpdate::Deferred(name) => session.run_record(seq, &RunRecord::Deferred(name)),
             RunUpdate::AskerStops => session.run_record(seq, &RunRecord::AskerStops),
-            RunUpdate::Left(name) => session.run_record(seq, &RunRecord::Left(name)),
+            RunUpdate::Interrupted(name) => session.run_record(seq, &RunRecord::Interrupted(name)),
+            // Given this, the command of 0.2.1 would drop the member, and exit with 0.
+            RunUpdate::Left(_) => {}
             RunUpdate::Restarting(name, result) => {
                 session.run_record(seq, &RunRecord::Restarting(name, result))
             }

@@ -219,7 +219,7 @@ structure! {
 structure! {
     RunSelection {
         0 b"ID" id: text,
-        4 b"Inherited" inherited: Reader::list(Inherited::read),
+        4 b"Inherited" inherited: unless_nil(|runs| runs.list(Inherited::read)),
         1 b"Left" left: Reader::list(text),
         2 b"Members" members: Reader::list(text),
         3 b"Process" process: text,

@@ -104,8 +104,8 @@ pub struct RunSelection {
     pub left: Vec<Vec<u8>>,
     /// The id of the agent's process. It is empty in 0.2.0.
     pub process: Vec<u8>,
-    /// The runs that the agent has inherited from its predecessors.
-    pub inherited: Vec<Inherited>,
+    /// The runs that the agent has inherited from its predecessors. `None` before 0.2.2.
+    pub inherited: Option<Vec<Inherited>>,
 }
 
 /// An [`InheritedRun`] in a [`RunSelection`].
@@ -160,8 +160,8 @@ pub enum RunRecord {
     Result(Name, RunResult),
     /// This member has left before its start, and gets another turn after all others.
     Deferred(Name),
-    /// This member has not returned for that turn. Its result follows.
-    Left(Name),
+    /// This member has restarted before its handlers ended.
+    Interrupted(Name),
     /// The handlers of this member have ended, and its restart is awaited.
     Restarting(Name, RunResult),
     /// The result of a member, whose output is still being fetched.
@@ -182,9 +182,9 @@ impl RunRecord {
             Self::Started(name) => record
                 .field(b"From", name.as_bytes())
                 .field(b"Type", "started"),
-            Self::Left(name) => record
+            Self::Interrupted(name) => record
                 .field(b"From", name.as_bytes())
-                .field(b"Type", "left"),
+                .field(b"Type", "interrupted"),
             Self::Deferred(name) => record
                 .field(b"From", name.as_bytes())
                 .field(b"Type", "deferred"),
@@ -242,8 +242,9 @@ impl RunRecord {
             b"result" => Some(Self::Result(from, result())),
             b"restarting" => Some(Self::Restarting(from, result())),
             b"fetching" => Some(Self::Fetching(from, result())),
-            b"left" => Some(Self::Left(from)),
-            b"deferred" => Some(Self::Deferred(from)),
+            b"interrupted" => Some(Self::Interrupted(from)),
+            // 0.2.1 says `left`, and gives the member no further turn.
+            b"deferred" | b"left" => Some(Self::Deferred(from)),
             b"self-next" => Some(Self::AskerIsNext),
             b"self-stop" => Some(Self::AskerStops),
             b"done" => Some(Self::Done),

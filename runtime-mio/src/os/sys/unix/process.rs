@@ -10,7 +10,7 @@ use std::time::Duration;
 pub(crate) use mio::unix::pipe::{Receiver as Reader, Sender as Writer};
 use rustix::io::Errno;
 use rustix::process::{
-    Pid, Signal, WaitId, WaitIdOptions, getpgid, getpgrp, kill_process, kill_process_group,
+    Pid, Signal, WaitId, WaitIdOptions, getpgid, kill_process, kill_process_group,
     test_kill_process_group, waitid,
 };
 use signal_hook::consts::{
@@ -184,19 +184,14 @@ pub(crate) fn end_group(leader: u32, ending: Ending) -> bool {
     let Some(leader) = group_of(leader) else {
         return false;
     };
-    // A handler that has started this agent shares its group with it.
-    let send = |what| match leader == getpgrp() {
-        true => kill_process(leader, what).is_ok(),
-        false => signal(leader, what),
-    };
     match ending {
         // A stopped process could not clean up.
         Ending::Terminate => {
-            let is_sent = send(Signal::TERM);
-            send(Signal::CONT);
+            let is_sent = signal(leader, Signal::TERM);
+            signal(leader, Signal::CONT);
             is_sent
         }
-        Ending::Kill => send(Signal::KILL),
+        Ending::Kill => signal(leader, Signal::KILL),
     }
 }
 
