@@ -107,6 +107,24 @@ fn a_pruned_member_counts_as_one_that_has_left() {
 }
 
 #[test]
+fn a_member_that_has_failed_and_is_forgotten_is_an_error() {
+    let mut cluster = cluster(4);
+    start(&mut cluster, &[1, 2, 3], one_by_one);
+    ready(&mut cluster);
+    cluster.crash(2);
+    cluster.run(15 * SECOND);
+    let (node, prune) = (name(2), true);
+    cluster.command(0, Command::ForceLeave { node, prune });
+    cluster.run(10 * SECOND);
+    end(&mut cluster, 1, RunStatus::Ok, 0);
+    cluster.run(6 * SECOND);
+    assert_eq!(
+        results(&cluster),
+        "n1 ok; n2 unreachable, it is no longer a member; n3 skipped, error limit exceeded; done"
+    );
+}
+
+#[test]
 fn a_member_that_returns_runs_last() {
     let (mut cluster, _) = with_absent_member();
     cluster.start(2, 2);

@@ -29,7 +29,6 @@ use super::give_up::{Decision, NO_CONNECTION, NO_OUTPUT, NO_PAYLOAD, TOO_OLD, Wa
 use super::message::{Message, Nonce, QueryIds, leaving};
 use super::patience;
 use super::restart::{self, ProcessAnswer, Restart};
-use super::select::NotAlive;
 use crate::api::config::SwimConfig;
 use crate::api::run::{RunResult, RunStatus, RunUpdate};
 use crate::base::limits;
@@ -465,9 +464,7 @@ impl Target {
     pub(super) fn poll(&mut self, env: &mut Env<'_, '_, '_>) -> Step {
         let now = env.ctx.now;
         let interval = env.ctx.config.swim.probe_interval;
-        // A member that is forgotten so soon was pruned.
-        let is_gone = matches!(env.absence(), Some(NotAlive::Left | NotAlive::Forgotten));
-        if !self.has_started() && is_gone {
+        if !self.has_started() && env.has_left() {
             return Step::Left;
         }
         if !self.has_started() && env.shared.is_paused {
