@@ -122,5 +122,5 @@ pub(crate) const fn sync_directory(_path: &Path) -> io::Result<()> {
 
 #[cfg(feature = "daemon")]
 pub(crate) fn open_own(_: &Path) -> io::Result<File> {
-    Err(io::ErrorKind::Unsupported.into())
+    Err(ErrorKind::Unsupported.into())
 }
