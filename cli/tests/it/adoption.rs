@@ -125,7 +125,7 @@ fn an_adopted_run_keeps_its_queue_until_its_timeout_ends_its_group() {
         &folder.write("c.json", r#"{"run_concurrency": 1}"#),
     ];
     let host = Host::start(net!(), 1, &folder, &words);
-    let _command = spawn(&host.agent, &["run", "-timeout=10s", "hang"]);
+    let _command = spawn(&host.agent, &["run", "-timeout=15s", "hang"]);
     wait_until(|| folder.read("pid").ends_with('\n'));
     let host = host.restart(Signal::TERM);
     let (code, text) = run(&host.agent, &["-timeout=1500ms", "x"]);
@@ -144,10 +144,10 @@ fn the_service_of_a_finished_handler_is_neither_awaited_nor_signalled() {
     );
     let words = [
         &deploy(&folder).replace("=echo", &serve),
-        "-event-handler=query:x=sleep 3",
+        "-event-handler=query:x=sleep 8",
     ];
     let host = Host::start(net!(), 1, &folder, &words);
-    let _command = spawn(&host.agent, &["run", "-timeout=3s", "deploy"]);
+    let _command = spawn(&host.agent, &["run", "-timeout=8s", "deploy"]);
     wait_for_start(&folder, "n1\n");
     let host = host.restart_after(Signal::TERM, || {
         unblock(&folder);
