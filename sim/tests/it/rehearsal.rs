@@ -17,13 +17,28 @@ pub(crate) fn sim(file: &str, words: &str) -> (i32, String) {
         .current_dir(&directory)
         .output()
         .expect("it starts");
-    let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8");
+    let [mut text, errors] =
+        [output.stdout, output.stderr].map(|it| String::from_utf8(it).expect("UTF-8"));
+    text.extend(
+        errors
+            .split_inclusive('\n')
+            .filter(|line| !is_progress(line)),
+    );
     (
         output.status.code().expect("an exit code"),
         // A path with blanks or backslashes is quoted.
         text.replace(env!("CARGO_BIN_EXE_sim"), "sim")
             .replace("'sim' ", "sim ")
             .replace("\"sim\" ", "sim "),
+    )
+}
+
+/// Returns `true` for a line such as `3 of 20 seeds`, which only a slow machine prints.
+fn is_progress(line: &str) -> bool {
+    let words = Vec::from_iter(line.split_whitespace());
+    matches!(
+        words[..],
+        [_, "of", _, "seeds" | "measurements"] | [_, "of", _, "simulated", "seconds"]
     )
 }
 
