@@ -7,8 +7,8 @@ use std::fs;
 use rustix::process::Signal;
 use villein_testing::{Folder, side_by_side, wait_until};
 
-use crate::process::{Agent, Net, wait_for_members};
-use crate::runs::{deploy, report, run, spawn, unblock, wait_for_start};
+use crate::process::{Agent, Net, is_running, wait_for_members};
+use crate::runs::{blocked, deploy, report, run, spawn, unblock, wait_for_start};
 
 /// A host whose agent has a snapshot.
 struct Host {
@@ -59,16 +59,6 @@ impl Host {
         let path = folder.path(&format!("snapshot{}.handlers", self.number));
         wait_until(|| fs::read_to_string(&path).is_ok_and(|state| state.contains("\"pid\"")));
     }
-}
-
-fn blocked() -> Folder {
-    let folder = Folder::new();
-    folder.write("blocked", "");
-    folder
-}
-
-fn is_running(pid: &str) -> bool {
-    fs::read_to_string(format!("/proc/{}/stat", pid.trim())).is_ok_and(|it| !it.contains(") Z"))
 }
 
 /// Starts n1 to n3 with the handler of [`deploy`].

@@ -8,16 +8,9 @@ use serde_json::Value;
 use villein_testing::{Folder, Value as Packed, map, side_by_side, text, wait_until};
 
 use crate::fake_agent::{Answer, FakeAgent, Step, header};
-use crate::process::{Agent, Process, three};
-use crate::runs::{deploy, json, report, run, spawn, unblock, wait_for_start};
+use crate::process::{Agent, Process, is_running, three};
+use crate::runs::{blocked, deploy, json, report, run, spawn, unblock, wait_for_start};
 use crate::serf::{command, command_of};
-
-/// Returns a folder in which the handler of [`deploy`] blocks.
-fn blocked() -> Folder {
-    let folder = Folder::new();
-    folder.write("blocked", "");
-    folder
-}
 
 /// Starts a run whose standard error goes to the file `errors`.
 fn spawn_logged(agent: &Agent, folder: &Folder, words: &[&str]) -> Process {
@@ -236,8 +229,8 @@ fn a_timeout_lets_the_group_clean_up_and_then_kills_it() {
             .to_owned()
     };
     assert_eq!([output("own"), output("child")], ["cleaned up"; 2]);
-    let stat = format!("/proc/{}/stat", output("stubborn"));
-    wait_until(|| fs::read_to_string(&stat).map_or(true, |it| it.contains(") Z")));
+    let pid = output("stubborn");
+    wait_until(|| !is_running(&pid));
 }
 
 #[test]
@@ -316,8 +309,8 @@ fn a_stop_kills_a_handler_that_has_timed_out() {
     let _command = spawn(&agent, &["run", "-timeout=2s", "x"]);
     wait_until(|| folder.read("pid").ends_with('\n'));
     agent.process.end_by(Signal::TERM, 1);
-    let stat = format!("/proc/{}/stat", folder.read("pid").trim());
-    wait_until(|| fs::read_to_string(&stat).map_or(true, |it| it.contains(") Z")));
+    let pid = folder.read("pid");
+    wait_until(|| !is_running(&pid));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use villein_testing::{Folder, wait_until};
 
-use crate::process::{Agent, Process, original, three, three_with};
+use crate::process::{Agent, Process, is_running, original, three, three_with};
 use crate::serf::{command, serf};
 
 /// Starts a command in the background.
@@ -44,6 +44,13 @@ pub(crate) fn deploy(folder: &Folder) -> String {
     format!(
         "-event-handler=query:deploy=echo $SERF_SELF_NAME >>{started}; while [ -e {blocked} ]; do sleep 0.05; done"
     )
+}
+
+/// Returns a folder in which the handler of [`deploy`] blocks.
+pub(crate) fn blocked() -> Folder {
+    let folder = Folder::new();
+    folder.write("blocked", "");
+    folder
 }
 
 pub(crate) fn wait_for_start(folder: &Folder, names: &str) {
@@ -180,8 +187,8 @@ fn a_timeout_ends_the_process_group() {
         code == 2 && text.starts_with("== n2: timeout\nwaiting\n"),
         "{text}"
     );
-    let stat = format!("/proc/{}/stat", folder.read("pid").trim());
-    wait_until(|| fs::read_to_string(&stat).map_or(true, |it| it.contains(") Z")));
+    let pid = folder.read("pid");
+    wait_until(|| !is_running(&pid));
 }
 
 #[test]

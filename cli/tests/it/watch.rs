@@ -10,7 +10,7 @@ use villein_testing::{Folder, Value, map, poll, text, wait_until};
 
 use crate::fake_agent::{FakeAgent, Step};
 use crate::namespaces::{Namespace, not_permitted};
-use crate::process::{Agent, Net, Process};
+use crate::process::{Agent, Net, Process, is_running};
 use crate::serf::{Run, command, command_of};
 
 const NAMES: &str = "{% for m in members %}{{ m.name }} {% endfor %}";
@@ -203,8 +203,8 @@ fn a_hanging_command_is_killed_with_its_children() {
     let _web1 = site.web(1);
     let watcher = site.watch(&format!("-timeout=2s {LIST} -- sh reload.sh"));
     watcher.output.wait_for("has failed: timed out");
-    let stat = format!("/proc/{}/stat", site.read("child").trim());
-    wait_until(|| fs::read_to_string(&stat).map_or(true, |it| it.contains(") Z")));
+    let pid = site.read("child");
+    wait_until(|| !is_running(&pid));
     site.wait_for("runs", "web1\n");
 }
 

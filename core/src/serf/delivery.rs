@@ -430,11 +430,7 @@ impl Delivery<'_> {
                 });
             }
             Control::Unseen { key, process, .. } if self.runs.polling_for(key).is_some() => {
-                let answer = ProcessAnswer {
-                    id: process,
-                    can_adopt: false,
-                    run: None,
-                };
+                let answer = ProcessAnswer::only_id(process);
                 self.with_runs(ctx, swim, |runs, ctx, net| {
                     runs.on_process(ctx, net, key, &from, &answer);
                 });

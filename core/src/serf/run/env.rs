@@ -2,7 +2,7 @@
 
 use super::asker::Shared;
 use super::give_up::Outage;
-use super::message::Message;
+use super::message::{Message, Nonce};
 use super::select::{NotAlive, has_left};
 use super::transport::{Transport, fits};
 use crate::api::event::QueryKey;
@@ -80,6 +80,11 @@ impl Env<'_, '_, '_> {
 
     pub(super) fn ask(&mut self, message: Message) {
         self.net.ask(self.ctx, self.name, self.shared.id, message);
+    }
+
+    pub(super) fn send_confirmation(&mut self, nonce: Nonce) {
+        let timeout = self.shared.run.timeout;
+        self.ask(Message::Confirm { nonce, timeout });
     }
 
     pub(super) fn offer(&self, payload: Payload) -> Message {

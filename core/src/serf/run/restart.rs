@@ -93,6 +93,17 @@ pub struct ProcessAnswer {
     pub run: Option<InheritedRun>,
 }
 
+impl ProcessAnswer {
+    /// Returns the answer of a process that says nothing about handlers.
+    pub(in crate::serf) const fn only_id(id: u64) -> Self {
+        Self {
+            id,
+            can_adopt: false,
+            run: None,
+        }
+    }
+}
+
 /// The wait for the restart of one member. `serf run` also uses it for the asking agent, which
 /// cannot report its own restart.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -289,8 +289,7 @@ impl Target {
             // An older agent says `Running` only when it is polled, and its handlers may stop it
             // before the next poll is due.
             if !answer.can_adopt && self.is_confirmed(nonce) {
-                let timeout = env.shared.run.timeout;
-                env.ask(Message::Confirm { nonce, timeout });
+                env.send_confirmation(nonce);
             }
             return step;
         }
@@ -484,20 +483,15 @@ impl Target {
         match self.phase {
             Phase::Offered | Phase::Queued => self.send_offer(env),
             Phase::Identifying(_) | Phase::Restarting if env.is_local() => {
-                // This node only ever sees its old process, so the rest of the answer has no effect.
-                let answer = ProcessAnswer {
-                    id: env.net.process(),
-                    can_adopt: false,
-                    run: None,
-                };
+                // This node only ever sees its old process, which has inherited nothing of the run.
+                let answer = ProcessAnswer::only_id(env.net.process());
                 return self.on_process(env, &answer);
             }
             Phase::Identifying(_) | Phase::Restarting => {
                 env.net.ask_process(env.ctx, env.name, env.shared.id);
             }
             Phase::Confirmed(nonce) | Phase::Fetching(nonce, _) => {
-                let timeout = env.shared.run.timeout;
-                env.ask(Message::Confirm { nonce, timeout });
+                env.send_confirmation(nonce);
             }
             Phase::Legacy => {
                 if !self.request_transfer(env, 0) {

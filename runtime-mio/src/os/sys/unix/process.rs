@@ -120,9 +120,7 @@ impl Killer {
         if has_ended(process, WaitIdOptions::NOHANG) {
             return None;
         }
-        victim.terminated = signal(process, Signal::TERM).then_some(process);
-        // A stopped process could not clean up.
-        signal(process, Signal::CONT);
+        victim.terminated = terminate(process).then_some(process);
         Some(victim.terminated.is_some())
     }
 
@@ -160,6 +158,14 @@ fn has_ended(child: Pid, options: WaitIdOptions) -> bool {
     }
 }
 
+/// Sends SIGTERM as [`signal`] does, and returns whether that worked.
+fn terminate(process: Pid) -> bool {
+    let is_sent = signal(process, Signal::TERM);
+    // A stopped process could not clean up.
+    signal(process, Signal::CONT);
+    is_sent
+}
+
 /// Signals a process's group, and the process if it has left that. Neither works if they run with
 /// other privileges.
 fn signal(process: Pid, signal: Signal) -> bool {
@@ -185,12 +191,7 @@ pub(crate) fn end_group(leader: u32, ending: Ending) -> bool {
         return false;
     };
     match ending {
-        // A stopped process could not clean up.
-        Ending::Terminate => {
-            let is_sent = signal(leader, Signal::TERM);
-            signal(leader, Signal::CONT);
-            is_sent
-        }
+        Ending::Terminate => terminate(leader),
         Ending::Kill => signal(leader, Signal::KILL),
     }
 }
