@@ -1,4 +1,5 @@
 # Alert rules for Prometheus. One or two agents are enough as targets, because each knows all members.
+# Only SerfEventsMissed and SerfHandlerFailed need every agent as a target.
 groups:
   - name: serf
     rules:
@@ -30,7 +31,10 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is slow, or its network loses packets"
       - alert: SerfEventsMissed
-        expr: increase(serf_agent_serf_missed_events_total[10m]) > 0
+        # An agent that was down reports its losses before its first scrape, so its counter never rises.
+        expr: >-
+          increase(serf_agent_serf_missed_events_total[10m]) > 0
+          or (serf_agent_serf_missed_events_total > 0 unless serf_agent_serf_missed_events_total offset 10m)
         annotations:
           summary: "{{ $labels.instance }} has missed user events: its log has the reason"
       - alert: SerfKeyWorn
