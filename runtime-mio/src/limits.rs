@@ -21,16 +21,16 @@ pub(crate) const EVENTS_PER_TURN: usize = 64;
 /// Queued control messages from other threads.
 pub(crate) const CONTROLS_MAX: usize = 1_024;
 /// Events of one kind (user events, queries, all others) that wait for one reader of the program.
-/// Further ones are only counted until it has read these.
+/// Further ones are only counted until it has read these. Small user events have more room.
 pub(crate) const EVENTS_UNREAD_MAX: usize = 4_096;
-/// Time after which a reader of events that takes nothing no longer holds up a repair. It is below
-/// the core's limit for a pause, so that the other readers are still waited for.
-pub(crate) const READER_STALL_MAX: Duration = Duration::from_secs(10);
 
 /// Total time that a shutdown waits for the disk, the clients and the readers of the output.
 pub(crate) const SHUTDOWN_MAX: Duration = Duration::from_secs(5);
-/// Time for the last event handlers before the shutdown. Container runtimes kill an agent after 10
-/// seconds.
+/// Time from a signal to the exit, unless the operator allows more. Container runtimes kill an agent
+/// after 10 seconds.
+#[cfg(feature = "daemon")]
+pub const STOP_TIMEOUT: Duration = Duration::from_secs(8);
+/// Time for the last event handlers before the shutdown.
 pub(crate) const HANDLERS_END_MAX: Duration = Duration::from_secs(5);
 /// Time for sending the last user events before the shutdown.
 pub(crate) const EVENTS_END_MAX: Duration = Duration::from_secs(2);

@@ -48,6 +48,7 @@ pub use check::expectations::Unmet;
 pub use record::trace::Digest;
 pub use record::words::printable;
 pub use units::{Chance, Delay, Seconds};
+pub use world::Owed;
 
 /// Reads a time such as `90s` or `1h30m`, in nanoseconds.
 ///

@@ -14,7 +14,7 @@ use crate::record::trace::Digest;
 use crate::record::words::first_few;
 use crate::scenario::{HostId, Scenario};
 use crate::units::Seconds;
-use crate::world::World;
+use crate::world::{Owed, World};
 
 /// The result of a run.
 #[derive(Clone, Debug)]
@@ -29,6 +29,8 @@ pub struct Outcome {
     pub timeline: Timeline,
     /// Counts of the injected faults.
     pub faults: Faults,
+    /// The deliveries of user events that the expectation `delivered` has checked.
+    pub owed: Owed,
     /// Warnings about steps, faults and settings that had no effect.
     pub warnings: Vec<String>,
     /// Number of expectations that were met.
@@ -284,6 +286,7 @@ fn run(
         digest: seen.trace.digest(),
         timeline: seen.timeline,
         faults: played.faults,
+        owed: seen.owed,
         warnings,
         met: seen.met,
         unmet: seen.unmet,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::ArgMatches;
 use clap::parser::ValueSource;
-use villein::daemon::{EventScript, HANDLER_CONCURRENCY_MAX, LiveOptions, address};
+use villein::daemon::{EventScript, HANDLER_CONCURRENCY_MAX, LiveOptions, STOP_TIMEOUT, address};
 
 use super::flags::Check;
 use super::merge::{Merged, Origin, Origins};
@@ -121,6 +121,7 @@ impl AgentConfig {
         notes.extend(remedies::join_targets(&settings, &origins));
         let explain = |refusal: Refusal| refusal.explain(&origins);
         check_interfaces(&settings).map_err(explain)?;
+        check_stop_timeout(settings.stop_timeout).map_err(explain)?;
         let live = LiveOptions {
             leave_on_terminate: settings.leave_on_terminate,
             skip_leave_on_interrupt: settings.skip_leave_on_interrupt,
@@ -259,6 +260,16 @@ fn concurrency(key: &'static str, set: i64, least: usize) -> Result<Option<NonZe
         let range = format!("Must be in range: [{least}, {HANDLER_CONCURRENCY_MAX}]");
         Refusal::of(key, format!("Invalid {key}: {set}. {range}"))
     })
+}
+
+/// Refuses a time that has no room for the handlers of this agent's own leave.
+fn check_stop_timeout(nanos: i64) -> Result<(), Refusal> {
+    if duration(nanos) >= STOP_TIMEOUT {
+        return Ok(());
+    }
+    let least = STOP_TIMEOUT.as_secs();
+    let problem = format!("Invalid stop_timeout: must be at least {least}s");
+    Err(Refusal::of("stop_timeout", problem))
 }
 
 /// Converts nanoseconds to a duration. Negative values become zero.

@@ -249,6 +249,7 @@ fn options(
     options.replay = config.replay_on_join;
     options.direct_send = !config.disable_direct_send;
     (options.accept_runs, options.run_handlers) = (!config.disable_runs, true);
+    options.reports_handled = true;
     let daemon = DaemonOptions {
         log_format: plan.log_format,
         log_to_journal: plan.log_to_journal,
@@ -265,6 +266,7 @@ fn options(
             statsite: config.statsite_addr,
         },
         signals: true,
+        stop_timeout: duration(config.stop_timeout).min(limits::DURATION_MAX),
         first_log_lines: kept.lines,
         reload: Some(reload),
         start_join: targets(config.start_join),

@@ -7,8 +7,8 @@ use std::thread;
 use std::time::Duration;
 
 use clap::{CommandFactory, Parser};
-use villein::daemon::escape_line;
 use villein::daemon::rpc::protocol::{Member, Request, Stats};
+use villein::daemon::{EVENTS_WAITING_MAX, escape_line};
 use villein_core::{Cause, Contact, faults};
 
 use super::contact;
@@ -50,6 +50,9 @@ pub(crate) struct Health {
     /// Warn while the last run of a handler for a member event has failed
     #[arg(long)]
     check_handlers: bool,
+    /// Do not warn of user events that the agent has missed in the last 10 minutes
+    #[arg(long)]
+    ignore_missed: bool,
     #[command(flatten)]
     rpc: RpcArgs,
 }
@@ -82,6 +85,13 @@ pub(crate) fn run(words: &[OsString]) -> ExitCode {
     ExitCode::from(state as u8)
 }
 
+/// The checks that a flag turns on or off.
+#[derive(Clone, Copy)]
+struct Checks {
+    handlers: bool,
+    missed_events: bool,
+}
+
 /// The answers of the agent.
 struct Answer {
     stats: Stats,
@@ -105,13 +115,17 @@ impl Health {
             self.max_silent,
             self.max_blocked,
         ];
-        let (rpc, check_handlers) = (self.rpc, self.check_handlers);
+        let checks = Checks {
+            handlers: self.check_handlers,
+            missed_events: !self.ignore_missed,
+        };
+        let rpc = self.rpc;
         // A thread, because connecting and reading can each take longer than the whole check may.
         let (sender, answer) = sync_channel(1);
         let asked = thread::Builder::new().spawn(move || sender.send(ask(&rpc)));
         asked.map_err(|error| error.to_string())?;
         let problem = match answer.recv_timeout(timeout) {
-            Ok(Ok(answer)) => return Ok(judge(&answer, limits, check_handlers)),
+            Ok(Ok(answer)) => return Ok(judge(&answer, limits, checks)),
             Ok(Err(problem)) => problem,
             Err(RecvTimeoutError::Timeout) => format!("no answer from the agent in {timeout:?}"),
             Err(RecvTimeoutError::Disconnected) => return Err("the check has failed".to_owned()),
@@ -177,6 +191,14 @@ fn congestion(stats: &Stats, max_blocked: u64) -> Option<String> {
             "the queue of event handlers is full and drops events: {waiting} wait behind '{running}'"
         ));
     }
+    if waiting
+        .parse::<usize>()
+        .is_ok_and(|count| count > EVENTS_WAITING_MAX)
+    {
+        return Some(format!(
+            "the queue of event handlers is long: {waiting} events wait behind '{running}'"
+        ));
+    }
     let seconds = value("blocked_seconds")?.parse::<u64>().ok()?;
     (seconds > max_blocked).then(|| {
         format!(
@@ -205,7 +227,7 @@ fn judge(
         max_silent,
         max_blocked,
     ]: [u64; 6],
-    check_handlers: bool,
+    checks: Checks,
 ) -> (State, String) {
     let number = |name| {
         statistic(&answer.stats, "serf", name)
@@ -254,13 +276,14 @@ fn judge(
     let joining = (contact == Some(Contact::Joining)).then(|| joining.to_owned());
     problems.extend(unreached(&answer.stats, max_silent).or(joining));
     problems.extend(congestion(&answer.stats, max_blocked));
-    if check_handlers {
+    if checks.handlers {
         problems.extend(failed_handlers(&answer.stats));
     }
     // These two have limits of their own here.
     let others = Cause::ALL
         .iter()
-        .filter(|it| it.is_fault() && !matches!(it, Cause::HandlerStuck | Cause::EventFlood));
+        .filter(|it| it.is_fault() && !matches!(it, Cause::HandlerStuck | Cause::EventFlood))
+        .filter(|it| checks.missed_events || **it != Cause::EventsMissed);
     let trouble = |cause: &Cause| statistic(&answer.stats, "troubles", cause.name());
     let sentence = |text| lossy(text).trim_end_matches('.').to_owned();
     problems.extend(others.filter_map(trouble).map(sentence));
@@ -276,7 +299,7 @@ fn judge(
     if queue > max_queue && alive > 1 {
         problems.push(format!("{queue} messages are queued"));
     }
-    if problems.is_empty() && check_handlers && contact.is_none() {
+    if problems.is_empty() && checks.handlers && contact.is_none() {
         let line = "-check-handlers needs an agent of Villein 0.2.2 or later";
         (State::Unknown, line.to_owned())
     } else if problems.is_empty() {
@@ -292,6 +315,11 @@ fn judge(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const DEFAULT_CHECKS: Checks = Checks {
+        handlers: false,
+        missed_events: true,
+    };
 
     /// Returns the result for a cluster in which the members `failed` have failed.
     fn judged(members: u64, failed: &[&str], score: u64, queue: u64) -> (State, String) {
@@ -321,7 +349,7 @@ mod tests {
                 failed: failed.iter().map(member).collect(),
             },
             [2, 0, 2, 1024, 0, 30],
-            false,
+            DEFAULT_CHECKS,
         )
     }
 
@@ -343,7 +371,7 @@ mod tests {
                 failed: Vec::new(),
             },
             [1, 0, 2, 1024, 1, 30],
-            false,
+            DEFAULT_CHECKS,
         )
     }
 

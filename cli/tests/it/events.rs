@@ -126,7 +126,7 @@ fn a_stop_sends_the_large_events_that_wait_for_their_batch() {
 }
 
 #[test]
-fn a_repair_brings_more_events_than_the_handler_queue_holds() {
+fn a_repair_of_many_events_reaches_the_handlers_in_order() {
     let (net, folder) = (net!(), Folder::new());
     let one = Agent::start(net, 11, "n1", &[]);
     let mut client = one.client();
@@ -144,38 +144,61 @@ fn a_repair_brings_more_events_than_the_handler_queue_holds() {
 }
 
 #[test]
-fn a_full_queue_keeps_member_events_and_fails_the_health_check() {
+fn a_long_queue_delays_no_stream_and_no_member_event_and_fails_the_health_check() {
     let (net, folder) = (net!(), Folder::new());
     folder.write("seen", "");
     let leave = format!(
         "-event-handler=member-leave=cut -f1 >>{}",
         folder.path("seen")
     );
-    let noise = "-event-handler=user:noise=argv:true";
-    let one = Agent::start(net, 11, "n1", &[&blocking_handler(&folder), &leave, noise]);
+    let noise = format!("-event-handler=user:noise=cat >>{}", folder.path("seen"));
+    let one = Agent::start(net, 11, "n1", &[&blocking_handler(&folder), &leave, &noise]);
     let two = Agent::start(net, 12, "n2", &["-join", &one.ip]);
     let mut client = one.client();
     client.event("block", "");
     (0..1_100).for_each(|_| client.event("unhandled", ""));
     one.ask(&["health", "-max-queue=9999"]);
-    (0..1_100).for_each(|_| client.event("noise", ""));
+    let mut reader = one.client();
+    let seq = reader.stream("user");
+    (1..=1_100).for_each(|number| client.event("noise", &number.to_string()));
+    (0..1_100).for_each(|_| drop(reader.record(seq)));
     let health = one.run(&["health"]);
     assert_eq!(health.code, Some(1));
-    assert!(
-        health
-            .stdout
-            .contains("the queue of event handlers is full"),
-        "{}",
-        health.stdout
-    );
-    let report = "Missed user events (count: 1, LTime: 2126 to 2126): the queue of the event";
-    one.process.output.wait_for(report);
+    let warning = "the queue of event handlers is long: 1100 events wait";
+    assert!(health.stdout.contains(warning), "{}", health.stdout);
     two.ask(&["leave"]);
-    one.wait_for_members("n1 alive, n2 left");
+    wait_for_info(&one, "events_waiting = 1101");
     std::fs::remove_file(folder.path("blocked")).expect("it exists");
-    seen_until(&one, &folder, "n2");
-    let health = one.run(&["health"]).stdout;
-    assert!(health.contains("has missed user events"), "{health}");
+    let seen = seen_until(&one, &folder, "1100");
+    assert!(seen.starts_with("n2\n1\n") && seen.lines().count() == 1_101);
+}
+
+#[test]
+fn health_warns_of_missed_events_unless_told_not_to() {
+    let (net, folder) = (net!(), Folder::new());
+    let config = folder.write("serf.json", r#"{"user_event_size_limit": 9000}"#);
+    let one = Agent::start(net, 11, "n1", &["-config-file", &config]);
+    let mut client = one.client();
+    // These are more than the members remember.
+    (0..600).for_each(|_| client.event("e", &"x".repeat(8_900)));
+    let snapshot = format!("alive: n1 {}:7946\nevent-clock: 1\n", one.ip);
+    let two = Agent::start(
+        net,
+        12,
+        "n2",
+        &["-snapshot", &folder.write("snapshot", &snapshot)],
+    );
+    two.process.output.wait_for("Missed user events");
+    assert!(
+        two.run(&["health"])
+            .stdout
+            .contains("has missed user events")
+    );
+    assert!(
+        !two.run(&["health", "-ignore-missed"])
+            .stdout
+            .contains("missed")
+    );
 }
 
 #[test]
@@ -289,4 +312,88 @@ fn a_failed_start_up_join_leaves_missed_events_to_the_next_start() {
     assert_eq!(folder.read("handled"), "");
     let _n1 = Agent::start(net, 11, "n1", &flags[..3]);
     villein_testing::wait_until(|| folder.read("handled") == "v1\nv2\n");
+}
+
+#[test]
+fn a_crash_loses_no_event_that_waits_for_its_handler() {
+    let (net, folder) = (net!(), Folder::new());
+    let (deploy, block) = (deploy_handler(&folder), blocking_handler(&folder));
+    let one = Agent::start(net, 11, "n1", &[]);
+    let snapshot = folder.path("snapshot");
+    let words = [
+        &*deploy,
+        &block,
+        "-snapshot",
+        &snapshot,
+        "-replay",
+        "-join",
+        &one.ip,
+    ];
+    let two = Agent::start(net, 12, "n2", &words);
+    for (name, payload) in [
+        ("deploy", "v1"),
+        ("block", ""),
+        ("deploy", "v2"),
+        ("other", ""),
+    ] {
+        send(&one, name, payload);
+    }
+    let is_recorded = |file: &String| file.contains("event-clock: 4\n");
+    two.wait_until("the record", |_| folder.read("snapshot"), is_recorded);
+    seen_until(&two, &folder, "v1");
+    let has_all = |file: &String| file.matches("# handled").count() == 3;
+    two.wait_until("three events", |_| folder.read("snapshot"), has_all);
+    drop(two);
+    std::fs::remove_file(folder.path("blocked")).expect("it exists");
+    let two = Agent::start(net, 12, "n2", &words);
+    assert_eq!(seen_until(&two, &folder, "v2"), "v1\nv2\n");
+}
+
+#[test]
+fn a_slow_client_is_told_of_its_gap_and_raises_no_alarm() {
+    let (net, folder) = (net!(), Folder::new());
+    let config = folder.write("serf.json", r#"{"user_event_size_limit": 9000}"#);
+    let one = Agent::start(net, 11, "n1", &["-config-file", &config]);
+    let (mut slow, mut sender) = (one.client(), one.client());
+    let seq = slow.stream("user,missed");
+    let (count, payload) = (2_000, "x".repeat(8_900));
+    (0..count).for_each(|_| sender.event("e", &payload));
+    one.process
+        .output
+        .wait_for("an RPC client did not read its stream");
+    one.ask(&["health", "-max-queue=9999"]);
+    let mut records = 0;
+    while records < count {
+        let record = slow.record(seq);
+        records += match &*record.field("Event").text() {
+            "missed" => record.field("Count").uint(),
+            _ => 1,
+        };
+    }
+    assert_eq!(records, count);
+}
+
+#[test]
+fn a_signal_ends_the_wait_for_a_confirmation_in_time_for_the_leave_handlers() {
+    let (net, folder) = (net!(), Folder::new());
+    let handler = format!(
+        "-event-handler=member-leave=cut -f1 >>{}",
+        folder.write("seen", "")
+    );
+    // Without a limit, this profile would wait 25 s.
+    let one = Agent::start(net, 11, "n1", &["-profile=wan", &handler]);
+    let two = Agent::start(net, 12, "n2", &["-profile=wan", "-join", &one.ip]);
+    wait_for_members([&one, &two], "n1 alive, n2 alive");
+    two.process.signal(Signal::STOP);
+    send(&one, "deploy", "v1");
+    #[expect(clippy::disallowed_methods, reason = "the promise is a time limit")]
+    let began = std::time::Instant::now();
+    one.process.signal(Signal::INT);
+    let (_, log) = one.process.end();
+    assert!(began.elapsed().as_secs() < 20, "{log}");
+    assert!(
+        log.contains("No member confirmed the last user events"),
+        "{log}"
+    );
+    assert_eq!(folder.read("seen"), "n1\n");
 }

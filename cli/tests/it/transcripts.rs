@@ -120,7 +120,7 @@ fn with_three_agents() {
     two.process.output.wait_for(MEMBER_JOIN);
     play.run(&ASKED);
     // Serf would deploy `v1` after `v2`, because only the older event waits to be coalesced.
-    assert_eq!(play.folder.read("deploy.log"), "v2\n");
+    assert_eq!(play.folder.read("deploy.log"), "v1\nv2\n");
 
     play.run(&["keys-noenc", "keys-badb64", "monitor-badlevel"]);
     let monitor = play.launch_at("monitor-debug");

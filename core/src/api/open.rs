@@ -14,7 +14,7 @@ use crate::api::io::RequestId;
 use crate::api::run::{InheritedRun, Run, RunId, RunOffer, RunResult, RunUpdate};
 use crate::api::why::Cause;
 use crate::base::faults;
-use crate::base::lamport::LamportTime;
+use crate::base::lamport::{EventId, LamportTime};
 use crate::base::level::Level;
 use crate::base::types::{JoinTarget, Name, socket_addr};
 
@@ -38,6 +38,9 @@ pub struct Options {
     /// without a port is tried there if the attempt at the advertised port fails. The default
     /// is `None`.
     pub bind_port: Option<u16>,
+    /// Whether the driver queues user events, and passes in [`Request::EventsHandled`] when their
+    /// handlers start. The default is `false`: the snapshot then records an event at its delivery.
+    pub reports_handled: bool,
 }
 
 impl Default for Options {
@@ -48,6 +51,7 @@ impl Default for Options {
             accept_runs: true,
             run_handlers: false,
             bind_port: None,
+            reports_handled: false,
         }
     }
 }
@@ -68,8 +72,9 @@ pub enum Request {
     PauseResponses(RequestId),
     /// Ends that pause.
     ResumeResponses(RequestId),
-    /// Records in the snapshot that user events were received but not handled, so that the next
-    /// process gets them again. It must be the last input that can bring an event.
+    /// Completes the snapshot at a shutdown, so that the next process gets the user events that
+    /// were received but not handled. It must be the last input that can bring an event. With
+    /// [`Options::reports_handled`], the fields are ignored.
     RecordUnhandled {
         /// The highest Lamport time of an event whose handling has started. Older events are not
         /// delivered again, because that would repeat this one.
@@ -93,9 +98,8 @@ pub enum Request {
     Trouble(Cause, Option<String>),
     /// Says that the datagram of a [`Note::SendFromNewPort`] was sent to this address.
     SentFromNewPort(#[serde(with = "socket_addr")] SocketAddr),
-    /// Pauses the delivery of user events that wait behind a repair, because a reader is behind.
-    /// Pauses are ignored if the backlog hardly shrinks for
-    /// [`EVENTS_PAUSE_MAX`](crate::limits::EVENTS_PAUSE_MAX).
+    /// Pauses the delivery of user events for [`EVENTS_PAUSE_MAX`](crate::limits::EVENTS_PAUSE_MAX)
+    /// at most, because a reader is behind. Events that the node has to forget are still delivered.
     PauseEvents,
     /// Ends that pause.
     ResumeEvents,
@@ -114,6 +118,12 @@ pub enum Request {
     /// Passes in a run that an earlier process has started, for an asker that waits for this
     /// member's restart. The driver sends it before any packet, and again when the handlers end.
     RunInherited(Box<InheritedRun>),
+    /// Says that the next process must not get these user events: their handlers have started, or
+    /// they have none, or they were dropped. See [`Options::reports_handled`].
+    EventsHandled(Vec<EventId>),
+    /// Ends the wait of a leave for user events, and reports this node's own leave as soon as
+    /// possible, because the program must stop soon.
+    HurryLeave,
 }
 
 /// User events that this node has missed.
@@ -221,11 +231,12 @@ pub enum Note {
     SendFromNewPort(#[serde(with = "socket_addr")] SocketAddr, Box<[u8]>),
     /// This many user events were waiting for the result of the first join attempt at the shutdown.
     Undecided(usize),
-    /// This many user events were waiting behind a repair at the shutdown.
+    /// This many user events were waiting for their delivery at the shutdown.
     Undelivered(usize),
     /// User events that this node had accepted were still being sent at the shutdown.
     Unsent,
-    /// No member has confirmed the user events that this node sent just before its leave.
+    /// No member has confirmed the user events that this node sent before its leave, or before its
+    /// stop while it was cut off.
     Unconfirmed,
     /// User events were lost. There is at most one such note per second and kind of loss.
     Missed(Missed),
@@ -241,6 +252,9 @@ pub enum Note {
     /// This member has told this node of these failed members. They are now listed, without an
     /// event.
     Inherited(Name, Vec<Name>),
+    /// This many user events of this node, from the first Lamport time to the second, are too old to
+    /// be delivered, and no member has confirmed them.
+    TooOld(u64, LamportTime, LamportTime),
 }
 
 impl Note {
@@ -262,6 +276,7 @@ impl Note {
             | Self::Undelivered(_)
             | Self::Unsent
             | Self::Unconfirmed
+            | Self::TooOld(..)
             | Self::Missed(_) => Level::Warn,
         }
     }
@@ -293,6 +308,10 @@ impl fmt::Display for Note {
             ),
             Self::Unconfirmed => f.write_str(
                 "serf: No member confirmed the last user events before the leave: they may not have arrived",
+            ),
+            Self::TooOld(count, first, last) => write!(
+                f,
+                "serf: No member confirmed user events of this agent (count: {count}, LTime: {first} to {last}), and they are now too old to be delivered: send them again"
             ),
             Self::Missed(Missed {
                 first,

@@ -117,6 +117,22 @@ impl LamportClock {
     }
 }
 
+/// The identity of a user event: its Lamport time, and a digest of that time, its name and its
+/// payload. The time alone is none, because senders share it. Ids sort in Lamport order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct EventId {
+    pub(crate) ltime: LamportTime,
+    #[serde(with = "postcard::fixint::le")]
+    pub(crate) digest: u64,
+}
+
+impl EventId {
+    /// Returns the lowest id with this Lamport time.
+    pub(crate) const fn first_at(ltime: LamportTime) -> Self {
+        Self { ltime, digest: 0 }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

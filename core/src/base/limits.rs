@@ -147,6 +147,10 @@ pub const EVENTS_KEPT_FOR: Duration = Duration::from_secs(600);
 pub const EVENTS_KEPT_BYTES_MAX: usize = 4 << 20;
 /// Memory that a user event counts for besides its name and payload.
 pub const EVENT_OVERHEAD_BYTES: usize = 128;
+/// Maximum handled user events that a snapshot records: as many as fit into the memory.
+pub(crate) const EVENTS_RECORDED_MAX: usize = EVENTS_KEPT_BYTES_MAX / EVENT_OVERHEAD_BYTES;
+/// Maximum delivered user events whose handlers have not started. The oldest then counts as handled.
+pub(crate) const EVENTS_PENDING_MAX: usize = 2 * EVENTS_RECORDED_MAX;
 /// Maximum members from which a node fetches user events at a time.
 pub const EVENT_FETCHES_MAX: usize = 4;
 /// Maximum digests in the request of such a fetch.
@@ -155,9 +159,9 @@ pub const FETCH_RANGES_MAX: usize = 256;
 pub const FETCH_PAGE_BYTES: usize = 256 << 10;
 /// The same for all answers of one second. An attacker can replay a request.
 pub const FETCHED_BYTES_PER_SECOND_MAX: u32 = 8 << 20;
-/// User events per millisecond that a repair delivers.
+/// User events per millisecond that are delivered after the first [`SEEN_TIMES`] of a burst.
 pub const EVENTS_RELEASED_PER_STEP: usize = 32;
-/// Time after which the program's pauses of a repair are ignored if its backlog hardly shrinks.
+/// Time after which the program's pause of user events ends, unless it asks for a new one.
 pub const EVENTS_PAUSE_MAX: Duration = Duration::from_secs(15);
 /// Maximum queries that are remembered to detect duplicates. Beyond it the oldest Lamport time is
 /// dropped.

@@ -1,6 +1,7 @@
 //! Formats defined by other programs: Go's regular expressions, MessagePack and Serf's snapshot
 //! file.
 
+pub(crate) mod event_record;
 pub mod go_regex;
 pub mod msgpack;
 pub mod snapshot;

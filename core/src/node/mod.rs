@@ -94,8 +94,8 @@ use crate::wire::{
 /// 13. Stop the node after [`Event::Shutdown`](crate::Event::Shutdown).
 /// 14. To stop without a leave, pass in [`Request::DrainEvents`], continue for a limited time while
 ///     [`Node::is_sending_events`], and pass in [`Command::Stop`](crate::Command::Stop). A driver
-///     that queues events reports the rest with [`Request::RecordUnhandled`]. Finish the pending
-///     writes before the exit.
+///     that queues events sets [`Options::reports_handled`], and ends with
+///     [`Request::RecordUnhandled`]. Finish the pending writes before the exit.
 /// 15. After a restart, pass what it has persisted to the new node: the snapshot and the
 ///     incarnation in [`Saved`], the keys and tags in [`Config`].
 ///
@@ -332,7 +332,7 @@ impl Node {
         let mut out = Vec::new();
         self.step(at, &mut out, |node, out| {
             node.with(out, |ctx, swim, serf| {
-                serf.delivery().on_request(ctx, swim, id, request)
+                serf.on_request(ctx, swim, id, request)
             });
         });
         out
@@ -474,7 +474,7 @@ impl Node {
             }
             self.with(out, |ctx, swim, serf| match message {
                 Message::Serf(SerfMessage::Event(event)) => {
-                    serf.on_event(ctx, event, original, is_direct)
+                    serf.on_event(ctx, swim, source, event, original, is_direct)
                 }
                 Message::Serf(message) => serf.on_message(ctx, swim, source, message, original),
                 Message::Ping(_)

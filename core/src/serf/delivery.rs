@@ -35,7 +35,7 @@ use crate::serf::why::Why;
 use crate::state::ctx::{Channel, Ctx};
 use crate::state::evidence::TROUBLE_KEPT;
 use crate::swim::Swim;
-use crate::wire::{Clocks, EventsAt, SerfState, UserEvent};
+use crate::wire::{Clocks, EventsAt, SerfState};
 
 /// How far [`Delivery::witness_clocks`] follows the clocks of a peer.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,10 +49,10 @@ pub(crate) enum ClockAdvance {
 /// What [`Delivery::begin_merge`] passes on to [`Delivery::merge_events`].
 #[must_use]
 pub(crate) struct PendingMerge {
-    /// The gossiped events that have waited for the first contact.
-    early: Vec<UserEvent>,
     merge: Merge,
-    /// Set if the peer's event clock was ahead of ours.
+    /// The peer's event clock, if the peer is another member.
+    peer_clock: Option<LamportTime>,
+    /// Set if the peer's event clock was ahead of ours, or if events have waited for this contact.
     is_behind: bool,
 }
 
@@ -70,7 +70,7 @@ pub(crate) struct Delivery<'a> {
 
 impl Delivery<'_> {
     /// Handles a request of the driver.
-    pub(crate) fn on_request(
+    pub(super) fn on_request(
         &mut self,
         ctx: &mut Ctx<'_>,
         swim: &mut Swim,
@@ -114,8 +114,11 @@ impl Delivery<'_> {
             Request::Trouble(cause, Some(text)) => ctx.record_trouble(cause, &text, TROUBLE_KEPT),
             Request::Trouble(cause, None) => ctx.evidence.end_trouble(cause),
             Request::Ping(names) => swim.ping(ctx, id, names),
-            Request::PauseEvents => self.events.set_paused(true),
-            Request::ResumeEvents => self.events.set_paused(false),
+            Request::PauseEvents => self.events.pause(ctx.now),
+            Request::ResumeEvents => self.events.resume(),
+            Request::EventsHandled(ids) => self.events.on_handled(ctx, &ids),
+            // `Serf` handles this itself.
+            Request::HurryLeave => (),
             Request::DrainEvents => self.events.drain(ctx, self.direct),
             Request::EventDropped(ltime, loss) => self.events.on_dropped(ltime, loss),
             Request::SentFromNewPort(to) => self.why.on_sent_from_new_port(to),
@@ -326,8 +329,9 @@ impl Delivery<'_> {
             ClockAdvance::Limited
         };
         self.witness_clocks(ctx, clocks, advance);
-        if !self.history.has_snapshot() && self.history.is_first(self.contacts, peer, before) {
-            self.events.begin(ctx.now);
+        if self.history.is_first(self.contacts, peer, before) {
+            let has_snapshot = self.history.has_snapshot();
+            self.events.log_mut().begin(ctx.now, has_snapshot);
         }
         // Past events may have been deferred until a join has a result (`history.rs`). If this
         // push/pull calls for replay, deliver them. If it is a join without replay that has reached
@@ -342,9 +346,10 @@ impl Delivery<'_> {
         if is_first || past != Past::Deliver {
             self.queries.skip_old(clocks.queries);
         }
-        let mut early = Vec::new();
         if is_first {
-            early = self.history.make_contact();
+            self.history.make_contact();
+            self.events
+                .on_first_contact(ctx, self.history.has_snapshot());
             let query_clock = if peer.is_our_cluster() {
                 Some(clocks.queries)
             } else {
@@ -362,9 +367,10 @@ impl Delivery<'_> {
             Merge::History
         };
         PendingMerge {
-            early,
             merge,
-            is_behind: before < self.events.log().time(),
+            peer_clock: peer.is_member.then_some(clocks.events),
+            is_behind: before < self.events.log().time()
+                || (is_first && self.events.log().waiting() > 0),
         }
     }
 
@@ -376,14 +382,10 @@ impl Delivery<'_> {
         peer: Option<&Name>,
         events: Vec<EventsAt>,
     ) {
-        self.events.merge(ctx, events, peer, pending.merge);
+        self.events
+            .merge(ctx, events, peer, pending.peer_clock, pending.merge);
         if pending.is_behind {
             self.events.look_for_missed(ctx);
-        }
-        // Now handle the events that were gossiped before the first contact. `begin_merge` has set
-        // the floor, so the log rejects those that this process skips.
-        for event in pending.early {
-            self.events.on_message(ctx, event, &[], false);
         }
     }
 
@@ -468,10 +470,6 @@ impl Delivery<'_> {
     fn admit_event_control(&mut self, ctx: &mut Ctx<'_>, control: &Control) -> bool {
         if matches!(control, Control::Reached(_)) {
             return true;
-        }
-        // A node that is leaving takes no part in repair rounds, but still answers checks.
-        if matches!(control, Control::Summary(_)) && !ctx.is_member() {
-            return false;
         }
         self.queries.responder.may_react(ctx, Reaction::Summary)
     }

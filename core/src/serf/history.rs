@@ -14,7 +14,8 @@
 //! | A snapshot, and the first join attempt reaches another member | skipped |
 //! | A snapshot | delivered |
 //!
-//! Events up to the snapshot's clock are never delivered again.
+//! Events that the snapshot records as handled are never delivered again. Events that arrive before
+//! the first contact wait for it (`events/hold.rs`).
 //!
 //! In Serf the outcome depends on which push/pull happens to be first. Here it does not:
 //! - Without a snapshot, past events are also skipped if the cluster finds the restarted node
@@ -28,16 +29,12 @@
 //! ([`History::is_first`]). Any other later push/pull skips events only if it is part of an
 //! operator's join without replay, as in Serf.
 
-use alloc::vec::Vec;
-
 use serde::{Deserialize, Serialize};
 
 use crate::api::config::Config;
 use crate::base::lamport::LamportTime;
-use crate::base::limits;
 use crate::serf::contacts::{Contacts, JoinKind};
 use crate::swim::ExchangeKind;
-use crate::wire::UserEvent;
 
 /// The other side of a push/pull.
 #[derive(Clone, Copy, Debug)]
@@ -84,9 +81,6 @@ pub(crate) struct History {
     replay: bool,
     has_snapshot: bool,
     has_contact: bool,
-    /// Events that have arrived before the first contact. Gossip repeats an event for a while, so
-    /// they may be past events that the previous process has already handled.
-    early: Vec<UserEvent>,
 }
 
 impl History {
@@ -95,7 +89,6 @@ impl History {
             replay,
             has_snapshot,
             has_contact: false,
-            early: Vec::new(),
         }
     }
 
@@ -110,7 +103,7 @@ impl History {
     }
 
     /// Returns `true` if the settings and the pending joins call for skipping past events.
-    fn wants_skip(&self, config: &Config, contacts: &Contacts) -> bool {
+    pub(super) fn wants_skip(&self, config: &Config, contacts: &Contacts) -> bool {
         if self.replay {
             return false;
         }
@@ -126,23 +119,6 @@ impl History {
             return !retry.replay;
         }
         !self.has_snapshot
-    }
-
-    /// Returns a gossiped event if it can be handled now, or keeps it for the first contact.
-    pub(super) fn admit(
-        &mut self,
-        config: &Config,
-        contacts: &Contacts,
-        event: UserEvent,
-    ) -> Option<UserEvent> {
-        if self.has_contact || !self.wants_skip(config, contacts) {
-            return Some(event);
-        }
-        // If the buffer is full, drop the event. A push/pull will bring it again.
-        if self.early.len() < limits::EARLY_EVENTS_MAX && !self.early.contains(&event) {
-            self.early.push(event);
-        }
-        None
     }
 
     /// Decides how a push/pull treats the events below the peer's clock. `clock` is this node's
@@ -200,10 +176,9 @@ impl History {
         self.has_snapshot
     }
 
-    /// Records the first contact. Returns the events that have waited for it.
-    pub(super) fn make_contact(&mut self) -> Vec<UserEvent> {
+    /// Records the first contact.
+    pub(super) const fn make_contact(&mut self) {
         self.has_contact = true;
-        core::mem::take(&mut self.early)
     }
 }
 

@@ -6,13 +6,12 @@
 //! | [`Step`] | Waits for | At most |
 //! |---|---|---|
 //! | `Intent` | the broadcast of the leave intent | `broadcast_timeout` |
-//! | `Confirm` | members to confirm the last user events | [`DRAIN_MAX`] from the start |
+//! | `Confirm` | its user events to be sent, and one member to confirm them | [`CONFIRM_MAX`] from the start |
 //! | `Dead` | the broadcast of the node's own `dead` message | `broadcast_timeout` |
 //! | `Linger` | both messages to spread | `leave_propagate_delay` |
-//! | `Drain` | the remaining user events to be sent | [`DRAIN_MAX`] from the start |
 //!
-//! `Confirm` and `Drain` are skipped if no events are outstanding. `Intent` and `Dead` end as soon
-//! as no other member is live.
+//! `Confirm` is skipped if no events are outstanding. `Intent` and `Dead` end as soon as no other
+//! member is live. A driver that must stop soon *hurries* the leave, which then goes on with `Dead`.
 //!
 //! Invariants:
 //! - During all steps the phase is `Leaving` and `Timer::Leave` is armed. A timeout starts the next
@@ -20,7 +19,7 @@
 //! - The process may exit right after the reply to the command. So the reply waits until the phase
 //!   is `Left`, and until the attempt to record the leave in the snapshot has ended.
 //!
-//! Serf has neither `Confirm` nor `Drain`, and cannot rejoin after a leave (U-15).
+//! Serf has no `Confirm`, and cannot rejoin after a leave (U-15).
 
 use core::time::Duration;
 
@@ -45,7 +44,7 @@ use crate::wire::{Intent, SerfMessage};
 
 /// Time after the start of a leave at which it stops waiting for user events. Without a limit, a
 /// member that never fetches a large event would block the leave.
-const DRAIN_MAX: Duration = Duration::from_secs(30);
+const CONFIRM_MAX: Duration = Duration::from_secs(30);
 
 /// A graceful leave in progress.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -56,6 +55,7 @@ pub(super) struct Leave {
     began: Time,
     /// The number of user event commands since `began`, including refused ones.
     events: usize,
+    is_hurried: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,8 +70,6 @@ enum Step {
     /// Both broadcasts have ended or timed out. The node still answers probes for
     /// `leave_propagate_delay`.
     Linger,
-    /// User events that the node has accepted are still being sent.
-    Drain,
 }
 
 impl Serf {
@@ -103,6 +101,7 @@ impl Serf {
             request: id,
             began: ctx.now,
             events: 0,
+            is_hurried: false,
         });
         if ctx.table.has_live_others() {
             let intent = SerfMessage::Leave(Intent {
@@ -122,21 +121,34 @@ impl Serf {
     }
 
     fn end_intent(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
-        if !self.events.delays_leave() {
+        if !self.is_sending_events() {
             self.broadcast_dead(ctx, swim);
             return;
         }
+        let Some(leave) = &mut self.leave else { return };
+        leave.step = Step::Confirm;
         // Peers revert this node to `Alive` after `leaving_timeout`. Stop waiting early enough to
         // broadcast the `dead` message before then.
         let limit = leaving_timeout(ctx).saturating_sub(ctx.config.serf.broadcast_timeout);
-        self.wait_for_events(ctx, Step::Confirm, DRAIN_MAX.min(limit));
+        let until = leave.began + CONFIRM_MAX.min(limit);
+        ctx.arm(Timer::Leave, until.max(ctx.now.next()));
     }
 
-    /// Begins a step that ends at most `limit` after the start of the leave.
-    fn wait_for_events(&mut self, ctx: &mut Ctx<'_>, step: Step, limit: Duration) {
+    /// Skips to the step `Dead`, so that handlers for this node's leave can start.
+    pub(super) fn hurry_leave(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
         let Some(leave) = &mut self.leave else { return };
-        leave.step = step;
-        ctx.arm(Timer::Leave, (leave.began + limit).max(ctx.now.next()));
+        leave.is_hurried = true;
+        if matches!(leave.step, Step::Intent | Step::Confirm) {
+            self.broadcast_dead(ctx, swim);
+        }
+        self.report_hurried_leave(ctx);
+    }
+
+    /// Emits this node's own leave event without waiting for the coalescing window.
+    pub(super) fn report_hurried_leave(&mut self, ctx: &mut Ctx<'_>) {
+        if self.leave.as_ref().is_some_and(|leave| leave.is_hurried) {
+            self.coalescer.flush(ctx);
+        }
     }
 
     fn broadcast_dead(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
@@ -179,8 +191,7 @@ impl Serf {
         match self.leave_step() {
             Some(Step::Intent) if !ctx.table.has_live_others() => self.broadcast_dead(ctx, swim),
             Some(Step::Dead) if !ctx.table.has_live_others() => self.linger(ctx),
-            Some(Step::Intent | Step::Confirm | Step::Dead | Step::Linger | Step::Drain) | None => {
-            }
+            Some(Step::Intent | Step::Confirm | Step::Dead | Step::Linger) | None => (),
         }
     }
 
@@ -188,21 +199,18 @@ impl Serf {
     pub(super) fn on_leave_timer(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim) {
         match self.leave_step() {
             Some(Step::Intent) => self.end_intent(ctx, swim),
-            Some(Step::Confirm) => self.broadcast_dead(ctx, swim),
+            Some(Step::Confirm) => {
+                if self.events.has_unsent(&self.direct) {
+                    let seconds = usize::try_from(CONFIRM_MAX.as_secs()).unwrap_or(usize::MAX);
+                    ctx.count_dropped("time in s to send user events during a leave", seconds, 1);
+                }
+                self.broadcast_dead(ctx, swim);
+            }
             Some(Step::Dead) => {
                 ctx.log(Log::LeaveTimedOut);
                 self.linger(ctx);
             }
-            Some(Step::Linger) if self.events.has_unsent(&self.direct) => {
-                self.events.drain(ctx, &mut self.direct);
-                self.wait_for_events(ctx, Step::Drain, DRAIN_MAX);
-            }
             Some(Step::Linger) => self.become_left(ctx),
-            Some(Step::Drain) => {
-                let seconds = usize::try_from(DRAIN_MAX.as_secs()).unwrap_or(usize::MAX);
-                ctx.count_dropped("time in s to send user events during a leave", seconds, 1);
-                self.become_left(ctx);
-            }
             None => (),
         }
     }
@@ -224,24 +232,20 @@ impl Serf {
         !self.direct.is_draining
     }
 
-    /// Ends the step `Confirm` or `Drain` early if no user events are outstanding.
-    pub(super) fn resume_leave(&mut self, ctx: &mut Ctx<'_>) {
-        match self.leave_step() {
-            // The next step broadcasts the `dead` message, which causes SWIM events. This function
-            // runs at the end of an input, after SWIM's events have been handled. So let the timer
-            // start that step in a new input.
-            Some(Step::Confirm) if !self.events.delays_leave() => {
-                ctx.arm(Timer::Leave, ctx.now.next())
-            }
-            Some(Step::Drain) if !self.events.has_unsent(&self.direct) => {
-                ctx.timers.disarm(Timer::Leave);
-                self.become_left(ctx);
-            }
-            Some(_) | None => (),
+    /// Ends the step `Confirm` early if no user events are outstanding.
+    pub(super) fn resume_leave(&self, ctx: &mut Ctx<'_>) {
+        // The next step broadcasts the `dead` message, which causes SWIM events. This function runs
+        // at the end of an input, after SWIM's events have been handled. So let the timer start that
+        // step in a new input.
+        if self.leave_step() == Some(Step::Confirm) && !self.is_sending_events() {
+            ctx.arm(Timer::Leave, ctx.now.next());
         }
     }
 
     fn become_left(&mut self, ctx: &mut Ctx<'_>) {
+        // The process may exit now, so send the events of the last moments at once.
+        self.events.drain(ctx, &mut self.direct);
+        self.events.request_advance();
         self.direct.is_draining = false;
         *ctx.phase = Phase::Left;
         self.end_leave(ctx);

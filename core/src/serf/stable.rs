@@ -78,6 +78,5 @@ pub(crate) fn load(
     // that it is rewritten instead of appended to.
     serf.snapshot = SnapshotFile::stale();
     record_clock(ctx);
-    ctx.append_to_snapshot(&Line::EventClock(serf.events.log().last()));
     ctx.append_to_snapshot(&Line::QueryClock(serf.queries.seen().last()));
 }

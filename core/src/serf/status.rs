@@ -37,7 +37,6 @@ use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::Slot;
 use crate::formats::snapshot::Line;
-use crate::serf::events::Absence;
 use crate::serf::{Serf, declared, inherit};
 use crate::state::ctx::Ctx;
 use crate::state::members::Member;
@@ -87,7 +86,7 @@ impl Serf {
         // events that this node has missed.
         if self.contacts.on_arrival(slot, &name) || has_failed {
             swim.shared.schedule.maybe_request_early(ctx);
-            self.events.on_return(ctx, Absence::Failed);
+            self.events.on_return(ctx, &name);
         }
         // If this node learns of a member before its first push/pull, others are gossiping to it,
         // which means that they already list it. Fetch the full state from this member, unless a
@@ -150,6 +149,7 @@ impl Serf {
             ctx.log(Log::MemberFailed(name, addr));
             self.emit(ctx, slot, MemberEventKind::Failed);
             self.contacts.arm_reconnect(ctx);
+            self.events.log_mut().on_separation();
         }
         self.contacts.on_gone(ctx, addr);
     }

@@ -17,7 +17,6 @@ use siphasher::sip::SipHasher13;
 use crate::api::event::Status;
 use crate::base::lamport::LamportTime;
 use crate::state::members::Member;
-use crate::wire::Fired;
 
 /// Hashes values in a byte order that is the same on every platform.
 struct Digester(SipHasher13);
@@ -84,10 +83,10 @@ pub(crate) fn of_name(name: &[u8]) -> u64 {
 }
 
 /// Hashes a user event. The digest of several is the wrapping sum, so their order does not matter.
-pub(crate) fn of_event(ltime: LamportTime, event: &Fired) -> u64 {
+pub(crate) fn of_event(ltime: LamportTime, name: &[u8], payload: &[u8]) -> u64 {
     Digester::new()
         .number(ltime.0)
-        .bytes(&event.name)
-        .bytes(&event.payload)
+        .bytes(name)
+        .bytes(payload)
         .finish()
 }

@@ -5,7 +5,8 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::lamport::LamportTime;
+use crate::base::lamport::{EventId, LamportTime};
+use crate::formats::event_record::{EventRecord, Marks, RecordLine};
 use crate::formats::snapshot::{Line, Numbers};
 
 /// Lines that are not written yet, and the state that is needed to skip redundant lines.
@@ -14,15 +15,22 @@ pub(crate) struct SnapshotLines {
     bytes: Vec<u8>,
     /// The clocks and the incarnation that the file will hold once `bytes` is written.
     numbers: Numbers,
+    /// The record of handled user events. Its newest lines may still be in `handled`.
+    events: EventRecord,
+    /// The lines about handled events that wait for [`Self::commit_events`].
+    handled: Vec<u8>,
+    /// Set if the file must be rewritten, because appending cannot bring it up to date.
+    pub(crate) needs_rewrite: bool,
     /// Set after a leave. Member changes are then no longer recorded.
     has_left: bool,
 }
 
 impl SnapshotLines {
-    /// Starts with the clocks and the incarnation that the file contains.
-    pub(crate) fn new(numbers: Numbers) -> Self {
+    /// Starts with what the file contains.
+    pub(crate) fn new(numbers: Numbers, events: EventRecord) -> Self {
         Self {
             numbers,
+            events,
             ..Self::default()
         }
     }
@@ -47,13 +55,42 @@ impl SnapshotLines {
         }
     }
 
-    /// Lowers the stored event clock, so that the next process accepts events that this process has
-    /// not handled. Appending is enough, because the last line in the file wins.
-    pub(crate) fn rewind_events(&mut self, time: LamportTime) {
-        if time < self.numbers.event_clock {
-            self.numbers.event_clock = time;
-            _ = Line::EventClock(time).write(&mut self.bytes);
-        }
+    pub(crate) const fn events(&self) -> &EventRecord {
+        &self.events
+    }
+
+    /// Records a handled event. `name` is the digest of its name if it coalesces.
+    pub(crate) fn add_handled(&mut self, id: EventId, name: Option<u64>) {
+        let line = RecordLine::Handled(id, name);
+        self.events.apply(&line);
+        line.write(&mut self.handled);
+    }
+
+    /// Returns `true` if [`Self::commit_events`] has anything to write.
+    pub(crate) fn has_event_news(&self, floor: LamportTime, expected_from: LamportTime) -> bool {
+        let marks = self.events.marks();
+        !self.handled.is_empty() || floor > marks.floor || expected_from != marks.expected_from
+    }
+
+    /// Adds the lines about the events that were handled since the last call, and their marks.
+    pub(crate) fn commit_events(&mut self, floor: LamportTime, expected_from: LamportTime) {
+        let newest = self.events.handled().next_back().map(|(id, _)| id.ltime);
+        let clock = newest.unwrap_or_default().max(floor.previous());
+        self.events.apply(&RecordLine::Marks(Marks {
+            clock: clock.max(self.numbers.event_clock),
+            floor,
+            expected_from,
+        }));
+        self.bytes.extend(core::mem::take(&mut self.handled));
+        RecordLine::Marks(self.events.marks()).write(&mut self.bytes);
+        self.add(&Line::EventClock(clock));
+    }
+
+    /// Takes back that the events with these sorted Lamport times were handled.
+    pub(crate) fn retract_events(&mut self, times: &[LamportTime]) {
+        self.events.retract(times);
+        self.numbers.event_clock = self.events.marks().clock;
+        self.needs_rewrite = true;
     }
 
     /// Removes and returns the lines.
@@ -75,8 +112,10 @@ impl SnapshotLines {
     }
 
     /// Resumes the recording of member changes after a rejoin.
-    pub(crate) const fn resume(&mut self) {
+    pub(crate) fn resume(&mut self) {
         self.has_left = false;
+        // The line of the leave may have cleared the record of events.
+        self.needs_rewrite |= self.events.is_valid(self.numbers.event_clock);
     }
 }
 

@@ -48,6 +48,7 @@ fn one_more_user_event_than_can_be_remembered_costs_the_oldest_time_and_that_is_
         "the window of times is not what is tested"
     );
     lone.hear_all(times.flat_map(|time| (0..AT_A_TIME).map(move |number| event(time, number, 0))));
+    lone.wait(300 * MILLISECOND);
     assert_eq!(
         (lone.events().len(), lone.drops("user event memory")),
         (limits::EVENTS_SEEN_MAX, 0)
@@ -89,6 +90,7 @@ fn one_more_byte_of_user_events_than_can_be_remembered_costs_the_oldest_time() {
         (lone.events().len(), lone.drops("user event memory")),
         (512, 0)
     );
+    lone.wait(MILLISECOND);
     lone.hear(1, &[event(512, 22, 0)]);
     assert_eq!(
         (lone.events().len(), lone.drops("user event memory")),
@@ -701,6 +703,7 @@ fn a_full_window_of_coalesced_user_events_is_flushed() {
     let most = limits::COALESCED_EVENTS_MAX;
     let event = |number: usize| event((number / AT_A_TIME + 1) as u64, number, 0);
     lone.hear_all((1..most).map(event));
+    lone.wait(200 * MILLISECOND);
     assert_eq!(lone.events(), [""; 0]);
     lone.hear(1, &[event(0)]);
     assert_eq!(lone.events().len(), most);

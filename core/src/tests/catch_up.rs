@@ -71,16 +71,18 @@ fn a_new_event_also_waits_if_it_overtakes_the_first_member_list() {
 #[test]
 fn a_new_event_does_not_wait_long_if_nobody_has_the_missed_ones() {
     let mut cluster = settled(2);
+    burst(&mut cluster, 100, 10);
+    cluster.run(SECOND);
     cluster.inject(1, &packet(&[event(1_000, "late")]));
     cluster.run(2 * SECOND);
-    assert!(handled(&cluster, 1).is_empty());
+    assert_eq!(handled(&cluster, 1).len(), 100);
     cluster.run(2 * SECOND);
-    assert_eq!(handled(&cluster, 1), [1_000]);
+    assert_eq!(handled(&cluster, 1)[100..], [1_000]);
     // A holder could still come back, until the events are too old for that.
     cluster.run(limits::EVENTS_KEPT_FOR - 10 * SECOND);
     assert_eq!(reports(&cluster, 1), []);
     cluster.run(20 * SECOND);
-    assert_eq!(reports(&cluster, 1), [(1, 488, 488), (489, 999, 511)]);
+    assert_eq!(reports(&cluster, 1), [(101, 488, 388), (489, 999, 511)]);
 }
 
 #[test]
@@ -151,18 +153,19 @@ fn a_replay_goes_back_as_far_as_a_push_pull_and_reports_nothing() {
 }
 
 #[test]
-fn a_repair_pauses_for_a_reader_but_not_for_ever() {
-    let mut cluster = after_absence(2_000, 10, Duration::ZERO);
-    cluster.request(2, Request::PauseEvents);
-    cluster.command(0, send_event("next", b""));
-    cluster.run(5 * SECOND);
-    assert_eq!(cluster.node(2).waiting_events(), 2_001);
-    cluster.request(2, Request::ResumeEvents);
-    cluster.request(2, Request::PauseEvents);
-    cluster.run(limits::EVENTS_PAUSE_MAX - 6 * SECOND);
-    assert_eq!(handled(&cluster, 2), [1]);
-    cluster.run(2 * SECOND);
-    assert!(handled(&cluster, 2) == all(1..=2_001));
+fn events_wait_in_the_log_while_the_driver_renews_its_pause() {
+    let mut cluster = settled(2);
+    for _ in 0..4 {
+        cluster.request(1, Request::PauseEvents);
+        burst(&mut cluster, 500, 10);
+        cluster.run(limits::EVENTS_PAUSE_MAX - SECOND);
+    }
+    assert_eq!(cluster.node(1).waiting_events(), 2_000);
+    cluster.request(1, Request::ResumeEvents);
+    cluster.request(1, Request::PauseEvents);
+    assert!(handled(&cluster, 1) == all(1..=512));
+    cluster.run(limits::EVENTS_PAUSE_MAX + SECOND);
+    assert!(handled(&cluster, 1) == all(1..=2_000));
 }
 
 #[test]
@@ -203,7 +206,7 @@ fn dropped_events_are_reported_once_per_second() {
     assert_eq!(*loss, Loss::HandlerQueue);
     cluster.request(1, Request::EventDropped(LamportTime(10), Loss::RpcStream));
     let warning = &cluster.node(1).troubles()[0].text;
-    assert!(warning.contains("was full, and an RPC client"), "{warning}");
+    assert!(warning.ends_with("was full. See its log."), "{warning}");
 }
 
 #[test]
@@ -291,33 +294,6 @@ fn a_member_catches_up_long_after_the_last_event() {
 }
 
 #[test]
-fn a_slow_reader_holds_up_events_only_while_it_gains_on_them() {
-    for (new_per_second, is_paced) in [(0, true), (3, false)] {
-        let mut cluster = after_absence(1_100, 10, Duration::ZERO);
-        cluster.command(0, send_event("next", b""));
-        // Its handler takes half a second, and its queue is half full with 512 events.
-        for millis in (0..100).chain((100..40_000).step_by(100)) {
-            let is_behind = handled(&cluster, 2).len() >= 512 + millis / 500;
-            let request = if is_behind {
-                Request::PauseEvents
-            } else {
-                Request::ResumeEvents
-            };
-            cluster.request(2, request);
-            if millis % 1_000 == 0 {
-                burst(&mut cluster, new_per_second, 10);
-            }
-            if millis >= 100 {
-                cluster.request(2, Request::PauseEvents);
-                cluster.run(99 * MILLISECOND);
-            }
-            cluster.run(MILLISECOND);
-        }
-        assert_eq!(cluster.node(2).waiting_events() > 100, is_paced);
-    }
-}
-
-#[test]
 fn an_event_without_the_flag_is_not_skipped_for_one_with_it() {
     let mut cluster = Cluster::joined(2, |config| config.serf.coalesce = Some(Coalesce::AGENT));
     cluster.run(10 * SECOND);
@@ -380,4 +356,43 @@ fn a_single_event_that_never_arrives_is_reported_once() {
     burst(&mut cluster, 600, 10);
     cluster.run(2 * limits::EVENTS_KEPT_FOR);
     assert_eq!(reports(&cluster, 1), [(1, 1, 1)]);
+}
+
+#[test]
+fn a_lamport_time_that_nobody_has_used_is_no_loss() {
+    // HashiCorp's agent skips a time when two clients send at once.
+    let mut cluster = settled(2);
+    for number in 0..2 {
+        cluster.inject(
+            number,
+            &packet(&[event(1, "a"), event(1, "b"), event(3, "c")]),
+        );
+    }
+    cluster.run(SECOND);
+    burst(&mut cluster, 600, 10);
+    cluster.run(limits::EVENTS_KEPT_FOR + 60 * SECOND);
+    assert_eq!([0, 1].map(|number| reports(&cluster, number)), [[], []]);
+}
+
+#[test]
+fn a_snapshot_without_an_event_clock_expects_no_past_events() {
+    let with_snapshot = |config: &mut Config| {
+        config.serf.snapshot = Some(SnapshotConfig {
+            rejoin_after_leave: false,
+        });
+    };
+    let saved = Saved {
+        snapshot: Some(b"alive: n1 10.0.0.1:7946\nevent-clock: 0\n"[..].into()),
+        ..Saved::default()
+    };
+    let mut lone = Lone::saved(with_snapshot, saved);
+    let mut state = history::state(600, &[1, 0]);
+    state.serf.events.drain(..88);
+    lone.is_told(1, state);
+    for _ in 0..limits::EVENTS_KEPT_FOR.as_secs() + 60 {
+        lone.live(SECOND, |_| true);
+    }
+    assert_eq!(history::handled(&mut lone).len(), 512);
+    let troubles = lone.node.troubles();
+    assert!(troubles.iter().all(|it| it.cause != Cause::EventsMissed));
 }

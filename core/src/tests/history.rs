@@ -232,6 +232,7 @@ fn deferred_events_survive_a_leave_an_upgrade_and_a_flood() {
     lone.hear_all((4..last).map(|ltime| event(ltime, "deploy")));
     assert_eq!(handled(&mut lone), [0; 0]);
     lone.hear(1, &[event(last, "deploy")]);
+    lone.wait(20 * MILLISECOND);
     assert_eq!(handled(&mut lone), Vec::from_iter(2..=last));
 }
 
@@ -297,7 +298,7 @@ fn a_new_agent_takes_the_events_of_a_member_that_joins_it() {
 
 #[test]
 fn unhandled_events_are_delivered_to_the_next_process() {
-    for (started, wanted) in [(2, &[3, 4][..]), (4, &[])] {
+    for (started, wanted) in [(2, &[3][..]), (4, &[])] {
         let mut lone = start(Some(SNAPSHOT), false, false);
         answer(&mut lone, &state(4, &[1, 0]));
         let request = Request::RecordUnhandled {

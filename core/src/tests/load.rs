@@ -67,7 +67,7 @@ fn a_stop_sends_the_accepted_events() {
     cluster.command(0, Command::Stop);
     let accepted = count_replies(&cluster, &Reply::EventSent);
     cluster.crash(0);
-    cluster.run(5 * MILLISECOND);
+    cluster.run(20 * MILLISECOND);
     assert!(accepted > limits::DIRECT_EVENTS_MAX);
     assert!((1..10).all(|number| handled(&cluster, number).len() == accepted));
 }
@@ -130,7 +130,7 @@ fn a_coalesced_event_is_never_handled_after_a_newer_one() {
     lone.is_told(1, history::state(2, &[1, 0]));
     let skipped = Note::Coalesced(b"deploy"[..].into(), LamportTime(1));
     lone.live(4 * SECOND, |_| true);
-    assert_eq!(history::handled(&mut lone), [2]);
+    assert_eq!(history::handled(&mut lone), [1, 2]);
     // The older one comes after the window has closed.
     let mut lone = start();
     lone.hear(1, &[deploy(2)]);

@@ -53,6 +53,7 @@ mod digest;
 mod direct;
 mod events_queries;
 mod go_regex;
+mod handled;
 mod harness;
 mod history;
 mod inherit;

@@ -44,7 +44,8 @@ fn members_events_and_clocks_are_recorded_as_they_come() {
     lone.hear(1, &[Message::Alive(alive(1, 1)), event(7, "e")]);
     file(&mut lone, &mut text);
     assert_eq!(
-        text, "alive: n1 10.0.0.1:7946\nevent-clock: 7\n",
+        text,
+        "alive: n1 10.0.0.1:7946\n# handled: 7 54f2422d68fb7d3e\n# events: 7 0 0\nevent-clock: 7\n",
         "at once: a kill loses nothing"
     );
     lone.hear(1, &[Message::Dead(accused(1, 1, 2))]);
@@ -83,6 +84,10 @@ fn the_clocks_of_an_earlier_life_hold_before_anything_comes_in() {
     );
     lone.events();
     lone.hear(1, &[event(20, "e"), event(21, "e")]);
+    lone.is_told(1, view_of([1, 0]));
+    lone.out.retain(
+        |it| !matches!(it, Output::Event(event) if matches!(**event, Event::Members { .. })),
+    );
     assert_eq!(
         lone.events().len(),
         1,
@@ -340,19 +345,21 @@ fn a_file_that_has_grown_gives_way_to_one_with_the_same_sense() {
     lone.hear(1, &[Message::Alive(alive(1, 1))]);
     let mut text = String::new();
     let mut replaced = false;
-    for ltime in 1..9_000 {
+    for ltime in 1..3_000 {
         lone.hear(1, &[event(ltime, "e")]);
+        // Old events expire, so that the rewritten file is shorter.
+        lone.live(SECOND, |_| true);
         let before = text.len();
         file(&mut lone, &mut text);
         replaced |= text.len() < before;
         lone.out.clear();
     }
     assert!(
-        replaced && text.len() <= (128 << 10) + 64,
+        replaced && text.len() <= (128 << 10) + 128,
         "{} bytes",
         text.len()
     );
-    assert!(text.contains("alive: n1 10.0.0.1:7946\n") && text.contains("event-clock: 8999\n"));
+    assert!(text.contains("alive: n1 10.0.0.1:7946\n") && text.contains("event-clock: 2999\n"));
 }
 
 fn with_seed(config: &mut Config) {

@@ -39,6 +39,7 @@ pub enum Event {
     NameTaken,
     /// This number of events was dropped, because too many were waiting. User events, queries and
     /// member events each have room for 4,096, so a flood of one kind does not displace the others.
+    /// User events have room for at least 4 MiB, with 128 bytes added for each.
     /// [`Agent::members`](crate::Agent::members) and [`Agent::contact`](crate::Agent::contact) have
     /// the current state. Member events that follow can be older than that, and lead to the same
     /// state.

@@ -11,11 +11,9 @@ use std::thread;
 use std::time::Duration;
 
 use futures_core::Stream;
-use villein_core::Time;
 
 use crate::agent::request::Error;
 use crate::driver::controls::{Simulation, Task};
-use crate::limits::READER_STALL_MAX;
 use crate::os::threads::Watched;
 
 /// Events or answers, in their order. A thread iterates over them or calls [`Feed::wait`]. A task
@@ -32,8 +30,6 @@ struct State<T> {
     lanes: [Usage; 3],
     /// A blocking read has to advance the simulation, because no thread does.
     simulation: Option<Weak<dyn Simulation>>,
-    /// When the feed was first found to be behind after the last read.
-    unread_since: Option<Time>,
     task: Option<Waker>,
     is_over: bool,
 }
@@ -49,6 +45,7 @@ pub(super) enum Lane {
 #[derive(Default)]
 struct Usage {
     queued: usize,
+    bytes: usize,
     /// Number of dropped items. The lane takes nothing until the reader has received it, so that the
     /// lane has a single gap.
     lost: u64,
@@ -57,6 +54,9 @@ struct Usage {
 /// The size of each lane, and the item that stands for lost ones.
 pub(crate) struct Bound<T> {
     pub(super) items: usize,
+    /// The lane of user events takes more items while they have fewer bytes than this.
+    pub(super) user_bytes: usize,
+    pub(super) bytes_of: fn(&T) -> usize,
     pub(super) lost: fn(u64) -> T,
 }
 
@@ -70,7 +70,6 @@ pub(crate) fn feed<T>(
         bound,
         lanes: Default::default(),
         simulation,
-        unread_since: None,
         task: None,
         is_over: false,
     };
@@ -80,19 +79,24 @@ pub(crate) fn feed<T>(
 
 impl<T> State<T> {
     fn take(&mut self) -> Option<T> {
-        self.unread_since = None;
         let (lane, item) = self.items.pop_front()?;
         let usage = &mut self.lanes[lane as usize];
-        if item.is_none() {
+        let Some(item) = item else {
             return Some((self.bound.as_ref()?.lost)(mem::take(&mut usage.lost)));
-        }
+        };
         usage.queued -= 1;
-        item
+        usage.bytes -= self.bound.as_ref().map_or(0, |it| (it.bytes_of)(&item));
+        Some(item)
     }
 
     fn push(&mut self, lane: Lane, item: T) -> bool {
         let usage = &mut self.lanes[lane as usize];
-        if usage.lost == 0 && self.bound.as_ref().is_none_or(|it| usage.queued < it.items) {
+        let has_room = |bound: &Bound<T>| {
+            usage.queued < bound.items
+                || (matches!(lane, Lane::UserEvents) && usage.bytes < bound.user_bytes)
+        };
+        if usage.lost == 0 && self.bound.as_ref().is_none_or(has_room) {
+            usage.bytes += self.bound.as_ref().map_or(0, |it| (it.bytes_of)(&item));
             usage.queued += 1;
             self.items.push_back((lane, Some(item)));
             return true;
@@ -109,15 +113,6 @@ impl<T> Sender<T> {
     /// Returns `false` if nobody reads the feed any more.
     pub(super) fn is_read(&self) -> bool {
         Arc::strong_count(&self.0) > 1
-    }
-
-    /// Returns `true` if half of the room for user events is in use, and the reader has not stalled.
-    pub(super) fn is_behind(&self, now: Time) -> bool {
-        let mut state = self.0.lock();
-        let usage = &state.lanes[Lane::UserEvents as usize];
-        let is_behind = |bound: &Bound<T>| usage.lost > 0 || usage.queued >= bound.items / 2;
-        state.bound.as_ref().is_some_and(is_behind)
-            && now.since(*state.unread_since.get_or_insert(now)) < READER_STALL_MAX
     }
 
     pub(super) fn len(&self) -> usize {
@@ -327,6 +322,8 @@ mod tests {
             None,
             Some(Bound {
                 items: 3,
+                user_bytes: 0,
+                bytes_of: |_| 0,
                 lost: |count| -i64::try_from(count).expect("a few"),
             }),
         );
@@ -346,16 +343,26 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_has_stalled_is_not_waited_for() {
-        let (items, lost) = (4, |_| 0);
-        let (sender, mut feed) = feed(None, Some(Bound { items, lost }));
-        let later = Time::ZERO + READER_STALL_MAX;
-        sender.send_in(Lane::UserEvents, 1);
-        assert!(!sender.is_behind(Time::ZERO));
-        assert!((2..=3).all(|item| sender.send_in(Lane::UserEvents, item)));
-        assert!(sender.is_behind(Time::ZERO) && !sender.is_behind(later));
+    fn only_user_events_have_room_by_their_bytes() {
+        let bound = Bound {
+            items: 1,
+            user_bytes: 10,
+            bytes_of: |&bytes| bytes,
+            lost: |_| 0,
+        };
+        let (sender, mut feed) = feed(None, Some(bound));
+        assert!(
+            [6, 3]
+                .iter()
+                .all(|&it| sender.send_in(Lane::UserEvents, it))
+        );
         feed.wait();
-        assert!(sender.is_behind(later));
+        let sent = [6, 1, 1].map(|it| sender.send_in(Lane::UserEvents, it));
+        assert_eq!(sent, [true, true, false]);
+        assert_eq!(
+            [1, 1].map(|it| sender.send_in(Lane::Queries, it)),
+            [true, false]
+        );
     }
 
     #[test]

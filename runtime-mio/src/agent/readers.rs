@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use villein_core::limits::{EVENT_OVERHEAD_BYTES, EVENTS_KEPT_BYTES_MAX};
 use villein_core::{
-    Contact, Event as CoreEvent, MemberEventKind, MemberView, Status as CoreStatus, Time,
+    Contact, Event as CoreEvent, MemberEventKind, MemberView, Status as CoreStatus,
 };
 
 use crate::agent::events::{Event, Member, Missed, Query, UserEvent, text};
@@ -33,10 +34,18 @@ pub(super) struct Reader {
     only_query: Option<String>,
 }
 
+/// Counts a user event as the members do, so that a feed holds all that they remember.
+fn bytes_of(event: &Event) -> usize {
+    let Event::User(event) = event else { return 0 };
+    event.name.len() + event.payload.len() + EVENT_OVERHEAD_BYTES
+}
+
 impl Reader {
     pub(super) fn new(controls: &Controls, only_query: Option<String>) -> (Self, Feed<Event>) {
         let bound = Bound {
             items: EVENTS_UNREAD_MAX,
+            user_bytes: EVENTS_KEPT_BYTES_MAX,
+            bytes_of,
             lost: Event::Lost,
         };
         let (sender, feed) = feed(controls.simulation(), Some(bound));
@@ -133,11 +142,6 @@ impl Feeds for Readers {
 
     fn on_declared_failed(&self) {
         self.publish(&Event::DeclaredFailed);
-    }
-
-    fn is_behind(&self, now: Time) -> bool {
-        let is_behind = |it: &Reader| it.sender.is_read() && it.sender.is_behind(now);
-        self.0.lock().readers.iter().any(is_behind)
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use villein_core::limits::{EVENT_OVERHEAD_BYTES, EVENTS_KEPT_BYTES_MAX};
+
 // RPC clients.
 
 /// Connected clients. Upstream has no limit (rpc.md 1).
@@ -67,8 +69,12 @@ pub(crate) const RUNS_RECORDED_MAX: usize = 16;
 /// Bytes that are read from the file of handlers, which is far shorter.
 pub(crate) const HANDLER_STATE_BYTES_MAX: u64 = 1 << 20;
 
-/// Events waiting for their scripts. Upstream has the same limit (cli.md 4.4).
-pub(crate) const EVENTS_WAITING_MAX: usize = 1_024;
+/// Member events, queries and runs waiting for their scripts. Upstream has this limit for all events
+/// together (cli.md 4.4), so a queue with more counts as long.
+pub const EVENTS_WAITING_MAX: usize = 1_024;
+
+/// User events waiting for their scripts: as many as the members remember.
+pub(crate) const USER_EVENTS_WAITING_MAX: usize = EVENTS_KEPT_BYTES_MAX / EVENT_OVERHEAD_BYTES;
 
 /// Names of waiting events in one log line at shutdown.
 pub(crate) const EVENTS_NAMED_PER_LINE: usize = 128;

@@ -23,7 +23,7 @@ pub mod subprocess;
 
 pub use crate::daemon::handlers::event_script::{EventKind, EventScript};
 pub use crate::daemon::handlers::invocation::member_line;
-pub use crate::daemon::limits::HANDLER_CONCURRENCY_MAX;
+pub use crate::daemon::limits::{EVENTS_WAITING_MAX, HANDLER_CONCURRENCY_MAX};
 pub use crate::daemon::mdns::MdnsOptions;
 pub use crate::daemon::metrics::TelemetryOptions;
 pub use crate::daemon::options::{DaemonOptions, LiveOptions, Reload, Reloader};
@@ -36,6 +36,7 @@ pub use crate::driver::{Driver, advertised};
 pub use crate::files::durable::{replace_shared, written_file};
 pub use crate::files::recorder::RecordOptions;
 pub use crate::files::{FileOptions, KeptFile};
+pub use crate::limits::STOP_TIMEOUT;
 pub use crate::log::LogFormat;
 pub use crate::log::outlet::Sink;
 pub use crate::log::syslog::{SYSLOG_PATHS, Syslog, SyslogError};

@@ -43,6 +43,8 @@ pub struct DaemonOptions {
     /// Set to handle the signals of the process, and to report the state to systemd. At most one
     /// agent per process may set this.
     pub signals: bool,
+    /// Maximum time from a signal to the exit.
+    pub stop_timeout: Duration,
     /// Reads the configuration again on SIGHUP. `None` if there is no configuration to read.
     pub reload: Option<Reloader>,
     /// Destinations for metrics while the agent runs.
@@ -69,6 +71,7 @@ impl Default for DaemonOptions {
             replay: false,
             live: LiveOptions::default(),
             signals: false,
+            stop_timeout: crate::limits::STOP_TIMEOUT,
             reload: None,
             telemetry: TelemetryOptions::default(),
             dump: Box::new(io::stderr()),

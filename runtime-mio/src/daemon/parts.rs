@@ -14,7 +14,7 @@ use villein_core::command::{Command, JoinErrors, Reply};
 use villein_core::event::Event;
 use villein_core::io::PersistId;
 use villein_core::types::JoinTarget;
-use villein_core::{Loss, Name, Node, Note, Output, Request, RunUpdate, Time};
+use villein_core::{LamportTime, Loss, Name, Node, Note, Output, Request, RunUpdate, Time};
 
 use crate::daemon::discovery::Joiner;
 use crate::daemon::handlers::Cause;
@@ -34,7 +34,6 @@ use crate::driver::context::{Asker, Context};
 use crate::driver::options::StartError;
 use crate::driver::parts::{Parts, Polled};
 use crate::gossip::Arrival;
-use crate::limits::READER_STALL_MAX;
 use crate::log::Journal;
 use crate::log::text::{Breaks, LogText};
 use crate::os::clock::Clock;
@@ -48,6 +47,7 @@ pub(crate) struct Daemon {
     replay: bool,
     joiner: Option<Joiner>,
     signals: SignalSource,
+    pub(super) stop_timeout: Duration,
     pub(super) configuration: Configuration,
     scripts: Scripts,
     pub(super) clients: Clients,
@@ -127,6 +127,7 @@ impl Daemon {
             readiness: Readiness::new(joiner.is_some()),
             joiner,
             signals: SignalSource::new(options.signals, Arc::clone(waker)),
+            stop_timeout: options.stop_timeout,
             configuration: Configuration::new(options.reload, options.live, Arc::clone(waker)),
             scripts: Scripts::new(waker, Succession::open(snapshot, journal)),
             clients,
@@ -183,7 +184,12 @@ impl Daemon {
         }
     }
 
-    fn report_dropped(&mut self, context: &mut Context<'_>) {
+    /// Tells the core which user events have been handled or dropped.
+    fn report_events(&mut self, context: &mut Context<'_>) {
+        let handled = self.scripts.take_handled();
+        if !handled.is_empty() && context.node.config().serf.snapshot.is_some() {
+            context.request(Asker::Nobody, Request::EventsHandled(handled));
+        }
         let of_handlers = self.scripts.take_dropped().into_iter();
         let of_handlers = of_handlers.map(|it| Request::EventDropped(it, Loss::HandlerQueue));
         for request in mem::take(&mut self.dropped).into_iter().chain(of_handlers) {
@@ -282,8 +288,12 @@ impl Parts for Daemon {
 
     fn on_note(&mut self, context: &mut Context<'_>, note: &Note) {
         if let Note::Missed(missed) = note {
-            self.metrics
-                .count(context.now, "serf.missed_events", missed.count);
+            // A slow client is no fault of this agent, and must not raise an alert.
+            if missed.loss != Loss::RpcStream {
+                self.metrics
+                    .count(context.now, "serf.missed_events", missed.count);
+            }
+            self.clients.publish_missed(context, missed);
         }
         self.scripts
             .on_note(context, self.configuration.live(), note);
@@ -310,7 +320,7 @@ impl Parts for Daemon {
                 self.scripts
                     .poll(context, self.configuration.live(), &mut self.metrics);
                 self.decline_queries(context);
-                self.report_dropped(context);
+                self.report_events(context);
                 "event handlers"
             }
             2 => return Some(self.serve_clients(context)),
@@ -355,19 +365,17 @@ impl Parts for Daemon {
         deadlines.into_iter().flatten().min()
     }
 
-    fn is_behind(&self, now: Time) -> bool {
-        let is_running = || self.scripts.load(now).blocked < READER_STALL_MAX;
-        (self.scripts.handlers().is_behind() && is_running()) || self.clients.is_stream_behind(now)
-    }
-
     fn is_busy(&self) -> bool {
         self.scripts.handlers().is_busy()
     }
 
     fn log_undone(&mut self, context: &mut Context<'_>) {
         self.scripts.handlers().log_unhandled(context.journal);
-        self.report_dropped(context);
-        context.request(Asker::Nobody, self.scripts.handlers().unhandled());
+        // No event may arrive after the last report.
+        context.request(Asker::Nobody, Request::PauseEvents);
+        self.report_events(context);
+        let (started, waiting) = (LamportTime(0), Vec::new());
+        context.request(Asker::Nobody, Request::RecordUnhandled { started, waiting });
         self.clients.log_missed(context.journal);
         self.scripts.hand_over(context);
     }

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use mio::Waker;
+use villein_core::MemberEventKind;
 use villein_core::command::Reply;
 
+use crate::daemon::handlers::event_script::EventKind;
 use crate::daemon::parts::{Daemon, Ticket};
 use crate::driver::context::{Asker, Context};
 use crate::driver::{End, Stage};
@@ -76,6 +78,12 @@ impl Daemon {
             Signal::Interrupt => !live.skip_leave_on_interrupt,
             Signal::Terminate => live.leave_on_terminate,
         };
+        let on_leave = EventKind::Members(MemberEventKind::Leave);
+        let has_leave_handlers = live
+            .event_handlers
+            .iter()
+            .any(|it| it.is_for(on_leave, b""));
+        context.limit_stop(self.stop_timeout, has_leave_handlers);
         if !leaves {
             return context.stop(End::ABRUPT);
         }

@@ -10,6 +10,7 @@ use villein_core::io::RequestId;
 use villein_core::{Node, Request, Stimulus, Time};
 
 use crate::driver::parts::{Installed, Ticket};
+use crate::driver::shutdown::StopLimit;
 use crate::driver::{Driver, End, Stage};
 use crate::limits::HANDLERS_END_MAX;
 use crate::log::Journal;
@@ -33,6 +34,8 @@ pub(crate) struct Context<'a> {
     pub(crate) clock: &'a Clock,
     commands: &'a mut Commands,
     stage: &'a mut Stage,
+    #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
+    stop_limit: &'a mut Option<StopLimit>,
 }
 
 /// Commands for the core, and who gets their replies.
@@ -178,6 +181,12 @@ impl Context<'_> {
         }
     }
 
+    /// Makes the agent exit within `timeout`, and leave early enough for its own handlers of that.
+    #[cfg(feature = "daemon")]
+    pub(crate) fn limit_stop(&mut self, timeout: Duration, has_leave_handlers: bool) {
+        *self.stop_limit = Some(StopLimit::new(self.now, timeout, has_leave_handlers));
+    }
+
     /// Stops the agent at once.
     #[cfg(feature = "daemon")]
     pub(crate) const fn stop(&mut self, end: End) {
@@ -201,6 +210,7 @@ impl Driver {
             clock: &self.clock,
             commands: &mut self.commands,
             stage: &mut self.stage,
+            stop_limit: &mut self.stop_limit,
         };
         let result = call(&mut self.parts, &mut context);
         self.carry_out_commands();

@@ -31,6 +31,7 @@ use crate::driver::options::{Exit, Options, StartError};
 use crate::driver::own_address::OwnAddress;
 use crate::driver::parts::{Installed, Parts as _, Polled};
 use crate::driver::program::{Action, Program};
+use crate::driver::shutdown::StopLimit;
 #[cfg(feature = "record")]
 use crate::files::recorder::Recorder;
 use crate::files::{Files, KeptFile};
@@ -51,8 +52,7 @@ use crate::os::{address, interfaces};
 const ENTROPY_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Interval at which the stack is wiped if the node has keys.
 const STACK_WIPED_EVERY: Duration = Duration::from_secs(1);
-/// Interval for checking a reader that holds up events, and events that hold up a leave. Neither
-/// causes housekeeping when it is done.
+/// Interval for checking the events that hold up a leave, whose end causes no housekeeping.
 const EVENTS_CHECKED_EVERY: Duration = Duration::from_millis(10);
 /// Smallest change of the suspended time that counts as a suspend.
 const SUSPENDED_MIN: Duration = Duration::from_secs(1);
@@ -87,6 +87,8 @@ pub struct Driver {
     pub(crate) stage: Stage,
     /// The time until which a stop waits for user events to be sent.
     drain_until: Option<Time>,
+    /// Set once a signal has asked for a stop.
+    stop_limit: Option<StopLimit>,
     /// Set if the agent has chosen the announced address itself.
     own_address: Option<OwnAddress>,
     /// Next time to wipe key material from the stack.
@@ -242,6 +244,7 @@ impl Driver {
             program: Program::new(Backend::Thread(waker), options.feeds),
             stage: Stage::Starting,
             drain_until: None,
+            stop_limit: None,
             wipe_at: Time::ZERO,
             stirred: true,
             look_at: now,
@@ -341,7 +344,10 @@ impl Driver {
         if self.core_deadline().is_some_and(|at| at <= now) {
             self.feed(now, Stimulus::Tick);
         }
-        for answer in self.network.flush(self.poll.registry(), &mut self.journal) {
+        for answer in self
+            .network
+            .flush(now, self.poll.registry(), &mut self.journal)
+        {
             self.feed(now, answer);
         }
         if now >= self.entropy_at || suspended.is_some() {
@@ -385,9 +391,6 @@ impl Driver {
         self.lap("requests of the program");
         self.poll_parts(now);
         self.program.observe(&self.node, now);
-        if let Some(request) = self.program.pace_events(self.parts.is_behind(now), now) {
-            self.request(Asker::Nobody, request);
-        }
         self.poll_leave(now);
         self.journal.release(false);
         self.lap("the log");
@@ -435,7 +438,8 @@ impl Driver {
         };
         let deadlines = [
             leave,
-            Some(self.program.deadline(&self.node, now)),
+            self.stop_limit.and_then(|it| it.deadline(now)),
+            Some(self.program.deadline()),
             self.network.deadline(now),
             self.own_address.as_ref().map(OwnAddress::deadline),
             self.call(now, |parts, context| parts.deadline(context)),

@@ -42,6 +42,8 @@ impl Driver {
                     .log_record(&log, failure_reason(&self.node, &log));
             }
         };
+        // A datagram that has to wait sets a deadline, which only housekeeping finds.
+        self.stirred |= answer.is_some();
         self.answers.extend(answer);
     }
 
@@ -78,6 +80,7 @@ impl Driver {
             | Note::Undelivered(..)
             | Note::Unsent
             | Note::Unconfirmed
+            | Note::TooOld(..)
             | Note::RunReported(..)
             | Note::Inherited(..)
             | _ => {}

@@ -60,11 +60,6 @@ pub(crate) trait Parts {
         None
     }
 
-    /// Returns `true` if half of a queue of events is in use, and its reader has not stalled.
-    fn is_behind(&self, _now: Time) -> bool {
-        false
-    }
-
     /// Returns `true` while the agent should not stop.
     fn is_busy(&self) -> bool {
         false

@@ -11,7 +11,6 @@ use villein_core::{
     StreamAction, StreamEvent, Time,
 };
 
-use crate::driver::EVENTS_CHECKED_EVERY;
 use crate::driver::controls::{Backend, Control, Controls, Counters, Observer, OnReply, OnUpdate};
 use crate::limits::CONTROLS_MAX;
 
@@ -31,9 +30,6 @@ pub trait Feeds: Send {
 
     /// Tells them that other members had declared this one failed.
     fn on_declared_failed(&self);
-
-    /// Returns `true` if half of a reader's queue is in use, and it has not stalled.
-    fn is_behind(&self, now: Time) -> bool;
 }
 
 /// Something that the driver has to do for the program.
@@ -64,8 +60,6 @@ pub(crate) struct Program {
     observed: u64,
     /// When an observer has to be called even without a change.
     observe_at: Time,
-    /// Set while the core has been told that a reader of events is behind.
-    is_behind: bool,
     is_leaving: bool,
     counters: Counters,
 }
@@ -80,7 +74,6 @@ impl Program {
             observers: Vec::new(),
             observed: 0,
             observe_at: Time::MAX,
-            is_behind: false,
             is_leaving: false,
             counters: Counters::default(),
         }
@@ -214,24 +207,9 @@ impl Program {
         true
     }
 
-    /// Returns a request that lets the core deliver a backlog of events only as fast as the program
-    /// and the driver's other readers take them.
-    pub(crate) fn pace_events(&mut self, others_are_behind: bool, now: Time) -> Option<Request> {
-        let is_behind = others_are_behind || self.feeds.iter().any(|it| it.is_behind(now));
-        match (mem::replace(&mut self.is_behind, is_behind), is_behind) {
-            (false, true) => Some(Request::PauseEvents),
-            (true, false) => Some(Request::ResumeEvents),
-            _ => None,
-        }
-    }
-
-    /// Returns when [`Self::observe`] and [`Self::pace_events`] are due if nothing happens before.
-    pub(crate) fn deadline(&self, node: &Node, now: Time) -> Time {
-        if self.is_behind && node.waiting_events() > 0 {
-            self.observe_at.min(now + EVENTS_CHECKED_EVERY)
-        } else {
-            self.observe_at
-        }
+    /// Returns when [`Self::observe`] is due if nothing happens before.
+    pub(crate) const fn deadline(&self) -> Time {
+        self.observe_at
     }
 
     const fn new_id(&mut self) -> RequestId {

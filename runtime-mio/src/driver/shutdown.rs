@@ -1,4 +1,10 @@
 //! The end of an agent (cli.md 3.6).
+//!
+//! An agent leaves, runs its last handlers, sends its last events and shuts down. Each stage has its
+//! own limit. After a signal, a [`StopLimit`] also bounds their sum, because the sender of the signal
+//! will kill the process.
+
+use std::time::Duration;
 
 use mio::Events;
 use villein_core::command::Command;
@@ -10,23 +16,72 @@ use crate::driver::options::Exit;
 use crate::driver::parts::Parts as _;
 use crate::driver::{Driver, End, Stage};
 use crate::limits::{
-    CLIENT_GOODBYE_MAX, DISK_END_MAX, EVENTS_END_MAX, EVENTS_PER_TURN, OUTPUT_END_MAX,
+    CLIENT_GOODBYE_MAX, DISK_END_MAX, EVENTS_END_MAX, EVENTS_PER_TURN, HANDLERS_END_MAX,
+    OUTPUT_END_MAX,
 };
+
+/// The part of a [`StopLimit`] that is reserved for the disk, the clients and the output.
+const SHUTDOWN_RESERVED: Duration = Duration::from_millis(500);
+/// The part of that which is reserved for the exit itself.
+const EXIT_RESERVED: Duration = Duration::from_millis(100);
+
+/// The time that a leave needs after its wait for user events, with the slowest profile.
+const ANNOUNCING: Duration = Duration::from_millis(2_250);
+
+/// The deadlines of a stop by signal.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct StopLimit {
+    /// When a leave stops waiting for user events. `None` once that has happened.
+    hurry_at: Option<Time>,
+    /// When the shutdown begins.
+    stop_at: Time,
+    /// When the shutdown stops waiting.
+    exit_at: Time,
+}
+
+impl StopLimit {
+    #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
+    pub(super) fn new(now: Time, timeout: Duration, has_leave_handlers: bool) -> Self {
+        let running = timeout.saturating_sub(SHUTDOWN_RESERVED);
+        // The handlers run while the leave is being announced.
+        let after_hurry = if has_leave_handlers {
+            HANDLERS_END_MAX
+        } else {
+            ANNOUNCING
+        };
+        Self {
+            hurry_at: Some(now + running.saturating_sub(after_hurry)),
+            stop_at: now + running,
+            exit_at: now + timeout.saturating_sub(EXIT_RESERVED),
+        }
+    }
+
+    pub(super) fn deadline(self, now: Time) -> Option<Time> {
+        self.hurry_at
+            .or_else(|| (now < self.stop_at).then_some(self.stop_at))
+    }
+}
 
 impl Driver {
     /// Stops the agent if a leave takes too long, or if its last event handlers have ended or take
     /// too long.
     pub(crate) fn poll_leave(&mut self, now: Time) {
+        if let Some(limit) = &mut self.stop_limit
+            && limit.hurry_at.take_if(|at| *at <= now).is_some()
+        {
+            self.request(Asker::Nobody, Request::HurryLeave);
+        }
+        let is_late = self.stop_limit.is_some_and(|it| it.stop_at <= now);
         if let Stage::Leaving(until) = &mut self.stage {
             // The core limits the time for sending the events that it has accepted.
-            if self.node.is_sending_events() {
+            if self.node.is_sending_events() && !is_late {
                 *until = now + LEAVE_MAX;
-            } else if *until <= now {
+            } else if *until <= now || is_late {
                 self.call(now, |_, context| context.finish(End::ABRUPT));
             }
         }
         if let Stage::Finishing { until, end } = self.stage
-            && (until <= now || !self.parts.is_busy())
+            && (until <= now || is_late || !self.parts.is_busy())
         {
             self.stage = Stage::Stopping(end);
         }
@@ -35,11 +90,18 @@ impl Driver {
     /// Returns `true` while a stop has to wait for the user events that the agent has accepted.
     pub(crate) fn drains_events(&mut self) -> bool {
         if self.drain_until.is_none() && self.node.is_sending_events() {
-            self.drain_until = Some(self.now() + EVENTS_END_MAX);
+            let stop_at = self.stop_limit.map_or(Time::MAX, |it| it.stop_at);
+            self.drain_until = Some(stop_at.min(self.now() + EVENTS_END_MAX));
             self.look_at = Time::ZERO;
             self.request(Asker::Nobody, Request::DrainEvents);
         }
         self.node.is_sending_events() && Some(self.now()) < self.drain_until
+    }
+
+    /// Returns how long a step of the shutdown may wait. It leaves `reserved` for the following ones.
+    fn allowed_wait(&self, longest: Duration, reserved: Duration) -> Duration {
+        let exit_at = self.stop_limit.map_or(Time::MAX, |it| it.exit_at);
+        longest.min(exit_at.since(self.now()).saturating_sub(reserved))
     }
 
     /// Finishes writing to disk, sends clients their remaining data and closes everything.
@@ -56,12 +118,13 @@ impl Driver {
         }
         self.call(self.last, |parts, context| parts.log_undone(context));
         // Wait for pending writes, so that the shutdown does not cut them short.
-        let disk_until = self.now() + DISK_END_MAX;
+        let disk_wait = self.allowed_wait(DISK_END_MAX, SHUTDOWN_RESERVED / 5);
+        let disk_until = self.now() + disk_wait;
         let unwritten = self.files.finish(|| disk_until.since(self.clock.now()));
         if unwritten > 0 {
             self.journal.error(format_args!(
                     "agent: {unwritten} records were not written at shutdown: the disk did not answer within {}",
-                    GoDuration(DISK_END_MAX)
+                    GoDuration(disk_wait)
                 )
             );
         }
@@ -76,7 +139,7 @@ impl Driver {
         self.journal.release(true);
         self.journal.info(format_args!("agent: shutdown complete"));
         self.close_clients();
-        let output_until = self.now() + OUTPUT_END_MAX;
+        let output_until = self.now() + self.allowed_wait(OUTPUT_END_MAX, Duration::ZERO);
         self.journal.finish(|| output_until.since(self.clock.now()));
         self.parts.finish(output_until.since(self.clock.now()));
         if self.journal.is_broken() {
@@ -90,7 +153,7 @@ impl Driver {
     /// [`CLIENT_GOODBYE_MAX`].
     pub(crate) fn close_clients(&mut self) {
         let mut events = Events::with_capacity(EVENTS_PER_TURN);
-        let until = self.now() + CLIENT_GOODBYE_MAX;
+        let until = self.now() + self.allowed_wait(CLIENT_GOODBYE_MAX, SHUTDOWN_RESERVED / 10);
         loop {
             let now = self.now();
             if !self.call(now, |parts, context| parts.flush(context))

@@ -1,5 +1,6 @@
 //! Gossip sockets, combined into one source of inputs for the core.
 
+mod overflow;
 mod refusals;
 pub(crate) mod resolver;
 mod tcp;
@@ -116,10 +117,14 @@ impl Network {
 
     /// Returns the time at which the network needs attention even without socket events.
     pub(crate) fn deadline(&self, now: Time) -> Option<Time> {
-        [self.listener.deadline(now), self.streams.deadline()]
-            .into_iter()
-            .flatten()
-            .min()
+        [
+            self.listener.deadline(now),
+            self.streams.deadline(),
+            self.udp.deadline(now),
+        ]
+        .into_iter()
+        .flatten()
+        .min()
     }
 
     /// Returns the next arrival. Datagrams and streams take turns. If `streams` is `false`, no
@@ -214,13 +219,14 @@ impl Network {
     /// Sends queued datagrams. Returns feedback for the core.
     pub(crate) fn flush(
         &mut self,
+        now: Time,
         registry: &Registry,
         journal: &mut Journal,
     ) -> Vec<Stimulus<'static>> {
-        if !std::mem::take(&mut self.udp_writable) {
-            return Vec::new();
+        let mut feedback = self.udp.flush_serf(now);
+        if std::mem::take(&mut self.udp_writable) {
+            feedback.extend(self.udp.flush(registry));
         }
-        let feedback = self.udp.flush(registry);
         let dropped = self.udp.dropped;
         let problem = format_args!("memberlist: dropped {dropped} packets: the socket was full");
         if dropped > 0 && journal.log_sum(Level::Warn, problem) {

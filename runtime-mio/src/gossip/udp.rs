@@ -8,6 +8,7 @@ use mio::net::UdpSocket;
 use mio::{Interest, Registry, Token};
 use villein_core::{Activity, Stimulus, Time};
 
+use crate::gossip::overflow::Overflow;
 use crate::gossip::refusals::Refusals;
 use crate::limits::DATAGRAMS_QUEUED_MAX;
 use crate::log::Journal;
@@ -27,6 +28,8 @@ pub(crate) struct Udp {
     pub(super) is_readable: bool,
     queue: VecDeque<(Activity, SocketAddr, Box<[u8]>)>,
     waiting: [usize; Activity::COUNT],
+    /// The way of the datagrams of [`Activity::Serf`].
+    overflow: Overflow,
     /// Dropped datagrams that have not been logged.
     pub(super) dropped: u64,
     refusals: Refusals,
@@ -49,6 +52,7 @@ impl Udp {
             is_readable: false,
             queue: VecDeque::new(),
             waiting: [0; Activity::COUNT],
+            overflow: Overflow::default(),
             dropped: 0,
             refusals: Refusals::default(),
         })
@@ -76,6 +80,9 @@ impl Udp {
         to: SocketAddr,
         bytes: Box<[u8]>,
     ) -> Option<Stimulus<'static>> {
+        if activity == Activity::Serf {
+            return self.send_serf(to, bytes);
+        }
         if self.queue.is_empty() {
             match self.try_send(to, &bytes) {
                 Ok(()) => return None,
@@ -95,6 +102,48 @@ impl Udp {
         let waiting = self.waiting.get_mut(activity.index())?;
         *waiting += 1;
         (*waiting == 1 && has_timers(activity)).then_some(Stimulus::Stalled { activity })
+    }
+
+    fn send_serf(&mut self, to: SocketAddr, bytes: Box<[u8]>) -> Option<Stimulus<'static>> {
+        let (activity, waiting) = (Activity::Serf, self.overflow.queue.len());
+        if waiting == 0 {
+            match sent(self.overflow.try_send(&self.socket, self.map(to), &bytes)) {
+                Ok(()) => return None,
+                Err(error) if is_full(&error) => {}
+                Err(error) => return Some(self.refused(activity, to, error)),
+            }
+        }
+        if waiting == DATAGRAMS_QUEUED_MAX {
+            self.dropped += 1;
+            return None;
+        }
+        self.overflow.queue.push_back((to, bytes));
+        (waiting == 0).then_some(Stimulus::Stalled { activity })
+    }
+
+    /// Sends the queued datagrams of [`Activity::Serf`]. Reports like [`Self::flush`].
+    pub(super) fn flush_serf(&mut self, now: Time) -> Vec<Stimulus<'static>> {
+        let (activity, mut feedback) = (Activity::Serf, Vec::new());
+        while let Some((to, bytes)) = self.overflow.queue.pop_front() {
+            match sent(self.overflow.try_send(&self.socket, self.map(to), &bytes)) {
+                Ok(()) => {}
+                Err(error) if is_full(&error) => {
+                    self.overflow.queue.push_front((to, bytes));
+                    self.overflow.on_full(now);
+                    break;
+                }
+                Err(error) => feedback.push(self.refused(activity, to, error)),
+            }
+            if self.overflow.queue.is_empty() {
+                feedback.push(Stimulus::Resumed { activity });
+            }
+        }
+        feedback
+    }
+
+    /// Returns when [`Self::flush_serf`] is due.
+    pub(super) fn deadline(&self, now: Time) -> Option<Time> {
+        self.overflow.deadline(now)
     }
 
     /// Sends queued datagrams. Reports rejected datagrams, and activities that have none left in
@@ -145,13 +194,17 @@ impl Udp {
     }
 
     fn try_send(&self, to: SocketAddr, bytes: &[u8]) -> io::Result<()> {
-        let to = match to {
+        sent(self.socket.send_to(bytes, self.map(to)))
+    }
+
+    /// Returns the form of an address that the socket takes.
+    fn map(&self, to: SocketAddr) -> SocketAddr {
+        match to {
             SocketAddr::V4(to) if self.mapped => {
                 SocketAddrV6::new(to.ip().to_ipv6_mapped(), to.port(), 0, 0).into()
             }
             SocketAddr::V4(_) | SocketAddr::V6(_) => to,
-        };
-        sent(self.socket.send_to(bytes, to))
+        }
     }
 }
 

@@ -160,13 +160,8 @@ impl Process {
         if self.node_deadline() <= env.now && !self.has_ended() {
             self.feed(env, env.now, Stimulus::Tick);
         }
-        if let Some(request) = self.program.pace_events(false, env.now) {
-            self.request(env, OWN, request);
-        }
         env.has_news |= self.program.observe(&self.node, env.now);
-        self.deadline = self
-            .node_deadline()
-            .min(self.program.deadline(&self.node, env.now));
+        self.deadline = self.node_deadline().min(self.program.deadline());
         if let Stage::Leaving(until) = &mut self.stage {
             if self.node.is_sending_events() {
                 *until = env.now + LEAVE_MAX;
@@ -336,6 +331,7 @@ impl Process {
             | Note::Undelivered(..)
             | Note::Unsent
             | Note::Unconfirmed
+            | Note::TooOld(..)
             | Note::RunReported(..)
             | Note::Pinged(..)
             | Note::Inherited(..)

@@ -316,10 +316,15 @@ fn keys_of_all_members_are_replaced(net: &Net) {
 }
 
 fn a_program_that_reads_no_events_stays_a_member_and_learns_how_many_it_has_missed(net: &Net) {
-    let [a, b] = net.pair(|builder| builder);
+    // Each event counts for 1 KiB.
+    let [a, b] = net.pair(|builder| builder.setting("user_event_size_limit", "1000"));
     let events = a.events();
     let sent = 5_000;
-    (0..sent).for_each(|number: u32| a.event("e", number.to_string()).wait().expect("is sent"));
+    (0..sent).for_each(|number: u32| {
+        a.event("e", format!("{number:0895}"))
+            .wait()
+            .expect("is sent")
+    });
     assert_eq!(status(&b, "a"), Some(Status::Alive));
     drop((a, b));
     let (mut read, mut lost) = (0, 0);
@@ -480,9 +485,9 @@ fn ask_from_a_handler(net: &Net) {
 }
 
 fn a_flood_of_user_events_displaces_no_other_event(net: &Net) {
-    let [a, b] = net.pair(|builder| builder);
+    let [a, b] = net.pair(|builder| builder.setting("user_event_size_limit", "1000"));
     let mut events = a.events();
-    (0..4_100).for_each(|_| a.event("flood", "").wait().unwrap());
+    (0..4_100).for_each(|_| a.event("flood", [0; 900]).wait().unwrap());
     a.query("question").wait().unwrap();
     net.drop(b);
     net.wait_until(|| status(&a, "b") == Some(Status::Left));

@@ -169,6 +169,7 @@ pub(super) fn totals_text(tally: &Tally, took: Option<Duration>) -> String {
     let took = took.map_or_else(String::new, |took| format!(", in {} s", took.as_secs()));
     let mut text = format!("seeds     {played} run, {failed} failed\n");
     text += &format!("faults    {}\n", tally.faults.line());
+    text += &format!("events    {}\n", tally.owed.line());
     text += &format!("scenarios {}\n", kinds.join(", "));
     text + &format!("simulated {simulated} s, {inputs} inputs{took}\n")
 }

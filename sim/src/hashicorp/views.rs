@@ -54,6 +54,10 @@ impl Model {
         (self.roster.members.len(), failed)
     }
 
+    pub(crate) const fn event_clock(&self) -> villein_core::LamportTime {
+        self.events.clock.0
+    }
+
     pub(crate) const fn config(&self) -> &Config {
         &self.io.config
     }

@@ -74,6 +74,8 @@ pub(super) fn request(request: &Request) -> String {
         | Request::RunReady(..)
         | Request::Trouble(..)
         | Request::SentFromNewPort(..)
+        | Request::EventsHandled(..)
+        | Request::HurryLeave
         | Request::PauseEvents
         | Request::ResumeEvents
         | Request::EventDropped(..)

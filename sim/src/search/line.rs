@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::sweep::Played;
 use crate::faults::Faults;
+use crate::world::Owed;
 
 /// The sweep that played a seed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,6 +47,7 @@ pub fn write(played: &Played, origin: &Origin) -> Value {
         "scenario": played.kind,
         "simulated_ns": played.simulated_ns,
         "faults": Value::from_iter(played.faults.happened()),
+        "deliveries": played.owed.json(),
         "range": [origin.seeds.start, origin.seeds.end],
         "shard": [origin.shard.0, origin.shard.1],
         "build": origin.build,
@@ -82,6 +84,7 @@ pub(super) fn read(line: &Value) -> Result<(Played, Origin), String> {
         faults: field(line, "faults", |value| {
             value.is_object().then(|| Faults::from_json(value))
         })?,
+        owed: Owed::from_json(&line["deliveries"]),
         inputs: number("inputs")?,
         simulated_ns: number("simulated_ns")?,
     };

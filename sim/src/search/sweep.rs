@@ -13,6 +13,7 @@ use crate::play::{play_caught, play_quickly};
 use crate::scenario::Scenario;
 use crate::search::random;
 use crate::workers::work;
+use crate::world::Owed;
 
 /// Seeds divisible by this number are played twice, to check that the simulation is deterministic.
 const TWICE_EVERY: u64 = 16;
@@ -39,6 +40,8 @@ pub struct Tally {
     pub failed: Vec<(u64, String)>,
     /// Fault counters, summed over all seeds.
     pub faults: Faults,
+    /// Deliveries of user events, summed over all seeds.
+    pub owed: Owed,
     /// Number of seeds played for each kind of scenario.
     pub kinds: BTreeMap<String, u64>,
     /// Inputs that the nodes processed.
@@ -62,6 +65,7 @@ pub struct Played {
     pub kind: String,
     /// Fault counters.
     pub faults: Faults,
+    pub(super) owed: Owed,
     pub(super) inputs: u64,
     pub(super) simulated_ns: u64,
 }
@@ -72,6 +76,7 @@ impl Tally {
         self.failed
             .extend(played.failure.clone().map(|failure| (played.seed, failure)));
         self.faults.add(&played.faults);
+        self.owed.add(&played.owed);
         *self.kinds.entry(played.kind.clone()).or_default() += 1;
         self.inputs = self.inputs.saturating_add(played.inputs);
         self.simulated_ns += u128::from(played.simulated_ns);
@@ -84,6 +89,7 @@ impl Tally {
         line["seeds"] = self.played.into();
         line["failed"] = self.failed.iter().map(|(seed, _)| *seed).collect();
         line["kinds"] = json!(self.kinds);
+        line["deliveries"] = self.owed.json();
         line["inputs"] = self.inputs.into();
         line["simulated_s"] = u64::try_from(self.simulated_ns / 1_000_000_000)
             .unwrap_or(u64::MAX)
@@ -146,6 +152,7 @@ pub fn play(seed: u64) -> Played {
             inputs: outcome.inputs,
             simulated_ns: scenario.until,
             faults: outcome.faults,
+            owed: outcome.owed,
         },
         None => broken("the core panicked".to_owned()),
     }

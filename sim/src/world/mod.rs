@@ -10,7 +10,6 @@ mod deliveries;
 mod effects;
 mod handlers;
 pub(crate) mod hosts;
-mod losses;
 mod meter;
 pub(crate) mod network;
 mod observer;
@@ -27,7 +26,7 @@ mod verdicts;
 
 use std::collections::BTreeMap;
 
-use villein_core::{Note, Output, Stimulus, Time};
+use villein_core::{LamportTime, Note, Output, Request, RequestId, Stimulus, Time};
 
 use crate::draw::Purpose;
 use crate::faults::Faults;
@@ -45,6 +44,7 @@ use crate::world::runs::Runs;
 use crate::world::scene::Scene;
 use crate::world::script::Script;
 
+pub use self::deliveries::Owed;
 pub(crate) use self::meter::Meter;
 
 /// Duration of one turn of a process that reads its backlog, in nanoseconds: 64 packets at 30 µs
@@ -283,6 +283,10 @@ impl<'a> World<'a> {
             ProcessEvent::Restart { down } => {
                 self.observer.note_change();
                 self.runs.record_all(host);
+                // The runtime's last request makes the node complete its snapshot.
+                let (started, waiting) = (LamportTime(0), Vec::new());
+                let last = Box::new(Request::RecordUnhandled { started, waiting });
+                self.arrive((host, Inbound::Request(RequestId(0), last)));
                 self.end_process(host, Down::Process, Exit::Orderly);
                 self.agenda.push_for(host, down, ProcessEvent::Revive);
             }

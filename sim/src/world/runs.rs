@@ -232,6 +232,7 @@ impl<'a> Runs<'a> {
             | Note::Undelivered(..)
             | Note::Unsent
             | Note::Unconfirmed
+            | Note::TooOld(..)
             | Note::Missed(..)
             | Note::RunReported(..)
             | Note::Pinged(..)

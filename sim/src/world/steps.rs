@@ -193,10 +193,13 @@ impl World<'_> {
             let agenda = &mut self.agenda;
             self.network
                 .close_streams(host, down == Down::Power, agenda);
+            if exit == Exit::Orderly {
+                self.hosts.finish_writes(host, agenda);
+            }
             self.hosts.stop(host, down, agenda);
             self.script.forget(host);
             self.runs.on_process_end(host, exit);
-            self.observe(|observer, scene| observer.stopped(scene, host));
+            self.observe(|observer, scene| observer.stopped(scene, host, exit));
         } else if down == Down::Power {
             self.hosts[host].power_off();
         }

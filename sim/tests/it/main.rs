@@ -4,6 +4,7 @@ mod checkers;
 mod clusters;
 mod contact;
 mod controls;
+mod deliveries;
 mod determinism;
 mod expectations;
 mod experiment;

@@ -54,10 +54,10 @@ use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::rng::Purpose;
 use crate::base::time::Time;
-use crate::base::types::{Name, Slot};
+use crate::base::types::{GossipAddr, Name, Slot};
 use crate::serf::carrier::{Control, Summary};
 use crate::serf::events::fetch::{Page, Progress};
-use crate::serf::events::hold::{self, Hold};
+use crate::serf::events::hold::{self, Awaited, Hold};
 use crate::serf::events::log::EventLog;
 use crate::serf::transfers::{Job, Transfers};
 use crate::state::ctx::Ctx;
@@ -142,7 +142,7 @@ impl Fallback {
 
 /// The state that a member has returned from.
 #[derive(Clone, Copy)]
-pub(in crate::serf) enum Absence {
+pub(super) enum Absence {
     Suspected,
     Failed,
 }
@@ -210,6 +210,11 @@ impl CatchUp {
             ctx.arm_in(Timer::CatchUp, ctx.config.swim.probe_interval);
         }
         self.fast_rounds_left = ROUNDS;
+    }
+
+    /// Returns the Lamport time below which events have had the whole current round to arrive.
+    pub(super) const fn settled(&self) -> LamportTime {
+        self.round_clocks[HOLE_ROUNDS]
     }
 
     fn start_round(&mut self, log: &EventLog) {
@@ -361,7 +366,7 @@ impl CatchUp {
     }
 
     /// Starts a push/pull in place of a fetch, unless the previous one is too recent.
-    fn push_pull(&mut self, ctx: &mut Ctx<'_>, streams: &mut Streams, slot: Slot) {
+    pub(super) fn push_pull(&mut self, ctx: &mut Ctx<'_>, streams: &mut Streams, slot: Slot) {
         if ctx.now >= self.next_push_pull
             && let Some(to) = ctx.to_slot(slot)
         {
@@ -445,7 +450,8 @@ impl CatchUp {
         // If this page had new events, the remaining pages probably have some too. Hold newer
         // events until those pages have arrived.
         if has_new_events && let Some(next) = page.next {
-            let hold = self.hold.get_or_insert_with(|| Hold::new(now, next..next));
+            let new = || Hold::new(now, Awaited::Repair, next..next);
+            let hold = self.hold.get_or_insert_with(new);
             hold.offer_source(member, next);
         }
         if let Some(hold) = &mut self.hold {
@@ -491,22 +497,70 @@ impl CatchUp {
     /// Starts or extends a hold for the holes in `gap`. If a push/pull suggests that its peer has
     /// more events than it has sent, `source` names that peer.
     pub(super) fn hold(&mut self, ctx: &Ctx<'_>, gap: Range<LamportTime>, source: Option<&Name>) {
-        // Start a hold only if a fetch could fill the gap. Otherwise it would only delay events.
-        if self.hold.is_none()
-            && is_enabled(&ctx.config.swim)
-            && ctx.is_member()
-            && may_have_villein_peer(ctx.config, ctx.table)
-        {
-            self.hold = Some(Hold::new(ctx.now, gap.clone()));
-            // The hold delays events, so allow its first fetch without waiting for `FETCH_PAUSE`.
-            self.next_fetch = ctx.now;
-        }
+        self.start_hold(ctx, gap.clone());
         if let Some(hold) = &mut self.hold {
             hold.extend_gap(gap.end);
             if let Some(source) = source {
                 hold.offer_source(source, LamportTime(0));
             }
         }
+    }
+
+    fn start_hold(&mut self, ctx: &Ctx<'_>, gap: Range<LamportTime>) {
+        // Start a hold only if a fetch could fill the gap. Otherwise it would only delay events.
+        if self.hold.is_none()
+            && is_enabled(&ctx.config.swim)
+            && may_hold(ctx)
+            && may_have_villein_peer(ctx.config, ctx.table)
+        {
+            self.hold = Some(Hold::new(ctx.now, Awaited::Repair, gap));
+            // The hold delays events, so allow its first fetch without waiting for `FETCH_PAUSE`.
+            self.next_fetch = ctx.now;
+        }
+    }
+
+    /// Holds events until this node has fetched from the member at `addr`, which may have more.
+    pub(super) fn guess(&mut self, ctx: &Ctx<'_>, log: &EventLog, addr: GossipAddr) {
+        let member = ctx
+            .table
+            .at(addr)
+            .map(|(_, it)| it)
+            .max_by_key(|it| it.is_live());
+        if member.is_some_and(|it| !may_be_villein(ctx.config.wire, it)) {
+            return;
+        }
+        self.start_hold(ctx, log.end()..log.end());
+        if let Some(hold) = &mut self.hold {
+            let is_live = member.is_some_and(Member::is_live);
+            hold.add_guess(ctx.now, &ctx.config.swim, addr, is_live);
+        }
+    }
+
+    /// Starts the fetches for the guesses whose members are live.
+    fn fetch_for_guesses(&mut self, ctx: &Ctx<'_>, transfers: &mut Transfers) {
+        let Some(mut hold) = self.hold.take() else {
+            return;
+        };
+        for guess in hold.guesses.iter_mut().filter(|it| it.fetched.is_none()) {
+            if let Some((_, member)) = ctx.table.at(guess.addr).find(|(_, it)| it.is_live()) {
+                self.start_fetch(
+                    ctx.now,
+                    transfers,
+                    member.name(),
+                    Fallback::for_member(member),
+                );
+                guess.fetched = self
+                    .is_fetching_from(member.name())
+                    .then(|| member.name().clone());
+            }
+        }
+        self.hold = Some(hold);
+    }
+
+    /// Starts a hold that waits for `awaited`, or lets the current one wait for that.
+    pub(super) fn await_next(&mut self, now: Time, log: &EventLog, awaited: Awaited) {
+        let new = || Hold::new(now, awaited, log.end()..log.end());
+        self.hold.get_or_insert_with(new).await_next(now, awaited);
     }
 
     /// Tries to fetch the events that a push/pull has just brought. A push/pull lacks their
@@ -528,18 +582,16 @@ impl CatchUp {
         self.trigger(ctx, log);
         // No hole is known, so pass an empty gap. The hold then only fetches from `peer`.
         self.hold(ctx, log.end()..log.end(), peer);
-        self.is_holding()
-    }
-
-    pub(super) const fn is_holding(&self) -> bool {
         self.hold.is_some()
     }
 
-    /// Gives the hold its full timeout again, after a period in which fetches were not allowed.
-    pub(super) const fn restart_hold(&mut self, now: Time) {
-        if let Some(hold) = &mut self.hold {
-            hold.restart_timeout(now);
-        }
+    /// Returns what the hold waits for, or `None` if there is no hold.
+    pub(super) fn awaited(&self) -> Option<Awaited> {
+        self.hold.as_ref().map(|hold| hold.awaited)
+    }
+
+    pub(super) fn is_guessing(&self) -> bool {
+        self.hold.as_ref().is_some_and(|it| !it.guesses.is_empty())
     }
 
     pub(super) fn end_hold(&mut self) {
@@ -554,17 +606,25 @@ impl CatchUp {
         transfers: Option<&mut Transfers>,
     ) -> Option<Holding> {
         let hold = self.hold.as_mut()?;
+        // The datagrams that have piled up during a pause count as having arrived before it.
+        if ctx.evidence.pauses(ctx.now, FETCH_PAUSE).is_some() {
+            hold.on_pause(ctx.now);
+        }
         let timeout = hold::timeout(&ctx.config.swim, self.fetches.len());
         let Some(limit) = hold.advance(ctx.now, log, timeout) else {
             self.hold = None;
             return None;
         };
-        if ctx.now >= self.next_fetch {
+        let is_due = ctx.now >= self.next_fetch;
+        if is_due {
             // Advance `next_fetch` even if no fetch starts, because it is also used as `wake_at`.
             self.next_fetch = ctx.now + FETCH_PAUSE;
-            if let Some(transfers) = transfers {
+        }
+        if let Some(transfers) = transfers {
+            if is_due {
                 self.fetch_for_hold(ctx, transfers);
             }
+            self.fetch_for_guesses(ctx, transfers);
         }
         Some(Holding {
             limit,
@@ -580,13 +640,13 @@ impl CatchUp {
         {
             let fallback = Fallback::for_member(source);
             self.start_fetch(ctx.now, transfers, source.name(), fallback);
-        } else if self.fetches.is_empty() {
+        } else if self.fetches.is_empty() && self.hold.as_ref().is_some_and(Hold::has_evidence) {
             self.fetch_from_any(ctx, transfers);
         }
     }
 }
 
-fn compare(log: &EventLog, theirs: Summary) -> Comparison {
+pub(super) fn compare(log: &EventLog, theirs: Summary) -> Comparison {
     if theirs.since < log.floor() {
         Comparison::BelowFloor
     } else if log.digest(theirs.since..theirs.until) == theirs.digest {
@@ -606,6 +666,16 @@ fn push_pull_pause(config: &SwimConfig, times_per_round: u64) -> Duration {
     } else {
         config.probe_interval.saturating_mul(2)
     }
+}
+
+/// Returns `false` during a leave after which no process would get the events that still wait.
+fn may_hold(ctx: &Ctx<'_>) -> bool {
+    ctx.is_member()
+        || ctx
+            .config
+            .serf
+            .snapshot
+            .is_some_and(|it| it.rejoin_after_leave)
 }
 
 /// Returns `false` if the operator has turned push/pulls off, and so chosen to do without repairs.

@@ -20,7 +20,7 @@
 //! - The server charges every request that it serves to a budget. Comparing digests takes work even
 //!   if no range differs, and an attacker can replay a request.
 //!
-//! A process normally learns at its first contact which events predate it. It cannot learn that
+//! A new member normally learns at its first contact which events predate it. It cannot learn that
 //! from a peer that knows no events (a *blank contact*, see `log.rs`). In that case its requests
 //! say how long ago the contact was, and the server estimates what the event clock was then.
 

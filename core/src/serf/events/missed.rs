@@ -1,8 +1,9 @@
 //! Reports the user events that this node has missed. Serf loses events silently (U-139).
 //!
-//! A hole in the log is reported when the floor passes it. In a quiet cluster that may never
-//! happen, so a hole is also reported once it has stayed open for [`limits::EVENTS_KEPT_FOR`].
-//! Events that the driver drops from its own queues are reported in the same way.
+//! `log.rs` decides which holes are losses. Such a hole is reported when the floor passes it. In a
+//! quiet cluster that may never happen, so it is also reported once it has stayed open for
+//! [`limits::EVENTS_KEPT_FOR`]. Events that the driver drops from its own queues are reported in the
+//! same way.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -69,7 +70,7 @@ impl Reports {
     /// Sets a deadline for the current holes. An existing deadline is kept as long as one of the
     /// holes that it covers is still open.
     pub(super) fn watch_holes(&mut self, now: Time, log: &EventLog) {
-        let Some(hole) = log.holes(log.first_certain_loss()..log.time()).next() else {
+        let Some(hole) = log.losses(log.time()).next() else {
             self.deadline = None;
             return;
         };
@@ -84,7 +85,7 @@ impl Reports {
     /// Reports the losses that are due. Returns when to call this again.
     pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>, log: &mut EventLog) -> Option<Time> {
         if let Some(deadline) = self.deadline.take_if(|it| it.at <= ctx.now) {
-            for hole in log.holes(log.first_certain_loss()..deadline.below) {
+            for hole in log.losses(deadline.below) {
                 self.add(hole, Loss::Unavailable);
             }
             // Give up on these holes, or they would be reported again when the floor passes them.
@@ -105,6 +106,11 @@ impl Reports {
     pub(super) fn flush(&mut self, ctx: &mut Ctx<'_>) {
         for missed in core::mem::take(&mut self.unreported) {
             self.next_report = ctx.now + REPORT_INTERVAL;
+            ctx.notes.push(Note::Missed(missed));
+            // A slow client is no fault of this agent, whose handlers have got the events.
+            if missed.loss == Loss::RpcStream {
+                continue;
+            }
             self.warnings
                 .retain(|it| it.loss != missed.loss && ctx.now < it.until);
             self.warnings.push(Warning {
@@ -117,7 +123,6 @@ impl Reports {
             let reasons = reasons.join(", and ");
             let text = format!("this agent has missed user events: {reasons}. See its log.");
             ctx.record_trouble(Cause::EventsMissed, &text, WARNING_DURATION);
-            ctx.notes.push(Note::Missed(missed));
         }
     }
 }

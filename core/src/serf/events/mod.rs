@@ -2,43 +2,45 @@
 //!
 //! ```text
 //! command --> outbox.rs --+
-//! datagram ---------------+--> log.rs --+------------------------+--> coalesce.rs --> driver
-//! push/pull, fetch -------+             +--> waiting (pace.rs) --+
+//! datagram ---------------+--> log.rs --> hold.rs, pace.rs --> coalesce.rs --> driver
+//! push/pull, fetch -------+                                                     |
+//!                                                  snapshot <-- handled.rs <----+
 //! ```
 //!
 //! Serf only gossips an event, and does not notice if it is lost. Villein also sends it directly,
-//! slows a sender down for members that are behind (`flow.rs`), repairs losses (`catch_up.rs`), and
-//! reports the losses that remain (`missed.rs`). See U-133, U-135 and U-139.
+//! slows a sender down for members that are behind (`flow.rs`), and repairs losses (`catch_up.rs`).
+//! The losses that remain are reported by the receiver (`missed.rs`) or the sender (`own.rs`). See
+//! U-133, U-135 and U-139.
 //!
-//! A new event is usually delivered at once. It waits in the log instead if
-//! - it is *deferred*: it predates the first contact, and the result of the first join attempt will
-//!   decide whether to skip it (`history.rs`),
-//! - older events are being fetched (`hold.rs`),
-//! - it came with a repair or just after this process was paused (both can bring more events at
-//!   once than the driver's queues hold), or
-//! - another event is already waiting, which the new event must not overtake.
+//! Every new event *waits* in the log, and leaves it on one path. Usually that happens within the
+//! same input. A hold delays it while older events may still come, and the pace during a burst.
 //!
 //! Invariants:
 //! - Waiting events are delivered in Lamport order, and before the log forgets them.
-//! - Waiting events are gossiped and served like any others. The snapshot records an event only at
-//!   its delivery. If the process stops before that, the next process counts the event as missed.
-//! - Skipping past events on purpose is not a loss. Whenever else the floor passes a hole, the hole
-//!   is reported.
+//! - Waiting events are served like any others. The snapshot records an event only once it has been
+//!   handled. If the process stops before that, the next process accepts the event again.
+//! - Skipping past events on purpose is not a loss. Whenever else the floor passes a hole that is a
+//!   loss (`log.rs`), the hole is reported.
 
 mod catch_up;
+mod check;
 mod coalesce;
 mod fetch;
 mod flow;
+mod handled;
 mod hold;
 mod log;
 mod missed;
 mod outbox;
+mod own;
 mod pace;
 mod repair;
+mod senders;
 
 use alloc::boxed::Box;
 #[cfg(feature = "record")]
-use alloc::vec::Vec;
+use alloc::{collections::BTreeSet, vec::Vec};
+use core::net::SocketAddr;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -46,13 +48,12 @@ use serde::{Deserialize, Serialize};
 use crate::api::command::{CommandError, Reply};
 use crate::api::io::RequestId;
 use crate::api::log::Log;
-use crate::api::open::{Loss, Note};
-use crate::base::lamport::LamportTime;
+use crate::api::open::{Contact, Loss, Note, Options};
+use crate::base::lamport::{EventId, LamportTime};
 use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::token_bucket::TokenBucket;
 use crate::base::types::Name;
-use crate::formats::snapshot::Line;
 use crate::serf::direct::{Direct, gossip_if_idle};
 use crate::serf::history::Past;
 use crate::serf::reply;
@@ -61,24 +62,28 @@ use crate::state::ctx::{Ctx, IfTooLong};
 #[cfg(feature = "record")]
 use crate::state::stable::{StableEvent, StableSeen};
 use crate::state::timer::Timer;
+use crate::swim::Streams;
 use crate::wire::{SerfMessage, UserEvent, memberlist};
 
 use catch_up::CatchUp;
-pub(super) use catch_up::{Absence, may_be_villein};
+pub(super) use catch_up::may_be_villein;
 use coalesce::Coalescer;
 pub(crate) use fetch::{FetchRequest, Page};
 use flow::Flow;
+use handled::Handled;
+use hold::{Awaited, HOLD_GAP};
 pub(crate) use log::Totals as EventTotals;
 pub(super) use log::{END, EventLog};
-use log::{Flags, GAP_MIN, Logged};
+use log::{Insertion, Logged};
 use missed::Reports;
 use outbox::{Outbox, Queued};
+use own::OwnEvents;
 use pace::Pace;
 pub(super) use repair::Merge;
+use senders::Senders;
 
-/// Datagrams pile up while this process is paused. For this long after it resumes, new events are
-/// delivered in small groups (`pace.rs`).
-const AFTER_PAUSE: Duration = Duration::from_secs(1);
+/// A pause of this process can be the reason for a jump of the clock within this time.
+const AFTER_PAUSE: Duration = Duration::from_secs(60);
 /// The timer fires this long after the oldest event expires, so that events are dropped in batches.
 const EXPIRY_DELAY: Duration = Duration::from_secs(5);
 
@@ -86,11 +91,12 @@ const EXPIRY_DELAY: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Via {
     Command,
-    /// Gossip, a direct send or a small push/pull.
+    /// Gossip, a direct send or a push/pull.
     Peer,
-    /// A fetch or a large push/pull. Such an event always waits in the log for a paced delivery
-    /// (`pace.rs`). Unlike an event that comes via `Peer`, it never ends a repair round early
-    /// (`catch_up.rs`), and never starts a hold (`hold.rs`).
+    /// A push/pull with this node itself or with a tool, which confirms none of our events.
+    Stranger,
+    /// A fetch. Such an event never ends a repair round early (`catch_up.rs`), and never starts a
+    /// hold (`hold.rs`).
     Repair,
 }
 
@@ -105,16 +111,16 @@ pub(crate) struct UserEvents {
     missed: Reports,
     /// The bytes that members may fetch from this node.
     serve_budget: TokenBucket,
-    /// The event clock at the first contact. It is set until `history.rs` has decided whether to
-    /// deliver or skip the events below it. Until then those events wait, and no fetch starts.
-    deferred_below: Option<LamportTime>,
+    own: OwnEvents,
+    senders: Senders,
+    handled: Handled,
     pace: Pace,
     /// Set if [`Self::advance`] may have work.
     needs_advance: bool,
 }
 
 impl UserEvents {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(options: &Options) -> Self {
         Self {
             log: EventLog::default(),
             outbox: Outbox::default(),
@@ -123,7 +129,9 @@ impl UserEvents {
             catch_up: CatchUp::default(),
             missed: Reports::default(),
             serve_budget: TokenBucket::new(limits::FETCHED_BYTES_PER_SECOND_MAX),
-            deferred_below: None,
+            own: OwnEvents::default(),
+            senders: Senders::default(),
+            handled: Handled::new(options.reports_handled),
             pace: Pace::default(),
             needs_advance: false,
         }
@@ -136,6 +144,11 @@ impl UserEvents {
     pub(super) const fn log_mut(&mut self) -> &mut EventLog {
         self.needs_advance = true;
         &mut self.log
+    }
+
+    /// Records whether this node is in touch with its cluster.
+    pub(super) const fn set_contact(&mut self, contact: Contact) {
+        self.own.contact = Some(contact);
     }
 
     /// Sends a user event. The reply waits while the direct queue is full, or members are behind.
@@ -161,9 +174,11 @@ impl UserEvents {
             let logged = Logged::from(event.clone());
             // Count the event for flow control only if direct sends are enabled.
             if direct.is_enabled() {
-                self.flow.on_sent(ctx.now, log::cost(&logged.fired));
+                self.flow.on_sent(log::cost(&logged.fired));
             }
-            self.receive(ctx, logged, Via::Command);
+            self.own.on_sent(event.ltime);
+            self.receive(ctx, &logged, Via::Command);
+            self.release_unless_held(ctx);
             direct.add_event(ctx, event);
             reply(ctx, id, Reply::EventSent);
         }
@@ -181,38 +196,32 @@ impl UserEvents {
 
     /// Encodes one of this node's events for a stream, unless it is forgotten.
     pub(super) fn encode_own(&self, ltime: LamportTime) -> Option<Box<[u8]>> {
-        Some(memberlist::event(&self.log.first_own(ltime..ltime.next())?.into()).into())
+        Some(memberlist::event(&self.log.own(ltime)?.into()).into())
     }
 
-    /// Adds an event to the log, and delivers it unless it has to wait. Returns it if it is new.
-    fn receive(&mut self, ctx: &mut Ctx<'_>, event: Logged, via: Via) -> Option<UserEvent> {
+    /// Adds an event to the log, where it waits. Returns `true` if it is new.
+    fn receive(&mut self, ctx: &mut Ctx<'_>, event: &Logged, via: Via) -> bool {
         // Drop an event whose Lamport time is implausibly far ahead. The time may be forged, and
         // accepting it would block all later events (U-59).
         let is_plausible = self.log.clock_mut().believes(ctx.now, event.ltime);
         if !ctx.check_time(is_plausible, "Lamport time of a user event") {
-            return None;
+            return false;
         }
+        self.needs_advance = true;
+        let gap = self.log.end()..event.ltime;
+        match self.log.insert(ctx.now, event, via == Via::Command) {
+            Insertion::New => (),
+            Insertion::OwnDuplicate if via != Via::Stranger => {
+                self.own.confirm(event.ltime..event.ltime.next());
+                return false;
+            }
+            Insertion::OwnDuplicate | Insertion::Rejected => return false,
+        }
+        self.senders.count_event();
         // If the event is far ahead of our newest one, this node was away. Start a hold, so that
         // the events in between are fetched and delivered first.
-        let gap = self.log.end()..event.ltime;
-        if via == Via::Peer && gap.end.0.saturating_sub(gap.start.0) >= GAP_MIN {
+        if via == Via::Peer && gap.end.0.saturating_sub(gap.start.0) >= HOLD_GAP {
             self.catch_up.hold(ctx, gap, None);
-        }
-        let is_burst = via == Via::Repair || ctx.evidence.pauses(ctx.now, AFTER_PAUSE).is_some();
-        let waits = is_burst
-            || self.log.waiting() > 0
-            || self.catch_up.is_holding()
-            || self
-                .deferred_below
-                .is_some_and(|contact| event.ltime < contact);
-        let flags = Flags {
-            is_own: via == Via::Command,
-            is_waiting: waits,
-        };
-        let event = self.log.insert(ctx.now, event, flags)?;
-        self.needs_advance = true;
-        if is_burst {
-            self.pace.on_burst_event();
         }
         // A repair round ends early once enough bytes of new events have arrived. Do not count
         // repaired events, because they are not new load on the cluster.
@@ -222,30 +231,56 @@ impl UserEvents {
             log::cost(&event.fired)
         };
         self.catch_up.on_new_event(ctx, &self.log, bytes);
-        if !waits {
-            self.coalescer.deliver(ctx, &self.log, event.clone());
-        } else if self.log.waiting() >= limits::DEFERRED_EVENTS_MAX {
+        if self.log.waiting() >= limits::DEFERRED_EVENTS_MAX {
             self.deliver_deferred(ctx);
         }
         self.trim(ctx);
-        Some(event.into())
+        true
     }
 
-    /// Delivers up to `most` waiting events below `until`. Returns `true` if `most` was reached.
-    fn release(&mut self, ctx: &mut Ctx<'_>, until: LamportTime, most: usize) -> bool {
-        for _ in 0..most {
-            let Some(event) = self.log.take_waiting(until) else {
-                return false;
-            };
-            self.coalescer.deliver(ctx, &self.log, event);
-        }
+    /// Delivers the oldest waiting event if it is below `until`. Returns `false` if there is none.
+    fn deliver_next(&mut self, ctx: &mut Ctx<'_>, until: LamportTime) -> bool {
+        let Some((id, event)) = self.log.take_waiting(until) else {
+            return false;
+        };
+        self.coalescer
+            .deliver(ctx, &self.log, &mut self.handled, id, event);
         true
+    }
+
+    /// Delivers the waiting events below `until` as far as the pace allows. Returns when to go on.
+    fn release(&mut self, ctx: &mut Ctx<'_>, until: LamportTime) -> Option<Time> {
+        while self.log.waiting() > 0 {
+            if let Some(at) = self.pace.delay(ctx.now) {
+                return Some(at);
+            }
+            if !self.deliver_next(ctx, until) {
+                break;
+            }
+            self.pace.on_delivery(ctx.now);
+        }
+        None
+    }
+
+    /// Releases events before the end of the input, so that they keep their place among the queries
+    /// of their packet.
+    fn release_unless_held(&mut self, ctx: &mut Ctx<'_>) {
+        if self.catch_up.awaited().is_none() {
+            self.release(ctx, END);
+        }
     }
 
     /// Forgets events until the log is within its limits.
     fn trim(&mut self, ctx: &mut Ctx<'_>) {
+        if self.log.is_newcomer() && ctx.evidence.pauses(ctx.now, AFTER_PAUSE).is_some() {
+            self.log.on_separation();
+        }
         self.log.watch_clock(ctx.now);
         while let Some(floor) = self.log.required_floor(ctx.now) {
+            if self.log.expiry().is_none_or(|at| ctx.now < at) {
+                self.own
+                    .on_displaced(ctx, floor, limits::EVENTS_KEPT_BYTES_MAX);
+            }
             // The window limits both the number of events and their bytes. Large events reach the
             // byte limit in normal use, so warn only if the number forces events out of the window.
             let is_early = floor > self.log.window_start() && self.log.is_crowded();
@@ -256,12 +291,12 @@ impl UserEvents {
         }
     }
 
-    /// Forgets the events below `floor`, after delivering those that wait and recording the holes
-    /// as losses. Returns the number of forgotten events.
+    /// Forgets the events below `floor`, after delivering those that wait and recording the losses.
+    /// Returns the number of forgotten events.
     fn forget(&mut self, ctx: &mut Ctx<'_>, floor: LamportTime) -> usize {
-        self.release(ctx, floor, usize::MAX);
-        self.flow.before_forgetting(ctx, &self.log, floor);
-        for hole in self.log.holes(LamportTime(0)..floor) {
+        while self.deliver_next(ctx, floor) {}
+        self.own.on_expired(ctx, floor);
+        for hole in self.log.losses(floor) {
             self.missed.add(hole, Loss::Forgotten);
         }
         self.log.forget(floor)
@@ -277,7 +312,8 @@ impl UserEvents {
         self.needs_advance = true;
     }
 
-    /// Drops expired events, delivers waiting ones, reports losses and runs the flow control.
+    /// Drops expired events, delivers waiting ones, reports losses, asks for confirmations and
+    /// writes the snapshot.
     /// `transfers` is `None` before the first contact.
     pub(super) fn advance(
         &mut self,
@@ -287,22 +323,20 @@ impl UserEvents {
     ) {
         self.needs_advance = false;
         self.trim(ctx);
-        let mut hold_at = None;
-        let mut release_at = None;
-        // Deliver nothing while events are deferred. They may yet be skipped, and the other waiting
-        // events must not overtake them.
-        if self.deferred_below.is_none() {
-            let mut limit = END;
-            if let Some(holding) = self.catch_up.advance_hold(ctx, &self.log, transfers) {
-                limit = holding.limit;
-                hold_at = Some(holding.wake_at);
-            }
-            release_at = self.release_group(ctx, limit);
+        let (awaited, transfers) = (self.catch_up.awaited(), self.if_decided(transfers));
+        let holding = self.catch_up.advance_hold(ctx, &self.log, transfers);
+        if holding.is_none() && awaited == Some(Awaited::Contact { may_skip: true }) {
+            self.log.discard_waiting(END);
         }
-        let expiry = self.log.expiry().map(|at| at + EXPIRY_DELAY);
-        let report_at = self.missed.advance(ctx, &mut self.log);
-        let ask_at = self.flow.advance(ctx, &self.log, query_clock);
-        let times = [hold_at, release_at, expiry, report_at, ask_at];
+        let times = [
+            holding.as_ref().map(|it| it.wake_at),
+            self.release(ctx, holding.map_or(END, |it| it.limit)),
+            self.log.expiry().map(|at| at + EXPIRY_DELAY),
+            self.missed.advance(ctx, &mut self.log),
+            self.flow.advance(ctx, &self.log, query_clock),
+            self.own.advance(ctx, &self.log, query_clock),
+            self.handled.advance(ctx, &self.log),
+        ];
         // Under load, the expiry changes with every event. To avoid rearming the timer each time,
         // move it only to an earlier time. It does no harm if it fires too early.
         if let Some(at) = times.into_iter().flatten().min()
@@ -312,26 +346,22 @@ impl UserEvents {
         }
     }
 
-    /// Delivers a group of waiting events below `until` if one is due. Returns when to try again.
-    fn release_group(&mut self, ctx: &mut Ctx<'_>, until: LamportTime) -> Option<Time> {
-        let due = self.pace.due(ctx.now, self.log.waiting());
-        if ctx.now < due {
-            return Some(due);
-        }
-        let is_full = self.release(ctx, until, self.pace.group_size());
-        if self.log.waiting() == 0 {
-            self.pace.on_backlog_cleared();
-        }
-        if !is_full {
-            return None;
-        }
-        Some(self.pace.on_full_group(ctx.now))
+    /// Pauses the delivery, because a reader of the driver is behind.
+    pub(super) fn pause(&mut self, now: Time) {
+        self.pace.pause_until(now + limits::EVENTS_PAUSE_MAX);
     }
 
-    /// Pauses or resumes the delivery of waiting events.
-    pub(super) const fn set_paused(&mut self, is_paused: bool) {
-        self.pace.set_paused(is_paused);
+    pub(super) const fn resume(&mut self) {
+        self.pace.pause_until(Time::ZERO);
         self.needs_advance = true;
+    }
+
+    /// Records the events whose handlers have started.
+    pub(super) fn on_handled(&mut self, ctx: &mut Ctx<'_>, ids: &[EventId]) {
+        self.needs_advance = true;
+        for &id in ids {
+            self.handled.add(ctx, id);
+        }
     }
 
     /// Reports an event that the driver has dropped.
@@ -340,70 +370,124 @@ impl UserEvents {
         self.missed.add(ltime..ltime.next(), loss);
     }
 
-    /// Ends the deferral, and delivers all waiting events unless a hold delays them further.
-    pub(super) fn deliver_deferred(&mut self, ctx: &mut Ctx<'_>) {
-        if self.deferred_below.take().is_some() {
-            self.needs_advance = true;
-            self.catch_up.restart_hold(ctx.now);
-            if !self.catch_up.is_holding() {
-                self.release(ctx, END, usize::MAX);
-            }
+    /// Holds events until the first contact. `may_skip` is set if this process may then skip them.
+    pub(super) fn await_contact(&mut self, now: Time, may_skip: bool) {
+        if !may_skip {
+            self.senders.on_restart(now);
+        }
+        if self.catch_up.awaited().is_none() {
+            let awaited = Awaited::Contact { may_skip };
+            self.catch_up.await_next(now, &self.log, awaited);
         }
     }
 
-    /// Ends the deferral: discards the events from before the first contact, and delivers the rest.
+    /// Handles the first contact, after [`Self::apply`] has set the floor.
+    pub(super) fn on_first_contact(&mut self, ctx: &mut Ctx<'_>, has_snapshot: bool) {
+        if has_snapshot {
+            self.senders.on_restart(ctx.now);
+        }
+        self.log.discard_waiting(self.log.floor());
+        if let Some(Awaited::Contact { .. }) = self.catch_up.awaited() {
+            self.catch_up
+                .await_next(ctx.now, &self.log, Awaited::Repair);
+        }
+        self.handled.write(ctx, &self.log);
+    }
+
+    /// Stops waiting for the first join attempt. The past events are then delivered.
+    pub(super) fn deliver_deferred(&mut self, ctx: &Ctx<'_>) {
+        if let Some(Awaited::Join { .. }) = self.catch_up.awaited() {
+            self.needs_advance = true;
+            self.catch_up
+                .await_next(ctx.now, &self.log, Awaited::Repair);
+        }
+    }
+
+    /// Stops waiting for the first join attempt, and skips the events from before the first contact.
     pub(super) fn skip_deferred(&mut self, ctx: &mut Ctx<'_>) {
-        if let Some(contact) = self.deferred_below {
-            self.apply(ctx, Past::Skip, contact);
-            while self.log.take_waiting(contact).is_some() {}
+        if let Some(Awaited::Join { past }) = self.catch_up.awaited() {
+            self.apply(ctx, Past::Skip, past);
+            self.log.discard_waiting(past);
             self.deliver_deferred(ctx);
         }
     }
 
-    /// Handles the start of a leave, and stops holding events back. A leave may clear the snapshot,
-    /// and then the next process could not tell that it has missed them.
-    pub(super) fn on_leave(&mut self, ctx: &mut Ctx<'_>) {
+    /// Handles the start of a leave.
+    pub(super) fn on_leave(&mut self, ctx: &Ctx<'_>) {
         self.needs_advance = true;
-        self.catch_up.end_hold();
         self.deliver_deferred(ctx);
-        self.flow.begin_leave(ctx, &self.log);
+        let rejoins = ctx
+            .config
+            .serf
+            .snapshot
+            .is_some_and(|it| it.rejoin_after_leave);
+        // If the leave clears the snapshot, the next process does not get the events that wait.
+        if !rejoins && self.catch_up.awaited() != Some(Awaited::Contact { may_skip: true }) {
+            self.catch_up.end_hold();
+        }
+        if ctx.is_member() {
+            self.own.begin_leave();
+        }
     }
 
-    /// Returns `true` while a leave has to wait for members to confirm this node's last events.
+    /// Handles the announcement of a stop without a leave.
+    pub(super) fn on_stop(&mut self, ctx: &mut Ctx<'_>) {
+        self.needs_advance = true;
+        self.handled.on_stop();
+        // A stop waits for no confirmation. While members answer, they have probably got the events.
+        if self.own.is_out_of_touch() {
+            self.own.give_up(ctx);
+        }
+    }
+
+    /// Returns `true` while a leave has to wait for a member to confirm this node's events.
     pub(super) fn delays_leave(&self) -> bool {
-        self.flow.is_leaving() && (!self.outbox.is_empty() || self.flow.awaits_confirmation())
+        self.own.awaits_confirmation() || (self.own.is_leaving() && !self.outbox.is_empty())
     }
 
-    /// Stops waiting for members to confirm this node's last events.
+    /// Stops waiting for members to confirm this node's events.
     pub(super) fn on_leave_announced(&mut self, ctx: &mut Ctx<'_>) {
         self.needs_advance = true;
-        self.flow.end_leave(ctx);
+        self.own.end_leave(ctx);
     }
 
     /// Returns `true` if this node must still send one of its own events to other members.
     pub(super) fn has_unsent(&self, direct: &Direct) -> bool {
         // Once one member has confirmed the large events, slower members can fetch them from there.
         direct.has_events_except_transfers()
-            || (direct.has_events() && !self.flow.is_all_confirmed())
+            || (direct.has_events() && !self.own.is_all_confirmed())
     }
 
-    /// Handles a user event from another member, and gossips it if it is new. `is_direct` is set if
-    /// the event came by direct send.
+    /// Handles a user event from `source`, and gossips it if it is new. `is_direct` is set if the
+    /// event came by direct send.
     pub(super) fn on_message(
         &mut self,
         ctx: &mut Ctx<'_>,
+        streams: &mut Streams,
+        source: SocketAddr,
         event: UserEvent,
         original: &[u8],
         is_direct: bool,
     ) {
         ctx.log(Log::Message("messageUserEventType", Name::new(&event.name)));
-        let Some(event) = self.receive(ctx, event.into(), Via::Peer) else {
-            return;
-        };
-        // Do not gossip an event below the window: Serf and older Villein releases would reject it.
-        if event.ltime < self.log.window_start() {
+        let may_be_past = self.catch_up.awaited() == Some(Awaited::Contact { may_skip: true });
+        // A full log would have to deliver these events. The first contact brings them again.
+        if may_be_past && self.log.waiting() >= limits::EARLY_EVENTS_MAX {
             return;
         }
+        let event = Logged::from(event);
+        if !self.receive(ctx, &event, Via::Peer) {
+            return;
+        }
+        self.watch_source(ctx, streams, source);
+        self.release_unless_held(ctx);
+        // After a partition, the event would overtake the missed ones at members that cannot tell.
+        let may_overtake = self.catch_up.is_guessing();
+        // Serf and older Villein releases would reject an event below the window.
+        if may_be_past || may_overtake || event.ltime < self.log.window_start() {
+            return;
+        }
+        let event = UserEvent::from(event);
         if is_direct {
             // The sender sends this event to every member itself, so gossip is needed only if the
             // sender dies before it has reached them all. Skip it if the gossip queue is long.
@@ -411,11 +495,6 @@ impl UserEvents {
         } else {
             ctx.broadcast_unique(SerfMessage::Event(event), original, IfTooLong::Ignore);
         }
-    }
-
-    /// Sets the floor of a process that has no snapshot, at its first contact.
-    pub(super) fn begin(&mut self, now: Time) {
-        self.log.begin(now);
     }
 
     /// Applies the decision of `history.rs` to the events below a peer's event `clock`.
@@ -426,20 +505,22 @@ impl UserEvents {
         match past {
             Past::Deliver => (),
             Past::Replay => self.log.unskip(),
-            Past::Defer => self.deferred_below = Some(until),
+            Past::Defer => {
+                let awaited = Awaited::Join { past: until };
+                self.catch_up.await_next(ctx.now, &self.log, awaited);
+            }
             Past::Skip => self.log.raise_floor(until),
             Past::SkipForNow => self.log.skip(until),
         }
         if matches!(past, Past::Skip | Past::SkipForNow) {
-            // Advance the snapshot's clock past the skipped events, so that the next process does
-            // not mistake them for missed ones.
-            ctx.append_to_snapshot(&Line::EventClock(until.previous()));
+            // The next process must not mistake the skipped events for missed ones.
+            self.handled.write(ctx, &self.log);
         }
     }
 
-    /// Reports the events that a shutdown leaves unhandled, and rewinds the snapshot's clock so
-    /// that the next process counts them as missed. `started` is the newest event whose handler has
-    /// started, and `waiting` lists the events in the driver's queue.
+    /// Reports the events that a shutdown leaves unhandled, and completes the snapshot. `started` is
+    /// the newest event whose handler has started, and `waiting` lists the events in the driver's
+    /// queue.
     pub(super) fn record_unhandled(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -447,28 +528,25 @@ impl UserEvents {
         waiting: &[LamportTime],
     ) {
         self.missed.flush(ctx);
-        let held = || self.coalescer.held();
-        let notes = held().map(|event| Note::Unhandled(event.name.clone(), event.ltime));
+        self.own.warn(ctx);
+        let held = self.coalescer.held();
+        let notes = held.map(|event| Note::Unhandled(event.name.clone(), event.ltime));
         ctx.notes.extend(notes);
-        match (self.log.waiting(), self.deferred_below) {
-            (0, _) => (),
-            (count, Some(_)) => ctx.notes.push(Note::Undecided(count)),
-            (count, None) => ctx.notes.push(Note::Undelivered(count)),
+        match (self.log.waiting(), self.catch_up.awaited()) {
+            (0, _) | (_, Some(Awaited::Contact { may_skip: true })) => (),
+            (count, Some(Awaited::Join { .. })) => ctx.notes.push(Note::Undecided(count)),
+            (count, _) => ctx.notes.push(Note::Undelivered(count)),
         }
-        let times = waiting.iter().copied().chain(held().map(|it| it.ltime));
-        // Never rewind below `started`, or the next process would run that event's handler again.
-        if let Some(first) = times.filter(|&ltime| ltime > started).min()
-            && ctx.config.serf.snapshot.is_some()
-        {
-            ctx.snapshot.rewind_events(first.previous());
-        }
-        // Stop delivering waiting events, because that would advance the snapshot's clock again.
-        self.pace.stop(ctx.now);
+        self.handled.write(ctx, &self.log);
+        self.handled.retract(ctx, started, waiting);
+        // Nobody would handle a further event.
+        self.pace.pause_until(ctx.now + limits::EVENTS_KEPT_FOR);
     }
 
     /// Closes the coalescing window.
     pub(super) fn flush(&mut self, ctx: &mut Ctx<'_>) {
-        self.coalescer.flush(ctx);
+        self.needs_advance = true;
+        self.coalescer.flush(ctx, &mut self.handled);
     }
 }
 
@@ -487,8 +565,19 @@ impl UserEvents {
         held: Vec<UserEvent>,
     ) {
         self.log.load(ctx.now, seen);
-        for event in held {
-            self.coalescer.deliver(ctx, &self.log, event.into());
+        self.needs_advance = true;
+        let held_ids = BTreeSet::from_iter(held.iter().map(EventId::of));
+        for event in self.log.events(LamportTime(0)..END) {
+            let id = event.id();
+            if ctx.config.serf.snapshot.is_some() && !held_ids.contains(&id) {
+                ctx.snapshot.add_handled(id, None);
+            }
         }
+        for event in held {
+            let id = EventId::of(&event);
+            self.coalescer
+                .deliver(ctx, &self.log, &mut self.handled, id, event.into());
+        }
+        self.handled.write(ctx, &self.log);
     }
 }

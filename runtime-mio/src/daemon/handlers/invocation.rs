@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use villein_core::event::{Event, MemberInfo, QueryKey};
 use villein_core::types::{Name, Tags};
-use villein_core::{RunId, RunOffer};
+use villein_core::{EventId, RunId, RunOffer};
 
 use crate::daemon::handlers::event_script::{EventKind, EventScript};
 
@@ -26,6 +26,8 @@ pub(crate) struct Occurrence {
     pub(crate) name: Box<[u8]>,
     /// Lamport time of the user event or query; 0 for other events.
     pub(crate) ltime: u64,
+    /// Set for a user event.
+    pub(crate) id: Option<EventId>,
     /// Standard input of the script.
     pub(crate) input: Box<[u8]>,
     /// Key of the query, for the response.
@@ -55,6 +57,7 @@ impl Occurrence {
                 kind: EventKind::Members(*kind),
                 name: [].into(),
                 ltime: 0,
+                id: None,
                 input: member_lines(members).into(),
                 query: None,
                 run: None,
@@ -63,6 +66,7 @@ impl Occurrence {
                 kind: EventKind::User,
                 name: user.name.clone(),
                 ltime: user.ltime.0,
+                id: Some(EventId::of(user)),
                 input: line_of(&user.payload),
                 query: None,
                 run: None,
@@ -71,6 +75,7 @@ impl Occurrence {
                 kind: EventKind::Query,
                 name: query.name.clone(),
                 ltime: query.key.ltime.0,
+                id: None,
                 input: line_of(&query.payload),
                 query: Some(query.key),
                 run: None,
@@ -84,6 +89,7 @@ impl Occurrence {
             kind: EventKind::Query,
             name: offer.name.clone(),
             ltime: offer.ltime.0,
+            id: None,
             input: line_of(&offer.payload),
             query: None,
             run: Some((offer.id, offer.from.clone())),

@@ -1,9 +1,9 @@
 //! Event handlers: decides which script runs when (cli.md 4).
 //!
-//! Events are handled in order, one at a time or as many at once as the configuration allows. The
-//! scripts for one event run one after another, in the order of the configuration. A script is a
-//! process whose pipes are served by the poll loop, so nothing here blocks. Other events do not
-//! wait for processes that a script leaves running.
+//! Events are handled in the order of `queue.rs`, one at a time or as many at once as the
+//! configuration allows. The scripts for one event run one after another, in the order of the
+//! configuration. A script is a process whose pipes are served by the poll loop, so nothing here
+//! blocks. Other events do not wait for processes that a script leaves running.
 //!
 //! Runs wait among the events, unless `run_concurrency` gives them their own queue and limit.
 //! Handlers that an earlier agent has left running count against the same limits (`succession.rs`).
@@ -15,6 +15,7 @@ mod identity;
 pub(crate) mod invocation;
 mod left_open;
 pub(crate) mod process;
+mod queue;
 pub(crate) mod run;
 mod script_file;
 mod state_file;
@@ -33,27 +34,27 @@ use villein_core::event::{Event, QueryKey};
 use villein_core::limits::RUN_OUTPUT_BYTES_MAX;
 use villein_core::log::Level;
 use villein_core::types::{Name, Tags};
-use villein_core::{LamportTime, Request, RunId, RunOffer, RunStatus, Time};
+use villein_core::{EventId, LamportTime, Request, RunId, RunOffer, RunStatus, Time};
 
 use crate::daemon::handlers::current::Current;
 use crate::daemon::handlers::event_script::{EventKind, EventScript};
 use crate::daemon::handlers::invocation::Occurrence;
 use crate::daemon::handlers::left_open::LeftOpen;
 use crate::daemon::handlers::process::{Ended, Output, SLOW, Script, Tail};
+use crate::daemon::handlers::queue::Queue;
 use crate::daemon::handlers::run::{ActiveRun, decline};
 use crate::daemon::handlers::state_file::Handler;
 use crate::daemon::handlers::succession::Succession;
 use crate::daemon::limits::{
-    EVENTS_NAMED_PER_LINE, EVENTS_WAITING_BYTES_MAX, EVENTS_WAITING_MAX, HANDLER_CONCURRENCY_MAX,
-    OUTPUTS_LEFT_OPEN_MAX, SCRIPT_READS_PER_TURN,
+    EVENTS_NAMED_PER_LINE, EVENTS_WAITING_MAX, HANDLER_CONCURRENCY_MAX, OUTPUTS_LEFT_OPEN_MAX,
+    SCRIPT_READS_PER_TURN,
 };
 use crate::log::Journal;
 
 /// The queue of events and the events whose scripts are running.
 pub(crate) struct Handlers {
     waker: Arc<Waker>,
-    waiting: VecDeque<Occurrence>,
-    waiting_bytes: usize,
+    waiting: Queue,
     /// The separate queue of runs. The core limits its length.
     runs: VecDeque<Occurrence>,
     run_concurrency: Option<NonZeroUsize>,
@@ -68,10 +69,10 @@ pub(crate) struct Handlers {
     /// Number of pipes created so far; the next pipe's id.
     pipes: u64,
     counts: Counts,
-    /// Set from a dropped event until the queue is half empty.
+    /// Set from a dropped event until the queue is short again.
     has_overflowed: bool,
-    /// The highest Lamport time of a user event whose scripts have started.
-    started: u64,
+    /// The user events whose scripts have started, that have none, or that were dropped.
+    handled: Vec<EventId>,
     /// User events that arrived after the agent had begun to stop.
     late: Vec<Occurrence>,
     /// Queries whose scripts have all ended, or that have none.
@@ -106,8 +107,7 @@ impl Handlers {
     pub(crate) fn new(waker: Arc<Waker>, succession: Succession) -> Self {
         Self {
             waker,
-            waiting: VecDeque::new(),
-            waiting_bytes: 0,
+            waiting: Queue::default(),
             runs: VecDeque::new(),
             run_concurrency: None,
             blocker: None,
@@ -118,7 +118,7 @@ impl Handlers {
             pipes: 0,
             counts: Counts::default(),
             has_overflowed: false,
-            started: 0,
+            handled: Vec::new(),
             late: Vec::new(),
             finished: Vec::new(),
             requests: Vec::new(),
@@ -131,9 +131,14 @@ impl Handlers {
         if std::mem::replace(&mut self.run_concurrency, most) == most {
             return;
         }
-        let all = self.waiting.drain(..).chain(self.runs.drain(..));
-        (self.runs, self.waiting) = all.partition(|it| it.run.is_some() && most.is_some());
-        self.waiting_bytes = self.waiting.iter().map(Occurrence::bytes).sum();
+        if most.is_some() {
+            let moved = std::iter::from_fn(|| self.waiting.remove_run(|_| true));
+            self.runs.extend(moved);
+        } else {
+            for run in self.runs.drain(..) {
+                self.waiting.insert(self.waiting.len(), run);
+            }
+        }
     }
 
     const fn is_separate(&self, occurrence: &Occurrence) -> bool {
@@ -164,9 +169,7 @@ impl Handlers {
         if !has_room(false, most) {
             return None;
         }
-        let occurrence = self.waiting.pop_front()?;
-        self.waiting_bytes -= occurrence.bytes();
-        Some(occurrence)
+        self.waiting.remove(0)
     }
 
     /// Queues an event if a script matches it.
@@ -194,13 +197,7 @@ impl Handlers {
         self.current
             .retain(|event| event.occurrence.run_id() != Some(id));
         self.runs.retain(|run| run.run_id() != Some(id));
-        let at = self
-            .waiting
-            .iter()
-            .position(|event| event.run_id() == Some(id));
-        if let Some(run) = at.and_then(|at| self.waiting.remove(at)) {
-            self.waiting_bytes -= run.bytes();
-        }
+        self.waiting.remove_run(|run| run == id);
     }
 
     /// Takes the news about runs.
@@ -220,7 +217,7 @@ impl Handlers {
         let run = self
             .runs
             .iter()
-            .chain(&self.waiting)
+            .chain(self.waiting.others().map(|(_, it)| it))
             .find(|it| it.run.is_some())?;
         let separate = self.is_separate(run);
         let adopted = self.adopted(separate);
@@ -235,12 +232,11 @@ impl Handlers {
     /// Records that no script will start for an event.
     fn give_up(&mut self, event: &Occurrence, status: RunStatus, reason: &str) {
         self.finished.extend(event.query);
+        self.handled.extend(event.id);
         self.requests
             .extend(event.run_id().map(|id| decline(id, status, reason)));
     }
 
-    /// Queues an occurrence. In a full queue, a member event takes the place of the newest user
-    /// events, queries and runs, because a missed failure leaves lasting damage.
     fn enqueue(&mut self, occurrence: Occurrence, scripts: &[EventScript], journal: &mut Journal) {
         if !scripts.iter().any(|script| occurrence.matches(script)) {
             self.give_up(&occurrence, RunStatus::NoHandler, "");
@@ -250,21 +246,10 @@ impl Handlers {
         if self.is_separate(&occurrence) {
             return self.runs.push_back(occurrence);
         }
-        let is_member = |event: &Occurrence| matches!(event.kind, EventKind::Members(_));
-        while self.waiting.len() >= EVENTS_WAITING_MAX
-            || self.waiting_bytes + occurrence.bytes() > EVENTS_WAITING_BYTES_MAX
-        {
+        for dropped in self.waiting.push(occurrence) {
             self.count_dropped(journal);
-            let victim = is_member(&occurrence)
-                .then(|| self.waiting.iter().rposition(|event| !is_member(event)));
-            let Some(victim) = victim.flatten().and_then(|at| self.waiting.remove(at)) else {
-                return self.drop_event(&occurrence);
-            };
-            self.waiting_bytes -= victim.bytes();
-            self.drop_event(&victim);
+            self.drop_event(&dropped);
         }
-        self.waiting_bytes += occurrence.bytes();
-        self.waiting.push_back(occurrence);
     }
 
     fn drop_event(&mut self, event: &Occurrence) {
@@ -283,10 +268,9 @@ impl Handlers {
         std::mem::take(&mut self.dropped_times)
     }
 
-    /// Returns `true` if half of the queue is in use.
-    pub(crate) fn is_behind(&self) -> bool {
-        self.waiting.len() >= EVENTS_WAITING_MAX / 2
-            || self.waiting_bytes >= EVENTS_WAITING_BYTES_MAX / 2
+    /// Takes the user events that the next agent must not handle.
+    pub(crate) fn take_handled(&mut self) -> Vec<EventId> {
+        std::mem::take(&mut self.handled)
     }
 
     fn count_dropped(&mut self, journal: &mut Journal) {
@@ -303,12 +287,19 @@ impl Handlers {
     }
 
     /// Remembers a user event that is not handled because the agent is stopping.
-    pub(crate) fn add_late(&mut self, event: &Event, scripts: &[EventScript]) {
-        let is_missed = |event: &Occurrence| {
-            event.kind == EventKind::User && scripts.iter().any(|script| event.matches(script))
+    pub(crate) fn add_late(
+        &mut self,
+        event: &Event,
+        scripts: &[EventScript],
+        journal: &mut Journal,
+    ) {
+        let Some(event) = Occurrence::of(event).filter(|it| it.kind == EventKind::User) else {
+            return;
         };
-        if self.late.len() < EVENTS_WAITING_MAX {
-            self.late.extend(Occurrence::of(event).filter(is_missed));
+        if !scripts.iter().any(|script| event.matches(script)) {
+            self.enqueue(event, scripts, journal);
+        } else if self.late.len() < EVENTS_WAITING_MAX {
+            self.late.push(event);
         }
     }
 
@@ -319,9 +310,9 @@ impl Handlers {
         }
     }
 
-    /// Returns `true` if the queue drops events, or is about to.
-    pub(crate) fn is_full(&self) -> bool {
-        self.has_overflowed || self.waiting.len() >= EVENTS_WAITING_MAX
+    /// Returns `true` if the queue drops events.
+    pub(crate) const fn is_full(&self) -> bool {
+        self.has_overflowed
     }
 
     /// Returns when the oldest script that can keep events waiting has started. Runs do not count,
@@ -339,16 +330,6 @@ impl Handlers {
         let mut finished = std::mem::take(&mut self.finished);
         finished.retain(|&key| self.left_open.iter().all(|it| it.query() != Some(key)));
         finished
-    }
-
-    /// Returns the request that lets the next process get the user events that have not started.
-    pub(crate) fn unhandled(&self) -> Request {
-        let waiting = self.waiting.iter().chain(&self.late);
-        let waiting = waiting.filter(|event| event.kind == EventKind::User);
-        Request::RecordUnhandled {
-            started: LamportTime(self.started),
-            waiting: waiting.map(|event| LamportTime(event.ltime)).collect(),
-        }
     }
 
     /// Returns the next command line to run and the index of its event. Returns `None` if nothing
@@ -379,11 +360,7 @@ impl Handlers {
 
     /// Starts handling an event that has left its queue.
     fn take_up(&mut self, occurrence: Occurrence, scripts: &[EventScript], journal: &mut Journal) {
-        self.has_overflowed &= self.waiting.len() > EVENTS_WAITING_MAX / 2
-            || self.waiting_bytes > EVENTS_WAITING_BYTES_MAX / 2;
-        if occurrence.kind == EventKind::User {
-            self.started = self.started.max(occurrence.ltime);
-        }
+        self.has_overflowed &= !self.waiting.is_short();
         self.say_dropped(journal);
         log_received(&occurrence, journal);
         let started = scripts.iter().filter(|script| occurrence.matches(script));
@@ -393,6 +370,7 @@ impl Handlers {
             self.give_up(&occurrence, RunStatus::NoHandler, "");
             return;
         }
+        self.handled.extend(occurrence.id);
         self.requests
             .extend(occurrence.run_id().map(Request::RunReady));
         self.current.push(Current {
@@ -439,6 +417,17 @@ impl Handlers {
                 "still runs"
             };
             journal.info(format_args!("agent: Script '{line}' {fate} at shutdown"));
+        }
+        // The next agent does not get these events, because their first script would run twice.
+        for Current {
+            occurrence, lines, ..
+        } in &self.current
+        {
+            for line in lines.iter().filter(|_| occurrence.kind == EventKind::User) {
+                journal.warn(format_args!(
+                    "agent: Script '{line}' was not started for {occurrence} before the shutdown"
+                ));
+            }
         }
         let unstarted = Vec::from_iter(self.waiting.iter().chain(&self.late));
         let count = self.dropped + unstarted.len() as u64;
@@ -656,7 +645,7 @@ impl Handlers {
     /// Returns when [`Self::progress`] must be called without a readiness event; `now` if there is
     /// work already.
     pub(crate) fn deadline(&self, now: Time) -> Option<Time> {
-        if self.running().any(Script::is_ready) {
+        if !self.handled.is_empty() || self.running().any(Script::is_ready) {
             return Some(now);
         }
         let left_open = self

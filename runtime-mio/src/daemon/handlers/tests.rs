@@ -1,6 +1,7 @@
 //! The queue of event handlers, and its limits.
 
 use super::*;
+use crate::daemon::limits::{EVENTS_WAITING_BYTES_MAX, USER_EVENTS_WAITING_MAX};
 use mio::{Poll, Token};
 use villein_core::event::UserEvent;
 use villein_core::lamport::LamportTime;
@@ -61,12 +62,12 @@ fn a_filter_that_differs_in_case_is_named() {
 #[test]
 fn beyond_the_bound_the_newest_events_are_dropped_and_that_is_said() {
     let (mut handlers, mut journal, scripts) = make();
-    for _ in 0..EVENTS_WAITING_MAX {
+    for _ in 0..USER_EVENTS_WAITING_MAX {
         handlers.add(&user("a", 0), &scripts, &mut journal);
     }
     assert_eq!(
         (handlers.waiting.len(), lines(&journal, "lag behind")),
-        (EVENTS_WAITING_MAX, 0)
+        (USER_EVENTS_WAITING_MAX, 0)
     );
     for _ in 0..3 {
         handlers.add(&user("a", 0), &scripts, &mut journal);
@@ -74,9 +75,9 @@ fn beyond_the_bound_the_newest_events_are_dropped_and_that_is_said() {
     assert_eq!(
         (
             handlers.waiting.len(),
-            lines(&journal, "lag behind: 1024 events wait")
+            lines(&journal, "lag behind: 32768 events wait")
         ),
-        (EVENTS_WAITING_MAX, 1)
+        (USER_EVENTS_WAITING_MAX, 1)
     );
     assert_eq!(
         handlers.next_line(&scripts, NonZeroUsize::MIN, &mut journal),
@@ -148,14 +149,7 @@ fn as_many_events_run_as_are_allowed_and_the_next_begins_when_one_is_done() {
         handlers.next_line(&scripts, two, &mut journal),
         Some((1, "x".to_owned()))
     );
-    assert_eq!(
-        (
-            handlers.current.len(),
-            handlers.waiting.len(),
-            handlers.waiting_bytes
-        ),
-        (2, 0, 0)
-    );
+    assert_eq!((handlers.current.len(), handlers.waiting.len()), (2, 0));
 }
 
 #[test]
@@ -252,4 +246,35 @@ fn events_that_wait_are_bounded_in_bytes_too() {
     );
     handlers.add(&user("a", 0), &scripts, &mut journal);
     assert_eq!((handlers.waiting.len(), handlers.dropped), (1, 1));
+}
+
+fn occurrence(kind: EventKind) -> Occurrence {
+    let event = Occurrence::of(&user("a", 0)).expect("it can have a handler");
+    Occurrence { kind, ..event }
+}
+
+const FAILED: EventKind = EventKind::Members(villein_core::MemberEventKind::Failed);
+
+#[test]
+fn member_events_go_first_and_queries_overtake_only_a_long_queue() {
+    for (kind, most) in [(FAILED, 0), (EventKind::Query, EVENTS_WAITING_MAX)] {
+        for (users, wanted) in [(most, [most, most + 1]), (most + 1, [0, 1])] {
+            let mut queue = Queue::default();
+            for kind in std::iter::repeat_n(EventKind::User, users).chain([kind; 2]) {
+                assert!(queue.push(occurrence(kind)).is_empty());
+            }
+            assert_eq!(Vec::from_iter(queue.others().map(|(at, _)| at)), wanted);
+        }
+    }
+}
+
+#[test]
+fn a_member_event_takes_the_place_of_a_query_in_a_full_queue() {
+    let mut queue = Queue::default();
+    let mut push = |kind| Vec::from_iter(queue.push(occurrence(kind)).iter().map(|it| it.kind));
+    assert!((0..EVENTS_WAITING_MAX).all(|_| push(EventKind::Query).is_empty()));
+    assert_eq!(push(EventKind::User), []);
+    assert_eq!(push(EventKind::Query), [EventKind::Query]);
+    assert!((0..EVENTS_WAITING_MAX).all(|_| push(FAILED) == [EventKind::Query]));
+    assert_eq!(push(FAILED), [FAILED]);
 }

@@ -19,7 +19,6 @@ use crate::daemon::limits::{
 };
 use crate::daemon::rpc::search::Work;
 use crate::daemon::rpc::socket::{Connection, Peer, RpcListener};
-use crate::limits::READER_STALL_MAX;
 use crate::log::Journal;
 use crate::os::errors::attempt;
 use crate::os::tokens::Source;
@@ -308,17 +307,6 @@ impl RpcServer {
         }
         self.tell_missed(journal);
         is_dropped
-    }
-
-    /// Returns `true` if half of the queue of some client's stream is in use, and it still reads.
-    pub(crate) fn is_stream_behind(&self, now: Time) -> bool {
-        let reads = |it: &Client| {
-            it.stalled
-                .is_none_or(|(at, _)| now.since(at) < READER_STALL_MAX)
-        };
-        self.clients
-            .values()
-            .any(|it| it.session.is_stream_behind() && reads(it))
     }
 
     /// Queues a record of the query `seq` for a client.

@@ -106,34 +106,15 @@ mod tests {
     }
 
     fn event(bytes: usize) -> StreamEvent {
-        StreamEvent::User {
+        StreamEvent::Query {
             ltime: 1,
             name: b"e".to_vec(),
             payload: Some(vec![0; bytes]),
-            coalesce: false,
         }
     }
 
     fn owed(server: &mut Server, id: u64) -> usize {
         server.rpc.client(id).expect("is connected").owed_bytes()
-    }
-
-    #[test]
-    fn a_client_that_has_stalled_does_not_hold_up_events() {
-        use villein_core::Time;
-        let mut server = Server::new();
-        let _peers = subscribers(&mut server, 1);
-        while !server
-            .rpc
-            .publish(&event(10_000), None, &mut server.journal)
-        {}
-        server.rpc.flush(Time::ZERO, &mut server.journal);
-        assert!(server.rpc.is_stream_behind(Time::ZERO));
-        assert!(
-            !server
-                .rpc
-                .is_stream_behind(Time::ZERO + crate::limits::READER_STALL_MAX)
-        );
     }
 
     #[test]

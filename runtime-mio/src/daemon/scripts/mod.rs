@@ -11,7 +11,7 @@ use villein_core::command::{Command, CommandError, Reply};
 use villein_core::event::{Event, QueryKey};
 use villein_core::log::Level;
 use villein_core::time::About;
-use villein_core::{LamportTime, Note, Request, RunStatus, Time};
+use villein_core::{EventId, LamportTime, Note, Request, RunStatus, Time};
 
 use crate::daemon::handlers::check::HandlerCheck;
 use crate::daemon::handlers::event_script::EventKind;
@@ -19,7 +19,7 @@ use crate::daemon::handlers::process::{Ended, Tail};
 use crate::daemon::handlers::run::decline;
 use crate::daemon::handlers::succession::Succession;
 use crate::daemon::handlers::{Cause, Counts, Handlers};
-use crate::daemon::limits::SCRIPT_OUTPUT_BYTES_MAX;
+use crate::daemon::limits::{EVENTS_WAITING_MAX, SCRIPT_OUTPUT_BYTES_MAX};
 use crate::daemon::measure::Metrics;
 use crate::daemon::options::LiveOptions;
 use crate::daemon::parts::Ticket;
@@ -89,7 +89,9 @@ impl Scripts {
             context.stage(),
             Stage::Finishing { .. } | Stage::Stopping(_)
         ) {
-            return self.handlers.add_late(event, &live.event_handlers);
+            return self
+                .handlers
+                .add_late(event, &live.event_handlers, context.journal);
         }
         self.handlers
             .add(event, &live.event_handlers, context.journal);
@@ -124,6 +126,7 @@ impl Scripts {
             | Note::Undelivered(..)
             | Note::Unsent
             | Note::Unconfirmed
+            | Note::TooOld(..)
             | Note::Missed(..)
             | Note::RunReported(..)
             | Note::Pinged(..)
@@ -231,11 +234,15 @@ impl Scripts {
             return;
         }
         let load = self.load(context.now);
-        let is_stuck = load.is_full || load.blocked > villein_core::faults::BLOCKED_MAX;
+        let is_blocked = load.blocked > villein_core::faults::BLOCKED_MAX;
+        let is_stuck = load.is_full || is_blocked || load.waiting > EVENTS_WAITING_MAX;
         let text = is_stuck.then(|| {
-            let effect = match load.is_full {
-                true => "is running, and the full queue drops events".to_owned(),
-                false => format!("has blocked others for {}", About(load.blocked)),
+            let effect = if load.is_full {
+                "is running, and the full queue drops events".to_owned()
+            } else if is_blocked {
+                format!("has blocked others for {}", About(load.blocked))
+            } else {
+                "is running, and the queue is long".to_owned()
             };
             format!(
                 "the handler '{:.60}' {effect} ({} waiting). If it is slow, raise event_handler_concurrency. If it hangs, set event_handler_timeout.",
@@ -256,6 +263,11 @@ impl Scripts {
     /// Takes the queries that no script will respond to any more.
     pub(super) fn take_finished(&mut self) -> Vec<QueryKey> {
         self.handlers.take_finished()
+    }
+
+    /// Takes the user events that need no handler any more.
+    pub(super) fn take_handled(&mut self) -> Vec<EventId> {
+        self.handlers.take_handled()
     }
 
     /// Takes the Lamport times of the user events that did not fit into the queue.

@@ -105,3 +105,18 @@ pub(crate) fn is_queue_full(error: &io::Error) -> bool {
 pub(crate) fn is_host_down(error: &io::Error) -> bool {
     Errno::from_io_error(error) == Some(Errno::HOSTDOWN)
 }
+
+/// Returns `true` unless over half of the send buffer of a socket is in use. Only Linux tells that.
+pub(crate) fn is_half_empty(socket: &mio::net::UdpSocket) -> bool {
+    #[cfg(unix)]
+    {
+        use rustix::event::{PollFd, PollFlags, Timespec, poll};
+        let mut polled = [PollFd::new(socket, PollFlags::OUT)];
+        poll(&mut polled, Some(&Timespec::default())) != Ok(0)
+    }
+    #[cfg(not(unix))]
+    {
+        _ = socket;
+        true
+    }
+}

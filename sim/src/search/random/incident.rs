@@ -3,7 +3,7 @@
 
 use std::fmt::Write as _;
 
-use super::{SPARE, others};
+use super::{SPARE, others, traffic};
 use crate::draw::{Draw, Purpose};
 use crate::scenario::script::Script;
 
@@ -65,7 +65,14 @@ pub(super) fn scenario(seed: u64) -> String {
     let mut head = incident.head();
     let (title, draw_steps) = incident.draw.one_of(&KINDS);
     let until = draw_steps(&mut incident);
-    let (mut hosts, script) = (incident.names, incident.script);
+    let (mut hosts, mut script) = (incident.names, incident.script);
+    traffic::some_events(
+        seed,
+        &mut script,
+        &hosts,
+        BEGIN,
+        BEGIN + (until - BEGIN) / 4,
+    );
     if incident.spare {
         hosts.push(SPARE.to_owned());
         head += &format!("\n[[node]]\nname = {SPARE:?}\ndown = true\n");

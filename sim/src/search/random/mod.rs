@@ -1,6 +1,6 @@
 //! Random scenarios, drawn from a seed. Half of them are incidents (`incident.rs`), load
-//! (`load.rs`) or rollouts (`rollout.rs`). Each of the others has a phase of faults and then a calm
-//! phase, in which every fault has ended and the cluster must converge.
+//! (`load.rs`, `restarts.rs`) or rollouts (`rollout.rs`). Each of the others has a phase of faults
+//! and then a calm phase, in which every fault has ended and the cluster must converge.
 //!
 //! The result is the text of a scenario file, so a failing seed can be replayed, read and shrunk.
 
@@ -12,6 +12,7 @@ mod faults;
 mod head;
 mod incident;
 mod load;
+mod restarts;
 mod rollout;
 mod traffic;
 
@@ -130,6 +131,9 @@ struct RandomScenario {
 pub fn scenario(seed: u64) -> String {
     if seed % 16 == 7 {
         return load::scenario(seed);
+    }
+    if seed % 32 == 9 {
+        return restarts::scenario(seed);
     }
     if seed % 16 == 13 {
         return rollout::scenario(seed);

@@ -1,6 +1,7 @@
 //! Random rollouts: runs whose members leave, stop, crash and restart at any step. They have no
 //! expectations, because the rules of `check/runs.rs` compare each result with what has really run.
 
+use super::traffic;
 use crate::draw::{Draw, Purpose};
 use crate::scenario::script::Script;
 
@@ -42,6 +43,13 @@ pub(super) fn scenario(seed: u64) -> String {
     if rollout.draw.chance(25) {
         rollout.cut();
     }
+    traffic::some_events(
+        seed,
+        &mut rollout.script,
+        &rollout.names,
+        BEGIN,
+        BEGIN + LASTS,
+    );
     let until = BEGIN + LASTS + SETTLES;
     format!(
         "# Drawn by `sim sweep`, seed {seed}.\n[run]\ntitle = \"a rollout with restarts\"\nseed = {seed}\n\

@@ -1,9 +1,22 @@
 //! The events, queries and runs of a random scenario, which are sent just before and after its faults.
 
 use super::{RandomScenario, load};
+use crate::draw::{Draw, Purpose};
+use crate::scenario::script::Script;
 
 /// The address of the load balancer.
 pub(super) const BALANCER: &str = "10.9.9.9";
+
+/// Adds a few events between the times `from` and `until`, and expects that they are delivered.
+pub(super) fn some_events(seed: u64, script: &mut Script, names: &[String], from: u64, until: u64) {
+    let mut draw = Draw::new(!seed, Purpose::RandomScenario);
+    for number in 0..=draw.below(3) {
+        let (at, sender) = (from + draw.below(until - from), [draw.one_of(names)]);
+        let keys = format!("name = \"notice\", payload = \"{number}\"");
+        script.with(at, "event", sender, &keys);
+    }
+    script.expect("delivered = true");
+}
 
 impl RandomScenario {
     /// Starts a stream or a burst of events just before the fault with this number.

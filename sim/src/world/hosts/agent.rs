@@ -64,6 +64,14 @@ impl Agent {
         either!(self, agent => Box::new(agent.keys()))
     }
 
+    /// Returns the Lamport time of the next user event.
+    pub(crate) fn event_clock(&self) -> u64 {
+        match self {
+            Self::Villein(node) => node.stats().event_time.0,
+            Self::Serf(model) => model.event_clock().0,
+        }
+    }
+
     /// Returns the local health score.
     pub(crate) fn health(&self) -> u8 {
         match self {

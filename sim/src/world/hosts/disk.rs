@@ -168,6 +168,19 @@ impl Hosts<'_> {
         Ok(())
     }
 
+    /// Completes the pending writes, as the runtime does before an orderly exit.
+    pub(crate) fn finish_writes(&mut self, host: HostId, agenda: &mut Agenda) {
+        for write in agenda.take(host, |what| matches!(what, ProcessEvent::Stored(..))) {
+            if let WorldEvent::Process {
+                what: ProcessEvent::Stored(_, record),
+                ..
+            } = write
+            {
+                _ = self.store(host, *record);
+            }
+        }
+    }
+
     /// Drops the writes that have not reached the disk. After a loss of power a part of the first
     /// one may be on the disk.
     pub(super) fn drop_writes(&mut self, host: HostId, power: bool, agenda: &mut Agenda) {

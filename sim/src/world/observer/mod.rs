@@ -24,7 +24,8 @@ use crate::record::trace::Trace;
 use crate::record::words;
 use crate::scenario::{Expectation, HostId, Scenario, Step, Verb};
 use crate::world::agenda::Agenda;
-use crate::world::deliveries::Deliveries;
+use crate::world::deliveries::{Deliveries, Owed};
+use crate::world::handlers::Exit;
 use crate::world::meter::Meter;
 use crate::world::network::CHECKSUM;
 use crate::world::scene::Scene;
@@ -47,6 +48,8 @@ pub(crate) struct Observer<'a> {
     trace: Trace,
     checkers: Checkers,
     deliveries: Deliveries,
+    /// The counts at the last verdict on `delivered`.
+    owed: Owed,
     judge: Judge<'a>,
     timeline: Timeline,
     /// Set if a report is requested.
@@ -93,6 +96,7 @@ impl<'a> Observer<'a> {
             trace: Trace::new((key.next(), key.next()), window),
             checkers: Checkers::new(&judge.names),
             deliveries: Deliveries::new(scenario),
+            owed: Owed::default(),
             judge,
             timeline: Timeline::new(),
             history,
@@ -216,7 +220,8 @@ impl<'a> Observer<'a> {
     }
 
     /// Records that a process ends.
-    pub(crate) fn stopped(&mut self, scene: Scene<'_>, host: HostId) {
+    pub(crate) fn stopped(&mut self, scene: Scene<'_>, host: HostId, exit: Exit) {
+        self.deliveries.stopped(scene, host, exit);
         self.note_change();
         self.joined.remove(&host);
         self.process(scene, host);
@@ -603,6 +608,9 @@ impl<'a> Observer<'a> {
         self.look_at_window(scene, expect);
         self.time_expectation(scene, expect);
         self.judge.watches[expect].is_judged = true;
+        if matches!(self.scenario.expects[expect].what, Expectation::Delivered) {
+            (self.owed, _) = self.deliveries.owed(scene);
+        }
         match Verdict::on(scene, (&self.judge, &self.deliveries), expect) {
             None => self.judge.met += 1,
             Some(unmet) => self.judge.unmet.push(unmet),
@@ -618,6 +626,7 @@ impl<'a> Observer<'a> {
             timeline: self.timeline,
             met: self.judge.met,
             reached,
+            owed: self.owed,
             unmet: self.judge.unmet,
             broken: self.broken,
         }
@@ -633,5 +642,6 @@ pub(crate) struct Seen {
     pub(crate) unmet: Vec<Unmet>,
     /// For each expectation, the time at which what it waits for came true.
     pub(crate) reached: Vec<Option<u64>>,
+    pub(crate) owed: Owed,
     pub(crate) broken: Option<Failure>,
 }

@@ -6,7 +6,7 @@ use crate::daemon::rpc::protocol::{
 use villein_core::command::{CommandError, JoinErrors, Reply};
 use villein_core::event::Event;
 use villein_core::go_text::GoQuoted;
-use villein_core::{Name, RunUpdate};
+use villein_core::{Loss, Missed, Name, RunUpdate};
 
 use crate::daemon::measure::Metrics;
 use crate::daemon::rpc::clients::{Clients, Pending};
@@ -179,6 +179,18 @@ impl Clients {
             Event::Members { .. } | Event::User(_) | Event::Shutdown(_) => None,
         };
         views::stream_event(event).is_some_and(|it| self.rpc.publish(&it, key, context.journal))
+    }
+
+    /// Tells the clients that have asked for it of user events that this agent has never received.
+    pub(in crate::daemon) fn publish_missed(&mut self, context: &mut Context<'_>, missed: &Missed) {
+        // The other losses concern only the handlers, or a stream that counts its own.
+        if matches!(missed.loss, Loss::Forgotten | Loss::Unavailable) {
+            let gap = rpc::StreamEvent::Missed {
+                count: missed.count,
+                reason: rpc::GapReason::NotReceived,
+            };
+            self.rpc.publish(&gap, None, context.journal);
+        }
     }
 }
 

@@ -373,6 +373,10 @@ pub(super) fn write_event(seq: u64, event: &StreamEvent, id: u64) -> Vec<u8> {
             .field(b"LTime", ltime)
             .field(b"Name", name)
             .field(b"Payload", blob_or_nil(payload)),
+        StreamEvent::Missed { count, reason } => record
+            .field(b"Count", count)
+            .field(b"Event", "missed")
+            .field(b"Reason", reason.name()),
     };
     w.finish()
 }

@@ -15,6 +15,8 @@ enum Kind {
     Members(&'static str),
     User(Vec<u8>),
     Query(Vec<u8>),
+    /// Gaps in the stream. `All` leaves them out, because Serf's clients do not know the record.
+    Missed,
 }
 
 const MEMBER_KINDS: [&str; 5] = [
@@ -50,6 +52,11 @@ impl StreamFilter {
         self.0.iter().any(|kind| kind.matches(event))
     }
 
+    /// Returns `true` if the client wants to be told of gaps in its stream.
+    pub fn has_gaps(&self) -> bool {
+        self.0.contains(&Kind::Missed)
+    }
+
     /// Returns `true` if some queries match the filter.
     pub fn has_queries(&self) -> bool {
         self.0
@@ -63,6 +70,7 @@ impl Kind {
         let named = |prefix: &[u8]| text.strip_prefix(prefix).map(<[u8]>::to_vec);
         match text {
             b"*" => Some(Self::All),
+            b"missed" => Some(Self::Missed),
             b"user" => Some(Self::User(Vec::new())),
             b"query" => Some(Self::Query(Vec::new())),
             _ => named(b"user:")
@@ -80,11 +88,12 @@ impl Kind {
     fn matches(&self, event: &StreamEvent) -> bool {
         let fits = |wanted: &Vec<u8>, name: &Vec<u8>| wanted.is_empty() || wanted == name;
         match (self, event) {
+            (kind, StreamEvent::Missed { .. }) => *kind == Self::Missed,
             (Self::All, _) => true,
             (Self::Members(wanted), StreamEvent::Members { kind, .. }) => wanted == kind,
             (Self::User(wanted), StreamEvent::User { name, .. })
             | (Self::Query(wanted), StreamEvent::Query { name, .. }) => fits(wanted, name),
-            (Self::Members(_) | Self::User(_) | Self::Query(_), _) => false,
+            (Self::Members(_) | Self::User(_) | Self::Query(_) | Self::Missed, _) => false,
         }
     }
 }

@@ -32,11 +32,14 @@ pub use session::{CloseReason, Dropped, Refusal, Session, SessionAction};
 /// The only protocol version.
 pub const VERSION: i32 = 1;
 
-/// Maximum number of records queued for one stream or monitor. Newer ones are dropped (rpc.md 6.2).
+/// Maximum number of records queued for one stream or monitor, not counting user events. Newer ones
+/// are dropped (rpc.md 6.2).
 pub const RECORDS_MAX: usize = 512;
 /// Maximum bytes of stream and monitor records queued for one client. The last record may exceed
 /// it.
 pub const RECORD_BYTES_MAX: usize = 8 << 20;
+/// The part of that from which user events are dropped. All that the members remember fit into it.
+pub const USER_RECORD_BYTES_MAX: usize = 5 << 20;
 /// Maximum bytes of one header or body, and of requests that wait behind an unanswered one.
 /// The largest response to a query fits.
 pub const REQUEST_BYTES_MAX: usize = villein_core::limits::RESPONSE_BYTES_MAX + 1_024;
@@ -463,6 +466,31 @@ pub enum StreamEvent {
         /// Its payload.
         payload: Option<Vec<u8>>,
     },
+    /// A gap in the stream, for a client whose filter has the kind `missed`.
+    Missed {
+        /// The number of missing records, at least.
+        count: u64,
+        /// Why they are missing.
+        reason: GapReason,
+    },
+}
+
+/// Why a stream has a gap.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum GapReason {
+    /// The client did not read its records in time.
+    SlowClient,
+    /// The agent itself has never received the user events.
+    NotReceived,
+}
+
+impl GapReason {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::SlowClient => "slow-client",
+            Self::NotReceived => "not-received",
+        }
+    }
 }
 
 /// A record of a running query, for the client that sent it.

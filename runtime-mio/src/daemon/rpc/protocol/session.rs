@@ -6,9 +6,9 @@ use std::fmt;
 
 use super::codec::{self, CommandName, Header};
 use super::{
-    Body, QUERY_RECORD_BYTES_MAX, QueryRecord, RECORD_BYTES_MAX, RECORDS_MAX, REPLY_BYTES_MAX,
-    REQUEST_BYTES_MAX, Reply, Request, RunRecord, SUBSCRIPTIONS_MAX, StreamEvent, StreamFilter,
-    VERSION, texts,
+    Body, GapReason, QUERY_RECORD_BYTES_MAX, QueryRecord, RECORD_BYTES_MAX, RECORDS_MAX,
+    REPLY_BYTES_MAX, REQUEST_BYTES_MAX, Reply, Request, RunRecord, SUBSCRIPTIONS_MAX, StreamEvent,
+    StreamFilter, USER_RECORD_BYTES_MAX, VERSION, texts,
 };
 use villein_core::log::Level;
 use villein_core::msgpack::{ReadError, Reader, Scan};
@@ -66,10 +66,13 @@ enum Source {
     Query,
     /// The last record of a query, or a record of a run. It is never dropped.
     Kept,
+    /// The record of a gap. It is never dropped, and follows at most each other record.
+    Gap,
     /// A record of a stream. The stream may have ended, and another one may use its `seq`.
     Stream {
         seq: u64,
         id: u64,
+        is_user: bool,
     },
     Monitor {
         id: u64,
@@ -82,6 +85,21 @@ struct Stream {
     id: u64,
     filter: StreamFilter,
     queued: usize,
+    /// How many of the queued records are user events, which have a limit of their own.
+    queued_users: usize,
+    /// The records that were dropped since the client was last told.
+    gap: u64,
+}
+
+impl Stream {
+    /// Returns the record that tells the client of the current gap, if it has asked for that.
+    fn take_gap(&mut self, seq: u64) -> Option<OutputItem> {
+        let (count, reason) = (std::mem::take(&mut self.gap), GapReason::SlowClient);
+        (count > 0 && self.filter.has_gaps()).then(|| OutputItem {
+            bytes: codec::write_event(seq, &StreamEvent::Missed { count, reason }, 0),
+            source: Source::Gap,
+        })
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -408,6 +426,8 @@ impl Session {
                 id,
                 filter,
                 queued: 0,
+                queued_users: 0,
+                gap: 0,
             },
         );
         ""
@@ -468,11 +488,21 @@ impl Session {
             .iter_mut()
             .filter(|(_, stream)| stream.filter.matches(event))
         {
-            if stream.queued >= RECORDS_MAX || self.record_bytes >= RECORD_BYTES_MAX {
+            let is_user = matches!(event, StreamEvent::User { .. });
+            let is_full = if is_user {
+                self.record_bytes >= USER_RECORD_BYTES_MAX
+            } else {
+                stream.queued.saturating_sub(stream.queued_users) >= RECORDS_MAX
+                    || self.record_bytes >= RECORD_BYTES_MAX
+            };
+            if is_full {
                 dropped = dropped.saturating_add(1);
+                stream.gap = stream.gap.saturating_add(1);
                 continue;
             }
+            self.outputs.extend(stream.take_gap(seq));
             stream.queued = stream.queued.saturating_add(1);
+            stream.queued_users = stream.queued_users.saturating_add(is_user.into());
             if matches!(event, StreamEvent::Query { .. }) {
                 self.query_ids = self.query_ids.saturating_add(1);
             }
@@ -480,13 +510,26 @@ impl Session {
             self.record_bytes = self.record_bytes.saturating_add(bytes.len());
             self.outputs.push_back(OutputItem {
                 bytes,
-                source: Source::Stream { seq, id: stream.id },
+                source: Source::Stream {
+                    seq,
+                    id: stream.id,
+                    is_user,
+                },
             });
         }
         dropped
     }
 
-    /// Returns `true` if a stream has half as many records queued as it may.
+    /// Tells a client that has read everything of the gaps at the end of its streams.
+    fn tell_last_gaps(&mut self) {
+        if self.outputs.is_empty() {
+            let streams = self.streams.iter_mut();
+            self.outputs
+                .extend(streams.filter_map(|(&seq, stream)| stream.take_gap(seq)));
+        }
+    }
+
+    /// Returns `true` if a stream has many records queued.
     pub fn is_stream_behind(&self) -> bool {
         self.streams.values().any(|it| it.queued >= RECORDS_MAX / 2)
     }
@@ -563,6 +606,7 @@ impl Session {
     pub fn next_output(&mut self) -> Option<Vec<u8>> {
         let item = self.outputs.pop_front()?;
         self.forget_output(&item);
+        self.tell_last_gaps();
         Some(item.bytes)
     }
 
@@ -585,33 +629,43 @@ impl Session {
             && let Some(item) = self.outputs.pop_back()
         {
             let count = match item.source {
-                Source::Reply | Source::Kept => {
+                Source::Reply | Source::Kept | Source::Gap => {
                     kept.push(item);
                     continue;
                 }
                 Source::Query => &mut dropped.words,
-                Source::Stream { .. } => &mut dropped.events,
+                Source::Stream { seq, id, .. } => {
+                    if let Some(stream) = self.streams.get_mut(&seq).filter(|it| it.id == id) {
+                        stream.gap = stream.gap.saturating_add(1);
+                    }
+                    &mut dropped.events
+                }
                 Source::Monitor { .. } => &mut dropped.lines,
             };
             *count = count.saturating_add(1);
             self.forget_output(&item);
         }
         self.outputs.extend(kept.into_iter().rev());
+        self.tell_last_gaps();
         dropped
     }
 
     /// Subtracts a removed output from the counters.
     fn forget_output(&mut self, item: &OutputItem) {
         let bytes = match item.source {
+            Source::Gap => return,
             Source::Reply => &mut self.reply_bytes,
             Source::Query | Source::Kept => &mut self.query_record_bytes,
             Source::Stream { .. } | Source::Monitor { .. } => &mut self.record_bytes,
         };
         *bytes = bytes.saturating_sub(item.bytes.len());
         let queued = match item.source {
-            Source::Reply | Source::Query | Source::Kept => return,
-            Source::Stream { seq, id } => match self.streams.get_mut(&seq) {
-                Some(stream) if stream.id == id => &mut stream.queued,
+            Source::Reply | Source::Query | Source::Kept | Source::Gap => return,
+            Source::Stream { seq, id, is_user } => match self.streams.get_mut(&seq) {
+                Some(stream) if stream.id == id => {
+                    stream.queued_users = stream.queued_users.saturating_sub(is_user.into());
+                    &mut stream.queued
+                }
                 Some(_) | None => &mut self.ended_records,
             },
             Source::Monitor { id } => match &mut self.monitor {

@@ -158,7 +158,7 @@ fn records_of_ended_subscriptions_hold_back_the_next_request() {
             session.receive(&bytes_of(seq, &Request::Stream { kind: Vec::new() }));
             assert_eq!(session.next_action(), None);
             queued += (0..=RECORDS_MAX as u64)
-                .filter(|ltime| session.publish(&user(*ltime)) == 0 && session.is_subscribed())
+                .filter(|_| session.publish(&joined()) == 0 && session.is_subscribed())
                 .count();
             session.receive(&bytes_of(
                 seq,
@@ -210,14 +210,14 @@ fn records_of_an_ended_stream_take_no_room_of_its_successor() {
     let open = bytes_of(1, &Request::Stream { kind: Vec::new() });
     session.receive(&open);
     assert_eq!(session.next_action(), None);
-    for ltime in 0..100 {
-        session.publish(&user(ltime));
+    for _ in 0..100 {
+        session.publish(&joined());
     }
     session.receive(&bytes_of(2, &Request::Stop { seq: 1 }));
     session.receive(&open);
     assert_eq!(session.next_action(), None);
-    for ltime in 0..RECORDS_MAX as u64 {
-        assert_eq!(session.publish(&user(ltime)), 0);
+    for _ in 0..RECORDS_MAX as u64 {
+        assert_eq!(session.publish(&joined()), 0);
     }
     // These are the first reply and 49 records of the ended stream.
     assert_eq!(
@@ -227,7 +227,7 @@ fn records_of_an_ended_stream_take_no_room_of_its_successor() {
         50
     );
     assert_eq!(
-        session.publish(&user(0)),
+        session.publish(&joined()),
         1,
         "the successor is as full as before"
     );

@@ -3,9 +3,8 @@
 use super::vectors::*;
 use crate::daemon::rpc::protocol::{
     Body, Client, CloseReason, Dropped, FILTER_BYTES_MAX, Incoming, KeyOperation, KeyReport,
-    QUERY_RECORD_BYTES_MAX, QueryRecord, RECORD_BYTES_MAX, RECORDS_MAX, REPLY_BYTES_MAX,
-    REQUEST_BYTES_MAX, Reply, Request, SUBSCRIPTIONS_MAX, Session, SessionAction, StreamEvent,
-    texts,
+    QUERY_RECORD_BYTES_MAX, QueryRecord, RECORDS_MAX, REPLY_BYTES_MAX, REQUEST_BYTES_MAX, Reply,
+    Request, SUBSCRIPTIONS_MAX, Session, SessionAction, StreamEvent, USER_RECORD_BYTES_MAX, texts,
 };
 use villein_core::Level;
 use villein_core::msgpack::{Dialect, ReadError, Reader, Value, Writer};
@@ -74,17 +73,44 @@ fn requests_wait_until_the_one_before_is_answered() {
 #[test]
 fn a_slow_subscriber_loses_the_newest_record() {
     let (mut session, _) = streaming();
-    for ltime in 0..RECORDS_MAX as u64 {
-        assert_eq!(session.publish(&user(ltime)), 0);
+    let kept = (0..)
+        .take_while(|&ltime| session.publish(&user(ltime)) == 0)
+        .count();
+    assert!(kept > 32_768, "all that the members remember");
+    for _ in 0..RECORDS_MAX {
+        assert_eq!(session.publish(&joined()), 0, "it has room of its own");
     }
-    assert_eq!(session.publish(&user(9_999)), 1, "one beyond the limit");
-    let bodies = bodies(&mut session);
-    assert_eq!(bodies.len(), RECORDS_MAX);
+    assert_eq!(session.publish(&joined()), 1, "one beyond the limit");
     assert_eq!(
-        bodies.last().and_then(|body| body.get("LTime").cloned()),
-        Some(Value::Uint(511))
+        outputs(&mut session),
+        kept + RECORDS_MAX,
+        "no record of a gap"
     );
     assert_eq!(session.publish(&user(1)), 0, "there is room again");
+}
+
+#[test]
+fn a_client_that_asks_gets_a_record_in_the_place_of_each_gap() {
+    let mut session = started("");
+    let kind = b"*,missed".to_vec();
+    session.receive(&Client::new().request(&Request::Stream { kind }).1);
+    assert_eq!(session.next_action(), None);
+    session.next_output();
+    let publish = |session: &mut Session, count| {
+        (0..count)
+            .map(|_| session.publish(&joined()))
+            .sum::<usize>()
+    };
+    assert_eq!(publish(&mut session, RECORDS_MAX + 3), 3);
+    session.next_output();
+    assert_eq!(publish(&mut session, 3), 2);
+    let counts = Vec::from_iter(
+        bodies(&mut session)
+            .iter()
+            .map(|it| it.get("Count").cloned()),
+    );
+    let wanted = [None, Some(Value::Int(3)), None, Some(Value::Int(2))];
+    assert_eq!(counts[RECORDS_MAX - 2..], wanted);
 }
 
 #[test]
@@ -193,7 +219,7 @@ fn records_of_all_streams_of_a_connection_take_a_bounded_room() {
         (waiting, largest) = (waiting + bytes.len(), largest.max(bytes.len()));
     }
     assert!(
-        (RECORD_BYTES_MAX..RECORD_BYTES_MAX + largest).contains(&waiting),
+        (USER_RECORD_BYTES_MAX..USER_RECORD_BYTES_MAX + largest).contains(&waiting),
         "{waiting} bytes wait"
     );
     assert_eq!(

@@ -120,6 +120,13 @@ pub(super) fn started(auth_key: &str) -> Session {
     session
 }
 
+pub(super) fn joined() -> StreamEvent {
+    StreamEvent::Members {
+        kind: "member-join",
+        members: Vec::new(),
+    }
+}
+
 pub(super) fn user(ltime: u64) -> StreamEvent {
     StreamEvent::User {
         ltime,

@@ -1,0 +1,131 @@
+//! Records in the snapshot which user events have been handled, so that a restart is like a pause.
+//!
+//! An event is *pending* from the moment it leaves the log's queue until its handlers start: it
+//! waits in the coalescing window or in the driver. Only then does it enter the record
+//! (`formats/event_record.rs`). An event that coalescing skips counts as handled.
+//!
+//! Invariants:
+//! - The recorded floor is not above a pending event, so the next process accepts that event.
+//! - The record is written at most once per [`WRITE_INTERVAL`], which a crash can therefore repeat.
+//!   Once the process is about to end, every change is written at once.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::api::event::Event;
+use crate::base::lamport::{EventId, LamportTime};
+use crate::base::limits;
+use crate::base::time::Time;
+use crate::serf::events::log::{END, EventLog};
+use crate::state::ctx::{Ctx, Phase};
+use crate::state::digest;
+use crate::wire::UserEvent;
+
+const WRITE_INTERVAL: Duration = Duration::from_millis(250);
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Handled {
+    /// Set if the driver says when handlers start.
+    driver_reports: bool,
+    /// Each has the digest of its name if it coalesces. Empty without a snapshot.
+    pending: BTreeMap<EventId, Option<u64>>,
+    next_write: Time,
+    is_stopping: bool,
+}
+
+impl Handled {
+    pub(super) fn new(driver_reports: bool) -> Self {
+        Self {
+            driver_reports,
+            ..Self::default()
+        }
+    }
+
+    /// Records that an event has left the log's queue.
+    pub(super) fn add_pending(&mut self, ctx: &mut Ctx<'_>, id: EventId, event: &UserEvent) {
+        if ctx.config.serf.snapshot.is_none() {
+            return;
+        }
+        let name = event.coalesce.then(|| digest::of_name(&event.name));
+        self.pending.insert(id, name);
+        // A driver that never reports must not make this grow for ever.
+        if self.pending.len() > limits::EVENTS_PENDING_MAX
+            && let Some(&oldest) = self.pending.keys().next()
+        {
+            self.add(ctx, oldest);
+        }
+    }
+
+    /// Passes a pending event to the driver.
+    pub(super) fn emit(&mut self, ctx: &mut Ctx<'_>, id: EventId, event: UserEvent) {
+        if !self.driver_reports {
+            self.add(ctx, id);
+        }
+        ctx.emit(Event::User(event));
+    }
+
+    /// Records a pending event as handled.
+    pub(super) fn add(&mut self, ctx: &mut Ctx<'_>, id: EventId) {
+        if let Some(name) = self.pending.remove(&id) {
+            ctx.snapshot.add_handled(id, name);
+        }
+    }
+
+    pub(super) const fn on_stop(&mut self) {
+        self.is_stopping = true;
+    }
+
+    /// Takes back the events that still wait in a driver that does not say when handlers start.
+    /// `started` is the newest event whose handlers have started.
+    pub(super) fn retract(&self, ctx: &mut Ctx<'_>, started: LamportTime, waiting: &[LamportTime]) {
+        // Such a driver names events by their times, so an older one may be one that has started.
+        let mut times = Vec::from_iter(waiting.iter().copied().filter(|&it| it > started));
+        times.sort_unstable();
+        if !self.driver_reports && !times.is_empty() && is_recorded(ctx) {
+            ctx.snapshot.retract_events(&times);
+        }
+    }
+
+    /// Writes the news if that is due. Returns when to call this again.
+    pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>, log: &EventLog) -> Option<Time> {
+        let is_ending = self.is_stopping || *ctx.phase == Phase::Left;
+        if ctx.now >= self.next_write || is_ending {
+            self.write(ctx, log);
+            None
+        } else if self.has_news(ctx, log) {
+            Some(self.next_write)
+        } else {
+            None
+        }
+    }
+
+    /// Writes the news at once.
+    pub(super) fn write(&mut self, ctx: &mut Ctx<'_>, log: &EventLog) {
+        if self.has_news(ctx, log) {
+            self.next_write = ctx.now + WRITE_INTERVAL;
+            ctx.snapshot
+                .commit_events(self.floor(log), log.expected_from());
+        }
+    }
+
+    fn has_news(&self, ctx: &Ctx<'_>, log: &EventLog) -> bool {
+        is_recorded(ctx)
+            && ctx
+                .snapshot
+                .has_event_news(self.floor(log), log.expected_from())
+    }
+
+    fn floor(&self, log: &EventLog) -> LamportTime {
+        let oldest = self.pending.keys().next().map_or(END, |id| id.ltime);
+        oldest.min(log.floor())
+    }
+}
+
+/// Returns `false` without a snapshot, and after a leave that has cleared it.
+fn is_recorded(ctx: &Ctx<'_>) -> bool {
+    let snapshot = ctx.config.serf.snapshot;
+    snapshot.is_some_and(|it| it.rejoin_after_leave || !ctx.snapshot.has_left())
+}

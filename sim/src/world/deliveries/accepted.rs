@@ -1,0 +1,145 @@
+//! The user events that agents have accepted. They are the reference for every delivery and every
+//! report, whether or not any process has handled them.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use villein_core::limits::{
+    EVENT_OVERHEAD_BYTES, EVENTS_KEPT_BYTES_MAX, EVENTS_KEPT_FOR, SEEN_TIMES,
+};
+use villein_core::time::nanos;
+use villein_core::{Command, Output, Reply, RequestId, UserEvent};
+
+use crate::scenario::{HostId, Scenario, Verb};
+use crate::world::scene::Scene;
+
+/// The identity of a user event. Ids sort in Lamport order.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct EventId {
+    pub(super) ltime: u64,
+    pub(super) name: Box<[u8]>,
+    payload: Box<[u8]>,
+}
+
+impl EventId {
+    pub(super) fn of(event: &UserEvent) -> Self {
+        Self {
+            ltime: event.ltime.0,
+            name: event.name.clone(),
+            payload: event.payload.clone(),
+        }
+    }
+
+    pub(super) fn describe(&self) -> String {
+        let [name, payload] =
+            [&self.name, &self.payload].map(|it| String::from_utf8_lossy(&it[..it.len().min(40)]));
+        let event = crate::record::words::event(&name, &payload);
+        format!("the {event} (time {})", self.ltime)
+    }
+}
+
+/// When and where an event was accepted.
+pub(super) struct Acceptance {
+    pub(super) at: u64,
+    pub(super) sender: HostId,
+    pub(super) coalesce: bool,
+    /// Set if the sender is the model of HashiCorp's agent.
+    pub(super) is_from_serf: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Accepted {
+    pub(super) events: BTreeMap<EventId, Acceptance>,
+    /// The commands that wait for their reply, each with its coalesce flag.
+    commands: BTreeMap<(HostId, RequestId), (EventId, bool)>,
+    /// Set if a clock jumps, which makes its member forget events early.
+    pub(super) has_jumps: bool,
+}
+
+impl Accepted {
+    pub(super) fn new(scenario: &Scenario) -> Self {
+        Self {
+            has_jumps: scenario.verbs().any(|it| matches!(it, Verb::Clock { .. })),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn on_command(&mut self, host: HostId, id: RequestId, command: &Command) {
+        if let Command::UserEvent {
+            name,
+            payload,
+            coalesce,
+        } = command
+        {
+            let event = EventId {
+                ltime: 0,
+                name: name.clone(),
+                payload: payload.clone(),
+            };
+            self.commands.insert((host, id), (event, *coalesce));
+        }
+    }
+
+    /// Records the events that one input has accepted, and returns them.
+    pub(super) fn on_outputs(
+        &mut self,
+        scene: Scene<'_>,
+        sender: HostId,
+        outputs: &[Output],
+    ) -> Vec<EventId> {
+        let mut commands = Vec::new();
+        for output in outputs {
+            if let Output::Reply { id, reply } = output
+                && let Some(command) = self.commands.remove(&(sender, *id))
+                && **reply == Reply::EventSent
+            {
+                commands.push(command);
+            }
+        }
+        if commands.is_empty() {
+            return Vec::new();
+        }
+        // A reply does not give the Lamport time. Each event has taken the next one of the clock.
+        let core = scene.hosts[sender].core();
+        let clock = scene.hosts[sender].node().map_or(0, |it| it.event_clock());
+        let mut accepted = Vec::new();
+        for ((mut event, coalesce), ltime) in commands.into_iter().rev().zip((0..clock).rev()) {
+            event.ltime = ltime;
+            let acceptance = Acceptance {
+                at: scene.agenda.now(),
+                sender,
+                coalesce,
+                is_from_serf: core.is_none(),
+            };
+            self.events.entry(event.clone()).or_insert(acceptance);
+            accepted.push(event);
+        }
+        accepted
+    }
+
+    /// Returns the events with these Lamport times.
+    pub(super) fn at(
+        &self,
+        times: RangeInclusive<u64>,
+    ) -> impl Iterator<Item = (&EventId, &Acceptance)> {
+        let first = EventId {
+            ltime: *times.start(),
+            ..EventId::default()
+        };
+        let events = self.events.range(first..);
+        events.take_while(move |(id, _)| times.contains(&id.ltime))
+    }
+
+    /// Returns the Lamport time from which the members must still remember all events.
+    pub(super) fn kept_since(&self, now: u64) -> u64 {
+        let newest = self.events.keys().next_back().map_or(0, |id| id.ltime);
+        let mut bytes = 0;
+        let beyond = self.events.iter().rev().find(|(id, acceptance)| {
+            bytes += id.name.len() + id.payload.len() + EVENT_OVERHEAD_BYTES;
+            let is_old = self.has_jumps || now - acceptance.at >= nanos(EVENTS_KEPT_FOR);
+            bytes > EVENTS_KEPT_BYTES_MAX
+                || (is_old && id.ltime.saturating_add(SEEN_TIMES) <= newest)
+        });
+        beyond.map_or(0, |(id, _)| id.ltime.saturating_add(1))
+    }
+}

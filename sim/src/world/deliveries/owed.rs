@@ -1,0 +1,199 @@
+//! The verdict: each host owes each accepted event, unless an [`Exemption`] applies.
+//!
+//! Every exemption is a limit that the manual states. A sweep counts them, so that a rule that
+//! excuses too much is noticed.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+use villein_core::Status;
+
+use crate::scenario::HostId;
+use crate::units::join;
+use crate::world::deliveries::Deliveries;
+use crate::world::deliveries::accepted::{Acceptance, EventId};
+use crate::world::deliveries::receiver::{Receiver, Skipped};
+use crate::world::scene::Scene;
+
+/// For this long an event may still be in flight or in a coalescing window, in nanoseconds.
+const IN_FLIGHT: u64 = 5_000_000_000;
+
+/// Why a host need not have handled an event.
+#[derive(Clone, Copy)]
+enum Exemption {
+    /// The table of past events lets the host skip it.
+    Past,
+    /// The host joined while the sender was cut off or behind, so the event looks like a past one.
+    JoinedMeanwhile,
+    /// Only agents that have stopped held it.
+    HoldersStopped,
+    /// The members have forgotten it, and the host has reported that.
+    ForgottenReported,
+    /// The members have forgotten it, and it has left no gap that the host could report.
+    ForgottenUnreported,
+    /// The host or the sender runs HashiCorp's agent.
+    OlderAgent,
+    /// An attacker has the key, and forged clocks can hide any event.
+    Attacker,
+    /// At the end, the host is down or in touch with no member that has the event.
+    Unreachable,
+}
+
+impl Exemption {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Past => "past",
+            Self::JoinedMeanwhile => "joined_meanwhile",
+            Self::HoldersStopped => "holders_stopped",
+            Self::ForgottenReported => "forgotten_reported",
+            Self::ForgottenUnreported => "forgotten_unreported",
+            Self::OlderAgent => "older_agent",
+            Self::Attacker => "attacker",
+            Self::Unreachable => "unreachable",
+        }
+    }
+}
+
+/// The deliveries that were owed: one per accepted event and host.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Owed {
+    /// Their number.
+    pub count: u64,
+    /// How many of them each exemption has excused.
+    pub excused: BTreeMap<String, u64>,
+}
+
+impl Owed {
+    /// Adds the counts of another run.
+    pub fn add(&mut self, other: &Self) {
+        self.count += other.count;
+        for (name, count) in &other.excused {
+            *self.excused.entry(name.clone()).or_default() += count;
+        }
+    }
+
+    /// Returns the counts as one line of a report.
+    pub fn line(&self) -> String {
+        let counts = self.excused.iter();
+        let excused = join(counts.map(|(name, count)| format!("{name} {count}")), ", ");
+        let excused = if excused.is_empty() { "none" } else { &excused };
+        format!("{} deliveries owed; excused: {excused}", self.count)
+    }
+
+    /// Returns the counts as a JSON object.
+    pub fn json(&self) -> Value {
+        json!({ "owed": self.count, "excused": self.excused })
+    }
+
+    /// Reads the result of [`Self::json`]. An absent count is 0.
+    pub(crate) fn from_json(object: &Value) -> Self {
+        Self {
+            count: object["owed"].as_u64().unwrap_or(0),
+            excused: serde_json::from_value(object["excused"].clone()).unwrap_or_default(),
+        }
+    }
+}
+
+impl Deliveries {
+    /// Counts the deliveries. Also returns the first event that hosts still owe, with all of them.
+    pub(crate) fn owed(&self, scene: Scene<'_>) -> (Owed, Option<String>) {
+        let events = &self.accepted.events;
+        let newest = BTreeMap::from_iter(events.keys().map(|id| (&id.name, id.ltime)));
+        let kept_since = self.accepted.kept_since(scene.agenda.now());
+        let (mut owed, mut problem) = (Owed::default(), None);
+        for (id, acceptance) in events {
+            let is_replaced = acceptance.coalesce && newest[&id.name] > id.ltime;
+            let mut missing = Vec::new();
+            for (&host, receiver) in &self.receivers {
+                let coalesces = scene.scenario.nodes[host.index()].serf.coalesce.is_some();
+                let is_skipped = is_replaced && coalesces;
+                if receiver.handled.contains_key(id) {
+                    owed.count += 1;
+                } else if !is_skipped && !self.is_in_flight(scene, id, acceptance) {
+                    owed.count += 1;
+                    match self.exemption(scene, host, id, acceptance, kept_since) {
+                        Some(it) => *owed.excused.entry(it.name().to_owned()).or_default() += 1,
+                        None => missing.push(scene.scenario.name(host)),
+                    }
+                }
+            }
+            if problem.is_none() && !missing.is_empty() {
+                problem = Some(format!("{} missed {}", missing.join(", "), id.describe()));
+            }
+        }
+        (owed, problem)
+    }
+
+    fn is_in_flight(&self, scene: Scene<'_>, id: &EventId, acceptance: &Acceptance) -> bool {
+        let has_arrived = |(&host, it): (&HostId, &Receiver)| {
+            host != acceptance.sender && it.handled.contains_key(id)
+        };
+        scene.agenda.now() - acceptance.at < IN_FLIGHT
+            && (acceptance.coalesce || !self.receivers.iter().any(has_arrived))
+    }
+
+    /// Returns the first exemption that applies to an event that `host` has not handled.
+    fn exemption(
+        &self,
+        scene: Scene<'_>,
+        host: HostId,
+        id: &EventId,
+        acceptance: &Acceptance,
+        kept_since: u64,
+    ) -> Option<Exemption> {
+        let receiver = &self.receivers[&host];
+        if self.has_keyed_attacker {
+            return Some(Exemption::Attacker);
+        }
+        if scene.hosts[host].node().is_some() && scene.hosts[host].core().is_none() {
+            return Some(Exemption::OlderAgent);
+        }
+        match receiver.skips(id.ltime, acceptance.at) {
+            Some(Skipped::SentBefore) => return Some(Exemption::Past),
+            Some(Skipped::LooksOlder) => return Some(Exemption::JoinedMeanwhile),
+            None => {}
+        }
+        if !is_member(scene, host) {
+            return Some(Exemption::Unreachable);
+        }
+        if id.ltime < kept_since && receiver.has_reported(id.ltime) {
+            return Some(Exemption::ForgottenReported);
+        }
+        let holders = self
+            .receivers
+            .iter()
+            .filter(|&(&holder, it)| is_member(scene, holder) && it.process.held.contains(id));
+        let holders = Vec::from_iter(holders);
+        if holders.is_empty() && acceptance.is_from_serf {
+            return Some(Exemption::OlderAgent);
+        }
+        if holders.is_empty() {
+            return Some(Exemption::HoldersStopped);
+        }
+        // A coalescing event fills its Lamport time even if it is then skipped.
+        let fills_time = |(other, it): (&EventId, &Acceptance)| {
+            other != id && (it.coalesce || receiver.handled.contains_key(other))
+        };
+        if id.ltime < kept_since && self.accepted.at(id.ltime..=id.ltime).any(fills_time) {
+            return Some(Exemption::ForgottenUnreported);
+        }
+        let mut in_touch = holders
+            .iter()
+            .filter(|&&(&holder, _)| scene.lists(host, holder) && scene.lists(holder, host))
+            .peekable();
+        if in_touch.peek().is_none() {
+            return Some(Exemption::Unreachable);
+        }
+        // A holder that has joined without replay since then no longer compares such events.
+        in_touch
+            .all(|(_, it)| it.skips(id.ltime, acceptance.at).is_some())
+            .then_some(Exemption::Past)
+    }
+}
+
+/// Returns `true` if a Villein process runs on `host`, and has not begun to leave.
+fn is_member(scene: Scene<'_>, host: HostId) -> bool {
+    let state = &scene.hosts[host];
+    let is_alive = |node: &villein_core::Node| node.status(state.name()) == Status::Alive;
+    state.runs() && state.core().is_some_and(is_alive)
+}
