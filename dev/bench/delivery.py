@@ -43,13 +43,15 @@ SETTINGS = argparse.Namespace(
 
 
 @contextmanager
-def started(programs: list[str], *options: str) -> Iterator[Cluster]:
+def started(programs: list[str], *options: str, has_snapshots: bool = False) -> Iterator[Cluster]:
     """Yields a joined cluster with one agent per program."""
     with tempfile.TemporaryDirectory(prefix="delivery.") as folder:
         cluster = Cluster(len(programs), [("", path) for path in programs], SETTINGS, folder)
         try:
             for agent in cluster.agents:
                 agent.options += options
+                if has_snapshots:
+                    agent.options += (f"-snapshot={agent.path('snapshot')}",)
             cluster.boot()
             membership.join(cluster)
             yield cluster

@@ -54,6 +54,7 @@ class Load:
     senders: int = 1
     has_loss: bool = False
     freezes: bool = False
+    has_snapshots: bool = False
 
 
 class Client:
@@ -149,7 +150,10 @@ def reported(agent: Agent) -> int:
 def measure(programs: list[str], load: Load) -> int:
     """Prints the result of a load. Returns the events of the worst receiver that kept running."""
     # Suspicions are logged at the level INFO.
-    with started(programs, "-log-level=info") as cluster, selectors.DefaultSelector() as selector:
+    with (
+        started(programs, "-log-level=info", has_snapshots=load.has_snapshots) as cluster,
+        selectors.DefaultSelector() as selector,
+    ):
         agents, frozen = cluster.agents, cluster.agents[-1]
         time.sleep(5)
         clients = [subscribe(agent, selector) for agent in agents]
@@ -184,8 +188,9 @@ def measure(programs: list[str], load: Load) -> int:
         return worst
 
 
-def compare(programs: list[str], loads: list[Load]) -> None:
+def compare(programs: list[str], loads: list[Load], has_snapshots: bool = False) -> None:
     for load in loads:
+        load.has_snapshots = has_snapshots
         print(f" {load}", flush=True)
         for program in programs:
             measure([program] * SIZE, load)
@@ -254,6 +259,7 @@ def main() -> None:
     parser.add_argument("--before", help="the last release of Villein, for the case upgrade")
     parser.add_argument("--only-ours", action="store_true", help="leave out the comparisons")
     parser.add_argument("--cases", default="rates,flood,ceiling,queries,mixed", help="which to run")
+    parser.add_argument("--snapshots", action="store_true", help="use them for rates and flood")
     args = parser.parse_args()
     theirs = args.theirs or hashicorp_serf()
     programs = [args.ours] if args.only_ours else [theirs, args.ours]
@@ -264,9 +270,11 @@ def main() -> None:
         if case == "rates":
             steady = itertools.product([(3_000, 200), (20_000, 2_000)], [False, True])
             loads = [Load(count, rate, has_loss=has_loss) for (count, rate), has_loss in steady]
-            compare(programs, [*loads, Load(10_000, 1_000, senders=5, has_loss=True)])
+            loads.append(Load(10_000, 1_000, senders=5, has_loss=True))
+            compare(programs, loads, args.snapshots)
         elif case == "flood":
-            compare(programs, [Load(100_000, 0), Load(100_000, 0, freezes=True)])
+            loads = [Load(100_000, 0), Load(100_000, 0, freezes=True)]
+            compare(programs, loads, args.snapshots)
         elif case == "ceiling":
             ceiling(theirs)
         elif case == "queries":
