@@ -396,3 +396,22 @@ fn a_snapshot_without_an_event_clock_expects_no_past_events() {
     let troubles = lone.node.troubles();
     assert!(troubles.iter().all(|it| it.cause != Cause::EventsMissed));
 }
+
+#[test]
+fn a_stream_that_moves_to_another_port_is_not_held() {
+    let mut lone = Lone::with_peers(1, |_| ());
+    for ltime in 1..=200 {
+        // The sender uses its gossip socket, and then one spare socket after another.
+        let port = [7946, 40_000, 40_001][ltime as usize / 80];
+        let (from, bytes) = (
+            SocketAddr::new(addr(1).ip(), port),
+            packet(&[event(ltime, "e")]),
+        );
+        lone.give(Stimulus::Datagram {
+            from,
+            bytes: &bytes,
+        });
+        assert_eq!(history::handled(&mut lone), [ltime]);
+        lone.live(40 * MILLISECOND, |_| true);
+    }
+}

@@ -107,7 +107,10 @@ impl Senders {
             || ((was_away || is_apart) && total >= HOLD_GAP);
         self.begin_stream(now, source);
         self.guessed_at.retain(|&at| now.since(at) < SIGN_LASTS);
-        if has_sign && self.guessed_at.len() < STREAMS_MAX {
+        // An unknown address is usually a member's spare socket, from which nothing can be fetched.
+        // Only a process that has just restarted may not know the member yet.
+        let may_be_member = ctx.table.at(source).next().is_some() || now < self.restarted_until;
+        if has_sign && may_be_member && self.guessed_at.len() < STREAMS_MAX {
             self.guessed_at.push(now);
             return true;
         }
