@@ -101,7 +101,9 @@ fn configured(seed: u64) -> Config {
     }
     config.wire = [Wire::Auto, Wire::Native, Wire::Auto, Wire::Memberlist][seed as usize % 4];
     if seed.is_multiple_of(7) {
-        config.serf.retry_join = retry_join(&["one.example", "10.0.0.2"], 30 * SECOND, 3);
+        // Few runs have no contact for as long as three retries take.
+        let retries = if seed.is_multiple_of(2) { 3 } else { 1 };
+        config.serf.retry_join = retry_join(&["one.example", "10.0.0.2"], 30 * SECOND, retries);
     }
     if seed.is_multiple_of(3) {
         config.serf.snapshot = Some(SnapshotConfig {

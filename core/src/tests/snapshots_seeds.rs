@@ -85,6 +85,8 @@ fn the_clocks_of_an_earlier_life_hold_before_anything_comes_in() {
     lone.events();
     lone.hear(1, &[event(20, "e"), event(21, "e")]);
     lone.is_told(1, view_of([1, 0]));
+    // The sender may have more events, which this process tries to fetch first.
+    lone.live(3 * SECOND, |_| true);
     lone.out.retain(
         |it| !matches!(it, Output::Event(event) if matches!(**event, Event::Members { .. })),
     );
