@@ -285,6 +285,13 @@ impl Lifeguard {
     };
 }
 
+impl SerfConfig {
+    /// Returns `true` if there is a snapshot that a leave does not clear.
+    pub(crate) fn rejoins_after_leave(&self) -> bool {
+        self.snapshot.is_some_and(|it| it.rejoin_after_leave)
+    }
+}
+
 impl Default for SerfConfig {
     fn default() -> Self {
         Self::new(Profile::Lan)

@@ -1,8 +1,8 @@
 //! Connects the parts that deliver user events, queries and runs.
 //!
 //! The parts own their state, but share the direct queue, the streams for transfers and the first
-//! contact (`history.rs`). [`Delivery`] borrows all of them, and routes the driver's requests,
-//! carrier messages and transfers to the right part.
+//! contact (`history.rs`). [`Delivery`] borrows all of them, and routes carrier messages and
+//! transfers to the right part.
 //!
 //! A push/pull is merged in three steps:
 //! 1. [`Delivery::begin_merge`] advances our clocks to the peer's, and decides which past events
@@ -18,7 +18,6 @@ use core::net::SocketAddr;
 use crate::api::command::Reply;
 use crate::api::event::QueryKey;
 use crate::api::io::{RequestId, StreamId};
-use crate::api::open::{Note, Request};
 use crate::base::lamport::LamportTime;
 use crate::base::types::{GossipAddr, JoinTarget, Name};
 use crate::serf::carrier::{Control, MemberControl};
@@ -31,9 +30,7 @@ use crate::serf::query::{Queries, Reaction};
 use crate::serf::reply;
 use crate::serf::run::{ProcessAnswer, Runs, Transport};
 use crate::serf::transfers::{Job, Need, Transfer, Transfers};
-use crate::serf::why::Why;
 use crate::state::ctx::{Channel, Ctx};
-use crate::state::evidence::TROUBLE_KEPT;
 use crate::swim::Swim;
 use crate::wire::{Clocks, EventsAt, SerfState};
 
@@ -64,67 +61,10 @@ pub(crate) struct Delivery<'a> {
     pub(super) events: &'a mut UserEvents,
     pub(super) queries: &'a mut Queries,
     pub(super) runs: &'a mut Runs,
-    pub(super) why: &'a mut Why,
     pub(super) inheritance: &'a mut Inheritance,
 }
 
 impl Delivery<'_> {
-    /// Handles a request of the driver.
-    pub(super) fn on_request(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-        swim: &mut Swim,
-        id: RequestId,
-        request: Request,
-    ) {
-        match request {
-            Request::JoinDiscovered(targets) => self.join(ctx, swim, id, targets, None),
-            Request::Decline(query) => self.queries.responder.decline(query),
-            Request::PauseResponses(query) => self.set_paused(ctx, swim, query, true),
-            Request::ResumeResponses(query) => self.set_paused(ctx, swim, query, false),
-            Request::RecordUnhandled { started, waiting } => {
-                self.events.record_unhandled(ctx, started, &waiting);
-                if self.events.has_unsent(self.direct) {
-                    ctx.notes.push(Note::Unsent);
-                }
-            }
-            Request::Run(run) => {
-                self.with_runs(ctx, swim, |runs, ctx, net| runs.start(ctx, net, id, *run))
-            }
-            Request::StopRun(run) => self.with_runs(ctx, swim, |runs, ctx, net| {
-                if let Some(run) = runs.find_by_request(run) {
-                    run.stop(ctx, net, "interrupted");
-                }
-            }),
-            Request::EndRun(run) => self.with_runs(ctx, swim, |runs, ctx, net| {
-                if let Some(run) = runs.find_by_request(run) {
-                    run.abandon(ctx, net);
-                }
-            }),
-            Request::RunInherited(run) => self.runs.offers.inherit(*run),
-            Request::RunsWaitFor(handler) => self.runs.offers.set_blocker(handler),
-            Request::RunReady(run) => {
-                self.with_runs(ctx, swim, |runs, ctx, net| {
-                    runs.offers.on_ready(ctx, net, run)
-                });
-            }
-            Request::RunEnded(run, result) => self.with_runs(ctx, swim, |runs, ctx, net| {
-                runs.offers.on_end(ctx, net, run, *result);
-            }),
-            Request::Trouble(cause, Some(text)) => ctx.record_trouble(cause, &text, TROUBLE_KEPT),
-            Request::Trouble(cause, None) => ctx.evidence.end_trouble(cause),
-            Request::Ping(names) => swim.ping(ctx, id, names),
-            Request::PauseEvents => self.events.pause(ctx.now),
-            Request::ResumeEvents => self.events.resume(),
-            Request::EventsHandled(ids) => self.events.on_handled(ctx, &ids),
-            // `Serf` handles this itself.
-            Request::HurryLeave => (),
-            Request::DrainEvents => self.events.drain(ctx, self.direct),
-            Request::EventDropped(ltime, loss) => self.events.on_dropped(ltime, loss),
-            Request::SentFromNewPort(to) => self.why.on_sent_from_new_port(to),
-        }
-    }
-
     /// Calls `act` with the runs and their transport, and then advances the runs.
     pub(super) fn with_runs<T>(
         &mut self,
@@ -221,7 +161,13 @@ impl Delivery<'_> {
     }
 
     /// Pauses or resumes the query or the run with this id.
-    fn set_paused(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, id: RequestId, is_paused: bool) {
+    pub(super) fn set_paused(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
+        id: RequestId,
+        is_paused: bool,
+    ) {
         self.queries.pause(id, is_paused);
         self.with_runs(ctx, swim, |runs, _, _| {
             if let Some(run) = runs.find_by_request(id) {

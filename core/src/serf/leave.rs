@@ -244,9 +244,8 @@ impl Serf {
 
     fn become_left(&mut self, ctx: &mut Ctx<'_>) {
         // The process may exit now, so send the events of the last moments at once.
-        self.events.drain(ctx, &mut self.direct);
+        self.events.hurry(ctx, &mut self.direct);
         self.events.request_advance();
-        self.direct.is_draining = false;
         *ctx.phase = Phase::Left;
         self.end_leave(ctx);
     }

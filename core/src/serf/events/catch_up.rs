@@ -670,12 +670,7 @@ fn push_pull_pause(config: &SwimConfig, times_per_round: u64) -> Duration {
 
 /// Returns `false` during a leave after which no process would get the events that still wait.
 fn may_hold(ctx: &Ctx<'_>) -> bool {
-    ctx.is_member()
-        || ctx
-            .config
-            .serf
-            .snapshot
-            .is_some_and(|it| it.rejoin_after_leave)
+    ctx.is_member() || ctx.config.serf.rejoins_after_leave()
 }
 
 /// Returns `false` if the operator has turned push/pulls off, and so chosen to do without repairs.

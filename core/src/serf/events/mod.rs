@@ -186,8 +186,7 @@ impl UserEvents {
 
     /// Speeds up the sending of accepted events and fails the commands in the outbox, because this
     /// node is leaving or stopping.
-    pub(super) fn drain(&mut self, ctx: &mut Ctx<'_>, direct: &mut Direct) {
-        direct.is_draining = true;
+    pub(super) fn hurry(&mut self, ctx: &mut Ctx<'_>, direct: &mut Direct) {
         direct.hurry(ctx.now);
         while let Some(Queued { id, .. }) = self.outbox.pop() {
             reply(ctx, id, Reply::Failed(CommandError::LeaveInProgress));
@@ -278,8 +277,7 @@ impl UserEvents {
         self.log.watch_clock(ctx.now);
         while let Some(floor) = self.log.required_floor(ctx.now) {
             if self.log.expiry().is_none_or(|at| ctx.now < at) {
-                self.own
-                    .on_displaced(ctx, floor, limits::EVENTS_KEPT_BYTES_MAX);
+                self.own.on_displaced(ctx, floor);
             }
             // The window limits both the number of events and their bytes. Large events reach the
             // byte limit in normal use, so warn only if the number forces events out of the window.
@@ -323,9 +321,10 @@ impl UserEvents {
     ) {
         self.needs_advance = false;
         self.trim(ctx);
-        let (awaited, transfers) = (self.catch_up.awaited(), self.if_decided(transfers));
+        let may_be_past = self.may_be_past();
+        let transfers = self.if_decided(transfers);
         let holding = self.catch_up.advance_hold(ctx, &self.log, transfers);
-        if holding.is_none() && awaited == Some(Awaited::Contact { may_skip: true }) {
+        if holding.is_none() && may_be_past {
             self.log.discard_waiting(END);
         }
         let times = [
@@ -381,6 +380,11 @@ impl UserEvents {
         }
     }
 
+    /// Returns `true` while the waiting events may be past ones, which the first contact will skip.
+    fn may_be_past(&self) -> bool {
+        self.catch_up.awaited() == Some(Awaited::Contact { may_skip: true })
+    }
+
     /// Handles the first contact, after [`Self::apply`] has set the floor.
     pub(super) fn on_first_contact(&mut self, ctx: &mut Ctx<'_>, has_snapshot: bool) {
         if has_snapshot {
@@ -416,13 +420,8 @@ impl UserEvents {
     pub(super) fn on_leave(&mut self, ctx: &Ctx<'_>) {
         self.needs_advance = true;
         self.deliver_deferred(ctx);
-        let rejoins = ctx
-            .config
-            .serf
-            .snapshot
-            .is_some_and(|it| it.rejoin_after_leave);
         // If the leave clears the snapshot, the next process does not get the events that wait.
-        if !rejoins && self.catch_up.awaited() != Some(Awaited::Contact { may_skip: true }) {
+        if !ctx.config.serf.rejoins_after_leave() && !self.may_be_past() {
             self.catch_up.end_hold();
         }
         if ctx.is_member() {
@@ -470,7 +469,7 @@ impl UserEvents {
         is_direct: bool,
     ) {
         ctx.log(Log::Message("messageUserEventType", Name::new(&event.name)));
-        let may_be_past = self.catch_up.awaited() == Some(Awaited::Contact { may_skip: true });
+        let may_be_past = self.may_be_past();
         // A full log would have to deliver these events. The first contact brings them again.
         if may_be_past && self.log.waiting() >= limits::EARLY_EVENTS_MAX {
             return;
@@ -532,10 +531,12 @@ impl UserEvents {
         let held = self.coalescer.held();
         let notes = held.map(|event| Note::Unhandled(event.name.clone(), event.ltime));
         ctx.notes.extend(notes);
-        match (self.log.waiting(), self.catch_up.awaited()) {
-            (0, _) | (_, Some(Awaited::Contact { may_skip: true })) => (),
-            (count, Some(Awaited::Join { .. })) => ctx.notes.push(Note::Undecided(count)),
-            (count, _) => ctx.notes.push(Note::Undelivered(count)),
+        let count = self.log.waiting();
+        if count > 0 && !self.may_be_past() {
+            ctx.notes.push(match self.catch_up.awaited() {
+                Some(Awaited::Join { .. }) => Note::Undecided(count),
+                _ => Note::Undelivered(count),
+            });
         }
         self.handled.write(ctx, &self.log);
         self.handled.retract(ctx, started, waiting);

@@ -22,6 +22,7 @@ use crate::api::config::Wire;
 use crate::api::event::Status;
 use crate::api::open::{Contact, Note};
 use crate::base::lamport::LamportTime;
+use crate::base::limits;
 use crate::base::rng::Purpose;
 use crate::base::time::Time;
 use crate::base::types::{Name, Slot};
@@ -134,9 +135,10 @@ impl OwnEvents {
     }
 
     /// Gives up on the events below `floor`, for which the log has no room.
-    pub(super) fn on_displaced(&mut self, ctx: &mut Ctx<'_>, floor: LamportTime, limit: usize) {
+    pub(super) fn on_displaced(&mut self, ctx: &mut Ctx<'_>, floor: LamportTime) {
         let count = self.take(LamportTime(0)..floor).count() as u64;
         if count > 0 && self.expects_confirmation(ctx) {
+            let limit = limits::EVENTS_KEPT_BYTES_MAX;
             ctx.count_dropped("memory for unconfirmed user events", limit, count);
         }
     }

@@ -184,7 +184,7 @@ impl Deliveries {
         if in_touch.peek().is_none() {
             return Some(Exemption::Unreachable);
         }
-        // A holder that has joined without replay since then no longer compares such events.
+        // A holder that skips the event as a past one leaves it out of its summaries and fetches.
         in_touch
             .all(|(_, it)| it.skips(id.ltime, acceptance.at).is_some())
             .then_some(Exemption::Past)
