@@ -311,7 +311,7 @@ impl fmt::Display for Note {
             ),
             Self::TooOld(count, first, last) => write!(
                 f,
-                "serf: No member confirmed user events of this agent (count: {count}, LTime: {first} to {last}), and they are now too old to be delivered: send them again"
+                "serf: No member confirmed user events of this agent (count: {count}, LTime: {first} to {last}), and they are now too old to be delivered: they may not have arrived"
             ),
             Self::Missed(Missed {
                 first,

@@ -157,6 +157,22 @@ fn a_sender_warns_if_its_event_is_too_old_when_it_reconnects() {
 }
 
 #[test]
+fn a_sender_warns_of_an_event_from_before_it_noticed_the_cut() {
+    let script = [
+        ("1s", "cut = [[\"a\"], [\"b\", \"c\"]]"),
+        ("2s", &burst("a", 1)),
+        ("2s", &burst("b", 10)),
+        (
+            "12s",
+            "rolling = { nodes = [\"b\", \"c\"], disk = \"lost\", join = [\"b\", \"c\"] }",
+        ),
+        ("50s", "heal = \"all\""),
+    ];
+    let warning = "at = \"a\"\nlogs = \"No member confirmed user events\"";
+    check(joined("a b c", "120s", ""), &script, &[warning]);
+}
+
+#[test]
 fn a_leave_warns_of_an_unconfirmed_event_of_any_age_and_of_no_other() {
     let (cut, event) = ("cut = [[\"a\", \"b\"], [\"c\"]]", burst("c", 1));
     let leave = ("200s", "leave = \"c\"");

@@ -39,8 +39,8 @@ use crate::serf::events::log::{EventLog, Logged, RangeDigest, cost};
 use crate::state::ctx::Ctx;
 use crate::wire::native::fields;
 
-/// The bytes charged for the work of comparing the digests of one request.
-const REQUEST_COST: usize = 32 << 10;
+/// The bytes charged for a request. Each logged event adds one, for the work of comparing digests.
+const REQUEST_COST: usize = 1 << 10;
 
 /// The request: a description of the events that the requester already has.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,12 +89,7 @@ impl FetchRequest {
     }
 
     /// Returns the server's answer, which is empty if `budget` has too few bytes for a full page.
-    pub(super) fn answer(
-        &self,
-        ctx: &mut Ctx<'_>,
-        log: &EventLog,
-        budget: &mut TokenBucket,
-    ) -> Page {
+    pub(super) fn answer(&self, ctx: &Ctx<'_>, log: &EventLog, budget: &mut TokenBucket) -> Page {
         let mut page = Page {
             forgotten: log.forgotten(),
             contact_clock: LamportTime(0),
@@ -103,8 +98,7 @@ impl FetchRequest {
             events: Box::default(),
         };
         if budget.left(ctx.now) < limits::FETCH_PAGE_BYTES {
-            let limit = budget.per_second() as usize;
-            ctx.count_dropped("bytes per second of fetched user events", limit, 1);
+            // This is no fault: in a large cluster, all members may ask one sender at the same time.
             // Set `next` on this empty page, or the requester would conclude that it has all of our
             // events.
             page.next = Some(self.since);
@@ -120,7 +114,8 @@ impl FetchRequest {
         // When the requester gets this page, it raises its floor to one window below
         // `contact_clock` (`EventLog::begin_at`). Leave out the events below that floor.
         let floor = page.contact_clock.window_start();
-        let spent = page.fill(self.differing_events(log, floor));
+        let overhead = REQUEST_COST.saturating_add(log.len());
+        let spent = page.fill(overhead, self.differing_events(log, floor));
         budget.take(ctx.now, spent);
         page
     }
@@ -145,10 +140,10 @@ impl FetchRequest {
 
 impl Page {
     /// Encodes `events` until the page is full, and points `next` at the first one that is left
-    /// out. Returns the bytes to charge for the request and the events.
-    fn fill(&mut self, events: impl Iterator<Item = Logged>) -> usize {
+    /// out. Returns the bytes to charge: those of the events, and the request's `overhead`.
+    fn fill(&mut self, overhead: usize, events: impl Iterator<Item = Logged>) -> usize {
         let mut encoded = Vec::new();
-        let mut spent = REQUEST_COST;
+        let mut spent = overhead;
         let mut last_ltime = None;
         for event in events {
             // `next` is a Lamport time, so a page can end only where the time changes. If the page

@@ -147,8 +147,8 @@ impl UserEvents {
     }
 
     /// Records whether this node is in touch with its cluster.
-    pub(super) const fn set_contact(&mut self, contact: Contact) {
-        self.own.contact = Some(contact);
+    pub(super) fn set_contact(&mut self, contact: Contact) {
+        self.own.set_contact(contact);
     }
 
     /// Sends a user event. The reply waits while the direct queue is full, or members are behind.

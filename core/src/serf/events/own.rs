@@ -7,8 +7,8 @@
 //! sending it back, as gossip usually does within a second, or with an equal summary. For the events
 //! that remain after a round of repair, and at a leave, this node starts a check (`check.rs`).
 //!
-//! The node warns if it leaves with unconfirmed events, or forgets one. It also warns if it has sent
-//! an event while it was out of touch, and every member that a check asks then rejects it as too old.
+//! The node warns if it leaves with unconfirmed events, or forgets one. It also warns if an event was
+//! unconfirmed while it was out of touch, and every member that a check asks then rejects it as too old.
 //! For other events that proves nothing, because those members may just have joined. The node stays
 //! quiet if it lists no member that can confirm.
 
@@ -48,8 +48,8 @@ pub(super) struct OwnEvents {
     /// The member that has last answered a check or a fetch.
     answerer: Option<Name>,
     /// Whether this node is in touch with its cluster. `None` before the end of the first input.
-    pub(super) contact: Option<Contact>,
-    /// The Lamport time after the last event that this node has sent while it was out of touch.
+    contact: Option<Contact>,
+    /// The Lamport time after the last event that was unconfirmed while this node was out of touch.
     stranded_below: LamportTime,
     /// Set from the start of a leave until it no longer waits for confirmations.
     is_leaving: bool,
@@ -72,8 +72,16 @@ impl OwnEvents {
             return;
         }
         self.unconfirmed.insert(ltime);
-        if self.is_out_of_touch() {
-            self.stranded_below = ltime.next();
+    }
+
+    /// Records whether this node is in touch with its cluster, at the end of every input.
+    pub(super) fn set_contact(&mut self, contact: Contact) {
+        self.contact = Some(contact);
+        // This includes the events from the first seconds of a cut, before the node noticed it.
+        if self.is_out_of_touch()
+            && let Some(last) = self.unconfirmed.last()
+        {
+            self.stranded_below = self.stranded_below.max(last.next());
         }
     }
 
