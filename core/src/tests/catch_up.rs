@@ -223,9 +223,10 @@ fn load_leaves_the_gossip_queue_to_senders_that_need_it() {
     assert!(cluster.node(1).stats().event_queue >= 200);
 }
 
-#[test]
-fn replayed_fetches_get_a_limited_number_of_bytes() {
-    let mut cluster = after_absence(2_000, BYTES, Duration::ZERO);
+/// Repeats the fetch of a member that has missed these events 1,000 times at once. Returns how many
+/// answers had events.
+fn pages_served(missed: usize) -> usize {
+    let mut cluster = after_absence(missed, BYTES, Duration::ZERO);
     cluster.command(0, send_event("next", b""));
     cluster.tape.clear();
     while !cluster
@@ -241,7 +242,18 @@ fn replayed_fetches_get_a_limited_number_of_bytes() {
         .rev()
         .find(|it| matches!(it.2, Said::Stream(_)));
     let answers = cluster.replay_stream(asked.expect("a fetch").1, 1_000);
-    let pages = answers.iter().filter(|&&bytes| bytes > 1_000).count();
+    answers.iter().filter(|&&bytes| bytes > 1_000).count()
+}
+
+#[test]
+fn hundreds_of_members_can_fetch_a_short_log_at_once() {
+    let pages = pages_served(8);
+    assert!(pages > 500, "{pages}");
+}
+
+#[test]
+fn replayed_fetches_get_a_limited_number_of_bytes() {
+    let pages = pages_served(2_000);
     let most = limits::FETCHED_BYTES_PER_SECOND_MAX as usize / limits::FETCH_PAGE_BYTES;
     assert!((most / 2..=most).contains(&pages), "{pages}");
 }
