@@ -97,8 +97,9 @@
 //!
 //! [`Builder::start`] returns before the agent has joined. Until then it knows only itself. Its
 //! events reach the others after the join, but nobody answers its queries. A program that makes
-//! decisions about the whole cluster awaits [`Agent::joined`] first. [`Builder::snapshot`]
-//! remembers the members for the next start.
+//! decisions about the whole cluster awaits [`Agent::joined`] first, or [`Agent::try_joined`] to
+//! tell a wrong key from a cluster that does not run yet. [`Builder::snapshot`] remembers the members
+//! for the next start.
 //!
 //! # When this member is cut off
 //!
@@ -168,6 +169,10 @@
 //! # Features
 //!
 //! - `testing`: a simulated cluster for your tests.
+//! - `serde`: `Serialize` and `Deserialize` for [`Member`], [`UserEvent`], [`Answer`], [`Stats`],
+//!   [`Profile`] and the other plain data. [`Event`] and [`Query`] have only `Serialize`.
+//! - `tracing`: unless [`Builder::log`] is set, log lines become events of the crate `tracing`, with
+//!   the target `villein` and the agent's name in the field `member`.
 //! - `record`: recordings for the simulator, with [`Builder::record`](Builder).
 //! - `daemon`: parts that only the program `serf` needs.
 
@@ -205,8 +210,8 @@ mod settings;
 mod limits;
 
 pub use agent::{
-    Agent, Answer, Builder, Error, Event, Feed, Iter, KeyReport, Keys, LogLevel, Member, Missed,
-    Pending, Profile, Query, Question, Run, RunResult, Stats, Status, UserEvent, WeakAgent,
-    new_key,
+    Agent, Answer, Builder, Error, Event, Feed, Iter, JoinError, JoinErrorKind, KeyReport, Keys,
+    LogLevel, Member, Missed, Pending, Profile, Query, Question, Run, RunResult, Stats, Status,
+    UserEvent, WeakAgent, new_key,
 };
 pub use villein_core::{Amount, Contact, RunStatus};

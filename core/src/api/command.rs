@@ -224,7 +224,7 @@ pub enum JoinError {
 
 impl ExchangeError {
     /// Returns `true` if the peer has other keys or another label.
-    pub(crate) fn shows_other_key(&self) -> bool {
+    pub fn shows_other_key(&self) -> bool {
         matches!(self, Self::Wire(error) if error.is_of_other_cluster())
             || matches!(self, Self::Remote(text) if text.contains("installed keys could decrypt"))
     }

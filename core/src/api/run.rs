@@ -11,6 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
+use crate::base::text::prefix;
 use crate::base::time::Time;
 use crate::base::types::Name;
 
@@ -337,9 +338,7 @@ impl RunResult {
                 output.drain(..partial_character(output));
             }
         }
-        let end = self
-            .reason
-            .floor_char_boundary(limits::RUN_REASON_BYTES_MAX);
+        let end = prefix(&self.reason, limits::RUN_REASON_BYTES_MAX).len();
         self.reason.truncate(end);
     }
 

@@ -248,9 +248,7 @@ impl From<&str> for Name {
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = String::from_utf8_lossy(self.as_bytes());
-        let shown = text
-            .get(..text.floor_char_boundary(STRICT_NAME))
-            .unwrap_or_default();
+        let shown = crate::base::text::prefix(&text, STRICT_NAME);
         match text.len().saturating_sub(shown.len()) {
             0 => f.pad(shown),
             more => write!(f, "{shown}... ({more} more bytes)"),

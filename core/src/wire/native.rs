@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Budget, Message, SerfMessage, StreamMessage, UserEvent, WireError, bounds};
 use crate::base::limits;
+use crate::base::text::prefix;
 
 pub(crate) mod fields;
 mod frame;
@@ -118,7 +119,7 @@ fn encode_stream(message: &StreamMessage, out: &mut Vec<u8>) {
         StreamMessage::Ping(ping) => append(stream_kind::PING, ping, out),
         StreamMessage::Ack(seq) => append(stream_kind::ACK, seq, out),
         StreamMessage::Error(text) => {
-            let end = text.floor_char_boundary(limits::ERROR_BYTES_MAX);
+            let end = prefix(text, limits::ERROR_BYTES_MAX).len();
             append(stream_kind::ERROR, text.get(..end).unwrap_or_default(), out);
         }
         StreamMessage::User(message) => append(stream_kind::USER, message, out),

@@ -55,12 +55,15 @@ impl Pieces {
     pub fn push(&mut self, mut bytes: &[u8]) {
         self.len = self.len.saturating_add(bytes.len());
         while !bytes.is_empty() {
-            let piece = match self.pieces.last_mut() {
-                Some(last) if last.len() < self.piece => last,
+            match self.pieces.last() {
+                Some(last) if last.len() < self.piece => (),
                 // Most streams are short, so the first piece grows on demand. Later ones are
                 // allocated at full length.
-                Some(_) => self.pieces.push_mut(Vec::with_capacity(self.piece)),
-                None => self.pieces.push_mut(Vec::new()),
+                Some(_) => self.pieces.push(Vec::with_capacity(self.piece)),
+                None => self.pieces.push(Vec::new()),
+            }
+            let Some(piece) = self.pieces.last_mut() else {
+                return;
             };
             let (now, later) =
                 bytes.split_at(bytes.len().min(self.piece.saturating_sub(piece.len())));

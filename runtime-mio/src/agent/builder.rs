@@ -4,6 +4,7 @@ use std::fmt;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::str::FromStr;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -14,7 +15,7 @@ use villein_core::log::Level;
 use villein_core::types::JoinTarget;
 use villein_core::{Config, Options as NodeOptions};
 
-use crate::agent::log::{LogLevel, LogLines};
+use crate::agent::log::{LogLevel, LogLines, OnLog};
 use crate::agent::readers::{EndFeeds, Readers};
 use crate::agent::{Agent, Error, Running, setting};
 use crate::driver::Driver;
@@ -32,7 +33,8 @@ const JOIN_INTERVAL: Duration = Duration::from_secs(5);
 const RECORD_BYTES: u64 = 1 << 30;
 
 /// The settings of an agent. [`Agent::builder`] creates them and [`Builder::start`] starts the
-/// agent.
+/// agent. Clones share the function of [`Builder::log`].
+#[derive(Clone)]
 #[must_use]
 pub struct Builder {
     pub(crate) name: String,
@@ -47,17 +49,21 @@ pub struct Builder {
     pub(crate) snapshot: Option<PathBuf>,
     #[cfg(feature = "record")]
     pub(crate) record: Option<PathBuf>,
-    pub(crate) log: Option<OnLog>,
+    log: Option<OnLog>,
     crashes_on_drop: bool,
     replay: bool,
 }
 
 /// A function, so that only programs with settings contain the table of them.
-type Setting = Box<dyn Fn(&mut Config, &mut NodeOptions) -> Result<(), String> + Send>;
-type OnLog = Box<dyn FnMut(LogLevel, &str) + Send>;
+type Setting = Arc<dyn Fn(&mut Config, &mut NodeOptions) -> Result<(), String> + Send + Sync>;
 
 /// The distances between the members. All members of a cluster need the same.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize, serde::Deserialize),
+    serde(rename_all = "lowercase")
+)]
 #[non_exhaustive]
 pub enum Profile {
     /// One site.
@@ -67,6 +73,22 @@ pub enum Profile {
     Wan,
     /// One machine, for tests. A failure is found sooner.
     Local,
+}
+
+impl FromStr for Profile {
+    type Err = Error;
+
+    /// Parses `lan`, `wan` or `local`, in any letter case.
+    fn from_str(text: &str) -> Result<Self, Error> {
+        match CoreProfile::from_name(&text.trim().to_ascii_lowercase()) {
+            Some(CoreProfile::Lan) => Ok(Self::Lan),
+            Some(CoreProfile::Wan) => Ok(Self::Wan),
+            Some(CoreProfile::Local) => Ok(Self::Local),
+            None => Err(Error::Start(format!(
+                "unknown profile {text:?}. The profiles are: lan, wan, local"
+            ))),
+        }
+    }
 }
 
 impl Builder {
@@ -90,12 +112,23 @@ impl Builder {
         }
     }
 
+    /// Replaces the name, so that clones of one builder can start several agents.
+    pub fn name(mut self, name: impl Into<String>) -> Self {
+        self.name = name.into();
+        self
+    }
+
     /// Sets the address for the traffic with other members, with a port if that is not 7946. Port 0
     /// takes a free one, which [`Agent::addr`] returns. UDP and TCP are used. Without this setting,
     /// the agent listens on all addresses of the host, and advertises a private one.
     pub fn bind(mut self, addr: impl Into<String>) -> Self {
         self.bind = addr.into();
         self
+    }
+
+    /// Same as [`Builder::bind`], for a `SocketAddr`.
+    pub fn bind_addr(self, addr: SocketAddr) -> Self {
+        self.bind(addr.to_string())
     }
 
     /// Sets the address that other members use, if it is another one, for example because of NAT.
@@ -107,6 +140,11 @@ impl Builder {
         self
     }
 
+    /// Same as [`Builder::advertise`], for a `SocketAddr`.
+    pub fn advertise_addr(self, addr: SocketAddr) -> Self {
+        self.advertise(addr.to_string())
+    }
+
     /// Adds members to join: host names or IP addresses, with a port if that differs from this agent's.
     /// Some of them are enough, and this member itself may be among them. They are tried until one
     /// answers, and again if the cluster is lost. [`Agent::joined`] waits for that.
@@ -114,6 +152,11 @@ impl Builder {
         self.join
             .extend(addrs.into_iter().map(|addr| addr.as_ref().into()));
         self
+    }
+
+    /// Same as [`Builder::join`], for `SocketAddr`s.
+    pub fn join_addrs(self, addrs: impl IntoIterator<Item = SocketAddr>) -> Self {
+        self.join(addrs.into_iter().map(|addr| addr.to_string()))
     }
 
     /// Adds a tag, which all members see. All tags together have 512 bytes at most.
@@ -165,7 +208,7 @@ impl Builder {
     /// `push_pull_interval`, `dead_reclaim` and `refused_grace`.
     pub fn setting(mut self, name: impl Into<String>, value: impl fmt::Display) -> Self {
         let (name, value) = (name.into(), value.to_string());
-        self.settings.push(Box::new(move |config, options| {
+        self.settings.push(Arc::new(move |config, options| {
             setting::apply(&name, &value, config, options)
         }));
         self
@@ -182,6 +225,8 @@ impl Builder {
     /// remembers them. With a [snapshot](Builder::snapshot), these are only the ones that it missed.
     /// An agent with a snapshot gets those even without this call, unless its first attempt to
     /// [join](Builder::join) reaches another member.
+    ///
+    /// They wait for the first call of [`Agent::events`], so you can await [`Agent::joined`] first.
     pub const fn replay(mut self) -> Self {
         self.replay = true;
         self
@@ -195,9 +240,10 @@ impl Builder {
         self
     }
 
-    /// Sets a function for log lines. It is called in a thread of its own.
+    /// Sets a function for log lines. It is called in a thread of its own, also after it has
+    /// panicked. Without one, the lines go to `tracing` if that [feature](crate#features) is on.
     pub fn log(mut self, line: impl FnMut(LogLevel, &str) + Send + 'static) -> Self {
-        self.log = Some(Box::new(line));
+        self.log = Some(OnLog::new(line));
         self
     }
 
@@ -219,7 +265,7 @@ impl Builder {
         let advertise = self.advertise.as_deref().map(address::resolve).transpose();
         let advertise =
             advertise.map_err(|error| Error::Start(format!("advertised address: {error}")))?;
-        let readers = Readers::default();
+        let readers = Readers::new(self.catches_up());
         let (config, node_options) = self.config(bind)?;
         let mut options = Options::new(config, bind);
         options.node = node_options;
@@ -233,7 +279,7 @@ impl Builder {
                 limit: RECORD_BYTES,
             });
         }
-        (options.log_level, options.sink) = match self.log.take() {
+        (options.log_level, options.sink) = match self.take_log() {
             Some(line) => (Level::Debug, Box::new(LogLines(line)) as Sink),
             None => (Level::Err, Box::new(io::sink()) as Sink),
         };
@@ -276,6 +322,19 @@ impl Builder {
             replay: self.replay,
             thread,
         }))
+    }
+
+    /// Returns `true` if the agent can get events from before its start.
+    pub(crate) const fn catches_up(&self) -> bool {
+        self.replay || self.snapshot.is_some()
+    }
+
+    pub(crate) fn take_log(&mut self) -> Option<OnLog> {
+        #[cfg(feature = "tracing")]
+        if self.log.is_none() {
+            return Some(OnLog::tracing(self.name.clone()));
+        }
+        self.log.take()
     }
 
     pub(crate) fn advertises_no_port(&self) -> bool {

@@ -14,7 +14,12 @@ use crate::agent::request::request_or_warn;
 use crate::driver::controls::Controls;
 
 /// An event of the cluster.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize),
+    serde(rename_all = "snake_case")
+)]
 #[non_exhaustive]
 pub enum Event {
     /// A member has joined or come back. Also sent for each member that is alive when the feed
@@ -59,6 +64,7 @@ pub enum Event {
 
 /// User events that this agent has missed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct Missed {
     /// Their number. It can be higher if several members have sent events at the same time.
@@ -70,22 +76,32 @@ pub struct Missed {
 }
 
 /// A member of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct Member {
     /// Its name, which is unique in the cluster.
     pub name: String,
     /// The address at which it receives gossip.
     pub addr: SocketAddr,
-    /// Its tags, which it sets itself. Invalid UTF-8 is replaced.
+    /// Its tags, which it sets itself. Invalid UTF-8 is replaced, except in [`Member::tag_bytes`].
     pub tags: BTreeMap<String, String>,
     /// Its state.
     pub status: Status,
+    #[cfg_attr(feature = "serde", serde(default))]
     is_suspected: bool,
+    /// The tags whose key or value is not UTF-8.
+    #[cfg_attr(feature = "serde", serde(skip))]
+    binary_tags: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
 /// The state of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize, serde::Deserialize),
+    serde(rename_all = "lowercase")
+)]
 #[non_exhaustive]
 pub enum Status {
     /// It responds.
@@ -98,8 +114,21 @@ pub enum Status {
     Failed,
 }
 
+impl fmt::Display for Status {
+    /// Writes the word that `serf members` shows.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Alive => "alive",
+            Self::Leaving => "leaving",
+            Self::Left => "left",
+            Self::Failed => "failed",
+        })
+    }
+}
+
 /// An event that a member has sent to all others.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct UserEvent {
     /// Its name.
@@ -110,6 +139,7 @@ pub struct UserEvent {
 
 /// A query from a member, which waits for answers.
 #[derive(Clone)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
 #[non_exhaustive]
 pub struct Query {
     /// The name of the member that asks. Empty if that runs an old release of Serf.
@@ -118,9 +148,20 @@ pub struct Query {
     pub name: String,
     /// Its content.
     pub payload: Vec<u8>,
+    #[cfg_attr(feature = "serde", serde(skip))]
     key: QueryKey,
+    #[cfg_attr(feature = "serde", serde(skip))]
     controls: Controls,
 }
+
+impl PartialEq for Query {
+    fn eq(&self, other: &Self) -> bool {
+        (self.key, &self.from, &self.name, &self.payload)
+            == (other.key, &other.from, &other.name, &other.payload)
+    }
+}
+
+impl Eq for Query {}
 
 impl fmt::Debug for Query {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -180,6 +221,33 @@ pub(super) fn text(bytes: &[u8]) -> String {
 }
 
 impl Member {
+    /// Creates a member that is alive and has no tags, for the unit tests of your own functions.
+    ///
+    /// ```
+    /// let mut member = villein::Member::new("web-1", ([10, 0, 0, 1], 7946).into());
+    /// member.tags.insert("role".into(), "web".into());
+    /// member.status = villein::Status::Failed;
+    /// ```
+    pub fn new(name: impl Into<String>, addr: SocketAddr) -> Self {
+        Self {
+            name: name.into(),
+            addr,
+            tags: BTreeMap::new(),
+            status: Status::Alive,
+            is_suspected: false,
+            binary_tags: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the value of a tag exactly as the member has set it.
+    pub fn tag_bytes(&self, key: impl AsRef<[u8]>) -> Option<&[u8]> {
+        let key = key.as_ref();
+        match self.binary_tags.get(key) {
+            Some(value) => Some(value),
+            None => Some(self.tags.get(str::from_utf8(key).ok()?)?.as_bytes()),
+        }
+    }
+
     /// Returns `true` if the member responds and is not about to leave.
     pub fn is_alive(&self) -> bool {
         self.status == Status::Alive
@@ -192,6 +260,11 @@ impl Member {
         self.is_suspected
     }
 
+    /// Sets the result of [`Member::is_suspected`] for this value, as a unit test needs.
+    pub const fn set_suspected(&mut self, is_suspected: bool) {
+        self.is_suspected = is_suspected;
+    }
+
     /// Converts an entry of the core's member list.
     pub(super) fn listed(member: &MemberView) -> Self {
         Self {
@@ -202,14 +275,15 @@ impl Member {
 
     /// Converts the member of an event.
     pub(super) fn of(info: &MemberInfo) -> Self {
+        let mut raw = info.tags();
+        let tags = raw.iter().map(|(key, value)| (text(key), text(value)));
+        let tags = tags.collect();
+        raw.retain(|key, value| str::from_utf8(key).and(str::from_utf8(value)).is_err());
         Self {
             name: text(info.name.as_bytes()),
             addr: info.addr.socket_addr(),
-            tags: info
-                .tags()
-                .iter()
-                .map(|(key, value)| (text(key), text(value)))
-                .collect(),
+            tags,
+            binary_tags: raw,
             status: match info.status {
                 CoreStatus::Alive => Status::Alive,
                 CoreStatus::Leaving => Status::Leaving,

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::fmt;
 use std::io;
 use std::mem;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
@@ -14,7 +15,7 @@ use futures_core::Stream;
 
 use crate::agent::request::Error;
 use crate::driver::controls::{Simulation, Task};
-use crate::os::threads::Watched;
+use crate::os::threads::{Watched, panic_message};
 
 /// Events or answers, in their order. A thread iterates over them or calls [`Feed::wait`]. A task
 /// awaits [`Feed::next`], or uses the feed as a `Stream` of the package `futures`.
@@ -180,7 +181,7 @@ impl<T> Feed<T> {
         self.try_take()
     }
 
-    fn try_take(&self) -> Option<T> {
+    pub(super) fn try_take(&self) -> Option<T> {
         self.0.lock().take()
     }
 
@@ -214,18 +215,26 @@ impl<T> Feed<T> {
 }
 
 impl<T: Send + 'static> Feed<T> {
-    /// Passes all items to a function in a new thread, or in a task of the simulation.
+    /// Passes all items to a function in a new thread, or in a task of the simulation. If it panics,
+    /// the thread calls `on_panic` and goes on, whereas a simulation fails its test.
     pub(super) fn consume(
         self,
         name: String,
-        read: impl FnMut(T) + Send + 'static,
+        mut read: impl FnMut(T) + Send + 'static,
+        on_panic: impl Fn(&str) + Send + 'static,
     ) -> io::Result<()> {
         if let Some(simulation) = self.simulation().and_then(|it| it.upgrade()) {
             simulation.spawn(self.into_task(read));
             return Ok(());
         }
-        let thread = thread::Builder::new().name(name);
-        thread.spawn(|| self.into_iter().for_each(read)).map(drop)
+        let serve = move || {
+            for item in self {
+                if let Err(panic) = catch_unwind(AssertUnwindSafe(|| read(item))) {
+                    on_panic(panic_message(&*panic));
+                }
+            }
+        };
+        thread::Builder::new().name(name).spawn(serve).map(drop)
     }
 
     pub(crate) fn into_task(self, mut read: impl FnMut(T) + Send + 'static) -> Task {
@@ -272,8 +281,11 @@ impl<T> Iterator for Iter<T> {
     }
 }
 
-/// The result of a request. A task awaits it, a thread calls [`Pending::wait`]. The agent executes
-/// the request even if nobody waits.
+/// The result of a request. A task awaits it, a thread calls [`Pending::wait`].
+///
+/// The request starts with the call, not with the first poll, and dropping the result does not cancel
+/// it. So an event is also sent from a branch of `tokio::select!` that loses, and a leave goes on
+/// after a timeout.
 #[derive(Debug)]
 pub struct Pending<T>(Feed<Result<T, Error>>);
 

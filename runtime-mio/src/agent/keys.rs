@@ -46,6 +46,7 @@ pub struct Keys<'a>(pub(super) &'a Controls);
 
 /// The keys of all members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct KeyReport {
     /// Number of members that were asked. All of them have answered.

@@ -1,9 +1,18 @@
 //! The log as a program gets it.
 
 use std::io::{self, Write};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+
+use crate::os::threads::Watched;
 
 /// The importance of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[cfg_attr(
+    feature = "serde",
+    derive(serde::Serialize, serde::Deserialize),
+    serde(rename_all = "lowercase")
+)]
 #[non_exhaustive]
 pub enum LogLevel {
     /// Details.
@@ -16,8 +25,46 @@ pub enum LogLevel {
     Error,
 }
 
+/// The program's function for log lines. The clones of a builder share it.
+#[derive(Clone)]
+pub(crate) struct OnLog(Arc<Watched<Box<LogFunction>>>);
+
+type LogFunction = dyn FnMut(LogLevel, &str) + Send;
+
+impl OnLog {
+    pub(super) fn new(function: impl FnMut(LogLevel, &str) + Send + 'static) -> Self {
+        Self(Arc::new(Watched::new(Box::new(function))))
+    }
+
+    pub(crate) fn call(&self, level: LogLevel, line: &str) {
+        (self.0.lock())(level, line);
+    }
+
+    /// Returns a function that turns the lines of the agent `member` into events of `tracing`.
+    #[cfg(feature = "tracing")]
+    pub(super) fn tracing(member: String) -> Self {
+        use tracing::dispatcher::{get_default, with_default};
+        use tracing::subscriber::NoSubscriber;
+
+        // The log has a thread of its own, to which a subscriber of only this thread does not apply.
+        let dispatch = get_default(|it| (!it.is::<NoSubscriber>()).then(|| it.clone()));
+        Self::new(move |level, line| {
+            let emit = || match level {
+                LogLevel::Debug => tracing::debug!(target: "villein", member, "{line}"),
+                LogLevel::Info => tracing::info!(target: "villein", member, "{line}"),
+                LogLevel::Warn => tracing::warn!(target: "villein", member, "{line}"),
+                LogLevel::Error => tracing::error!(target: "villein", member, "{line}"),
+            };
+            match &dispatch {
+                Some(dispatch) => with_default(dispatch, emit),
+                None => emit(),
+            }
+        })
+    }
+}
+
 /// Passes the records of the log to a function, each as one line without its time.
-pub(super) struct LogLines<F>(pub(super) F);
+pub(super) struct LogLines(pub(super) OnLog);
 
 /// Returns the level and the text of a line that begins a record.
 fn first_line(line: &str) -> Option<(LogLevel, &str)> {
@@ -35,7 +82,7 @@ fn first_line(line: &str) -> Option<(LogLevel, &str)> {
     })
 }
 
-impl<F: FnMut(LogLevel, &str)> Write for LogLines<F> {
+impl Write for LogLines {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(bytes);
         let mut records: Vec<(LogLevel, String)> = Vec::new();
@@ -50,9 +97,10 @@ impl<F: FnMut(LogLevel, &str)> Write for LogLines<F> {
                 (None, None) => {}
             }
         }
-        records
-            .iter()
-            .for_each(|(level, record)| (self.0)(*level, record));
+        for (level, record) in &records {
+            // A panic has already been printed. A log line about it could cause the next one.
+            let _ = catch_unwind(AssertUnwindSafe(|| self.0.call(*level, record)));
+        }
         Ok(bytes.len())
     }
 

@@ -3,6 +3,7 @@
 pub(crate) mod builder;
 mod events;
 pub(crate) mod feed;
+mod join;
 mod keys;
 mod log;
 mod members;
@@ -21,11 +22,12 @@ use std::time::Duration;
 
 use villein_core::command::Command;
 use villein_core::types::{JoinTarget, Name};
-use villein_core::{Contact, Node};
+use villein_core::{Contact, Node, Tags};
 
 pub use builder::{Builder, Profile};
 pub use events::{Event, Member, Missed, Query, Status, UserEvent};
 pub use feed::{Feed, Iter, Pending};
+pub use join::{JoinError, JoinErrorKind};
 pub use keys::{KeyReport, Keys, new_key};
 pub use log::LogLevel;
 pub use query::{Answer, Question};
@@ -113,6 +115,10 @@ impl Agent {
     /// includes the change. The feed ends when the agent ends: after the last clone was dropped, or
     /// after [`Event::NameTaken`]. It does not end with [`Agent::leave`].
     ///
+    /// With [`Builder::replay`] or a [snapshot](Builder::snapshot), the first feed also has the user
+    /// events that have arrived since the start. For the snapshot, an event counts as handled when it
+    /// arrives, even if nobody has read it.
+    ///
     /// This call [blocks briefly](crate#which-calls-block).
     pub fn events(&self) -> Feed<Event> {
         self.subscribe(None)
@@ -162,8 +168,28 @@ impl Agent {
     /// not started yet or are out of reach. A program that must not decide alone waits until
     /// [`Agent::members`] has a majority of the members that it expects.
     pub fn joined(&self, timeout: Duration) -> Pending<()> {
-        let (targets, replay) = (self.0.join.clone(), self.0.replay);
-        members::joined(&self.0.controls, timeout, Command::Join { targets, replay })
+        let attempt = self.join_command(self.0.join.clone());
+        join::joined(&self.0.controls, timeout, attempt, join::flat)
+    }
+
+    /// Same as [`Agent::joined`], with a typed reason. It tells the normal start of the first member
+    /// from a wrong configuration:
+    ///
+    /// ```no_run
+    /// use villein::JoinErrorKind::{Rejected, WrongKey};
+    ///
+    /// # async fn run(me: villein::Agent) -> Result<(), villein::Error> {
+    /// match me.try_joined(std::time::Duration::from_secs(10)).await? {
+    ///     Err(error) if matches!(error.kind(), WrongKey | Rejected) => return Err(error.into()),
+    ///     Err(error) => println!("starting alone: {error}"),
+    ///     Ok(()) => {}
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn try_joined(&self, timeout: Duration) -> Pending<Result<(), JoinError>> {
+        let attempt = self.join_command(self.0.join.clone());
+        join::joined(&self.0.controls, timeout, attempt, Ok)
     }
 
     /// Joins the cluster of these addresses. The result is how many of them have answered. It is an
@@ -174,7 +200,21 @@ impl Agent {
     /// until one answers.
     pub fn join<T: AsRef<str>>(&self, addrs: impl IntoIterator<Item = T>) -> Pending<u32> {
         let targets = addrs.into_iter().map(|addr| addr.as_ref().into()).collect();
-        members::join(&self.0.controls, targets, self.0.replay)
+        join::join(&self.0.controls, self.join_command(targets), join::flat)
+    }
+
+    /// Same as [`Agent::join`], for `SocketAddr`s.
+    pub fn join_addrs(&self, addrs: impl IntoIterator<Item = SocketAddr>) -> Pending<u32> {
+        self.join(addrs.into_iter().map(|addr| addr.to_string()))
+    }
+
+    /// Same as [`Agent::join`], with a typed reason if no address has answered.
+    pub fn try_join<T: AsRef<str>>(
+        &self,
+        addrs: impl IntoIterator<Item = T>,
+    ) -> Pending<Result<u32, JoinError>> {
+        let targets = addrs.into_iter().map(|addr| addr.as_ref().into()).collect();
+        join::join(&self.0.controls, self.join_command(targets), Ok)
     }
 
     /// Sends an event to all members, also to this one. The result arrives when the event is on its
@@ -238,6 +278,13 @@ impl Agent {
     /// # }
     /// ```
     ///
+    /// If the function panics, that query gets no answer and the log has a warning. Later queries are
+    /// answered again.
+    ///
+    /// **The thread has no async runtime**, so `tokio::spawn` panics in the function. A simulated
+    /// cluster hides that, because it calls the function in the test's own thread, where a call
+    /// such as `blocking_lock` panics instead. With tokio, answer [`Event::Query`] in a task.
+    ///
     /// # Errors
     /// Fails if the system starts no thread.
     pub fn on_query<T: AsRef<[u8]>>(
@@ -247,24 +294,37 @@ impl Agent {
     ) -> Result<(), Error> {
         let name = name.into();
         let queries = self.subscribe(Some(name.clone()));
-        let started = queries.consume(name, move |event| {
+        let respond = move |event| {
             if let Event::Query(query) = event {
                 query.answer(answer(&query));
             }
-        });
+        };
+        let (controls, query) = (self.0.controls.clone(), name.clone());
+        let warn = move |message: &str| {
+            let warning = format!("agent: The function for query '{query}' panicked: {message}");
+            controls.notify(Control::Warn(warning));
+        };
+        let started = queries.consume(name, respond, warn);
         started.map_err(|error| Error::Refused(format!("the system starts no thread: {error}")))
     }
 
     /// Sets a tag of this member. The result arrives after the change has been sent to the others.
     /// An overloaded agent can refuse the change, or confirm it while it is still queued.
     pub fn set_tag(&self, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> Pending<()> {
-        let key = key.into();
-        let name = text(&key);
-        let command = Command::SetTags {
-            set: [(key, value.into())].into(),
-            delete: Vec::new(),
-        };
-        request_or_warn(&self.0.controls, command, "the change of tag", name)
+        self.set_tags([(key, value)])
+    }
+
+    /// Sets several tags in one change, so that no member sees only some of them. Other tags stay.
+    pub fn set_tags<K: Into<Vec<u8>>, V: Into<Vec<u8>>>(
+        &self,
+        tags: impl IntoIterator<Item = (K, V)>,
+    ) -> Pending<()> {
+        let pair = |(key, value): (K, V)| (key.into(), value.into());
+        let set = Tags::from_iter(tags.into_iter().map(pair));
+        let names = Vec::from_iter(set.keys().map(|key| text(key))).join(", ");
+        let delete = Vec::new();
+        let command = Command::SetTags { set, delete };
+        request_or_warn(&self.0.controls, command, "the change of tag", names)
     }
 
     /// Removes a tag of this member.
@@ -344,8 +404,13 @@ impl Agent {
             .unwrap_or_default()
     }
 
+    fn join_command(&self, targets: Vec<JoinTarget>) -> Command {
+        let replay = self.0.replay;
+        Command::Join { targets, replay }
+    }
+
     fn subscribe(&self, only_query: Option<String>) -> Feed<Event> {
-        let (reader, feed) = Reader::new(&self.0.controls, only_query);
+        let (reader, feed) = Reader::new(self.0.controls.simulation(), only_query);
         let readers = self.0.readers.clone();
         // This waits, because an event that is sent right after the call must not pass the feed.
         self.look(move |node, _| readers.add(reader, &node.members()));

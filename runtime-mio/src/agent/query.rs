@@ -38,6 +38,10 @@ impl Question {
     }
 
     /// Limits the query to the members with these names.
+    ///
+    /// This is no direct message: every member receives the payload, and only these answer. For bulk
+    /// data, use a port of your own. A name that belongs to no live member makes the query wait for
+    /// its timeout. With an empty list, nothing is sent, and the feed ends at once.
     pub fn to<T: AsRef<str>>(mut self, names: impl IntoIterator<Item = T>) -> Self {
         self.0.filters.push(Filter::Nodes(
             names.into_iter().map(|name| name.as_ref().into()).collect(),
@@ -71,6 +75,7 @@ impl<T: AsRef<str>> From<T> for Question {
 
 /// An answer to a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct Answer {
     /// The name of the member that has answered.
@@ -98,6 +103,10 @@ pub(super) fn ask(controls: &Controls, question: Question) -> Pending<Feed<Answe
     }
     // There is at most one answer for each member.
     let (answers, feed) = feed(controls.simulation(), None);
+    let selects_nobody = |it: &Filter| matches!(it, Filter::Nodes(names) if names.is_empty());
+    if question.0.filters.iter().any(selects_nobody) {
+        return Pending::done(Ok(feed));
+    }
     let mut feed = Some(feed);
     let command = Command::Query(Box::new(question.0));
     request(controls, command, move |reply| match reply {

@@ -1,6 +1,6 @@
 //! Distributes the events of an agent to the program's feeds, and ends these with the agent.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use villein_core::limits::{EVENT_OVERHEAD_BYTES, EVENTS_KEPT_BYTES_MAX};
 use villein_core::{
@@ -10,18 +10,21 @@ use villein_core::{
 use crate::agent::events::{Event, Member, Missed, Query, UserEvent, text};
 use crate::agent::feed::{Bound, Feed, Lane, Sender, feed};
 use crate::agent::request::Error;
-use crate::driver::controls::Controls;
+use crate::driver::controls::{Controls, Simulation};
 use crate::driver::program::Feeds;
 use crate::limits::EVENTS_UNREAD_MAX;
 use crate::os::threads::Watched;
 
 /// The feeds of events.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(crate) struct Readers(Arc<Watched<State>>);
 
 #[derive(Default)]
 struct State {
     readers: Vec<Reader>,
+    /// Keeps user events until the program opens its first feed. Past events arrive right after the
+    /// join, which a program usually awaits first.
+    backlog: Option<(Reader, Feed<Event>)>,
     lost: u64,
     /// The callers of `Agent::shutdown`.
     end_waiters: Vec<Sender<Result<(), Error>>>,
@@ -41,14 +44,17 @@ fn bytes_of(event: &Event) -> usize {
 }
 
 impl Reader {
-    pub(super) fn new(controls: &Controls, only_query: Option<String>) -> (Self, Feed<Event>) {
+    pub(super) fn new(
+        simulation: Option<Weak<dyn Simulation>>,
+        only_query: Option<String>,
+    ) -> (Self, Feed<Event>) {
         let bound = Bound {
             items: EVENTS_UNREAD_MAX,
             user_bytes: EVENTS_KEPT_BYTES_MAX,
             bytes_of,
             lost: Event::Lost,
         };
-        let (sender, feed) = feed(controls.simulation(), Some(bound));
+        let (sender, feed) = feed(simulation, Some(bound));
         (Self { sender, only_query }, feed)
     }
 
@@ -66,12 +72,30 @@ impl Reader {
 }
 
 impl Readers {
-    /// Adds a reader. Its first events are the live members.
+    /// Creates the readers of an agent. If it `catches_up` on past events, its first feed gets those.
+    pub(crate) fn new(catches_up: bool) -> Self {
+        Self(Arc::new(Watched::new(State {
+            backlog: catches_up.then(|| Reader::new(None, None)),
+            ..State::default()
+        })))
+    }
+
+    /// Adds a reader. Its first events are the live members, and then the backlog.
     pub(super) fn add(&self, reader: Reader, members: &[MemberView]) {
         let mut state = self.0.lock();
         for member in members {
             if member.info.status == CoreStatus::Alive {
                 state.lost += reader.offer(&Event::Joined(Member::listed(member)));
+            }
+        }
+        if reader.only_query.is_none()
+            && let Some((_, backlog)) = state.backlog.take()
+        {
+            while let Some(event) = backlog.try_take() {
+                if let Event::Lost(count) = event {
+                    state.lost += count;
+                }
+                state.lost += reader.offer(&event);
             }
         }
         state.readers.push(reader);
@@ -100,6 +124,9 @@ impl Readers {
 
     fn publish(&self, event: &Event) {
         let state = &mut *self.0.lock();
+        if let (Some((backlog, _)), Event::User(_) | Event::Missed(_)) = (&state.backlog, event) {
+            backlog.offer(event);
+        }
         state.readers.retain(|it| it.sender.is_read());
         for reader in &state.readers {
             state.lost += reader.offer(event);

@@ -15,7 +15,8 @@ pub enum Error {
     Start(String),
     /// The agent cannot start, because another program uses its address. Another port may be free.
     AddressInUse(String),
-    /// None of the addresses could be joined.
+    /// None of the addresses could be joined. [`Agent::try_joined`](crate::Agent::try_joined) and
+    /// [`Agent::try_join`](crate::Agent::try_join) return the reason as a type.
     Join(String),
     /// The request breaks a rule of the cluster.
     Refused(String),

@@ -95,6 +95,7 @@ impl<T: AsRef<str>> From<T> for Run {
 
 /// The result of a run on one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct RunResult {
     /// The name of the member.

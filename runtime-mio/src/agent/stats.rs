@@ -7,6 +7,7 @@ use crate::driver::controls::Counters;
 /// Numbers for the program's metrics. The `usize` fields are gauges, and the `u64` fields count from
 /// the start of the agent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[non_exhaustive]
 pub struct Stats {
     /// All known members, including this one and those that have failed or left.

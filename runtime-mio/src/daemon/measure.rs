@@ -133,10 +133,10 @@ impl Metrics {
     /// Records how long a record of the snapshot waited for the disk. `id` is the record that has
     /// just been written. Earlier ones that still wait were refused.
     pub(super) fn on_persisted(&mut self, id: PersistId, now: Time) {
-        while let Some((written, since, name)) = self
-            .snapshot_writes
-            .pop_front_if(|(waiting, ..)| *waiting <= id)
+        while let Some(&(written, since, name)) = self.snapshot_writes.front()
+            && written <= id
         {
+            self.snapshot_writes.pop_front();
             if written == id {
                 self.telemetry.sample(now, name, millis(now.since(since)));
             }

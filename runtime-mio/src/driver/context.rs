@@ -126,11 +126,12 @@ impl Context<'_> {
     /// Returns the commands with these tickets, which get no more replies.
     #[cfg(feature = "daemon")]
     pub(crate) fn forget(&mut self, is_gone: impl Fn(&Ticket) -> bool) -> Vec<RequestId> {
-        let gone = self.commands.askers.extract_if(
-            ..,
-            |_, asker| matches!(asker, Asker::Part(ticket) if is_gone(ticket)),
-        );
-        gone.map(|(id, _)| id).collect()
+        let gone = self.tickets().filter(|(_, ticket)| is_gone(ticket));
+        let gone = Vec::from_iter(gone.map(|(id, _)| id));
+        for id in &gone {
+            self.commands.askers.remove(id);
+        }
+        gone
     }
 
     /// Ends a query before its timeout.

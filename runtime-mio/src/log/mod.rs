@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use mio::Waker;
 use villein_core::log::{Level, Log};
+use villein_core::text::prefix;
 
 use crate::limits::{
     LOG_BYTES_MAX, LOG_GATED_BYTES_MAX, LOG_LINE_BYTES_MAX, LOG_LINES_MAX, OUTPUT_END_MAX,
@@ -472,7 +473,7 @@ fn with_priority(level: Level, record: &str) -> String {
 /// Truncates a line to `bytes`, and appends how many bytes were removed.
 fn cut(line: &mut String, bytes: usize) {
     if line.len() > bytes {
-        let left = line.floor_char_boundary(bytes);
+        let left = prefix(line, bytes).len();
         let out = line.len() - left;
         line.truncate(left);
         let _ = write!(line, "... ({out} more bytes)"); // Room for text cannot fail.

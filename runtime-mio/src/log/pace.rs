@@ -234,16 +234,17 @@ impl Paces {
     /// Returns the bucket of a kind and pace, refilled up to `second`.
     fn bucket(&mut self, kind: Kind, pace: Pace, second: i64) -> &mut Bucket {
         let is_it = |bucket: &Bucket| (bucket.kind, bucket.pace) == (kind, pace);
-        let bucket = match self.buckets.iter().position(is_it) {
-            Some(at) => &mut self.buckets[at],
-            None => self.buckets.push_mut(Bucket {
+        let at = self.buckets.iter().position(is_it).unwrap_or_else(|| {
+            self.buckets.push(Bucket {
                 kind,
                 pace,
                 room: pace.at_once,
                 second,
                 held: None,
-            }),
-        };
+            });
+            self.buckets.len() - 1
+        });
+        let bucket = &mut self.buckets[at];
         bucket.refill(second);
         bucket
     }

@@ -104,9 +104,9 @@ impl Stamp {
         format!("{month} {:>2} {}", self.0.month_day(), self.time_of_day())
     }
 
-    fn time_of_day(self) -> impl fmt::Display {
+    fn time_of_day(self) -> String {
         let (hour, minute, second) = (self.0.hour(), self.0.minute(), self.0.second());
-        fmt::from_fn(move |f| write!(f, "{hour:02}:{minute:02}:{second:02}"))
+        format!("{hour:02}:{minute:02}:{second:02}")
     }
 }
 

@@ -1,5 +1,6 @@
 //! Threads for work that can block, and the state that they share with the loop.
 
+use std::any::Any;
 use std::io;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{Builder, JoinHandle};
@@ -13,6 +14,13 @@ pub(crate) fn spawn(
 ) -> io::Result<JoinHandle<()>> {
     let builder = Builder::new().name(name.to_owned());
     builder.stack_size(stack_bytes).spawn(work)
+}
+
+/// Returns the message of a caught panic.
+pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> &str {
+    let formatted = panic.downcast_ref::<String>().map(String::as_str);
+    let message = formatted.or_else(|| panic.downcast_ref::<&str>().copied());
+    message.unwrap_or("see standard error")
 }
 
 /// State that several threads change, and whose changes they can wait for. Nobody holds its lock

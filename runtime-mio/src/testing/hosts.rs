@@ -167,9 +167,11 @@ fn parse(what: &str, text: &str, own_ip: IpAddr) -> Result<SocketAddr, Error> {
     let ip = match host {
         "localhost" => Ipv4Addr::LOCALHOST.into(),
         "" => Ipv4Addr::UNSPECIFIED.into(),
-        host if let Ok(ip) = host.parse::<IpAddr>() => ip.to_canonical(),
         name if name.contains(char::is_alphabetic) && !name.contains([' ', ':', '/']) => own_ip,
-        _ => return Err(invalid("no such host")),
+        _ => {
+            let ip: IpAddr = host.parse().map_err(|_| invalid("no such host"))?;
+            ip.to_canonical()
+        }
     };
     Ok(SocketAddr::new(
         ip,

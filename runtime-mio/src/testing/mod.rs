@@ -61,10 +61,10 @@ impl Cluster {
         }
         let simulation: Weak<dyn Simulation> = Arc::<Scheduler>::downgrade(&self.0);
         let mut log = None;
-        if let Some(mut on_line) = builder.log.take() {
+        if let Some(on_line) = builder.take_log() {
             let (sender, lines) = feed::<(LogLevel, String)>(Some(simulation.clone()), None);
             self.0
-                .spawn(lines.into_task(move |(level, line)| on_line(level, &line)));
+                .spawn(lines.into_task(move |(level, line)| on_line.call(level, &line)));
             log = Some(sender);
         }
         self.0.settle().world.start(host, builder, log, simulation)
@@ -121,6 +121,15 @@ impl Cluster {
         let world = &mut self.0.settle().world;
         world.env.network.cuts.clear();
         world.record("heal all".into());
+    }
+
+    /// Returns `false` if a cut blocks the packets from one host to another. A fake of your service's
+    /// own channel can ask this, in both directions if it stands for TCP. A crash is no cut.
+    #[track_caller]
+    pub fn can_reach(&self, from: &str, to: &str) -> bool {
+        let network = &self.0.settle().world.env.network;
+        let link = (network.hosts.id(from), network.hosts.id(to));
+        !network.cuts.contains(&link)
     }
 
     /// Drops each packet with this probability. TCP retransmits after 200 ms, 400 ms and so on.

@@ -19,20 +19,20 @@ use std::time::Duration;
 use villein_core::Time;
 
 use crate::driver::controls::{Simulation, Task};
-use crate::os::threads::Watched;
+use crate::os::threads::{Watched, panic_message};
 use crate::testing::hosts::HostId;
 use crate::testing::world::World;
 
 /// How far a wait without a timeout advances the cluster before it gives up.
-const WAIT_MAX: Duration = Duration::from_hours(1);
+const WAIT_MAX: Duration = Duration::from_secs(3_600);
 /// A longer timeout counts as none, because simulating it would take minutes.
-const TIMEOUT_MAX: Duration = Duration::from_hours(48);
+const TIMEOUT_MAX: Duration = Duration::from_secs(48 * 3_600);
 /// The time that a blocking wait takes if its result is there, so that a retry loop makes progress.
 const WAIT_MIN: Duration = Duration::from_micros(10);
 /// Tasks that run or wait this often at one instant are in an endless loop.
 const SPINS_MAX: u32 = 100_000;
 /// After this long without activity of the program, `drive` takes its longest steps.
-const IDLE_AFTER: Duration = Duration::from_mins(5);
+const IDLE_AFTER: Duration = Duration::from_secs(300);
 /// The number of timeline entries that a failed test prints.
 const LINES_SHOWN: usize = 40;
 
@@ -156,10 +156,8 @@ impl Scheduler {
         let Err(panic) = catch_unwind(AssertUnwindSafe(|| self.step_until(end, is_ready))) else {
             return;
         };
-        let formatted = panic.downcast_ref::<String>().map(String::as_str);
-        let message = formatted.or_else(|| panic.downcast_ref::<&str>().copied());
         let mut state = self.state.lock();
-        state.panic = Some(message.unwrap_or("see above").into());
+        state.panic = Some(panic_message(&*panic).into());
         state.world.kill_all();
         drop(state);
         resume_unwind(panic);
@@ -252,8 +250,7 @@ impl Drop for Scheduler {
         let state = self.state.lock();
         if thread::panicking() || state.panic.is_some() {
             let env = &state.world.env;
-            let timeline = env.timeline.to_string();
-            let lines = Vec::from_iter(timeline.lines());
+            let lines = env.timeline.summary();
             let last = lines[lines.len().saturating_sub(LINES_SHOWN)..].join("\n");
             let (seed, now) = (self.seed, env.now);
             eprintln!("The cluster with seed {seed} was at {now}. Its timeline ends with:\n{last}");

@@ -1,5 +1,6 @@
 //! The record of faults and membership changes, worded like that of `sim run`.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use villein_core::{MemberEventKind, Time};
@@ -10,6 +11,7 @@ const RESOLUTION: u64 = 10_000_000;
 #[derive(Default)]
 pub(super) struct Timeline(Vec<(u64, Entry)>);
 
+#[derive(Clone)]
 enum Entry {
     Step(String),
     Change(Change),
@@ -56,28 +58,73 @@ impl Timeline {
             }),
         ));
     }
+
+    /// Returns the entries. Changes that the same hosts report at the same time are joined.
+    fn lines(&self) -> Vec<Line> {
+        let mut lines: Vec<Line> = Vec::new();
+        for (at, entry) in &self.0 {
+            if let Some(last) = lines.last_mut()
+                && let (Entry::Change(known), Entry::Change(next)) = (&mut last.entry, entry)
+                && (last.at, &known.hosts, known.kind) == (*at, &next.hosts, next.kind)
+            {
+                known.members.extend_from_slice(&next.members);
+            } else {
+                let (at, entry) = (*at, entry.clone());
+                lines.push(Line { at, entry });
+            }
+        }
+        lines
+    }
+
+    /// Returns the lines for a failed test. Consecutive updates are folded into one, because a tag
+    /// that keeps changing would push the faults out of view.
+    pub(super) fn summary(&self) -> Vec<String> {
+        let lines = self.lines();
+        let runs = lines.chunk_by(|one, next| one.updated().is_some() && next.updated().is_some());
+        let fold = |run: &[Line]| {
+            if let [line] = run {
+                return line.to_string();
+            }
+            let members = BTreeSet::from_iter(run.iter().filter_map(Line::updated).flatten());
+            let members = Vec::from_iter(members.into_iter().map(String::as_str)).join(",");
+            let entry = Entry::Step(format!("{} updates of {members}", run.len()));
+            let at = run[0].at;
+            Line { at, entry }.to_string()
+        };
+        runs.map(fold).collect()
+    }
+}
+
+struct Line {
+    at: u64,
+    entry: Entry,
+}
+
+impl Line {
+    /// Returns the members if the line reports their update.
+    fn updated(&self) -> Option<&[String]> {
+        match &self.entry {
+            Entry::Change(change) if change.kind == MemberEventKind::Update => {
+                Some(&change.members)
+            }
+            Entry::Change(_) | Entry::Step(_) => None,
+        }
+    }
+}
+
+impl fmt::Display for Line {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:>5}.{:02}s  ", self.at / 100, self.at % 100)?;
+        match &self.entry {
+            Entry::Step(text) => f.write_str(text),
+            Entry::Change(change) => change.fmt(f),
+        }
+    }
 }
 
 impl fmt::Display for Timeline {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut entries = self.0.iter().peekable();
-        while let Some((at, entry)) = entries.next() {
-            write!(f, "{:>5}.{:02}s  ", at / 100, at % 100)?;
-            match entry {
-                Entry::Step(text) => writeln!(f, "{text}")?,
-                Entry::Change(change) => {
-                    let mut line = change.clone();
-                    while let Some((next_at, Entry::Change(next))) = entries.peek()
-                        && (next_at, &next.hosts, next.kind) == (at, &line.hosts, line.kind)
-                    {
-                        line.members.extend_from_slice(&next.members);
-                        entries.next();
-                    }
-                    writeln!(f, "{line}")?;
-                }
-            }
-        }
-        Ok(())
+        self.lines().iter().try_for_each(|it| writeln!(f, "{it}"))
     }
 }
 
@@ -96,5 +143,35 @@ impl fmt::Display for Change {
             self.hosts.join(","),
             self.members.join(",")
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn updates_do_not_push_faults_out_of_the_summary() {
+        let (mut timeline, at) = (Timeline::default(), |it| {
+            Time::ZERO + Duration::from_secs(it)
+        });
+        timeline.step(at(0), "crash c".into());
+        for second in 1..=60 {
+            timeline.change(at(second), "a", "b".into(), MemberEventKind::Update);
+            timeline.change(at(second), "b", "a".into(), MemberEventKind::Update);
+            if second == 4 {
+                timeline.change(at(second), "a", "c".into(), MemberEventKind::Failed);
+            }
+        }
+        let wanted = [
+            "    0.00s  crash c",
+            "    1.00s  8 updates of a,b",
+            "    4.00s  a: c failed",
+            "    5.00s  112 updates of a,b",
+        ];
+        assert_eq!(timeline.summary(), wanted);
+        assert_eq!(timeline.to_string().lines().count(), 122);
     }
 }

@@ -69,7 +69,7 @@ impl World {
             self.processes.push(None);
         }
         let host = self.env.network.hosts.listen(name, addrs);
-        let readers = Readers::default();
+        let readers = Readers::new(builder.catches_up());
         let program = Program::new(
             Backend::Simulated(simulation, host),
             Some(Box::new(readers.clone())),

@@ -4,6 +4,7 @@
 
 mod agent;
 mod cluster;
+mod integration;
 mod original;
 
 use std::time::Duration;

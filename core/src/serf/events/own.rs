@@ -13,6 +13,7 @@
 //! quiet if it lists no member that can confirm.
 
 use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
 use core::ops::Range;
 use core::time::Duration;
 
@@ -94,14 +95,18 @@ impl OwnEvents {
     }
 
     /// Removes the unconfirmed events in `range`, and returns them.
-    fn take(&mut self, range: Range<LamportTime>) -> impl Iterator<Item = LamportTime> {
+    fn take(&mut self, range: Range<LamportTime>) -> Vec<LamportTime> {
         let range = range.start..range.end.max(range.start);
-        self.unconfirmed.extract_if(range, |_| true)
+        let taken = Vec::from_iter(self.unconfirmed.range(range).copied());
+        for ltime in &taken {
+            self.unconfirmed.remove(ltime);
+        }
+        taken
     }
 
     /// Records that another member has this node's events in `range`.
     pub(super) fn confirm(&mut self, range: Range<LamportTime>) {
-        self.take(range).for_each(drop);
+        self.take(range);
     }
 
     pub(super) fn on_answer(&mut self, ctx: &Ctx<'_>, slot: Slot, reached: LamportTime) {
@@ -144,7 +149,7 @@ impl OwnEvents {
 
     /// Gives up on the events below `floor`, for which the log has no room.
     pub(super) fn on_displaced(&mut self, ctx: &mut Ctx<'_>, floor: LamportTime) {
-        let count = self.take(LamportTime(0)..floor).count() as u64;
+        let count = self.take(LamportTime(0)..floor).len() as u64;
         if count > 0 && self.expects_confirmation(ctx) {
             let limit = limits::EVENTS_KEPT_BYTES_MAX;
             ctx.count_dropped("memory for unconfirmed user events", limit, count);

@@ -35,6 +35,7 @@ use crate::api::run::{
 };
 use crate::base::limits;
 use crate::base::rng::Purpose;
+use crate::base::text::prefix;
 use crate::base::time::Time;
 use crate::base::types::Name;
 use crate::serf::carrier::Control;
@@ -276,7 +277,7 @@ impl Offers {
     }
 
     pub(in crate::serf) fn set_blocker(&mut self, mut handler: String) {
-        handler.truncate(handler.floor_char_boundary(limits::RUN_REASON_BYTES_MAX));
+        handler.truncate(prefix(&handler, limits::RUN_REASON_BYTES_MAX).len());
         self.blocker = Some(handler);
     }
 

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::swim::{self, AckFields, PingFields};
 use super::{crypt, fields, kind, lzw, push_pull, written};
 use crate::base::limits;
+use crate::base::text::prefix;
 use crate::formats::msgpack::{Limits, ReadError, Reader, Scan, Writer};
 use crate::wire::label::{Aad, push_label};
 use crate::wire::{Budget, Envelope, Pieces, StreamMessage, WireError};
@@ -181,7 +182,7 @@ fn write(message: &StreamMessage, writer: &mut Writer) {
         // Only the native encoding has digests. The core never sends one in this encoding.
         StreamMessage::Digest(_) => debug_assert!(false, "memberlist's encoding has no digest"),
         StreamMessage::Error(text) => {
-            let end = text.floor_char_boundary(limits::ERROR_BYTES_MAX);
+            let end = prefix(text, limits::ERROR_BYTES_MAX).len();
             let text = text.get(..end).unwrap_or_default();
             writer.raw_byte(kind::ERROR);
             writer.structure().field(b"Error", text);

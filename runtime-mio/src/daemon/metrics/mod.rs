@@ -16,6 +16,7 @@ use std::mem;
 use std::time::Duration;
 
 use villein_core::keyring::SEALED_MAX;
+use villein_core::text::prefix;
 use villein_core::{Contact, Node, Stats, Time};
 
 use self::aggregate::Aggregate;
@@ -413,7 +414,7 @@ fn add(map: &mut Series, name: Cow<'static, str>, now: Time, value: f64) {
 /// Truncates a metric name to the maximum length.
 fn cut(mut name: Cow<'static, str>) -> Cow<'static, str> {
     if name.len() > METRIC_NAME_BYTES_MAX {
-        let end = name.floor_char_boundary(METRIC_NAME_BYTES_MAX);
+        let end = prefix(&name, METRIC_NAME_BYTES_MAX).len();
         name.to_mut().truncate(end);
     }
     name
