@@ -100,8 +100,10 @@ function markFindings() {
 
 // The timeline: only the rows in view are elements.
 const NAMES_SHOWN = 6;
-// The style sheet makes the rows taller on a narrow screen.
-const entryHeight = () => parseFloat(getComputedStyle(element("timeline")).getPropertyValue("--entry"));
+// Long entries wrap. A row counts as one line until it has been in view and was measured.
+const ROW_HEIGHT = 24;
+// The top of each shown entry, and the end of the last one.
+let tops = [0];
 const someNames = (nodes) => (nodes.length <= NAMES_SHOWN ? nodes.map((node) => names[node]).join(", ") : `${names[nodes[0]]}, ${names[nodes[1]]}, … (${nodes.length})`);
 const entries = data.entries.map(([at, kind, nodes, what]) => {
   const about = Array.isArray(what) ? what : (what.about ?? []);
@@ -122,37 +124,43 @@ function filterTimeline() {
 }
 
 function sizeTimeline() {
-  element("rows").style.height = `${shown.length * entryHeight()}px`;
+  tops = [0];
+  for (const entry of shown) tops.push(tops.at(-1) + (entry.height ?? ROW_HEIGHT));
+  element("rows").style.height = `${tops.at(-1)}px`;
 }
 
-// How many of the shown entries are not later than the selected time.
-function entriesBefore() {
+// How many of the shown entries meet a condition that holds for the first ones only.
+function countWhile(holds) {
   let low = 0, high = shown.length;
   while (low < high) {
     const middle = (low + high) >> 1;
-    if (shown[middle].at <= time) low = middle + 1; else high = middle;
+    if (holds(middle)) low = middle + 1; else high = middle;
   }
   return low;
 }
 
+const entriesBefore = () => countWhile((place) => shown[place].at <= time);
+
 function followTimeline() {
-  const list = element("timeline"), height = entryHeight(), y = (entriesBefore() - 1) * height;
-  if (y < list.scrollTop || y > list.scrollTop + list.clientHeight - height) list.scrollTop = y - list.clientHeight / 2;
-  drawTimeline();
+  const list = element("timeline"), before = entriesBefore();
+  // The second pass has the measured heights.
+  for (let pass = 0; pass < 2; pass++) {
+    const top = tops[Math.max(0, before - 1)];
+    if (top < list.scrollTop || tops[before] > list.scrollTop + list.clientHeight) list.scrollTop = top - list.clientHeight / 2;
+    drawTimeline();
+  }
 }
 
 function drawTimeline() {
-  const list = element("timeline"), height = entryHeight(), before = entriesBefore();
-  const first = Math.max(0, Math.floor(list.scrollTop / height) - 5);
-  const last = Math.min(shown.length, first + Math.ceil(list.clientHeight / height) + 10);
+  const list = element("timeline"), before = entriesBefore();
+  const first = Math.max(0, countWhile((place) => tops[place + 1] <= list.scrollTop) - 5);
+  const last = Math.min(shown.length, first + Math.ceil(list.clientHeight / ROW_HEIGHT) + 10);
   const rows = [];
   for (let place = first; place < last; place++) {
     const entry = shown[place];
     const row = make("div", "", `entry ${entry.kind}`);
     row.classList.toggle("now", place === before - 1);
     row.classList.toggle("later", place >= before);
-    row.style.top = `${place * height}px`;
-    row.title = `${entry.who} ${entry.text}`.trim();
     row.append(make("span", clock(entry.at), "clock"), make("span", entry.who, "who"), make("span", entry.text, "what"));
     row.addEventListener("click", () => {
       if (entry.kind === "failed" && entry.about.length > 0) pinned = [entry.nodes[0], entry.about[0]];
@@ -161,6 +169,11 @@ function drawTimeline() {
     rows.push(row);
   }
   element("rows").replaceChildren(...rows);
+  const heights = rows.map((row) => row.offsetHeight || ROW_HEIGHT);
+  const hasChanged = heights.some((height, index) => height !== (shown[first + index].height ?? ROW_HEIGHT));
+  heights.forEach((height, index) => { shown[first + index].height = height; });
+  if (hasChanged) sizeTimeline();
+  rows.forEach((row, index) => { row.style.top = `${tops[first + index]}px`; });
 }
 
 // The replies that are too long for the timeline. A run gets a line for each status.
@@ -175,6 +188,15 @@ function writeResults() {
     row.append(make("td", clock(at), "clock"), make("td", `${who}: ${command}`), make("td", command.startsWith("run") ? result.replaceAll("), ", ")\n") : result));
     row.addEventListener("click", () => setTime(at));
     element("results").append(row);
+  }
+}
+
+function writeMembers() {
+  element("members").hidden = data.members.length === 0;
+  for (const cells of data.members) {
+    const row = make("tr");
+    row.append(...cells.map((text) => make("td", text)));
+    element("addresses").append(row);
   }
 }
 
@@ -274,6 +296,7 @@ function draw() {
 function begin() {
   writeHeader();
   writeResults();
+  writeMembers();
   writeSpreads();
   slider.max = data.end;
   const options = names.map((name, node) => new Option(name, node));

@@ -4,7 +4,7 @@ use villein_core::command::{Command, CommandError, Reply};
 use villein_core::event::Status;
 
 use crate::record::words;
-use crate::scenario::{DiskFault, HostId, Step, Verb, across, one_way};
+use crate::scenario::{Block, DiskFault, HostId, Step, Verb, across, one_way};
 use crate::units::{Delay, Seconds};
 use crate::world::hosts::Host;
 use crate::world::scene::Scene;
@@ -76,6 +76,7 @@ impl Scene<'_> {
             verb.nodes().iter().all(|&host| holds(&self.hosts[host]))
         };
         let is_cut = |(from, to)| links.has_cut(from, to);
+        let is_blocked = |(from, to)| links.link(from, to).block != Block::Nothing;
         let is_unplugged = |host: &HostId| links.is_unplugged(*host);
         let everyone = || Vec::from_iter(self.scenario.hosts());
         let (is_futile, reason) = match verb {
@@ -84,7 +85,12 @@ impl Scene<'_> {
             Verb::Heal(Some(groups)) => (!across(groups).any(is_cut), "nothing is cut there"),
             Verb::Heal(None) => (
                 !one_way(&everyone(), &everyone()).any(is_cut),
-                "nothing is cut",
+                match one_way(&everyone(), &everyone()).any(is_blocked) {
+                    true => {
+                        "nothing is cut. A block ends with a link step that has block = \"none\""
+                    }
+                    false => "nothing is cut",
+                },
             ),
             Verb::Unplug(nodes) => (nodes.iter().all(is_unplugged), "it is already unplugged"),
             Verb::Plug(nodes) => (!nodes.iter().any(is_unplugged), "it is not unplugged"),
@@ -123,6 +129,10 @@ impl Scene<'_> {
             }
             Verb::Crash { power: true, .. } => (all(&Host::is_off), "the host has no power"),
             _ if all(&|host| host.node().is_none()) => (true, "no process runs there"),
+            Verb::Run { .. } => (
+                all(&|host| host.core().is_none()),
+                "HashiCorp's agent has no serf run",
+            ),
             Verb::Pause(_) => (all(&|host| !host.runs()), "it is already frozen"),
             Verb::Resume(_) => (
                 all(&|host| host.runs() || host.node().is_none()),

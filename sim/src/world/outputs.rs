@@ -55,7 +55,7 @@ impl World<'_> {
 
     /// Sends a datagram that no stateful filter takes for a reply. Ports are not modelled otherwise.
     pub(super) fn send_from_new_port(&mut self, host: HostId, to: SocketAddr, bytes: Box<[u8]>) {
-        if !self.network.blocks_new_flows(host, to) {
+        if !self.network.drops_new_flow(host, to) {
             let activity = Activity::Serf;
             self.perform(
                 host,

@@ -49,8 +49,7 @@ pub(super) fn render(survey: &Survey<'_>, picture: &Picture, links: Option<&Link
     let is_alias = |answer: &&Result<super::walk::View, _>| {
         answer.as_ref().is_ok_and(|view| view.me.is_none())
     };
-    // Only Serf's metadata are tags.
-    let is_serf = survey.views().any(|(_, view)| view.query_time.is_some());
+    let is_serf = survey.is_serf();
     json!({
         "asked": survey.answers.values().filter(|answer| !is_alias(answer)).count(),
         "answered": survey.views().filter(|(_, view)| view.me.is_some()).count(),

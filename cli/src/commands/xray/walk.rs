@@ -139,6 +139,11 @@ impl<'a> Survey<'a> {
         Some(self.addrs[(cell.addr as usize).checked_sub(1)?])
     }
 
+    /// Returns `true` if the members run Serf, whose metadata are tags.
+    pub(super) fn is_serf(&self) -> bool {
+        self.views().any(|(_, view)| view.query_time.is_some())
+    }
+
     /// Returns the best address of a member.
     pub(super) fn addr_of(&self, member: Member) -> Option<SocketAddr> {
         Some(self.members[member].entry.as_ref()?.addr.socket_addr())

@@ -39,7 +39,7 @@ pub fn text(trials: &[Trial<'_>], seeds: &Range<u64>) -> String {
             expect.line,
             expected(scenario, expect)
         ));
-        let anchor = anchor(trials, index);
+        let anchor = anchor(&trials[0], index);
         let zero = anchor.map_or(0, |step| step.at);
         if expect.what.waits() {
             let since = anchor.map_or_else(
@@ -108,14 +108,11 @@ pub fn text(trials: &[Trial<'_>], seeds: &Range<u64>) -> String {
 }
 
 /// Returns the step from which the times of an expectation count: the last one that concerns it before it usually
-/// comes true, or before its verdict.
-fn anchor<'a>(trials: &[Trial<'a>], index: usize) -> Option<&'a Step> {
-    let scenario = trials[0].scenario;
-    let medians = trials
-        .iter()
-        .filter_map(|trial| median(&trial.scores.get(index)?.reached));
+/// comes true, or before its verdict. Only A decides that, so that a comparison does not change its times.
+fn anchor<'a>(trial: &Trial<'a>, index: usize) -> Option<&'a Step> {
+    let scenario = trial.scenario;
     let before_verdict = scenario.expects[index].by.checked_sub(1)?;
-    let usual = medians.max()?.min(before_verdict);
+    let usual = median(&trial.scores.get(index)?.reached)?.min(before_verdict);
     let what = &scenario.expects[index].what;
     scenario
         .steps
@@ -242,7 +239,7 @@ pub fn json(trials: &[Trial<'_>], seeds: &Range<u64>) -> Vec<Value> {
                 "expected": expected(scenario, expect), "judged": score.judged, "failed": score.failed.len(),
                 "failed_median_ns": median(&score.failed),
                 "failed_earliest_ns": score.failed.first().map(|(time, _)| time),
-                "step_ns": anchor(trials, index).map(|step| step.at), "true_median_ns": median(times),
+                "step_ns": anchor(&trials[0], index).map(|step| step.at), "true_median_ns": median(times),
                 "true_worst_ns": times.last().map(|(time, _)| time),
                 "never_true": never,
                 "seed": score.worst_seed(),

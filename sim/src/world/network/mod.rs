@@ -123,10 +123,12 @@ impl<'a> Network<'a> {
         &self.faults
     }
 
-    /// Returns `true` if a filter drops the datagrams of a host that are not replies.
-    pub(crate) fn blocks_new_flows(&self, from: HostId, to: SocketAddr) -> bool {
+    /// Returns `true` if a filter drops a datagram that is not a reply, and counts that fault.
+    pub(crate) fn drops_new_flow(&mut self, from: HostId, to: SocketAddr) -> bool {
         let block = self.receiver(to).map(|to| self.links.link(from, to).block);
-        matches!(block, Some(Block::Datagrams | Block::All))
+        let is_dropped = matches!(block, Some(Block::Datagrams | Block::All));
+        self.faults.udp_blocked += u64::from(is_dropped);
+        is_dropped
     }
 
     /// Sends a datagram.
