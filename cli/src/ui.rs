@@ -34,10 +34,16 @@ pub(crate) fn hint(text: impl AsRef<str>) {
     complain(escape_line(format!("Hint: {}", text.as_ref()).as_bytes()));
 }
 
-/// Returns `true` if escape sequences can redraw a progress line on stderr. A Windows console
-/// prints them as text until they are enabled.
+/// Returns `true` if escape sequences can redraw a progress line on stderr.
 pub(crate) fn can_show_progress() -> bool {
     io::stderr().is_terminal() && anstyle_query::windows::enable_ansi_colors() != Some(false)
+}
+
+/// Returns `true` if the terminal, if there is one, understands escape sequences. A Windows console
+/// prints them as text until they are enabled.
+pub(crate) fn has_ansi() -> bool {
+    std::env::var_os("TERM").is_none_or(|term| term != "dumb")
+        && anstyle_query::windows::enable_ansi_colors() != Some(false)
 }
 
 /// Writes a line. Ends the process with SIGPIPE if the reader has closed the pipe, as other

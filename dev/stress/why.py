@@ -144,6 +144,38 @@ def crash_and_restart(lab: Lab) -> None:
     lab.start(5)
 
 
+def outgoing_packets_lost(lab: Lab) -> None:
+    """h1 and h2 share a VM that damages all packets on their way out."""
+    for host in range(3, 8):
+        lab.drop(host, f"ip saddr {{ {ip(1)}, {ip(2)} }}")
+
+
+def ban(lab: Lab) -> None:
+    for host in (1, 2, 3, 4, 5, 7):
+        lab.drop(host, f"ip saddr {ip(6)}")
+        lab.run(host, f"nft 'table ip lab {{ chain out {{ type filter hook output priority 0; ip daddr {ip(6)} drop; }}; }}'")
+
+
+def spokes(lab: Lab) -> None:
+    for host in range(2, 7):
+        lab.cut(host, range(host + 1, 8))
+
+
+def public(number: int) -> str:
+    return f"10.78.0.{number}"
+
+
+def public_addresses(lab: Lab) -> None:
+    """All hosts advertise a public address and join through private ones. The public ones fail between h1 and h2."""
+    for host in lab.hosts:
+        lab.run(host, f"ip addr add {public(host)}/24 dev eth0")
+    for host in lab.hosts:
+        lab.start(host, "-bind=0.0.0.0:7946", f"-advertise={public(host)}:7946", f"-retry-join={ip(1)}", f"-retry-join={ip(2)}")
+    wait_until(lambda: lab.serf("members", "-status=alive").stdout.count("10.78.0.") == len(lab.hosts), pause=1)
+    for host, other in ((1, 2), (2, 1)):
+        lab.drop(host, f"ip saddr {public(other)}")
+
+
 # Each fault with its cause, its host (`None` for any), and the function that injects it.
 FAULTS = {
     "stopped-at-times": ("frozen", "h3", lambda lab: lab.freeze(3, 9, 14)),
@@ -185,6 +217,10 @@ FAULTS = {
     "second-interface": ("one-way-link", "h3", second_interface),
     "site-line-loss": ("loss", "h5", lossy_site_line),
     "crashed": ("crashed", "h5", crash_and_restart),
+    "outgoing-packets-lost": ("one-way-link", "h1", outgoing_packets_lost),
+    "banned": ("partial-link", "h6", ban),
+    "spokes": ("partial-link", "h2", spokes),
+    "public-addresses": ("partial-link", "h1", public_addresses),
     "none": (None, None, lambda lab: None),
 }
 FROM_THE_START = {"copied-address": {6: [f"-advertise={ip(3)}"]}, "container": {6: ["-advertise=10.77.0.99"]}}
@@ -229,6 +265,10 @@ def main():
             found = [(finding["cause"], wanted[1] and finding["member"]) for finding in shown]
             if (found or [(None, None)]) != [wanted]:
                 problems.append(f"{fault}: {found}")
+            if any(len(finding["text"].split()) > 100 for finding in shown):
+                problems.append(f"{fault}: a finding has over 100 words")
+            if fault == "public-addresses" and any("join addresses" in note for note in reply["notes"]):
+                problems.append(f"{fault}: a member's join address counts as unknown")
     finish(problems)
 
 

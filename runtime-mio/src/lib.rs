@@ -172,7 +172,8 @@
 //! - `serde`: `Serialize` and `Deserialize` for [`Member`], [`UserEvent`], [`Answer`], [`Stats`],
 //!   [`Profile`] and the other plain data. [`Event`] and [`Query`] have only `Serialize`.
 //! - `tracing`: unless [`Builder::log`] is set, log lines become events of the crate `tracing`, with
-//!   the target `villein` and the agent's name in the field `member`.
+//!   the target `villein` and the agent's name in the field `member`. They come from a thread of the
+//!   agent, so they need a global subscriber.
 //! - `record`: recordings for the simulator, with [`Builder::record`](Builder).
 //! - `daemon`: parts that only the program `serf` needs.
 

@@ -7,12 +7,13 @@ use std::thread;
 use std::time::Duration;
 
 use clap::{CommandFactory, Parser};
+use serde_json::{Value, json};
 use villein::daemon::rpc::protocol::{Member, Request, Stats};
 use villein::daemon::{EVENTS_WAITING_MAX, escape_line};
 use villein_core::{Cause, Contact, faults};
 
 use super::contact;
-use crate::output::lossy;
+use crate::output::{self, Form, OutputArgs, lossy};
 use crate::rpc::{Client, RpcArgs, statistic};
 use crate::{args, go, help, ui};
 
@@ -24,8 +25,12 @@ use crate::{args, go, help, ui};
     long_about
 )]
 #[command(override_usage = "serf health [options]")]
-#[command(after_help = "serf health\nserf health -min-alive=3 -max-failed=2")]
+#[command(
+    after_help = "serf health\nserf health -min-alive=3 -max-failed=2\nserf health -format=json"
+)]
 pub(crate) struct Health {
+    #[command(flatten)]
+    output: OutputArgs,
     /// Time for the agent to answer
     #[arg(long, value_name = "DURATION", default_value = "2s")]
     timeout: String,
@@ -71,18 +76,57 @@ const NAMES_SHOWN: usize = 3;
 
 /// Runs the command.
 pub(crate) fn run(words: &[OsString]) -> ExitCode {
-    let checked = match args::parse::<Health>(words) {
-        Ok((health, _)) => health.check(),
-        Err(error) => {
-            error.line().into_iter().for_each(ui::complain);
-            ui::complain(help::command(&Health::command()));
-            Err("invalid flags".to_owned())
+    let parsed = args::parse::<Health>(words).map_err(|error| {
+        error.line().into_iter().for_each(ui::complain);
+        ui::complain(help::command(&Health::command()));
+        "invalid flags".to_owned()
+    });
+    let mut form = Form::Text;
+    let checked = parsed.and_then(|(health, _)| {
+        form = health.output.form()?;
+        health.check()
+    });
+    let verdict = checked.unwrap_or_else(|problem| Verdict::new(State::Unknown, problem));
+    let name = format!("{:?}", verdict.state).to_uppercase();
+    if form == Form::Text {
+        ui::print(escape_line(format!("{name}: {}", verdict.line).as_bytes()));
+    } else if let Err(error) = output::show_json(&verdict.json()) {
+        ui::complain(error);
+    }
+    ExitCode::from(verdict.state as u8)
+}
+
+/// The result of the check.
+struct Verdict {
+    state: State,
+    line: String,
+    /// `None` if the agent has not answered.
+    answer: Option<Answer>,
+}
+
+impl Verdict {
+    const fn new(state: State, line: String) -> Self {
+        let answer = None;
+        Self {
+            state,
+            line,
+            answer,
         }
-    };
-    let (state, line) = checked.unwrap_or_else(|problem| (State::Unknown, problem));
-    let name = format!("{state:?}").to_uppercase();
-    ui::print(escape_line(format!("{name}: {line}").as_bytes()));
-    ExitCode::from(state as u8)
+    }
+
+    fn json(&self) -> Value {
+        let answer = self.answer.as_ref();
+        let failed = answer.iter().flat_map(|it| &it.failed);
+        json!({
+            "status": format!("{:?}", self.state).to_lowercase(),
+            "exit_code": self.state as u8,
+            "message": self.line,
+            "contact": answer.and_then(|it| contact(&it.stats)).map(Contact::name),
+            "members": answer.map(Answer::members),
+            "failed": Vec::from_iter(failed.map(|member| lossy(&member.name))),
+            "health_score": answer.map(|it| it.number("health_score")),
+        })
+    }
 }
 
 /// The checks that a flag turns on or off.
@@ -98,9 +142,22 @@ struct Answer {
     failed: Vec<Member>,
 }
 
+impl Answer {
+    /// Returns a number of the section `serf`, or 0 if it is missing.
+    fn number(&self, name: &str) -> u64 {
+        let value = statistic(&self.stats, "serf", name);
+        value.and_then(|it| lossy(it).parse().ok()).unwrap_or(0)
+    }
+
+    /// Returns the number of members that have not left.
+    fn members(&self) -> u64 {
+        self.number("members").saturating_sub(self.number("left"))
+    }
+}
+
 impl Health {
     /// Asks the agent and judges its answer. Returns an error if the check itself fails.
-    fn check(self) -> Result<(State, String), String> {
+    fn check(self) -> Result<Verdict, String> {
         let text = self.timeout;
         let timeout = match go::duration::parse(&text).map(u64::try_from) {
             Ok(Ok(nanos)) if nanos > 0 => Duration::from_nanos(nanos),
@@ -125,12 +182,20 @@ impl Health {
         let asked = thread::Builder::new().spawn(move || sender.send(ask(&rpc)));
         asked.map_err(|error| error.to_string())?;
         let problem = match answer.recv_timeout(timeout) {
-            Ok(Ok(answer)) => return Ok(judge(&answer, limits, checks)),
+            Ok(Ok(answer)) => {
+                let (state, line) = judge(&answer, limits, checks);
+                let answer = Some(answer);
+                return Ok(Verdict {
+                    state,
+                    line,
+                    answer,
+                });
+            }
             Ok(Err(problem)) => problem,
             Err(RecvTimeoutError::Timeout) => format!("no answer from the agent in {timeout:?}"),
             Err(RecvTimeoutError::Disconnected) => return Err("the check has failed".to_owned()),
         };
-        Ok((State::Critical, problem))
+        Ok(Verdict::new(State::Critical, problem))
     }
 }
 
@@ -142,6 +207,7 @@ fn ask(rpc: &RpcArgs) -> Result<Answer, String> {
         status: b"failed".to_vec(),
         name: Vec::new(),
         encodings: false,
+        details: false,
     })?;
     Ok(Answer { stats, failed })
 }
@@ -229,13 +295,9 @@ fn judge(
     ]: [u64; 6],
     checks: Checks,
 ) -> (State, String) {
-    let number = |name| {
-        statistic(&answer.stats, "serf", name)
-            .and_then(|value| lossy(value).parse::<u64>().ok())
-            .unwrap_or_default()
-    };
+    let number = |name| answer.number(name);
     let (failed, score) = (answer.failed.len() as u64, number("health_score"));
-    let members = number("members").saturating_sub(number("left"));
+    let members = answer.members();
     let queue = ["intent_queue", "event_queue", "query_queue"]
         .map(number)
         .into_iter()
@@ -341,6 +403,7 @@ mod tests {
             delegate: [2, 5, 5],
             encoding: None,
             failure: None,
+            details: None,
         };
         let stats = vec![(b"serf".to_vec(), numbers.map(pair).into())];
         judge(

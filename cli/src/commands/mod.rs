@@ -5,6 +5,7 @@ mod demo;
 mod event;
 mod force_leave;
 mod health;
+mod help;
 mod info;
 mod join;
 mod keygen;
@@ -17,6 +18,8 @@ mod query;
 mod reachability;
 mod rtt;
 mod run;
+mod selection;
+mod status;
 mod tags;
 pub(crate) mod version;
 mod watch;
@@ -38,10 +41,10 @@ use crate::agent::tag_pair;
 use crate::mistakes::{self, Operands, point_out};
 use crate::output::shown;
 use crate::rpc::{Client, RpcError, statistic};
-use crate::{args, help, ui};
+use crate::{args, ui};
 
 /// All commands, sorted by name.
-pub(crate) const ENTRIES: [Entry; 21] = [
+pub(crate) const ENTRIES: [Entry; 23] = [
     entry("agent", crate::agent::command, agent::run_command),
     entry("demo", demo::Demo::command, demo::run),
     client::<event::Event>("event"),
@@ -54,6 +57,7 @@ pub(crate) const ENTRIES: [Entry; 21] = [
             health::run,
         )
     }),
+    entry("help", help::Help::command, help::run),
     client::<info::Info>("info"),
     client::<join::Join>("join"),
     entry("keygen", keygen::Keygen::command, |words| {
@@ -77,6 +81,14 @@ pub(crate) const ENTRIES: [Entry; 21] = [
             Operands::CheckedPayload,
             words,
             run::run,
+        )
+    }),
+    entry("status", status::StatusArgs::command, |words| {
+        point_out(
+            status::StatusArgs::command,
+            Operands::Command,
+            words,
+            status::run,
         )
     }),
     client::<tags::Tags>("tags"),
@@ -146,20 +158,6 @@ impl From<String> for Failure {
     fn from(sentence: String) -> Self {
         Self::Said(sentence)
     }
-}
-
-/// The flags that select members for `run` and `watch`.
-#[derive(Debug, clap::Args)]
-struct SelectionArgs {
-    #[arg(long, value_name = "SET")]
-    #[arg(help = "Select only these members: names or ranges, such as web[01-30],db1")]
-    node: Vec<OsString>,
-    /// Remove these members from the selection
-    #[arg(long, value_name = "SET")]
-    exclude: Vec<OsString>,
-    /// Select only members with a tag whose whole value matches
-    #[arg(long, value_name = "KEY=REGEXP")]
-    tag: Vec<OsString>,
 }
 
 /// Prints an error on stderr, with the hint that fits it.
@@ -242,6 +240,11 @@ fn warn_without_contact(client: &mut Client) -> Result<(), RpcError> {
         Err(RpcError::Refused(_)) => None,
         stats => contact(&stats?),
     };
+    warn_about_contact(contact);
+    Ok(())
+}
+
+fn warn_about_contact(contact: Option<Contact>) {
     if contact == Some(Contact::Joining) {
         ui::warn(
             "the agent is still joining, and has reached no other member. Members may be missing",
@@ -251,7 +254,6 @@ fn warn_without_contact(client: &mut Client) -> Result<(), RpcError> {
             "the agent is cut off: no other member answers. Its member list may be out of date",
         );
     }
-    Ok(())
 }
 
 /// Prints on stderr which of the names belong to no member.
@@ -286,11 +288,11 @@ fn parse_and_run<T: ClientCommand>(words: &[OsString]) -> ExitCode {
         }
         Err(Failure::Shown) => {}
         Err(Failure::Faults) => return ExitCode::from(2),
-        Err(Failure::Lost) => ui::print(help::command(&T::command())),
+        Err(Failure::Lost) => ui::print(crate::help::command(&T::command())),
         Err(Failure::Misused(complaint)) => {
             ui::print(complaint);
             ui::print("");
-            ui::print(help::command(&T::command()));
+            ui::print(crate::help::command(&T::command()));
         }
     }
     ExitCode::FAILURE

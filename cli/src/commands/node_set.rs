@@ -1,34 +1,42 @@
-//! Sets of member names, such as `web[01-30,35],db1`. A backslash makes the next character literal.
+//! Sets of member names, such as `web[01-30,35],db1`. [`ranges`] has the notations of an item.
 //! A set may be the content of a file, with one item per line, comments and a byte order mark.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+
+use villein_core::ranges::{self, BYTES_MAX, RangeError};
 
 use crate::output::lossy;
 
-/// Maximum names of all sets together, and their bytes. They fit into one RPC request.
+/// Maximum names of all sets together. With [`BYTES_MAX`], they fit into one RPC request.
 const NAMES_MAX: usize = 50_000;
-const BYTES_MAX: usize = 700 << 10;
-/// Maximum digits of a number in a range.
-const DIGITS_MAX: usize = 18;
 const BOM: &[u8] = "\u{feff}".as_bytes();
+
+/// The names of the members. Such a name is never read as a range or a list.
+pub(super) type Known<'a> = BTreeSet<&'a [u8]>;
+
+/// Returns `true` if the meaning of a set can depend on the names of the members.
+pub(super) fn is_ambiguous(set: &[u8]) -> bool {
+    set.contains(&b'[') || set.contains(&b',') || set.windows(2).any(|pair| pair == b"..")
+}
 
 /// Returns the names in the values of a flag.
 pub(super) fn expand<'a>(
     flag: &str,
     sets: impl Iterator<Item = &'a [u8]>,
+    known: &Known<'_>,
 ) -> Result<Vec<Vec<u8>>, String> {
     let mut names = Vec::new();
     for set in sets {
         let invalid = |why| format!("invalid {flag} '{:.80}': {why}", lossy(set));
         let before = names.len();
-        expand_one(set, &mut names).map_err(invalid)?;
+        expand_one(set, known, &mut names).map_err(|error| match error {
+            RangeError::TooMany => invalid(too_many()),
+            other => invalid(other.to_string()),
+        })?;
         // An unset shell variable must not select all members. A list of exceptions may be all comments.
         if names.len() == before && !(flag == "-exclude" && set.contains(&b'#')) {
             return Err(invalid("it has no name".into()));
         }
-    }
-    if names.iter().map(Vec::len).sum::<usize>() > BYTES_MAX {
-        return Err(too_many());
     }
     Ok(names)
 }
@@ -40,46 +48,58 @@ fn too_many() -> String {
     )
 }
 
-fn expand_one(mut set: &[u8], names: &mut Vec<Vec<u8>>) -> Result<(), String> {
-    // The names of the current item, as far as it has been read. They grow in step.
-    let mut item = vec![Vec::new()];
-    let mut is_line_start = true;
-    loop {
-        set = skip_filler(set, item[0].is_empty(), is_line_start);
-        is_line_start = matches!(set, [b'\n' | b'\r', ..]);
-        let (literal, rest) = match set {
-            // Names have no control characters, so a list can have one per line.
-            [] | [b',' | b'\n' | b'\r', ..] => {
-                let done = std::mem::replace(&mut item, vec![Vec::new()]);
-                names.extend(done.into_iter().filter(|name| !name.is_empty()));
-                match set.get(1..) {
-                    _ if names.len() > NAMES_MAX => return Err(too_many()),
-                    Some(rest) => (None, rest),
-                    None => return Ok(()),
-                }
-            }
-            [b'[', rest @ ..] => {
-                let end = rest
-                    .iter()
-                    .position(|&byte| byte == b']')
-                    .ok_or("a ] is missing")?;
-                let numbers = numbers(&lossy(&rest[..end]), NAMES_MAX / item.len())?;
-                let longer = |name: &Vec<u8>| {
-                    Vec::from_iter(numbers.iter().map(|it| [name, it.as_bytes()].concat()))
-                };
-                item = item.iter().flat_map(longer).collect();
-                (None, &rest[end + 1..])
-            }
-            [b']', ..] => return Err("a [ is missing".into()),
-            [b'\\'] => return Err("it ends with a backslash".into()),
-            [b'\\', byte, rest @ ..] | [byte, rest @ ..] => (Some(*byte), rest),
-        };
-        item.iter_mut().for_each(|name| name.extend(literal));
-        if item.len() * item[0].len() > BYTES_MAX {
-            return Err(too_many());
+fn expand_one(set: &[u8], known: &Known<'_>, names: &mut Vec<Vec<u8>>) -> Result<(), RangeError> {
+    let mut bytes: usize = names.iter().map(Vec::len).sum();
+    let items = if known.contains(set) {
+        vec![set]
+    } else {
+        items(set)
+    };
+    for item in items {
+        // `serf xray` separates its ranges by spaces, which otherwise belong to a name.
+        let mut words = Vec::from_iter(item.split(|&byte| byte == b' '));
+        if known.contains(item) || !words.iter().any(|word| ranges::is_dotted(word)) {
+            words = vec![item];
         }
-        set = rest;
+        for word in words.into_iter().filter(|word| !word.is_empty()) {
+            let expanded = match known.contains(word) {
+                true => vec![word.to_vec()],
+                false => ranges::expand(word, NAMES_MAX - names.len())?,
+            };
+            bytes += expanded.iter().map(Vec::len).sum::<usize>();
+            names.extend(expanded);
+            if names.len() > NAMES_MAX || bytes > BYTES_MAX {
+                return Err(RangeError::TooMany);
+            }
+        }
     }
+    Ok(())
+}
+
+/// Splits a set at commas and line ends. The items keep their brackets and backslashes.
+fn items(mut set: &[u8]) -> Vec<&[u8]> {
+    let (mut items, mut is_line_start) = (Vec::new(), true);
+    while !set.is_empty() {
+        set = skip_filler(set, true, is_line_start);
+        let mut rest = set;
+        // Names have no control characters, so a list can have one per line.
+        while !matches!(
+            skip_filler(rest, false, false),
+            [] | [b',' | b'\n' | b'\r', ..]
+        ) {
+            let length = match rest {
+                [b'[', ..] => rest.iter().position(|&it| it == b']').unwrap_or(1),
+                [b'\\', _, ..] => 2,
+                _ => 1,
+            };
+            rest = &rest[length..];
+        }
+        items.push(&set[..set.len() - rest.len()]);
+        rest = skip_filler(rest, false, false);
+        is_line_start = matches!(rest, [b'\n' | b'\r', ..]);
+        set = rest.get(1..).unwrap_or_default();
+    }
+    items
 }
 
 /// Skips a byte order mark, blanks around an item, and a comment.
@@ -99,144 +119,16 @@ fn skip_filler(mut set: &[u8], is_item_start: bool, is_line_start: bool) -> &[u8
     }
 }
 
-/// Expands the text between brackets to at most `most` numbers. Those of a range have at least the
-/// digits of its first one.
-fn numbers(text: &str, most: usize) -> Result<Vec<String>, String> {
-    let mut numbers = Vec::new();
-    for range in text.split(',').map(str::trim) {
-        let (first, last) = range.split_once('-').unwrap_or((range, range));
-        let (Some(low), Some(high)) = (number(first.as_bytes()), number(last.as_bytes())) else {
-            return Err(format!(
-                "expected a number or a range such as 01-30, found '{range:.40}'"
-            ));
-        };
-        let padded = |number: u64| format!("{number:00$}", first.len());
-        if low > high {
-            return Err(format!("the range {range} runs backwards"));
-        } else if padded(high) != last {
-            return Err(format!(
-                "the ends of the range {range} differ in their leading zeros"
-            ));
-        } else if high - low >= (most - numbers.len()) as u64 {
-            return Err(too_many());
-        }
-        numbers.extend((low..=high).map(padded));
-    }
-    Ok(numbers)
-}
-
-fn number(digits: &[u8]) -> Option<u64> {
-    let is_number = digits.len() <= DIGITS_MAX && digits.iter().all(u8::is_ascii_digit);
-    str::from_utf8(digits)
-        .ok()
-        .filter(|_| is_number)?
-        .parse()
-        .ok()
-}
-
-/// Returns a set with these names. Ranges cover the first or the last number in the names, whichever
-/// is shorter.
-pub(super) fn fold<'a>(names: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
-    let names = Vec::from_iter(names);
-    let (last, first) = (fold_at(&names, true), fold_at(&names, false));
-    if first.len() < last.len() {
-        first
-    } else {
-        last
-    }
-}
-
-fn fold_at(names: &[&[u8]], at_last: bool) -> Vec<u8> {
-    // The numbers with their lengths, by the text around them. `None` for a name without a number.
-    let mut patterns = BTreeMap::<_, BTreeSet<(usize, u64)>>::new();
-    for &name in names {
-        match split(name, at_last) {
-            Some((before, digits, after)) => {
-                _ = patterns
-                    .entry((before, Some(after)))
-                    .or_default()
-                    .insert(digits)
-            }
-            None => _ = patterns.entry((name, None)).or_default(),
-        }
-    }
-    let item = |((before, after), numbers): ((&[u8], Option<&[u8]>), BTreeSet<_>)| {
-        let ranges = ranges(&numbers);
-        let middle = if numbers.len() > 1 {
-            format!("[{ranges}]")
-        } else {
-            ranges
-        };
-        [
-            escape(before),
-            middle.into(),
-            escape(after.unwrap_or_default()),
-        ]
-        .concat()
-    };
-    Vec::from_iter(patterns.into_iter().map(item)).join(&b',')
-}
-
-/// The text before a number, its length and value, and the text after it.
-type Split<'a> = (&'a [u8], (usize, u64), &'a [u8]);
-
-/// Splits a name around its first or last number.
-fn split(name: &[u8], at_last: bool) -> Option<Split<'_>> {
-    let mut digits = (0..name.len()).filter(|&at| name[at].is_ascii_digit());
-    let inside = if at_last {
-        digits.next_back()
-    } else {
-        digits.next()
-    }?;
-    let run =
-        |bytes: &mut dyn Iterator<Item = &u8>| bytes.take_while(|it| it.is_ascii_digit()).count();
-    let start = inside - run(&mut name[..inside].iter().rev());
-    let end = inside + run(&mut name[inside..].iter());
-    Some((
-        &name[..start],
-        (end - start, number(&name[start..end])?),
-        &name[end..],
-    ))
-}
-
-fn ranges(numbers: &BTreeSet<(usize, u64)>) -> String {
-    let mut ranges: Vec<(String, String, u64)> = Vec::new();
-    for &(width, number) in numbers {
-        let text = format!("{number:0width$}");
-        match ranges.last_mut() {
-            Some((first, last, high)) if format!("{:01$}", *high + 1, first.len()) == text => {
-                (*last, *high) = (text, number);
-            }
-            _ => ranges.push((text.clone(), text, number)),
-        }
-    }
-    let range = |(first, last, _)| {
-        if first == last {
-            first
-        } else {
-            format!("{first}-{last}")
-        }
-    };
-    Vec::from_iter(ranges.into_iter().map(range)).join(",")
-}
-
-fn escape(text: &[u8]) -> Vec<u8> {
-    let escaped = |&byte: &u8| {
-        br",[]\# "
-            .contains(&byte)
-            .then_some(b'\\')
-            .into_iter()
-            .chain([byte])
-    };
-    text.iter().flat_map(escaped).collect()
-}
-
 #[cfg(test)]
 mod tests {
+    use villein_core::ranges::fold;
+
     use super::*;
 
+    const NOBODY: Known<'static> = BTreeSet::new();
+
     fn expanded(set: &str) -> Result<String, String> {
-        let names = expand("-node", [set.as_bytes()].into_iter())?;
+        let names = expand("-node", [set.as_bytes()].into_iter(), &NOBODY)?;
         Ok(lossy(&names.join(&b' ')))
     }
 
@@ -254,6 +146,15 @@ mod tests {
     }
 
     #[test]
+    fn a_list_of_xray_is_a_set_and_a_name_wins_over_a_range() {
+        assert_eq!(expanded("db n9..10 w1..w2").unwrap(), "db n9 n10 w1 w2");
+        let known = Known::from([&b"n1..2"[..], b"n[3-4]", b"a,b"]);
+        let sets = [&b"n1..2, n[3-4],n5..6"[..], b"a,b"];
+        let names = expand("-node", sets.into_iter(), &known).unwrap();
+        assert_eq!(lossy(&names.join(&b' ')), "n1..2 n[3-4] n5 n6 a,b");
+    }
+
+    #[test]
     fn lists_are_read_as_people_save_them() {
         for (set, names) in [
             (
@@ -264,14 +165,14 @@ mod tests {
             ("db#2,#3,my host", &["db#2", "#3", "my host"]),
             (r"\#a,b\ #c,d\ ", &["#a", "b #c", "d "]),
         ] {
-            let found = expand("-node", [set.as_bytes()].into_iter()).unwrap();
+            let found = expand("-node", [set.as_bytes()].into_iter(), &NOBODY).unwrap();
             assert_eq!(Vec::from_iter(found.iter().map(|it| lossy(it))), names);
         }
         assert_eq!(
-            expand("-exclude", [&b"# nobody"[..]].into_iter()),
+            expand("-exclude", [&b"# nobody"[..]].into_iter(), &NOBODY),
             Ok(vec![])
         );
-        assert!(expand("-exclude", [&b", \n"[..]].into_iter()).is_err());
+        assert!(expand("-exclude", [&b", \n"[..]].into_iter(), &NOBODY).is_err());
         assert!(expanded("# nobody\n").unwrap_err().contains("no name"));
     }
 
@@ -328,7 +229,7 @@ mod tests {
             let names = BTreeSet::from_iter(all.iter().skip(1).step_by(step).cloned());
             let set = fold(names.iter().map(Vec::as_slice));
             assert_eq!(
-                BTreeSet::from_iter(expand("-node", [&set[..]].into_iter()).unwrap()),
+                BTreeSet::from_iter(expand("-node", [&set[..]].into_iter(), &NOBODY).unwrap()),
                 names
             );
         }

@@ -182,7 +182,7 @@ impl Output for Findings {
                 lines.push(format!(
                     "{prefix}The same cause ({}): {}.",
                     shown(cause),
-                    members.join(", ")
+                    faults::hosts(members, usize::MAX)
                 ));
             }
         }

@@ -17,11 +17,6 @@ use crate::go::number::{parse_bool, parse_int};
 pub(crate) fn for_command(words: &[OsString], commands: &[&str]) -> Option<String> {
     let word = words.first()?.to_string_lossy();
     let meant = match &*word {
-        "help" => {
-            let topic = words.get(1).and_then(|it| similar(it.to_str()?, commands));
-            let topic = topic.unwrap_or("COMMAND");
-            return Some(format!("for help, run 'serf {topic} -help'"));
-        }
         "-version" | "-V" => Some("version"),
         // Consul's name for it.
         "exec" => Some("run"),

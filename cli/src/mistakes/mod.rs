@@ -24,7 +24,7 @@ pub(crate) enum Operands {
     Payload,
     /// Like `Payload`, but the command refuses its own flags there.
     CheckedPayload,
-    /// They are a program and its arguments, which the command refuses unless `--` precedes them.
+    /// The command refuses them, unless `--` precedes them and it takes a program with arguments.
     Command,
     /// The agent ignores them, and reports them itself, like unknown flags and missing values.
     Logged,

@@ -84,7 +84,7 @@ fn repeated_filter(flags: &[Flag<'_>]) -> Option<String> {
     let is_repeated = |name: &&str| flags.iter().filter(|it| it.name == *name).count() > 1;
     let name = ["name", "status"].into_iter().find(is_repeated)?;
     Some(format!(
-        "only the last -{name} counts. To match several values, write -{name}='a|b'"
+        "only the last -{name} counts. To match several values, write -{name}='(a|b)'"
     ))
 }
 

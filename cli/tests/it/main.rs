@@ -61,6 +61,7 @@ mod runs;
 mod serf;
 mod signals;
 mod start;
+mod status;
 mod surroundings;
 mod transcripts;
 mod upgrade;

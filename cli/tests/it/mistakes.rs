@@ -74,7 +74,7 @@ fn mistakes_are_pointed_out_on_stderr_and_keep_their_exit_code() {
         ("agent -check -bind=127.0.0.1", 0, "OK: "),
         (&format!("xray -budget=64 {}", agent.ip), 0, "write -budget=64MB"),
         ("memebers", 127, "unknown command 'memebers'"),
-        ("help run", 127, "'serf run -help'"),
+        ("help rnu", 127, "'serf run'"),
     ];
     for (line, code, hint) in rows {
         let run = run(&agent, line);

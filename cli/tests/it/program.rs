@@ -7,8 +7,7 @@ use crate::serf::{command, serf, transcript, without_help, without_hints, withou
 fn without_a_command_the_usage_goes_to_stderr_with_127() {
     insta::assert_snapshot!("usage", serf(&[]));
     for words in [
-        &["help"][..],
-        &["help", "agent"],
+        &["help", "nosuch"][..],
         &["nosuch"],
         &["-nosuch"],
         &["--"],
@@ -57,13 +56,16 @@ fn every_command_has_its_help() {
     let usage = serf(&[]).stderr;
     let names: Vec<&str> = usage
         .lines()
-        .skip(3)
+        .filter(|line| line.starts_with(' '))
         .filter_map(|line| line.split_whitespace().next())
         .collect();
-    assert_eq!(names.len(), 21);
+    assert_eq!(names.len(), 23);
     for name in names {
-        insta::assert_snapshot!(format!("help_{name}"), serf(&[name, "-h"]));
+        let (flag, command) = (serf(&[name, "-h"]), serf(&["help", name]));
+        assert_eq!((command.code, &command.stdout), (Some(0), &flag.stderr));
+        insta::assert_snapshot!(format!("help_{name}"), flag);
     }
+    assert_eq!(serf(&["help"]).stdout.trim_end(), usage.trim_end());
 }
 
 #[test]

@@ -64,13 +64,15 @@ pub(crate) fn without_hints(stderr: &str) -> String {
         .collect()
 }
 
-/// Returns the usage without the commands that HashiCorp's Serf does not have.
+/// Returns the usage without its groups, and without the commands that HashiCorp's Serf does not have.
 pub(crate) fn without_own_commands(usage: &str) -> String {
     let is_own = |line: &str| {
         [
             "    demo ",
             "    health ",
+            "    help ",
             "    run ",
+            "    status ",
             "    watch ",
             "    why ",
             "    xray ",
@@ -78,10 +80,18 @@ pub(crate) fn without_own_commands(usage: &str) -> String {
         .iter()
         .any(|name| line.starts_with(name))
     };
-    usage
+    const HEADING: &str = "Available commands are:\n";
+    let Some((start, groups)) = usage.split_once(HEADING) else {
+        return usage.to_owned();
+    };
+    let (groups, end) = groups.split_at(groups.find("\nHint: ").unwrap_or(groups.len()));
+    let commands = groups
         .split_inclusive('\n')
-        .filter(|line| !is_own(line))
-        .collect()
+        .filter(|line| line.starts_with(' '));
+    let mut commands = Vec::from_iter(commands.filter(|line| !is_own(line)));
+    commands.sort_unstable();
+    let end = if end.is_empty() { "\n" } else { end };
+    [start, HEADING, &commands.concat(), end].concat()
 }
 
 /// Returns a line of a member list without the column `Encoding`, which HashiCorp's Serf does not

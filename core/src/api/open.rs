@@ -6,13 +6,14 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 use core::net::SocketAddr;
+use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::api::event::QueryKey;
 use crate::api::io::RequestId;
 use crate::api::run::{InheritedRun, Run, RunId, RunOffer, RunResult, RunUpdate};
-use crate::api::why::Cause;
+use crate::api::why::{Cause, SendError};
 use crate::base::faults;
 use crate::base::lamport::{EventId, LamportTime};
 use crate::base::level::Level;
@@ -124,6 +125,48 @@ pub enum Request {
     /// Ends the wait of a leave for user events, and reports this node's own leave as soon as
     /// possible, because the program must stop soon.
     HurryLeave,
+    /// Asks the live members for their release, as far as that is due. Repeat it while
+    /// [`MemberDetails::is_pending`] is set for one of them.
+    AskReleases,
+    /// Says why datagrams fail ([`Stimulus::SendFailed`](crate::Stimulus::SendFailed)), for `serf why`.
+    /// It applies until the next one.
+    SendError(SendError),
+}
+
+/// What [`Node::details`](crate::Node::details) knows about a member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MemberDetails {
+    /// For how long it has had its status. If it was alive before this node joined, that is the age
+    /// of its process, or `None` if it has not told that.
+    pub status_age: Option<Duration>,
+    /// Its release when it was last asked.
+    pub release: Option<Release>,
+    /// Set if a further [`Request::AskReleases`] may bring a newer result.
+    pub is_pending: bool,
+}
+
+/// The software that a member runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Release {
+    /// Villein with this version.
+    Villein(String),
+    /// Villein 0.2.1 or older, which does not tell its version.
+    OlderVillein,
+    /// HashiCorp's Serf, or such an older Villein with `-wire=memberlist`.
+    Serf,
+}
+
+impl fmt::Display for Release {
+    /// Writes the version, `<0.2.2` or `serf`.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Self::Villein(version) => version,
+            Self::OlderVillein => "<0.2.2",
+            Self::Serf => "serf",
+        })
+    }
 }
 
 /// User events that this node has missed.

@@ -187,6 +187,34 @@ impl fmt::Display for Reason {
     }
 }
 
+/// The reason why the system refuses to send a datagram. `Display` writes its usual text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum SendError {
+    /// A firewall of this host rejects it.
+    NotPermitted,
+    /// There is no route, or the interface is down.
+    NoRoute,
+    /// A route says that the host is unreachable.
+    NoRouteToHost,
+    /// The socket is for IPv4 and the address for IPv6, or the other way round.
+    AddressFamily,
+    /// Any other error.
+    Other,
+}
+
+impl fmt::Display for SendError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::NotPermitted => "operation not permitted",
+            Self::NoRoute => "network is unreachable",
+            Self::NoRouteToHost => "no route to host",
+            Self::AddressFamily => "address family not supported",
+            Self::Other => "its host refuses the packets",
+        })
+    }
+}
+
 /// The last failure of a member. `Display` writes its time, its reason and the count.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]

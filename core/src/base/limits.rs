@@ -82,6 +82,8 @@ pub const PING_NODES_MAX: usize = 32;
 pub const PING_REQUESTS_MAX: usize = 256;
 /// Longest wait for their answers, if `probe_interval` is even longer.
 pub const PING_TIMEOUT_MAX: Duration = Duration::from_secs(5);
+/// Maximum length of the version number that a member reports.
+pub const VERSION_BYTES_MAX: usize = 32;
 /// Bytes per second that a node decompresses for inbound streams. Beyond it, a stream may only
 /// expand to [`EXPANDED_MIN`] and [`EXPANDED_PER_MEMBER`] for each known member. A stream of 30 kB
 /// can expand to 40 MB, which take half a second of work.

@@ -7,7 +7,7 @@ use super::explanation::Advice;
 use super::facts::Pair;
 use super::survey::{Subject, Survey};
 use crate::api::event::Status;
-use crate::api::why::Reason;
+use crate::api::why::{Reason, SendError};
 use crate::state::evidence::Tcp;
 
 const STALL: &str = "the process is frozen by a CPU limit, swapping, SIGSTOP or a paused VM";
@@ -124,6 +124,56 @@ impl<'a> Path<'a> {
             &[&firewall, "a route is missing", routing],
             &self.capture("", &next),
         )
+    }
+
+    /// For a sender whose own host refuses the packets. Returns `None` if the error says too little.
+    pub(super) fn cannot_send(self, error: SendError) -> Option<Advice> {
+        let (from, to, ip) = (&self.from.name, &self.to.name, self.to.addr.ip());
+        let (causes, check) = match error {
+            SendError::NotPermitted => (
+                [
+                    "the sender's own firewall rejects these packets, as after a ban by fail2ban",
+                    "its conntrack table is full",
+                ],
+                format!(
+                    "look for a rule about {ip} or port {} in 'nft list ruleset' on {from}",
+                    self.port
+                ),
+            ),
+            SendError::NoRoute | SendError::NoRouteToHost => (
+                [
+                    "the sender has no route to that address, or its interface is down",
+                    "the address is advertised by mistake",
+                ],
+                format!("run 'ip route get {ip}' on {from}"),
+            ),
+            SendError::AddressFamily => (
+                [
+                    "one side is bound to IPv4, and the other to IPv6",
+                    "'advertise' has the wrong kind of address",
+                ],
+                format!(
+                    "compare 'bind' on {from} ({}) and {to} ({ip})",
+                    self.from.addr.ip()
+                ),
+            ),
+            SendError::Other => return None,
+        };
+        Some(Advice::new(&causes, &check))
+    }
+
+    /// For a few senders whose packets reach nobody else, although they receive.
+    pub(super) fn outbound(self) -> Advice {
+        let (from, to, ip) = (&self.from.name, &self.to.name, self.to.addr.ip());
+        let causes = [
+            "a firewall or a wrong route on the senders' side drops their packets",
+            "the packets are damaged on the way out, as by checksum offloading in a VM",
+        ];
+        let check = format!(
+            "run 'ip route get {ip}' and 'nft list ruleset' on {from}, then look for its packets and their checksums with 'tcpdump -vvni any port {}' on {to}",
+            self.port
+        );
+        Advice::new(&causes, &check)
     }
 
     pub(super) fn cut(self) -> Advice {

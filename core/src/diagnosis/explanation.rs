@@ -11,6 +11,8 @@ use crate::base::faults::{CAUSES_LABEL, CHECK_LABEL};
 
 /// Number of routes that are named for one observation. Further links are counted.
 const ROUTES_SHOWN: usize = 2;
+/// A longer finding leaves out its last observations.
+const WORDS_MAX: usize = 100;
 
 /// The part of a finding that is guessed.
 #[derive(Clone)]
@@ -78,26 +80,48 @@ impl Explanation {
         }
     }
 
+    /// Returns the links that the observations are about.
+    pub(super) fn links(&self) -> Vec<Pair> {
+        let routes = self.observed.iter().map(|(route, ..)| route);
+        routes.flat_map(Route::pairs).collect()
+    }
+
+    /// Puts a sentence before all others.
+    pub(super) fn lead_with(mut self, sentence: String) -> Self {
+        self.headline = Some(match self.headline {
+            Some(headline) => format!("{sentence} {headline}"),
+            None => sentence,
+        });
+        self
+    }
+
     /// Returns the text, and the facts that it states. Observations on one route share a sentence.
     pub(super) fn finish(mut self, survey: &Survey) -> (String, Vec<Fact>) {
         let (mut sentences, mut facts) = (Vec::from_iter(self.headline), Vec::new());
+        let advice = self.advice.map(|it| it.0);
         while let Some((route, ..)) = self.observed.first().cloned() {
-            let same = self.observed.extract_if(.., |it| it.0 == route);
+            let (mut stated, same) = (Vec::new(), self.observed.extract_if(.., |it| it.0 == route));
             let clauses = Vec::from_iter(same.map(|(_, observed, more)| {
-                let clause = route.state(survey, observed, &mut facts);
+                let clause = route.state(survey, observed, &mut stated);
                 match more {
                     0 => clause,
                     1 => format!("{clause} (as on 1 more link)"),
                     _ => format!("{clause} (as on {more} more links)"),
                 }
             }));
-            sentences.push(format!(
-                "{}: {}.",
-                route.text(survey),
-                clauses.join(", and ")
-            ));
+            let sentence = format!("{}: {}.", route.text(survey), clauses.join(", and "));
+            let others: usize = sentences.iter().chain(&advice).map(|it| words(it)).sum();
+            if !facts.is_empty() && others + words(&sentence) > WORDS_MAX {
+                break;
+            }
+            sentences.push(sentence);
+            facts.append(&mut stated);
         }
-        sentences.extend(self.advice.map(|it| it.0));
+        sentences.extend(advice);
         (sentences.join(" "), facts)
     }
+}
+
+fn words(text: &str) -> usize {
+    text.split(' ').count()
 }

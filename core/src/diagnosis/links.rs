@@ -51,18 +51,26 @@ pub(super) fn explain(case: &mut Case<'_>) {
             cut.blame(case, symptom);
             continue;
         }
+        let mut cuts: Vec<Cut<'_>> = Vec::new();
         for (near, far) in group_links(links, |member| survey.name(member)) {
             let mut rest = case.open();
             rest.retain(|member| !near.contains(member) && !far.contains(member));
-            Cut {
+            let cut = Cut {
                 survey,
                 near,
                 far,
                 rest,
                 is_everywhere: false,
+            };
+            let is_same_fault = |known: &&mut Cut<'_>| {
+                known.shares_side(&cut) && known.kind(case, symptom) == cut.kind(case, symptom)
+            };
+            match cuts.iter_mut().find(is_same_fault) {
+                Some(known) => known.absorb(&cut.near),
+                None => cuts.push(cut),
             }
-            .blame(case, symptom);
         }
+        cuts.into_iter().for_each(|cut| cut.blame(case, symptom));
     }
 }
 
@@ -136,7 +144,8 @@ fn symptom_of(survey: &Survey, (one, other): (usize, usize)) -> Option<Symptom> 
 /// Two groups of members with the same symptom on all links between them.
 struct Cut<'a> {
     survey: &'a Survey,
-    /// The smaller group, and the larger one. None is empty.
+    /// The smaller group, and the larger one. None is empty. They overlap if the members of the larger
+    /// one do not reach each other.
     near: Vec<usize>,
     far: Vec<usize>,
     /// The other open members.
@@ -154,6 +163,23 @@ enum Way {
 }
 
 impl Cut<'_> {
+    /// Returns `true` if a later cut has this one's larger side, apart from a few links. That includes
+    /// cuts within that side, as among spokes that reach only their hub.
+    fn shares_side(&self, later: &Self) -> bool {
+        let is_within = |group: &[usize]| group.iter().all(|it| self.far.contains(it));
+        is_within(&later.far) && (2 * later.far.len() > self.far.len() || is_within(&later.near))
+    }
+
+    fn kind(&self, case: &Case<'_>, symptom: Symptom) -> (Cause, Way) {
+        let way = self.way(symptom);
+        (self.explain(case, symptom, way).0, way)
+    }
+
+    fn absorb(&mut self, near: &[usize]) {
+        self.near.extend(near);
+        self.rest.retain(|member| !near.contains(member));
+    }
+
     fn blame(mut self, case: &mut Case<'_>, symptom: Symptom) {
         let mut way = self.way(symptom);
         // A single link is named after its sender.
@@ -165,7 +191,8 @@ impl Cut<'_> {
         let with = if is_alone {
             Vec::new()
         } else {
-            [&self.near[1..], &self.far].concat()
+            let far = self.far.iter().filter(|it| !self.near.contains(it));
+            self.near[1..].iter().chain(far).copied().collect()
         };
         case.blame(cause, self.near[0], &with, text);
     }
@@ -273,7 +300,7 @@ impl Cut<'_> {
             let (sender, receiver) = (self.survey.link(from, to), self.survey.link(to, from));
             match symptom {
                 // The sender hears the receiver, so its own packets are the lost ones.
-                Symptom::Mute => sender.is_some_and(|link| link.is_mute() && link.is_heard),
+                Symptom::Mute => sender.is_some_and(Link::is_mute) && self.survey.arrives(to, from),
                 Symptom::Lossy => receiver.is_some_and(|link| link.missed > 1),
                 Symptom::Small => sender.is_some_and(Link::loses_large),
                 Symptom::NoTcp => sender.is_some_and(Link::lacks_tcp),

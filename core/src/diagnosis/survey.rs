@@ -9,7 +9,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::event::Status;
-use crate::api::why::{Failure, Reason, Trouble};
+use crate::api::why::{Failure, Reason, SendError, Trouble};
 use crate::base::types::{GossipAddr, Name};
 use crate::state::evidence::{Pauses, Restarts, Tcp, UnreadableHost};
 
@@ -72,6 +72,8 @@ pub(crate) struct Subject {
     pub(crate) is_forced: bool,
     /// `true` if it has announced that its process stops, and has not failed yet.
     pub(crate) is_stopping: bool,
+    /// `true` if it has refuted a suspicion or its failure during the tests.
+    pub(crate) has_refuted: bool,
     /// The time since it last announced its stop or its leave.
     pub(crate) since_end: Option<Duration>,
     pub(crate) failure: Option<Failure>,
@@ -122,6 +124,9 @@ pub(crate) struct Link {
     /// These travel separately, because 0.1.0 does not know them.
     #[serde(skip)]
     pub(crate) marks: Vec<Mark>,
+    /// Why the reporter's own host has refused to send pings. It travels separately, too.
+    #[serde(skip)]
+    pub(crate) send_error: Option<SendError>,
 }
 
 /// A result of the tests of one link.
@@ -150,6 +155,7 @@ impl Subject {
             status_age: Duration::ZERO,
             is_forced: false,
             is_stopping: false,
+            has_refuted: false,
             since_end: None,
             failure: None,
             restarts: None,
@@ -164,6 +170,11 @@ impl Subject {
     /// Returns `true` if it is a member that should run.
     pub(super) const fn is_tested(&self) -> bool {
         !matches!(self.status, Status::None | Status::Left)
+    }
+
+    /// Returns `true` if its agent has shown during the tests that it runs, whoever reaches it.
+    pub(super) const fn is_running(&self) -> bool {
+        self.own.is_some() || self.has_refuted
     }
 
     /// Returns `true` if it has failed after it announced a stop.
@@ -210,11 +221,6 @@ impl Link {
     /// Returns `true` if at least one ping was answered.
     pub(super) const fn has_answered(&self) -> bool {
         self.lost < self.sent
-    }
-
-    /// Returns `true` if no datagram of the target has arrived during the tests.
-    pub(super) const fn has_received_nothing(&self) -> bool {
-        self.is_mute() && !self.has_answered() && !self.is_heard
     }
 
     /// Returns `true` if a ping was lost, by UDP or TCP.
@@ -274,6 +280,16 @@ impl Survey {
     /// Returns `true` if some member gets an answer at the subject's address.
     pub(super) fn is_reached(&self, subject: usize) -> bool {
         self.about(subject).any(Link::reaches)
+    }
+
+    /// Returns `true` if packets that `from` has sent to the advertised address of `to` arrive.
+    pub(super) fn arrives(&self, from: usize, to: usize) -> bool {
+        self.link(to, from).is_some_and(|link| {
+            // A member that takes part sends numbered pings there. If none has arrived, the packet
+            // from another address has taken another way, such as a join address.
+            let takes_part = self.subjects[from].own.is_some() && self.is_reached(from);
+            link.is_heard && !(takes_part && link.received == 0 && link.elsewhere.is_some())
+        })
     }
 
     /// Returns `true` if an answer after this many milliseconds is too late for a probe.

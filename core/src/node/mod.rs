@@ -408,7 +408,7 @@ impl Node {
             Stimulus::Datagram { from, bytes } => self.on_datagram(from, bytes, out),
             Stimulus::Unusable { from, error } => self.on_unusable(from, error, out),
             Stimulus::SendFailed { to, activity } => {
-                self.evidence.record_send_error(self.now);
+                self.evidence.record_send_error(self.now, to.into());
                 self.with(out, |ctx, swim, _| swim.on_send_failed(ctx, to, activity));
             }
             Stimulus::Stream { id, event } => self.on_stream(id, event, out),
@@ -468,6 +468,9 @@ impl Node {
         for received in messages.drain(..).skip(is_direct.into()) {
             let original = incoming.original(&received);
             let message = received.message;
+            if let Message::Ack(ack) = &message {
+                self.serf.releases.on_ack(&self.table, ack.seq);
+            }
             if let Message::Serf(_) = message {
                 self.measured
                     .push(Measurement::SerfReceived(received.len as usize));

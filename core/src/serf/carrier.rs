@@ -22,10 +22,11 @@ use crate::api::io::Activity;
 use crate::api::run::InheritedRun;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
-use crate::base::types::{Name, QueryId, Slot};
+use crate::base::types::{Name, QueryId, SeqNo, Slot};
 use crate::serf::declared::FailureNotice;
 use crate::serf::events::{FetchRequest, Page};
 use crate::serf::inherit::GonePage;
+use crate::serf::releases::ReleaseAnswer;
 use crate::state::ctx::Ctx;
 use crate::wire::{Filter, Message, Query, SerfMessage, memberlist};
 
@@ -112,7 +113,7 @@ pub(crate) enum Control {
     },
 }
 
-/// A message about failed members.
+/// A message about members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum MemberControl {
     /// Requests the failed and removed members after this name (`inherit.rs`). Only valid on a
@@ -122,6 +123,10 @@ pub(crate) enum MemberControl {
     Gone(GonePage),
     /// Tells a member that returns that it was listed as failed (`declared.rs`).
     WasFailed(FailureNotice),
+    /// Asks a member for its release (`releases.rs`). The answer repeats the number.
+    AskRelease(SeqNo),
+    /// Answers `AskRelease`.
+    Release(ReleaseAnswer),
 }
 
 /// The digest of the user events in a range of Lamport times.

@@ -277,6 +277,7 @@ impl Serf {
     ) {
         let transfers = &mut self.direct.transfers;
         if is_first {
+            self.releases.on_first_contact(ctx.now);
             self.inheritance.begin_search(ctx, transfers);
         } else {
             let peer = peer.and_then(|name| ctx.table.slot(name));

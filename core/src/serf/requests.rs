@@ -20,8 +20,10 @@ impl Serf {
             Request::JoinDiscovered(targets) => delivery.join(ctx, swim, id, targets, None),
             Request::HurryLeave => self.hurry_leave(ctx, swim),
             Request::Ping(names) => swim.ping(ctx, id, names),
+            Request::AskReleases => self.releases.ask(ctx, swim, self.queries.seen().time()),
             Request::Trouble(cause, Some(text)) => ctx.record_trouble(cause, &text, TROUBLE_KEPT),
             Request::Trouble(cause, None) => ctx.evidence.end_trouble(cause),
+            Request::SendError(error) => ctx.evidence.explain_send_errors(error),
             Request::SentFromNewPort(to) => self.why.on_sent_from_new_port(to),
 
             Request::PauseEvents => self.events.pause(ctx.now),

@@ -275,6 +275,12 @@ impl Rules {
         if let Some(from) = moved_from {
             shared.events.push(SwimEvent::Moved(slot, from));
         }
+        if matches!(before, Some(SwimState::Suspect | SwimState::Dead))
+            && let Some(member) = ctx.table.entry(slot)
+        {
+            ctx.evidence
+                .record_refutation(ctx.now, member.name().clone());
+        }
         match before {
             Some(SwimState::Alive | SwimState::Suspect) => {
                 if meta_changed {

@@ -225,8 +225,8 @@ fn load_leaves_the_gossip_queue_to_senders_that_need_it() {
 
 /// Repeats the fetch of a member that has missed these events 1,000 times at once. Returns how many
 /// answers had events.
-fn pages_served(missed: usize) -> usize {
-    let mut cluster = after_absence(missed, BYTES, Duration::ZERO);
+fn pages_served(missed: usize, bytes: usize) -> usize {
+    let mut cluster = after_absence(missed, bytes, Duration::ZERO);
     cluster.command(0, send_event("next", b""));
     cluster.tape.clear();
     while !cluster
@@ -247,13 +247,13 @@ fn pages_served(missed: usize) -> usize {
 
 #[test]
 fn hundreds_of_members_can_fetch_a_short_log_at_once() {
-    let pages = pages_served(8);
+    let pages = pages_served(40, 100);
     assert!(pages > 500, "{pages}");
 }
 
 #[test]
 fn replayed_fetches_get_a_limited_number_of_bytes() {
-    let pages = pages_served(2_000);
+    let pages = pages_served(2_000, BYTES);
     let most = limits::FETCHED_BYTES_PER_SECOND_MAX as usize / limits::FETCH_PAGE_BYTES;
     assert!((most / 2..=most).contains(&pages), "{pages}");
 }

@@ -76,6 +76,7 @@ mod reach;
 mod reconnect;
 mod record;
 mod relays;
+mod releases;
 mod replayed;
 mod restarts;
 mod retries;

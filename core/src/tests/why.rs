@@ -94,7 +94,7 @@ fn two_sites_without_a_link_are_one_finding_until_it_is_mended() {
     assert_eq!(findings.len(), 1, "{findings:?}");
     assert!(
         findings[0].text.starts_with(
-            "Between n1, n2 and n3, n4, n5: no UDP arrives, and TCP does not connect. Likely"
+            "Between n1, n2 and n3..5: no UDP arrives, and TCP does not connect. Likely"
         ),
         "{findings:?}"
     );
@@ -181,14 +181,10 @@ fn hosts_that_went_silent_together_are_one_finding_on_each_side() {
     for (asker, start, guess) in [
         (
             0,
-            "n6, n7, n8 went silent together",
+            "n6..8 went silent together",
             "causes: something that they share",
         ),
-        (
-            7,
-            "n0, n1, n2, n3, n4, n5 went",
-            "causes: the uplink of this side (n6, n7, n8)",
-        ),
+        (7, "n0..5 went", "causes: the uplink of this side (n6..8)"),
     ] {
         let findings = why(&mut cluster, asker, None).findings;
         assert!(
@@ -196,6 +192,47 @@ fn hosts_that_went_silent_together_are_one_finding_on_each_side() {
             "{findings:?}"
         );
     }
+}
+
+#[test]
+fn spokes_that_reach_only_their_hub_are_one_short_finding() {
+    let mut cluster = Cluster::joined(12, |_| ());
+    for spoke in 1..11 {
+        cluster.cut(&[spoke], &Vec::from_iter(spoke + 1..12));
+    }
+    let diagnosis = why(&mut cluster, 0, None);
+    let is_link = |it: &&crate::Finding| it.cause == Cause::PartialLink;
+    let [finding] = Vec::from_iter(diagnosis.findings.iter().filter(is_link))[..] else {
+        panic!("{diagnosis:#?}");
+    };
+    assert!(finding.text.contains("1..11:"), "{}", finding.text);
+    assert!(finding.text.split(' ').count() <= 100, "{}", finding.text);
+}
+
+#[test]
+fn a_send_error_comes_first_and_points_at_the_sender() {
+    let mut cluster = Cluster::joined(2, |_| ());
+    cluster.cut(&[0], &[1]);
+    cluster.request(0, Request::SendError(crate::SendError::NotPermitted));
+    cluster.command(0, Command::Why(None));
+    cluster.run(SECOND);
+    let (at, to, activity) = (cluster.now, addr(1), Activity::Serf);
+    let stimulus = Stimulus::SendFailed { to, activity };
+    drop(
+        cluster.nodes[0]
+            .as_mut()
+            .unwrap()
+            .handle(Input { at, stimulus }),
+    );
+    cluster.run(12 * SECOND);
+    let text = diagnoses(&mut cluster).remove(0).findings.remove(0).text;
+    let (a, b) = (name(0), name(1));
+    let start = format!("{a} cannot send to {b}: operation not permitted.");
+    assert!(text.starts_with(&start), "{text}");
+    assert!(
+        text.ends_with(&format!("'nft list ruleset' on {a}.")),
+        "{text}"
+    );
 }
 
 #[test]

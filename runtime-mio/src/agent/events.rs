@@ -278,7 +278,7 @@ impl Member {
         let mut raw = info.tags();
         let tags = raw.iter().map(|(key, value)| (text(key), text(value)));
         let tags = tags.collect();
-        raw.retain(|key, value| str::from_utf8(key).and(str::from_utf8(value)).is_err());
+        raw.retain(|key, value| str::from_utf8(key).is_err() || str::from_utf8(value).is_err());
         Self {
             name: text(info.name.as_bytes()),
             addr: info.addr.socket_addr(),

@@ -43,22 +43,11 @@ impl OnLog {
     /// Returns a function that turns the lines of the agent `member` into events of `tracing`.
     #[cfg(feature = "tracing")]
     pub(super) fn tracing(member: String) -> Self {
-        use tracing::dispatcher::{get_default, with_default};
-        use tracing::subscriber::NoSubscriber;
-
-        // The log has a thread of its own, to which a subscriber of only this thread does not apply.
-        let dispatch = get_default(|it| (!it.is::<NoSubscriber>()).then(|| it.clone()));
-        Self::new(move |level, line| {
-            let emit = || match level {
-                LogLevel::Debug => tracing::debug!(target: "villein", member, "{line}"),
-                LogLevel::Info => tracing::info!(target: "villein", member, "{line}"),
-                LogLevel::Warn => tracing::warn!(target: "villein", member, "{line}"),
-                LogLevel::Error => tracing::error!(target: "villein", member, "{line}"),
-            };
-            match &dispatch {
-                Some(dispatch) => with_default(dispatch, emit),
-                None => emit(),
-            }
+        Self::new(move |level, line| match level {
+            LogLevel::Debug => tracing::debug!(target: "villein", member, "{line}"),
+            LogLevel::Info => tracing::info!(target: "villein", member, "{line}"),
+            LogLevel::Warn => tracing::warn!(target: "villein", member, "{line}"),
+            LogLevel::Error => tracing::error!(target: "villein", member, "{line}"),
         })
     }
 }

@@ -45,7 +45,7 @@ pub use crate::os::address;
 pub use crate::os::dns::reread_mdns;
 pub use crate::os::errors::os_error;
 pub use crate::os::interfaces::DefaultAddress;
-pub use crate::os::local_time::rfc3339_now;
+pub use crate::os::local_time::{Stamp, Zone, rfc3339, rfc3339_now};
 pub use crate::os::signals::Signal;
 pub use crate::os::sockets::keep_alive;
 pub use crate::os::sys;

@@ -371,8 +371,8 @@ impl Driver {
     /// Runs housekeeping: everything that datagram traffic does not need.
     fn housekeeping(&mut self, now: Time) -> Result<(), Exit> {
         self.lap(PROTOCOL);
-        if let Some(trouble) = self.network.log_problems(now, &mut self.journal) {
-            self.request(Asker::Nobody, trouble);
+        for problem in self.network.log_problems(now, &mut self.journal) {
+            self.request(Asker::Nobody, problem);
         }
         while let Some((id, result)) = self.resolver.take() {
             self.feed(now, Stimulus::Resolved { id, result });

@@ -177,8 +177,8 @@ impl Network {
     }
 
     /// Logs why datagrams could not be sent or connections accepted, and how many streams were
-    /// closed because peers did not read. Returns the trouble with connections, for the core.
-    pub(crate) fn log_problems(&mut self, now: Time, journal: &mut Journal) -> Option<Request> {
+    /// closed because peers did not read. Returns what the core should know of the first two.
+    pub(crate) fn log_problems(&mut self, now: Time, journal: &mut Journal) -> Vec<Request> {
         self.udp.log_refusals(now, journal);
         let trouble = self.accept_error.take().map(|error| {
             journal.error(format_args!(
@@ -197,7 +197,8 @@ impl Network {
         if *shed > 0 && journal.log_sum(Level::Warn, problem) {
             *shed = 0;
         }
-        trouble
+        let send_error = self.udp.refusals.take_news().map(Request::SendError);
+        trouble.into_iter().chain(send_error).collect()
     }
 
     /// Sends a datagram. Returns feedback for the core, if any.

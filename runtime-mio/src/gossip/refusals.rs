@@ -5,10 +5,11 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use villein_core::{Activity, Time};
+use villein_core::{Activity, SendError, Time};
 
 use crate::log::Journal;
 use crate::os::errors::os_error;
+use crate::os::sys;
 
 /// Time without a refusal after which its cause is over. The next one is then logged again.
 const QUIET: Duration = Duration::from_secs(60);
@@ -16,7 +17,12 @@ const QUIET: Duration = Duration::from_secs(60);
 /// The causes of refused pings. Each is logged once while it lasts, because every ping may be
 /// refused for hours.
 #[derive(Debug, Default)]
-pub(super) struct Refusals(Vec<Cause>);
+pub(super) struct Refusals {
+    causes: Vec<Cause>,
+    /// The latest error of any datagram, and the one that the core has been told.
+    latest: Option<SendError>,
+    told: Option<SendError>,
+}
 
 /// The refusals with one system error. There are only a few errors, so the list stays short.
 #[derive(Debug)]
@@ -30,19 +36,20 @@ struct Cause {
 }
 
 impl Refusals {
-    /// Counts a datagram that the system has refused. Only pings matter: there is one per second,
+    /// Counts a datagram that the system has refused. Only pings are logged: there is one per second,
     /// and other packets are refused for the same reasons.
     pub(super) fn add(&mut self, activity: Activity, to: SocketAddr, error: io::Error) {
+        self.latest = Some(kind_of(&error));
         if activity != Activity::Probe {
             return;
         }
         match self
-            .0
+            .causes
             .iter_mut()
             .find(|cause| cause.error.raw_os_error() == error.raw_os_error())
         {
             Some(cause) => (cause.to, cause.is_fresh) = (to, true),
-            None => self.0.push(Cause {
+            None => self.causes.push(Cause {
                 error,
                 to,
                 seen: None,
@@ -51,9 +58,15 @@ impl Refusals {
         }
     }
 
+    /// Returns the latest error if it differs from the previous one.
+    pub(super) fn take_news(&mut self) -> Option<SendError> {
+        let told = std::mem::replace(&mut self.told, self.latest);
+        self.latest.filter(|_| told != self.latest)
+    }
+
     /// Logs the causes that are new. `from` is the address of the socket.
     pub(super) fn log(&mut self, now: Time, from: SocketAddr, journal: &mut Journal) {
-        for cause in self.0.iter_mut().filter(|cause| cause.is_fresh) {
+        for cause in self.causes.iter_mut().filter(|cause| cause.is_fresh) {
             cause.is_fresh = false;
             let is_new = cause
                 .seen
@@ -69,6 +82,17 @@ impl Refusals {
                 );
             }
         }
+    }
+}
+
+fn kind_of(error: &io::Error) -> SendError {
+    match error.kind() {
+        io::ErrorKind::PermissionDenied => SendError::NotPermitted,
+        io::ErrorKind::NetworkUnreachable | io::ErrorKind::NetworkDown => SendError::NoRoute,
+        io::ErrorKind::HostUnreachable => SendError::NoRouteToHost,
+        io::ErrorKind::AddrNotAvailable => SendError::Other,
+        _ if sys::lacks_ipv6(error) => SendError::AddressFamily,
+        _ => SendError::Other,
     }
 }
 

@@ -32,7 +32,7 @@ pub(crate) struct Udp {
     overflow: Overflow,
     /// Dropped datagrams that have not been logged.
     pub(super) dropped: u64,
-    refusals: Refusals,
+    pub(super) refusals: Refusals,
 }
 
 impl Udp {

@@ -19,7 +19,7 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// A time zone.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Zone(TimeZone);
+pub struct Zone(TimeZone);
 
 impl Default for Zone {
     fn default() -> Self {
@@ -32,7 +32,7 @@ impl Zone {
     /// unknown means UTC.
     #[expect(clippy::disallowed_methods, reason = "runs only at the start")]
     #[cfg(feature = "daemon")]
-    pub(crate) fn load(tz: Option<&str>) -> Self {
+    pub fn load(tz: Option<&str>) -> Self {
         let read = |path: &Path| {
             if fs::metadata(path).ok()?.len() > FILE_BYTES_MAX {
                 return None;
@@ -52,7 +52,7 @@ impl Zone {
     }
 
     /// Converts `unix`, in seconds since 1970, to a time in this zone.
-    pub(crate) fn stamp(&self, unix: i64) -> Stamp {
+    pub fn stamp(&self, unix: i64) -> Stamp {
         let offset = self
             .0
             .find_local_time_type(unix)
@@ -64,7 +64,7 @@ impl Zone {
 
 /// Formats seconds since 1970 like `2026-11-23T05:25:00Z`.
 #[cfg(feature = "daemon")]
-pub(crate) fn rfc3339(unix: i64) -> String {
+pub fn rfc3339(unix: i64) -> String {
     Zone::default().stamp(unix).dashed().replace(' ', "T") + "Z"
 }
 
@@ -76,7 +76,7 @@ pub fn rfc3339_now() -> String {
 
 /// A local time. `Display` is the format of log lines: `2026/11/23 06:22:05`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Stamp(UtcDateTime);
+pub struct Stamp(UtcDateTime);
 
 impl fmt::Display for Stamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -88,7 +88,7 @@ impl fmt::Display for Stamp {
 impl Stamp {
     /// Returns the time in Go's format: `2026-11-23 06:22:05`.
     #[cfg(feature = "daemon")]
-    pub(crate) fn dashed(self) -> String {
+    pub fn dashed(self) -> String {
         self.to_string().replace('/', "-")
     }
 

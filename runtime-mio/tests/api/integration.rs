@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::fmt::Debug;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 
 use tracing::field::Field;
@@ -40,10 +40,9 @@ fn replayed_events_wait_for_the_first_feed(net: &Net) {
     let a = net.start(agent("a")).unwrap();
     a.event("pause", "3").wait().unwrap();
     let b = agent("b").join_addrs([a.addr()]).replay();
-    let (b, warnings) = with_log(net, b);
+    let b = net.start(b).unwrap();
     b.on_query("load", |_| "1").unwrap();
     b.joined(secs(10)).wait().unwrap();
-    // Events are delivered in order, so the replayed one has arrived before this one.
     b.event("own", "").wait().unwrap();
     net.wait_until(|| b.round_trip("a").is_some());
     let (mut first, mut received) = (b.events(), Vec::new());
@@ -51,14 +50,14 @@ fn replayed_events_wait_for_the_first_feed(net: &Net) {
         received.extend(names(drain(&mut first)));
         received.len() >= 2
     });
-    assert_eq!(received, ["pause", "own"], "{}", warnings());
+    assert_eq!(received, ["pause", "own"]);
     assert!(names(drain(&mut b.events())).is_empty());
 }
 
 fn a_backlog_that_overflows_reports_its_loss(net: &Net) {
     let a = agent("a").replay().setting("user_event_size_limit", 4_096);
     let a = net.start(a).unwrap();
-    for _ in 0..5_000 {
+    for _ in 0..10_000 {
         a.event("e", [0; 2_000]).wait().unwrap();
     }
     assert_eq!(a.stats().lost_events, 0, "nobody may ever ask for them");
@@ -71,7 +70,7 @@ fn a_backlog_that_overflows_reports_its_loss(net: &Net) {
                 _ => {}
             }
         }
-        read + lost == 5_000
+        read + lost == 10_000
     });
     assert!(lost > 0 && a.stats().lost_events == lost, "{lost}");
 }
@@ -219,17 +218,21 @@ fn a_profile_is_parsed() {
     assert!(error.ends_with("lan, wan, local"), "{error}");
 }
 
-/// Collects each event as its level, its target and its fields.
-#[derive(Clone, Default)]
-struct Collector(Arc<Mutex<String>>);
+/// The events about the agents of one test, each as its level, its target and its fields.
+static TRACED: Mutex<String> = Mutex::new(String::new());
+
+struct Collector;
 
 impl tracing::Subscriber for Collector {
     fn event(&self, event: &tracing::Event<'_>) {
-        let (mut text, metadata) = (self.0.lock().unwrap(), event.metadata());
-        *text += &format!("\n{} {}", metadata.level(), metadata.target());
+        let metadata = event.metadata();
+        let mut line = format!("{} {}", metadata.level(), metadata.target());
         event.record(&mut |field: &Field, value: &dyn Debug| {
-            *text += &format!(" {field}={value:?}");
+            line += &format!(" {field}={value:?}");
         });
+        if line.contains("traced") {
+            TRACED.lock().unwrap().push_str(&line);
+        }
     }
 
     fn enabled(&self, _: &tracing::Metadata<'_>) -> bool {
@@ -247,8 +250,10 @@ impl tracing::Subscriber for Collector {
 }
 
 fn log_lines_go_to_tracing(net: &Net) {
-    let collector = Collector::default();
-    let _a = tracing::subscriber::with_default(collector.clone(), || net.start(agent("a")));
-    let wanted = "INFO villein message=agent: Serf agent starting member=\"a\"";
-    net.wait_until(|| collector.0.lock().unwrap().contains(wanted));
+    static INSTALL: Once = Once::new();
+    INSTALL.call_once(|| tracing::subscriber::set_global_default(Collector).unwrap());
+    let name = format!("traced-{}", matches!(net, Net::Real));
+    let _a = net.start(agent(&name)).unwrap();
+    let wanted = format!("INFO villein message=agent: Serf agent starting member={name:?}");
+    net.wait_until(|| TRACED.lock().unwrap().contains(&wanted));
 }

@@ -76,6 +76,8 @@ pub(super) fn request(request: &Request) -> String {
         | Request::SentFromNewPort(..)
         | Request::EventsHandled(..)
         | Request::HurryLeave
+        | Request::AskReleases
+        | Request::SendError(_)
         | Request::PauseEvents
         | Request::ResumeEvents
         | Request::EventDropped(..)

@@ -28,7 +28,7 @@ pub use link::{Block, Link, LinkRule, Stateful};
 pub(crate) use node::{config, key, model_draw, seed};
 pub use parse::ScenarioError;
 pub use parse::effective;
-pub(crate) use parse::{ACTIVITIES, key_and_value, settings};
+pub(crate) use parse::{ACTIVITIES, expand, key_and_value, settings};
 pub use step::{Answer, DiskFault, KeyOperation, Rolling, Step, Verb};
 pub(crate) use step::{across, one_way};
 

@@ -18,8 +18,46 @@ fn ranges_work_in_nodes_join_targets_and_query_filters() {
 }
 
 #[test]
+fn all_notations_of_a_range_work() {
+    let outcome = play(
+        "run = { until = '9s' }
+        cluster = { nodes = ['a1..3', 'b[1-2]'], start = 'apart', retry_join = { targets = 'a[1,3]' } }
+        step = [{ at = '5s', query = { nodes = 'b1', name = 'up', for = 'a1..2' } }]
+        expect = [{ sees = { 'b1..b2' = 'alive' } }, { at = 'a[1-2]', events = { kind = 'query' } }]",
+    );
+    met(&outcome);
+}
+
+const DEPLOY: &str = "run = { until = '2m' }
+    cluster = { nodes = ['a', 'b'], start = 'joined', answers = { deploy = { payload = 'ok', after = '20s' } } }
+    step = [{ at = '10s', run = { nodes = 'a', name = 'deploy' } }, { at = '90s', heal = 'all' }]
+    expect = [{ at = 'a', replies = 'deploy: 2 ok' }]";
+
+#[test]
+fn a_comparison_keeps_the_times_of_a_and_warns_that_serf_has_no_runs() {
+    let (_, text) = sim(DEPLOY, "run x.toml --seeds 0..2 --against like=serf-0.9");
+    assert!(text.contains("A  met in all 2 runs; took 20"), "{text}");
+    assert!(text.contains("HashiCorp's agent has no serf run"), "{text}");
+}
+
+#[test]
+fn a_block_that_only_stops_new_flows_counts_and_outlasts_a_heal() {
+    let scenario = "run = { until = '40s' }
+        cluster = { nodes = ['a', 'b', 'c'], start = 'joined' }
+        step = [
+            { at = '10s', link = { to = 'c', block = 'udp', stateful = '3m' } },
+            { at = '15s', why = 'a' },
+            { at = '35s', heal = 'all' },
+        ]";
+    let (_, text) = sim(scenario, "run x.toml");
+    assert!(text.contains("udp-blocked"), "{text}");
+    assert!(!text.contains("dropped nothing"), "{text}");
+    assert!(text.contains("block = \"none\""), "{text}");
+}
+
+#[test]
 fn a_name_that_looks_like_several_gets_a_warning() {
-    for name in ["a..c", "web1..6", "a,b", "web[1-3]"] {
+    for name in ["a..c", "web6..1", "a,b", "web[a-c]"] {
         let (code, text) = sim(&joined(name, "1s", ""), "run x.toml");
         assert!(
             code == 0 && text.contains("is the name of a single node"),

@@ -44,10 +44,7 @@ fn loss_between_two_sites_blames_the_line() {
     assert_answer(
         &fault,
         "n1",
-        &[
-            "why: [loss] Between n5, n6, n7 and n1, n2, n3, n4: ",
-            "causes: a line",
-        ],
+        &["why: [loss] Between n5..7 and n1..4: ", "causes: a line"],
     );
 }
 
@@ -62,7 +59,8 @@ fn tcp_is_judged_in_the_direction_of_the_fault() {
 #[test]
 fn a_stateful_firewall_names_both_ends() {
     let fault = link(r#"from = "n4..n7", to = "n4..n7", block = "all", stateful = true"#);
-    let facts = "Among n4, n5, n6, n7: UDP pings from a new source port get no answer, and TCP does not connect.";
+    let facts =
+        "Among n4..7: UDP pings from a new source port get no answer, and TCP does not connect.";
     assert_answer(&fault, "n1", &[facts, "causes: a stateful firewall"]);
 }
 

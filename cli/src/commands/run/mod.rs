@@ -26,7 +26,8 @@ use self::printer::{Format, Printer};
 use self::report::{Report, left_line};
 use self::results::Results;
 use self::stdout::Stdout;
-use super::{SelectionArgs, node_set, report_error, stopwatch, warn_without_contact};
+use super::selection::SelectionArgs;
+use super::{report_error, stopwatch, warn_without_contact};
 use crate::agent::tag_pair;
 use crate::go::duration;
 use crate::rpc::{Client, RpcArgs, RpcError, newer_command};
@@ -101,9 +102,14 @@ fn execute(words: &[OsString]) -> Result<u8, String> {
     }
     let operands = Vec::from_iter(operands.into_iter().map(OsString::into_encoded_bytes));
     let format = Format::parse(&args.format).map_err(usage)?;
-    let run = args.request(&operands).map_err(usage)?;
+    let mut run = args.request(&operands).map_err(usage)?;
     let mut client = Client::connect(&args.rpc)?;
     warn_without_contact(&mut client).map_err(|it| format!("Error: {it}. Nothing was started"))?;
+    if args.selection.is_ambiguous() {
+        let members = client.members();
+        let members = members.map_err(|it| format!("Error: {it}. Nothing was started"))?;
+        args.set_names(&mut run, &members).map_err(usage)?;
+    }
     check_support(&mut client, &run)?;
     if run.dry_run {
         let mut selection = select(&mut client, &run)?;
@@ -241,8 +247,7 @@ impl RunArgs {
             return Err("-pause needs -batch, because otherwise all members start at once".into());
         }
         let mut run = Run::new(name);
-        run.nodes = Some(names("-node", &self.selection.node)?).filter(|it| !it.is_empty());
-        run.exclude = names("-exclude", &self.selection.exclude)?;
+        self.set_names(&mut run, &[])?;
         let tags = self
             .selection
             .tag
@@ -268,11 +273,15 @@ impl RunArgs {
         run.check().map_err(|error| error.to_string())?;
         Ok(run)
     }
-}
 
-fn names(flag: &str, sets: &[OsString]) -> Result<Vec<Name>, String> {
-    let names = node_set::expand(flag, sets.iter().map(|set| set.as_encoded_bytes()))?;
-    Ok(names.iter().map(Name::new).collect())
+    /// Applies `-node` and `-exclude`. The name of one of the `members` wins over a range.
+    fn set_names(&self, run: &mut Run, members: &[rpc::Member]) -> Result<(), String> {
+        let names = self.selection.names(members)?;
+        let convert = |names: Vec<Vec<u8>>| Vec::from_iter(names.iter().map(Name::new));
+        run.nodes = Some(convert(names.nodes)).filter(|it| !it.is_empty());
+        run.exclude = convert(names.excluded);
+        Ok(())
+    }
 }
 
 /// Reads standard input, up to one byte beyond the limit.

@@ -3,8 +3,8 @@
 //! ```text
 //!          observer thread                    main thread
 //! agent --> observer.rs --> mailbox.rs --> publisher.rs --> check, file, command
-//!           selection.rs                   template.rs
-//!           roster.rs, witnesses.rs        schedule.rs
+//!           witnesses.rs                   template.rs
+//!           roster.rs                      schedule.rs
 //! ```
 //!
 //! There are two threads so that a slow command does not interrupt the pings. `roster.rs` decides
@@ -16,7 +16,6 @@ mod observer;
 mod publisher;
 mod roster;
 mod schedule;
-mod selection;
 mod target;
 mod template;
 mod witnesses;
@@ -36,10 +35,10 @@ use self::mailbox::Mailbox;
 use self::observer::Observer;
 use self::publisher::Publisher;
 use self::roster::{FirstList, Roster};
-use self::selection::Selection;
 use self::target::Target;
 use self::template::Renderer;
-use super::{SelectionArgs, report_error, stopwatch};
+use super::selection::{Selection, SelectionArgs};
+use super::{report_error, stopwatch};
 use crate::go::duration;
 use crate::rpc::RpcArgs;
 use crate::{args, ui};
@@ -127,8 +126,7 @@ fn execute(words: &[OsString]) -> Result<(), Error> {
     let grace = nanos(args.grace).ok_or_else(|| usage("-grace must not be negative".into()))?;
     let timeout = nanos(args.timeout).filter(|it| !it.is_zero());
     let timeout = timeout.ok_or_else(|| usage("-timeout must be positive".into()))?;
-    let SelectionArgs { node, exclude, tag } = &args.selection;
-    let selection = Selection::new(node, exclude, tag).map_err(usage)?;
+    let selection = Selection::new(args.selection).map_err(usage)?;
 
     // A shell on another host may be meant to read it.
     if command
@@ -209,5 +207,5 @@ fn log(level: Level, text: impl Display) {
 
 /// Returns names as ranges, for a log line.
 fn folded(names: &[member::Name]) -> String {
-    crate::output::lossy(&super::node_set::fold(names.iter().map(Vec::as_slice)))
+    crate::output::lossy(&villein_core::ranges::fold(names.iter().map(Vec::as_slice)))
 }

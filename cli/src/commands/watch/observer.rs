@@ -15,8 +15,8 @@ use super::mailbox::Mailbox;
 use super::member::{Member, Name};
 use super::roster::{Change, Roster, Sighting};
 use super::schedule::BATCH_TIME;
-use super::selection::Selection;
 use super::{Clock, Level, folded, log};
+use crate::commands::selection::Selection;
 use crate::mistakes::for_rpc_error;
 use crate::rpc::{Client, ConnectError, RpcArgs, RpcError, statistic};
 use crate::ui;
@@ -143,6 +143,7 @@ impl Observer {
         loop {
             let members = session.client.members()?;
             let interval = read_interval(members.len());
+            self.selection.update(&members);
             let sighting = |member| self.sighting(member, &session.agent_name);
             let view = Vec::from_iter(members.into_iter().filter_map(sighting));
             let read_at = self.clock.now();
@@ -192,6 +193,7 @@ impl Observer {
             b"failed" => Status::Failed,
             _ => Status::None,
         };
+        let is_selected = self.selection.includes(&listed);
         let member = Member {
             addr: SocketAddr::new(listed.ip()?, listed.port),
             name: listed.name,
@@ -199,7 +201,7 @@ impl Observer {
         };
         Some(Sighting {
             status,
-            is_selected: self.selection.includes(&member),
+            is_selected,
             is_agent: member.name == *agent_name,
             member,
         })

@@ -29,9 +29,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
+use villein_core::ranges::natural_order;
 use villein_core::{Status, Time};
 
-use super::member::{Member, Name, sort_naturally};
+use super::member::{Member, Name};
 use super::witnesses::Witnesses;
 
 /// An entry of the agent's member list.
@@ -174,7 +175,7 @@ impl Roster {
             return None;
         }
         let mut list = Vec::from_iter(self.entries.values().map(|it| it.member.clone()));
-        sort_naturally(&mut list);
+        list.sort_by_cached_key(|member| natural_order(&member.name));
         Some(list)
     }
 

@@ -15,7 +15,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::panel::Panel;
-use crate::api::why::{Failure, Trouble};
+use crate::api::why::{Failure, SendError, Trouble};
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::types::{GossipAddr, Name};
@@ -100,6 +100,8 @@ pub(super) enum Part {
     /// A possible crash of a member that is live again. It is reported because an asker that has
     /// restarted since then has no record of the crash.
     Crash(Id, Failure),
+    /// The targets to which the sender's own host has refused to send.
+    CannotSend(SendError, Vec<Id>),
 }
 
 impl Part {

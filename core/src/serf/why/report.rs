@@ -15,7 +15,7 @@ use crate::state::members::Table;
 const LINKS_PER_PART: usize = 8;
 /// Maximum `Failed` parts in a report. The same limit applies to `Restarts` and to `Crash`.
 const PARTS_PER_KIND_MAX: usize = 4;
-/// Maximum members in a `Marked` part.
+/// Maximum members in a `Marked` or `CannotSend` part.
 const MARKED_MAX: usize = 32;
 
 /// Returns this node's report. `links` is `None` while there are no results yet. The report is then
@@ -42,6 +42,11 @@ pub(super) fn build(ctx: &Ctx<'_>, exam: &Exam, asker: Id, links: Option<&[LinkT
             }
         }
         parts.extend(crashes(now, evidence, ctx.table, exam).take(PARTS_PER_KIND_MAX));
+        let unsent = evidence.send_failures(exam.started());
+        let ids = Vec::from_iter(unsent.flat_map(|it| exam.targets_at(it)).take(MARKED_MAX));
+        if !ids.is_empty() {
+            parts.push(Part::CannotSend(evidence.send_error(), ids));
+        }
         // The links and their count come last, because the asker considers the report complete once
         // they have arrived.
         for chunk in links.chunks(LINKS_PER_PART) {
@@ -53,7 +58,7 @@ pub(super) fn build(ctx: &Ctx<'_>, exam: &Exam, asker: Id, links: Option<&[LinkT
             announced: ctx.config.advertise,
             uptime: now.since(evidence.started()),
             pauses: evidence.pauses(now, RECENT),
-            has_send_errors: evidence.has_send_error(exam.started()),
+            has_send_errors: evidence.send_failures(exam.started()).next().is_some(),
         },
         link_count: links.map(<[LinkTo]>::len),
     });

@@ -10,7 +10,7 @@ use villein_core::node::MemberView;
 
 use crate::daemon::limits::{SEARCH_MAX, SEARCH_PER_TURN};
 use crate::daemon::rpc::filter::Filter;
-use crate::daemon::rpc::views;
+use crate::daemon::rpc::views::{self, Extras};
 
 /// Work for a client, which can be postponed to a later turn.
 pub(crate) enum Work {
@@ -25,8 +25,7 @@ pub(crate) struct Search {
     filter: Filter,
     left: vec::IntoIter<MemberView>,
     found: Vec<rpc::Member>,
-    /// Set if the reply includes each member's encoding.
-    encodings: bool,
+    extras: Extras,
     /// Time spent so far.
     taken: Duration,
 }
@@ -43,12 +42,12 @@ pub(crate) enum Stage {
 
 impl Search {
     /// Creates a search that has not checked any member yet.
-    pub(crate) fn new(filter: Filter, members: Vec<MemberView>, encodings: bool) -> Box<Self> {
+    pub(crate) fn new(filter: Filter, members: Vec<MemberView>, extras: Extras) -> Box<Self> {
         Box::new(Self {
             filter,
             left: members.into_iter(),
             found: Vec::new(),
-            encodings,
+            extras,
             taken: Duration::ZERO,
         })
     }
@@ -60,7 +59,7 @@ impl Search {
         let mut taken = Duration::ZERO;
         for member in self.left.by_ref() {
             if self.filter.matches(&member.info) {
-                self.found.push(views::listed(&member, self.encodings));
+                self.found.push(views::listed(&member, self.extras));
             }
             taken = clock().since(begun);
             if taken >= SEARCH_PER_TURN {
@@ -111,7 +110,11 @@ pub(crate) mod tests {
         let filter = Filter::new(&[], b"", b"[0-9]*7-a*")
             .0
             .expect("it can be compiled");
-        Search::new(filter, (0..members).map(member).collect(), false)
+        Search::new(
+            filter,
+            (0..members).map(member).collect(),
+            Extras::default(),
+        )
     }
 
     /// A clock that advances by `step` with each reading.

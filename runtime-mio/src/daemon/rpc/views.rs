@@ -6,34 +6,64 @@ use villein_core::command::KeyOutcome;
 use villein_core::coordinate::Coordinate;
 use villein_core::event::{Event, MemberInfo};
 use villein_core::node::MemberView;
+use villein_core::time::nanos;
 use villein_core::wire::Encoding;
-use villein_core::{Diagnosis, Finding, Name, Node};
+use villein_core::{Diagnosis, Finding, Name, Node, Status, SwimState};
 
 use crate::daemon::handlers::event_script::EventKind;
 use crate::os::clock::Clock;
 use crate::os::local_time::rfc3339;
 
-/// Converts an entry of the member list. `encodings` adds the encoding that the member supports.
-pub(crate) fn listed(view: &MemberView, encodings: bool) -> rpc::Member {
+/// The optional fields that a client wants in a member list.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Extras {
+    /// The encoding and the last failure.
+    pub(crate) encodings: bool,
+    pub(crate) details: bool,
+}
+
+/// Converts an entry of the member list. [`complete`] adds the extras that need the node.
+pub(crate) fn listed(view: &MemberView, extras: Extras) -> rpc::Member {
     let encoding = if view.native {
         Encoding::Native
     } else {
         Encoding::Memberlist
     };
+    let details = rpc::Details {
+        is_suspected: view.state == Some(SwimState::Suspect),
+        ..rpc::Details::default()
+    };
     rpc::Member {
-        encoding: encodings.then(|| encoding.name().into()),
+        encoding: extras.encodings.then(|| encoding.name().into()),
+        details: extras.details.then_some(details),
         ..member(&view.info)
     }
 }
 
-/// Adds the last failures to a detailed member list, which is one with encodings.
-pub(crate) fn with_failures(mut reply: rpc::Reply, node: &Node) -> rpc::Reply {
-    if let rpc::Body::Members(members) = &mut reply.body {
-        for member in members
-            .iter_mut()
-            .filter(|member| member.encoding.is_some())
-        {
-            let failure = node.failure(&Name::new(&member.name));
+/// Fills in the extras of a member list.
+pub(crate) fn complete(mut reply: rpc::Reply, node: &Node) -> rpc::Reply {
+    let rpc::Body::Members(members) = &mut reply.body else {
+        return reply;
+    };
+    let has_extras = |it: &&mut rpc::Member| it.encoding.is_some() || it.details.is_some();
+    for member in members.iter_mut().filter(has_extras) {
+        let name = Name::new(&member.name);
+        let failure = node.failure(&name);
+        if let Some((details, known)) = member.details.as_mut().zip(node.details(&name)) {
+            details.age = known.status_age.map(nanos);
+            details.release = known
+                .release
+                .map(|it| it.to_string())
+                .unwrap_or_default()
+                .into();
+            details.is_pending = known.is_pending;
+            if let Some(failure) = &failure
+                && node.status(&name) == Status::Failed
+            {
+                details.reason = failure.summary().into();
+            }
+        }
+        if member.encoding.is_some() {
             member.failure = failure.map(|failure| failure.to_string().into_bytes());
         }
     }
@@ -66,6 +96,7 @@ pub(crate) fn member(info: &MemberInfo) -> rpc::Member {
         ],
         encoding: None,
         failure: None,
+        details: None,
     }
 }
 

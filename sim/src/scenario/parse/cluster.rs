@@ -12,7 +12,7 @@ use villein_core::types::Tags;
 use super::read::{Parsed, Source, Table, Value};
 use super::settings::with_table;
 use super::tunables::Preset;
-use super::{Names, expects, pasted, ranges, steps, tunables};
+use super::{Names, expand, expects, pasted, steps, tunables};
 use crate::scenario::addresses::PORT;
 use crate::scenario::link::links;
 use crate::scenario::{
@@ -32,7 +32,7 @@ pub(super) const WIRES: [(&str, Wire); 3] = [
 const FIRST_KEY: &str = "first";
 
 /// Maximum number of nodes.
-const NODES_MAX: i64 = 20_000;
+pub(super) const NODES_MAX: i64 = 20_000;
 
 /// Parses a scenario. Errors refer to it as `file`.
 pub(crate) fn scenario(file: &str, text: &str, settings: &[String]) -> Parsed<Scenario> {
@@ -203,11 +203,7 @@ fn nodes(
 fn names(list: &Value<'_>) -> Parsed<Vec<String>> {
     let mut names = Vec::new();
     for word in list.texts(|word, _| Ok(word))? {
-        let Some(range) = ranges::expand(word) else {
-            names.push(word.to_owned());
-            continue;
-        };
-        names.extend(range.take(NODES_MAX as usize + 1));
+        names.extend(expand(word).map_err(|problem| list.error(problem))?);
         if names.len() > NODES_MAX as usize {
             return Err(list.error(format!("a cluster can have at most {NODES_MAX} nodes")));
         }

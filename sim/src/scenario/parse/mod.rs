@@ -1,7 +1,9 @@
 //! Parses scenario files. Every error has the file and the line.
 
+use villein_core::ranges::{self, RangeError};
 use villein_core::types::JoinTarget;
 
+use self::cluster::NODES_MAX;
 use self::read::{Parsed, Source, Table, Value};
 use super::{HostId, NodeSpec, addr};
 use crate::units::join;
@@ -10,7 +12,6 @@ mod cluster;
 mod commands;
 mod expects;
 mod pasted;
-mod ranges;
 pub(super) mod read;
 mod restarts;
 mod settings;
@@ -46,6 +47,25 @@ pub(super) fn selected(
     Ok((!hosts.is_empty()).then(|| hosts.concat()))
 }
 
+/// Returns `true` if a word is a numbered range, such as `web1..web3`, `web1..3` or `web[1-3]`.
+fn is_range(word: &str) -> bool {
+    match ranges::expand(word.as_bytes(), NODES_MAX as usize) {
+        Ok(names) => names != [word.as_bytes()] && !word.contains('\\'),
+        Err(error) => error == RangeError::TooMany,
+    }
+}
+
+/// Returns the names of a numbered range. Any other word is one name.
+pub(crate) fn expand(word: &str) -> Result<Vec<String>, String> {
+    if !is_range(word) {
+        return Ok(vec![word.to_owned()]);
+    }
+    let names = ranges::expand(word.as_bytes(), NODES_MAX as usize)
+        .map_err(|_| format!("a cluster can have at most {NODES_MAX} nodes"))?;
+    let text = |name: &Vec<u8>| String::from_utf8_lossy(name).into_owned();
+    Ok(names.iter().map(text).collect())
+}
+
 /// The nodes of the cluster, for looking up names.
 pub(crate) struct Names<'a>(&'a [NodeSpec]);
 
@@ -66,15 +86,23 @@ impl Names<'_> {
         })
     }
 
-    /// Returns the nodes that a word selects: one name, `"*"` for all, or `"n1..n9"` for a range in
-    /// the cluster's order.
+    /// Returns the nodes that a word selects: one name, `"*"` for all, `"a..d"` for those between two
+    /// nodes in the cluster's order, or a numbered range.
     fn some(&self, word: &str, value: &Value<'_>, place: &str) -> Parsed<Vec<HostId>> {
-        let one = |name| self.one(name, value, place);
-        let (first, last) = match word.split_once("..") {
-            _ if word == "*" => return Ok((0..self.0.len() as u32).map(HostId).collect()),
-            Some((first, last)) if self.find(word).is_none() => (one(first)?, one(last)?),
-            Some(_) | None => return Ok(vec![one(word)?]),
-        };
+        let one = |name: &str| self.one(name, value, place);
+        if word == "*" {
+            return Ok((0..self.0.len() as u32).map(HostId).collect());
+        } else if let Some(host) = self.find(word) {
+            return Ok(vec![host]);
+        }
+        let ends = word.split_once("..");
+        let are_nodes = |(first, last)| self.find(first).is_some() && self.find(last).is_some();
+        if !ends.is_some_and(are_nodes) && is_range(word) {
+            let names = expand(word).map_err(|problem| value.error(problem))?;
+            return names.iter().map(|name| one(name)).collect();
+        }
+        let (first, last) = ends.unwrap_or((word, word));
+        let (first, last) = (one(first)?, one(last)?);
         if first > last {
             return Err(value.error(format!(
                 "invalid range \"{word}\" in {place}: the first node comes after the last one"
@@ -110,7 +138,7 @@ impl Names<'_> {
     fn targets(&self, value: &Value<'_>) -> Parsed<Vec<JoinTarget>> {
         let targets = value.texts(|text, item| {
             let hosts = match self.some(text, item, "targets") {
-                Err(_) if text.contains(['.', ':']) && ranges::expand(text).is_none() => {
+                Err(_) if text.contains(['.', ':']) && !is_range(text) => {
                     return Ok(vec![JoinTarget::from(text)]);
                 }
                 hosts => hosts?,

@@ -1,8 +1,10 @@
 //! Removes nodes from a scenario file, with everything that refers to them.
 
 use toml_edit::{Array, Item};
+use villein_core::ranges;
 
 use super::document::{Document, parts, remove, rename, replace};
+use crate::scenario::expand;
 
 /// Keys whose values are never nodes, even if a node has such a name.
 const TEXTS: [&str; 16] = [
@@ -80,12 +82,23 @@ impl Removal<'_> {
     fn word(&self, word: &str) -> Option<String> {
         let named = self.named(word);
         if named.is_empty() {
-            return Some(word.to_owned());
+            return self.numbered(word);
         }
         let mut left = named.iter().filter(|name| !self.gone.contains(name));
         let first = left.next()?;
         let range = left.next_back().map(|last| format!("{first}..{last}"));
         Some(range.unwrap_or_else(|| first.clone()))
+    }
+
+    /// Same as [`Self::word`] for the other notations of a range. Any other word stays.
+    fn numbered(&self, word: &str) -> Option<String> {
+        let names = expand(word).unwrap_or_default();
+        if !names.iter().any(|name| self.gone.contains(name)) {
+            return Some(word.to_owned());
+        }
+        let left = names.iter().filter(|name| !self.gone.contains(name));
+        let range = ranges::fold(left.map(String::as_bytes));
+        String::from_utf8(range).ok().filter(|it| !it.is_empty())
     }
 
     /// Removes the nodes from the item below these keys. Returns `false` if it has lost its meaning.

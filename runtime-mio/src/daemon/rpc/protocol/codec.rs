@@ -2,7 +2,7 @@
 //! `formats/msgpack/structure.rs` explains the rows of the declarations.
 
 use super::{
-    Body, Coordinate, Inherited, KeyOperation, KeyReport, Member, Query, QueryRecord,
+    Body, Coordinate, Details, Inherited, KeyOperation, KeyReport, Member, Query, QueryRecord,
     REQUEST_BYTES_MAX, Request, Rings, RunRequest, RunSelection, StreamEvent, WhyFinding,
     WhyReport,
 };
@@ -141,6 +141,7 @@ commands! {
     },
     "members" => Members,
     "members-filtered" => MembersFiltered {
+        4 b"Details" details: Reader::boolean => omit_false,
         3 b"Encodings" encodings: Reader::boolean => omit_false,
         2 b"Name" name: text,
         1 b"Status" status: text,
@@ -241,6 +242,7 @@ structure! {
         10 b"DelegateCur" delegate[2]: version,
         9 b"DelegateMax" delegate[1]: version,
         8 b"DelegateMin" delegate[0]: version,
+        13 b"Details" details: present(Details::read) => omit_none,
         11 b"Encoding" encoding: present(text) => omit_none,
         12 b"Failure" failure: present(text) => omit_none,
         0 b"Name" name: text,
@@ -250,6 +252,16 @@ structure! {
         5 b"ProtocolMin" protocol[0]: version,
         4 b"Status" status: text,
         3 b"Tags" tags: map(text),
+    }
+}
+
+structure! {
+    Details {
+        0 b"Age" age: present(Reader::uint) => omit_none,
+        1 b"Pending" is_pending: Reader::boolean,
+        2 b"Reason" reason: text,
+        3 b"Release" release: text,
+        4 b"Suspected" is_suspected: Reader::boolean,
     }
 }
 

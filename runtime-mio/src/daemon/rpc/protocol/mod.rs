@@ -133,6 +133,8 @@ pub enum Request {
         /// Set if each member's encoding and last failure are requested too. Only our agents support
         /// this field.
         encodings: bool,
+        /// Set if each member's [`Details`] are requested too. Only our agents support this field.
+        details: bool,
     },
     /// Changes tags: deletes first, then sets.
     Tags {
@@ -377,6 +379,23 @@ pub struct Member {
     pub encoding: Option<Vec<u8>>,
     /// Time and reason of its last failure. It is sent with the encoding, if there was one.
     pub failure: Option<Vec<u8>>,
+    /// `None` if they were not requested, or if the agent is older than 0.2.2.
+    pub details: Option<Details>,
+}
+
+/// What `serf status` shows of a member.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Details {
+    /// For how many nanoseconds it has had its status, if that is known.
+    pub age: Option<u64>,
+    /// Its version, `<0.2.2` or `serf`. Empty if unknown.
+    pub release: Vec<u8>,
+    /// Why it has failed. Empty if it has not, or if that is unknown.
+    pub reason: Vec<u8>,
+    /// Set if it is alive, but has missed a probe.
+    pub is_suspected: bool,
+    /// Set while the agent asks it for its release. The agent goes on when the request is repeated.
+    pub is_pending: bool,
 }
 
 impl Member {

@@ -224,6 +224,7 @@ pub(super) fn request(command: &str, body: &Json) -> Option<Request> {
             status: bytes(&body["Status"]),
             name: bytes(&body["Name"]),
             encodings: false,
+            details: false,
         },
         "tags" => Request::Tags {
             tags: pairs(&body["Tags"]),
@@ -286,6 +287,7 @@ fn member(json: &Json) -> Member {
         delegate: versions("Delegate"),
         encoding: None,
         failure: None,
+        details: None,
     }
 }
 

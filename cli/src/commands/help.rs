@@ -1,0 +1,31 @@
+//! The `serf help` command.
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use clap::Parser;
+
+use super::ENTRIES;
+use crate::{NO_SUCH_COMMAND, help, mistakes, ui};
+
+/// Prints the list of commands, or the help of one command, on standard output.
+#[derive(Debug, Parser)]
+#[command(about = "Prints the help of a command", long_about)]
+#[command(override_usage = "serf help [command]")]
+#[command(after_help = "serf help\nserf help run | less")]
+pub(crate) struct Help {}
+
+pub(crate) fn run(words: &[OsString]) -> ExitCode {
+    let Some(topic) = words.first() else {
+        ui::print(help::usage(&ENTRIES).trim_end());
+        return ExitCode::SUCCESS;
+    };
+    if let Some(entry) = ENTRIES.iter().find(|entry| topic == entry.name) {
+        ui::print(help::command(&(entry.table)()));
+        return ExitCode::SUCCESS;
+    }
+    ui::complain(help::usage(&ENTRIES));
+    let hint = mistakes::for_command(words, &ENTRIES.map(|entry| entry.name));
+    hint.into_iter().for_each(ui::hint);
+    ExitCode::from(NO_SUCH_COMMAND)
+}

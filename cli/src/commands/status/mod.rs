@@ -1,0 +1,225 @@
+//! The `serf status` command. `view.rs` asks the agent, and `print.rs` formats its answer.
+
+mod print;
+mod view;
+
+use std::ffi::OsString;
+use std::io::{self, IsTerminal as _};
+use std::process::ExitCode;
+use std::thread;
+use std::time::Duration;
+
+use clap::Parser;
+use villein_core::ranges::fold;
+
+use self::print::Printer;
+use self::view::{Filter, View};
+use super::members::STATUSES;
+use super::selection::{Selection, SelectionArgs};
+use super::{exit_on_interrupt, report_error, stopwatch, warn_about_contact};
+use crate::output::{self, shown};
+use crate::rpc::{Client, RpcArgs};
+use crate::{args, ui};
+
+/// Shows each member with its address, its status and since when it has had that, its release, its
+/// tags, and the reason of a failure. Members that have left are included. The last line sums up
+/// the statuses, the releases and this agent's contact with its cluster.
+///
+/// The release is a version of Villein, <0.2.2 for an older one, or serf for HashiCorp's. A dash
+/// means unknown. The exit code is 0 even if members have failed or none matches: to check the
+/// cluster in a script, use serf health.
+#[derive(Debug, Parser)]
+#[command(
+    about = "Shows who is up or down, since when, and on which release",
+    long_about
+)]
+#[command(override_usage = "serf status [options]")]
+#[command(after_help = "serf status\nserf status -status=failed\n\
+                        serf status -watch -node='web[01-30]'\n\
+                        serf status -tag role=web -status=alive -format=ip")]
+pub(crate) struct StatusArgs {
+    /// Output format: text, json, or ip for one IP address per line
+    #[arg(long, value_name = "FORMAT", default_value = "text")]
+    format: String,
+    #[command(flatten)]
+    selection: SelectionArgs,
+    /// Select only members with one of these statuses: alive, leaving, left or failed
+    #[arg(long, value_name = "LIST")]
+    status: Option<String>,
+    /// Keep the table current until Ctrl-C. Into a pipe, print it again after each change
+    #[arg(long)]
+    watch: bool,
+    #[command(flatten)]
+    rpc: RpcArgs,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Format {
+    Text,
+    Json,
+    Ip,
+}
+
+/// The shortest time between two requests of a watch.
+const WATCH_INTERVAL: Duration = Duration::from_millis(500);
+/// Moves the cursor to the top of the terminal, and clears it.
+const CLEAR: &str = "\x1b[H\x1b[2J";
+
+/// Runs the command. Errors go to standard error, so that a script never takes one for an address.
+pub(crate) fn run(words: &[OsString]) -> ExitCode {
+    match execute(words) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            report_error(&error);
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn execute(words: &[OsString]) -> Result<(), String> {
+    let usage = |error| format!("Error: {error}. See serf help status");
+    let (args, operands) = args::parse::<StatusArgs>(words).map_err(|it| usage(it.to_string()))?;
+    if let Some(word) = operands.first() {
+        let word = word.display();
+        return Err(usage(format!(
+            "unexpected argument '{word}': select members with -node"
+        )));
+    }
+    let format = match args.format.as_str() {
+        "text" => Format::Text,
+        "json" => Format::Json,
+        "ip" => Format::Ip,
+        other => {
+            return Err(usage(format!(
+                "invalid -format '{other}': use text, json or ip"
+            )));
+        }
+    };
+    let mut filter = Filter {
+        selection: Selection::new(args.selection).map_err(usage)?,
+        statuses: statuses(args.status.as_deref()).map_err(usage)?,
+    };
+    let mut client = Client::connect(&args.rpc)?;
+    let view = View::settled(&mut client, &mut filter)?;
+    if !view.unknown.is_empty() {
+        let names = shown(&fold(view.unknown.iter().map(Vec::as_slice)));
+        ui::warn(format!("not in the member list: {names}"));
+    }
+    if args.watch {
+        exit_on_interrupt(0)?;
+        return watch(&args.rpc, client, filter, view, format);
+    }
+    if format != Format::Text {
+        warn_about_contact(view.contact);
+    }
+    match format {
+        Format::Text => ui::print_exact(Printer::new().table(&view)),
+        Format::Json => output::show_json(&print::json(&view))?,
+        Format::Ip => print::ips(&view).for_each(ui::print),
+    }
+    Ok(())
+}
+
+/// Parses the value of `-status`.
+fn statuses(list: Option<&str>) -> Result<Vec<&'static str>, String> {
+    let Some(list) = list else {
+        return Ok(Vec::new());
+    };
+    let parse = |word: &str| {
+        let mut known = STATUSES.into_iter();
+        let status = known.find(|it| it.eq_ignore_ascii_case(word.trim()));
+        status.ok_or_else(|| format!("invalid -status '{word}': use {}", STATUSES.join(", ")))
+    };
+    list.split([',', '|']).map(parse).collect()
+}
+
+/// Prints the view again and again. It outlasts the agent, which a maintenance may restart too.
+fn watch(
+    rpc: &RpcArgs,
+    client: Client,
+    mut filter: Filter,
+    first: View,
+    format: Format,
+) -> Result<(), String> {
+    let mut screen = Screen::new(format);
+    screen.show(Ok(first));
+    let (mut client, mut pause) = (Some(client), WATCH_INTERVAL);
+    loop {
+        thread::park_timeout(pause);
+        let began = stopwatch();
+        let view = match &mut client {
+            Some(client) => View::fetch(client, &mut filter),
+            None => {
+                Client::connect(rpc).and_then(|new| View::settled(client.insert(new), &mut filter))
+            }
+        };
+        // The list of a large cluster must not keep the agent busy.
+        let busy = (stopwatch() - began) * 10;
+        pause = busy.clamp(WATCH_INTERVAL, 4 * WATCH_INTERVAL);
+        if view.is_err() {
+            client = None;
+        }
+        screen.show(view);
+    }
+}
+
+/// The output of a watch.
+struct Screen {
+    format: Format,
+    printer: Printer,
+    /// Set if the output is a terminal, on which each table replaces the last one.
+    redraws: bool,
+    last: Option<Result<View, String>>,
+    drawn: Vec<u8>,
+}
+
+impl Screen {
+    fn new(format: Format) -> Self {
+        Self {
+            format,
+            printer: Printer::new(),
+            redraws: format == Format::Text && io::stdout().is_terminal() && ui::has_ansi(),
+            last: None,
+            drawn: Vec::new(),
+        }
+    }
+
+    fn show(&mut self, view: Result<View, String>) {
+        if self.redraws {
+            return self.redraw(&view);
+        }
+        match (&view, &self.last) {
+            (Ok(view), Some(Ok(last))) if view.is_like(last) => (),
+            (Ok(view), _) => self.append(view),
+            (Err(_), Some(Err(_))) => (),
+            (Err(error), _) => ui::complain(retrying(error)),
+        }
+        self.last = Some(view);
+    }
+
+    fn redraw(&mut self, view: &Result<View, String>) {
+        let text = match view {
+            Ok(view) => self.printer.table(view),
+            Err(error) => retrying(error).into(),
+        };
+        if text != self.drawn {
+            ui::print_exact([CLEAR.as_bytes(), &text].concat());
+            self.drawn = text;
+        }
+    }
+
+    fn append(&self, view: &View) {
+        match self.format {
+            Format::Text => {
+                ui::print(self.printer.time_of(view));
+                ui::print_exact([&self.printer.table(view)[..], b"\n"].concat());
+            }
+            Format::Json => ui::print_exact(print::json(view).to_string()),
+            Format::Ip => ui::print(Vec::from_iter(print::ips(view)).join(" ")),
+        }
+    }
+}
+
+fn retrying(error: &str) -> String {
+    format!("{}. Trying again", shown(error.as_bytes()))
+}

@@ -1,0 +1,260 @@
+//! Finds out which release each member runs, and since when, for `serf status`.
+//!
+//! The release cannot travel with a member's tags: it would take room from them, and 0.2.1 reads any
+//! further byte there as "no native encoding". So a node asks the members when a client wants to
+//! know. An idle cluster sends nothing.
+//!
+//! ```text
+//! asker -- AskRelease + ping --> member      one datagram
+//!       <- Release, ack -------              older agents and HashiCorp's send only the ack
+//! ```
+//!
+//! The ping tells an old agent from an unreachable one. There is no timer: a client repeats
+//! [`Request::AskReleases`](crate::Request::AskReleases) while [`MemberDetails::is_pending`] is set.
+//!
+//! # Invariants
+//!
+//! - One request sends at most [`ASKED_AT_ONCE`] datagrams, and a member gets at most [`ATTEMPTS`]
+//!   per [`refresh_interval`], however many clients ask.
+//! - The last result stays until there is a new one, also if the member fails or leaves.
+
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::net::SocketAddr;
+use core::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::api::config::{Config, Wire};
+use crate::api::event::Status;
+use crate::api::io::Activity;
+use crate::api::open::{MemberDetails, Release};
+use crate::base::lamport::LamportTime;
+use crate::base::limits;
+use crate::base::rng::Purpose;
+use crate::base::time::Time;
+use crate::base::token_bucket::TokenBucket;
+use crate::base::types::{Name, SeqNo};
+use crate::serf::carrier::{Control, MemberControl};
+use crate::state::ctx::{Ctx, To};
+use crate::state::evidence::Evidence;
+use crate::state::members::{Member, Table};
+use crate::swim::Swim;
+use crate::wire::{Message, Ping};
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The most members that one request asks. More answers could overflow the socket's buffer.
+const ASKED_AT_ONCE: usize = 128;
+const ATTEMPTS: u8 = 6;
+const ATTEMPT_INTERVAL: Duration = Duration::from_millis(40);
+/// After this many acks without an answer, packet loss is an unlikely reason.
+const ACKS_OF_OLD_AGENT: u8 = 4;
+
+/// A member's answer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct ReleaseAnswer {
+    seq: SeqNo,
+    version: String,
+    uptime: Duration,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Releases {
+    members: BTreeMap<Name, Asked>,
+    /// The members whose result is open, by the sequence number of their pings.
+    open: BTreeMap<SeqNo, Name>,
+    /// Limits this node's answers, because the source of a datagram can be forged.
+    answers: TokenBucket,
+    /// When this node got its first member list.
+    first_contact: Option<Time>,
+}
+
+/// The latest round of attempts for one member, and the last result.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Asked {
+    seq: SeqNo,
+    attempts: u8,
+    acks: u8,
+    asked_at: Time,
+    release: Option<Release>,
+    /// When the member has told the age of its process, and that age.
+    uptime: Option<(Time, Duration)>,
+}
+
+/// Returns for how long a result is current. A restart need not change anything else that this node
+/// sees. A client that keeps asking causes about 200 datagrams per second at most.
+fn refresh_interval(table: &Table) -> Duration {
+    let members = u32::try_from(table.live().len()).unwrap_or(u32::MAX);
+    (Duration::from_millis(5) * members).max(Duration::from_secs(1))
+}
+
+impl Releases {
+    pub(super) const fn new() -> Self {
+        Self {
+            members: BTreeMap::new(),
+            open: BTreeMap::new(),
+            answers: TokenBucket::new(limits::PINGS_PER_SECOND_MAX),
+            first_contact: None,
+        }
+    }
+
+    pub(super) const fn on_first_contact(&mut self, now: Time) {
+        self.first_contact = Some(now);
+    }
+
+    /// Returns `true` if the member's result is missing or outdated, so that a new round is due.
+    fn needs_round(&self, now: Time, config: &Config, table: &Table, name: &Name) -> bool {
+        let interval = refresh_interval(table);
+        self.members.get(name).is_none_or(|asked| {
+            let wait = match self.open.contains_key(&asked.seq) {
+                true => config.swim.probe_timeout,
+                false => Duration::ZERO,
+            };
+            now.since(asked.asked_at) >= interval.saturating_add(wait)
+        })
+    }
+
+    /// Sends the attempts that are due. `clock` is the time of the query clock.
+    pub(super) fn ask(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, clock: LamportTime) {
+        let (now, table) = (ctx.now, &*ctx.table);
+        self.members.retain(|name, _| table.named(name).is_some());
+        self.open.retain(|_, name| table.named(name).is_some());
+        let is_retry_due = |asked: &Asked| {
+            self.open.contains_key(&asked.seq)
+                && asked.attempts < ATTEMPTS
+                && now.since(asked.asked_at) >= ATTEMPT_INTERVAL
+        };
+        let mut due = Vec::new();
+        for name in table.live_others().map(Member::name) {
+            let asked = self.members.get(name);
+            let is_new_round = self.needs_round(now, ctx.config, table, name);
+            if is_new_round || asked.is_some_and(is_retry_due) {
+                due.push((asked.map(|it| it.asked_at), name.clone(), is_new_round));
+            }
+        }
+        // Those that have waited longest come first, so that a large cluster is covered.
+        due.sort();
+        for (_, name, is_new_round) in due.into_iter().take(ASKED_AT_ONCE) {
+            let asked = self.members.entry(name.clone()).or_default();
+            if is_new_round {
+                self.open.remove(&asked.seq);
+                asked.seq = SeqNo(ctx.rng.next_u32(Purpose::QueryId));
+                (asked.attempts, asked.acks) = (0, 0);
+                self.open.insert(asked.seq, name.clone());
+            }
+            asked.attempts = asked.attempts.saturating_add(1);
+            asked.asked_at = now;
+            send_attempt(ctx, swim, clock, name, asked.seq);
+        }
+    }
+
+    /// Answers a request from `source`.
+    pub(super) fn answer(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        clock: LamportTime,
+        source: SocketAddr,
+        seq: SeqNo,
+    ) {
+        if !ctx.take_one(&mut self.answers, "requests for the release") {
+            return;
+        }
+        let answer = MemberControl::Release(ReleaseAnswer {
+            seq,
+            version: VERSION.into(),
+            uptime: ctx.now.since(ctx.evidence.started()),
+        });
+        // It takes the same way as the ack, so that a firewall cannot make this agent look old.
+        let to = To::new(source, ctx.fallback_encoding());
+        let message = Message::Serf(Control::Members(answer).message(ctx, clock));
+        ctx.send(Activity::Serf, to, &[message]);
+    }
+
+    pub(super) fn on_answer(&mut self, now: Time, answer: ReleaseAnswer) {
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".+-".contains(&byte);
+        if answer.version.len() <= limits::VERSION_BYTES_MAX
+            && answer.version.bytes().all(is_plain)
+            && let Some(name) = self.open.remove(&answer.seq)
+            && let Some(asked) = self.members.get_mut(&name)
+        {
+            asked.release = Some(Release::Villein(answer.version));
+            asked.uptime = Some((now, answer.uptime));
+        }
+    }
+
+    /// Counts an ack, if it answers one of the attempts.
+    pub(crate) fn on_ack(&mut self, table: &Table, seq: SeqNo) {
+        let Some(name) = self.open.get(&seq) else {
+            return;
+        };
+        let (Some(asked), Some(member)) = (self.members.get_mut(name), table.named(name)) else {
+            return;
+        };
+        asked.acks = asked.acks.saturating_add(1);
+        if asked.acks >= ACKS_OF_OLD_AGENT {
+            asked.release = Some(match member.announces_native() {
+                true => Release::OlderVillein,
+                false => Release::Serf,
+            });
+            asked.uptime = None;
+            self.open.remove(&seq);
+        }
+    }
+
+    pub(crate) fn details(
+        &self,
+        now: Time,
+        config: &Config,
+        table: &Table,
+        evidence: &Evidence,
+        member: &Member,
+    ) -> MemberDetails {
+        let (name, age) = (member.name(), table.status_age(member, now));
+        if *name == config.name {
+            return MemberDetails {
+                status_age: Some(age),
+                release: Some(Release::Villein(VERSION.into())),
+                is_pending: false,
+            };
+        }
+        let asked = self.members.get(name);
+        let is_open = asked.is_some_and(|it| {
+            let may_answer =
+                it.attempts < ATTEMPTS || now.since(it.asked_at) < config.swim.probe_timeout;
+            self.open.contains_key(&it.seq) && may_answer
+        });
+        // A member that is gone cannot be asked, but Villein's agents announce the native encoding.
+        let looks_like_serf =
+            !member.is_live() && !member.announces_native() && config.wire != Wire::Memberlist;
+        let release = asked.and_then(|it| it.release.clone());
+        let uptime = asked.and_then(|it| it.uptime);
+        let uptime = uptime.map(|(at, uptime)| uptime.saturating_add(now.since(at)));
+        let is_observed = member.status != Status::Alive || evidence.last_exit(name).is_some();
+        // The members of the first list may have been alive for months.
+        let is_from_first_list = self
+            .first_contact
+            .is_none_or(|at| member.status_since <= at + config.swim.probe_interval);
+        MemberDetails {
+            status_age: match uptime {
+                _ if is_observed || !is_from_first_list => Some(age),
+                Some(uptime) => Some(uptime.max(age)),
+                None => None,
+            },
+            release: release.or_else(|| looks_like_serf.then_some(Release::Serf)),
+            is_pending: member.is_live() && (is_open || self.needs_round(now, config, table, name)),
+        }
+    }
+}
+
+fn send_attempt(ctx: &mut Ctx<'_>, swim: &mut Swim, clock: LamportTime, node: Name, seq: SeqNo) {
+    // The member may be forged, with the address of a third party.
+    if let Some(to) = ctx.table.slot(&node).and_then(|slot| ctx.to_slot(slot))
+        && swim.shared.budgets.may_ping(ctx, to.addr)
+    {
+        let ask = Control::Members(MemberControl::AskRelease(seq)).message(ctx, clock);
+        let source = None;
+        let ping = Message::Ping(Ping { seq, node, source });
+        ctx.send(Activity::Serf, to, &[Message::Serf(ask), ping]);
+    }
+}
