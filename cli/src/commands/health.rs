@@ -116,14 +116,14 @@ impl Verdict {
 
     fn json(&self) -> Value {
         let answer = self.answer.as_ref();
-        let failed = answer.iter().flat_map(|it| &it.failed);
+        let failed = |it: &Answer| Vec::from_iter(it.failed.iter().map(|it| lossy(&it.name)));
         json!({
             "status": format!("{:?}", self.state).to_lowercase(),
             "exit_code": self.state as u8,
             "message": self.line,
             "contact": answer.and_then(|it| contact(&it.stats)).map(Contact::name),
             "members": answer.map(Answer::members),
-            "failed": Vec::from_iter(failed.map(|member| lossy(&member.name))),
+            "failed": answer.map(failed),
             "health_score": answer.map(|it| it.number("health_score")),
         })
     }
@@ -207,7 +207,7 @@ fn ask(rpc: &RpcArgs) -> Result<Answer, String> {
         status: b"failed".to_vec(),
         name: Vec::new(),
         encodings: false,
-        details: false,
+        details: None,
     })?;
     Ok(Answer { stats, failed })
 }

@@ -34,8 +34,8 @@ use std::time::Instant;
 use clap::{Command, CommandFactory, Parser};
 use villein::daemon::rpc::protocol::Stats;
 use villein::daemon::{Signal, escape_line, sys};
-use villein_core::Contact;
 use villein_core::go_regex::GoRegex;
+use villein_core::{Contact, ranges};
 
 use crate::agent::tag_pair;
 use crate::mistakes::{self, Operands, point_out};
@@ -258,11 +258,17 @@ fn warn_about_contact(contact: Option<Contact>) {
 
 /// Prints on stderr which of the names belong to no member.
 fn explain_strangers(client: &mut Client, names: &[Vec<u8>]) {
+    const STRANGERS_LISTED_MAX: usize = 3;
     if !names.is_empty()
         && let Ok(members) = client.members()
     {
         let is_stranger = |name: &&Vec<u8>| members.iter().all(|member| member.name != **name);
-        for name in names.iter().filter(is_stranger) {
+        let strangers = Vec::from_iter(names.iter().filter(is_stranger).map(Vec::as_slice));
+        if strangers.len() > STRANGERS_LISTED_MAX {
+            let names = shown(&ranges::fold(strangers.into_iter()));
+            return ui::complain(format!("No member has the names {names}"));
+        }
+        for name in strangers {
             ui::complain(format!("No member has the name '{}'", shown(name)));
         }
     }

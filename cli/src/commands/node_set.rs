@@ -16,7 +16,7 @@ pub(super) type Known<'a> = BTreeSet<&'a [u8]>;
 
 /// Returns `true` if the meaning of a set can depend on the names of the members.
 pub(super) fn is_ambiguous(set: &[u8]) -> bool {
-    set.contains(&b'[') || set.contains(&b',') || set.windows(2).any(|pair| pair == b"..")
+    set.iter().any(|byte| b"[],".contains(byte)) || set.windows(2).any(|pair| pair == b"..")
 }
 
 /// Returns the names in the values of a flag.

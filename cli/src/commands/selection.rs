@@ -10,6 +10,7 @@ use villein_core::go_regex::GoRegex;
 use super::node_set::{self, Known};
 use crate::agent::tag_pair;
 use crate::output::lossy;
+use crate::rpc::{Client, RpcArgs};
 use crate::ui;
 
 /// The flags that select members.
@@ -40,6 +41,18 @@ impl SelectionArgs {
         sets.any(|set| node_set::is_ambiguous(set.as_encoded_bytes()))
     }
 
+    /// Returns the members if a set is malformed, because it may be the odd name of one. Without an
+    /// agent there are none, so that the error is about the set.
+    pub(super) fn members_if_malformed(&self, rpc: &RpcArgs) -> Vec<Member> {
+        if !self.is_ambiguous() || self.names(&[]).is_ok() {
+            return Vec::new();
+        }
+        let client = Client::connect(rpc).ok();
+        client
+            .and_then(|mut it| it.members().ok())
+            .unwrap_or_default()
+    }
+
     /// Expands the sets. The name of one of the `members` is taken literally.
     pub(super) fn names(&self, members: &[Member]) -> Result<Names, String> {
         let known = Known::from_iter(members.iter().map(|member| &member.name[..]));
@@ -65,8 +78,13 @@ pub(super) struct Selection {
 }
 
 impl Selection {
-    pub(super) fn new(args: SelectionArgs) -> Result<Self, String> {
-        let names = args.names(&[])?;
+    pub(super) fn new(args: SelectionArgs, rpc: &RpcArgs) -> Result<Self, String> {
+        let members = args.members_if_malformed(rpc);
+        Self::among(args, &members)
+    }
+
+    fn among(args: SelectionArgs, members: &[Member]) -> Result<Self, String> {
+        let names = args.names(members)?;
         Ok(Self {
             nodes: names.nodes.into_iter().collect(),
             excluded: names.excluded.into_iter().collect(),
@@ -102,6 +120,15 @@ impl Selection {
         let known = Known::from_iter(members.iter().map(|member| &member.name[..]));
         let names = self.nodes.iter().map(Vec::as_slice);
         names.filter(|name| !known.contains(name)).collect()
+    }
+
+    /// Returns the keys of `-tag` that none of the members has, unless they select its absence.
+    pub(super) fn unknown_keys(&self, members: &[Member]) -> Vec<Vec<u8>> {
+        let is_unknown = |(key, pattern): &&(Vec<u8>, GoRegex)| {
+            !pattern.is_match(b"") && members.iter().all(|it| tag_of(it, key).is_empty())
+        };
+        let unknown = self.tags.iter().filter(is_unknown);
+        unknown.map(|(key, _)| key.clone()).collect()
     }
 }
 
@@ -153,7 +180,7 @@ mod tests {
             exclude: vec![exclude.into()],
             tag: tags.iter().map(OsString::from).collect(),
         };
-        Selection::new(args).unwrap()
+        Selection::among(args, &[]).unwrap()
     }
 
     fn member(name: &str, tags: &[(&str, &str)]) -> Member {

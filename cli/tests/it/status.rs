@@ -64,6 +64,19 @@ fn status_selects_like_run_and_succeeds_without_a_match() {
 }
 
 #[test]
+fn an_odd_name_wins_over_a_range() {
+    let net = net!();
+    let one = Agent::start(net, 11, "x[a]", &[]);
+    let two = Agent::start(net, 12, "n1..2", &["-join", &one.ip]);
+    for agent in [&one, &two] {
+        let ip = two.ask(&["status", "-format=ip", "-node", &agent.name]);
+        assert_eq!(ip.trim(), agent.ip);
+        let selected = two.ask(&["run", "-dry-run", "-node", &agent.name, "x"]);
+        assert_eq!(selected.trim(), agent.name);
+    }
+}
+
+#[test]
 fn a_watch_prints_each_change_and_outlasts_its_agent() {
     let net = net!();
     let one = Agent::start(net, 11, "n1", &[]);

@@ -125,22 +125,24 @@ pub enum Request {
     /// Ends the wait of a leave for user events, and reports this node's own leave as soon as
     /// possible, because the program must stop soon.
     HurryLeave,
-    /// Asks the live members for their release, as far as that is due. Repeat it while
-    /// [`MemberDetails::is_pending`] is set for one of them.
-    AskReleases,
-    /// Says why datagrams fail ([`Stimulus::SendFailed`](crate::Stimulus::SendFailed)), for `serf why`.
-    /// It applies until the next one.
-    SendError(SendError),
+    /// Asks these members for their release, as far as that is due, and [`RELEASES_ASKED_MAX`] at most.
+    /// Repeat it for those whose [`MemberDetails::is_pending`] is set.
+    ///
+    /// [`RELEASES_ASKED_MAX`]: crate::limits::RELEASES_ASKED_MAX
+    AskReleases(Vec<Name>),
+    /// Says why the last [`Stimulus::SendFailed`](crate::Stimulus::SendFailed) for this address has
+    /// failed, for `serf why`. Once per second is enough.
+    SendError(#[serde(with = "socket_addr")] SocketAddr, SendError),
 }
 
 /// What [`Node::details`](crate::Node::details) knows about a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct MemberDetails {
-    /// For how long it has had its status. If it was alive before this node joined, that is the age
-    /// of its process, or `None` if it has not told that.
+    /// For how long it has had its status, or `None` if that began before this node joined. For a
+    /// member that is alive and has told it, this is at most the age of its process.
     pub status_age: Option<Duration>,
-    /// Its release when it was last asked.
+    /// Its release when it was last asked, unless it may have restarted since.
     pub release: Option<Release>,
     /// Set if a further [`Request::AskReleases`] may bring a newer result.
     pub is_pending: bool,

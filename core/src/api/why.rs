@@ -187,20 +187,20 @@ impl fmt::Display for Reason {
     }
 }
 
-/// The reason why the system refuses to send a datagram. `Display` writes its usual text.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// The reason why the system refuses to send a datagram. The most telling ones come first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum SendError {
+    /// The socket is for IPv4 and the address for IPv6, or the other way round.
+    AddressFamily,
     /// A firewall of this host rejects it.
     NotPermitted,
     /// There is no route, or the interface is down.
     NoRoute,
     /// A route says that the host is unreachable.
     NoRouteToHost,
-    /// The socket is for IPv4 and the address for IPv6, or the other way round.
-    AddressFamily,
-    /// Any other error.
-    Other,
+    /// A route discards it, or this host has lost its own address.
+    Invalid,
 }
 
 impl fmt::Display for SendError {
@@ -210,7 +210,7 @@ impl fmt::Display for SendError {
             Self::NoRoute => "network is unreachable",
             Self::NoRouteToHost => "no route to host",
             Self::AddressFamily => "address family not supported",
-            Self::Other => "its host refuses the packets",
+            Self::Invalid => "invalid route or source address",
         })
     }
 }

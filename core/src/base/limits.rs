@@ -82,6 +82,8 @@ pub const PING_NODES_MAX: usize = 32;
 pub const PING_REQUESTS_MAX: usize = 256;
 /// Longest wait for their answers, if `probe_interval` is even longer.
 pub const PING_TIMEOUT_MAX: Duration = Duration::from_secs(5);
+/// Maximum members that one request asks for their release. More answers could overflow the socket.
+pub const RELEASES_ASKED_MAX: usize = 256;
 /// Maximum length of the version number that a member reports.
 pub const VERSION_BYTES_MAX: usize = 32;
 /// Bytes per second that a node decompresses for inbound streams. Beyond it, a stream may only

@@ -126,8 +126,8 @@ impl<'a> Path<'a> {
         )
     }
 
-    /// For a sender whose own host refuses the packets. Returns `None` if the error says too little.
-    pub(super) fn cannot_send(self, error: SendError) -> Option<Advice> {
+    /// For a sender whose own host refuses the packets.
+    pub(super) fn cannot_send(self, error: SendError) -> Advice {
         let (from, to, ip) = (&self.from.name, &self.to.name, self.to.addr.ip());
         let (causes, check) = match error {
             SendError::NotPermitted => (
@@ -140,7 +140,7 @@ impl<'a> Path<'a> {
                     self.port
                 ),
             ),
-            SendError::NoRoute | SendError::NoRouteToHost => (
+            SendError::NoRoute | SendError::NoRouteToHost | SendError::Invalid => (
                 [
                     "the sender has no route to that address, or its interface is down",
                     "the address is advertised by mistake",
@@ -157,20 +157,19 @@ impl<'a> Path<'a> {
                     self.from.addr.ip()
                 ),
             ),
-            SendError::Other => return None,
         };
-        Some(Advice::new(&causes, &check))
+        Advice::new(&causes, &check)
     }
 
     /// For a few senders whose packets reach nobody else, although they receive.
     pub(super) fn outbound(self) -> Advice {
-        let (from, to, ip) = (&self.from.name, &self.to.name, self.to.addr.ip());
+        let (from, to) = (&self.from.name, &self.to.name);
         let causes = [
-            "a firewall or a wrong route on the senders' side drops their packets",
-            "the packets are damaged on the way out, as by checksum offloading in a VM",
+            "the senders' firewall, routes or checksum offloading spoil their packets",
+            "the receivers' firewalls drop them",
         ];
         let check = format!(
-            "run 'ip route get {ip}' and 'nft list ruleset' on {from}, then look for its packets and their checksums with 'tcpdump -vvni any port {}' on {to}",
+            "run 'tcpdump -vvni any port {}' on {to}. If good packets from {from} arrive, look at 'nft list ruleset' there, otherwise on {from}",
             self.port
         );
         Advice::new(&causes, &check)

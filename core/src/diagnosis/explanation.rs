@@ -31,6 +31,7 @@ impl Advice {
 
 #[derive(Clone, Default)]
 pub(super) struct Explanation {
+    leads: Vec<String>,
     /// What members have recorded or said about themselves. Results of the tests belong in `observed`.
     headline: Option<String>,
     /// Each has the number of further links that show the same.
@@ -86,18 +87,21 @@ impl Explanation {
         routes.flat_map(Route::pairs).collect()
     }
 
-    /// Puts a sentence before all others.
+    pub(super) fn without_observations(mut self) -> Self {
+        self.observed.clear();
+        self
+    }
+
+    /// Adds a sentence before the headline.
     pub(super) fn lead_with(mut self, sentence: String) -> Self {
-        self.headline = Some(match self.headline {
-            Some(headline) => format!("{sentence} {headline}"),
-            None => sentence,
-        });
+        self.leads.push(sentence);
         self
     }
 
     /// Returns the text, and the facts that it states. Observations on one route share a sentence.
     pub(super) fn finish(mut self, survey: &Survey) -> (String, Vec<Fact>) {
-        let (mut sentences, mut facts) = (Vec::from_iter(self.headline), Vec::new());
+        let (mut sentences, mut facts) = (self.leads, Vec::new());
+        sentences.extend(self.headline);
         let advice = self.advice.map(|it| it.0);
         while let Some((route, ..)) = self.observed.first().cloned() {
             let (mut stated, same) = (Vec::new(), self.observed.extract_if(.., |it| it.0 == route));

@@ -469,7 +469,7 @@ impl Node {
             let original = incoming.original(&received);
             let message = received.message;
             if let Message::Ack(ack) = &message {
-                self.serf.releases.on_ack(&self.table, ack.seq);
+                self.serf.releases.on_ack(self.now, &self.table, ack.seq);
             }
             if let Message::Serf(_) = message {
                 self.measured

@@ -14,9 +14,9 @@
 //!
 //! # Invariants
 //!
-//! - One request sends at most [`ASKED_AT_ONCE`] datagrams, and a member gets at most [`ATTEMPTS`]
-//!   per [`refresh_interval`], however many clients ask.
-//! - The last result stays until there is a new one, also if the member fails or leaves.
+//! - A member gets at most [`ATTEMPTS`] datagrams per [`refresh_interval`], however many clients ask.
+//! - The last result stays if the member fails or leaves, unless its incarnation has changed. It may
+//!   then have been upgraded, and no release is better than a wrong one.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -35,7 +35,7 @@ use crate::base::limits;
 use crate::base::rng::Purpose;
 use crate::base::time::Time;
 use crate::base::token_bucket::TokenBucket;
-use crate::base::types::{Name, SeqNo};
+use crate::base::types::{Incarnation, Name, SeqNo};
 use crate::serf::carrier::{Control, MemberControl};
 use crate::state::ctx::{Ctx, To};
 use crate::state::evidence::Evidence;
@@ -44,8 +44,6 @@ use crate::swim::Swim;
 use crate::wire::{Message, Ping};
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The most members that one request asks. More answers could overflow the socket's buffer.
-const ASKED_AT_ONCE: usize = 128;
 const ATTEMPTS: u8 = 6;
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(40);
 /// After this many acks without an answer, packet loss is an unlikely reason.
@@ -77,9 +75,16 @@ struct Asked {
     attempts: u8,
     acks: u8,
     asked_at: Time,
-    release: Option<Release>,
-    /// When the member has told the age of its process, and that age.
-    uptime: Option<(Time, Duration)>,
+    result: Option<Found>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Found {
+    at: Time,
+    incarnation: Incarnation,
+    release: Release,
+    /// The age of the member's process, if it has told that.
+    uptime: Option<Duration>,
 }
 
 /// Returns for how long a result is current. A restart need not change anything else that this node
@@ -116,32 +121,33 @@ impl Releases {
     }
 
     /// Sends the attempts that are due. `clock` is the time of the query clock.
-    pub(super) fn ask(&mut self, ctx: &mut Ctx<'_>, swim: &mut Swim, clock: LamportTime) {
-        let (now, table) = (ctx.now, &*ctx.table);
-        self.members.retain(|name, _| table.named(name).is_some());
-        self.open.retain(|_, name| table.named(name).is_some());
-        let is_retry_due = |asked: &Asked| {
-            self.open.contains_key(&asked.seq)
-                && asked.attempts < ATTEMPTS
-                && now.since(asked.asked_at) >= ATTEMPT_INTERVAL
-        };
-        let mut due = Vec::new();
-        for name in table.live_others().map(Member::name) {
-            let asked = self.members.get(name);
-            let is_new_round = self.needs_round(now, ctx.config, table, name);
-            if is_new_round || asked.is_some_and(is_retry_due) {
-                due.push((asked.map(|it| it.asked_at), name.clone(), is_new_round));
+    pub(super) fn ask(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        swim: &mut Swim,
+        clock: LamportTime,
+        names: Vec<Name>,
+    ) {
+        let now = ctx.now;
+        self.members
+            .retain(|name, _| ctx.table.named(name).is_some());
+        self.open.retain(|_, name| ctx.table.named(name).is_some());
+        for name in names.into_iter().take(limits::RELEASES_ASKED_MAX) {
+            if name == ctx.config.name || !ctx.table.named(&name).is_some_and(Member::is_live) {
+                continue;
             }
-        }
-        // Those that have waited longest come first, so that a large cluster is covered.
-        due.sort();
-        for (_, name, is_new_round) in due.into_iter().take(ASKED_AT_ONCE) {
+            let is_new_round = self.needs_round(now, ctx.config, ctx.table, &name);
             let asked = self.members.entry(name.clone()).or_default();
             if is_new_round {
                 self.open.remove(&asked.seq);
                 asked.seq = SeqNo(ctx.rng.next_u32(Purpose::QueryId));
                 (asked.attempts, asked.acks) = (0, 0);
                 self.open.insert(asked.seq, name.clone());
+            } else if !self.open.contains_key(&asked.seq)
+                || asked.attempts >= ATTEMPTS
+                || now.since(asked.asked_at) < ATTEMPT_INTERVAL
+            {
+                continue;
             }
             asked.attempts = asked.attempts.saturating_add(1);
             asked.asked_at = now;
@@ -171,20 +177,24 @@ impl Releases {
         ctx.send(Activity::Serf, to, &[message]);
     }
 
-    pub(super) fn on_answer(&mut self, now: Time, answer: ReleaseAnswer) {
+    pub(super) fn on_answer(&mut self, now: Time, table: &Table, answer: ReleaseAnswer) {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".+-".contains(&byte);
         if answer.version.len() <= limits::VERSION_BYTES_MAX
             && answer.version.bytes().all(is_plain)
             && let Some(name) = self.open.remove(&answer.seq)
-            && let Some(asked) = self.members.get_mut(&name)
+            && let (Some(asked), Some(member)) = (self.members.get_mut(&name), table.named(&name))
         {
-            asked.release = Some(Release::Villein(answer.version));
-            asked.uptime = Some((now, answer.uptime));
+            asked.result = Some(Found {
+                at: now,
+                incarnation: member.incarnation,
+                release: Release::Villein(answer.version),
+                uptime: Some(answer.uptime),
+            });
         }
     }
 
     /// Counts an ack, if it answers one of the attempts.
-    pub(crate) fn on_ack(&mut self, table: &Table, seq: SeqNo) {
+    pub(crate) fn on_ack(&mut self, now: Time, table: &Table, seq: SeqNo) {
         let Some(name) = self.open.get(&seq) else {
             return;
         };
@@ -193,11 +203,15 @@ impl Releases {
         };
         asked.acks = asked.acks.saturating_add(1);
         if asked.acks >= ACKS_OF_OLD_AGENT {
-            asked.release = Some(match member.announces_native() {
-                true => Release::OlderVillein,
-                false => Release::Serf,
+            asked.result = Some(Found {
+                at: now,
+                incarnation: member.incarnation,
+                release: match member.announces_native() {
+                    true => Release::OlderVillein,
+                    false => Release::Serf,
+                },
+                uptime: None,
             });
-            asked.uptime = None;
             self.open.remove(&seq);
         }
     }
@@ -227,19 +241,21 @@ impl Releases {
         // A member that is gone cannot be asked, but Villein's agents announce the native encoding.
         let looks_like_serf =
             !member.is_live() && !member.announces_native() && config.wire != Wire::Memberlist;
-        let release = asked.and_then(|it| it.release.clone());
-        let uptime = asked.and_then(|it| it.uptime);
-        let uptime = uptime.map(|(at, uptime)| uptime.saturating_add(now.since(at)));
-        let is_observed = member.status != Status::Alive || evidence.last_exit(name).is_some();
+        let found = asked.and_then(|it| it.result.as_ref());
+        let found = found.filter(|it| it.incarnation == member.incarnation);
+        let release = found.map(|it| it.release.clone());
+        let uptime = found.and_then(|it| Some(it.uptime?.saturating_add(now.since(it.at))));
+        let has_returned = evidence.last_exit(name).is_some();
         // The members of the first list may have been alive for months.
         let is_from_first_list = self
             .first_contact
             .is_none_or(|at| member.status_since <= at + config.swim.probe_interval);
         MemberDetails {
             status_age: match uptime {
-                _ if is_observed || !is_from_first_list => Some(age),
-                Some(uptime) => Some(uptime.max(age)),
-                None => None,
+                _ if member.status != Status::Alive => Some(age),
+                Some(uptime) if has_returned => Some(uptime.min(age)),
+                Some(uptime) => Some(uptime),
+                None => (has_returned || !is_from_first_list).then_some(age),
             },
             release: release.or_else(|| looks_like_serf.then_some(Release::Serf)),
             is_pending: member.is_live() && (is_open || self.needs_round(now, config, table, name)),

@@ -20,10 +20,13 @@ impl Serf {
             Request::JoinDiscovered(targets) => delivery.join(ctx, swim, id, targets, None),
             Request::HurryLeave => self.hurry_leave(ctx, swim),
             Request::Ping(names) => swim.ping(ctx, id, names),
-            Request::AskReleases => self.releases.ask(ctx, swim, self.queries.seen().time()),
+            Request::AskReleases(names) => {
+                self.releases
+                    .ask(ctx, swim, self.queries.seen().time(), names)
+            }
             Request::Trouble(cause, Some(text)) => ctx.record_trouble(cause, &text, TROUBLE_KEPT),
             Request::Trouble(cause, None) => ctx.evidence.end_trouble(cause),
-            Request::SendError(error) => ctx.evidence.explain_send_errors(error),
+            Request::SendError(to, error) => ctx.evidence.explain_send_error(to.into(), error),
             Request::SentFromNewPort(to) => self.why.on_sent_from_new_port(to),
 
             Request::PauseEvents => self.events.pause(ctx.now),

@@ -10,7 +10,7 @@ fn this_release() -> Option<Release> {
 /// Asks as `serf status` does, and returns what node `at` then knows about a member.
 fn settled(cluster: &mut Cluster, at: usize, member: usize) -> MemberDetails {
     for _ in 0..100 {
-        cluster.request(at, Request::AskReleases);
+        cluster.request(at, Request::AskReleases(vec![name(member)]));
         cluster.run(50 * MILLISECOND);
         let details = cluster.node(at).details(&name(member)).expect("is listed");
         if !details.is_pending {
@@ -51,13 +51,29 @@ fn a_new_agent_takes_the_age_of_old_members_from_their_uptime() {
 }
 
 #[test]
+fn a_restart_shows_in_the_age_and_voids_the_release() {
+    let mut cluster = Cluster::joined(3, |_| ());
+    cluster.run(600 * SECOND);
+    assert_eq!(settled(&mut cluster, 0, 1).release, this_release());
+    cluster.crash(1);
+    cluster.run(20 * SECOND);
+    cluster.start_as(1, 1);
+    cluster.run(30 * SECOND);
+    assert_eq!(cluster.node(0).details(&name(1)).unwrap().release, None);
+    cluster.crash(1);
+    cluster.start_as(1, 1);
+    cluster.run(5 * SECOND);
+    assert!(settled(&mut cluster, 0, 1).status_age.unwrap() < 6 * SECOND);
+}
+
+#[test]
 fn a_member_that_only_acks_is_old_and_gets_few_datagrams() {
     let mut lone = Lone::with_peers(1, |_| ());
     let mut attempts = 0;
     for _ in 0..50 {
         lone.out = lone
             .node
-            .request(lone.now, RequestId(1), Request::AskReleases);
+            .request(lone.now, RequestId(1), Request::AskReleases(vec![name(1)]));
         for (_, message) in lone.sent() {
             if let Message::Ping(ping) = message {
                 attempts += 1;

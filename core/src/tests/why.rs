@@ -210,10 +210,31 @@ fn spokes_that_reach_only_their_hub_are_one_short_finding() {
 }
 
 #[test]
+fn a_join_address_at_which_a_member_has_answered_is_no_sign_of_a_split() {
+    let mut lone = Lone::new(|config| {
+        config.serf.retry_join = retry_join(&["10.9.9.9:7946"], SECOND, 0);
+    });
+    lone.wait(MILLISECOND);
+    let (id, _) = lone.dials().remove(0);
+    lone.stream(id, StreamEvent::Connected);
+    lone.receive_state_on(id, view_of([1]));
+    lone.command(Command::Why(None));
+    lone.wait(13 * SECOND);
+    let is_why = |reply: &Reply| matches!(reply, Reply::Why(_));
+    let Some(Reply::Why(diagnosis)) = lone.replies().into_iter().find(is_why) else {
+        panic!("no reply");
+    };
+    assert_eq!(diagnosis.asked, 2);
+    assert!(
+        !diagnosis.notes.concat().contains("10.9.9.9"),
+        "{diagnosis:?}"
+    );
+}
+
+#[test]
 fn a_send_error_comes_first_and_points_at_the_sender() {
     let mut cluster = Cluster::joined(2, |_| ());
     cluster.cut(&[0], &[1]);
-    cluster.request(0, Request::SendError(crate::SendError::NotPermitted));
     cluster.command(0, Command::Why(None));
     cluster.run(SECOND);
     let (at, to, activity) = (cluster.now, addr(1), Activity::Serf);
@@ -224,6 +245,7 @@ fn a_send_error_comes_first_and_points_at_the_sender() {
             .unwrap()
             .handle(Input { at, stimulus }),
     );
+    cluster.request(0, Request::SendError(to, crate::SendError::NotPermitted));
     cluster.run(12 * SECOND);
     let text = diagnoses(&mut cluster).remove(0).findings.remove(0).text;
     let (a, b) = (name(0), name(1));

@@ -31,7 +31,7 @@ pub enum JoinErrorKind {
     /// A host name has no address, or is malformed.
     Unresolved,
     /// Something accepts the connection, but not the join: an agent with another label or protocol
-    /// version, or another program.
+    /// version, another program, or a proxy whose agent has not started yet.
     Rejected,
     /// An agent answers, but has other encryption keys, or only one side has a key.
     WrongKey,

@@ -176,11 +176,11 @@ impl Agent {
     /// from a wrong configuration:
     ///
     /// ```no_run
-    /// use villein::JoinErrorKind::{Rejected, WrongKey};
+    /// use villein::JoinErrorKind;
     ///
     /// # async fn run(me: villein::Agent) -> Result<(), villein::Error> {
     /// match me.try_joined(std::time::Duration::from_secs(10)).await? {
-    ///     Err(error) if matches!(error.kind(), WrongKey | Rejected) => return Err(error.into()),
+    ///     Err(error) if error.kind() == JoinErrorKind::WrongKey => return Err(error.into()),
     ///     Err(error) => println!("starting alone: {error}"),
     ///     Ok(()) => {}
     /// }

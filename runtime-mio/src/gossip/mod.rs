@@ -197,8 +197,9 @@ impl Network {
         if *shed > 0 && journal.log_sum(Level::Warn, problem) {
             *shed = 0;
         }
-        let send_error = self.udp.refusals.take_news().map(Request::SendError);
-        trouble.into_iter().chain(send_error).collect()
+        let send_errors = self.udp.refusals.take_news(now).into_iter();
+        let send_errors = send_errors.map(|(to, error)| Request::SendError(to, error));
+        trouble.into_iter().chain(send_errors).collect()
     }
 
     /// Sends a datagram. Returns feedback for the core, if any.

@@ -1,10 +1,12 @@
 //! Logs why the system refuses to send datagrams: a firewall, a missing route, a network card that
 //! is down.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use villein_core::limits::PANEL_MAX;
 use villein_core::{Activity, SendError, Time};
 
 use crate::log::Journal;
@@ -19,9 +21,9 @@ const QUIET: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
     causes: Vec<Cause>,
-    /// The latest error of any datagram, and the one that the core has been told.
-    latest: Option<SendError>,
-    told: Option<SendError>,
+    /// The errors that the core has not been told, of any datagram.
+    news: BTreeMap<SocketAddr, SendError>,
+    next_news: Time,
 }
 
 /// The refusals with one system error. There are only a few errors, so the list stays short.
@@ -39,7 +41,11 @@ impl Refusals {
     /// Counts a datagram that the system has refused. Only pings are logged: there is one per second,
     /// and other packets are refused for the same reasons.
     pub(super) fn add(&mut self, activity: Activity, to: SocketAddr, error: io::Error) {
-        self.latest = Some(kind_of(&error));
+        if let Some(kind) = kind_of(&error)
+            && self.news.len() < PANEL_MAX
+        {
+            self.news.insert(to, kind);
+        }
         if activity != Activity::Probe {
             return;
         }
@@ -58,10 +64,13 @@ impl Refusals {
         }
     }
 
-    /// Returns the latest error if it differs from the previous one.
-    pub(super) fn take_news(&mut self) -> Option<SendError> {
-        let told = std::mem::replace(&mut self.told, self.latest);
-        self.latest.filter(|_| told != self.latest)
+    /// Returns the errors since the last time, at most once per second.
+    pub(super) fn take_news(&mut self, now: Time) -> BTreeMap<SocketAddr, SendError> {
+        if self.news.is_empty() || now < self.next_news {
+            return BTreeMap::new();
+        }
+        self.next_news = now + Duration::from_secs(1);
+        std::mem::take(&mut self.news)
     }
 
     /// Logs the causes that are new. `from` is the address of the socket.
@@ -85,15 +94,16 @@ impl Refusals {
     }
 }
 
-fn kind_of(error: &io::Error) -> SendError {
-    match error.kind() {
+/// Returns `None` unless the cause is on this host. Some systems also report a neighbour that is down.
+fn kind_of(error: &io::Error) -> Option<SendError> {
+    Some(match error.kind() {
         io::ErrorKind::PermissionDenied => SendError::NotPermitted,
         io::ErrorKind::NetworkUnreachable | io::ErrorKind::NetworkDown => SendError::NoRoute,
         io::ErrorKind::HostUnreachable => SendError::NoRouteToHost,
-        io::ErrorKind::AddrNotAvailable => SendError::Other,
+        io::ErrorKind::InvalidInput | io::ErrorKind::AddrNotAvailable => SendError::Invalid,
         _ if sys::lacks_ipv6(error) => SendError::AddressFamily,
-        _ => SendError::Other,
-    }
+        _ => return None,
+    })
 }
 
 #[cfg(test)]

@@ -48,8 +48,8 @@ pub struct Page<'a, N> {
     pub opens_at: Option<u64>,
     /// The names of the nodes.
     pub nodes: Vec<&'a str>,
-    /// The name, the address and the tags of each member of a running cluster.
-    pub members: Vec<[String; 3]>,
+    /// The name, the address, the status and the tags of each member of a running cluster.
+    pub members: Vec<[String; 4]>,
     /// The problems with their times.
     pub findings: Vec<(u64, String)>,
     /// The limits of what is shown.

@@ -58,12 +58,14 @@ const FINDINGS_MAX = 20;
 function writeHeader() {
   element("verdict").textContent = data.badge;
   element("verdict").classList.toggle("bad", !data.ok);
-  element("scenario").append(data.heading, make("small", data.title));
+  // A long path breaks after a slash.
+  element("scenario").append(...data.heading.split(/(?<=\/)/).flatMap((part) => [part, make("wbr")]), make("small", data.title));
   facts(element("facts"), data.facts);
   document.body.classList.toggle("wall", data.wall !== null);
   // One look has no time to move through.
   const isOneLook = data.source === "Looks" && data.facts.some(([name, value]) => name === "scans" && value === "1");
   document.body.classList.toggle("still", isOneLook);
+  if (isOneLook) element("matrix").previousElementSibling.append(element("legend"));
   element("counters").firstChild.textContent = WORDS.counters;
   element("doings").textContent = WORDS.bars;
   element("health").parentElement.hidden = data.health === null;

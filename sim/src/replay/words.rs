@@ -76,8 +76,8 @@ pub(super) fn request(request: &Request) -> String {
         | Request::SentFromNewPort(..)
         | Request::EventsHandled(..)
         | Request::HurryLeave
-        | Request::AskReleases
-        | Request::SendError(_)
+        | Request::AskReleases(_)
+        | Request::SendError(..)
         | Request::PauseEvents
         | Request::ResumeEvents
         | Request::EventDropped(..)

@@ -308,7 +308,7 @@ fn a_plug_ends_no_cut() {
 #[test]
 fn in_a_cluster_of_two_the_host_that_cannot_send_blames_itself() {
     let steps = steps(&[("10s", r#"unplug = "n1""#), ("20s", r#"why = "n1""#)]);
-    let expect = "[[expect]]\nat = \"n1\"\nreplies = \"[host-down] n1 cannot send to n2\"\n";
+    let expect = "[[expect]]\nat = \"n1\"\nreplies = \"[host-down] n1 reaches none of n2\"\n";
     met(&super::play(&format!(
         "[run]\nuntil = \"40s\"\n[cluster]\ncount = 2\n{steps}{expect}"
     )));

@@ -247,7 +247,7 @@ impl RunArgs {
             return Err("-pause needs -batch, because otherwise all members start at once".into());
         }
         let mut run = Run::new(name);
-        self.set_names(&mut run, &[])?;
+        self.set_names(&mut run, &self.selection.members_if_malformed(&self.rpc))?;
         let tags = self
             .selection
             .tag

@@ -1,10 +1,11 @@
-//! The `serf status` command. `view.rs` asks the agent, and `print.rs` formats its answer.
+//! The `serf status` command. `view.rs` asks the agent, `print.rs` formats its answer, and `screen.rs`
+//! shows one answer after the other.
 
 mod print;
+mod screen;
 mod view;
 
 use std::ffi::OsString;
-use std::io::{self, IsTerminal as _};
 use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
@@ -13,7 +14,8 @@ use clap::Parser;
 use villein_core::ranges::fold;
 
 use self::print::Printer;
-use self::view::{Filter, View};
+use self::screen::Screen;
+use self::view::{Poller, View};
 use super::members::STATUSES;
 use super::selection::{Selection, SelectionArgs};
 use super::{exit_on_interrupt, report_error, stopwatch, warn_about_contact};
@@ -22,7 +24,7 @@ use crate::rpc::{Client, RpcArgs};
 use crate::{args, ui};
 
 /// Shows each member with its address, its status and since when it has had that, its release, its
-/// tags, and the reason of a failure. Members that have left are included. The last line sums up
+/// tags, and the reason of a failure. Members that have left since this agent started are included. The last line sums up
 /// the statuses, the releases and this agent's contact with its cluster.
 ///
 /// The release is a version of Villein, <0.2.2 for an older one, or serf for HashiCorp's. A dash
@@ -62,8 +64,6 @@ enum Format {
 
 /// The shortest time between two requests of a watch.
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
-/// Moves the cursor to the top of the terminal, and clears it.
-const CLEAR: &str = "\x1b[H\x1b[2J";
 
 /// Runs the command. Errors go to standard error, so that a script never takes one for an address.
 pub(crate) fn run(words: &[OsString]) -> ExitCode {
@@ -95,29 +95,45 @@ fn execute(words: &[OsString]) -> Result<(), String> {
             )));
         }
     };
-    let mut filter = Filter {
-        selection: Selection::new(args.selection).map_err(usage)?,
-        statuses: statuses(args.status.as_deref()).map_err(usage)?,
-    };
+    let statuses = statuses(args.status.as_deref()).map_err(usage)?;
+    let has_statuses = !statuses.is_empty();
+    let selection = Selection::new(args.selection, &args.rpc).map_err(usage)?;
+    let mut poller = Poller::new(selection, statuses, format != Format::Ip);
     let mut client = Client::connect(&args.rpc)?;
-    let view = View::settled(&mut client, &mut filter)?;
-    if !view.unknown.is_empty() {
-        let names = shown(&fold(view.unknown.iter().map(Vec::as_slice)));
-        ui::warn(format!("not in the member list: {names}"));
-    }
+    let view = poller.settled(&mut client)?;
+    warn_about_selection(&view);
     if args.watch {
         exit_on_interrupt(0)?;
-        return watch(&args.rpc, client, filter, view, format);
+        watch(&args.rpc, client, poller, view, format);
+    }
+    if view.is_partial {
+        ui::warn(
+            "not all members could be asked for their release in time. Select fewer, or use -watch",
+        );
     }
     if format != Format::Text {
         warn_about_contact(view.contact);
     }
+    let is_gone = |row: &view::Row| row.member.status != b"alive";
+    if format == Format::Ip && !has_statuses && view.rows.iter().any(is_gone) {
+        ui::warn("some of these members are not alive. To leave them out, add -status=alive");
+    }
     match format {
-        Format::Text => ui::print_exact(Printer::new().table(&view)),
+        Format::Text => ui::print_exact(Printer::new().table(&view, None)),
         Format::Json => output::show_json(&print::json(&view))?,
         Format::Ip => print::ips(&view).for_each(ui::print),
     }
     Ok(())
+}
+
+fn warn_about_selection(view: &View) {
+    if !view.unknown.is_empty() {
+        let names = shown(&fold(view.unknown.iter().map(Vec::as_slice)));
+        ui::warn(format!("not in the member list: {names}"));
+    }
+    for key in &view.unknown_keys {
+        ui::warn(format!("no member has the tag '{}'", shown(key)));
+    }
 }
 
 /// Parses the value of `-status`.
@@ -134,13 +150,7 @@ fn statuses(list: Option<&str>) -> Result<Vec<&'static str>, String> {
 }
 
 /// Prints the view again and again. It outlasts the agent, which a maintenance may restart too.
-fn watch(
-    rpc: &RpcArgs,
-    client: Client,
-    mut filter: Filter,
-    first: View,
-    format: Format,
-) -> Result<(), String> {
+fn watch(rpc: &RpcArgs, client: Client, mut poller: Poller, first: View, format: Format) -> ! {
     let mut screen = Screen::new(format);
     screen.show(Ok(first));
     let (mut client, mut pause) = (Some(client), WATCH_INTERVAL);
@@ -148,10 +158,8 @@ fn watch(
         thread::park_timeout(pause);
         let began = stopwatch();
         let view = match &mut client {
-            Some(client) => View::fetch(client, &mut filter),
-            None => {
-                Client::connect(rpc).and_then(|new| View::settled(client.insert(new), &mut filter))
-            }
+            Some(client) => poller.fetch(client),
+            None => Client::connect(rpc).and_then(|new| poller.settled(client.insert(new))),
         };
         // The list of a large cluster must not keep the agent busy.
         let busy = (stopwatch() - began) * 10;
@@ -161,65 +169,4 @@ fn watch(
         }
         screen.show(view);
     }
-}
-
-/// The output of a watch.
-struct Screen {
-    format: Format,
-    printer: Printer,
-    /// Set if the output is a terminal, on which each table replaces the last one.
-    redraws: bool,
-    last: Option<Result<View, String>>,
-    drawn: Vec<u8>,
-}
-
-impl Screen {
-    fn new(format: Format) -> Self {
-        Self {
-            format,
-            printer: Printer::new(),
-            redraws: format == Format::Text && io::stdout().is_terminal() && ui::has_ansi(),
-            last: None,
-            drawn: Vec::new(),
-        }
-    }
-
-    fn show(&mut self, view: Result<View, String>) {
-        if self.redraws {
-            return self.redraw(&view);
-        }
-        match (&view, &self.last) {
-            (Ok(view), Some(Ok(last))) if view.is_like(last) => (),
-            (Ok(view), _) => self.append(view),
-            (Err(_), Some(Err(_))) => (),
-            (Err(error), _) => ui::complain(retrying(error)),
-        }
-        self.last = Some(view);
-    }
-
-    fn redraw(&mut self, view: &Result<View, String>) {
-        let text = match view {
-            Ok(view) => self.printer.table(view),
-            Err(error) => retrying(error).into(),
-        };
-        if text != self.drawn {
-            ui::print_exact([CLEAR.as_bytes(), &text].concat());
-            self.drawn = text;
-        }
-    }
-
-    fn append(&self, view: &View) {
-        match self.format {
-            Format::Text => {
-                ui::print(self.printer.time_of(view));
-                ui::print_exact([&self.printer.table(view)[..], b"\n"].concat());
-            }
-            Format::Json => ui::print_exact(print::json(view).to_string()),
-            Format::Ip => ui::print(Vec::from_iter(print::ips(view)).join(" ")),
-        }
-    }
-}
-
-fn retrying(error: &str) -> String {
-    format!("{}. Trying again", shown(error.as_bytes()))
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use serde_json::{Value, json};
 use villein::daemon::{Zone, rfc3339};
 use villein_core::Contact;
-use villein_core::ranges::natural_order;
+use villein_core::ranges::{fold, natural_order};
 
 use super::view::{Row, View};
 use crate::commands::members::{shown_name, shown_tags};
@@ -38,21 +38,31 @@ impl Printer {
         }
     }
 
-    /// Returns the table and the summary. Text from members is escaped.
-    pub(super) fn table(&self, view: &View) -> Vec<u8> {
+    /// Returns the table and the summary, in at most `height` lines. Text from members is escaped.
+    pub(super) fn table(&self, view: &View, height: Option<usize>) -> Vec<u8> {
         let mut lines = Vec::new();
-        if !view.rows.is_empty() {
+        let rows = fitting(&view.rows, height);
+        if !rows.is_empty() {
             let mut cells = vec![Vec::from(HEADER.map(Vec::from))];
-            cells.extend(view.rows.iter().map(|row| self.cells(view, row)));
-            let styles = [Some(BOLD)].into_iter().chain(view.rows.iter().map(style));
+            cells.extend(rows.iter().map(|row| self.cells(view, row)));
+            let styles = [Some(BOLD)]
+                .into_iter()
+                .chain(rows.iter().map(|row| style(row)));
             let text = table::columns(&cells);
             for (line, style) in text.split(|&byte| byte == b'\n').zip(styles) {
                 lines.push(self.paint(line.trim_ascii_end(), style));
             }
-            lines.push(Vec::new());
+            lines.push(match view.rows.len() - rows.len() {
+                0 => Vec::new(),
+                more => {
+                    format!("... and {more} more. Select fewer with -node, -tag or -status").into()
+                }
+            });
         }
         let is_apart = matches!(view.contact, Some(Contact::CutOff | Contact::Joining));
-        lines.push(self.paint(summary(view).as_bytes(), is_apart.then_some(RED)));
+        // Long lines are cut off on such a screen.
+        let summary = summary(view).join(if height.is_some() { "\n" } else { " " });
+        lines.push(self.paint(summary.as_bytes(), is_apart.then_some(RED)));
         lines.join(&b'\n')
     }
 
@@ -105,6 +115,22 @@ impl Printer {
     }
 }
 
+/// Returns the rows that fit into `height` lines, in their order. Members that are down have
+/// priority, and then those that have changed last.
+fn fitting(rows: &[Row], height: Option<usize>) -> Vec<&Row> {
+    /// The header, the line below the table, and the summary.
+    const OTHER_LINES: usize = 5;
+    let room = height.map_or(usize::MAX, |it| it.saturating_sub(OTHER_LINES).max(1));
+    let mut rows = Vec::from_iter(rows.iter().enumerate());
+    rows.sort_by_key(|(_, row)| {
+        let is_quiet = matches!(style(row), None | Some(DIM));
+        (is_quiet, row.age.unwrap_or(Duration::MAX))
+    });
+    rows.truncate(room);
+    rows.sort_by_key(|&(index, _)| index);
+    rows.into_iter().map(|(_, row)| row).collect()
+}
+
 fn style(row: &Row) -> Option<u8> {
     match &row.member.status[..] {
         b"failed" => Some(RED),
@@ -124,44 +150,61 @@ fn began(view: &View, age: Duration) -> i64 {
     view.at.checked_sub(age).map_or(0, unix)
 }
 
-/// Returns a line such as `5 members: 4 alive, 1 failed. Releases: 0.2.2 (5). web1 is connected.`
-fn summary(view: &View) -> String {
+/// Returns sentences such as `5 members: 4 alive, 1 failed.`, `Releases: 0.2.2 (5).` and one about the
+/// agent.
+fn summary(view: &View) -> Vec<String> {
     let (selected, total) = (view.rows.len(), view.total);
     let noun = if total == 1 { "member" } else { "members" };
-    let mut line = match selected == total {
+    let members = match selected == total {
         true => format!("{total} {noun}"),
         false => format!("{selected} of {total} {noun}"),
     };
-    if selected > 0 {
-        let statuses = counts(view.rows.iter().map(|row| shown(&row.member.status)));
-        let statuses = statuses.iter().map(|(it, count)| format!("{count} {it}"));
-        let release = |row: &Row| shown(row.release.as_deref().unwrap_or("unknown").as_bytes());
-        let releases = counts(view.rows.iter().map(release));
-        let releases = releases.iter().map(|(it, count)| format!("{it} ({count})"));
-        let (statuses, releases) = (Vec::from_iter(statuses), Vec::from_iter(releases));
-        line += &format!(
-            ": {}. Releases: {}",
-            statuses.join(", "),
-            releases.join(", ")
-        );
-    }
+    let mut sentences = if selected == 0 {
+        vec![format!("{members}.")]
+    } else {
+        let statuses = groups(view, |row| shown(&row.member.status));
+        let statuses = statuses
+            .iter()
+            .map(|(it, rows)| format!("{} {it}", rows.len()));
+        let statuses = Vec::from_iter(statuses).join(", ");
+        vec![format!("{members}: {statuses}."), releases(view)]
+    };
     let contact = match view.contact {
         Some(Contact::CutOff) => "is cut off, so this list may be out of date",
         Some(Contact::Joining) => "is still joining, so members may be missing",
         Some(Contact::Alone) => "is alone",
         Some(Contact::Connected | _) => "is connected",
-        None => "is older than Villein 0.2.2 or HashiCorp's, and tells less",
+        None => "tells less, because it runs HashiCorp's Serf or a Villein before 0.2.2",
     };
-    format!("{line}. This agent ({}) {contact}.", shown(&view.agent))
+    sentences.push(format!("This agent ({}) {contact}.", shown(&view.agent)));
+    sentences
 }
 
-/// Counts equal words, and sorts them in natural order.
-fn counts(words: impl Iterator<Item = String>) -> Vec<(String, usize)> {
-    let mut counts = BTreeMap::<String, usize>::new();
-    words.for_each(|word| *counts.entry(word).or_default() += 1);
-    let mut counts = Vec::from_iter(counts);
-    counts.sort_by_cached_key(|(word, _)| natural_order(word.as_bytes()));
-    counts
+/// Counts the releases. If they differ, it names the members of each, as far as that is short.
+fn releases(view: &View) -> String {
+    const NAMES_BYTES_MAX: usize = 40;
+    let release = |row: &Row| shown(row.release.as_deref().unwrap_or("unknown").as_bytes());
+    let groups = groups(view, release);
+    let part = |(release, rows): &(String, Vec<&Row>)| {
+        let names = shown(&fold(rows.iter().map(|row| &row.member.name[..])));
+        match groups.len() > 1 && names.len() <= NAMES_BYTES_MAX {
+            true => format!("{release} ({}: {names})", rows.len()),
+            false => format!("{release} ({})", rows.len()),
+        }
+    };
+    let parts = Vec::from_iter(groups.iter().map(part));
+    format!("Releases: {}.", parts.join(", "))
+}
+
+/// Groups the rows by a word, in the natural order of the words.
+fn groups(view: &View, word: impl Fn(&Row) -> String) -> Vec<(String, Vec<&Row>)> {
+    let mut groups = BTreeMap::<String, Vec<&Row>>::new();
+    for row in &view.rows {
+        groups.entry(word(row)).or_default().push(row);
+    }
+    let mut groups = Vec::from_iter(groups);
+    groups.sort_by_cached_key(|(word, _)| natural_order(word.as_bytes()));
+    groups
 }
 
 pub(super) fn json(view: &View) -> Value {
@@ -189,4 +232,33 @@ pub(super) fn json(view: &View) -> Value {
 pub(super) fn ips(view: &View) -> impl Iterator<Item = String> {
     let ips = view.rows.iter().filter_map(|row| row.member.ip());
     ips.map(|ip| ip.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use villein::daemon::rpc::protocol::{Details, Member};
+
+    use super::*;
+
+    #[test]
+    fn a_small_screen_shows_failures_and_recent_changes_in_their_order() {
+        let row = |number: u64| {
+            let member = Member {
+                name: format!("n{number}").into(),
+                status: if number == 9 { "failed" } else { "alive" }.into(),
+                details: Some(Details {
+                    age: Some(if number == 4 { 1 } else { 1_000 + number }),
+                    ..Details::default()
+                }),
+                ..Member::default()
+            };
+            Row::new(member, b"n1", &Vec::new())
+        };
+        let rows = Vec::from_iter((1..=10).map(row));
+        let names = fitting(&rows, Some(7))
+            .into_iter()
+            .map(|it| lossy(&it.member.name));
+        assert_eq!(Vec::from_iter(names), ["n4", "n9"]);
+        assert_eq!(fitting(&rows, None).len(), 10);
+    }
 }

@@ -1,10 +1,11 @@
 //! Asks the agent for its members. Older agents and HashiCorp's tell less, and leave fields empty.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::thread;
 use std::time::{Duration, SystemTime};
 
 use villein::daemon::rpc::protocol::{Member, Request, Stats};
+use villein_core::limits::RELEASES_ASKED_MAX;
 use villein_core::ranges::natural_order;
 use villein_core::{Contact, Encoding, Release};
 
@@ -18,11 +19,17 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The longest wait for those answers.
 const SETTLE_MAX: Duration = Duration::from_secs(5);
 
-/// Which members are shown.
-pub(super) struct Filter {
-    pub(super) selection: Selection,
+/// By how much the start of a status can differ between two views.
+const JITTER_MAX: Duration = Duration::from_secs(2);
+
+/// Fetches views, and lets the agent ask the selected members for their release.
+pub(super) struct Poller {
+    selection: Selection,
     /// Empty for all.
-    pub(super) statuses: Vec<&'static str>,
+    statuses: Vec<&'static str>,
+    wants_details: bool,
+    /// The members to ask next. They take turns if there are too many for one request.
+    pending: VecDeque<Vec<u8>>,
 }
 
 /// The cluster as one agent sees it.
@@ -36,6 +43,10 @@ pub(super) struct View {
     pub(super) total: usize,
     /// The names of `-node` that no member has.
     pub(super) unknown: Vec<Vec<u8>>,
+    /// The keys of `-tag` that no member has.
+    pub(super) unknown_keys: Vec<Vec<u8>>,
+    /// Set if the wait for releases has timed out.
+    pub(super) is_partial: bool,
 }
 
 pub(super) struct Row {
@@ -48,18 +59,32 @@ pub(super) struct Row {
     is_pending: bool,
 }
 
-impl View {
+impl Poller {
+    pub(super) const fn new(
+        selection: Selection,
+        statuses: Vec<&'static str>,
+        wants_details: bool,
+    ) -> Self {
+        Self {
+            selection,
+            statuses,
+            wants_details,
+            pending: VecDeque::new(),
+        }
+    }
+
     /// Waits until each selected member has been asked for its release.
-    pub(super) fn settled(client: &mut Client, filter: &mut Filter) -> Result<Self, String> {
+    pub(super) fn settled(&mut self, client: &mut Client) -> Result<View, String> {
         let began = stopwatch();
         // The result of one member can become outdated again while another is still asked.
         let mut settled = BTreeSet::new();
         loop {
-            let view = Self::fetch(client, filter)?;
+            let mut view = self.fetch(client)?;
             let done = view.rows.iter().filter(|row| !row.is_pending);
             settled.extend(done.map(|row| row.member.name.clone()));
             let is_settled = |row: &Row| settled.contains(&row.member.name);
-            if view.rows.iter().all(is_settled) || stopwatch() - began >= SETTLE_MAX {
+            view.is_partial = !view.rows.iter().all(is_settled);
+            if !view.is_partial || stopwatch() - began >= SETTLE_MAX {
                 return Ok(view);
             }
             thread::park_timeout(POLL_INTERVAL);
@@ -68,45 +93,62 @@ impl View {
 
     /// Returns what the agent knows now.
     #[expect(clippy::disallowed_methods, reason = "turns ages into dates")]
-    pub(super) fn fetch(client: &mut Client, filter: &mut Filter) -> Result<Self, String> {
+    pub(super) fn fetch(&mut self, client: &mut Client) -> Result<View, String> {
+        let count = self.pending.len().min(RELEASES_ASKED_MAX);
+        let asked = Vec::from_iter(self.pending.drain(..count));
         let stats = client.stats()?;
         let mut members = client.members_filtered(&Request::MembersFiltered {
             tags: Vec::new(),
             status: Vec::new(),
             name: Vec::new(),
-            encodings: true,
-            details: true,
+            encodings: self.wants_details,
+            details: self.wants_details.then_some(asked),
         })?;
         let at = SystemTime::now();
         let total = members.len();
-        filter.selection.update(&members);
-        let unknown = filter.selection.unknown(&members);
+        self.selection.update(&members);
+        let unknown = self.selection.unknown(&members);
         let unknown = unknown.into_iter().map(<[u8]>::to_vec).collect();
+        let unknown_keys = self.selection.unknown_keys(&members);
         let has_status = |member: &Member| {
-            let mut wanted = filter.statuses.iter();
-            filter.statuses.is_empty() || wanted.any(|it| it.as_bytes() == member.status)
+            let mut wanted = self.statuses.iter();
+            self.statuses.is_empty() || wanted.any(|it| it.as_bytes() == member.status)
         };
-        members.retain(|member| has_status(member) && filter.selection.includes(member));
+        members.retain(|member| has_status(member) && self.selection.includes(member));
         members.sort_by_cached_key(|member| natural_order(&member.name));
         let agent = statistic(&stats, "agent", "name").unwrap_or_default();
-        let row = |member| Row::new(member, agent, &stats);
-        Ok(Self {
+        let rows = Vec::from_iter(members.into_iter().map(|it| Row::new(it, agent, &stats)));
+        if self.pending.is_empty() {
+            let pending = rows.iter().filter(|row| row.is_pending);
+            self.pending = pending.map(|row| row.member.name.clone()).collect();
+        }
+        Ok(View {
             at,
             agent: agent.to_vec(),
             contact: contact(&stats),
-            rows: members.into_iter().map(row).collect(),
+            rows,
             total,
             unknown,
+            unknown_keys,
+            is_partial: false,
         })
     }
+}
 
-    /// Returns `true` if only time has passed between two views.
+impl View {
+    /// Returns `true` if only time has passed since an `other` view.
     pub(super) fn is_like(&self, other: &Self) -> bool {
+        let passed = self.at.duration_since(other.at).unwrap_or_default();
+        let has_restarted = |now: &Row, before: &Row| {
+            let ages = now.age.zip(before.age);
+            ages.is_some_and(|(now, before)| now + JITTER_MAX < before + passed)
+        };
         let is_same = |(one, other): (&Row, &Row)| {
             let (a, b) = (&one.member, &other.member);
             (&a.name, &a.addr, a.port, &a.status, &a.tags)
                 == (&b.name, &b.addr, b.port, &b.status, &b.tags)
                 && (&one.release, one.is_suspected) == (&other.release, other.is_suspected)
+                && !has_restarted(one, other)
         };
         self.contact == other.contact
             && self.rows.len() == other.rows.len()
@@ -115,7 +157,7 @@ impl View {
 }
 
 impl Row {
-    fn new(mut member: Member, agent: &[u8], stats: &Stats) -> Self {
+    pub(super) fn new(mut member: Member, agent: &[u8], stats: &Stats) -> Self {
         member.tags.sort();
         let text = |bytes: &[u8]| (!bytes.is_empty()).then(|| lossy(bytes));
         let Some(details) = member.details.take() else {

@@ -126,7 +126,7 @@ fn execute(words: &[OsString]) -> Result<(), Error> {
     let grace = nanos(args.grace).ok_or_else(|| usage("-grace must not be negative".into()))?;
     let timeout = nanos(args.timeout).filter(|it| !it.is_zero());
     let timeout = timeout.ok_or_else(|| usage("-timeout must be positive".into()))?;
-    let selection = Selection::new(args.selection).map_err(usage)?;
+    let selection = Selection::new(args.selection, &args.rpc).map_err(usage)?;
 
     // A shell on another host may be meant to read it.
     if command

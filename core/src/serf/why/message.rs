@@ -101,7 +101,7 @@ pub(super) enum Part {
     /// restarted since then has no record of the crash.
     Crash(Id, Failure),
     /// The targets to which the sender's own host has refused to send.
-    CannotSend(SendError, Vec<Id>),
+    CannotSend(Vec<(Id, SendError)>),
 }
 
 impl Part {

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::exam::Exam;
 use super::message::{Id, LinkTo, Part};
-use crate::api::why::{Cause, Reason};
+use crate::api::why::{Cause, Reason, SendError};
 use crate::base::time::Time;
 use crate::diagnosis::survey::{Mark, Own, RECENT};
 use crate::state::ctx::Ctx;
@@ -42,10 +42,9 @@ pub(super) fn build(ctx: &Ctx<'_>, exam: &Exam, asker: Id, links: Option<&[LinkT
             }
         }
         parts.extend(crashes(now, evidence, ctx.table, exam).take(PARTS_PER_KIND_MAX));
-        let unsent = evidence.send_failures(exam.started());
-        let ids = Vec::from_iter(unsent.flat_map(|it| exam.targets_at(it)).take(MARKED_MAX));
-        if !ids.is_empty() {
-            parts.push(Part::CannotSend(evidence.send_error(), ids));
+        let unsent = Vec::from_iter(unsent(evidence, exam).take(MARKED_MAX));
+        if !unsent.is_empty() {
+            parts.push(Part::CannotSend(unsent));
         }
         // The links and their count come last, because the asker considers the report complete once
         // they have arrived.
@@ -63,6 +62,13 @@ pub(super) fn build(ctx: &Ctx<'_>, exam: &Exam, asker: Id, links: Option<&[LinkT
         link_count: links.map(<[LinkTo]>::len),
     });
     parts
+}
+
+/// Returns the targets to which this host has refused to send for a known reason.
+fn unsent(evidence: &Evidence, exam: &Exam) -> impl Iterator<Item = (Id, SendError)> {
+    let failures = evidence.send_failures(exam.started());
+    let explained = failures.filter_map(|it| Some((it.to, it.error?)));
+    explained.flat_map(|(to, error)| exam.targets_at(to).map(move |id| (id, error)))
 }
 
 /// Reports the exam's targets that this node lists as failed.

@@ -51,7 +51,7 @@ fn patterns_of_so_many_bytes_are_compiled_in_one_turn_and_the_rest_waits() {
         status: Vec::new(),
         name,
         encodings: false,
-        details: false,
+        details: None,
     };
     let requests = [heavy.clone(), heavy.clone(), heavy];
     let streams = [(); 4].map(|()| client_of(&mut agent, &requests));
@@ -100,7 +100,7 @@ fn so_many_searches_are_under_way_at_one_time_and_others_wait_but_nobody_waits_w
         status: Vec::new(),
         name: b"t1".to_vec(),
         encodings: false,
-        details: false,
+        details: None,
     };
     let streams =
         [(); SEARCHES_MAX + 1].map(|()| client_of(&mut agent, std::slice::from_ref(&filtered)));

@@ -141,7 +141,7 @@ commands! {
     },
     "members" => Members,
     "members-filtered" => MembersFiltered {
-        4 b"Details" details: Reader::boolean => omit_false,
+        4 b"Details" details: unless_nil(|names| names.list(text)) => omit_none,
         3 b"Encodings" encodings: Reader::boolean => omit_false,
         2 b"Name" name: text,
         1 b"Status" status: text,

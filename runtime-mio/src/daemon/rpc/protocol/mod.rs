@@ -133,8 +133,9 @@ pub enum Request {
         /// Set if each member's encoding and last failure are requested too. Only our agents support
         /// this field.
         encodings: bool,
-        /// Set if each member's [`Details`] are requested too. Only our agents support this field.
-        details: bool,
+        /// Set if each member's [`Details`] are requested too. The agent then asks the members in this
+        /// list for their release. Only our agents support this field.
+        details: Option<Vec<Vec<u8>>>,
     },
     /// Changes tags: deletes first, then sets.
     Tags {
@@ -394,7 +395,7 @@ pub struct Details {
     pub reason: Vec<u8>,
     /// Set if it is alive, but has missed a probe.
     pub is_suspected: bool,
-    /// Set while the agent asks it for its release. The agent goes on when the request is repeated.
+    /// Set while it makes sense to name it in a further request, so that it is asked for its release.
     pub is_pending: bool,
 }
 

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use std::ops::Range;
 use std::sync::atomic::AtomicBool;
 
-use villein_core::{Cause, Finding};
+use villein_core::{Cause, Finding, Name};
 
 use crate::scenario::Scenario;
 use crate::workers::results;
@@ -86,9 +86,13 @@ fn ask(text: &str, seed: u64) -> Option<(Vec<Finding>, Vec<Moment>)> {
 
 fn judge(findings: &[Finding], truths: &[Truth]) -> Verdict {
     let names = |finding: &Finding, (cause, names): &Truth| {
-        // Members with the same trouble share a finding.
+        // Members with the same trouble share a finding, and so do hosts that went down together.
         let blamed = [&finding.member].into_iter().chain(&finding.with);
-        let count = if *cause == Cause::DiskError {
+        let is_down = |name: &Name| {
+            let mut down = truths.iter().filter(|it| it.0 == Cause::HostDown);
+            down.any(|(_, names)| names.contains(&name.to_string()))
+        };
+        let count = if *cause == Cause::DiskError || blamed.clone().all(is_down) {
             usize::MAX
         } else {
             1

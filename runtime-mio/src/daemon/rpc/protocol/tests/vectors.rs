@@ -224,7 +224,7 @@ pub(super) fn request(command: &str, body: &Json) -> Option<Request> {
             status: bytes(&body["Status"]),
             name: bytes(&body["Name"]),
             encodings: false,
-            details: false,
+            details: None,
         },
         "tags" => Request::Tags {
             tags: pairs(&body["Tags"]),
