@@ -142,7 +142,7 @@ pub struct MemberDetails {
     /// For how long it has had its status, or `None` if that began before this node joined. For a
     /// member that is alive and has told it, this is at most the age of its process.
     pub status_age: Option<Duration>,
-    /// Its release when it was last asked, unless it may have restarted since.
+    /// Its release when it was last asked, unless it has evidently restarted since and is now gone.
     pub release: Option<Release>,
     /// Set if a further [`Request::AskReleases`] may bring a newer result.
     pub is_pending: bool,

@@ -319,26 +319,22 @@ pub(super) fn silent(subject: &Subject) -> Advice {
 /// For a member that sends, but that nobody reaches.
 pub(super) fn unreachable(Subject { name, addr, .. }: &Subject) -> Advice {
     let firewall = format!("a firewall blocks port {} towards {name}", addr.port());
-    let check = format!(
-        "compare the MAC address in 'ip neigh show {}' on a neighbour with 'ip link' on {name}",
-        addr.ip()
+    let address = format!(
+        "{addr} is on the wrong interface, not forwarded by a NAT, or also another machine's"
     );
-    Advice::new(
-        &[
-            &firewall,
-            UNFORWARDED,
-            "another machine has the same IP address",
-        ],
-        &check,
-    )
+    let check = format!(
+        "run 'tcpdump -ni any port {}' on {name}. If packets arrive, look at 'nft list ruleset' there, otherwise at its address",
+        addr.port()
+    );
+    Advice::new(&[&firewall, &address], &check)
 }
 
-pub(super) fn wrong_address(Subject { name, .. }: &Subject) -> Advice {
+pub(super) fn wrong_address(subject: &Subject) -> Advice {
+    let name = &subject.name;
+    let addr = subject.own.map_or(subject.addr, |own| own.announced);
     let setting =
         format!("'advertise' or 'bind' is wrong on {name}, for example in a copied configuration");
-    let check = format!(
-        "compare the advertised address and port with 'ip addr' and any port forwarding on {name}"
-    );
+    let check = format!("compare {addr} with 'ip addr' and any port forwarding on {name}");
     Advice::new(
         &[&setting, "a NAT does not forward that address to it"],
         &check,

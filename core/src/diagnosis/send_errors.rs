@@ -54,12 +54,18 @@ pub(super) fn apply(
     };
     let is_ipv4 = |it: usize| survey.subjects[it].addr.ip().is_ipv4();
     let path = Path::new(survey, (from, to));
-    let (cause, advice) = if is_ipv4(from) != is_ipv4(to) {
+    let (cause, advice) = if is_ipv4(from) != is_ipv4(to)
+        && matches!(error, SendError::AddressFamily | SendError::NoRoute)
+    {
         (
             Cause::WrongAddress,
             path.cannot_send(SendError::AddressFamily),
         )
-    } else if error == SendError::NoRoute && senders.len() > 1 && receivers.len() == 1 {
+    } else if error == SendError::NoRoute
+        && senders.len() > 1
+        && receivers.len() == 1
+        && !survey.is_reached(to)
+    {
         // One wrong address is likelier than several missing routes.
         (
             Cause::WrongAddress,

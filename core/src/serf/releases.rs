@@ -14,9 +14,10 @@
 //!
 //! # Invariants
 //!
-//! - A member gets at most [`ATTEMPTS`] datagrams per [`refresh_interval`], however many clients ask.
-//! - The last result stays if the member fails or leaves, unless its incarnation has changed. It may
-//!   then have been upgraded, and no release is better than a wrong one.
+//! - A member gets at most [`ATTEMPTS`] datagrams per [`refresh_interval`] and incarnation, however
+//!   many clients ask.
+//! - The last result stays if the member fails or leaves, unless there is a sign of a restart in
+//!   between. It may then have been upgraded, and no release is better than a wrong one.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -30,6 +31,7 @@ use crate::api::config::{Config, Wire};
 use crate::api::event::Status;
 use crate::api::io::Activity;
 use crate::api::open::{MemberDetails, Release};
+use crate::api::why::Reason;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::rng::Purpose;
@@ -112,11 +114,13 @@ impl Releases {
     fn needs_round(&self, now: Time, config: &Config, table: &Table, name: &Name) -> bool {
         let interval = refresh_interval(table);
         self.members.get(name).is_none_or(|asked| {
-            let wait = match self.open.contains_key(&asked.seq) {
-                true => config.swim.probe_timeout,
-                false => Duration::ZERO,
-            };
-            now.since(asked.asked_at) >= interval.saturating_add(wait)
+            if self.open.contains_key(&asked.seq) {
+                let wait = interval.saturating_add(config.swim.probe_timeout);
+                return now.since(asked.asked_at) >= wait;
+            }
+            let incarnation = table.named(name).map(|it| it.incarnation);
+            now.since(asked.asked_at) >= interval
+                || asked.result.as_ref().map(|it| it.incarnation) != incarnation
         })
     }
 
@@ -242,7 +246,7 @@ impl Releases {
         let looks_like_serf =
             !member.is_live() && !member.announces_native() && config.wire != Wire::Memberlist;
         let found = asked.and_then(|it| it.result.as_ref());
-        let found = found.filter(|it| it.incarnation == member.incarnation);
+        let found = found.filter(|it| member.is_live() || !has_restarted(evidence, member, it));
         let release = found.map(|it| it.release.clone());
         let uptime = found.and_then(|it| Some(it.uptime?.saturating_add(now.since(it.at))));
         let has_returned = evidence.last_exit(name).is_some();
@@ -261,6 +265,14 @@ impl Releases {
             is_pending: member.is_live() && (is_open || self.needs_round(now, config, table, name)),
         }
     }
+}
+
+/// Returns `true` if a member that is gone has evidently run another process since it was asked.
+fn has_restarted(evidence: &Evidence, member: &Member, found: &Found) -> bool {
+    let has_stopped = evidence.announced_end(member.name()) > Some(found.at);
+    let reason = evidence.last_exit(member.name()).and_then(|it| it.reason);
+    found.incarnation != member.incarnation
+        || (has_stopped && reason.is_some_and(|it| it != Reason::Stopped))
 }
 
 fn send_attempt(ctx: &mut Ctx<'_>, swim: &mut Swim, clock: LamportTime, node: Name, seq: SeqNo) {

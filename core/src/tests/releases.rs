@@ -59,7 +59,11 @@ fn a_restart_shows_in_the_age_and_voids_the_release() {
     cluster.run(20 * SECOND);
     cluster.start_as(1, 1);
     cluster.run(30 * SECOND);
+    cluster.crash(1);
+    cluster.run(20 * SECOND);
     assert_eq!(cluster.node(0).details(&name(1)).unwrap().release, None);
+    cluster.start_as(1, 1);
+    cluster.run(30 * SECOND);
     cluster.crash(1);
     cluster.start_as(1, 1);
     cluster.run(5 * SECOND);

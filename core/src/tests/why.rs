@@ -211,11 +211,12 @@ fn spokes_that_reach_only_their_hub_are_one_short_finding() {
 
 #[test]
 fn a_join_address_at_which_a_member_has_answered_is_no_sign_of_a_split() {
-    let mut lone = Lone::new(|config| {
+    let seed = |config: &mut Config| {
         config.serf.retry_join = retry_join(&["10.9.9.9:7946"], SECOND, 0);
-    });
-    lone.wait(MILLISECOND);
-    let (id, _) = lone.dials().remove(0);
+    };
+    let mut lone = Lone::starting(seed, Saved::default());
+    lone.wait(12 * SECOND);
+    let (id, _) = lone.dials().pop().expect("a second attempt");
     lone.stream(id, StreamEvent::Connected);
     lone.receive_state_on(id, view_of([1]));
     lone.command(Command::Why(None));

@@ -4,7 +4,7 @@ use std::sync::atomic::AtomicBool;
 
 use villein_sim::measure::experiment::why::combined;
 
-use crate::{met, play, steps};
+use crate::{expects, joined, met, play, steps};
 
 /// Asks a member of a cluster of seven at 100 s, and expects each phrase in the reply, unless it starts with `!`.
 fn assert_answer(faults: &str, asker: &str, phrases: &[&str]) {
@@ -36,6 +36,18 @@ fn newcomer(target: &str, keys: &str) -> String {
 fn overlapping_faults_give_no_false_fact() {
     let (report, is_true) = combined::run(0..100, 2, &AtomicBool::new(false), &|_| ());
     assert!(is_true, "{report}");
+}
+
+#[test]
+fn two_hosts_whose_packets_are_lost_get_the_blame_in_one_finding() {
+    let cut = "cut_one_way = { from = \"n1..2\", to = \"n3..7\" }";
+    let blames = "at = \"n1\"\nreplies = \"why: [one-way-link] From n1, n2 to n3..7: \"";
+    let no_other = "at = \"n1\"\nreplies = { contains = \"host-down\", count = 0 }";
+    for at in ["15s", "20s", "30s"] {
+        let script = steps(&[("10s", cut), (at, "why = \"n1\"")]);
+        let scenario = joined("n1..7", "45s", "") + &script + &expects(&[blames, no_other]);
+        met(&play(&scenario));
+    }
 }
 
 #[test]

@@ -25,6 +25,13 @@ const DIM: u8 = 2;
 const RED: u8 = 31;
 const YELLOW: u8 = 33;
 
+/// The room on a terminal.
+#[derive(Clone, Copy)]
+pub(super) struct Size {
+    pub(super) lines: usize,
+    pub(super) columns: usize,
+}
+
 pub(super) struct Printer {
     zone: Zone,
     has_colour: bool,
@@ -38,8 +45,16 @@ impl Printer {
         }
     }
 
-    /// Returns the table and the summary, in at most `height` lines. Text from members is escaped.
-    pub(super) fn table(&self, view: &View, height: Option<usize>) -> Vec<u8> {
+    /// Returns the table and the summary, cut to a `screen` if there is one. Text from members is escaped.
+    pub(super) fn table(&self, view: &View, screen: Option<Size>) -> Vec<u8> {
+        let height = screen.map(|it| it.lines);
+        let paint = |line: &[u8], style| match screen {
+            Some(Size { columns, .. }) => self.paint(
+                console::truncate_str(&lossy(line), columns, "").as_bytes(),
+                style,
+            ),
+            None => self.paint(line, style),
+        };
         let mut lines = Vec::new();
         let rows = fitting(&view.rows, height);
         if !rows.is_empty() {
@@ -50,7 +65,7 @@ impl Printer {
                 .chain(rows.iter().map(|row| style(row)));
             let text = table::columns(&cells);
             for (line, style) in text.split(|&byte| byte == b'\n').zip(styles) {
-                lines.push(self.paint(line.trim_ascii_end(), style));
+                lines.push(paint(line.trim_ascii_end(), style));
             }
             lines.push(match view.rows.len() - rows.len() {
                 0 => Vec::new(),
@@ -60,9 +75,10 @@ impl Printer {
             });
         }
         let is_apart = matches!(view.contact, Some(Contact::CutOff | Contact::Joining));
-        // Long lines are cut off on such a screen.
-        let summary = summary(view).join(if height.is_some() { "\n" } else { " " });
-        lines.push(self.paint(summary.as_bytes(), is_apart.then_some(RED)));
+        let separator = if screen.is_some() { "\n" } else { " " };
+        for line in summary(view).join(separator).lines() {
+            lines.push(paint(line.as_bytes(), is_apart.then_some(RED)));
+        }
         lines.join(&b'\n')
     }
 

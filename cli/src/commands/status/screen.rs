@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal as _, Write as _};
 use console::Term;
 
 use super::Format;
-use super::print::{self, Printer};
+use super::print::{self, Printer, Size};
 use super::view::View;
 use crate::output::shown;
 use crate::ui;
@@ -51,12 +51,13 @@ impl Screen {
     }
 
     fn redraw(&mut self, view: &Result<View, String>) {
-        let height = Term::stdout().size_checked().map(|(rows, _)| rows.into());
-        let text = match view {
+        let size = Term::stdout().size_checked().map(|(lines, columns)| Size {
             // The cursor takes the last line.
-            Ok(view) => self
-                .printer
-                .table(view, height.map(|it: usize| it.saturating_sub(1))),
+            lines: usize::from(lines).saturating_sub(1),
+            columns: columns.into(),
+        });
+        let text = match view {
+            Ok(view) => self.printer.table(view, size),
             Err(error) => retrying(error).into(),
         };
         if text == self.drawn {
