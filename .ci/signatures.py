@@ -104,7 +104,9 @@ class Api:
                     yield f"closed enum {name} has {len(variants)} variants"
                 is_stored = any(self.trait(impl) == "Serialize" for impl in inner["impls"])
                 for position, variant in enumerate(variants):
-                    title = f"variant {name}::{variant['name']}" + f" = {position}" * is_stored
+                    title = f"variant {name}::{variant['name']}"
+                    if is_stored:
+                        yield f"{title} = {position}"
                     yield from self.fields(title, variant, variant["inner"]["variant"]["kind"])
                 yield from self.impls(name, inner["impls"])
             case "trait":
