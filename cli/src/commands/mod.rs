@@ -262,8 +262,9 @@ fn explain_strangers(client: &mut Client, names: &[Vec<u8>]) {
     if !names.is_empty()
         && let Ok(members) = client.members()
     {
-        let is_stranger = |name: &&Vec<u8>| members.iter().all(|member| member.name != **name);
-        let strangers = Vec::from_iter(names.iter().filter(is_stranger).map(Vec::as_slice));
+        let known = node_set::known(&members);
+        let names = names.iter().map(Vec::as_slice);
+        let strangers = Vec::from_iter(names.filter(|name| !known.contains(name)));
         if strangers.len() > STRANGERS_LISTED_MAX {
             let names = shown(&ranges::fold(strangers.into_iter()));
             return ui::complain(format!("No member has the names {names}"));

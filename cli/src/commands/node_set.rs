@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use villein::daemon::rpc::protocol::Member;
 use villein_core::ranges::{self, BYTES_MAX, RangeError};
 
 use crate::output::lossy;
@@ -13,6 +14,10 @@ const BOM: &[u8] = "\u{feff}".as_bytes();
 
 /// The names of the members. Such a name is never read as a range or a list.
 pub(super) type Known<'a> = BTreeSet<&'a [u8]>;
+
+pub(super) fn known(members: &[Member]) -> Known<'_> {
+    members.iter().map(|member| &member.name[..]).collect()
+}
 
 /// Returns `true` if the meaning of a set can depend on the names of the members.
 pub(super) fn is_ambiguous(set: &[u8]) -> bool {

@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use villein::daemon::rpc::protocol::Member;
 use villein_core::go_regex::GoRegex;
 
-use super::node_set::{self, Known};
+use super::node_set;
 use crate::agent::tag_pair;
 use crate::output::lossy;
 use crate::rpc::{Client, RpcArgs};
@@ -55,7 +55,7 @@ impl SelectionArgs {
 
     /// Expands the sets. The name of one of the `members` is taken literally.
     pub(super) fn names(&self, members: &[Member]) -> Result<Names, String> {
-        let known = Known::from_iter(members.iter().map(|member| &member.name[..]));
+        let known = node_set::known(members);
         let expand = |flag, sets: &[OsString]| {
             node_set::expand(flag, sets.iter().map(|set| set.as_encoded_bytes()), &known)
         };
@@ -117,7 +117,7 @@ impl Selection {
 
     /// Returns the names of `-node` that none of the members has.
     pub(super) fn unknown(&self, members: &[Member]) -> Vec<&[u8]> {
-        let known = Known::from_iter(members.iter().map(|member| &member.name[..]));
+        let known = node_set::known(members);
         let names = self.nodes.iter().map(Vec::as_slice);
         names.filter(|name| !known.contains(name)).collect()
     }

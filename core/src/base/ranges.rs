@@ -212,8 +212,8 @@ pub fn runs(mut names: &[&str], shortest: usize) -> Vec<Run> {
     runs
 }
 
-/// Returns a list of items with these names. Ranges cover the first or the last number in the names, whichever
-/// is shorter.
+/// Returns a list of items with these names. Ranges cover the first or the last number in the
+/// names, whichever is shorter.
 pub fn fold<'a>(names: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     let names = Vec::from_iter(names);
     let (last, first) = (fold_at(&names, true), fold_at(&names, false));
@@ -260,29 +260,17 @@ type Split<'a> = (&'a [u8], (usize, u64), &'a [u8]);
 
 /// Splits a name around its first or last number.
 fn split(name: &[u8], at_last: bool) -> Option<Split<'_>> {
-    let mut digits = (0..name.len()).filter(|&at| name[at].is_ascii_digit());
-    let inside = if at_last {
-        digits.next_back()
-    } else {
-        digits.next()
-    }?;
-    let run =
-        |bytes: &mut dyn Iterator<Item = &u8>| bytes.take_while(|it| it.is_ascii_digit()).count();
-    let start = inside - run(&mut name[..inside].iter().rev());
-    let end = inside + run(&mut name[inside..].iter());
-    Some((
-        &name[..start],
-        (end - start, number(&name[start..end])?),
-        &name[end..],
-    ))
+    let mut all = numbers_in(name);
+    let (before, digits, after) = if at_last { all.last() } else { all.next() }?;
+    Some((before, (digits.len(), number(digits)?), after))
 }
 
 fn ranges(numbers: &BTreeSet<(usize, u64)>) -> String {
     let mut ranges: Vec<(String, String, u64)> = Vec::new();
     for &(width, number) in numbers {
-        let text = format!("{number:0width$}");
+        let text = padded(number, width);
         match ranges.last_mut() {
-            Some((first, last, high)) if format!("{:01$}", *high + 1, first.len()) == text => {
+            Some((first, last, high)) if padded(*high + 1, first.len()) == text => {
                 (*last, *high) = (text, number);
             }
             _ => ranges.push((text.clone(), text, number)),

@@ -331,7 +331,7 @@ pub(super) fn unreachable(Subject { name, addr, .. }: &Subject) -> Advice {
 
 pub(super) fn wrong_address(subject: &Subject) -> Advice {
     let name = &subject.name;
-    let addr = subject.own.map_or(subject.addr, |own| own.announced);
+    let addr = subject.announced();
     let setting =
         format!("'advertise' or 'bind' is wrong on {name}, for example in a copied configuration");
     let check = format!("compare {addr} with 'ip addr' and any port forwarding on {name}");

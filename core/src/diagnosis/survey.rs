@@ -172,7 +172,12 @@ impl Subject {
         !matches!(self.status, Status::None | Status::Left)
     }
 
-    /// Returns `true` if its agent has shown during the tests that it runs, whoever reaches it.
+    /// Returns the address that it reports to advertise, or else the one that it is listed with.
+    pub(super) fn announced(&self) -> GossipAddr {
+        self.own.map_or(self.addr, |own| own.announced)
+    }
+
+    /// Returns `true` if it has sent a report or refuted a suspicion during the tests.
     pub(super) const fn is_running(&self) -> bool {
         self.own.is_some() || self.has_refuted
     }
