@@ -14,7 +14,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, Parser};
 use crate::go;
 use crate::go::number::parse_bool;
 use crate::output::shown;
-use villein::daemon::sys::os_string;
+use villein_daemon::sys::os_string;
 
 /// Error for an invalid command line. `Display` is Go's message.
 #[derive(Clone, Debug, PartialEq, Eq)]

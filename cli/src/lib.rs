@@ -1,6 +1,5 @@
 //! The `serf` program: the agent and the commands that control it.
 
-mod agent;
 mod args;
 mod commands;
 mod go;
@@ -8,11 +7,8 @@ mod help;
 mod mistakes;
 mod output;
 mod pages;
-#[doc(hidden)]
-pub mod read;
 mod rpc;
 mod table;
-mod token;
 mod ui;
 
 use std::ffi::OsString;

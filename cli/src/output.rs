@@ -1,7 +1,7 @@
 //! Output formats of commands: text and JSON.
 
 use serde_json::Value;
-use villein::daemon::escape_line;
+use villein::internal::log::text::escape_line;
 
 use crate::{go, ui};
 

@@ -3,10 +3,10 @@
 
 use clap::{Arg, Command};
 
-use crate::agent::{Mark, Setting, Settings};
 use crate::args::names;
 use crate::commands::ENTRIES;
 use crate::help;
+use villein_daemon::config::{Mark, Setting, Settings};
 
 /// Returns the files of a package: each with its path below `/usr/share` and its content.
 pub(crate) fn all() -> Vec<(String, String)> {

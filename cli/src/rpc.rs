@@ -9,16 +9,17 @@ use std::path::Path;
 use std::time::Duration;
 
 use socket2::Socket;
-use villein::daemon::rpc::protocol::{
+use villein::internal::os::address;
+use villein::internal::os::sockets::keep_alive;
+use villein_core::msgpack::Value;
+use villein_daemon::rpc::protocol::{
     self as rpc, Body, Coordinate, Incoming, KeyOperation, KeyReport, Member, Request, RunRecord,
     RunSelection, Stats, WhyReport,
 };
-use villein::daemon::sys::{socket_file, wait_readable};
-use villein::daemon::{address, keep_alive};
-use villein_core::msgpack::Value;
+use villein_daemon::sys::{socket_file, wait_readable};
 
 use crate::go;
-use crate::token::TokenFile;
+use villein_daemon::config::TokenFile;
 
 /// Timeout for connecting, for sending a request, and for the reply to a request that needs no work
 /// (see [`is_answered_at_once`]).

@@ -3,8 +3,8 @@
 
 use std::io::{self, IsTerminal as _, Write};
 
-use villein::daemon::sys::die_of_broken_pipe;
-use villein::daemon::{escape_line, escape_lines};
+use villein::internal::log::text::{escape_line, escape_lines};
+use villein_daemon::sys::die_of_broken_pipe;
 
 /// Prints text and a newline on stdout. Control characters other than line breaks and tabs are
 /// escaped, because much of the text comes from peers. Names must go through `escape_line` first.

@@ -24,8 +24,6 @@ fn imports_only_point_down() {
             for used in used_modules(&read(&file), path.len()) {
                 let problem = match layers.iter().position(|layer| *layer == used) {
                     Some(other) if other >= layer => continue,
-                    // The feature `daemon` plugs its parts into the driver here.
-                    Some(_) if used == "daemon" && path == ["driver", "parts"] => continue,
                     Some(_) => format!(
                         "`{}` must not use `{used}`, which is above it in lib.rs",
                         layers[layer]

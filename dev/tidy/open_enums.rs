@@ -29,7 +29,12 @@ fn matches_on_open_enums_name_every_variant() {
         assert!(enums.iter().any(|it| it.contains(known)), "no {known}");
     }
     let mut problems = Vec::new();
-    for (file, text) in sources(&["runtime-mio/src", "cli/src", "sim/src"]) {
+    for (file, text) in sources(&[
+        "runtime-mio/src",
+        "runtime-mio/daemon/src",
+        "cli/src",
+        "sim/src",
+    ]) {
         for (line, variant) in omitted(&text, &enums) {
             let file = file.display();
             problems.push(format!("{file}:{line}: this match must name {variant}"));

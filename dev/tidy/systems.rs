@@ -1,11 +1,17 @@
-//! Checks that only `runtime-mio/src/os/sys/` knows operating systems.
+//! Checks that only the folders `sys/` of the library and the daemon know operating systems.
 
 use std::fs;
 
 use crate::citations::{files, repository};
 
-const SEAM: &str = "runtime-mio/src/os/sys/";
-const PRODUCTS: [&str; 4] = ["core/src/", "runtime-mio/src/", "cli/src/", "sim/src/"];
+const SEAMS: [&str; 2] = ["runtime-mio/src/os/sys/", "runtime-mio/daemon/src/sys/"];
+const PRODUCTS: [&str; 5] = [
+    "core/src/",
+    "runtime-mio/src/",
+    "runtime-mio/daemon/src/",
+    "cli/src/",
+    "sim/src/",
+];
 const MARKS: [&str; 10] = [
     "(unix",
     "unix)",
@@ -46,13 +52,13 @@ fn only_the_seam_names_a_system() {
             .split_once(&declared)
             .and_then(|(before, _)| before.lines().last());
         let is_test = name.contains("/tests") || attribute.is_some_and(|it| it.contains("(test"));
-        is_source && !is_test && !name.starts_with(SEAM)
+        is_source && !is_test && !SEAMS.iter().any(|seam| name.starts_with(seam))
     };
     let offence = |name: &String| Some(format!("{name}: {}", first_offence(&read(name))?));
     let found = Vec::from_iter(names.iter().filter(is_product).filter_map(offence));
     assert!(
         found.is_empty(),
-        "move this to {SEAM}:\n{}",
+        "move this to one of {SEAMS:?}:\n{}",
         found.join("\n")
     );
 }

@@ -1,4 +1,4 @@
-//! Checks the rules for clippy of the package `villein`, which replace those of the workspace.
+//! Checks the rules for clippy of `villein` and its daemon, which replace those of the workspace.
 
 use std::fs;
 

@@ -175,13 +175,11 @@
 //!   the target `villein` and the agent's name in the field `member`. They come from a thread of the
 //!   agent, so they need a global subscriber.
 //! - `record`: recordings for the simulator, with [`Builder::record`](Builder).
-//! - `daemon`: parts that only the program `serf` needs.
+//! - `daemon`: the same as `record`. The daemon behind `serf agent` is a package of its own.
 
 #![deny(clippy::print_stdout)]
 // Tests may wait for files and threads.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
-// The driver is public only through the module `daemon`.
-#![cfg_attr(not(feature = "daemon"), allow(unreachable_pub))]
 
 // The modules stand in layers: each imports only from those that follow it. A test checks that.
 
@@ -189,10 +187,6 @@
 pub mod testing;
 
 mod agent;
-
-#[cfg(feature = "daemon")]
-#[doc(hidden)]
-pub mod daemon;
 
 mod driver;
 
@@ -204,9 +198,7 @@ mod log;
 
 mod os;
 
-// The library alone needs only a part of the table.
-#[cfg_attr(not(feature = "daemon"), expect(dead_code, unused_macros))]
-mod settings;
+mod go;
 
 mod limits;
 
@@ -216,3 +208,33 @@ pub use agent::{
     UserEvent, WeakAgent, new_key,
 };
 pub use villein_core::{Amount, Contact, RunStatus};
+
+/// The layers below [`Agent`], on which `villein-daemon` builds. They change without notice.
+///
+/// They share one name here, because `use villein::*` must not bring a `log` into a program's scope.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::agent::setting::apply as apply_setting;
+
+    pub mod driver {
+        pub use crate::driver::*;
+    }
+    pub mod gossip {
+        pub use crate::gossip::*;
+    }
+    pub mod files {
+        pub use crate::files::*;
+    }
+    pub mod log {
+        pub use crate::log::*;
+    }
+    pub mod os {
+        pub use crate::os::*;
+    }
+    pub mod go {
+        pub use crate::go::*;
+    }
+    pub mod limits {
+        pub use crate::limits::*;
+    }
+}

@@ -1,6 +1,5 @@
-//! Limits of this driver on what peers, clients and scripts can make it hold or do at a time. The
-//! limits of the protocol are in `villein_core::limits`, those of an RPC session in
-//! `crate::daemon::rpc::protocol`.
+//! Limits on what peers and the program can make the driver hold or do at a time. The limits of the
+//! protocol are in `villein_core::limits`.
 //!
 //! Exceeding a limit is always counted or logged. Each limit has a test at its value and one above
 //! it.
@@ -26,14 +25,12 @@ pub(crate) const EVENTS_UNREAD_MAX: usize = 4_096;
 
 /// Total time that a shutdown waits for the disk, the clients and the readers of the output.
 pub(crate) const SHUTDOWN_MAX: Duration = Duration::from_secs(5);
-/// Time from a signal to the exit, unless the operator allows more. Container runtimes kill an agent
-/// after 10 seconds.
-#[cfg(feature = "daemon")]
-pub const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 /// Time for the last event handlers before the shutdown.
 pub(crate) const HANDLERS_END_MAX: Duration = Duration::from_secs(5);
 /// Time for sending the last user events before the shutdown.
 pub(crate) const EVENTS_END_MAX: Duration = Duration::from_secs(2);
+/// Time for all clients to read their remaining data at shutdown.
+pub const CLIENT_GOODBYE_MAX: Duration = Duration::from_millis(500);
 /// Part of [`SHUTDOWN_MAX`] for the disk. The rest is reserved for clients and output.
 pub(crate) const DISK_END_MAX: Duration = SHUTDOWN_MAX
     .saturating_sub(CLIENT_GOODBYE_MAX)
@@ -56,14 +53,6 @@ pub(crate) const NAME_ADDRESSES_MAX: usize = villein_core::limits::JOIN_TARGETS_
 /// Pending name lookups.
 pub(crate) const NAMES_WAITING_MAX: usize = 64;
 
-// RPC clients.
-
-/// File descriptors reserved for gossip, files and scripts if the process may open only a few.
-#[cfg(feature = "daemon")]
-pub(crate) const DESCRIPTORS_KEPT: u64 = 256;
-/// Time for all clients to read their remaining data at shutdown.
-pub(crate) const CLIENT_GOODBYE_MAX: Duration = Duration::from_millis(500);
-
 // Files and the log.
 
 /// Records waiting for the disk.
@@ -78,7 +67,7 @@ pub(crate) const APPENDED_BYTES_MAX: usize = 1 << 20;
 #[cfg(feature = "record")]
 pub(crate) const RECORDING_WAITING_BYTES_MAX: usize = 8 << 20;
 /// Log lines kept in memory (rpc.md 6.3).
-pub(crate) const LOG_LINES_MAX: usize = 512;
+pub const LOG_LINES_MAX: usize = 512;
 /// Maximum delay of log lines that exceed the rate limit.
 pub(crate) const LOG_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Log lines per minute about changes of one member. Above that, each kind of change is limited to
@@ -86,18 +75,18 @@ pub(crate) const LOG_WAIT_MAX: Duration = Duration::from_secs(1);
 pub(crate) const MEMBER_LINES_PER_MINUTE_MAX: u8 = 60;
 /// Bytes of one log line. Most lines have a few hundred bytes at most, but some list many addresses
 /// or contain text from a client or script.
-pub(crate) const LOG_LINE_BYTES_MAX: usize = 32 << 10;
+pub const LOG_LINE_BYTES_MAX: usize = 32 << 10;
 /// Bytes of log lines kept in memory.
 pub(crate) const LOG_BYTES_MAX: usize = 512 << 10;
 /// Bytes of log output held back during start-up.
 pub(crate) const LOG_GATED_BYTES_MAX: usize = 256 << 10;
 /// Bytes of output waiting for a slow reader; a single longer text is allowed. The log and the
 /// SIGUSR1 measurements each have this limit.
-pub(crate) const OUTPUT_BYTES_MAX: usize = 512 << 10;
+pub const OUTPUT_BYTES_MAX: usize = 512 << 10;
 /// Texts of output waiting for a slow reader. Most of them are one line.
 pub(crate) const OUTPUT_TEXTS_MAX: usize = 4_096;
 /// Time for a reader to take the last output at shutdown.
-pub(crate) const OUTPUT_END_MAX: Duration = Duration::from_secs(1);
+pub const OUTPUT_END_MAX: Duration = Duration::from_secs(1);
 
 // Multicast DNS.
 

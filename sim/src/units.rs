@@ -29,7 +29,7 @@ pub(crate) fn nanos(text: &str) -> Result<u64, String> {
 
 /// Parses a duration that may begin with `+` or `-`. Returns nanoseconds.
 pub(crate) fn signed_nanos(text: &str) -> Result<i64, String> {
-    villein::daemon::go::duration::parse(text).map_err(|_| invalid_time(text))
+    villein_daemon::go::duration::parse(text).map_err(|_| invalid_time(text))
 }
 
 fn invalid_time(text: &str) -> String {

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::Parser;
-use villein::daemon::rpc::protocol::Request;
+use villein_daemon::rpc::protocol::Request;
 
 use super::{ClientCommand, Failure, name_and_payload};
 use crate::mistakes::Operands;

@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use clap::{CommandFactory, Parser};
 use serde_json::{Value, json};
-use villein::daemon::rpc::protocol::{Member, Request, Stats};
-use villein::daemon::{EVENTS_WAITING_MAX, escape_line};
+use villein::internal::log::text::escape_line;
 use villein_core::{Cause, Contact, faults};
+use villein_daemon::EVENTS_WAITING_MAX;
+use villein_daemon::rpc::protocol::{Member, Request, Stats};
 
 use super::contact;
 use crate::output::{self, Form, OutputArgs, lossy};

@@ -5,9 +5,9 @@ use std::ffi::OsString;
 use clap::Parser;
 
 use super::{ClientCommand, Failure};
-use crate::agent::target_problem;
 use crate::rpc::{Client, RpcArgs};
 use crate::ui;
+use villein_daemon::config::target_problem;
 
 /// Makes the agent join a cluster through one or more of its members. It succeeds if any of them
 /// responds.

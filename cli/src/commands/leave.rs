@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::{CommandFactory, Parser};
-use villein::daemon::rpc::protocol::{Member, Request};
+use villein_daemon::rpc::protocol::{Member, Request};
 
 use super::{ClientCommand, Failure};
 use crate::mistakes::meant_flag;

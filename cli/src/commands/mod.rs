@@ -32,20 +32,22 @@ use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::{Command, CommandFactory, Parser};
-use villein::daemon::rpc::protocol::Stats;
-use villein::daemon::{Signal, escape_line, sys};
+use villein::internal::log::text::escape_line;
 use villein_core::go_regex::GoRegex;
 use villein_core::{Contact, ranges};
+use villein_daemon::rpc::protocol::Stats;
+use villein_daemon::sys;
+use villein_daemon::sys::Signal;
 
-use crate::agent::tag_pair;
 use crate::mistakes::{self, Operands, point_out};
 use crate::output::shown;
 use crate::rpc::{Client, RpcError, statistic};
 use crate::{args, ui};
+use villein_daemon::config::tag_pair;
 
 /// All commands, sorted by name.
 pub(crate) const ENTRIES: [Entry; 23] = [
-    entry("agent", crate::agent::command, agent::run_command),
+    entry("agent", agent::command, agent::run_command),
     entry("demo", demo::Demo::command, demo::run),
     client::<event::Event>("event"),
     client::<force_leave::ForceLeave>("force-leave"),

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use villein::daemon::rpc::protocol::Member;
 use villein_core::ranges::{self, BYTES_MAX, RangeError};
+use villein_daemon::rpc::protocol::Member;
 
 use crate::output::lossy;
 

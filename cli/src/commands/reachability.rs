@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use clap::Parser;
 use serde_json::{Value, json};
-use villein::daemon::Signal;
-use villein::daemon::escape_line;
-use villein::daemon::rpc::protocol as rpc;
+use villein::internal::log::text::escape_line;
+use villein_daemon::rpc::protocol as rpc;
+use villein_daemon::sys::Signal;
 
 use super::{ClientCommand, Failure, stopwatch, why};
 use crate::mistakes::Operands;

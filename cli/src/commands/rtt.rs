@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use serde_json::{Value, json};
-use villein::daemon::escape_line;
+use villein::internal::log::text::escape_line;
 use villein_core::coordinate::{AXES, Coordinate};
 
 use super::{ClientCommand, Failure};

@@ -4,14 +4,14 @@
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 
-use villein::daemon::rpc::protocol::Member;
 use villein_core::go_regex::GoRegex;
+use villein_daemon::rpc::protocol::Member;
 
 use super::node_set;
-use crate::agent::tag_pair;
 use crate::output::lossy;
 use crate::rpc::{Client, RpcArgs};
 use crate::ui;
+use villein_daemon::config::tag_pair;
 
 /// The flags that select members.
 #[derive(Clone, Debug, clap::Args)]

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use clap::Parser;
-use villein::daemon::rpc::protocol::Request;
+use villein_daemon::rpc::protocol::Request;
 
 use super::{ClientCommand, Failure, tag_map};
 use crate::mistakes::Operands;

@@ -6,14 +6,14 @@ use std::net::{IpAddr, SocketAddr};
 
 use clap::Parser;
 use serde_json::{Value, json};
-use villein::daemon::rpc::protocol::{WhyFinding, WhyReport};
 use villein_core::{Cause, faults};
+use villein_daemon::rpc::protocol::{WhyFinding, WhyReport};
 
 use super::{ClientCommand, Failure};
 use crate::output::{self, Form, Output, OutputArgs, lossy, shown};
 use crate::rpc::{Client, RpcArgs};
 use crate::{table, ui};
-use villein::daemon::settings::nearest;
+use villein_daemon::config::nearest;
 
 /// Has all members test their links for 5 to 12 seconds. For each fault, prints what was observed,
 /// the likely causes, and what to check. With a member's name or IP address, prints only its faults,

@@ -3,7 +3,8 @@
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
 use std::time::Duration;
 
-use villein::daemon::{address, os_error};
+use villein::internal::os::address;
+use villein::internal::os::errors::os_error;
 
 /// Connects to `host:port` within `timeout`. The error is the complete message of Go's `net.Dial`.
 pub(crate) fn dial_tcp(address: &str, timeout: Duration) -> Result<TcpStream, String> {

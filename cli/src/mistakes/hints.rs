@@ -4,14 +4,14 @@ use std::any::TypeId;
 use std::ffi::OsString;
 
 use clap::Command;
-use villein::daemon::settings::nearest;
 use villein_core::keyring::Key;
+use villein_daemon::config::nearest;
 
 use super::meant_boolean;
-use crate::agent::{log_level, tag_pair};
 use crate::args::{Flag, is_boolean, names};
 use crate::go::duration;
 use crate::go::number::{parse_bool, parse_int};
+use villein_daemon::config::{log_level, tag_pair};
 
 /// Returns the hint for a command line that does not start with one of the commands.
 pub(crate) fn for_command(words: &[OsString], commands: &[&str]) -> Option<String> {

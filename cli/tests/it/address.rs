@@ -110,23 +110,6 @@ fn the_start_and_the_check_tell_why_an_address_is_announced() {
 }
 
 #[test]
-fn the_check_warns_if_early_builds_advertised_another_address() {
-    let warning =
-        "will advertise 10.13.0.5, but early builds of Villein 0.1.0 advertised 192.168.122.1";
-    let Some(host) = Host::new(HOSTS[0].0) else {
-        return;
-    };
-    let check = |words| host.agent(&Program::Ours, words).end_with(0);
-    assert!(check(&["-check"]).contains(warning));
-    assert!(!check(&["-check", "-advertise=192.168.122.1"]).contains("0.1.0"));
-    let Some(host) = Host::new(HOSTS[2].0) else {
-        return;
-    };
-    let same_choice = host.agent(&Program::Ours, &["-check"]).end_with(0);
-    assert!(!same_choice.contains("Warning"), "{same_choice}");
-}
-
-#[test]
 fn an_agent_notices_that_its_host_has_got_another_address() {
     let setup = "card eth0; ip addr add 10.0.0.5/24 dev eth0; ip route add default via 10.0.0.1";
     let Some(host) = Host::new(setup) else { return };

@@ -73,7 +73,7 @@ fn sigterm_prints_the_report_and_the_agent_logs_the_rest() {
 fn sighup_prints_the_report_unless_it_is_ignored() {
     let net = net!();
     // Commands inherit an ignored SIGHUP from tests that run under `nohup`.
-    let plain = if villein::daemon::sys::ignores_hangup() {
+    let plain = if villein_daemon::sys::ignores_hangup() {
         0
     } else {
         129

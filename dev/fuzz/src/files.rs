@@ -1,6 +1,8 @@
 //! Files that an agent reads when it starts, and scenario files.
 
 use villein_core::snapshot::{NoticeKind, parse};
+use villein_daemon::config::json_file::JsonFile;
+use villein_daemon::config::{Settings, config_file, kept};
 use villein_sim::scenario::Scenario;
 
 /// Parses a snapshot, writes the result and checks that it parses the same.
@@ -30,25 +32,27 @@ pub(crate) fn snapshot(bytes: &[u8]) {
 }
 
 pub(crate) fn tags(bytes: &[u8]) {
-    let tags = villein_cli::read::tags(bytes);
+    let tags = kept::read_tags(bytes, "tags.json");
     if let Ok(tags) = tags {
-        let again =
-            villein_cli::read::write_tags(&tags).and_then(|text| villein_cli::read::tags(&text));
+        let again = kept::encode_tags(&tags).and_then(|text| kept::read_tags(&text, "tags.json"));
         assert_eq!(again.as_ref(), Ok(&tags));
     }
 }
 
 pub(crate) fn keyring(bytes: &[u8]) {
-    let keys = villein_cli::read::keys(bytes);
+    let read_keys = |text: &[u8]| kept::read_keys(text, "keys.json").map(|(keys, _)| keys);
+    let keys = read_keys(bytes);
     if let Ok(keys) = keys {
-        let again =
-            villein_cli::read::write_keys(&keys).and_then(|text| villein_cli::read::keys(&text));
+        let again = kept::encode_keys(&keys).and_then(|text| read_keys(&text));
         assert_eq!(again.as_ref(), Ok(&keys));
     }
 }
 
 pub(crate) fn config(bytes: &[u8]) {
-    let _ = villein_cli::read::config(bytes);
+    let _ = config_file::merge(
+        &JsonFile::new("agent.json", bytes),
+        &mut Settings::default(),
+    );
 }
 
 pub(crate) fn scenario(bytes: &[u8]) {

@@ -1,9 +1,9 @@
 //! RPC: the bytes that an agent receives from clients, and a client from agents.
 
-use villein::daemon::rpc::protocol::{
+use villein_core::msgpack::{Limits, Reader, Scan, Value};
+use villein_daemon::rpc::protocol::{
     Client, REQUEST_BYTES_MAX, Reply, Request, Session, SessionAction,
 };
-use villein_core::msgpack::{Limits, Reader, Scan, Value};
 
 use crate::measure::within;
 use crate::pick::Pick;

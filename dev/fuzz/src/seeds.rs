@@ -124,32 +124,32 @@ fn messages() -> Vec<Vec<u8>> {
 fn rpc(side: &str) -> Vec<Vec<u8>> {
     let files = [
         include_str!(
-            "../../../runtime-mio/src/daemon/rpc/protocol/tests/captures/auth_wrong_then_right.json"
+            "../../../runtime-mio/daemon/src/rpc/protocol/tests/captures/auth_wrong_then_right.json"
         ),
-        include_str!("../../../runtime-mio/src/daemon/rpc/protocol/tests/captures/cli_query.json"),
+        include_str!("../../../runtime-mio/daemon/src/rpc/protocol/tests/captures/cli_query.json"),
         include_str!(
-            "../../../runtime-mio/src/daemon/rpc/protocol/tests/captures/cli_keys_list.json"
-        ),
-        include_str!(
-            "../../../runtime-mio/src/daemon/rpc/protocol/tests/captures/cli_members.json"
+            "../../../runtime-mio/daemon/src/rpc/protocol/tests/captures/cli_keys_list.json"
         ),
         include_str!(
-            "../../../runtime-mio/src/daemon/rpc/protocol/tests/captures/cli_monitor.json"
-        ),
-        include_str!("../../../runtime-mio/src/daemon/rpc/protocol/tests/captures/cli_rtt.json"),
-        include_str!(
-            "../../../runtime-mio/src/daemon/rpc/protocol/tests/captures/members_filtered_tag_and_status.json"
+            "../../../runtime-mio/daemon/src/rpc/protocol/tests/captures/cli_members.json"
         ),
         include_str!(
-            "../../../runtime-mio/src/daemon/rpc/protocol/tests/captures/stream_query_and_respond.json"
+            "../../../runtime-mio/daemon/src/rpc/protocol/tests/captures/cli_monitor.json"
+        ),
+        include_str!("../../../runtime-mio/daemon/src/rpc/protocol/tests/captures/cli_rtt.json"),
+        include_str!(
+            "../../../runtime-mio/daemon/src/rpc/protocol/tests/captures/members_filtered_tag_and_status.json"
         ),
         include_str!(
-            "../../../runtime-mio/src/daemon/rpc/protocol/tests/captures/tags_set_and_delete.json"
+            "../../../runtime-mio/daemon/src/rpc/protocol/tests/captures/stream_query_and_respond.json"
         ),
         include_str!(
-            "../../../runtime-mio/src/daemon/rpc/protocol/tests/captures/pipelined_three.json"
+            "../../../runtime-mio/daemon/src/rpc/protocol/tests/captures/tags_set_and_delete.json"
         ),
-        include_str!("../../../runtime-mio/src/daemon/rpc/protocol/tests/captures/stats.json"),
+        include_str!(
+            "../../../runtime-mio/daemon/src/rpc/protocol/tests/captures/pipelined_three.json"
+        ),
+        include_str!("../../../runtime-mio/daemon/src/rpc/protocol/tests/captures/stats.json"),
     ];
     files
         .iter()

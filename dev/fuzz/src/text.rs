@@ -1,8 +1,8 @@
 //! Patterns and filters from peers and clients.
 
-use villein::daemon::rpc::protocol::StreamFilter;
 use villein_core::go_regex::GoRegex;
 use villein_core::limits;
+use villein_daemon::rpc::protocol::StreamFilter;
 
 use crate::measure::within;
 use crate::pick::Pick;

@@ -1,7 +1,6 @@
 //! Datagrams and streams, layer by layer. The target of an inner layer adds the outer ones itself,
 //! so that a fuzzer does not have to find them.
 
-use villein::daemon::reread_mdns;
 use villein_core::keyring::{Key, Keyring};
 use villein_core::limits;
 use villein_core::wire::memberlist::{self, Progress};
@@ -9,6 +8,7 @@ use villein_core::wire::{
     Budget, Encoding, Envelope, Incoming, Message, Pieces, StreamMessage, WireError, native,
     open_stream, seal_stream,
 };
+use villein_daemon::reread_mdns;
 
 use crate::measure::within;
 use crate::pick::Pick;

@@ -1,5 +1,5 @@
-//! Shared code of the integration tests of `villein` and `villein-cli`: an RPC client,
-//! output and conditions to wait for, temporary files, random numbers, and keys.
+//! Shared code of the tests of `villein`, the daemon and `serf`: an RPC client, output and
+//! conditions to wait for, temporary files, random numbers, and keys.
 
 mod client;
 mod files;
@@ -7,6 +7,8 @@ mod installed;
 mod msgpack;
 mod random;
 mod releases;
+mod slow_reader;
+mod sockets;
 mod wait;
 
 pub use client::Client;
@@ -15,6 +17,8 @@ pub use installed::{has_loopback_aliases, hashicorp_serf, hashicorp_serf_in, ins
 pub use msgpack::{Value, map, text};
 pub use random::Random;
 pub use releases::releases;
+pub use slow_reader::{SlowReader, stalled};
+pub use sockets::{lock_many_files, settle, wait_for_events};
 pub use wait::{Output, PATIENCE, poll, side_by_side, untimed, wait_until};
 
 /// Keys of 32 bytes in base64.

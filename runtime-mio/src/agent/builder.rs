@@ -15,14 +15,16 @@ use villein_core::log::Level;
 use villein_core::types::JoinTarget;
 use villein_core::{Config, Options as NodeOptions};
 
-use crate::agent::log::{LogLevel, LogLines, OnLog};
+use crate::agent::log::{LogLevel, LogLines, OnLog, Queued};
 use crate::agent::readers::{EndFeeds, Readers};
 use crate::agent::{Agent, Error, Running, setting};
 use crate::driver::Driver;
 use crate::driver::controls::{Control, Controls};
 use crate::driver::options::{Exit, Options, StartError};
+use crate::driver::parts::{NoParts, Setup, Startup};
 #[cfg(feature = "record")]
 use crate::files::recorder::RecordOptions;
+use crate::log::Journal;
 use crate::log::outlet::Sink;
 use crate::os::address::{self, GOSSIP_PORT};
 
@@ -284,7 +286,7 @@ impl Builder {
             None => (Level::Err, Box::new(io::sink()) as Sink),
         };
         options.feeds = Some(Box::new(readers.clone()));
-        let driver = Driver::start(options).map_err(failure)?;
+        let driver = Driver::start(options, Embedded).map_err(failure)?;
         let (addr, controls) = (driver.gossip_addr(), driver.controls());
         let feeds = EndFeeds(readers.clone());
         let thread = thread::Builder::new()
@@ -389,6 +391,22 @@ impl fmt::Debug for Builder {
             .field("name", &self.name)
             .field("bind", &self.bind)
             .finish_non_exhaustive()
+    }
+}
+
+/// Sets up a driver for a program, which adds no parts.
+struct Embedded;
+
+impl Setup for Embedded {
+    type Parts = NoParts;
+    type Error = StartError;
+
+    fn prepare_log(&mut self, journal: &mut Journal) {
+        journal.set_format(Queued);
+    }
+
+    fn start(self, _: Startup<'_>) -> Result<NoParts, StartError> {
+        Ok(NoParts)
     }
 }
 

@@ -4,6 +4,9 @@ use std::io::{self, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
+use villein_core::log::Level;
+
+use crate::log::format::{Entry, Format};
 use crate::os::threads::Watched;
 
 /// The importance of a log line.
@@ -52,43 +55,43 @@ impl OnLog {
     }
 }
 
-/// Passes the records of the log to a function, each as one line without its time.
-pub(super) struct LogLines(pub(super) OnLog);
+/// The form in which lines pass through the queue of the log's output to [`LogLines`]: one line per
+/// record, which begins with a letter for its level.
+pub(super) struct Queued;
 
-/// Returns the level and the text of a line that begins a record.
-fn first_line(line: &str) -> Option<(LogLevel, &str)> {
-    let levels = [
-        (" [DEBUG] ", LogLevel::Debug),
-        (" [INFO] ", LogLevel::Info),
-        (" [WARN] ", LogLevel::Warn),
-        (" [ERR] ", LogLevel::Error),
-    ];
-    levels.into_iter().find_map(|(word, level)| {
-        let (time, text) = line.split_once(word)?;
-        // A text that contains such a word is not mistaken for the beginning, because that has only
-        // the time.
-        (time.trim_start().len() == "2026/11/23 06:07:53".len()).then_some((level, text))
-    })
+impl Format for Queued {
+    fn entry(&self, entry: &Entry<'_>) -> String {
+        let mut output = String::from(match entry.level {
+            Level::Trace | Level::Debug => 'D',
+            Level::Info => 'I',
+            Level::Warn => 'W',
+            Level::Err => 'E',
+        });
+        let mut lines = entry.text().lines();
+        output.extend(lines.next());
+        // Some records list their errors on further lines, but a program gets each as one line.
+        for line in lines.map(str::trim).filter(|line| !line.is_empty()) {
+            output.extend([" ", line]);
+        }
+        output + "\n"
+    }
 }
+
+/// Reads the [`Queued`] lines in the thread of the log's output, and passes them to a function.
+pub(super) struct LogLines(pub(super) OnLog);
 
 impl Write for LogLines {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let text = String::from_utf8_lossy(bytes);
-        let mut records: Vec<(LogLevel, String)> = Vec::new();
-        // With the feature `daemon`, the output also has messages for a terminal.
-        for line in text
-            .lines()
-            .filter(|line| !line.trim().is_empty() && !line.starts_with("==>"))
-        {
-            match (first_line(line), records.last_mut()) {
-                (Some((level, text)), _) => records.push((level, text.to_owned())),
-                (None, Some((_, record))) => record.extend([" ", line.trim()]),
-                (None, None) => {}
-            }
-        }
-        for (level, record) in &records {
+        for line in String::from_utf8_lossy(bytes).lines() {
+            let mut text = line.chars();
+            let level = match text.next() {
+                Some('D') => LogLevel::Debug,
+                Some('I') => LogLevel::Info,
+                Some('W') => LogLevel::Warn,
+                _ => LogLevel::Error,
+            };
             // A panic has already been printed. A log line about it could cause the next one.
-            let _ = catch_unwind(AssertUnwindSafe(|| self.0.call(*level, record)));
+            let _ = catch_unwind(AssertUnwindSafe(|| self.0.call(level, text.as_str())));
         }
         Ok(bytes.len())
     }

@@ -11,7 +11,7 @@ mod query;
 pub(crate) mod readers;
 mod request;
 mod run;
-mod setting;
+pub(crate) mod setting;
 mod stats;
 
 use std::fmt;

@@ -9,7 +9,7 @@ use villein_core::command::Command;
 use villein_core::io::RequestId;
 use villein_core::{Node, Request, Stimulus, Time};
 
-use crate::driver::parts::{Installed, Ticket};
+use crate::driver::parts::Parts;
 use crate::driver::shutdown::StopLimit;
 use crate::driver::{Driver, End, Stage};
 use crate::limits::HANDLERS_END_MAX;
@@ -20,28 +20,27 @@ use crate::os::clock::Clock;
 pub(crate) const LEAVE_MAX: Duration = Duration::from_secs(3);
 
 /// The things that a part may use during a call. The loop carries out its commands after the call.
-pub(crate) struct Context<'a> {
+pub struct Context<'a, Ticket> {
     /// Time of the input that is being handled.
-    pub(crate) now: Time,
-    #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
-    pub(crate) node: &'a Node,
-    pub(crate) journal: &'a mut Journal,
-    #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
-    pub(crate) registry: &'a Registry,
+    pub now: Time,
+    /// The node, for reading.
+    pub node: &'a Node,
+    /// The log.
+    pub journal: &'a mut Journal,
+    /// The place to register sockets and pipes.
+    pub registry: &'a Registry,
     /// A buffer for reading. It has no content between calls.
-    #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
-    pub(crate) buffer: &'a mut [u8],
-    pub(crate) clock: &'a Clock,
-    commands: &'a mut Commands,
+    pub buffer: &'a mut [u8],
+    /// The clock, for durations within a call.
+    pub clock: &'a Clock,
+    commands: &'a mut Commands<Ticket>,
     stage: &'a mut Stage,
-    #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
     stop_limit: &'a mut Option<StopLimit>,
 }
 
 /// Commands for the core, and who gets their replies.
-#[derive(Default)]
-pub(crate) struct Commands {
-    askers: BTreeMap<RequestId, Asker>,
+pub(crate) struct Commands<Ticket> {
+    askers: BTreeMap<RequestId, Asker<Ticket>>,
     next: u64,
     given: Vec<(RequestId, Given)>,
     /// Set once a leave has been requested.
@@ -55,21 +54,29 @@ enum Given {
 }
 
 /// The requester of a command, which gets the reply.
-pub(crate) enum Asker {
+pub enum Asker<Ticket> {
     /// The loop itself, which needs no reply.
     Nobody,
     /// A part of the agent.
-    #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
     Part(Ticket),
 }
 
-impl Commands {
+impl<Ticket> Commands<Ticket> {
+    pub(crate) const fn new() -> Self {
+        Self {
+            askers: BTreeMap::new(),
+            next: 0,
+            given: Vec::new(),
+            leaves: false,
+        }
+    }
+
     /// Gives a command. The reply goes to `asker`.
-    pub(crate) fn give(&mut self, asker: Asker, command: Command) {
+    pub(crate) fn give(&mut self, asker: Asker<Ticket>, command: Command) {
         self.push(asker, Given::Command(command));
     }
 
-    fn push(&mut self, asker: Asker, given: Given) {
+    fn push(&mut self, asker: Asker<Ticket>, given: Given) {
         let id = RequestId(self.next);
         self.next += 1;
         if !matches!(asker, Asker::Nobody) {
@@ -79,37 +86,29 @@ impl Commands {
     }
 
     /// Returns the requester of a command until [`Self::expect_more`] is called.
-    pub(crate) fn asker(&mut self, id: RequestId) -> Option<Asker> {
+    pub(crate) fn asker(&mut self, id: RequestId) -> Option<Asker<Ticket>> {
         self.askers.remove(&id)
     }
 
     /// Records that a command gets another reply.
-    pub(crate) fn expect_more(&mut self, id: RequestId, asker: Asker) {
+    pub(crate) fn expect_more(&mut self, id: RequestId, asker: Asker<Ticket>) {
         self.askers.insert(id, asker);
-    }
-
-    #[cfg(test)]
-    pub(crate) fn unanswered(&self) -> usize {
-        self.askers.len()
     }
 }
 
-impl Context<'_> {
+impl<Ticket> Context<'_, Ticket> {
     /// Gives a command to the core. The reply comes with `ticket`, often in the same turn.
-    #[cfg(feature = "daemon")]
-    pub(crate) fn command(&mut self, ticket: Ticket, command: Command) {
+    pub fn command(&mut self, ticket: Ticket, command: Command) {
         self.commands.give(Asker::Part(ticket), command);
     }
 
     /// Gives a request to the core. Its reply, if it has one, goes to `asker`.
-    #[cfg(feature = "daemon")]
-    pub(crate) fn request(&mut self, asker: Asker, request: Request) {
+    pub fn request(&mut self, asker: Asker<Ticket>, request: Request) {
         self.commands.push(asker, Given::Request(request));
     }
 
     /// Returns the tickets of the commands that wait for a reply.
-    #[cfg(feature = "daemon")]
-    pub(crate) fn tickets(&self) -> impl Iterator<Item = (RequestId, &Ticket)> {
+    pub fn tickets(&self) -> impl Iterator<Item = (RequestId, &Ticket)> {
         let askers = self.commands.askers.iter();
         askers.filter_map(|(&id, asker)| match asker {
             Asker::Part(ticket) => Some((id, ticket)),
@@ -118,14 +117,12 @@ impl Context<'_> {
     }
 
     /// Returns `true` if commands wait for the end of this call.
-    #[cfg(feature = "daemon")]
-    pub(crate) const fn has_commands(&self) -> bool {
+    pub const fn has_commands(&self) -> bool {
         !self.commands.given.is_empty()
     }
 
     /// Returns the commands with these tickets, which get no more replies.
-    #[cfg(feature = "daemon")]
-    pub(crate) fn forget(&mut self, is_gone: impl Fn(&Ticket) -> bool) -> Vec<RequestId> {
+    pub fn forget(&mut self, is_gone: impl Fn(&Ticket) -> bool) -> Vec<RequestId> {
         let gone = self.tickets().filter(|(_, ticket)| is_gone(ticket));
         let gone = Vec::from_iter(gone.map(|(id, _)| id));
         for id in &gone {
@@ -135,29 +132,28 @@ impl Context<'_> {
     }
 
     /// Ends a query before its timeout.
-    #[cfg(feature = "daemon")]
-    pub(crate) fn end_query(&mut self, id: RequestId) {
+    pub fn end_query(&mut self, id: RequestId) {
         self.commands.give(Asker::Nobody, Command::EndQuery(id));
     }
 
-    #[cfg(feature = "daemon")]
-    pub(crate) const fn stage(&self) -> Stage {
+    /// Returns the stage of the agent's life.
+    pub const fn stage(&self) -> Stage {
         *self.stage
     }
 
     /// Ends the start-up. From now on, log lines are written.
-    pub(crate) fn open_gate(&mut self) {
+    pub fn open_gate(&mut self) {
         *self.stage = Stage::Running;
         self.journal.open_gate();
     }
 
     /// Returns `true` once a leave has been requested.
-    pub(crate) const fn leaves(&self) -> bool {
+    pub const fn leaves(&self) -> bool {
         self.commands.leaves
     }
 
     /// Starts a graceful leave.
-    pub(crate) fn leave(&mut self, asker: Asker) {
+    pub fn leave(&mut self, asker: Asker<Ticket>) {
         self.commands.leaves = true;
         self.journal
             .info(format_args!("agent: requesting graceful leave from Serf"));
@@ -165,7 +161,7 @@ impl Context<'_> {
     }
 
     /// Leaves the cluster, then stops.
-    pub(crate) fn leave_and_stop(&mut self, asker: Asker) {
+    pub fn leave_and_stop(&mut self, asker: Asker<Ticket>) {
         *self.stage = Stage::Leaving(self.now + LEAVE_MAX);
         // If a leave has already been requested, wait for that one.
         if !self.leaves() {
@@ -175,7 +171,7 @@ impl Context<'_> {
 
     /// Stops the agent once its parts have ended their work, because an event handler may have to
     /// deregister this host.
-    pub(crate) fn finish(&mut self, end: End) {
+    pub fn finish(&mut self, end: End) {
         if !matches!(self.stage, Stage::Finishing { .. } | Stage::Stopping(_)) {
             let until = self.clock.now() + HANDLERS_END_MAX;
             *self.stage = Stage::Finishing { until, end };
@@ -183,24 +179,22 @@ impl Context<'_> {
     }
 
     /// Makes the agent exit within `timeout`, and leave early enough for its own handlers of that.
-    #[cfg(feature = "daemon")]
-    pub(crate) fn limit_stop(&mut self, timeout: Duration, has_leave_handlers: bool) {
+    pub fn limit_stop(&mut self, timeout: Duration, has_leave_handlers: bool) {
         *self.stop_limit = Some(StopLimit::new(self.now, timeout, has_leave_handlers));
     }
 
     /// Stops the agent at once.
-    #[cfg(feature = "daemon")]
-    pub(crate) const fn stop(&mut self, end: End) {
+    pub const fn stop(&mut self, end: End) {
         *self.stage = Stage::Stopping(end);
     }
 }
 
-impl Driver {
+impl<P: Parts> Driver<P> {
     /// Calls the parts, and carries out the commands that they have given.
-    pub(crate) fn call<T>(
+    pub fn call<T>(
         &mut self,
         now: Time,
-        call: impl FnOnce(&mut Installed, &mut Context<'_>) -> T,
+        call: impl FnOnce(&mut P, &mut Context<'_, P::Ticket>) -> T,
     ) -> T {
         let mut context = Context {
             now,
@@ -219,13 +213,13 @@ impl Driver {
     }
 
     /// Gives a command to the core.
-    pub(crate) fn command(&mut self, asker: Asker, command: Command) {
+    pub fn command(&mut self, asker: Asker<P::Ticket>, command: Command) {
         self.commands.give(asker, command);
         self.carry_out_commands();
     }
 
     /// Gives a request to the core.
-    pub(crate) fn request(&mut self, asker: Asker, request: Request) {
+    pub fn request(&mut self, asker: Asker<P::Ticket>, request: Request) {
         self.commands.push(asker, Given::Request(request));
         self.carry_out_commands();
     }

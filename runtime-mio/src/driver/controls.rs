@@ -34,9 +34,6 @@ pub enum Control {
     Leave,
     /// Drop everything at once, as if the process had been killed.
     Kill,
-    /// Handle this signal as if the process had received it.
-    #[cfg(feature = "daemon")]
-    Signal(crate::os::signals::Signal),
 }
 
 /// A function that is called with each reply to a command. It is dropped after the last one.

@@ -1,13 +1,13 @@
 //! The poll loop around one node. It runs the agent of this package's API and of the program
 //! `serf`.
 
-pub(crate) mod context;
-pub(crate) mod controls;
-pub(crate) mod options;
+pub mod context;
+pub mod controls;
+pub mod options;
 pub(crate) mod outputs;
 mod own_address;
-pub(crate) mod parts;
-pub(crate) mod program;
+pub mod parts;
+pub mod program;
 mod shutdown;
 
 use std::collections::VecDeque;
@@ -29,7 +29,7 @@ use crate::driver::context::{Asker, Commands};
 use crate::driver::controls::{Backend, Controls};
 use crate::driver::options::{Exit, Options, StartError};
 use crate::driver::own_address::OwnAddress;
-use crate::driver::parts::{Installed, Parts as _, Polled};
+use crate::driver::parts::{Parts, Polled, Setup, Startup};
 use crate::driver::program::{Action, Program};
 use crate::driver::shutdown::StopLimit;
 #[cfg(feature = "record")]
@@ -42,8 +42,6 @@ use crate::log::Journal;
 use crate::os::clock::Clock;
 use crate::os::interfaces::DefaultAddress;
 use crate::os::pause::{PROTOCOL, PauseDetector};
-#[cfg(feature = "daemon")]
-use crate::os::signals::Signal;
 use crate::os::sockets::Gossip;
 use crate::os::tokens::Source;
 use crate::os::{address, interfaces};
@@ -61,7 +59,7 @@ const SUSPENDED_MIN: Duration = Duration::from_secs(1);
 const BUFFER_BYTES: usize = 3 * limits::DATAGRAM_BYTES_MAX;
 
 /// A node with its sockets and files. [`Driver::start`] creates it and [`Driver::run`] runs it.
-pub struct Driver {
+pub struct Driver<P: Parts> {
     node: Node,
     #[cfg(feature = "record")]
     recorder: Option<Recorder>,
@@ -73,7 +71,7 @@ pub struct Driver {
     resolver: Resolver,
     files: Files,
     journal: Journal,
-    pub(crate) commands: Commands,
+    commands: Commands<P::Ticket>,
     /// Failed or delayed outputs that must be reported to the core.
     answers: VecDeque<Stimulus<'static>>,
     outputs: Vec<Output>,
@@ -84,7 +82,7 @@ pub struct Driver {
     suspended: Duration,
     pauses: PauseDetector,
     program: Program,
-    pub(crate) stage: Stage,
+    stage: Stage,
     /// The time until which a stop waits for user events to be sent.
     drain_until: Option<Time>,
     /// Set once a signal has asked for a stop.
@@ -97,64 +95,69 @@ pub struct Driver {
     stirred: bool,
     /// Next time for housekeeping if nothing happens before.
     look_at: Time,
-    pub(crate) parts: Installed,
+    /// Everything besides the node, its network and its files.
+    pub parts: P,
 }
 
 /// Lifecycle stage of an agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stage {
+pub enum Stage {
     /// The agent joins the cluster. Its log output is held back.
     Starting,
     /// The agent runs.
     Running,
     /// The agent leaves because of a signal. It stops at this time at the latest.
     Leaving(Time),
-    /// The last event handlers run. Then the agent stops, at this time at the latest.
-    Finishing { until: Time, end: End },
+    /// The last event handlers run. Then the agent stops.
+    Finishing {
+        /// When it stops at the latest.
+        until: Time,
+        /// How it stops.
+        end: End,
+    },
     /// The agent stops.
     Stopping(End),
 }
 
 /// How an agent stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct End {
+pub struct End {
     /// Set if the agent has left, or if the log already contains the warning that it has not.
     pub(crate) warned: bool,
-    pub(crate) exit: Exit,
+    /// The way in which the process exits.
+    pub exit: Exit,
 }
 
 impl End {
     /// The agent has left.
-    pub(crate) const GRACEFUL: Self = Self {
+    pub const GRACEFUL: Self = Self {
         warned: true,
         exit: Exit::Graceful,
     };
     /// The agent stops without a leave.
-    pub(crate) const ABRUPT: Self = Self {
+    pub const ABRUPT: Self = Self {
         warned: false,
         exit: Exit::Abrupt,
     };
 }
 
-impl Driver {
+impl<P: Parts> Driver<P> {
     /// Opens the sockets and creates the node.
     ///
     /// # Errors
     /// Fails if an address is in use or not local, if the configuration is invalid, or if the
     /// system has no entropy.
-    pub fn start(options: Options) -> Result<Self, StartError> {
+    pub fn start<S: Setup<Parts = P>>(options: Options, mut setup: S) -> Result<Self, S::Error> {
         let (mut config, bind) = (options.config, options.bind);
         let mut journal = Journal::new(options.sink, options.log_level);
-        #[cfg(feature = "daemon")]
-        let mut daemon = options.daemon;
-        #[cfg(feature = "daemon")]
-        daemon.begin_log(&mut journal);
+        setup.prepare_log(&mut journal);
         if let Some(key) = options.encrypt_key {
             let key = Key::new(&key).map_err(|error| memberlist_error(&error.to_string()))?;
             config.keys.insert(0, key);
         }
-        let poll = Poll::new()?;
-        let waker = Arc::new(Waker::new(poll.registry(), Source::Waker.token())?);
+        let poll = Poll::new().map_err(StartError::System)?;
+        let waker = Waker::new(poll.registry(), Source::Waker.token());
+        let waker = Arc::new(waker.map_err(StartError::System)?);
         journal.set_waker(Arc::clone(&waker));
         config.serf.keyring_file = options.files.keyring.is_some();
         let public_keyring = options.files.keyring.clone().filter(KeptFile::is_public);
@@ -177,7 +180,7 @@ impl Driver {
         let clock = Clock::start();
         let now = clock.now();
         let mut seed = [0; 32];
-        getrandom::fill(&mut seed).map_err(io::Error::other)?;
+        getrandom::fill(&mut seed).map_err(|error| StartError::System(io::Error::other(error)))?;
         config.trace = options.log_level == Level::Trace;
         let saved = Saved {
             snapshot,
@@ -193,8 +196,7 @@ impl Driver {
             .record
             .map(|record| Recorder::start(record, &node, &mut journal).map_err(StartError::Record))
             .transpose()?;
-        #[cfg(feature = "daemon")]
-        daemon.log_first_lines(&mut journal);
+        setup.log_first_lines(&mut journal);
         journal.info(format_args!("agent: Serf agent starting"));
         if let Some(chosen @ DefaultAddress { ip, reason, .. }) = &chosen {
             let level = if chosen.is_doubtful {
@@ -212,27 +214,23 @@ impl Driver {
                 "memberlist: Binding to public address without encryption!"
             ));
         }
-        #[cfg(feature = "daemon")]
-        let parts = Installed::start(
-            daemon,
-            &node,
-            files.snapshot(),
-            poll.registry(),
-            &waker,
-            &mut journal,
-        )?;
-        #[cfg(not(feature = "daemon"))]
-        let parts = Installed;
+        let parts = setup.start(Startup {
+            node: &node,
+            snapshot: files.snapshot(),
+            registry: poll.registry(),
+            waker: &waker,
+            journal: &mut journal,
+        })?;
         let mut driver = Self {
             node,
             #[cfg(feature = "record")]
             recorder,
             last: now,
-            network: Network::new(gossip, poll.registry())?,
+            network: Network::new(gossip, poll.registry()).map_err(StartError::System)?,
             resolver: Resolver::new(Arc::clone(&waker)),
             files,
             journal,
-            commands: Commands::default(),
+            commands: Commands::new(),
             answers: VecDeque::new(),
             outputs: Vec::new(),
             notes: VecDeque::new(),
@@ -266,19 +264,6 @@ impl Driver {
     /// chose it.
     pub fn gossip_addr(&self) -> SocketAddr {
         self.node.config().advertise.socket_addr()
-    }
-
-    /// Returns the TCP address of the RPC server. Returns `None` if RPC is off or uses a socket
-    /// file.
-    #[cfg(feature = "daemon")]
-    pub const fn rpc_addr(&self) -> Option<SocketAddr> {
-        self.parts.rpc_addr()
-    }
-
-    /// Returns the address of the HTTP server for monitoring, if there is one.
-    #[cfg(feature = "daemon")]
-    pub fn http_addr(&self) -> Option<SocketAddr> {
-        self.parts.http_addr()
     }
 
     /// Returns a handle that controls the agent from another thread.
@@ -459,13 +444,13 @@ impl Driver {
         let writable =
             readiness.is_writable() || readiness.is_write_closed() || readiness.is_error();
         let source = Source::of(readiness.token());
-        self.stirred |= !matches!(source, Some(Source::Udp));
+        self.stirred |= source != Source::Udp;
         match source {
-            Some(Source::Udp | Source::Listener | Source::Stream(_)) => {
+            Source::Udp | Source::Listener | Source::Stream(_) => {
                 self.network.on_ready(readiness.token(), readable, writable);
             }
-            Some(Source::Waker) | None => {}
-            Some(source) => self.parts.on_ready(source, readable, writable),
+            Source::Waker => {}
+            Source::Part(number) => self.parts.on_ready(number, readable, writable),
         }
     }
 
@@ -560,7 +545,8 @@ impl Driver {
         }
     }
 
-    pub(crate) fn now(&self) -> Time {
+    /// Returns the time on the node's clock.
+    pub fn now(&self) -> Time {
         self.clock.now()
     }
 
@@ -606,14 +592,6 @@ impl Driver {
                     self.call(now, |_, context| context.leave_and_stop(Asker::Nobody));
                 }
                 Some(Action::Kill) => return Err(Exit::Abrupt),
-                #[cfg(feature = "daemon")]
-                Some(Action::Signal(signal)) => {
-                    // During start-up, a real signal kills the process.
-                    if self.stage == Stage::Starting && signal != Signal::Measurements {
-                        return Err(Exit::Abrupt);
-                    }
-                    self.call(now, |parts, context| parts.on_signal(context, signal));
-                }
             }
         }
         Ok(())
@@ -644,5 +622,5 @@ pub fn advertised(
     Ok((addr, Some(chosen)))
 }
 
-#[cfg(all(test, feature = "daemon"))]
-pub(crate) mod tests;
+#[cfg(test)]
+mod tests;

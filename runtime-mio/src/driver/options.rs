@@ -7,8 +7,6 @@ use std::net::SocketAddr;
 use villein_core::log::Level;
 use villein_core::{Config, ConfigError};
 
-#[cfg(feature = "daemon")]
-use crate::driver::parts::DaemonOptions;
 use crate::driver::program::Feeds;
 use crate::files::FileOptions;
 #[cfg(feature = "record")]
@@ -43,9 +41,6 @@ pub struct Options {
     pub record: Option<RecordOptions>,
     /// The feeds of a program that embeds the agent.
     pub feeds: Option<Box<dyn Feeds>>,
-    /// Options of the parts that only the program `serf` needs.
-    #[cfg(feature = "daemon")]
-    pub daemon: DaemonOptions,
 }
 
 impl Options {
@@ -64,8 +59,6 @@ impl Options {
             #[cfg(feature = "record")]
             record: None,
             feeds: None,
-            #[cfg(feature = "daemon")]
-            daemon: DaemonOptions::default(),
         }
     }
 }
@@ -83,40 +76,20 @@ pub enum StartError {
     Snapshot(String),
     /// The agent listens on all addresses, and none of them can be advertised by default.
     NoPrivateAddress,
-    /// Multicast DNS cannot be started.
-    #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
-    Mdns(String),
-    /// The RPC listener cannot be opened.
-    #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
-    Rpc(io::Error),
-    /// The HTTP server for monitoring cannot be started.
-    #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
-    Http(io::Error),
     /// The recording cannot be started.
-    #[cfg_attr(not(feature = "record"), expect(dead_code))]
     Record(String),
     /// The poll loop or the system's entropy is not available.
     System(io::Error),
 }
 
 impl StartError {
-    /// Returns the kind of the system's error if a listener could not be opened.
-    #[cfg(feature = "daemon")]
-    pub fn listen_error(&self) -> Option<ErrorKind> {
-        match self {
-            Self::Address(kind, _) => Some(*kind),
-            Self::Rpc(error) | Self::Http(error) => Some(error.kind()),
-            _ => None,
-        }
-    }
-
     /// Returns the cause, without the steps that upstream's message names before it.
     pub(crate) fn problem(&self) -> String {
         match self {
             Self::Address(_, problem) | Self::Serf(problem) | Self::Snapshot(problem) | Self::Record(problem) => problem.clone(),
             Self::Config(error) => error.to_string(),
             Self::NoPrivateAddress => "Failed to create memberlist: Failed to get final advertise address: No private IP address found, and explicit IP not provided".to_owned(),
-            Self::Mdns(_) | Self::Rpc(_) | Self::Http(_) | Self::System(_) => self.to_string(),
+            Self::System(_) => self.to_string(),
         }
     }
 }
@@ -134,9 +107,6 @@ impl fmt::Display for StartError {
                 "Failed to start the Serf agent: Error creating Serf: {}",
                 self.problem()
             ),
-            Self::Mdns(problem) => write!(f, "Error starting mDNS listener: {problem}"),
-            Self::Rpc(problem) => write!(f, "Error starting RPC listener: {problem}"),
-            Self::Http(problem) => write!(f, "Error starting the metrics listener: {problem}"),
             Self::Record(problem) => write!(f, "Error starting the recording: {problem}"),
             Self::System(problem) => write!(f, "Failed to start the Serf agent: {problem}"),
         }
@@ -144,12 +114,6 @@ impl fmt::Display for StartError {
 }
 
 impl std::error::Error for StartError {}
-
-impl From<io::Error> for StartError {
-    fn from(error: io::Error) -> Self {
-        Self::System(error)
-    }
-}
 
 /// The way an agent ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -164,7 +128,6 @@ pub enum Exit {
 
 impl Exit {
     /// Returns the exit code of the process (cli.md 3.5).
-    #[cfg(feature = "daemon")]
     pub const fn code(self) -> u8 {
         match self {
             Self::Graceful => 0,

@@ -6,10 +6,10 @@ use villein_core::io::RequestId;
 use villein_core::{Log, Node, Note, Output, Request, RunUpdate, Stimulus};
 
 use crate::driver::context::Asker;
-use crate::driver::parts::Parts as _;
+use crate::driver::parts::Parts;
 use crate::driver::{Driver, End, Stage, program};
 
-impl Driver {
+impl<P: Parts> Driver<P> {
     /// Performs one output of the core.
     pub(crate) fn perform(&mut self, output: Output) {
         self.parts.measure_output(&output, self.last);

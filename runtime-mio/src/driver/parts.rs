@@ -1,52 +1,113 @@
 //! The interface between the loop and the other parts of an agent.
+//!
+//! The loop owns the node, its network and its files. An embedded agent needs nothing else. The
+//! daemon adds RPC clients, event handlers and more, as an implementation of [`Parts`].
+//!
+//! A part never calls the node, because the loop may be in the middle of its outputs. During a call
+//! it has a [`Context`], in which it lists commands. The loop carries them out after the call, and
+//! each reply comes back with the ticket of its command.
 
+use std::convert::Infallible;
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
+use mio::{Registry, Waker};
 use villein_core::command::Reply;
 use villein_core::event::Event;
 use villein_core::io::PersistId;
 use villein_core::{Name, Node, Note, Output, RunUpdate, Time};
 
 use crate::driver::context::Context;
+use crate::driver::options::StartError;
 use crate::gossip::Arrival;
+use crate::log::Journal;
 use crate::os::clock::Clock;
-use crate::os::tokens::Source;
 
-// The only import from a higher layer: the feature plugs the daemon in here.
-#[cfg(feature = "daemon")]
-pub(crate) use crate::daemon::{options::DaemonOptions, parts::Daemon as Installed, parts::Ticket};
+/// Creates the parts of an agent. [`Driver::start`](super::Driver::start) calls these functions in
+/// their order here.
+pub trait Setup {
+    /// The parts that it creates.
+    type Parts: Parts;
+    /// The reason why the driver or the parts cannot start.
+    type Error: From<StartError>;
+
+    /// Chooses the form of the log, which is still empty.
+    fn prepare_log(&mut self, journal: &mut Journal);
+
+    /// Logs the lines that come before `Serf agent starting`. The node exists by now.
+    fn log_first_lines(&mut self, _journal: &mut Journal) {}
+
+    /// Creates the parts.
+    fn start(self, startup: Startup<'_>) -> Result<Self::Parts, Self::Error>;
+}
+
+/// What the driver has opened when it creates the parts.
+pub struct Startup<'a> {
+    /// The node, which has not handled any input yet.
+    pub node: &'a Node,
+    /// The path of the snapshot file, if there is one.
+    pub snapshot: Option<&'a Path>,
+    /// The place to register sockets, as [`Source::Part`](crate::os::tokens::Source::Part).
+    pub registry: &'a Registry,
+    /// Wakes the loop from another thread.
+    pub waker: &'a Arc<Waker>,
+    /// The log.
+    pub journal: &'a mut Journal,
+}
 
 /// The parts that an agent has besides its node, its network and its files. None of these functions
 /// may wait.
-pub(crate) trait Parts {
+pub trait Parts {
+    /// The purpose of a command, which comes back with its replies.
+    type Ticket;
+
     /// Starts the parts when the loop does.
-    fn begin(&mut self, context: &mut Context<'_>) {
+    fn begin(&mut self, context: &mut Context<'_, Self::Ticket>) {
         context.open_gate();
     }
 
-    /// Records that a source is ready.
-    fn on_ready(&mut self, _source: Source, _readable: bool, _writable: bool) {}
+    /// Records that the source with this number is ready.
+    fn on_ready(&mut self, _source: usize, _readable: bool, _writable: bool) {}
 
     /// Handles an event of the cluster.
-    fn on_event(&mut self, _desk: &mut Context<'_>, _event: &Event) {}
+    fn on_event(&mut self, _context: &mut Context<'_, Self::Ticket>, _event: &Event) {}
 
     /// Handles a reply to a command. A query has several.
-    fn on_reply(&mut self, _desk: &mut Context<'_>, _ticket: &Ticket, _reply: Reply) {}
+    fn on_reply(
+        &mut self,
+        _context: &mut Context<'_, Self::Ticket>,
+        _ticket: &Self::Ticket,
+        _reply: Reply,
+    ) {
+    }
 
     /// Handles the progress of a run that a part has requested.
-    fn on_update(&mut self, _desk: &mut Context<'_>, _ticket: &Ticket, _update: RunUpdate) {}
+    fn on_update(
+        &mut self,
+        _context: &mut Context<'_, Self::Ticket>,
+        _ticket: &Self::Ticket,
+        _update: RunUpdate,
+    ) {
+    }
 
     /// Handles the result of pings that a part has requested.
-    fn on_pinged(&mut self, _desk: &mut Context<'_>, _ticket: &Ticket, _answered: &[Name]) {}
+    fn on_pinged(
+        &mut self,
+        _context: &mut Context<'_, Self::Ticket>,
+        _ticket: &Self::Ticket,
+        _answered: &[Name],
+    ) {
+    }
 
     /// Handles any other note of the core.
-    fn on_note(&mut self, _desk: &mut Context<'_>, _note: &Note) {}
+    fn on_note(&mut self, _context: &mut Context<'_, Self::Ticket>, _note: &Note) {}
 
     /// Handles a change of the node's own tags.
-    fn on_tags(&mut self, _desk: &mut Context<'_>) {}
+    fn on_tags(&mut self, _context: &mut Context<'_, Self::Ticket>) {}
 
     /// Lets one part do its work. Returns `None` if there is no part with this number.
-    fn poll(&mut self, _part: usize, _desk: &mut Context<'_>) -> Option<Polled> {
+    fn poll(&mut self, _part: usize, _context: &mut Context<'_, Self::Ticket>) -> Option<Polled> {
         None
     }
 
@@ -56,7 +117,7 @@ pub(crate) trait Parts {
     }
 
     /// Returns when the parts must work again if nothing happens before.
-    fn deadline(&self, _desk: &Context<'_>) -> Option<Time> {
+    fn deadline(&self, _context: &Context<'_, Self::Ticket>) -> Option<Time> {
         None
     }
 
@@ -66,10 +127,10 @@ pub(crate) trait Parts {
     }
 
     /// Logs and records what is left undone by the shutdown.
-    fn log_undone(&mut self, _desk: &mut Context<'_>) {}
+    fn log_undone(&mut self, _context: &mut Context<'_, Self::Ticket>) {}
 
     /// Sends what clients are still owed. Returns `true` if some of it is left.
-    fn flush(&mut self, _desk: &mut Context<'_>) -> bool {
+    fn flush(&mut self, _context: &mut Context<'_, Self::Ticket>) -> bool {
         false
     }
 
@@ -91,22 +152,16 @@ pub(crate) trait Parts {
 
 /// The result of a part's turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Polled {
+pub enum Polled {
     /// It has given a command and goes on after the reply.
-    #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
     GoesOn,
     /// The part with this name has nothing more to do.
-    #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
     Done(&'static str),
 }
 
-/// A program that only embeds an agent has no other parts.
-#[cfg(not(feature = "daemon"))]
-pub(crate) struct Installed;
+/// A program that embeds an agent has no other parts.
+pub(crate) struct NoParts;
 
-#[cfg(not(feature = "daemon"))]
-impl Parts for Installed {}
-
-/// Without other parts, nobody needs a ticket.
-#[cfg(not(feature = "daemon"))]
-pub(crate) enum Ticket {}
+impl Parts for NoParts {
+    type Ticket = Infallible;
+}

@@ -40,8 +40,6 @@ pub(crate) enum Action {
     /// Leave the cluster, then stop. This comes at most once.
     Leave,
     Kill,
-    #[cfg(feature = "daemon")]
-    Signal(crate::os::signals::Signal),
 }
 
 enum Waiter {
@@ -107,8 +105,6 @@ impl Program {
             Control::Warn(text) => Some(Action::Warn(text)),
             Control::Leave => (!mem::replace(&mut self.is_leaving, true)).then_some(Action::Leave),
             Control::Kill => Some(Action::Kill),
-            #[cfg(feature = "daemon")]
-            Control::Signal(signal) => Some(Action::Signal(signal)),
         }
     }
 

@@ -4,6 +4,7 @@
 //! own limit. After a signal, a [`StopLimit`] also bounds their sum, because the sender of the signal
 //! will kill the process.
 
+use std::io;
 use std::time::Duration;
 
 use mio::Events;
@@ -13,7 +14,7 @@ use villein_core::{Request, Time};
 
 use crate::driver::context::{Asker, LEAVE_MAX};
 use crate::driver::options::Exit;
-use crate::driver::parts::Parts as _;
+use crate::driver::parts::Parts;
 use crate::driver::{Driver, End, Stage};
 use crate::limits::{
     CLIENT_GOODBYE_MAX, DISK_END_MAX, EVENTS_END_MAX, EVENTS_PER_TURN, HANDLERS_END_MAX,
@@ -40,7 +41,6 @@ pub(crate) struct StopLimit {
 }
 
 impl StopLimit {
-    #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
     pub(super) fn new(now: Time, timeout: Duration, has_leave_handlers: bool) -> Self {
         let running = timeout.saturating_sub(SHUTDOWN_RESERVED);
         // The handlers run while the leave is being announced.
@@ -62,7 +62,7 @@ impl StopLimit {
     }
 }
 
-impl Driver {
+impl<P: Parts> Driver<P> {
     /// Stops the agent if a leave takes too long, or if its last event handlers have ended or take
     /// too long.
     pub(crate) fn poll_leave(&mut self, now: Time) {
@@ -106,7 +106,7 @@ impl Driver {
 
     /// Finishes writing to disk, sends clients their remaining data and closes everything.
     #[expect(clippy::disallowed_methods, reason = "runs only at the end")]
-    pub(crate) fn shut_down(mut self, End { warned, exit }: End) -> Exit {
+    pub fn shut_down(mut self, End { warned, exit }: End) -> Exit {
         self.journal
             .info(format_args!("agent: requesting serf shutdown"));
         if !warned {
@@ -151,20 +151,26 @@ impl Driver {
 
     /// Sends clients their remaining data before the agent stops, for at most
     /// [`CLIENT_GOODBYE_MAX`].
-    pub(crate) fn close_clients(&mut self) {
-        let mut events = Events::with_capacity(EVENTS_PER_TURN);
+    pub fn close_clients(&mut self) {
         let until = self.now() + self.allowed_wait(CLIENT_GOODBYE_MAX, SHUTDOWN_RESERVED / 10);
         loop {
             let now = self.now();
             if !self.call(now, |parts, context| parts.flush(context))
                 || now >= until
-                || self.poll.poll(&mut events, Some(until.since(now))).is_err()
+                || self.wait_for_sources(until.since(now)).is_err()
             {
                 return;
             }
-            for readiness in &events {
-                self.on_ready(readiness);
-            }
         }
+    }
+
+    /// Waits until sources are ready, and records them without any other work. Returns their number.
+    pub fn wait_for_sources(&mut self, timeout: Duration) -> io::Result<usize> {
+        let mut events = Events::with_capacity(EVENTS_PER_TURN);
+        self.poll.poll(&mut events, Some(timeout))?;
+        for readiness in &events {
+            self.on_ready(readiness);
+        }
+        Ok(events.iter().count())
     }
 }

@@ -12,36 +12,55 @@ use villein_core::config::Profile;
 use villein_core::io::{Persist, PersistId};
 
 use super::*;
-use crate::daemon::options::DaemonOptions;
-use crate::daemon::rpc::clients::tests::{client_of, owe, serve};
+use crate::driver::context::Context;
 use crate::files::FileOptions;
 use crate::limits::SHUTDOWN_MAX;
-use crate::log::outlet::Sink;
-use crate::os::sockets::settle;
+use villein_testing::settle;
 
-/// An agent whose loop does not run.
-pub(crate) fn agent() -> Driver {
-    agent_with(None, Box::new(io::sink()))
+/// Parts whose clients and readers never take their data.
+struct Stuck;
+
+impl Setup for Stuck {
+    type Parts = Self;
+    type Error = StartError;
+
+    fn prepare_log(&mut self, _: &mut Journal) {}
+
+    fn start(self, _: Startup<'_>) -> Result<Self, StartError> {
+        Ok(self)
+    }
 }
 
-fn agent_with(encrypt_key: Option<Vec<u8>>, dump: Sink) -> Driver {
+impl Parts for Stuck {
+    type Ticket = ();
+
+    fn flush(&mut self, _: &mut Context<'_, ()>) -> bool {
+        true
+    }
+
+    fn finish(&mut self, timeout: Duration) {
+        let (_sender, never) = std::sync::mpsc::sync_channel::<()>(0);
+        assert!(never.recv_timeout(timeout).is_err());
+    }
+}
+
+/// An agent whose loop does not run.
+fn agent() -> Driver<Stuck> {
+    agent_with(None)
+}
+
+fn agent_with(encrypt_key: Option<Vec<u8>>) -> Driver<Stuck> {
     let bind: SocketAddr = "127.0.0.1:0".parse().expect("an address");
-    let daemon = DaemonOptions {
-        rpc_addr: "127.0.0.1:0".to_owned(),
-        dump,
-        ..DaemonOptions::default()
-    };
     let options = Options {
         encrypt_key,
         log_level: Level::Err,
         sink: Box::new(io::sink()),
-        daemon,
         ..Options::new(Config::new("t1".into(), bind.into(), Profile::Local), bind)
     };
-    Driver::start(options).expect("starts")
+    Driver::start(options, Stuck).expect("starts")
 }
 
-impl Driver {
+impl Driver<Stuck> {
     fn waker(&self) -> Arc<Waker> {
         match self.controls().backend {
             Backend::Thread(waker) => waker,
@@ -50,9 +69,9 @@ impl Driver {
     }
 
     /// Waits until something is ready and records it.
-    pub(crate) fn wake(&mut self) {
+    fn wake(&mut self) {
         let mut events = Events::with_capacity(EVENTS_PER_TURN);
-        crate::os::wait(&mut self.poll, &mut events);
+        villein_testing::wait_for_events(&mut self.poll, &mut events);
         assert!(!events.is_empty(), "nothing happens");
         for readiness in &events {
             self.on_ready(readiness);
@@ -103,7 +122,7 @@ fn of_the_network_so_much_is_taken_in_one_turn() {
 
 #[test]
 fn what_is_ready_beyond_one_turn_is_told_in_the_next() {
-    let _files = crate::os::lock_many_files();
+    let _files = villein_testing::lock_many_files();
     let mut poll = Poll::new().expect("a poll");
     let peer = UdpSocket::bind("127.0.0.1:0").expect("binds");
     let mut sockets = Vec::new();
@@ -121,7 +140,7 @@ fn what_is_ready_beyond_one_turn_is_told_in_the_next() {
     let mut events = Events::with_capacity(EVENTS_PER_TURN);
     let mut told = Vec::new();
     for wanted in [EVENTS_PER_TURN, 1] {
-        crate::os::wait(&mut poll, &mut events);
+        villein_testing::wait_for_events(&mut poll, &mut events);
         assert_eq!(events.iter().count(), wanted);
         told.extend(events.iter().map(|event| event.token().0));
     }
@@ -132,20 +151,12 @@ fn what_is_ready_beyond_one_turn_is_told_in_the_next() {
 #[test]
 fn an_agent_ends_in_time_although_disk_clients_and_readers_are_all_stuck() {
     let folder = tempfile::tempdir().expect("a folder");
-    let [(output, log), (measurements, dump)] = [
-        crate::log::outlet::tests::stalled(),
-        crate::log::outlet::tests::stalled(),
-    ];
-    let mut agent = agent_with(None, Box::new(dump));
+    let (output, log) = villein_testing::stalled();
+    let mut agent = agent();
     let disk = agent.with_stuck_record(&folder.path().join("snapshot"));
     agent.journal = Journal::new(Box::new(log), Level::Err);
     agent.journal.open_gate();
-    agent.call(agent.now(), |parts, context| {
-        parts.on_signal(context, Signal::Measurements);
-    });
-    let _stream = client_of(&mut agent, &[]);
-    serve(&mut agent);
-    owe(&mut agent);
+    agent.journal.error(format_args!("agent: unread"));
     let clock = Clock::start();
     assert_eq!(agent.shut_down(End::ABRUPT), Exit::Abrupt);
     // Disk, client, log and measurements each block for their full time.
@@ -153,7 +164,6 @@ fn an_agent_ends_in_time_although_disk_clients_and_readers_are_all_stuck() {
     assert!(took < SHUTDOWN_MAX + Duration::from_secs(2), "{took:?}");
     drop(disk);
     output.read_on();
-    measurements.read_on();
 }
 
 /// An output that unblocks a disk on the first write, and keeps all text.
@@ -224,7 +234,7 @@ fn left(word: [u8; 16]) -> usize {
 fn while_there_are_keys_what_they_left_on_the_stack_is_wiped_every_second() {
     let word = *b"a key's schedule";
     let mut events = Events::with_capacity(EVENTS_PER_TURN);
-    let mut turn_at = |agent: &mut Driver, wipe_at| {
+    let mut turn_at = |agent: &mut Driver<Stuck>, wipe_at| {
         agent.wipe_at = wipe_at;
         // The waker is already set, so the turn does not sleep.
         agent.waker().wake().expect("wakes");
@@ -234,7 +244,7 @@ fn while_there_are_keys_what_they_left_on_the_stack_is_wiped_every_second() {
     };
     let mut plain = agent();
     assert!(turn_at(&mut plain, Time::ZERO) > 0, "there are no keys");
-    let mut sealed = agent_with(Some(vec![7; 32]), Box::new(io::sink()));
+    let mut sealed = agent_with(Some(vec![7; 32]));
     assert_eq!(turn_at(&mut sealed, Time::ZERO), 0);
     let next = sealed.wipe_at.since(sealed.now());
     assert!(

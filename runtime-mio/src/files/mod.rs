@@ -1,9 +1,9 @@
 //! The agent's files: snapshot, keyring and tags. A thread writes them, so the poll loop never
 //! waits for the disk (cli.md 3.8 and 3.9).
 
-pub(crate) mod durable;
+pub mod durable;
 #[cfg(feature = "record")]
-pub(crate) mod recorder;
+pub mod recorder;
 mod writer;
 
 use std::collections::VecDeque;
@@ -118,7 +118,6 @@ impl Files {
         Ok((files, found))
     }
 
-    #[cfg(feature = "daemon")]
     pub(crate) fn snapshot(&self) -> Option<&Path> {
         self.options.snapshot.as_deref()
     }
@@ -298,7 +297,7 @@ mod tests {
             loop {
                 match self.files.take() {
                     Some(kept) => return kept,
-                    None => crate::os::wait(&mut self.poll, &mut events),
+                    None => villein_testing::wait_for_events(&mut self.poll, &mut events),
                 }
             }
         }

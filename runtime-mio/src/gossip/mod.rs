@@ -39,7 +39,7 @@ pub(crate) struct Network {
 
 /// An arrival from the network. Its bytes are in the buffer that was passed for reading.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Arrival {
+pub enum Arrival {
     /// A datagram from this address, with its length.
     Datagram(SocketAddr, usize),
     /// Data on a stream, with its length.
@@ -89,12 +89,12 @@ impl Network {
     /// Records that a socket is ready.
     pub(crate) fn on_ready(&mut self, token: Token, readable: bool, writable: bool) {
         match Source::of(token) {
-            Some(Source::Udp) => {
+            Source::Udp => {
                 self.udp.is_readable |= readable;
                 self.udp_writable |= writable;
             }
-            Some(Source::Listener) => self.listener.set_ready(),
-            Some(Source::Stream(id)) => {
+            Source::Listener => self.listener.set_ready(),
+            Source::Stream(id) => {
                 if writable && let Some(event) = self.streams.writable(id) {
                     self.told.push_back((id, event));
                 }
@@ -103,10 +103,7 @@ impl Network {
                 }
             }
             // The loop passes other sources to its parts.
-            Some(Source::Waker | Source::Signals | Source::Script(_))
-            | Some(Source::RpcListener | Source::Client(_))
-            | Some(Source::HttpListener | Source::HttpClient(_))
-            | None => {}
+            Source::Waker | Source::Part(_) => {}
         }
     }
 
@@ -281,7 +278,7 @@ mod tests {
     /// Otherwise the core would take all streams of a crowd for silent ones, and close some.
     #[test]
     fn the_requests_of_accepted_streams_are_read_before_more_are_accepted() {
-        let _files = crate::os::lock_many_files();
+        let _files = villein_testing::lock_many_files();
         let mut poll = Poll::new().expect("a poll");
         let gossip = Gossip::open("127.0.0.1:0".parse().expect("an address")).expect("opens");
         let to = gossip.tcp.local_addr().expect("is bound");
@@ -293,9 +290,9 @@ mod tests {
                 peer
             })
             .collect();
-        crate::os::sockets::settle();
+        villein_testing::settle();
         let mut events = Events::with_capacity(8);
-        crate::os::wait(&mut poll, &mut events);
+        villein_testing::wait_for_events(&mut poll, &mut events);
         events
             .iter()
             .for_each(|event| network.on_ready(event.token(), true, true));

@@ -104,7 +104,7 @@ mod tests {
         assert_eq!(ask(&mut resolver, 1_000), Err(ResolveError(refusal)));
         let mut events = Events::with_capacity(1);
         while resolver.take().is_none() {
-            crate::os::wait(&mut poll, &mut events);
+            villein_testing::wait_for_events(&mut poll, &mut events);
         }
         assert_eq!(ask(&mut resolver, 1_000), Ok(()));
     }
@@ -128,7 +128,7 @@ mod tests {
         while found.len() < 2 {
             match resolver.take() {
                 Some(answer) => found.push(answer),
-                None => crate::os::wait(&mut poll, &mut events),
+                None => villein_testing::wait_for_events(&mut poll, &mut events),
             }
         }
         found.sort_by_key(|(id, _)| id.0);

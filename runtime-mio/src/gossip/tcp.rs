@@ -406,7 +406,7 @@ mod tests {
     fn wait<T>(poll: &mut Poll, mut each: impl FnMut(bool) -> Option<T>) -> T {
         let mut events = Events::with_capacity(8);
         for _ in 0..1_000 {
-            crate::os::wait(poll, &mut events);
+            villein_testing::wait_for_events(poll, &mut events);
             assert!(!events.is_empty(), "nothing happens");
             for event in &events {
                 if let Some(found) = each(event.is_readable()) {
@@ -663,7 +663,7 @@ mod tests {
 
     #[test]
     fn streams_that_finish_are_bounded() {
-        let _files = crate::os::lock_many_files();
+        let _files = villein_testing::lock_many_files();
         if !villein_testing::has_loopback_aliases() {
             return;
         }

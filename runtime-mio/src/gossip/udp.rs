@@ -266,7 +266,7 @@ mod tests {
         let [from, to] =
             [other.local_addr(), one.socket.local_addr()].map(|addr| addr.expect("is bound"));
         other.send_to(b"ping", to).expect("sends");
-        crate::os::wait(&mut poll, &mut Events::with_capacity(1));
+        villein_testing::wait_for_events(&mut poll, &mut Events::with_capacity(1));
         one.is_readable = true;
         let mut buffer = [0; 16];
         assert_eq!(one.receive(&mut buffer), Some((4, from)));
@@ -319,7 +319,7 @@ mod tests {
         other.send_to(b"yes", from).expect("sends");
         let mut events = Events::with_capacity(1);
         let mut poll = poll;
-        crate::os::wait(&mut poll, &mut events);
+        villein_testing::wait_for_events(&mut poll, &mut events);
         one.is_readable = true;
         assert_eq!(
             one.receive(&mut buffer),

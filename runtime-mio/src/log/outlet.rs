@@ -23,7 +23,7 @@ const LINGER: Duration = Duration::from_secs(1);
 
 /// A sink and its queue. A thread starts when there is something to write, and ends soon after the
 /// queue is empty.
-pub(crate) struct Outlet {
+pub struct Outlet {
     shared: Arc<Shared>,
     /// Set once waiting for the last output has timed out. Later waits are skipped.
     has_stalled: bool,
@@ -66,7 +66,7 @@ impl State {
 
 impl Outlet {
     /// Creates an outlet without a thread.
-    pub(crate) fn new(sink: Sink) -> Self {
+    pub fn new(sink: Sink) -> Self {
         let shared = Shared {
             state: Watched::default(),
             sink: Mutex::new(sink),
@@ -80,12 +80,12 @@ impl Outlet {
 
     /// Sets the waker of the loop. It is used when a write fails, and when a full queue has room
     /// again.
-    pub(crate) fn set_waker(&mut self, waker: Arc<Waker>) {
+    pub fn set_waker(&mut self, waker: Arc<Waker>) {
         self.shared.state.lock().waker = Some(waker);
     }
 
     /// Queues a text for writing. Returns `false` if there is no room for it.
-    pub(crate) fn put(&mut self, text: &str) -> bool {
+    pub fn put(&mut self, text: &str) -> bool {
         if text.is_empty() {
             return true;
         }
@@ -113,7 +113,7 @@ impl Outlet {
     }
 
     /// Returns the last write error, once.
-    pub(crate) fn failure(&mut self) -> Option<io::Error> {
+    pub fn failure(&mut self) -> Option<io::Error> {
         if !self.shared.has_failed.swap(false, Ordering::Acquire) {
             return None;
         }
@@ -122,7 +122,7 @@ impl Outlet {
 
     /// Waits until all is written, for `timeout` at most. Returns `true` if it is.
     #[expect(clippy::disallowed_methods, reason = "runs only at the end")]
-    pub(crate) fn finish(&mut self, timeout: Duration) -> bool {
+    pub fn finish(&mut self, timeout: Duration) -> bool {
         if !self.has_stalled {
             if self.shared.state.lock().texts > 0 {
                 self.start(&mut self.shared.state.lock());
@@ -185,72 +185,16 @@ impl Shared {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use super::*;
     use mio::{Events, Poll, Token};
-    use std::sync::Condvar;
-
-    /// A reader of a sink, which may stall.
-    #[derive(Clone, Default)]
-    pub(crate) struct Reader(Arc<(Mutex<Read>, Condvar)>);
-
-    #[derive(Default)]
-    struct Read {
-        text: String,
-        /// Number of texts that will still be read.
-        reads: usize,
-        is_gone: bool,
-    }
-
-    /// A stalled reader, and the sink that it reads.
-    pub(crate) fn stalled() -> (Reader, Reader) {
-        let reader = Reader::default();
-        (reader.clone(), reader)
-    }
-
-    impl Reader {
-        /// Reads this many more texts.
-        fn read(&self, texts: usize) {
-            self.0.0.lock().expect("no panic").reads = texts;
-            self.0.1.notify_all();
-        }
-
-        /// Reads everything from now on.
-        pub(crate) fn read_on(&self) {
-            self.read(usize::MAX);
-        }
-
-        /// Returns the text read so far.
-        pub(crate) fn text(&self) -> String {
-            self.0.0.lock().expect("no panic").text.clone()
-        }
-    }
+    use villein_testing::stalled;
 
     impl Outlet {
         /// Waits until at most `texts` texts are left to write.
         pub(crate) fn wait_until_left(&self, texts: usize) {
             let is_left = |state: &State| state.texts <= texts;
             drop(self.shared.state.wait(Duration::MAX, is_left));
-        }
-    }
-
-    impl Write for Reader {
-        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            let (read, changed) = &*self.0;
-            let mut read = changed
-                .wait_while(read.lock().expect("no panic"), |read| read.reads == 0)
-                .expect("no panic");
-            if read.is_gone {
-                return Err(io::ErrorKind::BrokenPipe.into());
-            }
-            read.reads -= 1;
-            read.text
-                .push_str(std::str::from_utf8(bytes).expect("text"));
-            Ok(bytes.len())
-        }
-
-        fn flush(&mut self) -> io::Result<()> {
-            Ok(())
         }
     }
 
@@ -300,7 +244,7 @@ pub(crate) mod tests {
         assert!(events.is_empty());
         reader.read(1);
         outlet.wait_until_left(OUTPUT_TEXTS_MAX / 2);
-        crate::os::wait(&mut poll, &mut events);
+        villein_testing::wait_for_events(&mut poll, &mut events);
         assert!(!events.is_empty() && outlet.put("x"));
         reader.read_on();
     }
@@ -328,10 +272,9 @@ pub(crate) mod tests {
             Waker::new(poll.registry(), Token(0)).expect("a waker"),
         ));
         assert!(outlet.put("x") && outlet.failure().is_none());
-        reader.0.0.lock().expect("no panic").is_gone = true;
-        reader.read_on();
+        reader.close();
         let mut events = Events::with_capacity(1);
-        crate::os::wait(&mut poll, &mut events);
+        villein_testing::wait_for_events(&mut poll, &mut events);
         assert!(!events.is_empty());
         assert_eq!(
             outlet.failure().map(|error| error.kind()),

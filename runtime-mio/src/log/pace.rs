@@ -18,19 +18,18 @@ use crate::limits::MEMBER_LINES_PER_MINUTE_MAX;
 
 /// A group of log lines with a common rate limit, whatever names and numbers they contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     /// A record type of the core. Records about dropped items have one kind per type of item.
     Core(Discriminant<Log>, &'static str),
     /// Lines from one call site in the driver.
     Place(&'static Location<'static>),
     /// Events that a slow client has missed.
-    #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
     MissedEvent,
 }
 
 impl Kind {
     /// The kind of a record.
-    pub(crate) fn of(log: &Log) -> Self {
+    pub fn of(log: &Log) -> Self {
         let item = match log {
             Log::Dropped(what, _) => what,
             _ => "",
@@ -41,7 +40,7 @@ impl Kind {
 
 /// A rate limit for one kind of line: the refill per second and the size of a burst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Pace {
+pub struct Pace {
     per_second: u32,
     at_once: u32,
 }
@@ -53,14 +52,13 @@ impl Pace {
         at_once: 10,
     };
     /// Lines that others can cause at will. One minute's worth may be written at once.
-    pub(crate) const CAUSED: Self = Self {
+    pub const CAUSED: Self = Self {
         per_second: 1,
         at_once: 60,
     };
     /// Connecting clients. Upstream logs each one, and a script may connect 10 times per second for
     /// a minute.
-    #[cfg(feature = "daemon")]
-    pub(crate) const VISIT: Self = Self {
+    pub const VISIT: Self = Self {
         per_second: 1,
         at_once: 600,
     };
@@ -78,7 +76,7 @@ impl Pace {
     };
 
     /// Returns the rate limit for the driver's own lines of this level.
-    pub(crate) const fn of_level(level: Level) -> Self {
+    pub const fn of_level(level: Level) -> Self {
         match level {
             Level::Trace | Level::Debug | Level::Info => Self::NEWS,
             Level::Warn | Level::Err => Self::COMPLAINT,
@@ -87,12 +85,12 @@ impl Pace {
 
     /// Returns this pace, with the kind of all lines from the caller's place in the code.
     #[track_caller]
-    pub(crate) const fn here(self) -> (Kind, Self) {
+    pub const fn here(self) -> (Kind, Self) {
         (Kind::Place(Location::caller()), self)
     }
 
     /// Returns the rate limit for a log record of the core.
-    pub(crate) const fn of(log: &Log) -> Self {
+    pub const fn of(log: &Log) -> Self {
         match log.level() {
             Level::Info => Self::CHANGE,
             Level::Trace | Level::Debug if matches!(log, Log::StreamFrom(_)) => Self::CAUSED,

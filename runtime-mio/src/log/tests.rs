@@ -8,7 +8,8 @@ use std::sync::Mutex;
 use villein_core::types::GossipAddr;
 use villein_testing::untimed;
 
-use crate::limits::OUTPUT_TEXTS_MAX;
+use crate::limits::{LOG_LINE_BYTES_MAX, OUTPUT_TEXTS_MAX};
+use crate::log::format::INDENT;
 
 #[derive(Clone, Default)]
 struct Shared(Arc<Mutex<Vec<u8>>>);
@@ -181,7 +182,7 @@ fn a_name_that_a_peer_chose_is_no_line_of_its_own() {
 
 #[test]
 fn lines_that_find_no_room_are_counted_and_told_in_their_place() {
-    let (reader, sink) = outlet::tests::stalled();
+    let (reader, sink) = villein_testing::stalled();
     let mut journal = Journal::new(Box::new(sink), Level::Info);
     for number in 0..OUTPUT_TEXTS_MAX {
         journal.print(format_args!("line {number}"));
@@ -212,7 +213,7 @@ fn lines_that_find_no_room_are_counted_and_told_in_their_place() {
 
 #[test]
 fn lines_that_were_lost_before_the_end_are_told_at_the_end() {
-    let (reader, sink) = outlet::tests::stalled();
+    let (reader, sink) = villein_testing::stalled();
     let mut journal = Journal::new(Box::new(sink), Level::Info);
     for _ in 0..=OUTPUT_TEXTS_MAX {
         journal.print(format_args!("line"));
@@ -268,97 +269,4 @@ fn a_member_that_changes_again_and_again_does_not_fill_the_log() {
         "others are not held up: {text}"
     );
     assert!(text.contains(" more like it)\n"), "{text}");
-}
-
-#[test]
-fn the_journal_of_systemd_gets_the_priority_of_each_line() {
-    let (mut journal, text) = journal(Level::Debug);
-    journal.add_priorities();
-    journal.open_gate();
-    journal.print(format_args!("==> Serf agent running!"));
-    for level in [Level::Debug, Level::Info, Level::Warn] {
-        journal.log(level, format_args!("x"));
-    }
-    journal.log_lines(Level::Err, Breaks::List, format_args!("failed:\n\n\t* y"));
-    let text = text(&mut journal);
-    let starts: Vec<&str> = text.lines().map(|line| &line[..3]).collect();
-    assert_eq!(
-        starts,
-        ["==>", "<7>", "<6>", "<4>", "<3>", "<3>", "<3>"],
-        "{text}"
-    );
-    assert!(
-        journal.since(0).all(|line| line.text.starts_with('2')),
-        "serf monitor shows no priorities"
-    );
-}
-
-#[cfg(feature = "daemon")]
-#[test]
-fn the_journal_of_systemd_gets_the_priority_of_json_lines() {
-    let (mut journal, text) = journal(Level::Info);
-    journal.set_format(LogFormat::Json);
-    journal.add_priorities();
-    journal.open_gate();
-    journal.warn(format_args!("agent: slow"));
-    journal.error(format_args!("agent: stuck"));
-    let text = text(&mut journal);
-    let starts: Vec<&str> = text.lines().map(|line| &line[..4]).collect();
-    assert_eq!(starts, ["<4>{", "<3>{"], "{text}");
-}
-
-#[cfg(feature = "daemon")]
-#[test]
-fn in_json_everything_is_one_object_per_line() {
-    let (mut journal, text) = journal(Level::Info);
-    journal.set_format(LogFormat::Json);
-    journal.print(format_args!(
-        "==> Serf agent running!\n    Node name: 'n1'\n"
-    ));
-    journal.open_gate();
-    let addr = GossipAddr::from(SocketAddr::from(([10, 0, 0, 1], 7946)));
-    journal.log_record(&Log::MemberFailed("n\n2".into(), addr), None);
-    journal.warn(format_args!("agent: slow"));
-    let text = text(&mut journal);
-    let lines: Vec<serde_json::Value> = text
-        .lines()
-        .map(|line| serde_json::from_str(line).expect("JSON"))
-        .collect();
-    let messages: Vec<&str> = lines
-        .iter()
-        .filter_map(|line| line["message"].as_str())
-        .collect();
-    assert_eq!(
-        messages,
-        [
-            "Serf agent running!",
-            "Node name: 'n1'",
-            "EventMemberFailed: n\\n2 10.0.0.1",
-            "slow"
-        ],
-        "{text}"
-    );
-    let fields = ["level", "component", "event", "member"].map(|field| lines[2][field].as_str());
-    assert_eq!(
-        fields,
-        [
-            Some("info"),
-            Some("serf"),
-            Some("MemberFailed"),
-            Some("n\n2")
-        ]
-    );
-    assert_eq!(lines[3]["event"], serde_json::Value::Null);
-    let kept: Vec<&str> = journal
-        .since(0)
-        .map(|line| line.text.split_once(' ').map_or("", |(_, rest)| &rest[9..]))
-        .collect();
-    assert_eq!(
-        kept,
-        [
-            "[INFO] serf: EventMemberFailed: n\\n2 10.0.0.1",
-            "[WARN] agent: slow"
-        ],
-        "serf monitor shows text"
-    );
 }

@@ -5,14 +5,13 @@ use std::fmt::{self, Write as _};
 
 /// The line breaks that are kept in a text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Breaks {
+pub enum Breaks {
     /// No line breaks.
     None,
     /// Line breaks of an error list in upstream's format. The text after them cannot be mistaken
     /// for a log line.
     List,
     /// All line breaks, for the output of commands.
-    #[cfg_attr(not(feature = "daemon"), expect(dead_code))]
     All,
 }
 
@@ -30,18 +29,15 @@ impl Breaks {
 /// Returns one line that is safe to print on a terminal. Control characters appear as `\n` or
 /// `\x1b`, bidirectional controls as `\u202e`. Bytes that are not UTF-8 stay, except for 0x80 to
 /// 0x9f. On Windows, none of them stays.
-#[cfg(feature = "daemon")]
 pub fn escape_line(text: &[u8]) -> Vec<u8> {
     escape(text, Breaks::None)
 }
 
 /// Escapes like [`escape_line`], but keeps line breaks and tabs.
-#[cfg(feature = "daemon")]
 pub fn escape_lines(text: &[u8]) -> Vec<u8> {
     escape(text, Breaks::All)
 }
 
-#[cfg(feature = "daemon")]
 fn escape(text: &[u8], breaks: Breaks) -> Vec<u8> {
     let mut escaped = Vec::with_capacity(text.len());
     for chunk in text.utf8_chunks() {
@@ -65,7 +61,7 @@ fn escape(text: &[u8], breaks: Breaks) -> Vec<u8> {
 /// Text that is displayed with control characters as `\n` or `\x1b`, except for the line breaks
 /// that [`Breaks`] keeps.
 #[derive(Clone, Copy)]
-pub(crate) struct LogText<'a>(pub(crate) fmt::Arguments<'a>, pub(crate) Breaks);
+pub struct LogText<'a>(pub fmt::Arguments<'a>, pub Breaks);
 
 impl fmt::Display for LogText<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -3,10 +3,7 @@
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-#[cfg(feature = "daemon")]
-use crate::os::interfaces;
 use crate::os::interfaces::is_shared;
-#[cfg(feature = "daemon")]
 pub use crate::os::names::TargetNames;
 pub use crate::os::names::look_up;
 
@@ -38,7 +35,7 @@ pub(crate) fn lacks_port(address: &str) -> bool {
 /// Parses and resolves `host:port`. Prefers IPv4 addresses, as Go does. Blocks during name
 /// resolution.
 #[expect(clippy::disallowed_methods, reason = "its callers say why")]
-pub(crate) fn resolve_with_port(address: &str) -> Result<SocketAddr, String> {
+pub fn resolve_with_port(address: &str) -> Result<SocketAddr, String> {
     let (host, port) = split(address)?;
     if host.is_empty() {
         return Ok(SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port));
@@ -115,54 +112,9 @@ fn service_port(services: &str, wanted: &str) -> Option<u16> {
     })
 }
 
-/// Returns `true` if the host has a network interface with this name.
-#[cfg(feature = "daemon")]
-pub fn interface_exists(name: &str) -> bool {
-    getifaddrs::if_nametoindex(name).is_ok() || interface_names().iter().any(|it| it == name)
-}
-
-/// Returns the names of the host's network interfaces, sorted.
-#[cfg(feature = "daemon")]
-pub fn interface_names() -> Vec<String> {
-    let found = getifaddrs::getifaddrs().into_iter().flatten();
-    Vec::from_iter(std::collections::BTreeSet::from_iter(
-        found.map(|it| crate::os::sys::interface_name(&it).to_owned()),
-    ))
-}
-
-/// Returns the address to bind to on an interface.
-///
-/// If `bind` is 0.0.0.0 or ::, this is the interface's first address that is not link-local.
-/// Otherwise it is `bind`, which the interface must have.
-///
-/// # Errors
-/// Returns upstream's message if the interface has no suitable address (cli.md 3.3, step 9).
-#[cfg(feature = "daemon")]
-pub fn interface_addr(name: &str, bind: IpAddr) -> Result<IpAddr, String> {
-    let ips: Vec<IpAddr> = interfaces::all()
-        .into_iter()
-        .filter(|found| found.is_named(name))
-        .map(|found| found.ip)
-        .collect();
-    choose(name, &ips, bind)
-}
-
-#[cfg(feature = "daemon")]
-fn choose(name: &str, ips: &[IpAddr], bind: IpAddr) -> Result<IpAddr, String> {
-    if ips.is_empty() {
-        return Err(format!("Interface '{name}' has no addresses"));
-    }
-    if !bind.is_unspecified() {
-        let bound = ips.iter().find(|&&ip| ip == bind).copied();
-        return bound.ok_or_else(|| format!("Interface '{name}' has no '{bind}' address"));
-    }
-    let usable = ips.iter().find(|&&ip| !is_link_local(ip)).copied();
-    usable.ok_or_else(|| format!("Failed to find usable address for interface '{name}'"))
-}
-
 /// Returns `true` if an address may be reachable from the internet. Unencrypted gossip then causes
 /// a warning.
-pub(crate) fn is_public(ip: IpAddr) -> bool {
+pub fn is_public(ip: IpAddr) -> bool {
     let is_private = match ip {
         IpAddr::V4(ip) => ip.is_private() || is_shared(ip),
         IpAddr::V6(ip) => ip.is_unique_local(),
@@ -170,7 +122,8 @@ pub(crate) fn is_public(ip: IpAddr) -> bool {
     !(is_private || ip.is_loopback() || is_link_local(ip) || ip.is_unspecified())
 }
 
-const fn is_link_local(ip: IpAddr) -> bool {
+/// Returns `true` if an address is valid only on one link.
+pub const fn is_link_local(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => ip.is_link_local(),
         IpAddr::V6(ip) => ip.is_unicast_link_local(),
@@ -281,38 +234,6 @@ mod tests {
             ips.map(is_public),
             [false, true, false, false, false, false]
         );
-    }
-
-    #[cfg_attr(not(target_os = "linux"), ignore = "needs the interface lo")]
-    #[test]
-    fn an_interface_must_have_the_address() {
-        let ips = ["169.254.0.1", "10.0.0.1"].map(ip);
-        assert_eq!(choose("lo", &ips, ip("0.0.0.0")), Ok(ip("10.0.0.1")));
-        assert_eq!(choose("lo", &ips, ip("169.254.0.1")), Ok(ip("169.254.0.1")));
-        for (ips, bind, want) in [
-            (&ips[..0], "0.0.0.0", "Interface 'lo' has no addresses"),
-            (
-                &ips[..1],
-                "0.0.0.0",
-                "Failed to find usable address for interface 'lo'",
-            ),
-            (
-                &ips[..],
-                "10.0.0.2",
-                "Interface 'lo' has no '10.0.0.2' address",
-            ),
-        ] {
-            assert_eq!(choose("lo", ips, ip(bind)), Err(want.to_owned()));
-        }
-    }
-
-    #[cfg_attr(not(target_os = "linux"), ignore = "needs the interface lo")]
-    #[test]
-    fn the_loopback_interface_is_found_by_name() {
-        assert!(interface_exists("lo") && !interface_exists("nosuch0"));
-        assert_eq!(interface_addr("lo", ip("127.0.0.1")), Ok(ip("127.0.0.1")));
-        let refusal = Err("Interface 'nosuch0' has no addresses".to_owned());
-        assert_eq!(interface_addr("nosuch0", ip("127.0.0.1")), refusal);
     }
 
     #[test]

@@ -9,14 +9,15 @@ use mio::Waker;
 
 /// Runs jobs of one kind, one at a time. A job that hangs keeps no other kind waiting, and no more
 /// threads follow it.
-pub(crate) struct Background<T> {
+pub struct Background<T> {
     name: &'static str,
     waker: Arc<Waker>,
     answer: Option<Receiver<T>>,
 }
 
 impl<T: Send + 'static> Background<T> {
-    pub(crate) const fn new(name: &'static str, waker: Arc<Waker>) -> Self {
+    /// Creates it without a job. `name` is that of each job's thread.
+    pub const fn new(name: &'static str, waker: Arc<Waker>) -> Self {
         Self {
             name,
             waker,
@@ -25,7 +26,7 @@ impl<T: Send + 'static> Background<T> {
     }
 
     /// Returns `true` until the answer of the last job has been taken.
-    pub(crate) const fn is_busy(&self) -> bool {
+    pub const fn is_busy(&self) -> bool {
         self.answer.is_some()
     }
 
@@ -33,7 +34,7 @@ impl<T: Send + 'static> Background<T> {
     ///
     /// # Errors
     /// Fails if no thread can be started.
-    pub(crate) fn start(&mut self, job: impl FnOnce() -> T + Send + 'static) -> io::Result<()> {
+    pub fn start(&mut self, job: impl FnOnce() -> T + Send + 'static) -> io::Result<()> {
         let waker = Arc::clone(&self.waker);
         let (sender, answer) = sync_channel(1);
         #[expect(clippy::disallowed_methods, reason = "waits in the thread of the job")]
@@ -54,7 +55,7 @@ impl<T: Send + 'static> Background<T> {
     ///
     /// # Errors
     /// Returns `Empty` if there is no answer yet, and `Disconnected` if the job has panicked.
-    pub(crate) fn take(&mut self) -> Result<T, TryRecvError> {
+    pub fn take(&mut self) -> Result<T, TryRecvError> {
         let answer = self.answer.as_ref().ok_or(TryRecvError::Empty)?.try_recv();
         if !matches!(answer, Err(TryRecvError::Empty)) {
             self.answer = None;

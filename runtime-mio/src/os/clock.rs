@@ -8,7 +8,7 @@ use crate::os::sys;
 
 /// A monotonic clock that starts with the agent. It stops while the machine is suspended.
 #[derive(Debug)]
-pub(crate) struct Clock {
+pub struct Clock {
     origin: Instant,
 }
 
@@ -18,14 +18,14 @@ impl Clock {
         clippy::disallowed_methods,
         reason = "only this module reads the clock"
     )]
-    pub(crate) fn start() -> Self {
+    pub fn start() -> Self {
         Self {
             origin: Instant::now(),
         }
     }
 
     /// Returns the time since the start.
-    pub(crate) fn now(&self) -> Time {
+    pub fn now(&self) -> Time {
         Time::ZERO + self.origin.elapsed()
     }
 
@@ -46,7 +46,7 @@ impl Clock {
         not(feature = "record"),
         allow(dead_code, reason = "Windows needs it anyway")
     )]
-    pub(crate) fn wall_nanos() -> i128 {
+    pub fn wall_nanos() -> i128 {
         let since = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
@@ -54,7 +54,7 @@ impl Clock {
     }
 
     /// Returns the Unix time in seconds, for log lines only.
-    pub(crate) fn wall() -> i64 {
+    pub fn wall() -> i64 {
         sys::wall_seconds()
     }
 }

@@ -27,17 +27,16 @@ const TYPE_PTR: u16 = 12;
 const TYPE_TXT: u16 = 16;
 const TYPE_AAAA: u16 = 28;
 const TYPE_SRV: u16 = 33;
-#[cfg(feature = "daemon")]
 const TYPE_ANY: u16 = 255;
 
 /// A domain name in wire format, without compression.
 #[derive(Clone, Debug, Eq)]
-pub(crate) struct DomainName(Vec<u8>);
+pub struct DomainName(Vec<u8>);
 
 impl DomainName {
     /// Creates a name from labels. Returns `None` if a label is empty or too long, or if the name
     /// is too long.
-    pub(crate) fn new<'a>(labels: impl IntoIterator<Item = &'a [u8]>) -> Option<Self> {
+    pub fn new<'a>(labels: impl IntoIterator<Item = &'a [u8]>) -> Option<Self> {
         let mut bytes = Vec::new();
         for label in labels {
             let len = u8::try_from(label.len())
@@ -51,7 +50,6 @@ impl DomainName {
     }
 
     /// Returns `true` if the name ends with `domain`.
-    #[cfg(feature = "daemon")]
     fn is_in(&self, domain: &Self) -> bool {
         let start = self.0.len().checked_sub(domain.0.len());
         start
@@ -69,11 +67,16 @@ impl PartialEq for DomainName {
 
 /// The data of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Data {
+pub enum Data {
     /// An instance of a service.
     Ptr(DomainName),
     /// Port and host of an instance.
-    Srv { port: u16, target: DomainName },
+    Srv {
+        /// The port on which it listens.
+        port: u16,
+        /// The name of its host.
+        target: DomainName,
+    },
     /// One line of text about an instance, at most 255 bytes.
     Txt(Vec<u8>),
     /// An address of a host.
@@ -82,9 +85,11 @@ pub(crate) enum Data {
 
 /// A resource record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Record {
-    pub(crate) name: DomainName,
-    pub(crate) data: Data,
+pub struct Record {
+    /// The name that the record is about.
+    pub name: DomainName,
+    /// What it says.
+    pub data: Data,
 }
 
 impl Record {
@@ -98,21 +103,20 @@ impl Record {
 
 /// A question.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Question {
-    pub(crate) name: DomainName,
+pub struct Question {
+    /// The name that is asked for.
+    pub name: DomainName,
     kind: u16,
 }
 
 impl Question {
     /// Returns `true` if the record answers the question.
-    #[cfg(feature = "daemon")]
-    pub(crate) fn wants(&self, record: &Record) -> bool {
+    pub fn wants(&self, record: &Record) -> bool {
         self.name == record.name && (self.kind == TYPE_ANY || self.kind == record.data.kind())
     }
 
     /// Returns `true` if the question asks for the instances of a service, or for all records.
-    #[cfg(feature = "daemon")]
-    pub(crate) const fn wants_instances(&self) -> bool {
+    pub const fn wants_instances(&self) -> bool {
         matches!(self.kind, TYPE_PTR | TYPE_ANY)
     }
 }
@@ -148,19 +152,20 @@ impl Data {
 
 /// A DNS message, reduced to the supported types.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Message {
+pub struct Message {
     /// Number of the question, which its answer repeats. 0 in multicast queries (RFC 6762, 18.1).
-    pub(crate) id: u16,
-    pub(crate) is_response: bool,
-    pub(crate) questions: Vec<Question>,
+    pub id: u16,
+    /// Set for an answer, and clear for a query.
+    pub is_response: bool,
+    /// The questions of the class IN.
+    pub questions: Vec<Question>,
     /// Records of all sections. Unsupported types are omitted.
-    pub(crate) records: Vec<Record>,
+    pub records: Vec<Record>,
 }
 
 impl Message {
     /// Creates a query for the instances of a service.
-    #[cfg(feature = "daemon")]
-    pub(crate) fn query(service: &DomainName) -> Self {
+    pub fn query(service: &DomainName) -> Self {
         Self::asking(0, service.clone(), TYPE_PTR)
     }
 
@@ -179,7 +184,7 @@ impl Message {
     }
 
     /// Creates an answer to the query with this `id`.
-    pub(crate) const fn answer(id: u16, records: Vec<Record>) -> Self {
+    pub const fn answer(id: u16, records: Vec<Record>) -> Self {
         Self {
             id,
             is_response: true,
@@ -188,7 +193,8 @@ impl Message {
         }
     }
 
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    /// Returns the message as a packet, without compression of names.
+    pub fn encode(&self) -> Vec<u8> {
         let flags = match self.id {
             _ if self.is_response => RESPONSE | AUTHORITATIVE,
             0 => 0,
@@ -215,8 +221,7 @@ impl Message {
     }
 
     /// Parses a message. Returns `None` if it is invalid or truncated.
-    #[cfg(feature = "daemon")]
-    pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
+    pub fn parse(bytes: &[u8]) -> Option<Self> {
         Self::parse_up_to(MDNS_ENTRIES_MAX, bytes)
     }
 
@@ -247,8 +252,7 @@ impl Message {
     }
 
     /// Returns the addresses and ports of the instances of `service`. IPv4 addresses are preferred.
-    #[cfg(feature = "daemon")]
-    pub(crate) fn instances(&self, service: &DomainName) -> impl Iterator<Item = (IpAddr, u16)> {
+    pub fn instances(&self, service: &DomainName) -> impl Iterator<Item = (IpAddr, u16)> {
         self.records
             .iter()
             .filter(|record| record.name.is_in(service))
@@ -258,7 +262,6 @@ impl Message {
             })
     }
 
-    #[cfg(feature = "daemon")]
     fn address(&self, host: &DomainName) -> Option<IpAddr> {
         let records = self.records.iter().filter(|record| record.name == *host);
         records
@@ -271,7 +274,7 @@ impl Message {
 
 /// Returns the addresses in a name server's answer to the question `id`. An invalid answer has
 /// none.
-pub(crate) fn addresses(answer: &[u8], id: u16) -> Vec<IpAddr> {
+pub fn addresses(answer: &[u8], id: u16) -> Vec<IpAddr> {
     let mut answer = answer.to_vec();
     // The last two sections have addresses of other hosts, such as name servers. Without their
     // numbers they are not read.
@@ -282,19 +285,6 @@ pub(crate) fn addresses(answer: &[u8], id: u16) -> Vec<IpAddr> {
         .filter(|message| message.id == id && message.is_response)
         .map(|message| message.records.iter().filter_map(Record::address).collect())
         .unwrap_or_default()
-}
-
-/// Parses a multicast DNS packet and encodes it again. Returns the new packet and the number of
-/// instances that it announces, or `None` if it is invalid.
-#[cfg(feature = "daemon")]
-pub fn reread_mdns(packet: &[u8]) -> Option<(Vec<u8>, usize)> {
-    let message = Message::parse(packet)?;
-    let found = message
-        .records
-        .iter()
-        .map(|record| message.instances(&record.name).count())
-        .sum();
-    Some((message.encode(), found))
 }
 
 struct Reader<'a> {

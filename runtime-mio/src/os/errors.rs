@@ -35,7 +35,7 @@ pub(crate) fn lower_first(text: &str) -> String {
 
 /// Reads or writes without blocking, again after a signal. Returns `None` if the socket or pipe is
 /// not ready.
-pub(crate) fn attempt(mut call: impl FnMut() -> io::Result<usize>) -> io::Result<Option<usize>> {
+pub fn attempt(mut call: impl FnMut() -> io::Result<usize>) -> io::Result<Option<usize>> {
     loop {
         match call() {
             Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(None),

@@ -10,28 +10,32 @@ use crate::os::sys;
 
 /// An address of a network interface. An interface with several addresses appears once for each.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Interface {
-    pub(crate) name: String,
+pub struct Interface {
+    /// The name of the interface, such as `eth0`.
+    pub name: String,
     /// Another name that selects it, such as `ethernet_32769` for `Ethernet` on Windows.
-    pub(crate) alias: String,
+    pub alias: String,
     /// Number of the interface. `None` if it has just been removed.
-    pub(crate) index: Option<u32>,
-    pub(crate) ip: IpAddr,
+    pub index: Option<u32>,
+    /// The address.
+    pub ip: IpAddr,
     /// Number of bits of the network's address.
-    pub(crate) prefix: u32,
-    pub(crate) is_up: bool,
-    pub(crate) is_loopback: bool,
+    pub prefix: u32,
+    /// Set if the interface is running.
+    pub is_up: bool,
+    /// Set if only this host can reach it.
+    pub is_loopback: bool,
 }
 
-#[cfg(feature = "daemon")]
 impl Interface {
-    pub(crate) fn is_named(&self, name: &str) -> bool {
+    /// Returns `true` for its name and for its alias.
+    pub fn is_named(&self, name: &str) -> bool {
         name == self.name || name == self.alias
     }
 }
 
 /// Returns the addresses of all interfaces, in the system's order.
-pub(crate) fn all() -> Vec<Interface> {
+pub fn all() -> Vec<Interface> {
     let found = getifaddrs().into_iter().flatten();
     let addresses = found.filter_map(|found| {
         let prefix = match found.address.netmask()? {
@@ -63,8 +67,6 @@ pub struct DefaultAddress {
     pub has_route: bool,
     /// Set if the default route is on another interface.
     pub is_doubtful: bool,
-    /// The address that early builds of 0.1.0 chose on this host, if that is another one.
-    pub former: Option<IpAddr>,
 }
 
 /// Returns the address to advertise if the agent listens on all addresses. Returns `None` if the
@@ -112,7 +114,6 @@ fn choose_by(
     interfaces: Vec<Interface>,
     [via_gateway, direct]: [Option<&str>; 2],
 ) -> Option<DefaultAddress> {
-    let former = first_private(&interfaces);
     let candidates: Vec<Interface> = interfaces
         .into_iter()
         .filter(|found| found.is_up && is_private(found.ip))
@@ -143,19 +144,7 @@ fn choose_by(
         reason: format!("{}, {why}", chosen.name),
         has_route,
         is_doubtful,
-        former: former.filter(|&former| former != chosen.ip),
     })
-}
-
-/// Returns the choice of commit 908f827: the first private IPv4 address, or else the first unique
-/// local IPv6 address.
-fn first_private(interfaces: &[Interface]) -> Option<IpAddr> {
-    let ips = interfaces.iter().map(|found| found.ip);
-    ips.filter(|ip| match ip {
-        IpAddr::V4(ip) => ip.is_private() || is_shared(*ip),
-        IpAddr::V6(ip) => ip.is_unique_local(),
-    })
-    .min_by_key(IpAddr::is_ipv6)
 }
 
 /// Returns the interface of the IPv4 default route with the lowest metric, among those with or

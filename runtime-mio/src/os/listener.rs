@@ -17,7 +17,7 @@ use crate::os::sockets::keep_alive;
 const ACCEPT_REST: Duration = Duration::from_secs(1);
 
 /// A registered listening socket. It pauses after an error.
-pub(crate) struct Listener<C> {
+pub struct Listener<C> {
     /// Takes the next connection from the socket.
     take: Box<dyn Fn() -> io::Result<C> + Send>,
     ready: bool,
@@ -25,7 +25,7 @@ pub(crate) struct Listener<C> {
 }
 
 /// Accepts a TCP connection, with keep-alive. Returns it with the address of its other end.
-pub(crate) fn accept_tcp(socket: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
+pub fn accept_tcp(socket: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
     let (socket, from) = socket.accept()?;
     keep_alive(&socket);
     Ok((socket, canonical(from)))
@@ -43,7 +43,7 @@ fn has_ended(error: &io::Error) -> bool {
 
 impl<C: 'static> Listener<C> {
     /// Registers `socket` for reading. `take` accepts one of its connections.
-    pub(crate) fn new<S: Source + Send + 'static>(
+    pub fn new<S: Source + Send + 'static>(
         mut socket: S,
         take: fn(&S) -> io::Result<C>,
         registry: &Registry,
@@ -58,8 +58,7 @@ impl<C: 'static> Listener<C> {
     }
 
     /// Returns a listener without a socket, to which nobody can connect.
-    #[cfg(feature = "daemon")]
-    pub(crate) fn closed() -> Self {
+    pub fn closed() -> Self {
         Self {
             take: Box::new(|| Err(ErrorKind::WouldBlock.into())),
             ready: false,
@@ -68,19 +67,19 @@ impl<C: 'static> Listener<C> {
     }
 
     /// Handles a readiness event.
-    pub(crate) const fn set_ready(&mut self) {
+    pub const fn set_ready(&mut self) {
         self.ready = true;
     }
 
     /// Returns when [`Self::accept`] must be called without a readiness event; `now` if it is
     /// ready.
-    pub(crate) fn deadline(&self, now: Time) -> Option<Time> {
+    pub fn deadline(&self, now: Time) -> Option<Time> {
         self.rests_until.or_else(|| self.ready.then_some(now))
     }
 
     /// Accepts pending connections, up to the limit for one turn. Passes on an error, and pauses
     /// after it.
-    pub(crate) fn accept(&mut self, now: Time, mut each: impl FnMut(io::Result<C>)) {
+    pub fn accept(&mut self, now: Time, mut each: impl FnMut(io::Result<C>)) {
         if self.rests_until.is_some_and(|until| now < until) {
             return;
         }
@@ -112,7 +111,7 @@ mod tests {
 
     #[test]
     fn so_many_connections_are_taken_in_one_turn() {
-        let _files = crate::os::lock_many_files();
+        let _files = villein_testing::lock_many_files();
         let socket = std::net::TcpListener::bind("127.0.0.1:0").expect("binds");
         socket.set_nonblocking(true).expect("does not block");
         let addr = socket.local_addr().expect("is bound");
@@ -127,7 +126,7 @@ mod tests {
         let _peers: Vec<_> = (0..=ACCEPTED_PER_TURN)
             .map(|_| std::net::TcpStream::connect(addr).expect("connects"))
             .collect();
-        crate::os::sockets::settle();
+        villein_testing::settle();
         listener.set_ready();
         let taken = [(); 3].map(|()| {
             let mut taken = 0;

@@ -1,20 +1,16 @@
 //! Local time for log lines.
 
 use std::fmt;
-#[cfg(feature = "daemon")]
 use std::fs;
-#[cfg(feature = "daemon")]
 use std::path::Path;
 
 use tz::{TimeZone, UtcDateTime};
 
-#[cfg(feature = "daemon")]
 const ZONE_DIRS: [&str; 3] = [
     "/usr/share/zoneinfo/",
     "/usr/lib/locale/TZ/",
     "/etc/zoneinfo/",
 ];
-#[cfg(feature = "daemon")]
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// A time zone.
@@ -31,7 +27,6 @@ impl Zone {
     /// Loads the time zone for a value of `TZ`, as Go does. Unset means the system's zone; empty or
     /// unknown means UTC.
     #[expect(clippy::disallowed_methods, reason = "runs only at the start")]
-    #[cfg(feature = "daemon")]
     pub fn load(tz: Option<&str>) -> Self {
         let read = |path: &Path| {
             if fs::metadata(path).ok()?.len() > FILE_BYTES_MAX {
@@ -63,13 +58,11 @@ impl Zone {
 }
 
 /// Formats seconds since 1970 like `2026-11-23T05:25:00Z`.
-#[cfg(feature = "daemon")]
 pub fn rfc3339(unix: i64) -> String {
     Zone::default().stamp(unix).dashed().replace(' ', "T") + "Z"
 }
 
 /// Formats the current time like `2026-11-23T05:25:00Z`.
-#[cfg(feature = "daemon")]
 pub fn rfc3339_now() -> String {
     rfc3339(super::clock::Clock::wall())
 }
@@ -87,15 +80,13 @@ impl fmt::Display for Stamp {
 
 impl Stamp {
     /// Returns the time in Go's format: `2026-11-23 06:22:05`.
-    #[cfg(feature = "daemon")]
     pub fn dashed(self) -> String {
         self.to_string().replace('/', "-")
     }
 
     /// Returns the time in syslog's format: `Nov 23 06:05:04`, with the day padded with a blank
     /// (RFC 3164, 4.1.2).
-    #[cfg(any(test, feature = "daemon"))]
-    pub(crate) fn rfc3164(self) -> impl fmt::Display {
+    pub fn rfc3164(self) -> impl fmt::Display {
         const MONTHS: [&str; 12] = [
             "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
         ];

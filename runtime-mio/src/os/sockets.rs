@@ -38,11 +38,11 @@ pub fn keep_alive(socket: &impl AsSocket) {
 /// The TCP and UDP sockets for gossip, on the same port.
 pub(crate) struct Gossip {
     /// For gossip streams.
-    pub(crate) tcp: TcpListener,
+    pub tcp: TcpListener,
     /// For gossip datagrams.
-    pub(crate) udp: UdpSocket,
+    pub udp: UdpSocket,
     /// The common port.
-    pub(crate) port: u16,
+    pub port: u16,
 }
 
 impl Gossip {
@@ -100,8 +100,7 @@ impl std::fmt::Display for ListenError {
 
 /// Listens on `addr`, which is `host:port`.
 #[expect(clippy::disallowed_methods, reason = "runs only at the start")]
-#[cfg(feature = "daemon")]
-pub(crate) fn tcp_listener(addr: &str) -> io::Result<TcpListener> {
+pub fn tcp_listener(addr: &str) -> io::Result<TcpListener> {
     let addr = crate::os::address::resolve_with_port(addr)
         .map_err(|error| io::Error::other(format!("listen tcp: {error}")))?;
     listen(addr)
@@ -159,17 +158,6 @@ fn open_one(addr: SocketAddr, kind: Type, protocol: Protocol) -> Result<Socket, 
     }
     socket.bind(&SockAddr::from(addr)).map_err(call("bind"))?;
     Ok(socket)
-}
-
-/// Waits until all packets that this thread has sent over loopback have arrived. This works because
-/// the kernel delivers them in order.
-#[cfg(test)]
-pub(crate) fn settle() {
-    let socket = UdpSocket::bind("127.0.0.1:0").expect("binds");
-    socket
-        .send_to(b"x", socket.local_addr().expect("is bound"))
-        .expect("sends");
-    socket.recv(&mut [0; 1]).expect("arrives");
 }
 
 #[cfg(test)]

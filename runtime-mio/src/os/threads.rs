@@ -7,7 +7,7 @@ use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
 /// Starts a thread with a name and a stack of this size.
-pub(crate) fn spawn(
+pub fn spawn(
     name: &str,
     stack_bytes: usize,
     work: impl FnOnce() + Send + 'static,
@@ -26,14 +26,15 @@ pub(crate) fn panic_message(panic: &(dyn Any + Send)) -> &str {
 /// State that several threads change, and whose changes they can wait for. Nobody holds its lock
 /// during a call that can block, so the loop may take it. `clippy.toml` forbids the waits.
 #[derive(Default)]
-pub(crate) struct Watched<T> {
+pub struct Watched<T> {
     state: Mutex<T>,
     changed: Condvar,
 }
 
 #[expect(clippy::disallowed_methods, reason = "callers that wait say why")]
 impl<T> Watched<T> {
-    pub(crate) const fn new(state: T) -> Self {
+    /// Wraps the initial state.
+    pub const fn new(state: T) -> Self {
         Self {
             state: Mutex::new(state),
             changed: Condvar::new(),
@@ -41,17 +42,17 @@ impl<T> Watched<T> {
     }
 
     /// Locks the state. A panic cannot leave it inconsistent, so a poisoned lock is used as it is.
-    pub(crate) fn lock(&self) -> MutexGuard<'_, T> {
+    pub fn lock(&self) -> MutexGuard<'_, T> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Wakes the threads that wait for a change.
-    pub(crate) fn notify(&self) {
+    pub fn notify(&self) {
         self.changed.notify_all();
     }
 
     /// Waits until the state is ready, for `timeout` at most. Returns it in both cases.
-    pub(crate) fn wait(&self, timeout: Duration, ready: impl Fn(&T) -> bool) -> MutexGuard<'_, T> {
+    pub fn wait(&self, timeout: Duration, ready: impl Fn(&T) -> bool) -> MutexGuard<'_, T> {
         let waits = |state: &mut T| !ready(state);
         let waited = self.changed.wait_timeout_while(self.lock(), timeout, waits);
         waited.unwrap_or_else(PoisonError::into_inner).0

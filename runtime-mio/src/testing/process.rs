@@ -197,8 +197,6 @@ impl Process {
                 env.timeline.step(env.now, format!("crash {host}"));
                 self.stage = Stage::Killed;
             }
-            #[cfg(feature = "daemon")]
-            Action::Signal(_) => unreachable!("an `Agent` sends no signals"),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Programs that embed agents. They do not need the feature `daemon`.
+//! Programs that embed agents.
 
 #![allow(clippy::disallowed_methods, reason = "tests may wait")]
 

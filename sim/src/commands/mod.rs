@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
-use villein::daemon::Signal;
-use villein::daemon::sys::on_signal;
+use villein_daemon::sys::Signal;
+use villein_daemon::sys::on_signal;
 
 pub(crate) mod experiment;
 pub(crate) mod merge;

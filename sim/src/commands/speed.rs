@@ -51,7 +51,7 @@ impl Speed {
 
 /// Returns the CPU time of this thread. Returns `None` if the system is not Linux.
 fn cpu() -> Option<Duration> {
-    let text = villein::daemon::sys::read_proc("thread-self/schedstat")?;
+    let text = villein_daemon::sys::read_proc("thread-self/schedstat")?;
     text.split_whitespace()
         .next()?
         .parse()

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use villein::daemon::Signal;
-use villein::daemon::sys::on_signal;
+use villein_daemon::sys::Signal;
+use villein_daemon::sys::on_signal;
 use villein_sim::search::line::{self, Origin};
 use villein_sim::search::sweep::{Plan, Played, Tally, sweep};
 

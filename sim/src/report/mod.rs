@@ -74,7 +74,7 @@ fn quoted(word: &str) -> String {
     if word.bytes().all(is_plain) {
         word.to_owned()
     } else {
-        villein::daemon::shell::quote(word.as_bytes())
+        villein_daemon::shell::quote(word.as_bytes())
     }
 }
 

@@ -7,8 +7,8 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use villein::daemon::Signal;
-use villein::daemon::sys::{detach, on_signal, shell_variable};
+use villein_daemon::sys::Signal;
+use villein_daemon::sys::{detach, on_signal, shell_variable};
 
 use super::AGENT;
 use crate::commands::stopwatch;

@@ -7,8 +7,8 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Parser;
-use villein::daemon::shell::quote;
-use villein::daemon::sys::shell_assignment;
+use villein_daemon::shell::quote;
+use villein_daemon::sys::shell_assignment;
 
 use self::cluster::{Cluster, Stop};
 use super::{ClientCommand, Failure, agent, run_client};

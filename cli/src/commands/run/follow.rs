@@ -10,10 +10,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::{Duration, Instant};
 
-use villein::daemon::rpc::protocol::{Request, RunRecord};
-use villein::daemon::{Signal, sys};
 use villein_core::go_text::GoDuration;
 use villein_core::{Name, RunResult, RunStatus};
+use villein_daemon::rpc::protocol::{Request, RunRecord};
+use villein_daemon::sys;
+use villein_daemon::sys::Signal;
 
 use super::own_restart::{News, OwnRestart, Stop};
 use super::printer::Printer;

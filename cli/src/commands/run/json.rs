@@ -5,9 +5,9 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use serde_json::{Map, Value, json};
-use villein::daemon::rpc::protocol::RunSelection;
 use villein_core::keyring::encode_base64;
 use villein_core::{Run, RunResult};
+use villein_daemon::rpc::protocol::RunSelection;
 
 use super::report::Report;
 use super::results::Results;

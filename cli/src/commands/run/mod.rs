@@ -15,10 +15,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{CommandFactory as _, Parser};
-use villein::daemon::rpc::protocol::{self as rpc, RunSelection};
 use villein_core::limits::RUN_PAYLOAD_BYTES_MAX;
 use villein_core::time::nanos;
 use villein_core::{Amount, Name, Run, RunError, RunResult, RunStatus};
+use villein_daemon::rpc::protocol::{self as rpc, RunSelection};
 
 use self::follow::{Follower, HEARTBEAT_LIMIT};
 use self::own_restart::{OwnRestart, alive_members};
@@ -28,10 +28,10 @@ use self::results::Results;
 use self::stdout::Stdout;
 use super::selection::SelectionArgs;
 use super::{report_error, stopwatch, warn_without_contact};
-use crate::agent::tag_pair;
 use crate::go::duration;
 use crate::rpc::{Client, RpcArgs, RpcError, newer_command};
 use crate::{args, mistakes, ui};
+use villein_daemon::config::tag_pair;
 
 /// Runs the handlers that members have configured for query:NAME, at most once on each member, and
 /// prints a result for each. The payload is their standard input. It can have up to 64 KiB, and -

@@ -3,9 +3,9 @@
 
 use std::time::{Duration, Instant};
 
-use villein::daemon::rpc::protocol::RunSelection;
 use villein_core::limits::HANDLER_KILL_DELAY;
 use villein_core::{ProcessAnswer, Restart, Run, RunError, RunResult, Time};
+use villein_daemon::rpc::protocol::RunSelection;
 
 use crate::commands::stopwatch;
 use crate::rpc::{Client, RpcArgs, RpcError};

@@ -6,10 +6,11 @@
 use std::io::{self, BufWriter, ErrorKind, Write};
 use std::time::{Duration, Instant};
 
-use villein::daemon::rpc::protocol::RunSelection;
-use villein::daemon::{os_error, sys};
+use villein::internal::os::errors::os_error;
 use villein_core::go_text::GoDuration;
 use villein_core::{Run, RunResult, RunStatus};
+use villein_daemon::rpc::protocol::RunSelection;
+use villein_daemon::sys;
 
 use super::json;
 use super::report::{Report, left_line};

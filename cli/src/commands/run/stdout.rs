@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
-use villein::daemon::sys;
+use villein_daemon::sys;
 
 use crate::commands::stopwatch;
 

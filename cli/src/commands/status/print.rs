@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal as _};
 use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
-use villein::daemon::{Zone, rfc3339};
+use villein::internal::os::local_time::{Zone, rfc3339};
 use villein_core::Contact;
 use villein_core::ranges::{fold, natural_order};
 
@@ -252,7 +252,7 @@ pub(super) fn ips(view: &View) -> impl Iterator<Item = String> {
 
 #[cfg(test)]
 mod tests {
-    use villein::daemon::rpc::protocol::{Details, Member};
+    use villein_daemon::rpc::protocol::{Details, Member};
 
     use super::*;
 

@@ -4,10 +4,10 @@ use std::collections::{BTreeSet, VecDeque};
 use std::thread;
 use std::time::{Duration, SystemTime};
 
-use villein::daemon::rpc::protocol::{Member, Request, Stats};
 use villein_core::limits::RELEASES_ASKED_MAX;
 use villein_core::ranges::natural_order;
 use villein_core::{Contact, Encoding, Release};
+use villein_daemon::rpc::protocol::{Member, Request, Stats};
 
 use crate::commands::selection::Selection;
 use crate::commands::{contact, stopwatch};

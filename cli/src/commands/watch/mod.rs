@@ -28,8 +28,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use clap::Parser;
-use villein::daemon::{Signal, escape_line, notify_ready, rfc3339_now, sys};
+use villein::internal::log::text::escape_line;
+use villein::internal::os::local_time::rfc3339_now;
 use villein_core::{Level, Time};
+use villein_daemon::sys::Signal;
+use villein_daemon::{notify_ready, sys};
 
 use self::mailbox::Mailbox;
 use self::observer::Observer;

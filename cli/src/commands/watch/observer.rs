@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use villein::daemon::rpc::protocol::{self as rpc, Request, texts};
 use villein_core::msgpack::Value;
 use villein_core::{Status, Time};
+use villein_daemon::rpc::protocol::{self as rpc, Request, texts};
 
 use super::mailbox::Mailbox;
 use super::member::{Member, Name};

@@ -8,8 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{env, fs};
 
-use villein::daemon::sys::{self, Access, files};
-use villein::daemon::{escape_lines, os_error, replace_shared, subprocess, written_file};
+use villein::internal::files::durable::{replace_shared, written_file};
+use villein::internal::log::text::escape_lines;
+use villein::internal::os::errors::os_error;
+use villein_daemon::subprocess;
+use villein_daemon::sys::{self, Access, files};
 
 use super::{Level, log};
 

@@ -12,7 +12,8 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use villein::daemon::{member_line, os_error};
+use villein::internal::os::errors::os_error;
+use villein_daemon::member_line;
 
 use self::jinja::{Template, is_plain};
 use super::member::{Member, Name};

@@ -11,7 +11,6 @@ use std::io::{
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::time::{Duration, Instant};
 
-use villein::daemon::sys::wait_readable;
 use villein_core::faults::group_links;
 use villein_core::types::SeqNo;
 use villein_core::wire::memberlist::PacketForm;
@@ -19,6 +18,7 @@ use villein_core::wire::{
     Budget, Incoming, IndirectPing, Message, Query, RelayedPing, ReplyTo, SerfMessage,
 };
 use villein_core::{Encoding, LamportTime, Name, QueryId};
+use villein_daemon::sys::wait_readable;
 
 use super::ask::random;
 use super::picture::{Finding, Kind, Observer, Picture};

@@ -35,7 +35,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
-use villein::daemon::address::TargetNames;
+use villein::internal::os::address::TargetNames;
 use villein_core::JoinTarget;
 
 use super::{ClientCommand, Failure, run_client, stopwatch};

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use villein_core::keyring::Key;
 use villein_core::limits::LABEL_BYTES_MAX;
 
-use crate::agent::kept::read_keys;
 use crate::go;
+use villein_daemon::config::kept::read_keys;
 
 /// The flags that describe the cluster.
 #[derive(Debug, clap::Args)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use villein::daemon::Signal;
+use villein_daemon::sys::Signal;
 use villein_page::Belief;
 
 use super::page::History;

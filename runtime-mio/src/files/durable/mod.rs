@@ -80,26 +80,26 @@ pub(crate) trait Disk {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Attributes {
     /// `true` for a regular file, `false` for a device, pipe or directory.
-    pub(crate) regular: bool,
+    pub regular: bool,
     /// Permission bits.
-    pub(crate) mode: u32,
+    pub mode: u32,
     /// User id of the owner.
-    pub(crate) uid: u32,
+    pub uid: u32,
     /// Group id.
     pub(crate) gid: u32,
     /// Length in bytes.
-    pub(crate) len: u64,
+    pub len: u64,
 }
 
 /// A step that failed.
 #[derive(Debug)]
 pub(crate) struct DurableError {
     /// The operation that failed.
-    pub(crate) operation: Operation,
+    pub operation: Operation,
     /// The file or directory concerned.
-    pub(crate) path: PathBuf,
+    pub path: PathBuf,
     /// The system's error.
-    pub(crate) source: io::Error,
+    pub source: io::Error,
 }
 
 impl fmt::Display for DurableError {
@@ -186,7 +186,6 @@ pub(crate) fn replace<D: Disk>(
 ///
 /// # Errors
 /// Returns the complete message about the step that failed.
-#[cfg(feature = "daemon")]
 pub fn replace_shared(path: &Path, content: &[u8]) -> Result<(), String> {
     let hidden = |path: &Path| {
         let mut name = OsString::from(".");
@@ -331,7 +330,6 @@ impl<D: Disk> AppendFile<D> {
 ///
 /// # Errors
 /// Returns the complete message if a link cannot be followed or its owner is not trusted.
-#[cfg(feature = "daemon")]
 pub fn written_file(path: &Path) -> Result<PathBuf, String> {
     follow(&mut RealDisk, path).map_err(|error| error.to_string())
 }
@@ -407,7 +405,7 @@ fn beside(path: &Path) -> PathBuf {
 }
 
 /// Mode of files with secrets, and of a temporary file until it gets the mode of the old one.
-pub(crate) const PRIVATE: u32 = 0o600;
+pub const PRIVATE: u32 = 0o600;
 /// Mode of a snapshot file (cli.md 3.9).
 pub(crate) const SHARED: u32 = 0o644;
 const LINKS_MAX: usize = 40;

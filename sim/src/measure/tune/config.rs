@@ -1,10 +1,10 @@
 //! Reads the settings of an agent's configuration file that affect a cluster's behaviour (cli.md
 //! 3), with the agent's own reader.
 
-use villein::daemon::settings::json_file::JsonFile;
-use villein::daemon::settings::{Settings, config_file};
 use villein_core::settings::{self, Tunable};
 use villein_core::{Config, Name, Profile, Wire};
+use villein_daemon::config::json_file::JsonFile;
+use villein_daemon::config::{Settings, config_file};
 
 use crate::scenario::{HostId, addr, key_and_value};
 

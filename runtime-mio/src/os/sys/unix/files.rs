@@ -15,13 +15,7 @@ use rustix::io::{Errno, retry_on_intr};
 use rustix::process::geteuid;
 
 use super::kernel::{self, copy_access_list, remove_access_list};
-use crate::os::sys::{Access, Permissions};
-
-/// Whether scripts name their interpreter in the first line, and fail with Windows line ends.
-pub(crate) const NEEDS_UNIX_LINE_ENDS: bool = true;
-
-/// Whether each word after the interpreter in a `#!` line is an argument. If not, all are one.
-pub(crate) const SPLITS_SHEBANG: bool = cfg!(target_os = "macos");
+use crate::os::sys::Permissions;
 
 /// Returns the target of a symbolic link in `directory`, or `None` for another kind of file.
 /// Refuses a link whose owner is not trusted.
@@ -62,27 +56,8 @@ pub fn is_public(path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|file| file.mode() & 0o004 != 0)
 }
 
-/// Returns `true` for a program or script.
-pub fn is_executable(path: &Path) -> bool {
-    fs::symlink_metadata(path).is_ok_and(|file| file.is_file() && file.mode() & 0o111 != 0)
-}
-
-/// Checks that this user has an access.
-///
-/// # Errors
-/// Same as `access(2)`.
-pub fn check_access(path: &Path, access: Access) -> io::Result<()> {
-    use rustix::fs::Access as Bits;
-    let bits = match access {
-        Access::ReadWrite => Bits::READ_OK | Bits::WRITE_OK,
-        Access::Create => Bits::WRITE_OK | Bits::EXEC_OK,
-        Access::Execute => Bits::EXEC_OK,
-    };
-    Ok(rustix::fs::access(path, bits)?)
-}
-
 /// Creates a file for appending. Fails if it exists.
-pub(crate) fn create(path: &Path, mode: u32) -> io::Result<File> {
+pub fn create(path: &Path, mode: u32) -> io::Result<File> {
     OpenOptions::new()
         .append(true)
         .create_new(true)
@@ -101,27 +76,8 @@ pub(crate) fn open_to_append(path: &Path) -> io::Result<File> {
     open(path, OFlags::WRONLY | OFlags::APPEND | OFlags::NOFOLLOW)
 }
 
-/// Opens an existing file for reading and writing, unless another user could have written it.
-#[cfg(feature = "daemon")]
-pub(crate) fn open_own(path: &Path) -> io::Result<File> {
-    let file = open(path, OFlags::RDWR | OFlags::NOFOLLOW)?;
-    let found = file.metadata()?;
-    let is_own = found.uid() == geteuid().as_raw() && found.mode() & 0o022 == 0;
-    if found.is_file() && found.nlink() == 1 && is_own {
-        return Ok(file);
-    }
-    Err(io::Error::other("another user could have written it"))
-}
-
-/// Opens a file for reading, without waiting for the writer of a pipe.
-///
-/// # Errors
-/// Same as `open(2)`.
-pub fn open_to_read(path: &Path) -> io::Result<File> {
-    open(path, OFlags::RDONLY)
-}
-
-fn open(path: &Path, flags: OFlags) -> io::Result<File> {
+/// Opens a file without waiting for the other end if it is a pipe.
+pub fn open(path: &Path, flags: OFlags) -> io::Result<File> {
     let flags = flags | OFlags::NONBLOCK | OFlags::CLOEXEC;
     Ok(retry_on_intr(|| rustix::fs::open(path, flags, Mode::empty()))?.into())
 }

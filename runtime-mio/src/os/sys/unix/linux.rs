@@ -5,24 +5,19 @@
     reason = "runs at the start and in threads that may wait for a disk"
 )]
 
+use std::ffi::OsString;
 use std::fs::{self, File, Metadata};
 use std::io;
-use std::net::SocketAddr;
-use std::os::linux::net::SocketAddrExt as _;
-use std::os::unix::net;
+use std::os::unix::ffi::OsStringExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustix::fs::{Mode, OFlags, XattrFlags, fremovexattr, fsetxattr, getxattr, readlinkat};
 use rustix::io::Errno;
 use rustix::time::{ClockId, clock_gettime};
-use socket2::Socket;
-
-/// Whether services usually run under systemd.
-pub const HAS_SYSTEMD: bool = true;
 
 /// Returns a clock that also runs while the machine is suspended.
-pub(crate) fn time_with_sleep() -> Option<Duration> {
+pub fn time_with_sleep() -> Option<Duration> {
     Duration::try_from(clock_gettime(ClockId::Boottime)).ok()
 }
 
@@ -43,23 +38,6 @@ pub(crate) fn linux_errno(error: &io::Error) -> i32 {
     error.raw_os_error().unwrap_or_default()
 }
 
-/// Binds a socket to a multicast group whose port other programs share. It gets no unicast packets,
-/// and only those of the links on which it joins the group.
-pub(crate) fn bind_multicast(socket: &Socket, group: SocketAddr) -> io::Result<()> {
-    socket.set_reuse_address(true)?;
-    socket.set_reuse_port(true)?;
-    // An IPv6 group address contains the link.
-    if group.is_ipv4() {
-        socket.set_multicast_all_v4(false)?;
-    }
-    socket.bind(&group.into())
-}
-
-/// Returns the address of a socket in the abstract namespace.
-pub(super) fn abstract_address(name: &[u8]) -> Option<net::SocketAddr> {
-    net::SocketAddr::from_abstract_name(name).ok()
-}
-
 /// Returns the attributes and the target of a symbolic link, or `None` for another kind of file.
 pub(super) fn read_link(path: &Path) -> io::Result<Option<(Metadata, PathBuf)>> {
     // The open descriptor ensures that both are those of the same link.
@@ -70,7 +48,7 @@ pub(super) fn read_link(path: &Path) -> io::Result<Option<(Metadata, PathBuf)>> 
         return Ok(None);
     }
     let to = readlinkat(&link, "", Vec::new())?;
-    Ok(Some((found, super::os_string(to.into_bytes()).into())))
+    Ok(Some((found, OsString::from_vec(to.into_bytes()).into())))
 }
 
 /// Extended attribute with the POSIX access list: permissions of further users and groups. If there

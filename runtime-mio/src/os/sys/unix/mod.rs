@@ -1,106 +1,36 @@
 //! Linux, macOS and FreeBSD.
 
 pub mod files;
-#[cfg(feature = "daemon")]
-pub mod first_process;
-#[cfg(feature = "daemon")]
-pub(crate) mod process;
-#[cfg(feature = "daemon")]
-pub(crate) mod signals;
-#[cfg(feature = "daemon")]
-pub mod socket_file;
 
-#[cfg(feature = "daemon")]
-mod descriptors;
 #[cfg_attr(all(target_os = "linux", not(feature = "posix")), path = "linux.rs")]
 #[cfg_attr(any(not(target_os = "linux"), feature = "posix"), path = "posix.rs")]
 mod kernel;
 
-use std::ffi::OsString;
 use std::io;
-use std::os::unix::ffi::OsStringExt as _;
 use std::path::PathBuf;
 
 use getifaddrs::{Interface, InterfaceFlags};
 use rustix::io::Errno;
-use rustix::process::geteuid;
 use socket2::Socket;
 
-#[cfg(feature = "daemon")]
-pub(crate) use descriptors::descriptor_limit;
-#[cfg(feature = "daemon")]
-pub use descriptors::raise_descriptor_limit;
-pub use kernel::{HAS_SYSTEMD, read_proc};
-pub(crate) use kernel::{bind_multicast, linux_errno, time_with_sleep, wall_seconds};
-#[cfg(feature = "daemon")]
-pub use process::{detach, shell_assignment, shell_variable};
-#[cfg(feature = "daemon")]
-pub use signals::{die_of_broken_pipe, ignores_hangup, on_signal};
-pub(crate) use std::os::fd::AsFd as AsSocket;
+pub(crate) use kernel::{linux_errno, wall_seconds};
+pub use kernel::{read_proc, time_with_sleep};
+pub use std::os::fd::AsFd as AsSocket;
 
 /// The flag of an interface whose addresses may be advertised.
 pub(crate) const INTERFACE_UP: InterfaceFlags = InterfaceFlags::UP;
 
-/// Whether the shell follows POSIX. If not, it is `cmd`.
-pub const HAS_POSIX_SHELL: bool = true;
-
 /// Whether a terminal accepts bytes that are not UTF-8.
 pub const PRINTS_ANY_BYTES: bool = true;
 
-/// The features that this system lacks, each with the message for its users.
-pub const UNSUPPORTED: &[(super::Feature, &str)] = &[];
-
 /// Returns the name of an interface, as in Go.
-pub(crate) fn interface_name(interface: &Interface) -> &str {
+pub fn interface_name(interface: &Interface) -> &str {
     &interface.name
 }
 
 /// Returns the directory of the files `hosts` and `services`.
 pub(crate) fn etc() -> PathBuf {
     "/etc".into()
-}
-
-/// Converts bytes to an argument, a path or a variable.
-pub fn os_string(bytes: Vec<u8>) -> OsString {
-    OsString::from_vec(bytes)
-}
-
-/// Returns `true` if file permissions restrict this process, which is not root.
-pub(crate) fn is_unprivileged() -> bool {
-    !geteuid().is_root()
-}
-
-/// Returns the name of this process's user, or its number if `/etc/passwd` lacks it. Returns `None`
-/// for root.
-#[expect(clippy::disallowed_methods, reason = "runs only at the start")]
-pub fn unprivileged_user() -> Option<String> {
-    let number = is_unprivileged().then(|| geteuid().as_raw().to_string())?;
-    let users = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
-    let mut users = users.lines().map(|line| Vec::from_iter(line.split(':')));
-    let own = users.find(|fields| fields.get(2) == Some(&&*number));
-    Some(own.map_or(number, |fields| fields[0].to_owned()))
-}
-
-/// Returns `true` if standard output goes to systemd's journal. It then has the device and the
-/// inode that `JOURNAL_STREAM` names.
-pub fn is_output_to_journal() -> bool {
-    let Ok(stream) = std::env::var("JOURNAL_STREAM") else {
-        return false;
-    };
-    rustix::fs::fstat(io::stdout())
-        .is_ok_and(|stat| stream == format!("{}:{}", stat.st_dev, stat.st_ino))
-}
-
-/// Returns a writer for standard output. [`io::stdout`] reports success if it is not writable.
-///
-/// # Errors
-/// Fails if the process has too many open files.
-#[cfg(feature = "daemon")]
-pub fn stdout() -> io::Result<impl io::Write + Send> {
-    io::stdout()
-        .as_fd()
-        .try_clone_to_owned()
-        .map(std::fs::File::from)
 }
 
 /// Lets a listener take a port whose earlier connections are still closing.

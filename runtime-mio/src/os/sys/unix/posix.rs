@@ -7,32 +7,24 @@
 
 use std::fs::{self, File, Metadata};
 use std::io;
-use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt as _;
-use std::os::unix::net;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustix::io::Errno;
 use rustix::time::{ClockId, clock_gettime};
-use socket2::Socket;
-
-use crate::os::sys::wildcard;
-
-/// Whether services usually run under systemd.
-pub const HAS_SYSTEMD: bool = false;
 
 /// Returns a clock that also runs while the machine is suspended. Like `Instant`, it is not
 /// adjusted by NTP, so the two do not drift apart.
 #[cfg(target_os = "macos")]
-pub(crate) fn time_with_sleep() -> Option<Duration> {
+pub fn time_with_sleep() -> Option<Duration> {
     let clock = nix::time::ClockId::from_raw(nix::libc::CLOCK_MONOTONIC_RAW);
     clock.now().ok().map(Duration::from)
 }
 
 /// Returns `None`, because there is no such clock.
 #[cfg(not(target_os = "macos"))]
-pub(crate) const fn time_with_sleep() -> Option<Duration> {
+pub const fn time_with_sleep() -> Option<Duration> {
     None
 }
 
@@ -68,19 +60,6 @@ pub(crate) fn linux_errno(error: &io::Error) -> i32 {
     }
 }
 
-/// Binds a socket to the port of a multicast group, which other programs share. A socket bound to
-/// the group itself could not answer, because these kernels would use the group as the source.
-pub(crate) fn bind_multicast(socket: &Socket, group: SocketAddr) -> io::Result<()> {
-    socket.set_reuse_address(true)?;
-    socket.set_reuse_port(true)?;
-    socket.bind(&wildcard(group).into())
-}
-
-/// Returns `None`, because there is no abstract namespace.
-pub(super) const fn abstract_address(_name: &[u8]) -> Option<net::SocketAddr> {
-    None
-}
-
 /// Returns the attributes and the target of a symbolic link, or `None` for another kind of file.
 pub(super) fn read_link(path: &Path) -> io::Result<Option<(Metadata, PathBuf)>> {
     let before = fs::symlink_metadata(path)?;
@@ -108,19 +87,4 @@ pub(super) fn copy_access_list(_from: &Path, _to: &File) -> io::Result<()> {
 /// Does nothing: a new file keeps the list that it inherits from its directory.
 pub(super) const fn remove_access_list(_file: &File) -> io::Result<()> {
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use socket2::{Domain, Type};
-
-    use super::*;
-
-    #[test]
-    fn a_multicast_group_does_not_become_the_source_address() {
-        let socket = Socket::new(Domain::IPV4, Type::DGRAM, None).expect("opens");
-        bind_multicast(&socket, ([224, 0, 0, 251], 0).into()).expect("binds");
-        let source = std::net::UdpSocket::from(socket).local_addr();
-        assert!(source.expect("is bound").ip().is_unspecified());
-    }
 }

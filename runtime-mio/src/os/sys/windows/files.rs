@@ -9,13 +9,7 @@ use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use crate::os::sys::{Access, Permissions};
-
-pub(crate) const NEEDS_UNIX_LINE_ENDS: bool = false;
-pub(crate) const SPLITS_SHEBANG: bool = false;
-
-/// The extensions that `cmd` tries for a program.
-const PROGRAMS: [&str; 4] = ["com", "exe", "bat", "cmd"];
+use crate::os::sys::Permissions;
 
 /// The owner is not checked, because creating a link needs a privilege.
 pub(crate) fn read_link(path: &Path, _directory: &Path) -> io::Result<Option<PathBuf>> {
@@ -36,41 +30,10 @@ pub const fn is_public(_path: &Path) -> bool {
     false
 }
 
-/// Returns `true` for a program or script.
-pub fn is_executable(path: &Path) -> bool {
-    let extension = path.extension().unwrap_or_default();
-    PROGRAMS
-        .iter()
-        .chain(&["ps1"])
-        .any(|known| extension.eq_ignore_ascii_case(known))
-}
-
-/// Checks that this user has an access. For a directory or a program, it only checks that it exists.
-///
-/// # Errors
-/// Returns the system's error.
-pub fn check_access(path: &Path, access: Access) -> io::Result<()> {
-    match access {
-        Access::ReadWrite => OpenOptions::new()
-            .read(true)
-            .write(true)
-            .open(path)
-            .map(drop),
-        Access::Create if path.is_file() => Err(ErrorKind::NotADirectory.into()),
-        Access::Execute
-            if PROGRAMS
-                .iter()
-                .any(|it| path.with_added_extension(it).is_file()) =>
-        {
-            Ok(())
-        }
-        Access::Create | Access::Execute => fs::metadata(path).map(drop),
-    }
-}
-
 // A handle that only appends cannot truncate, so these keep their position at the end instead.
 
-pub(crate) fn create(path: &Path, _mode: u32) -> io::Result<File> {
+/// Creates a file for appending. Fails if it exists.
+pub fn create(path: &Path, _mode: u32) -> io::Result<File> {
     File::create_new(path)
 }
 
@@ -86,14 +49,6 @@ pub(crate) fn truncate(mut file: &File, len: u64) -> io::Result<()> {
 
 pub(crate) fn create_private_directory(path: &Path) -> io::Result<()> {
     fs::create_dir_all(path)
-}
-
-/// Opens a file for reading.
-///
-/// # Errors
-/// Returns the system's error.
-pub fn open_to_read(path: &Path) -> io::Result<File> {
-    File::open(path)
 }
 
 pub(crate) const fn set_permissions(_: &File, _: Permissions, _like: &Path) -> io::Result<()> {
@@ -118,9 +73,4 @@ pub(crate) fn sync(file: &File, method: fn(&File) -> io::Result<()>) -> io::Resu
 /// Does nothing, because NTFS journals its directories.
 pub(crate) const fn sync_directory(_path: &Path) -> io::Result<()> {
     Ok(())
-}
-
-#[cfg(feature = "daemon")]
-pub(crate) fn open_own(_: &Path) -> io::Result<File> {
-    Err(ErrorKind::Unsupported.into())
 }

@@ -1,0 +1,151 @@
+//! Lists the settings of an agent: the effective ones with their origins, and the reference of all.
+
+use villein_core::Profile;
+use villein_core::settings::Value;
+
+use crate::table;
+use villein_daemon::config::Origins;
+use villein_daemon::config::{Mark, Settings};
+
+/// Returns the settings that have a value, each with the file, flag or profile that it comes from.
+pub(crate) fn listing(settings: &Settings, origins: &Origins, profile: Profile) -> Vec<u8> {
+    let rows: Vec<Vec<Vec<u8>>> = settings
+        .values()
+        .filter_map(|(setting, value)| {
+            let row = |value, origin| {
+                [setting.path(), value, origin]
+                    .map(String::into_bytes)
+                    .into()
+            };
+            let Some(value) = value else {
+                let tunable = setting.tunable().filter(|_| setting.follows_profile())?;
+                let value = match tunable.default(profile) {
+                    // Like the other settings that are off, it is not listed.
+                    off if off.number() == 0 => return None,
+                    Value::Time(time) => format!("\"{time:?}\""),
+                    other => other.to_string(),
+                };
+                return Some(row(value, format!("profile {profile}")));
+            };
+            let value = if setting.is(Mark::Secret) {
+                "(not shown)".to_owned()
+            } else {
+                value.to_string()
+            };
+            let mut origin = origins
+                .get(setting.key)
+                .map_or("default", |origin| &origin.source)
+                .to_owned();
+            if origin != "default" && setting.is(Mark::IgnoredBySerf) {
+                origin.push_str(" (HashiCorp's Serf ignores this setting)");
+            }
+            Some(row(value, origin))
+        })
+        .collect();
+    table::columns(&rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::path::Path;
+
+    use super::*;
+    use villein_daemon::config::{Setting, Slot};
+
+    const HEAD: &str = "\
+# Settings of the agent
+
+`serf agent` takes its settings from flags and from JSON files (`-config-file`, also a directory of `.json` files). Files override the defaults in
+their order, and flags override files. Lists and tags of all sources are combined. `false`, `0` and empty text do not replace a value of an earlier file.
+A join target without a port is tried at the port that this agent advertises, and then at the one that it binds. docs/reference/profiles.md has the defaults
+of the profiles, and the ranges.
+
+```json
+{
+    \"node_name\": \"web1\",
+    \"retry_join\": [\"10.0.0.1\", \"10.0.0.2\"],
+    \"tags\": { \"role\": \"web\" },
+    \"gossip\": { \"probe_interval\": \"2s\" }
+}
+```
+
+`serf agent -check` with the same flags shows the result, and the file, flag or profile that each value comes from. It exits with 1 if something would
+prevent a start. It warns about settings without effect, and about event handlers that cannot run. It does not start an agent and writes no files.
+`serf agent -check-reload` checks only what SIGHUP applies, so it accepts the files of a running agent whose host has lost an address.
+
+A key such as `mdns.interface` is in an object: `\"mdns\": { \"interface\": \"eth0\" }`. Durations are written as `\"1m30s\"`. SIGHUP applies the settings
+that are marked with \"yes\". For the others, restart the agent. HashiCorp's Serf 0.9.4 refuses keys with a star. If a file has an error, the old settings stay, and the agent's output names the error.
+
+| Key | Flag | Value | Default | Meaning | SIGHUP |
+|---|---|---|---|---|---|
+";
+
+    fn reference() -> String {
+        let mut text = HEAD.to_owned();
+        let mut settings = Settings::default();
+        for setting in Setting::all() {
+            let flag = if setting.flag.is_empty() {
+                String::new()
+            } else {
+                format!("`{}`", setting.flag)
+            };
+            let slot = settings.slot(&setting);
+            let inverted = if matches!(slot, Slot::Toggle(_)) {
+                " (the flag sets false)"
+            } else {
+                ""
+            };
+            let value = format!("{}{inverted}", slot.form());
+            let default = if setting.follows_profile() {
+                "by profile".to_owned()
+            } else if setting.default().is_empty() {
+                String::new()
+            } else {
+                format!("`{}`", setting.default())
+            };
+            let star = if setting.is(Mark::Own) { " *" } else { "" };
+            let reloaded = if setting.is(Mark::Reloaded) {
+                "yes"
+            } else {
+                ""
+            };
+            text.push_str(&format!(
+                "| `{}`{star} | {flag} | {value} | {default} | {} | {reloaded} |\n",
+                setting.path(),
+                setting.help()
+            ));
+        }
+        text
+    }
+
+    #[test]
+    fn the_values_of_the_profile_are_listed_unless_a_key_replaces_them() {
+        let mut settings = Settings::default();
+        settings.gossip.insert("gossip_suspicion_mult", 7);
+        let text = String::from_utf8(listing(&settings, &Origins::new(), Profile::Wan)).unwrap();
+        let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        for row in [
+            r#"gossip.probe_interval "5s" profile wan"#,
+            r#"refused_grace "4.5s" profile wan"#,
+            "gossip.suspicion_mult 7 ",
+        ] {
+            assert!(text.contains(row), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_reference_lists_every_setting() {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("..")
+            .join("docs/reference/configuration.md");
+        let text = reference();
+        if fs::read_to_string(&path).ok().as_deref() != Some(&text) {
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(&path, text).unwrap();
+            panic!(
+                "docs/reference/configuration.md was out of date. It has been rewritten; commit it"
+            );
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! Checks what a configuration needs on this host, without changing anything.
+
+use std::ffi::{OsStr, OsString};
+use std::fmt::Display;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::path::Path;
+
+use villein::internal::driver::advertised;
+use villein::internal::driver::options::StartError as DriverError;
+use villein::internal::files::durable::written_file;
+use villein::internal::os::address;
+use villein::internal::os::errors::os_error;
+use villein::internal::os::interfaces::DefaultAddress;
+use villein_core::types::JoinTarget;
+use villein_core::{Config, Node, Saved, Seed, Time};
+
+use super::Settings;
+use super::plan::StartPlan;
+use super::start::node_config;
+use crate::handlers::event_script::EventScript;
+use crate::start::StartError;
+use crate::sys::{Access, files, socket_file};
+
+/// Checks that the core accepts the configuration. Returns the address that the agent would
+/// advertise, if it has to choose one.
+///
+/// # Errors
+/// Returns the error of a start.
+pub fn check_node(
+    settings: &Settings,
+    plan: &StartPlan,
+) -> Result<Option<DefaultAddress>, StartError> {
+    // A start announces the free port that it gets, so the check needs any number but 0.
+    let (advertise, chosen) = advertised(plan.bind, plan.advertise, plan.bind.port().max(1))?;
+    let config = Config {
+        advertise,
+        ..node_config(settings, plan)
+    };
+    let seed = Seed::from_entropy([0; 32]);
+    Node::new(config, seed, Time::ZERO, Saved::default()).map_err(DriverError::Config)?;
+    Ok(chosen)
+}
+
+/// Returns what would prevent a start on this host. `check_warnings` returns the rest.
+pub fn check_host(settings: &Settings, plan: &StartPlan) -> Vec<String> {
+    let mut problems = Vec::new();
+    if let Err(error) = UdpSocket::bind((plan.bind.ip(), 0)) {
+        problems.push(format!(
+            "'bind': this host cannot listen on {}: {}",
+            plan.bind.ip(),
+            os_error(&error)
+        ));
+    }
+    let mut taken = vec![("bind", plan.bind)];
+    for (key, addr) in [
+        ("rpc_addr", &settings.rpc_addr),
+        ("metrics_addr", &settings.metrics_addr),
+    ] {
+        match listener(addr) {
+            Ok(None) => {}
+            Ok(Some(addr)) => {
+                let other = taken.iter().find(|(_, other)| is_same_port(addr, *other));
+                problems.extend(other.map(|(other, _)| {
+                    format!(
+                        "'{key}': '{other}' has the same address and port {}: use another port",
+                        addr.port()
+                    )
+                }));
+                taken.push((key, addr));
+            }
+            Err(problem) => problems.push(format!("'{key}': {problem}")),
+        }
+    }
+    let snapshot = file_problem(&settings.snapshot_path, false)
+        .map(|problem| format!("'snapshot_path': {problem}"));
+    let record = Some(&settings.record)
+        .filter(|path| !path.is_empty())
+        .and_then(|path| nearest_problem(Path::new(path)));
+    let targets = settings
+        .start_join
+        .iter()
+        .map(|target| Some((target, JoinTarget::from(&**target).problem()?)));
+    // One valid target is enough for a start.
+    if let Some(invalid) = targets.collect::<Option<Vec<_>>>() {
+        problems.extend(
+            invalid
+                .iter()
+                .map(|(target, problem)| format!("'start_join': '{target}': {problem}")),
+        );
+    }
+    problems.extend(snapshot);
+    problems.extend(record.map(|problem| format!("'record': {problem}")));
+    problems
+}
+
+/// Returns what will fail on this host although the agent starts: event handlers, and changes
+/// of tags or keys.
+pub fn check_warnings(settings: &Settings, handlers: &[EventScript]) -> Vec<String> {
+    let obstacles = handlers.iter().filter_map(EventScript::obstacle);
+    obstacles
+        .map(|obstacle| format!("'event_handlers': {obstacle}"))
+        .chain(check_kept_files(settings))
+        .collect()
+}
+
+/// Returns why changed tags or keys could not be stored.
+pub fn check_kept_files(settings: &Settings) -> Vec<String> {
+    let files = [
+        ("tags_file", &settings.tags_file),
+        ("keyring_file", &settings.keyring_file),
+    ];
+    let problem =
+        |(key, path): (&str, &OsString)| Some(format!("'{key}': {}", file_problem(path, true)?));
+    files.into_iter().filter_map(problem).collect()
+}
+
+/// Returns why a file cannot be written. `is_replaced` is set for a file that the agent replaces as
+/// a whole, for which the right to write to its directory is enough.
+fn file_problem(path: &OsStr, is_replaced: bool) -> Option<String> {
+    if path.is_empty() {
+        return None;
+    }
+    let path = Path::new(path);
+    let file = match written_file(path) {
+        Ok(file) => file,
+        Err(problem) => return Some(problem),
+    };
+    if path.to_string_lossy().ends_with(std::path::is_separator) || file.is_dir() {
+        return Some(format!("open {}: is a directory", path.display()));
+    }
+    let in_directory = || directory_problem(&file);
+    let in_file = || denied(&file, Access::ReadWrite);
+    let may_create = is_replaced || !file.exists();
+    if (may_create && in_directory().is_none()) || (file.exists() && in_file().is_none()) {
+        return None;
+    }
+    let in_file = || in_file().map(|error| format!("open {}: {error}", path.display()));
+    in_directory().filter(|_| may_create).or_else(in_file)
+}
+
+/// Returns why nothing can be created in the directory of a file.
+fn directory_problem(file: &Path) -> Option<String> {
+    let directory = file
+        .parent()
+        .filter(|parent| !parent.as_os_str().is_empty())
+        .unwrap_or_else(|| Path::new("."));
+    let error = denied(directory, Access::Create)?;
+    Some(format!(
+        "this user cannot write to the directory {}: {error}",
+        directory.display()
+    ))
+}
+
+/// Returns why nothing can be created at a path. Missing directories are created.
+fn nearest_problem(path: &Path) -> Option<String> {
+    let found = path
+        .ancestors()
+        .find(|path| path.exists())
+        .unwrap_or_else(|| Path::new("."));
+    let error = denied(found, Access::Create)?;
+    Some(format!(
+        "this user cannot write to {}: {error}",
+        found.display()
+    ))
+}
+
+fn denied(path: &Path, access: Access) -> Option<impl Display> {
+    files::check_access(path, access)
+        .err()
+        .map(|error| os_error(&error))
+}
+
+/// Returns the TCP address that a setting stands for; `None` if it needs none. Fails if the agent
+/// cannot listen there. A port in use is no problem, because it may be this agent's.
+fn listener(addr: &str) -> Result<Option<SocketAddr>, String> {
+    if matches!(addr, "" | "off") {
+        return Ok(None);
+    }
+    if let Some(path) = addr.strip_prefix("unix:") {
+        return socket_file_problem(Path::new(path)).map_or(Ok(None), Err);
+    }
+    let found = address::split(addr).and_then(|(host, port)| match host {
+        "" => Ok(SocketAddr::from((Ipv4Addr::UNSPECIFIED, port))),
+        host => address::look_up(host, port).map(|found| found[0]),
+    });
+    let found = found.map_err(|error| format!("listen tcp: {error}"))?;
+    match TcpListener::bind((found.ip(), 0)) {
+        Ok(_) => Ok(Some(found)),
+        Err(error) => Err(format!(
+            "this host cannot listen on {}: {}",
+            found.ip(),
+            os_error(&error)
+        )),
+    }
+}
+
+/// Returns why the agent cannot create a socket file. An existing one is no problem, because it may
+/// be this agent's.
+fn socket_file_problem(path: &Path) -> Option<String> {
+    if path.as_os_str().is_empty() {
+        return Some("write a path after unix:".to_owned());
+    }
+    if let Err(problem) = socket_file::check_path(path) {
+        return Some(format!("listen unix {}: {problem}", path.display()));
+    }
+    directory_problem(path)
+}
+
+/// Returns `true` if only one socket can listen on these two addresses. Port 0 means any free port.
+fn is_same_port(one: SocketAddr, other: SocketAddr) -> bool {
+    // `::` includes IPv4, but `0.0.0.0` does not include IPv6.
+    let includes = |all: IpAddr, ip: IpAddr| {
+        all == ip || (all.is_unspecified() && (all.is_ipv6() || ip.is_ipv4()))
+    };
+    one.port() == other.port()
+        && one.port() != 0
+        && (includes(one.ip(), other.ip()) || includes(other.ip(), one.ip()))
+}

@@ -1,0 +1,79 @@
+//! Arguments that are no flags. HashiCorp's agent ignores them and all flags behind them, and so
+//! does this one (U-109).
+
+use std::path::Path;
+
+use super::command_line::Flags;
+use super::config_file::{self, Sources};
+use super::json_file::JsonFile;
+use super::values::Settings;
+
+/// The first argument that is no flag, and the flags behind it.
+#[derive(Clone, Debug)]
+pub struct IgnoredArguments {
+    /// The argument that ended the flags.
+    pub first: String,
+    /// The names of the flags behind it, with their dash.
+    pub names: Vec<String>,
+    /// Each valid one of these flags.
+    pub flags: Vec<Flags>,
+}
+
+impl IgnoredArguments {
+    /// Returns the warning about them.
+    ///
+    /// # Errors
+    /// Returns an error if gossip would be encrypted with these flags, and is not with `settings`.
+    pub(super) fn warning(&self, settings: &Settings) -> Result<String, String> {
+        let word = self.first.as_str();
+        let remedy = match word {
+            "" => "A variable in quotes may be empty",
+            "--" => "Remove it",
+            "true" => "A boolean flag takes its value as in -rejoin=true",
+            "false" => "A boolean flag takes its value as in -rejoin=false",
+            _ => "Remove it, or write a flag before it",
+        };
+        let flags = self.names.join(", ");
+        if is_encrypted(&self.settings()) && !is_encrypted(settings) {
+            return Err(format!(
+                "Unexpected argument '{word}': flags after it would be ignored ({flags}), and gossip would not be encrypted. {remedy}\n    \
+                 HashiCorp's Serf ignores such flags. If the running cluster was started like this, it is probably not encrypted, \
+                 and this host cannot join it with a key. Then remove the key here, or encrypt all hosts: docs/operators/key-rotation.md"
+            ));
+        }
+        let behind = if flags.is_empty() {
+            String::new()
+        } else {
+            format!(" and the flags after it, which have no effect: {flags}")
+        };
+        Ok(format!("Ignoring the argument '{word}'{behind}. {remedy}"))
+    }
+
+    /// Returns what the flags would have set. Their errors do not matter, because they have no effect.
+    fn settings(&self) -> Settings {
+        let mut settings = Settings::default();
+        for flags in &self.flags {
+            let _ = flags.merge_into(&mut settings);
+            for path in &flags.config_paths {
+                merge_readable_files(path, &mut settings);
+            }
+        }
+        settings
+    }
+}
+
+fn is_encrypted(settings: &Settings) -> bool {
+    !settings.encrypt_key.is_empty() || !settings.keyring_file.is_empty()
+}
+
+/// Merges what can be read of a file or directory.
+fn merge_readable_files(path: &Path, settings: &mut Settings) {
+    let Ok((files, _)) = config_file::files(path) else {
+        return;
+    };
+    for file in files {
+        if let Ok(text) = config_file::read(&file, Sources::Files) {
+            let _ = config_file::merge(&JsonFile::new("", &text), settings);
+        }
+    }
+}

@@ -1,0 +1,481 @@
+//! JSON files as people save and type them. Messages name the line, the cause and the remedy.
+
+use std::borrow::Cow;
+use std::fmt;
+
+use serde::Deserialize;
+use serde::de::{Deserializer, MapAccess, SeqAccess, Visitor};
+use serde_json::value::RawValue;
+
+use crate::go::json_text::{BYTE_ORDER_MARK, readable};
+
+/// The text of a JSON file, without its byte-order mark.
+pub struct JsonFile<'a> {
+    path: &'a str,
+    bytes: &'a [u8],
+    /// The content, with U+FFFD in place of invalid UTF-8.
+    pub text: Cow<'a, str>,
+}
+
+/// An entry of an object, or an element of a list, whose key is empty.
+pub struct Entry<'a> {
+    /// The key without its quotes and escapes.
+    pub key: String,
+    /// The value as it is written.
+    pub value: &'a str,
+    /// The line on which it begins, counted from 1.
+    pub line: usize,
+}
+
+impl<'a> JsonFile<'a> {
+    /// Takes the content of a file. `path` is for messages.
+    pub fn new(path: &'a str, bytes: &'a [u8]) -> Self {
+        let bytes = bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes);
+        Self {
+            path,
+            bytes,
+            text: readable(bytes),
+        }
+    }
+
+    /// Formats a message about a line, as compilers do.
+    pub fn note(&self, line: usize, message: impl fmt::Display) -> String {
+        format!("{}:{line}: {message}", self.path)
+    }
+
+    /// Returns the entries of an object or a list that is a part of the text. Returns none for
+    /// other values.
+    pub fn entries<'t>(&'t self, part: &'t str) -> Vec<Entry<'t>> {
+        let Ok(Parts(parts)) = serde_json::Deserializer::from_str(part)
+            .into_iter()
+            .next()
+            .unwrap_or(Ok(Parts(vec![])))
+        else {
+            return Vec::new();
+        };
+        let entry = |(key, value): (String, &'t RawValue)| {
+            let before = &self.text[..self.offset(value.get())];
+            // The line of an entry is that of its key.
+            let before = before
+                .trim_end()
+                .strip_suffix(':')
+                .map_or(before, str::trim_end);
+            Entry {
+                key,
+                value: value.get(),
+                line: line_after(before),
+            }
+        };
+        parts.into_iter().map(entry).collect()
+    }
+
+    /// Returns the position of a part of the text.
+    fn offset(&self, part: &str) -> usize {
+        part.as_ptr()
+            .addr()
+            .saturating_sub(self.text.as_ptr().addr())
+            .min(self.text.len())
+    }
+
+    /// Returns a message for everything in a valid file that has no effect: only the first JSON
+    /// value counts, and the last one of each key.
+    pub fn losses(&self) -> Vec<String> {
+        let mut losses: Vec<String> = self.foreign_letter().into_iter().collect();
+        let root = self.entries(&self.text);
+        for object in root.iter().filter(|entry| entry.value.starts_with('{')) {
+            losses.extend(self.repeated(&self.entries(object.value)));
+        }
+        losses.extend(self.repeated(&root));
+        let mut values = serde_json::Deserializer::from_str(&self.text).into_iter::<&RawValue>();
+        if let Some(Ok(_)) = values.next() {
+            losses.extend(self.rest(values.byte_offset()));
+        }
+        losses
+    }
+
+    fn repeated(&self, entries: &[Entry<'_>]) -> Vec<String> {
+        let mut notes = Vec::new();
+        for (index, entry) in entries
+            .iter()
+            .enumerate()
+            .filter(|(_, entry)| !entry.key.is_empty())
+        {
+            if let Some(earlier) = entries[..index]
+                .iter()
+                .rfind(|earlier| earlier.key == entry.key)
+            {
+                let (key, line) = (&entry.key, earlier.line);
+                let message = format!(
+                    "\"{key}\" replaces the \"{key}\" of line {line}, which is ignored: write it only once"
+                );
+                notes.push(self.note(entry.line, message));
+            }
+        }
+        notes
+    }
+
+    /// Returns a message if the text is not UTF-8. The letters concerned have been replaced by
+    /// U+FFFD.
+    fn foreign_letter(&self) -> Option<String> {
+        let line = self.foreign_line()?;
+        Some(self.note(
+            line,
+            "a letter is not UTF-8 and is read as \u{fffd}: save the file as UTF-8",
+        ))
+    }
+
+    fn foreign_line(&self) -> Option<usize> {
+        let error = str::from_utf8(self.bytes).err()?;
+        Some(
+            self.bytes[..error.valid_up_to()]
+                .iter()
+                .filter(|byte| **byte == b'\n')
+                .count()
+                + 1,
+        )
+    }
+
+    /// Returns a message about the first text behind the first `end` bytes, if there is one.
+    fn rest(&self, end: usize) -> Option<String> {
+        let (value, rest) = self.text.split_at_checked(end)?;
+        let line = line_after(value)
+            + rest[..rest.len() - rest.trim_start().len()]
+                .matches('\n')
+                .count();
+        let keys: Vec<String> = self
+            .entries(rest)
+            .iter()
+            .map(|entry| format!("\"{}\"", entry.key))
+            .collect();
+        let keys = if keys.is_empty() {
+            String::new()
+        } else {
+            format!(" ({})", keys.join(", "))
+        };
+        let message = format!(
+            "the file ends here, what follows is ignored{keys}: write all settings into one object"
+        );
+        (!rest.trim().is_empty()).then(|| self.note(line, message))
+    }
+
+    /// Explains why the text is no JSON, on a line of its own. Returns an empty text if the
+    /// parser's message is all there is to say. `sample` is a valid content of such a file.
+    pub fn explain(&self, error: Option<&serde_json::Error>, sample: &str) -> String {
+        let of_file = self
+            .cause_of_the_file(sample)
+            .map(|cause| self.note(1, cause));
+        let at = |error: &serde_json::Error| {
+            // The parser counts a line break to the next line.
+            let line = if error.column() == 0 {
+                error.line().saturating_sub(1).max(1)
+            } else {
+                error.line()
+            };
+            // In some encodings, a part of a letter looks like a quote or a backslash.
+            let foreign = self
+                .foreign_letter()
+                .filter(|_| self.foreign_line() == Some(line));
+            foreign.or_else(|| Some(self.note(line, self.cause_at(error, line)?)))
+        };
+        let cause = of_file.or_else(|| at(error?));
+        cause.map(|cause| format!("\n{cause}")).unwrap_or_default()
+    }
+
+    /// Returns what is wrong with the file as a whole.
+    fn cause_of_the_file(&self, sample: &str) -> Option<String> {
+        if is_utf16(self.bytes) {
+            return Some("the file is UTF-16: save it as UTF-8".to_owned());
+        }
+        if self.bytes.starts_with(APPLE_DOUBLE) {
+            return Some(
+                "this is no configuration but a file that macOS made for another one: delete it"
+                    .to_owned(),
+            );
+        }
+        if !self.bytes.is_empty() && self.bytes.iter().all(|byte| *byte == 0) {
+            return Some(format!(
+                "the file has only zero bytes, perhaps since a power cut: write {sample}, or restore it"
+            ));
+        }
+        if self.text.trim().is_empty() {
+            return Some(format!("the file is empty: write {sample} into it"));
+        }
+        let mut lines = self.text.lines().map(str::trim_start);
+        let first = lines.find(|line| !line.is_empty() && !line.starts_with(['#', '/']))?;
+        let begins = &sample[..1];
+        (!first.starts_with(['{', '[', '"']))
+            .then(|| format!("the file is not JSON, which begins with {begins} here"))
+    }
+
+    /// Returns what is wrong at the place where the parser stopped.
+    fn cause_at(&self, error: &serde_json::Error, line: usize) -> Option<&'static str> {
+        if error.is_eof() {
+            return Some("the end is missing: each { needs a }, and each [ a ]");
+        }
+        let reason = error.to_string();
+        for (start, cause) in [
+            ("invalid escape", "write each backslash twice"),
+            (
+                "control character",
+                "a string must end on the line where it starts: is a double quote missing?",
+            ),
+            (
+                "trailing characters",
+                "remove this and what follows, because the file may have only one value",
+            ),
+        ] {
+            if reason.starts_with(start) {
+                return Some(cause);
+            }
+        }
+        let text = self.text.lines().nth(line - 1)?;
+        let at = error.column().checked_sub(1).unwrap_or(text.len());
+        let rest = text
+            .get(at..)
+            .or_else(|| text.get(at.saturating_sub(1)..))
+            .unwrap_or_default();
+        let above = self.text.lines().take(line - 1).flat_map(str::chars);
+        let before = above
+            .chain(text.get(..at).unwrap_or_default().chars())
+            .filter(|c| !c.is_whitespace())
+            .last();
+        let word = rest
+            .split(|c: char| !c.is_alphanumeric())
+            .next()
+            .unwrap_or_default();
+        match rest.chars().next() {
+            Some(_) if before == Some(':') && foreign_constant(word).is_some() => {
+                foreign_constant(word)
+            }
+            Some(c)
+                if !c.is_ascii() && (c.is_whitespace() || matches!(c, '\u{200b}' | '\u{feff}')) =>
+            {
+                Some(
+                    "replace the special blank here, such as a non-breaking space, with a normal one",
+                )
+            }
+            Some('#' | '/') => Some("JSON has no comments: remove this one"),
+            Some('}' | ']') if before == Some(',') => Some("remove the comma before this bracket"),
+            Some('\'' | '\u{2018}'..='\u{201f}') => {
+                Some("JSON has texts in straight double quotes: \"text\"")
+            }
+            Some('"') if before.is_some_and(|c| !matches!(c, ',' | ':' | '{' | '[')) => {
+                Some("a comma is missing before this text")
+            }
+            Some(c) if c.is_alphabetic() => {
+                Some("write double quotes around this word. Only true, false and null have none")
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Returns the remedy for a constant in the form of Python, YAML or Go.
+fn foreign_constant(word: &str) -> Option<&'static str> {
+    match &*word.to_ascii_lowercase() {
+        "true" => Some("write true in lower case"),
+        "false" => Some("write false in lower case"),
+        "null" | "none" | "nil" => Some("write null"),
+        "yes" | "on" => Some("write true, or put double quotes around a string"),
+        "no" | "off" => Some("write false, or put double quotes around a string"),
+        _ => None,
+    }
+}
+
+/// The first bytes of the files `._NAME` that macOS writes beside others on foreign file systems
+/// (RFC 1740).
+const APPLE_DOUBLE: &[u8] = &[0, 5, 0x16, 7];
+
+/// Returns `true` if a text is UTF-16. Its first character is ASCII and has a zero byte, or there
+/// is a byte-order mark.
+fn is_utf16(bytes: &[u8]) -> bool {
+    match bytes {
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => true,
+        [0, letter, ..] | [letter, 0, ..] => {
+            letter.is_ascii_graphic() || letter.is_ascii_whitespace()
+        }
+        _ => false,
+    }
+}
+
+/// Returns the number of the line that follows `before`.
+fn line_after(before: &str) -> usize {
+    before.matches('\n').count() + 1
+}
+
+/// The entries of an object or a list, in the order of the text and with repeated keys.
+struct Parts<'a>(Vec<(String, &'a RawValue)>);
+
+impl<'de> Deserialize<'de> for Parts<'de> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Collect;
+
+        impl<'de> Visitor<'de> for Collect {
+            type Value = Parts<'de>;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("an object or a list")
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+                let mut parts = Vec::new();
+                while let Some(entry) = map.next_entry()? {
+                    parts.push(entry);
+                }
+                Ok(Parts(parts))
+            }
+
+            fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Self::Value, A::Error> {
+                let mut parts = Vec::new();
+                while let Some(value) = list.next_element()? {
+                    parts.push((String::new(), value));
+                }
+                Ok(Parts(parts))
+            }
+        }
+
+        deserializer.deserialize_any(Collect)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the explanation of a syntax error.
+    fn explain(text: &[u8]) -> String {
+        let file = JsonFile::new("a.json", text);
+        let error = serde_json::from_str::<serde_json::Value>(&file.text).unwrap_err();
+        file.explain(Some(&error), "{}").trim_start().to_owned()
+    }
+
+    #[test]
+    fn a_syntax_error_is_explained_with_its_line_and_the_cure() {
+        for (text, cause) in [
+            (&b""[..], "a.json:1: the file is empty: write {} into it"),
+            (
+                b"\xff\xfe{\0}\0",
+                "a.json:1: the file is UTF-16: save it as UTF-8",
+            ),
+            (b"{\0}\0", "a.json:1: the file is UTF-16: save it as UTF-8"),
+            (
+                b"# web\nnode_name: web1\n",
+                "a.json:1: the file is not JSON, which begins with { here",
+            ),
+            (
+                b"{\n  // web\n  \"a\": 1 }",
+                "a.json:2: JSON has no comments: remove this one",
+            ),
+            (
+                b"# web\n{}",
+                "a.json:1: JSON has no comments: remove this one",
+            ),
+            (
+                b"{\n\"a\": 1 # web\n}",
+                "a.json:2: JSON has no comments: remove this one",
+            ),
+            (
+                b"{\"a\": 1, /* web */ \"b\": 2}",
+                "a.json:1: JSON has no comments: remove this one",
+            ),
+            (
+                b"{\n\"a\": [1,\n2,\n]}",
+                "a.json:4: remove the comma before this bracket",
+            ),
+            (
+                b"{\"a\": 1\n\"b\": 2}",
+                "a.json:2: a comma is missing before this text",
+            ),
+            (
+                b"{'a': 1}",
+                "a.json:1: JSON has texts in straight double quotes: \"text\"",
+            ),
+            (
+                "{\u{201c}a\u{201d}: 1}".as_bytes(),
+                "a.json:1: JSON has texts in straight double quotes: \"text\"",
+            ),
+            (
+                b"{a: 1}",
+                "a.json:1: write double quotes around this word. Only true, false and null have none",
+            ),
+            (
+                b"{\"a\": web}",
+                "a.json:1: write double quotes around this word. Only true, false and null have none",
+            ),
+            (b"{\"a\": True}", "a.json:1: write true in lower case"),
+            (b"{\"a\": None}", "a.json:1: write null"),
+            (
+                b"{\"a\": off}",
+                "a.json:1: write false, or put double quotes around a string",
+            ),
+            (
+                b"{\"a\":\xc2\xa01}",
+                "a.json:1: replace the special blank here, such as a non-breaking space, with a normal one",
+            ),
+            (
+                b"\0\0\0\0",
+                "a.json:1: the file has only zero bytes, perhaps since a power cut: write {}, or restore it",
+            ),
+            (
+                b"\0\x05\x16\x07\0\x02",
+                "a.json:1: this is no configuration but a file that macOS made for another one: delete it",
+            ),
+            (
+                b"{\"a\": \"C:\\x\"}",
+                "a.json:1: write each backslash twice",
+            ),
+            (
+                b"{\"a\": \"b\n}",
+                "a.json:1: a string must end on the line where it starts: is a double quote missing?",
+            ),
+            (
+                b"{\"a\": \"\x83\\\"}",
+                "a.json:1: a letter is not UTF-8 and is read as \u{fffd}: save the file as UTF-8",
+            ),
+            (
+                b"{\"a\": {\n\"b\": 1}",
+                "a.json:2: the end is missing: each { needs a }, and each [ a ]",
+            ),
+        ] {
+            assert_eq!(explain(text), cause, "{}", String::from_utf8_lossy(text));
+        }
+    }
+
+    #[test]
+    fn a_byte_order_mark_is_no_part_of_the_text() {
+        assert_eq!(JsonFile::new("", b"\xef\xbb\xbf{}").text, "{}");
+    }
+
+    #[test]
+    fn everything_that_a_valid_file_loses_is_named_with_its_line() {
+        let losses = |text: &[u8]| JsonFile::new("a", text).losses();
+        assert_eq!(
+            losses(b"{\"tags\": {\"a\": \"1\", \"A\": \"2\"}, \"mdns\": {\"a\": 1}}\n"),
+            [""; 0]
+        );
+        for (text, loss) in [
+            (
+                &b"{\n\"city\": \"K\xf6ln\"}"[..],
+                "a:2: a letter is not UTF-8 and is read as \u{fffd}: save the file as UTF-8",
+            ),
+            (
+                b"{}\n\n{\"encrypt_key\": \"x\"}",
+                "a:3: the file ends here, what follows is ignored (\"encrypt_key\"): write all settings into one object",
+            ),
+            (
+                b"{} end",
+                "a:1: the file ends here, what follows is ignored: write all settings into one object",
+            ),
+            (
+                b"{\"tags\": {},\n\n\"tags\": {}}",
+                "a:3: \"tags\" replaces the \"tags\" of line 1, which is ignored: write it only once",
+            ),
+            (
+                b"{\"tags\": {\"x\": \"1\",\n\"x\": \"2\"}}",
+                "a:2: \"x\" replaces the \"x\" of line 1, which is ignored: write it only once",
+            ),
+        ] {
+            assert_eq!(losses(text), [loss]);
+        }
+    }
+}

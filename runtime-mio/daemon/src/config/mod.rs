@@ -1,0 +1,59 @@
+//! The configuration of an agent, from the command line and the files to the [`Options`] of a start.
+//!
+//! | Step | File |
+//! |---|---|
+//! | The table of all keys and flags, and a field for each | `table.rs`, `values.rs` |
+//! | The flags that `serf` has parsed | `command_line.rs`, `ignored.rs` |
+//! | Reading a file, with hints about mistakes | `config_file.rs`, `json_file.rs`, `hints.rs` |
+//! | Merging all sources into [`Settings`] | `load.rs`, `merge.rs` |
+//! | Parsing and checking the values | `plan.rs`, `interfaces.rs`, `token.rs` |
+//! | The files with tags and keys | `kept.rs` |
+//! | The options of the start, and those of each reload | `start.rs`, `banner.rs`, `reloader.rs` |
+//! | What `serf agent -check` adds | `host.rs` |
+//!
+//! The checks are in the order of HashiCorp's agent, so that the first error is the same (cli.md 3.3).
+//! `remedies.rs` adds the file or flag that caused it, and what would be right.
+//!
+//! [`Options`]: crate::Options
+
+#![expect(
+    clippy::disallowed_methods,
+    reason = "runs before the loop, or in the thread of a reload"
+)]
+
+mod banner;
+mod command_line;
+pub mod config_file;
+pub mod hints;
+mod host;
+mod ignored;
+mod interfaces;
+pub mod json_file;
+pub mod kept;
+mod load;
+mod merge;
+mod nearest;
+mod plan;
+mod reloader;
+mod remedies;
+mod start;
+mod table;
+#[cfg(test)]
+mod tests;
+mod token;
+mod values;
+
+pub use command_line::{CommandLine, Flags};
+pub use host::{check_host, check_kept_files, check_node, check_warnings};
+pub use ignored::IgnoredArguments;
+pub use kept::Kept;
+pub use load::AgentConfig;
+pub use merge::{Origin, Origins};
+pub use nearest::nearest;
+pub use plan::{StartPlan, check_reload, check_serf, log_level, plan};
+pub use reloader::without_secrets;
+pub use remedies::{Refusal, port_in_use, target_problem};
+pub use start::start_options;
+pub use table::{Mark, OBJECTS, Setting};
+pub use token::TokenFile;
+pub use values::{Settings, Slot, tag_pair};

@@ -1,0 +1,201 @@
+//! Loads the configuration again, and finds what has changed.
+
+use std::hash::{BuildHasher as _, RandomState};
+
+use super::command_line::CommandLine;
+use super::kept::TAGS_TWICE;
+use super::load::AgentConfig;
+use super::plan::{check_tags, log_level};
+use super::{Mark, Setting, Settings, Slot};
+use crate::options::{Reload, Reloader};
+
+/// Returns a copy of the settings that may stay in memory, because it has no keys and tokens.
+pub fn without_secrets(settings: &Settings) -> Settings {
+    hide_secrets(settings, &RandomState::new())
+}
+
+/// Returns the settings with a hash in place of each secret, to notice a change without keeping it.
+fn hide_secrets(settings: &Settings, hasher: &RandomState) -> Settings {
+    let mut hidden = settings.clone();
+    for setting in Setting::all().filter(|setting| setting.is(Mark::Secret)) {
+        if let Slot::Text(secret) = hidden.slot(&setting)
+            && !secret.is_empty()
+        {
+            *secret = hasher.hash_one(&*secret).to_string();
+        }
+    }
+    hidden
+}
+
+/// Returns a function that loads the configuration again.
+///
+/// With a tags file, a reload keeps the current tags. The original replaces them by the configured
+/// tags, of which there are none, and so empties the file.
+///
+/// Settings that have changed since the start but need a restart are named in the warnings.
+pub(super) fn reloader(
+    command_line: CommandLine,
+    started: &Settings,
+    has_tags_file: bool,
+) -> Reloader {
+    let hasher = RandomState::new();
+    // The agent must not hold keys and tokens that it no longer uses.
+    let started = hide_secrets(started, &hasher);
+    let mut applied = started.clone();
+    Box::new(move || {
+        let AgentConfig {
+            settings,
+            live,
+            mut warnings,
+            notes,
+            ..
+        } = AgentConfig::reload(&command_line).map_err(|error| vec![error])?;
+        warnings.extend(notes.into_iter().map(|note| format!("Warning: {note}")));
+        let mut accepted = hide_secrets(&settings, &hasher);
+        let waiting = accepted.changes(&started);
+        for setting in waiting.filter(|setting| !setting.is(Mark::Reloaded)) {
+            let key = setting.path();
+            warnings.push(format!(
+                "'{key}' has changed: restart the agent to apply it"
+            ));
+        }
+        if let Some(problem) = settings.protocol_problem() {
+            warnings.push(format!("The next start would fail: {problem}"));
+        }
+        if has_tags_file && !settings.tags.is_empty() {
+            warnings.push(format!("Failed to update tags: {TAGS_TWICE}"));
+        }
+        let log_level = log_level(&settings.log_level);
+
+        if log_level.is_err() {
+            accepted.log_level.clone_from(&applied.log_level);
+        }
+        if has_tags_file || check_tags(&settings).is_err() {
+            accepted.tags.clone_from(&applied.tags);
+            accepted.role.clone_from(&applied.role);
+        }
+        let changed = accepted
+            .changes(&applied)
+            .filter(|setting| setting.is(Mark::Reloaded))
+            .map(|setting| setting.path())
+            .collect();
+        applied = accepted;
+        let tags = (!has_tags_file).then_some(settings.tags);
+        Ok(Reload {
+            log_level,
+            live,
+            warnings,
+            tags,
+            changed,
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use villein_core::types::Tags;
+
+    use super::*;
+    use crate::config::tests::command_line;
+
+    #[test]
+    fn a_reload_names_every_change_that_needs_a_restart_also_of_secrets() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("a.json");
+        let words = command_line(&["-config-file", path.to_str().unwrap()]);
+        std::fs::write(&path, r#"{"rpc_auth": "one", "bind": "127.0.0.1"}"#).unwrap();
+        let started = AgentConfig::load(&words).unwrap().settings;
+        let mut reload = reloader(words, &started, false);
+        assert_eq!(reload().unwrap().warnings, [""; 0]);
+        std::fs::write(
+            &path,
+            r#"{"rpc_auth": "two", "bind": "127.0.0.2", "log_level": "debug"}"#,
+        )
+        .unwrap();
+        let Reload {
+            warnings, changed, ..
+        } = reload().unwrap();
+        let wanted = ["bind", "rpc_auth"]
+            .map(|key| format!("'{key}' has changed: restart the agent to apply it"));
+        assert_eq!(
+            (warnings, changed),
+            (wanted.into(), vec!["log_level".to_owned()])
+        );
+    }
+
+    /// Starts with the first file and reloads each of the others. Returns the changed settings and
+    /// the warnings of each reload.
+    fn reloads(files: &[&str], kept_tags: Option<Tags>) -> Vec<(String, Vec<String>)> {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("a.json");
+        let words = command_line(&["-config-file", path.to_str().unwrap()]);
+        std::fs::write(&path, files[0]).unwrap();
+        let mut started = AgentConfig::load(&words).unwrap().settings;
+        let has_tags_file = kept_tags.is_some();
+        started.tags = kept_tags.unwrap_or(started.tags);
+        let mut reload = reloader(words, &started, has_tags_file);
+        let reloaded = files[1..].iter().map(|file| {
+            std::fs::write(&path, file).unwrap();
+            let Reload {
+                changed, warnings, ..
+            } = reload().unwrap();
+            (changed.join(" "), warnings)
+        });
+        reloaded.collect()
+    }
+
+    #[test]
+    fn a_reload_warns_of_a_value_that_prevents_the_next_start() {
+        let (_, warnings) = &reloads(&["{}", r#"{"gossip": {"gossip_nodes": 99}}"#], None)[0];
+        let wanted = "The next start would fail: gossip_nodes is 99, must be 0 to 64";
+        assert_eq!(warnings.last().unwrap(), wanted);
+    }
+
+    #[test]
+    fn a_reload_applies_a_changed_role() {
+        let [(changed, warnings)] =
+            &reloads(&[r#"{"role": "web"}"#, r#"{"role": "db"}"#], None)[..]
+        else {
+            panic!()
+        };
+        assert_eq!(changed, "tags role");
+        assert_eq!(
+            *warnings,
+            ["Deprecation warning: 'Role' has been replaced with 'Tags'"]
+        );
+    }
+
+    #[test]
+    fn a_reload_does_not_list_values_that_are_refused() {
+        let long = format!(
+            r#"{{"tags": {{"a": "{}"}}, "leave_on_terminate": true}}"#,
+            "x".repeat(600)
+        );
+        let files = [
+            "{}",
+            r#"{"log_level": "bogus"}"#,
+            "{}",
+            &long,
+            r#"{"tags": {"a": "1"}}"#,
+        ];
+        let changed: Vec<String> = reloads(&files, None)
+            .into_iter()
+            .map(|(changed, _)| changed)
+            .collect();
+        assert_eq!(
+            changed,
+            ["", "", "leave_on_terminate", "tags leave_on_terminate"]
+        );
+    }
+
+    #[test]
+    fn a_reload_does_not_change_the_tags_of_a_tags_file() {
+        let kept = Tags::from([(b"a".to_vec(), b"1".to_vec())]);
+        let reloaded = reloads(&["{}", "{}", r#"{"tags": {"b": "2"}}"#], Some(kept));
+        let refusal = format!("Failed to update tags: {TAGS_TWICE}");
+        assert_eq!(
+            reloaded,
+            [(String::new(), vec![]), (String::new(), vec![refusal])]
+        );
+    }
+}

@@ -1,0 +1,322 @@
+//! Turns checked settings into the options of the node, the driver and the daemon.
+
+use std::ffi::OsStr;
+use std::path::PathBuf;
+
+use villein::internal::driver::options::Options as DriverOptions;
+use villein::internal::files::recorder::RecordOptions;
+use villein::internal::files::{FileOptions, KeptFile};
+use villein_core::config::{Coalesce, RetryJoin, SnapshotConfig};
+use villein_core::types::{GossipAddr, JoinTarget, Name, Versions};
+use villein_core::{Config, limits};
+
+use super::Settings;
+use super::banner::banner;
+use super::command_line::CommandLine;
+use super::kept::{Kept, encode_keys, encode_tags};
+use super::load::duration;
+use super::plan::StartPlan;
+use super::reloader::reloader;
+use crate::mdns::MdnsOptions;
+use crate::metrics::TelemetryOptions;
+use crate::options::{DaemonOptions, LiveOptions, Options};
+
+/// Returns the options with which the daemon starts. Each reload merges `command_line` again.
+pub fn start_options(
+    config: Settings,
+    live: LiveOptions,
+    plan: StartPlan,
+    kept: Kept,
+    command_line: CommandLine,
+) -> Options {
+    let banner = banner(&config, &plan);
+    let mut node = node_config(&config, &plan);
+    node.keys = kept.keys;
+    let reload = reloader(command_line, &config, kept.tags.is_some());
+    let (files, record) = (files(&config), record(&config));
+    let mut options = villein_core::Options::default();
+    options.replay = config.replay_on_join;
+    options.direct_send = !config.disable_direct_send;
+    (options.accept_runs, options.run_handlers) = (!config.disable_runs, true);
+    options.reports_handled = true;
+    let daemon = DaemonOptions {
+        log_format: plan.log_format,
+        log_to_journal: plan.log_to_journal,
+        time_zone: std::env::var("TZ").ok(),
+        banner,
+        mdns: mdns(&config),
+        replay: config.replay_on_join,
+        live,
+        syslog: plan.syslog,
+        telemetry: TelemetryOptions {
+            http: config.metrics_addr,
+            members: config.metrics_members,
+            statsd: config.statsd_addr,
+            statsite: config.statsite_addr,
+        },
+        signals: true,
+        stop_timeout: duration(config.stop_timeout).min(limits::DURATION_MAX),
+        first_log_lines: kept.lines,
+        reload: Some(reload),
+        start_join: targets(config.start_join),
+        rpc_addr: config.rpc_addr,
+        rpc_auth: plan.rpc_auth,
+        ..DaemonOptions::default()
+    };
+    let driver = DriverOptions {
+        node: options,
+        advertise: plan.advertise,
+        encrypt_key: plan.encrypt_key,
+        log_level: plan.log_level,
+        files,
+        record,
+        ..DriverOptions::new(node, plan.bind)
+    };
+    Options { driver, daemon }
+}
+
+/// Converts the configuration to that of the core. The advertised address is final only when the
+/// sockets are open.
+pub(super) fn node_config(config: &Settings, plan: &StartPlan) -> Config {
+    let mut node = Config::new(
+        Name::new(config.node_name.clone()),
+        GossipAddr::from(plan.advertise.unwrap_or(plan.bind)),
+        plan.profile,
+    );
+    node.tags = config.tags.clone();
+    node.wire = plan.wire;
+    node.label = config.label.clone().into();
+    node.compress = config.enable_compression;
+    if let Ok(protocol) = u8::try_from(config.protocol) {
+        let [pmin, pmax, pcur, dmin, dmax, _] = Versions::CURRENT.0;
+        node.versions = Versions([pmin, pmax, pcur, dmin, dmax, protocol]);
+    }
+    config.apply(&mut node);
+    node.serf.coalesce = Some(Coalesce::AGENT);
+    node.serf.snapshot = Some(SnapshotConfig {
+        rejoin_after_leave: config.rejoin_after_leave,
+    });
+    if !config.retry_join.is_empty() {
+        node.serf.retry_join = Some(RetryJoin {
+            targets: targets(config.retry_join.clone()),
+            interval: duration(config.retry_interval).min(limits::DURATION_MAX),
+            // A negative number means no limit, like 0.
+            max: u32::try_from(config.retry_max_attempts.max(0)).unwrap_or(u32::MAX),
+            replay: config.replay_on_join,
+        });
+    }
+    node
+}
+
+/// Returns the files that the agent keeps.
+fn files(config: &Settings) -> FileOptions {
+    let path = |path: &OsStr| (!path.is_empty()).then(|| PathBuf::from(path));
+    FileOptions {
+        snapshot: path(&config.snapshot_path),
+        keyring: path(&config.keyring_file).map(|path| KeptFile {
+            path,
+            encode: encode_keys,
+        }),
+        tags: path(&config.tags_file).map(|path| KeptFile {
+            path,
+            encode: encode_tags,
+        }),
+    }
+}
+
+/// Returns the options of the recording, if one is configured.
+fn record(config: &Settings) -> Option<RecordOptions> {
+    let limit = config.record_limit.unsigned_abs().saturating_mul(1 << 20);
+    (!config.record.is_empty()).then(|| RecordOptions {
+        directory: PathBuf::from(&config.record),
+        limit,
+    })
+}
+
+/// Returns the options of mDNS discovery, if it is enabled.
+fn mdns(config: &Settings) -> Option<MdnsOptions> {
+    let interface = [&config.mdns_interface, &config.interface]
+        .into_iter()
+        .find(|name| !name.is_empty());
+    (!config.discover.is_empty()).then(|| MdnsOptions {
+        cluster: config.discover.clone(),
+        interface: interface.cloned(),
+        ipv4: !config.mdns_disable_ipv4,
+        ipv6: !config.mdns_disable_ipv6,
+    })
+}
+
+fn targets(texts: Vec<String>) -> Vec<JoinTarget> {
+    texts
+        .into_iter()
+        .map(|text| JoinTarget::new(text.into_bytes()))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use villein_core::config::Wire;
+
+    use super::*;
+    use crate::EventScript;
+    use crate::config::{AgentConfig, plan};
+
+    fn load(file: &str, line: &str) -> AgentConfig {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("agent.json");
+        std::fs::write(&path, file).unwrap();
+        let mut words = Vec::from_iter(line.split_whitespace());
+        words.extend(["-config-file", path.to_str().unwrap()]);
+        crate::config::tests::load(&words).unwrap()
+    }
+
+    fn node(file: &str, line: &str) -> Config {
+        let config = load(file, line).settings;
+        node_config(&config, &plan(&config).unwrap())
+    }
+
+    #[test]
+    fn every_setting_of_handlers_reaches_the_agent() {
+        let file = r#"{"event_handlers": ["user=x"], "event_handler_timeout": "30s", "event_handler_concurrency": 3, "run_concurrency": 2,
+                       "leave_on_terminate": true, "skip_leave_on_interrupt": true}"#;
+        let wanted = LiveOptions {
+            leave_on_terminate: true,
+            skip_leave_on_interrupt: true,
+            event_handlers: EventScript::parse("user=x").unwrap(),
+            handler_limit: Some(Duration::from_secs(30)),
+            handler_concurrency: 3.try_into().unwrap(),
+            run_concurrency: 2.try_into().ok(),
+        };
+        assert_eq!(load(file, "").live, wanted);
+        assert_eq!(load("{}", "").live, LiveOptions::default());
+    }
+
+    #[test]
+    fn every_setting_reaches_the_node() {
+        let file = r#"{
+            "broadcast_timeout": "7s", "reconnect_interval": "11s", "reconnect_timeout": "12h", "tombstone_timeout": "13h",
+            "user_event_size_limit": 600, "query_size_limit": 2000, "query_response_size_limit": 3000,
+            "disable_name_resolution": true, "disable_coordinates": true, "validate_node_names": true, "rejoin_after_leave": true,
+            "wire": "memberlist", "label": "blue", "enable_compression": false, "tags": {"dc": "east"}, "refused_grace": "2s",
+            "disable_key_queries": true,
+            "retry_join": ["127.0.0.9"], "retry_interval": "5s", "retry_max_attempts": 4, "replay_on_join": true
+        }"#;
+        let node = node(
+            file,
+            "-node n -bind 127.0.0.1 -protocol 4 -profile wan -role web",
+        );
+        let (serf, secs) = (&node.serf, Duration::from_secs);
+        assert_eq!(
+            (node.name.as_bytes(), node.advertise.to_string().as_str()),
+            (&b"n"[..], "127.0.0.1:7946")
+        );
+        assert_eq!(node.versions.delegate_current(), 4);
+        assert_eq!(
+            (node.swim.probe_interval, node.swim.refused_grace),
+            (secs(5), secs(2))
+        );
+        let tags = [(&b"dc"[..], &b"east"[..]), (b"role", b"web")]
+            .map(|(key, value)| (key.to_vec(), value.to_vec()));
+        assert_eq!(node.tags, tags.into());
+        assert_eq!(
+            (serf.broadcast_timeout, serf.reconnect_interval),
+            (secs(7), secs(11))
+        );
+        assert_eq!(
+            (serf.reconnect_timeout, serf.tombstone_timeout),
+            (secs(12 * 3600), secs(13 * 3600))
+        );
+        assert_eq!(
+            (
+                serf.user_event_bytes,
+                serf.query_bytes,
+                serf.query_response_bytes
+            ),
+            (600, 2000, 3000)
+        );
+        assert_eq!(
+            (node.wire, &*node.label, node.compress),
+            (Wire::Memberlist, &b"blue"[..], false)
+        );
+        assert!(
+            !serf.resolve_conflicts
+                && !serf.key_queries
+                && !serf.coordinates
+                && serf.validate_names
+        );
+        assert_eq!(serf.coalesce, Some(Coalesce::AGENT));
+        assert_eq!(
+            serf.snapshot,
+            Some(SnapshotConfig {
+                rejoin_after_leave: true
+            })
+        );
+        let targets = vec![JoinTarget::new(b"127.0.0.9".as_slice())];
+        assert_eq!(
+            serf.retry_join,
+            Some(RetryJoin {
+                targets,
+                interval: secs(5),
+                max: 4,
+                replay: true
+            })
+        );
+        assert!(node.validate().is_ok());
+    }
+
+    #[test]
+    fn gossip_settings_replace_those_of_the_profile() {
+        let file = r#"{"gossip": {"probe_interval": "3s", "probe_timeout": "700ms", "gossip_interval": "150ms",
+            "gossip_to_dead": "20s", "push_pull_interval": "50s", "dead_reclaim": "9s", "indirect_checks": 5,
+            "suspicion_mult": 7, "suspicion_max_mult": 8, "gossip_nodes": 2, "retransmit_mult": 3}}"#;
+        let swim = node(file, "-node n -bind 127.0.0.1").swim;
+        let millis = [
+            swim.probe_interval,
+            swim.probe_timeout,
+            swim.gossip_interval,
+            swim.gossip_to_dead,
+            swim.push_pull_interval,
+            swim.dead_reclaim,
+        ];
+        assert_eq!(
+            millis.map(|time| time.as_millis()),
+            [3_000, 700, 150, 20_000, 50_000, 9_000]
+        );
+        let numbers = [
+            swim.indirect_checks,
+            swim.suspicion_mult,
+            swim.suspicion_max_mult,
+            swim.gossip_nodes,
+        ];
+        assert_eq!((numbers, swim.retransmit_mult), ([5, 7, 8, 2], 3));
+        let node = node(
+            r#"{"gossip": {"suspicion_mult": 100}}"#,
+            "-node n -bind 127.0.0.1",
+        );
+        assert!(
+            node.validate()
+                .unwrap_err()
+                .to_string()
+                .contains("suspicion_mult")
+        );
+    }
+
+    #[test]
+    fn values_beyond_our_bounds_do_not_stop_the_start() {
+        let file = r#"{"reconnect_timeout": "87600h", "query_size_limit": 1000000, "query_response_size_limit": -1,
+                       "user_event_size_limit": -1, "refused_grace": "-1s"}"#;
+        let node = node(file, "-node n -bind 127.0.0.1");
+        assert_eq!(node.swim.refused_grace, Duration::ZERO);
+        assert_eq!(
+            (node.serf.query_bytes, node.serf.query_response_bytes),
+            (limits::QUERY_BYTES_MAX, 1)
+        );
+        assert_eq!(
+            (node.serf.user_event_bytes, node.serf.reconnect_timeout),
+            (0, limits::DURATION_MAX)
+        );
+        assert_eq!(node.validate().map_err(|error| error.to_string()), Ok(()));
+    }
+}

@@ -1,0 +1,410 @@
+//! The table of an agent's flags and configuration keys.
+//!
+//! A row has the form `key: Type = default, "-flag=placeholder" [marks] => tunable;`, of which only
+//! the key and the type are required. The types are those of `Slot` in `values.rs`.
+//! Zero and empty text mean "not set", so they never replace a default. In files, `mdns_x` is the
+//! key `x` of the object `mdns`.
+//!
+//! `=> tunable` names a row of core/src/api/settings/protocol.rs, which has the default, the range and the usual help. A
+//! switch turns that default around. Keys of the object `gossip` need no row here.
+
+use villein_core::settings::{Range, Tunable, Value};
+use villein_core::time::nanos;
+use villein_core::{Config, Profile, limits};
+
+/// Declares a [`Setting`] for each row, and the macro `with_agent_settings`.
+macro_rules! settings {
+    ($(
+        $(#[doc = $help:literal])?
+        $key:ident: $kind:ident $(= $default:literal)? $(, $flag:literal)?
+        $([$($mark:ident),+])? $(=> $tunable:ident)?;
+    )*) => {
+        const ROWS: &[Setting] = &[$(Setting {
+            key: stringify!($key),
+            flag: concat!($($flag)?),
+            help: concat!($($help)?).trim_ascii(),
+            default: concat!($($default)?),
+            marks: &[$($(Mark::$mark),+)?],
+            tunable: stringify!($($tunable)?),
+        }),*];
+
+        /// Calls a macro with `key: Type` of each row, so that it can declare fields.
+        macro_rules! with_agent_settings {
+            ($declare:ident) => { $declare! { $($key: $kind),* } };
+        }
+    };
+}
+
+settings! {
+    /// Name of this node, unique in its cluster (default host name)
+    node_name: Bytes, "-node=name";
+    /// Tag of this node, as KEY=VALUE
+    tags: Tags, "-tag=key=value" [Reloaded];
+    /// File that keeps the tags across restarts; cannot be combined with -tag
+    tags_file: File, "-tags-file=path";
+    /// Deprecated: same as -tag role=VALUE
+    role: Bytes, "-role=value" [Reloaded];
+
+    /// Gossip address; the port is 7946 if none is given
+    bind: Text = "0.0.0.0", "-bind=addr";
+    /// Network interface to listen on for gossip and mDNS
+    interface: Text, "-iface=name";
+    /// Address to advertise to other members (default: the bind address, or a private address of this host)
+    advertise: Text, "-advertise=addr";
+    /// Cluster label; agents with different labels ignore each other
+    label: Bytes, "-label=name" [Own];
+    /// Timing for the type of network: lan, wan or local
+    profile: Text = "lan", "-profile=name";
+    /// Serf protocol version, 2 to 5
+    protocol: Positive = 5, "-protocol=n";
+    /// Gossip encoding: auto, native or memberlist
+    wire: Text = "auto", "-wire=name" [Own];
+    /// Gossip compression
+    enable_compression: Toggle = true, "-disable-compression" [IgnoredBySerf];
+    /// Disable network coordinates, which estimate round-trip times
+    disable_coordinates: Switch [IgnoredBySerf] => coordinates;
+
+    /// Address of an agent to join; the start fails if none responds
+    start_join: List, "-join=addr";
+    /// Address of an agent to join in the background, with retries
+    retry_join: List, "-retry-join=addr";
+    /// Maximum number of retries for -retry-join (default no limit)
+    retry_max_attempts: Integer, "-retry-max=n";
+    /// Receive user events from before the join
+    replay_on_join: Switch, "-replay";
+    /// mDNS cluster name; agents with the same name join each other
+    discover: Text, "-discover=name";
+    /// Network interface for mDNS (default that of -iface)
+    mdns_interface: Text, "-mdns-iface=name";
+    /// Disable mDNS over IPv4
+    mdns_disable_ipv4: Switch, "-mdns-disable-ipv4";
+    /// Disable mDNS over IPv6
+    mdns_disable_ipv6: Switch, "-mdns-disable-ipv6";
+    /// File that keeps the known members, to rejoin them after a restart
+    snapshot_path: File, "-snapshot=path";
+    /// Rejoin the members in the snapshot even after a leave
+    rejoin_after_leave: Switch, "-rejoin";
+
+    /// Gossip encryption key: 16, 24 or 32 bytes in base64
+    encrypt_key: Text, "-encrypt=key" [Secret];
+    /// File that keeps the encryption keys across restarts; cannot be combined with -encrypt
+    keyring_file: File, "-keyring-file=path";
+    /// Refuse key changes and key lists that other members request
+    disable_key_queries: Switch, "-disable-key-queries" [Own] => key_queries;
+    /// Address for RPC clients: HOST:PORT, unix:PATH or off
+    rpc_addr: Text = "127.0.0.1:7373", "-rpc-addr=addr";
+    /// Token that RPC clients must send
+    rpc_auth: Text [Secret];
+    /// File with the token that RPC clients must send
+    rpc_auth_file: Text [Own];
+
+    /// Script to run on events, as [FILTER=]SCRIPT
+    event_handlers: List, "-event-handler=script" [Reloaded];
+    /// Number of events to handle at the same time, 1 to 64
+    event_handler_concurrency: Integer = 1 [Reloaded, Own];
+    /// Number of runs to handle at the same time in a separate queue, up to 64. With 0, runs share the queue of events
+    run_concurrency: Integer [Reloaded, Own];
+    /// Leave the cluster on SIGTERM
+    leave_on_terminate: Switch [Reloaded];
+    /// Stop without leaving the cluster on SIGINT
+    skip_leave_on_interrupt: Switch [Reloaded];
+
+    // If several durations of a file are invalid, the error names the first in this order, as in the original.
+    reconnect_interval: Duration [NeverOff] => reconnect_interval;
+    reconnect_timeout: Duration => reconnect_timeout;
+    tombstone_timeout: Duration => tombstone_timeout;
+    /// Time between attempts of -retry-join; a target that comes up is usually found sooner
+    retry_interval: Duration = "30s", "-retry-interval=duration" [AtLeastASecond];
+    broadcast_timeout: Duration, "-broadcast-timeout=duration" [AtLeastASecond] => broadcast_timeout;
+    /// Maximum running time of an event handler (default no limit)
+    event_handler_timeout: Duration [Reloaded, Own];
+    /// Maximum time from a signal to the exit, at least 8s. With 40s, a leave has its full 30s for unconfirmed events
+    stop_timeout: Duration = "8s", "-stop-timeout=duration" [Own];
+    /// A killed process is reported after this time plus one probe interval; negative: after the suspicion timeout
+    refused_grace: Duration [Own] => refused_grace;
+
+    /// Maximum size of a user event in bytes. Events above about 1,300 bytes travel over TCP
+    user_event_size_limit: Integer [Capped] => user_event_bytes;
+    /// Maximum size of an encoded query in bytes. Queries above about 1,300 bytes travel over TCP
+    query_size_limit: Integer => query_bytes;
+    /// Maximum size of this agent's responses to queries in bytes, up to 1048576. Responses above about 1,300 bytes travel over TCP
+    query_response_size_limit: Integer => query_response_bytes;
+    /// Send events and queries only by gossip, not also directly to each member
+    disable_direct_send: Switch [Own];
+    /// Refuse `serf run` on this member. Queries still start its handlers
+    disable_runs: Switch [Own];
+    /// Keep running if another member has the same name
+    disable_name_resolution: Switch => resolve_conflicts;
+    /// Refuse member names with characters other than letters, digits, dots and hyphens
+    validate_node_names: Switch [Own, IgnoredBySerf] => validate_names;
+
+    /// No effect; accepted because newer releases of HashiCorp's Serf have the key MsgpackUseNewTimeFormat
+    msgpackusenewtimeformat: Switch [Own];
+
+    /// Minimum log level: trace, debug, info, warn or err
+    log_level: Text = "INFO", "-log-level=level" [Reloaded];
+    /// Log format: text or json
+    log_format: Text = "text", "-log-format=name" [Own];
+    /// Log to syslog as well
+    enable_syslog: Switch, "-syslog";
+    /// Facility of the messages to syslog
+    syslog_facility: Text = "LOCAL0";
+    /// Address of the HTTP server for /metrics, /healthz, /readyz and /members (default off)
+    metrics_addr: Text, "-metrics-addr=addr" [Own];
+    /// Add a metric for each member to /metrics
+    metrics_members: Switch [Own];
+    /// Address of a statsite server for metrics (TCP)
+    statsite_addr: Text;
+    /// Address of a statsd server for metrics (UDP)
+    statsd_addr: Text;
+    /// Record all inputs in this directory, for sim replay; the recording contains the encryption keys
+    record: File, "-record=dir" [Own];
+    /// Maximum size of the recording in MiB
+    record_limit: Positive = 128, "-record-limit=n" [Own];
+}
+
+#[allow(clippy::single_component_path_imports, reason = "it exports the macro")]
+pub(super) use with_agent_settings;
+
+/// The objects in configuration files.
+pub const OBJECTS: [&str; 2] = ["mdns", "gossip"];
+
+/// A setting of an agent.
+#[derive(Clone, Copy, Debug)]
+pub struct Setting {
+    /// Its key, behind the name of its object if it is in one: `mdns_interface`.
+    pub key: &'static str,
+    /// Its flag with the placeholder for the value; empty if there is none.
+    pub flag: &'static str,
+    help: &'static str,
+    default: &'static str,
+    marks: &'static [Mark],
+    tunable: &'static str,
+}
+
+/// A property of some settings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mark {
+    /// SIGHUP applies it. For the others the agent must be restarted.
+    Reloaded,
+    /// Its value must not be shown.
+    Secret,
+    /// HashiCorp's Serf 0.9.4 refuses files with this key.
+    Own,
+    /// It has no effect in HashiCorp's Serf (U-75), so a replaced agent may behave differently.
+    IgnoredBySerf,
+    /// A value above its range is refused, as in HashiCorp's Serf.
+    Capped,
+    /// A shorter time becomes one second.
+    AtLeastASecond,
+    /// A negative time becomes one second. HashiCorp's Serf then retries without a pause, which uses
+    /// a whole CPU core.
+    NeverOff,
+}
+
+impl Setting {
+    /// Returns the rows of the table, and then the keys of the object `gossip`.
+    pub fn all() -> impl Iterator<Item = Self> {
+        let gossip = Tunable::all().filter(|tunable| !tunable.key.is_empty());
+        ROWS.iter().copied().chain(gossip.map(|tunable| Self {
+            key: tunable.key,
+            flag: "",
+            help: "",
+            default: "",
+            marks: &[Mark::Own],
+            tunable: tunable.name,
+        }))
+    }
+
+    /// Returns `true` if the setting has this property.
+    pub fn is(&self, mark: Mark) -> bool {
+        self.marks.contains(&mark)
+    }
+
+    /// Returns the setting of the protocol that this one changes.
+    pub fn tunable(&self) -> Option<&'static Tunable> {
+        Tunable::all().find(|tunable| tunable.name == self.tunable)
+    }
+
+    /// Returns `true` if it is a key of the object `gossip`.
+    pub fn is_in_gossip(&self) -> bool {
+        self.place().0 == "gossip"
+    }
+
+    /// Returns the help text, without a full stop.
+    pub fn help(&self) -> &'static str {
+        let inherited = self.tunable().filter(|_| self.help.is_empty());
+        inherited.map_or(self.help, |tunable| tunable.help.trim_end_matches('.'))
+    }
+
+    /// Returns `true` if the value comes from the profile unless it is set.
+    pub fn follows_profile(&self) -> bool {
+        self.tunable().is_some_and(|tunable| {
+            let [lan, wan, local] = Profile::ALL.map(|profile| tunable.default(profile));
+            self.is_in_gossip() || lan != wan || lan != local
+        })
+    }
+
+    /// Returns the default as a flag would have it. It is empty if there is none, or if the setting
+    /// follows the profile.
+    pub fn default(&self) -> String {
+        match self.tunable().map(Tunable::lan_default) {
+            Some(Value::Flag(_)) | None => self.default.into(),
+            Some(value) if value.number() == 0 || self.follows_profile() => String::new(),
+            Some(value) => value.to_string(),
+        }
+    }
+
+    /// Returns the number that is used instead of one that is out of range, because HashiCorp's Serf
+    /// starts with it. Numbers in the object `gossip` are refused instead.
+    pub fn moved_into_range(&self, value: i64) -> Option<i64> {
+        let tunable = self.tunable().filter(|_| !self.is_in_gossip())?;
+        let Range::Within(min, max) = tunable.range else {
+            return None;
+        };
+        let is_refused = self.is(Mark::Capped) && value > 0;
+        Some(value.clamp(min as i64, max as i64)).filter(|&moved| moved != value && !is_refused)
+    }
+
+    /// Returns the nanoseconds that an agent uses instead of a time that is too short, and any other
+    /// value as it is.
+    pub fn corrected(&self, value: i64) -> i64 {
+        const SECOND: i64 = 1_000_000_000;
+        let is_short = value != 0 && value < SECOND && self.is(Mark::AtLeastASecond);
+        if is_short || value < 0 && self.is(Mark::NeverOff) {
+            SECOND
+        } else {
+            value
+        }
+    }
+
+    /// Applies a value of a file or flag to the protocol's setting, if there is one. Times are in
+    /// nanoseconds, and 0 means "not set".
+    pub fn apply(&self, value: i64, config: &mut Config) {
+        let Some(tunable) = self.tunable().filter(|_| value != 0) else {
+            return;
+        };
+
+        // A negative time is the only way to write zero, which switches something off.
+        let positive = u64::try_from(value).unwrap_or(0);
+        let number = match tunable.lan_default() {
+            Value::Flag(default) => u64::from(!default),
+            Value::Time(_) if self.is_in_gossip() => positive,
+            // HashiCorp's Serf has no longest time for its keys.
+            Value::Time(_) => positive.min(nanos(limits::DURATION_MAX)),
+            Value::Number(_) | Value::Unset => {
+                let value = self.moved_into_range(value).unwrap_or(value);
+                u64::try_from(value).unwrap_or(u64::MAX)
+            }
+        };
+        (tunable.set)(&mut config.swim, &mut config.serf, number);
+    }
+
+    /// Returns the object of the file that contains the setting, and its key there. The object is
+    /// empty for the top level.
+    pub fn place(&self) -> (&'static str, &'static str) {
+        let key = |object| self.key.strip_prefix(object)?.strip_prefix('_');
+        OBJECTS
+            .into_iter()
+            .find_map(|object| Some((object, key(object)?)))
+            .unwrap_or(("", self.key))
+    }
+
+    /// Returns the key as documents and messages show it, for example `mdns.interface`.
+    pub fn path(&self) -> String {
+        let (object, key) = self.place();
+        if object.is_empty() {
+            key.into()
+        } else {
+            format!("{object}.{key}")
+        }
+    }
+
+    /// Returns the flag without its dash and placeholder; empty if there is none.
+    pub fn flag_name(&self) -> &'static str {
+        self.flag
+            .split('=')
+            .next()
+            .unwrap_or_default()
+            .trim_start_matches('-')
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_row_has_help_and_names_an_existing_tunable() {
+        for setting in Setting::all() {
+            let key = setting.key;
+            let is_flag = |tunable: &Tunable| matches!(tunable.lan_default(), Value::Flag(_));
+            assert!(
+                !(setting.tunable().is_some_and(is_flag) && setting.follows_profile()),
+                "{key}: a switch can only turn a default around that is the same in all profiles"
+            );
+            assert!(!setting.help().is_empty(), "{key} has no help");
+            assert_eq!(
+                setting.tunable().is_none(),
+                setting.tunable.is_empty(),
+                "{key}"
+            );
+            assert!(
+                setting.tunable.is_empty() || setting.default.is_empty(),
+                "{key} has its default in protocol.rs"
+            );
+        }
+    }
+
+    #[test]
+    fn a_program_changes_the_protocol_like_the_daemon() {
+        let new = || {
+            Config::new(
+                "a".into(),
+                "127.0.0.1:1"
+                    .parse::<std::net::SocketAddr>()
+                    .unwrap()
+                    .into(),
+                Profile::Lan,
+            )
+        };
+        for setting in Setting::all() {
+            let Some(tunable) = setting.tunable() else {
+                continue;
+            };
+            let (text, value) = match (tunable.lan_default(), tunable.range) {
+                (Value::Flag(_), _) => ("true".to_owned(), 1),
+                (Value::Time(_), _) => ("77s".to_owned(), 77_000_000_000),
+                (_, Range::Within(_, max)) => ((max - 1).to_string(), max as i64 - 1),
+                _ => ("7".to_owned(), 7),
+            };
+            let (mut of_daemon, mut of_program) = (new(), new());
+            setting.apply(value, &mut of_daemon);
+            let options = &mut villein_core::Options::default();
+            villein::internal::apply_setting(&setting.path(), &text, &mut of_program, options)
+                .expect("the key is in runtime-mio/src/agent/setting.rs");
+            assert_eq!(format!("{of_program:?}"), format!("{of_daemon:?}"));
+        }
+    }
+
+    #[test]
+    fn every_tunable_has_a_sentence_and_a_range_that_fits_its_type() {
+        for tunable in Tunable::all() {
+            let (name, value) = (tunable.name, tunable.lan_default());
+            assert!(
+                tunable.help.ends_with('.'),
+                "{name}: end the first line with a full stop"
+            );
+            let is_number = matches!(value, Value::Number(_) | Value::Unset);
+            assert_eq!(
+                matches!(tunable.range, Range::Within(..)),
+                is_number,
+                "{name}: `Within` is the range of numbers"
+            );
+            assert!(
+                tunable.key.is_empty() || !matches!(value, Value::Flag(_)),
+                "{name}: a flag needs a Switch in this table instead of `in gossip`"
+            );
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! Joins the agents found by multicast DNS.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use mio::Waker;
+use villein_core::command::Reply;
+use villein_core::log::Level;
+use villein_core::types::JoinTarget;
+use villein_core::{Node, Request, Time};
+
+use crate::mdns::{Discovery, Found, MdnsOptions, is_of};
+use crate::parts::Context;
+use crate::parts::{Ticket, join_failure};
+use crate::start::StartError;
+use villein::internal::driver::context::Asker;
+use villein::internal::log::Journal;
+use villein::internal::log::text::Breaks;
+
+/// Joins the agents that the mDNS thread finds.
+pub(super) struct Joiner {
+    discovery: Discovery,
+}
+
+impl Joiner {
+    pub(super) fn start(
+        options: MdnsOptions,
+        node: &Node,
+        waker: &Arc<Waker>,
+        journal: &mut Journal,
+    ) -> Result<Self, StartError> {
+        if let Some(interface) = &options.interface {
+            journal.info(format_args!(
+                "agent: Starting mDNS listener on interface {interface}"
+            ));
+        }
+        let config = node.config();
+        Discovery::start(options, &config.name, config.advertise.socket_addr(), waker)
+            .map(|discovery| Self { discovery })
+            .map_err(StartError::Mdns)
+    }
+
+    /// Receives the agents that were found and joins them, a few at a time.
+    pub(super) fn poll(&mut self, context: &mut Context<'_>) {
+        while let Ok(found) = self.discovery.found.try_recv() {
+            match found {
+                Found::Problem(problem) => {
+                    context.journal.error(format_args!(
+                        "agent.mdns: Failed to poll for new hosts: {problem}"
+                    ));
+                }
+                Found::Hosts(found) => self.discovery.take_new(found),
+            }
+        }
+        // Do not start joins during a leave.
+        while !context.leaves()
+            && let Some(hosts) = self.discovery.next_join()
+        {
+            let targets = hosts
+                .iter()
+                .map(|addr| JoinTarget::from(addr.to_string().as_str()))
+                .collect();
+            let asker = Asker::Part(Ticket::Discovery(hosts));
+            context.request(asker, Request::JoinDiscovered(targets));
+        }
+    }
+
+    /// Returns the current time if there are agents to join.
+    pub(super) fn deadline(&self, context: &Context<'_>) -> Option<Time> {
+        (!context.leaves() && self.discovery.has_next_join()).then_some(context.now)
+    }
+
+    /// Records the result of a join.
+    pub(super) fn joined(
+        &mut self,
+        context: &mut Context<'_>,
+        hosts: &[SocketAddr],
+        reply: &Reply,
+    ) {
+        self.discovery.joined(hosts, |host| match reply {
+            Reply::Joined { contacted, errors } => {
+                *contacted == 0 || errors.iter().any(|error| is_of(error, host))
+            }
+            _ => true,
+        });
+        if let Some(problem) = join_failure(reply) {
+            let line = format_args!("agent.mdns: Failed to join: {problem}");
+            context.journal.log_lines(Level::Err, Breaks::List, line);
+        } else if let Reply::Joined { contacted, .. } = reply {
+            context
+                .journal
+                .info(format_args!("agent.mdns: Joined {contacted} hosts"));
+        }
+    }
+}

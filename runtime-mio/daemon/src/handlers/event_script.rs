@@ -1,0 +1,330 @@
+//! Parses configured event handlers: `[FILTER=]SCRIPT` (cli.md 4.1).
+
+use villein_core::event::MemberEventKind;
+
+use crate::handlers::script_file;
+
+/// A script and the events that start it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EventScript {
+    /// Kind of event that starts the script.
+    pub event: EventKind,
+    /// Name of the user event or query; empty for all names. Always empty for the other kinds.
+    pub name: String,
+    /// Command line, passed to the shell unchanged.
+    pub script: String,
+}
+
+/// Kinds of events that a handler can be configured for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EventKind {
+    /// Every event.
+    Any,
+    /// Membership changes of one kind.
+    Members(MemberEventKind),
+    /// User events.
+    User,
+    /// Queries.
+    Query,
+}
+
+impl EventKind {
+    /// All kinds.
+    pub const ALL: [Self; 8] = [
+        Self::Any,
+        Self::Members(MemberEventKind::Join),
+        Self::Members(MemberEventKind::Leave),
+        Self::Members(MemberEventKind::Failed),
+        Self::Members(MemberEventKind::Update),
+        Self::Members(MemberEventKind::Reap),
+        Self::User,
+        Self::Query,
+    ];
+
+    /// Returns the keyword of this kind in a filter.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Any => "*",
+            Self::Members(MemberEventKind::Join) => "member-join",
+            Self::Members(MemberEventKind::Leave) => "member-leave",
+            Self::Members(MemberEventKind::Failed) => "member-failed",
+            Self::Members(MemberEventKind::Update) => "member-update",
+            Self::Members(MemberEventKind::Reap) => "member-reap",
+            Self::User => "user",
+            Self::Query => "query",
+        }
+    }
+}
+
+impl EventScript {
+    /// Parses one configured handler. Returns one script for each filter in the comma-separated
+    /// list before the first `=`.
+    ///
+    /// # Errors
+    /// Returns upstream's message if a filter names no known event.
+    pub fn parse(text: &str) -> Result<Vec<Self>, String> {
+        let (filters, script) = match text.split_once('=') {
+            Some(("", script)) => ("*", script),
+            Some(split) => split,
+            None => ("*", text),
+        };
+        filters
+            .split(',')
+            .map(|filter| Self::with_filter(filter, script))
+            .collect()
+    }
+
+    /// Returns the filter as people write it: `*`, `user` or `user:deploy`.
+    pub fn filter(&self) -> String {
+        let event = self.event.as_str();
+        if self.name.is_empty() {
+            event.to_owned()
+        } else {
+            format!("{event}:{}", self.name)
+        }
+    }
+
+    /// Returns `true` if the script handles events of this kind and name. Names must match exactly.
+    pub fn is_for(&self, kind: EventKind, name: &[u8]) -> bool {
+        self.event == EventKind::Any
+            || (self.event == kind && (self.name.is_empty() || self.name.as_bytes() == name))
+    }
+
+    /// Returns why the script cannot run, if it begins with the path of a program that is missing
+    /// or cannot be executed. A relative path starts in the working directory. This function can
+    /// block, because it reads the program's file.
+    #[expect(clippy::disallowed_methods, reason = "its callers say why")]
+    pub fn obstacle(&self) -> Option<String> {
+        match self.program() {
+            Some(program) => script_file::obstacle(program),
+            None if self.script.contains("||") => None,
+            None => script_file::lacks_directory(self.script.split_whitespace().next()?),
+        }
+    }
+
+    /// Returns the path of the program that the script begins with. Returns `None` if only a shell
+    /// can tell which program runs, or if the script has a substitute for it after `||`.
+    fn program(&self) -> Option<&str> {
+        let (line, has_shell) = match self.script.strip_prefix("argv:") {
+            Some(words) => (words, false),
+            None => (self.script.as_str(), true),
+        };
+        let word = match line.strip_prefix('"').and_then(|rest| rest.split_once('"')) {
+            Some((quoted, rest)) if has_shell && (rest.is_empty() || rest.starts_with(' ')) => {
+                quoted
+            }
+            _ => line.split_whitespace().next()?,
+        };
+        let word = Some(word).filter(|word| word.contains(std::path::is_separator))?;
+        let is_special = |char| match char {
+            '%' | '^' => !crate::sys::HAS_POSIX_SHELL,
+            _ => INTERPRETED.contains(&char) && !std::path::is_separator(char),
+        };
+        let is_open = has_shell && (word.contains(is_special) || line.contains("||"));
+        (!is_open).then_some(word)
+    }
+
+    /// Returns `true` if the script is a shell that executes its standard input: `sh`, `/bin/bash
+    /// -s`, `argv:/bin/sh -x`.
+    pub fn runs_its_input(&self) -> bool {
+        let line = self.script.strip_prefix("argv:").unwrap_or(&self.script);
+        let mut words = line.split_whitespace();
+        let program = words.next().unwrap_or_default();
+        let is_shell = SHELLS.contains(&program.rsplit('/').next().unwrap_or_default());
+        // An argument that is not a flag is a script file, and `-c` is followed by commands.
+        // Redirections such as `2>&1` are neither.
+        is_shell && words.all(|word| word.contains('>') || (word.starts_with('-') && word != "-c"))
+    }
+
+    fn with_filter(filter: &str, script: &str) -> Result<Self, String> {
+        let (kind, name) = match filter.split_once(':') {
+            Some((kind @ ("user" | "query"), name)) => (kind, name),
+            Some(_) | None => (filter, ""),
+        };
+        let event = EventKind::ALL
+            .into_iter()
+            .find(|event| event.as_str() == kind);
+        let invalid = || {
+            let valid = EventKind::ALL.map(EventKind::as_str).join(", ");
+            format!(
+                "Invalid event script: Event '{filter}' invoking '{script}'\n    Valid events: {valid}, user:NAME, query:NAME"
+            )
+        };
+        Ok(Self {
+            event: event.ok_or_else(invalid)?,
+            name: name.into(),
+            script: script.into(),
+        })
+    }
+}
+
+const SHELLS: [&str; 11] = [
+    "sh", "bash", "dash", "ash", "ksh", "mksh", "zsh", "rbash", "csh", "tcsh", "fish",
+];
+
+/// Characters in a word that a shell interprets, here also those of `~/x`, `A=/x` and `#/x`.
+const INTERPRETED: &[char] = &[
+    '|', '&', ';', '<', '>', '(', ')', '$', '`', '\\', '"', '\'', '*', '?', '[', '{', '~', '=', '#',
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str) -> Vec<(&'static str, String, String)> {
+        let scripts = EventScript::parse(text).expect("reads");
+        scripts
+            .into_iter()
+            .map(|script| (script.event.as_str(), script.name, script.script))
+            .collect()
+    }
+
+    #[test]
+    fn the_first_equals_sign_ends_the_filter() {
+        assert_eq!(read("deploy.sh"), [("*", "".into(), "deploy.sh".into())]);
+        assert_eq!(read("=x=y"), [("*", "".into(), "x=y".into())]);
+        assert_eq!(read("*=FOO=1 ./x"), [("*", "".into(), "FOO=1 ./x".into())]);
+        assert_eq!(read(""), [("*", "".into(), "".into())]);
+    }
+
+    #[test]
+    fn a_list_of_filters_gives_a_script_for_each() {
+        let expected = [
+            ("member-join", "".into(), "x".into()),
+            ("user", "a:b".into(), "x".into()),
+            ("user", "".into(), "x".into()),
+            ("query", "load".into(), "x".into()),
+        ];
+        assert_eq!(read("member-join,user:a:b,user:,query:load=x"), expected);
+    }
+
+    #[test]
+    fn a_filter_without_a_name_is_shown_without_a_colon() {
+        let scripts = EventScript::parse("*,member-reap,user:,user:a:b,query:x=y").expect("reads");
+        let filters: Vec<String> = scripts.iter().map(EventScript::filter).collect();
+        assert_eq!(filters, ["*", "member-reap", "user", "user:a:b", "query:x"]);
+    }
+
+    #[test]
+    fn a_script_is_for_the_events_that_its_filter_names() {
+        let is_for = |filter: &str, kind, name: &str| {
+            EventScript::parse(&format!("{filter}=x")).expect("reads")[0]
+                .is_for(kind, name.as_bytes())
+        };
+        let join = EventKind::Members(MemberEventKind::Join);
+        assert!(
+            is_for("*", join, "")
+                && is_for("*", EventKind::User, "a")
+                && is_for("*", EventKind::Query, "a")
+        );
+        assert!(
+            is_for("member-join", join, "")
+                && !is_for("member-leave", join, "")
+                && !is_for("user", join, "")
+        );
+        assert!(is_for("user", EventKind::User, "a") && is_for("user:a", EventKind::User, "a"));
+        assert!(
+            !is_for("user:a", EventKind::User, "ab") && !is_for("user:a", EventKind::Query, "a")
+        );
+        assert!(
+            is_for("query:a", EventKind::Query, "a") && is_for("query:", EventKind::Query, "a")
+        );
+    }
+
+    #[test]
+    fn a_shell_without_a_file_or_commands_of_its_own_runs_its_input() {
+        let runs = |script: &str| {
+            EventScript::parse(&format!("query:x={script}")).expect("reads")[0].runs_its_input()
+        };
+        for script in [
+            "sh",
+            "bash",
+            "/bin/sh",
+            " /usr/bin/bash -s ",
+            "sh -e -x 2>&1",
+            "argv:/bin/sh",
+            "argv:sh -s",
+            "tcsh",
+            "fish",
+        ] {
+            assert!(runs(script), "{script}");
+        }
+        for script in [
+            "sh deploy.sh",
+            "bash -c 'echo x'",
+            "sh -e deploy.sh",
+            "shred",
+            "cat",
+            "",
+            "argv:",
+            "./deploy.sh",
+        ] {
+            assert!(!runs(script), "{script}");
+        }
+    }
+
+    #[cfg_attr(not(target_os = "linux"), ignore = "has the paths of Linux")]
+    #[test]
+    fn a_program_that_is_missing_or_not_executable_is_an_obstacle() {
+        let obstacle = |text| EventScript::parse(text).expect("reads")[0].obstacle();
+        assert_eq!(
+            ["user=/bin/sh x", "user=sh /nosuch", "argv:/bin/true"].map(obstacle),
+            [None, None, None]
+        );
+        for works in [
+            "/nosuch; true",
+            "/nosuch|cat",
+            "/nosuch&&true",
+            "/nosuch>&1",
+            "/nosuch</dev/null",
+            r"/my\ dir/program",
+            "/nosuch/$SERF_EVENT",
+            "/nosuch/o?.sh",
+            "/nosuch/{a,b}",
+            "/nosuch x || true",
+            "~/nosuch",
+            "A=/nosuch true",
+            "#/nosuch",
+        ] {
+            let script = &EventScript::parse(&format!("user={works}")).expect("reads")[0];
+            assert_eq!(
+                script.obstacle(),
+                None,
+                "{works}: only a shell knows what runs"
+            );
+        }
+        let missing = "'/nosuch/x' cannot be executed: no such file or directory";
+        assert_eq!(obstacle("user=/nosuch/x y").as_deref(), Some(missing));
+        let here = std::env::current_dir().expect("a directory");
+        let missing = format!(
+            "'./nosuch' cannot be executed in '{}': no such file or directory",
+            here.display()
+        );
+        assert_eq!(
+            ["user=./nosuch x", "argv:./nosuch"].map(obstacle),
+            [Some(missing.clone()), Some(missing)]
+        );
+        assert_eq!(
+            obstacle("/etc/passwd").as_deref(),
+            Some("'/etc/passwd' cannot be executed: permission denied")
+        );
+    }
+
+    #[test]
+    fn filters_that_name_no_event_are_refused() {
+        for (text, event, script) in [
+            ("foo=bar", "foo", "bar"),
+            ("query:a,foo:b:c=x", "foo:b:c", "x"),
+            ("query,=x", "", "x"),
+            ("member-join:x=y", "member-join:x", "y"),
+            (" user=x", " user", "x"),
+            ("FOO=1 ./x", "FOO", "1 ./x"),
+        ] {
+            let error = EventScript::parse(text).expect_err("is refused");
+            let first = format!("Invalid event script: Event '{event}' invoking '{script}'");
+            let rest = "    Valid events: *, member-join, member-leave, member-failed, member-update, member-reap, user, query, \
+                user:NAME, query:NAME";
+            assert_eq!(error, format!("{first}\n{rest}"));
+        }
+    }
+}

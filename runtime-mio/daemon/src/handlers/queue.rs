@@ -1,0 +1,120 @@
+//! The events that wait for their scripts.
+//!
+//! The queue holds as many user events as the members remember, so that slow scripts lose none of a
+//! burst and delay no other reader. Such a backlog must not hold up the other kinds of events. So
+//! member events go first, and queries and runs overtake the user events once more than
+//! [`EVENTS_WAITING_MAX`] events wait.
+//!
+//! Each kind keeps its own order. In a full queue, a member event takes the place of the newest
+//! others, because a missed failure leaves lasting damage.
+
+use std::collections::VecDeque;
+
+use villein_core::RunId;
+
+use crate::handlers::event_script::EventKind;
+use crate::handlers::invocation::Occurrence;
+use crate::limits::{EVENTS_WAITING_BYTES_MAX, EVENTS_WAITING_MAX, USER_EVENTS_WAITING_MAX};
+
+#[derive(Default)]
+pub(super) struct Queue {
+    events: VecDeque<Occurrence>,
+    bytes: usize,
+    /// The number of member events, queries and runs.
+    others: usize,
+}
+
+const fn is_member(event: &Occurrence) -> bool {
+    matches!(event.kind, EventKind::Members(_))
+}
+
+fn is_user(event: &Occurrence) -> bool {
+    event.kind == EventKind::User
+}
+
+impl Queue {
+    pub(super) fn len(&self) -> usize {
+        self.events.len()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.events.is_empty()
+    }
+
+    /// Returns `true` if the queue is far from dropping events.
+    pub(super) fn is_short(&self) -> bool {
+        self.len() <= EVENTS_WAITING_MAX / 2 && self.bytes <= EVENTS_WAITING_BYTES_MAX / 2
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Occurrence> {
+        self.events.iter()
+    }
+
+    /// Returns the member events, queries and runs with their positions, without searching the user
+    /// events behind them.
+    pub(super) fn others(&self) -> impl Iterator<Item = (usize, &Occurrence)> {
+        let events = self.events.iter().enumerate();
+        events.filter(|(_, it)| !is_user(it)).take(self.others)
+    }
+
+    /// Adds an event. Returns the events that are dropped for lack of room.
+    pub(super) fn push(&mut self, event: Occurrence) -> Vec<Occurrence> {
+        let mut dropped = Vec::new();
+        loop {
+            let is_crowded = if is_user(&event) {
+                self.len() - self.others >= USER_EVENTS_WAITING_MAX
+            } else {
+                self.others >= EVENTS_WAITING_MAX
+            };
+            if !is_crowded && self.bytes + event.bytes() <= EVENTS_WAITING_BYTES_MAX {
+                self.insert(self.position_of(&event), event);
+                return dropped;
+            }
+            let makes_room = |it: &Occurrence| !(is_member(it) || (is_crowded && is_user(it)));
+            let victim = is_member(&event).then(|| self.events.iter().rposition(makes_room));
+            match victim.flatten().and_then(|at| self.remove(at)) {
+                Some(victim) => dropped.push(victim),
+                None => {
+                    dropped.push(event);
+                    return dropped;
+                }
+            }
+        }
+    }
+
+    fn position_of(&self, event: &Occurrence) -> usize {
+        let last = if is_member(event) {
+            self.others().take_while(|(_, it)| is_member(it)).last()
+        } else if !is_user(event) && self.len() > EVENTS_WAITING_MAX {
+            self.others().last()
+        } else {
+            return self.len();
+        };
+        last.map_or(0, |(at, _)| at + 1)
+    }
+
+    pub(super) fn insert(&mut self, at: usize, event: Occurrence) {
+        self.bytes += event.bytes();
+        self.others += usize::from(!is_user(&event));
+        self.events.insert(at, event);
+    }
+
+    pub(super) fn remove(&mut self, at: usize) -> Option<Occurrence> {
+        let event = self.events.remove(at)?;
+        self.bytes -= event.bytes();
+        self.others -= usize::from(!is_user(&event));
+        if self.events.is_empty() {
+            // Free the memory that a burst has taken.
+            self.events.shrink_to(4);
+        }
+        Some(event)
+    }
+
+    /// Removes the first run that `is_it` selects.
+    pub(super) fn remove_run(&mut self, is_it: impl Fn(RunId) -> bool) -> Option<Occurrence> {
+        let (at, _) = self
+            .others()
+            .find(|(_, it)| it.run_id().is_some_and(&is_it))?;
+        self.remove(at)
+    }
+}

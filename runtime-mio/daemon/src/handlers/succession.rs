@@ -1,0 +1,432 @@
+//! Handlers that outlive their agent: records ours for the next agent, and adopts those of the
+//! previous one.
+//!
+//! If nobody knew of such a handler, it would escape its timeout and the limits on concurrency, and
+//! could undo the work of a newer one. An adopted handler is not our child, so its end is found by
+//! polling, and its exit code is unknown.
+//!
+//! Invariants:
+//! - A process is adopted only if `identity.rs` proves that it is the handler itself. Once that has
+//!   exited in time, its background processes are neither awaited nor signalled.
+//! - A handler that has started this agent is not adopted. It may last as long as the agent, and its
+//!   timeout would end both.
+//! - A handler keeps its limit through any number of restarts, and then frees its place in any case.
+//! - The core is told that a run is `Running` only while its handler is adopted.
+
+use std::path::Path;
+use std::time::Duration;
+
+use villein_core::go_text::GoDuration;
+use villein_core::limits::HANDLER_KILL_DELAY;
+use villein_core::{InheritedHandlers, InheritedRun, Request, RunId, RunResult, RunStatus, Time};
+
+use crate::handlers::identity::boot_id;
+use crate::handlers::state_file::{Handler, Limit, State, StateFile};
+use crate::limits::{ADOPTED_WAIT_MAX, RUNS_RECORDED_MAX};
+use villein::internal::log::Journal;
+use villein::internal::os::sys::time_with_sleep;
+
+/// Interval of the checks on adopted handlers.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// What an agent has taken over from its predecessor, and passes on to its successor. The default
+/// is for an agent that can do neither.
+#[derive(Default)]
+pub(crate) struct Succession {
+    file: Option<StateFile>,
+    boot_id: String,
+    adopted: Vec<Adopted>,
+    /// The runs that have ended or are adopted, oldest first.
+    runs: Vec<InheritedRun>,
+    /// Set if the file is out of date.
+    is_dirty: bool,
+    /// When the adopted handlers were first and last checked.
+    first_poll: Option<Time>,
+    last_poll: Time,
+    /// The news about inherited runs for the core.
+    requests: Vec<Request>,
+}
+
+struct Adopted {
+    handler: Handler,
+    /// When SIGKILL follows, once the handler has timed out.
+    kill_at: Option<Duration>,
+}
+
+/// Why an adopted handler no longer occupies its queue.
+#[derive(Clone, Copy)]
+enum Fate {
+    Ended,
+    TimedOut,
+    /// It has timed out, but runs as another user.
+    Unstoppable,
+    Released,
+}
+
+/// Returns the time since the boot, which all agents of a host agree on.
+pub(super) fn uptime() -> Duration {
+    time_with_sleep().unwrap_or_default()
+}
+
+/// Returns `true` if the run ends with this handler.
+fn is_awaiting(run: &InheritedRun, handler: &Handler) -> bool {
+    handler.run == Some(run.id) && run.handlers == InheritedHandlers::Running
+}
+
+fn request(run: &InheritedRun) -> Request {
+    Request::RunInherited(Box::new(run.clone()))
+}
+
+impl Succession {
+    /// Adopts the handlers that the previous agent has recorded beside its snapshot.
+    pub(crate) fn open(snapshot: Option<&Path>, journal: &mut Journal) -> Self {
+        let Some((file, boot_id)) = snapshot.and_then(StateFile::beside).zip(boot_id()) else {
+            return Self::default();
+        };
+        let state = file.read(journal);
+        let is_same_boot = state.boot_id == boot_id;
+        let mut succession = Self {
+            file: Some(file),
+            boot_id,
+            is_dirty: !state.runs.is_empty(),
+            runs: state.runs,
+            ..Self::default()
+        };
+        for run in &mut succession.runs {
+            run.is_orderly &= state.has_stopped;
+        }
+        for handler in state.handlers {
+            if !is_same_boot || !handler.process.is_running() {
+                succession.end_inherited_run(&handler, Fate::Ended);
+            } else if handler.process.has_started_this_agent() {
+                succession.runs.retain(|run| !is_awaiting(run, &handler));
+            } else {
+                succession.adopt(handler, journal);
+            }
+        }
+        succession.requests = succession.runs.iter().map(request).collect();
+        succession
+    }
+
+    fn adopt(&mut self, mut handler: Handler, journal: &mut Journal) {
+        let (line, pid) = (&handler.line, handler.process.pid);
+        journal.info(format_args!(
+            "agent: Adopted script '{line}' (pid {pid}), which an earlier agent has started"
+        ));
+        let release = Limit::Release(uptime() + ADOPTED_WAIT_MAX);
+        handler.limit = handler.limit.or(Some(release));
+        self.is_dirty = true;
+        let kill_at = None;
+        self.adopted.push(Adopted { handler, kill_at });
+    }
+
+    /// Returns the adopted handlers that occupy a queue.
+    pub(super) fn adopted(&self) -> impl Iterator<Item = &Handler> {
+        self.adopted.iter().map(|adopted| &adopted.handler)
+    }
+
+    /// Returns since when this agent has had its adopted handlers.
+    pub(super) const fn adopted_at(&self) -> Option<Time> {
+        self.first_poll
+    }
+
+    /// Checks on the adopted handlers, and ends those that have timed out. Returns `true` if a place
+    /// in a queue has become free.
+    pub(super) fn poll(&mut self, now: Time, journal: &mut Journal) -> bool {
+        self.file.iter().for_each(|file| file.log_error(journal));
+        if self.deadline().is_none_or(|at| now < at) {
+            return false;
+        }
+        self.first_poll.get_or_insert(now);
+        self.last_poll = now;
+        let before = self.adopted.len();
+        for mut adopted in std::mem::take(&mut self.adopted) {
+            match adopted.poll() {
+                Some(fate) => self.end(&adopted.handler, fate, journal),
+                None => self.adopted.push(adopted),
+            }
+        }
+        self.adopted.len() < before
+    }
+
+    /// Returns when [`Self::poll`] has work.
+    pub(super) fn deadline(&self) -> Option<Time> {
+        (!self.adopted.is_empty()).then(|| self.last_poll + POLL_INTERVAL)
+    }
+
+    fn end(&mut self, handler: &Handler, fate: Fate, journal: &mut Journal) {
+        let line = &handler.line;
+        match fate {
+            Fate::Ended => journal.info(format_args!(
+                "agent: Adopted script '{line}' has ended. Its exit code is unknown"
+            )),
+            Fate::TimedOut => journal.error(format_args!(
+                "agent: Adopted script '{line}' has timed out, and was ended"
+            )),
+            Fate::Unstoppable => journal.error(format_args!(
+                "agent: Adopted script '{line}' (pid {}) has timed out, but this user cannot end it. It no longer delays other handlers",
+                handler.process.pid
+            )),
+            Fate::Released => journal.warn(format_args!(
+                "agent: Adopted script '{line}' still runs after {}, and no longer delays other handlers. Set event_handler_timeout to end such scripts",
+                GoDuration(ADOPTED_WAIT_MAX)
+            )),
+        }
+        self.is_dirty = true;
+        self.end_inherited_run(handler, fate);
+    }
+
+    /// Ends the run of a handler that an earlier agent has started, if it has one.
+    fn end_inherited_run(&mut self, handler: &Handler, fate: Fate) {
+        let Some(run) = self.runs.iter_mut().find(|run| is_awaiting(run, handler)) else {
+            return;
+        };
+        let timeout =
+            |reason| InheritedHandlers::Finished(RunResult::new(RunStatus::Timeout, reason));
+        run.handlers = match fate {
+            Fate::Ended => InheritedHandlers::Ended,
+            Fate::TimedOut => timeout(""),
+            Fate::Unstoppable | Fate::Released => timeout("the handler still runs"),
+        };
+        self.requests.push(request(run));
+    }
+
+    /// Records the result of one of this agent's runs, in case it does not reach the asker.
+    pub(super) fn on_run_end(&mut self, id: RunId, result: &RunResult) {
+        let mut summary = RunResult::new(result.status, result.reason.clone());
+        summary.exit_code = result.exit_code;
+        let handlers = InheritedHandlers::Finished(summary);
+        self.runs.push(InheritedRun::new(id, true, handlers));
+        self.is_dirty = true;
+    }
+
+    /// Records that one of this agent's handlers has got its process.
+    pub(super) const fn on_start(&mut self) {
+        self.is_dirty = true;
+    }
+
+    pub(super) fn take_requests(&mut self) -> Vec<Request> {
+        std::mem::take(&mut self.requests)
+    }
+
+    /// Writes the file if it is out of date. `own` has this agent's running handlers.
+    pub(super) fn save(&mut self, own: impl Iterator<Item = Handler>) {
+        if std::mem::take(&mut self.is_dirty) {
+            self.write(own.collect(), false);
+        }
+    }
+
+    /// Kills the adopted handlers that have timed out, and records the orderly stop.
+    pub(super) fn stop(&mut self, own: Vec<Handler>, journal: &mut Journal) {
+        let overdue = self.adopted.extract_if(.., |it| it.kill_at.is_some());
+        for adopted in Vec::from_iter(overdue) {
+            self.end(&adopted.handler, adopted.kill(), journal);
+        }
+        if !(own.is_empty() && self.adopted.is_empty() && self.runs.is_empty()) {
+            self.write(own, true);
+        }
+        // Nothing may overwrite the record of the stop.
+        self.is_dirty = false;
+    }
+
+    fn write(&mut self, own: Vec<Handler>, has_stopped: bool) {
+        let mut excess = self.runs.len().saturating_sub(RUNS_RECORDED_MAX);
+        self.runs.retain(|run| {
+            let is_dropped = excess > 0 && run.handlers != InheritedHandlers::Running;
+            excess -= usize::from(is_dropped);
+            !is_dropped
+        });
+        let Some(file) = &self.file else { return };
+        let running = own.iter().filter_map(|handler| handler.run);
+        // The stop has already ended a run whose handler is not its last one.
+        let running = running.filter(|&id| self.runs.iter().all(|run| run.id != id));
+        let running = running.map(|id| InheritedRun::new(id, true, InheritedHandlers::Running));
+        file.write(&State {
+            boot_id: self.boot_id.clone(),
+            has_stopped,
+            runs: self.runs.iter().cloned().chain(running).collect(),
+            handlers: self.adopted().cloned().chain(own).collect(),
+        });
+    }
+
+    /// Waits until the file is written, for `timeout` at most.
+    pub(super) fn finish(&self, timeout: Duration) {
+        self.file.iter().for_each(|file| file.finish(timeout));
+    }
+}
+
+impl Adopted {
+    fn kill(&self) -> Fate {
+        let process = self.handler.process;
+        if !process.kill() && process.is_running() {
+            return Fate::Unstoppable;
+        }
+        Fate::TimedOut
+    }
+
+    fn poll(&mut self) -> Option<Fate> {
+        let (process, now) = (self.handler.process, uptime());
+        if let Some(kill_at) = self.kill_at {
+            // The shell dies at once, while the script that it has started may be cleaning up.
+            if now < kill_at && process.has_survivors() {
+                return None;
+            }
+            return Some(self.kill());
+        }
+        if !process.is_running() {
+            return Some(Fate::Ended);
+        }
+        match self.handler.limit? {
+            Limit::Timeout(at) if now >= at => {
+                process.terminate();
+                self.kill_at = Some(now + HANDLER_KILL_DELAY);
+                None
+            }
+            Limit::Release(at) if now >= at => Some(Fate::Released),
+            Limit::Timeout(_) | Limit::Release(_) => None,
+        }
+    }
+}
+
+#[cfg(all(test, target_os = "linux", not(feature = "posix")))]
+#[expect(clippy::disallowed_methods, reason = "a test may wait")]
+mod tests {
+    use std::fs::{self, Permissions};
+    use std::os::unix::fs::PermissionsExt as _;
+    use std::process::Child;
+
+    use villein_core::log::Level;
+    use villein_testing::Folder;
+
+    use super::*;
+    use crate::handlers::identity::ProcessId;
+    use crate::sys::process::{detach, shell};
+
+    /// A host on which an earlier agent has left a process running.
+    struct Host {
+        folder: Folder,
+        journal: Journal,
+        child: Child,
+        /// The process that [`Self::record`] names.
+        pid: u32,
+    }
+
+    impl Host {
+        fn new() -> Self {
+            let folder = Folder::new();
+            folder.write("snapshot", "");
+            let child = detach(&mut shell("exec sleep 600")).spawn();
+            let child = child.expect("it starts");
+            Self {
+                pid: child.id(),
+                folder,
+                journal: Journal::new(Box::new(std::io::sink()), Level::Err),
+                child,
+            }
+        }
+
+        /// Writes the file of an agent that has stopped during run 7. It shows the stored format.
+        fn record(&self, boot_id: &str, limit: &str, mode: u32) {
+            let process = serde_json::to_string(&ProcessId::of(self.pid)).expect("JSON");
+            let handler = format!(
+                r#"{{"process":{process},"filter":"query:x","line":"x","run":7,"limit":{limit}}}"#
+            );
+            let runs = r#"[{"id":7,"is_orderly":true,"handlers":"Running"}]"#;
+            let state = format!(
+                r#"{{"boot_id":"{boot_id}","has_stopped":true,"handlers":[{handler}],"runs":{runs}}}"#
+            );
+            let path = self.folder.write("snapshot.handlers", &(state + "\nrest"));
+            fs::set_permissions(path, Permissions::from_mode(mode)).expect("it is ours");
+        }
+
+        fn open(&mut self) -> Succession {
+            let snapshot = self.folder.path("snapshot");
+            Succession::open(Some(Path::new(&snapshot)), &mut self.journal)
+        }
+
+        fn has_logged(&self, text: &str) -> bool {
+            self.journal.since(0).any(|line| line.text.contains(text))
+        }
+    }
+
+    impl Drop for Host {
+        fn drop(&mut self) {
+            _ = self.child.kill();
+            _ = self.child.wait();
+        }
+    }
+
+    const OVERDUE: &str = r#"{"Timeout":{"secs":0,"nanos":0}}"#;
+
+    fn this_boot() -> String {
+        boot_id().expect("Linux has one")
+    }
+
+    #[test]
+    fn a_process_of_another_boot_is_not_adopted() {
+        let mut host = Host::new();
+        host.record("another", OVERDUE, 0o600);
+        let succession = host.open();
+        let ended = InheritedRun::new(RunId(7), true, InheritedHandlers::Ended);
+        assert_eq!(
+            (succession.adopted.len(), succession.runs),
+            (0, vec![ended])
+        );
+    }
+
+    #[test]
+    fn a_file_that_others_can_write_or_that_is_damaged_is_ignored() {
+        for (limit, mode) in [(OVERDUE, 0o666), ("\0\0", 0o600)] {
+            let mut host = Host::new();
+            host.record(&this_boot(), limit, mode);
+            assert_eq!(host.open().adopted.len(), 0);
+            assert!(host.has_logged("are not adopted"));
+        }
+    }
+
+    #[test]
+    fn a_handler_without_a_timeout_is_released_in_time_and_left_running() {
+        let mut host = Host::new();
+        host.record(&this_boot(), "null", 0o600);
+        let mut first = host.open();
+        let limit = first.adopted[0].handler.limit;
+        assert!(matches!(limit, Some(Limit::Release(at)) if at <= uptime() + ADOPTED_WAIT_MAX));
+        first.save([].into_iter());
+        first.finish(villein_testing::PATIENCE);
+        let mut second = host.open();
+        assert_eq!(second.adopted[0].handler.limit, limit);
+        assert!(!second.runs[0].is_orderly, "the first one has crashed");
+        assert!(!second.poll(Time::ZERO + POLL_INTERVAL, &mut host.journal));
+        second.adopted[0].handler.limit = Some(Limit::Release(uptime()));
+        assert!(second.poll(Time::ZERO + 2 * POLL_INTERVAL, &mut host.journal));
+        assert!(matches!(host.child.try_wait(), Ok(None)));
+    }
+
+    #[test]
+    fn a_handler_that_has_started_this_agent_is_forgotten() {
+        let mut host = Host::new();
+        for pid in [std::process::id(), std::os::unix::process::parent_id()] {
+            host.pid = pid;
+            host.record(&this_boot(), "null", 0o600);
+            let succession = host.open();
+            assert_eq!((succession.adopted.len(), succession.runs.len()), (0, 0));
+        }
+    }
+
+    #[test]
+    fn only_the_latest_results_are_kept_beside_adopted_runs() {
+        let mut host = Host::new();
+        host.record(&this_boot(), "null", 0o600);
+        let mut succession = host.open();
+        for id in 100..200 {
+            succession.on_run_end(RunId(id), &RunResult::new(RunStatus::Ok, ""));
+        }
+        succession.stop(Vec::new(), &mut host.journal);
+        succession.finish(villein_testing::PATIENCE);
+        let ids = Vec::from_iter(host.open().runs.iter().map(|run| run.id.0));
+        assert_eq!(
+            (ids.len(), ids[0], ids.last()),
+            (RUNS_RECORDED_MAX, 7, Some(&199))
+        );
+    }
+}

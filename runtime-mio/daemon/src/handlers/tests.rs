@@ -1,0 +1,280 @@
+//! The queue of event handlers, and its limits.
+
+use super::*;
+use crate::limits::{EVENTS_WAITING_BYTES_MAX, USER_EVENTS_WAITING_MAX};
+use mio::{Poll, Token};
+use villein_core::event::UserEvent;
+use villein_core::lamport::LamportTime;
+
+fn user(name: &str, payload: usize) -> Event {
+    let payload = vec![b'\n'; payload].into();
+    Event::User(UserEvent {
+        ltime: LamportTime(1),
+        name: name.as_bytes().into(),
+        payload,
+        coalesce: false,
+    })
+}
+
+fn make() -> (Handlers, Journal, Vec<EventScript>) {
+    let poll = Poll::new().expect("a poll");
+    let waker = Arc::new(Waker::new(poll.registry(), Token(0)).expect("a waker"));
+    let journal = Journal::new(Box::new(io::sink()), Level::Err);
+    (
+        Handlers::new(waker, Succession::default()),
+        journal,
+        EventScript::parse("user:a=x").expect("reads"),
+    )
+}
+
+fn lines(journal: &Journal, part: &str) -> usize {
+    journal
+        .since(0)
+        .filter(|line| line.text.contains(part))
+        .count()
+}
+
+#[test]
+fn an_event_without_a_handler_takes_no_place() {
+    let (mut handlers, mut journal, scripts) = make();
+    handlers.add(&user("b", 0), &scripts, &mut journal);
+    assert!(handlers.waiting.is_empty());
+    handlers.add(&user("a", 0), &scripts, &mut journal);
+    handlers.add(&user("b", 0), &scripts, &mut journal);
+    assert_eq!(handlers.waiting.len(), 1);
+}
+
+#[test]
+fn a_filter_that_differs_in_case_is_named() {
+    let (mut handlers, mut journal, scripts) = make();
+    handlers.add(&user("A", 0), &scripts, &mut journal);
+    handlers.add(&user("b", 0), &scripts, &mut journal);
+    let near = "[WARN] agent: No handler for user-event: A: the filter 'user:a' differs in case";
+    assert_eq!(
+        (
+            lines(&journal, near),
+            lines(&journal, "[DEBUG] agent: No handler for user-event: b")
+        ),
+        (1, 1)
+    );
+}
+
+#[test]
+fn beyond_the_bound_the_newest_events_are_dropped_and_that_is_said() {
+    let (mut handlers, mut journal, scripts) = make();
+    for _ in 0..USER_EVENTS_WAITING_MAX {
+        handlers.add(&user("a", 0), &scripts, &mut journal);
+    }
+    assert_eq!(
+        (handlers.waiting.len(), lines(&journal, "lag behind")),
+        (USER_EVENTS_WAITING_MAX, 0)
+    );
+    for _ in 0..3 {
+        handlers.add(&user("a", 0), &scripts, &mut journal);
+    }
+    assert_eq!(
+        (
+            handlers.waiting.len(),
+            lines(&journal, "lag behind: 32768 events wait")
+        ),
+        (USER_EVENTS_WAITING_MAX, 1)
+    );
+    assert_eq!(
+        handlers.next_line(&scripts, NonZeroUsize::MIN, &mut journal),
+        Some((0, "x".to_owned()))
+    );
+    assert_eq!(lines(&journal, "agent: 3 events were dropped"), 1);
+    // While the rate limit forbids the log line, the count is kept.
+    let mut said = 0;
+    for round in 1..=100 {
+        handlers.dropped += round;
+        let before = lines(&journal, "events were dropped");
+        handlers.say_dropped(&mut journal);
+        let is_said = lines(&journal, "events were dropped") > before;
+        assert_eq!(is_said, handlers.dropped == 0, "{round}");
+        said += usize::from(is_said);
+    }
+    assert!((9..=11).contains(&said), "{said}");
+}
+
+#[test]
+fn as_many_events_run_as_are_allowed_and_the_next_begins_when_one_is_done() {
+    let (mut handlers, mut journal, mut scripts) = make();
+    scripts.extend(EventScript::parse("user:a=y").expect("reads"));
+    let poll = Poll::new().expect("a poll");
+    let two = NonZeroUsize::new(2).expect("is not zero");
+    for _ in 0..3 {
+        handlers.add(&user("a", 0), &scripts, &mut journal);
+    }
+    // This line starts no shell and fails at once. The result does not matter here.
+    let start = |handlers: &mut Handlers, at| {
+        let line = (at, "argv:/nonexistent".to_owned());
+        let now = Time::ZERO;
+        handlers
+            .start(
+                line,
+                (&"n1".into(), &Tags::new()),
+                poll.registry(),
+                (now, None),
+                0,
+            )
+            .expect("starts");
+    };
+    for at in [0, 1] {
+        assert_eq!(
+            handlers.next_line(&scripts, two, &mut journal),
+            Some((at, "x".to_owned()))
+        );
+        start(&mut handlers, at);
+    }
+    assert_eq!(
+        (
+            handlers.next_line(&scripts, two, &mut journal),
+            handlers.waiting.len()
+        ),
+        (None, 1)
+    );
+    // The first script of the second event has ended. Its second script runs before the queued
+    // event.
+    handlers.current[1].script = None;
+    assert_eq!(
+        handlers.next_line(&scripts, two, &mut journal),
+        Some((1, "y".to_owned()))
+    );
+    start(&mut handlers, 1);
+    assert_eq!(handlers.next_line(&scripts, two, &mut journal), None);
+    handlers.current[0].script = None;
+    handlers.current[0].lines.clear();
+    assert_eq!(
+        handlers.next_line(&scripts, two, &mut journal),
+        Some((1, "x".to_owned()))
+    );
+    assert_eq!((handlers.current.len(), handlers.waiting.len()), (2, 0));
+}
+
+#[test]
+fn no_configuration_handles_more_events_at_the_same_time_than_there_may_be() {
+    let _files = villein_testing::lock_many_files();
+    let mut ended = Poll::new().expect("a poll");
+    let waker = Waker::new(ended.registry(), Token(0)).expect("a waker");
+    let mut handlers = Handlers::new(Arc::new(waker), Succession::default());
+    let mut journal = Journal::new(Box::new(io::sink()), Level::Err);
+    let scripts = EventScript::parse("user:a=argv:/nonexistent").expect("reads");
+    let poll = Poll::new().expect("a poll");
+    for _ in 0..=HANDLER_CONCURRENCY_MAX {
+        handlers.add(&user("a", 0), &scripts, &mut journal);
+    }
+    while let Some(line) = handlers.next_line(&scripts, NonZeroUsize::MAX, &mut journal) {
+        let limit = (Time::ZERO, None);
+        handlers
+            .start(
+                line,
+                (&"n1".into(), &Tags::new()),
+                poll.registry(),
+                limit,
+                0,
+            )
+            .expect("starts");
+        // A script holds three more files until its thread has tried to start the process.
+        villein_testing::wait_for_events(&mut ended, &mut mio::Events::with_capacity(1));
+    }
+    assert_eq!(
+        (handlers.current.len(), handlers.waiting.len()),
+        (HANDLER_CONCURRENCY_MAX, 1)
+    );
+}
+
+#[test]
+fn outputs_that_are_left_open_are_bounded_and_the_oldest_is_closed() {
+    let _files = villein_testing::lock_many_files();
+    let (mut handlers, mut journal, _) = make();
+    let poll = Poll::new().expect("a poll");
+    let mut writers = Vec::new();
+    let mut leave = |handlers: &mut Handlers, journal: &mut Journal| {
+        let (reader, writer) = crate::sys::process::pipe_from_child().expect("a pipe");
+        let output = Output::new(writers.len() as u64, reader, poll.registry()).expect("registers");
+        writers.push(writer);
+        let ended = Ended {
+            took: Duration::ZERO,
+            problem: None,
+            cause: None,
+            output: Tail::new(0),
+            code: Some(0),
+            is_timeout: false,
+            errors: None,
+            left_open: Vec::new(),
+        };
+        let cause = Cause {
+            line: "x".to_owned(),
+            kind: EventKind::User,
+            name: String::new(),
+            query: None,
+            is_late: false,
+        };
+        handlers.leave_open(output, &cause, &ended, journal);
+    };
+    for _ in 0..OUTPUTS_LEFT_OPEN_MAX {
+        leave(&mut handlers, &mut journal);
+    }
+    assert_eq!(
+        (handlers.left_open.len(), lines(&journal, "outputs open")),
+        (OUTPUTS_LEFT_OPEN_MAX, 0)
+    );
+    leave(&mut handlers, &mut journal);
+    assert_eq!(
+        (handlers.left_open.len(), lines(&journal, "outputs open")),
+        (OUTPUTS_LEFT_OPEN_MAX, 1)
+    );
+    let is_open = |handlers: &mut Handlers, pipe| {
+        handlers.ready(pipe);
+        handlers.deadline(Time::ZERO).is_some()
+    };
+    assert_eq!(
+        [0, 1].map(|pipe| is_open(&mut handlers, pipe)),
+        [false, true],
+        "the first is gone"
+    );
+}
+
+#[test]
+fn events_that_wait_are_bounded_in_bytes_too() {
+    let (mut handlers, mut journal, scripts) = make();
+    handlers.add(
+        &user("a", EVENTS_WAITING_BYTES_MAX - 1),
+        &scripts,
+        &mut journal,
+    );
+    handlers.add(&user("a", 0), &scripts, &mut journal);
+    assert_eq!((handlers.waiting.len(), handlers.dropped), (1, 1));
+}
+
+fn occurrence(kind: EventKind) -> Occurrence {
+    let event = Occurrence::of(&user("a", 0)).expect("it can have a handler");
+    Occurrence { kind, ..event }
+}
+
+const FAILED: EventKind = EventKind::Members(villein_core::MemberEventKind::Failed);
+
+#[test]
+fn member_events_go_first_and_queries_overtake_only_a_long_queue() {
+    for (kind, most) in [(FAILED, 0), (EventKind::Query, EVENTS_WAITING_MAX)] {
+        for (users, wanted) in [(most, [most, most + 1]), (most + 1, [0, 1])] {
+            let mut queue = Queue::default();
+            for kind in std::iter::repeat_n(EventKind::User, users).chain([kind; 2]) {
+                assert!(queue.push(occurrence(kind)).is_empty());
+            }
+            assert_eq!(Vec::from_iter(queue.others().map(|(at, _)| at)), wanted);
+        }
+    }
+}
+
+#[test]
+fn a_member_event_takes_the_place_of_a_query_in_a_full_queue() {
+    let mut queue = Queue::default();
+    let mut push = |kind| Vec::from_iter(queue.push(occurrence(kind)).iter().map(|it| it.kind));
+    assert!((0..EVENTS_WAITING_MAX).all(|_| push(EventKind::Query).is_empty()));
+    assert_eq!(push(EventKind::User), []);
+    assert_eq!(push(EventKind::Query), [EventKind::Query]);
+    assert!((0..EVENTS_WAITING_MAX).all(|_| push(FAILED) == [EventKind::Query]));
+    assert_eq!(push(FAILED), [FAILED]);
+}

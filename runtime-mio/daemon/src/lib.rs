@@ -1,0 +1,63 @@
+//! The daemon behind `serf agent`: its configuration, RPC, event handlers, metrics, signals and mDNS.
+//! This is no interface for other programs, because it changes without notice. To embed an agent, use
+//! the package `villein`.
+//!
+//! The daemon runs the poll loop of `villein` and adds its own *parts* to it. A part is a type that
+//! owns its fields and never waits. `parts.rs` has them all, and calls each one in turn.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `config/` | Turns the command line and the files into [`Options`] |
+//! | `start.rs`, `options.rs` | Starts a [`Daemon`] with these |
+//! | `parts.rs`, `source.rs` | Connects the parts with the loop |
+//! | `rpc/` | Serves RPC clients. `rpc/protocol/` is also what `serf`'s commands speak |
+//! | `handlers/`, `scripts/` | Selects, queues and runs event handlers, and connects them with the node |
+//! | `http/`, `pages.rs` | The monitoring server and its pages |
+//! | `measure.rs`, `metrics/` | The metrics, with Serf's names, and their destinations |
+//! | `discovery.rs`, `mdns/` | Finds and joins agents on the same network |
+//! | `signals.rs`, `reload.rs` | Stops the agent, or reads its configuration again |
+//! | `ready.rs` | Decides whether the agent is ready, and tells systemd |
+//! | `log/` | JSON logs and the syslog |
+//! | `shell.rs`, `subprocess.rs`, `go/` | Helpers that `serf`'s commands use too |
+//! | `sys/` | All code that differs between operating systems |
+
+#![deny(clippy::print_stdout)]
+// Tests may wait for files and threads.
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
+pub mod config;
+mod discovery;
+pub mod go;
+mod handlers;
+mod http;
+mod limits;
+mod log;
+mod mdns;
+mod measure;
+mod metrics;
+mod options;
+mod pages;
+mod parts;
+mod ready;
+mod reload;
+pub mod rpc;
+mod scripts;
+pub mod shell;
+mod signals;
+mod source;
+mod start;
+pub mod subprocess;
+pub mod sys;
+
+pub use crate::handlers::event_script::{EventKind, EventScript};
+pub use crate::handlers::invocation::member_line;
+pub use crate::limits::EVENTS_WAITING_MAX;
+pub use crate::log::LogFormat;
+pub use crate::log::syslog::{Syslog, SyslogError};
+pub use crate::mdns::{MdnsOptions, reread_mdns};
+pub use crate::metrics::TelemetryOptions;
+pub use crate::options::{DaemonOptions, LiveOptions, Options, Reload, Reloader};
+pub use crate::ready::notify_ready;
+pub use crate::rpc::views::member_json;
+pub use crate::signals::SignalSender;
+pub use crate::start::{Daemon, StartError};

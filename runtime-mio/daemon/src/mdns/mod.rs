@@ -1,0 +1,308 @@
+//! Discovery of the cluster's agents by multicast DNS (cli.md 3.10).
+//!
+//! A thread sends a query every minute, answers queries of others and passes the discovered
+//! addresses to the poll loop. Like upstream it queries from its own port and answers by unicast,
+//! so both programs discover each other. This also avoids conflicts with other users of port 5353
+//! on the host.
+
+mod candidates;
+mod discovery;
+mod links;
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::SyncSender;
+use std::time::Duration;
+
+use mio::net::UdpSocket;
+use mio::{Events, Poll, Token, Waker};
+use villein_core::Time;
+use villein_core::limits;
+use villein_core::types::Name;
+
+use self::candidates::Candidates;
+pub(crate) use self::discovery::{Discovery, is_of};
+use self::links::Sockets;
+use crate::limits::{MDNS_ANSWERS_PER_SECOND, MDNS_MESSAGE_BYTES_MAX, MDNS_MESSAGES_PER_TURN};
+use villein::internal::os::clock::Clock;
+use villein::internal::os::dns::{Data, DomainName, Message, Record};
+use villein::internal::os::errors::os_error;
+use villein::internal::os::interfaces;
+
+/// Time between two queries.
+const ASK_INTERVAL: Duration = Duration::from_secs(60);
+/// Delay before the next query if one could not be sent on any link. It doubles with each failure.
+const ASK_AGAIN: Duration = Duration::from_secs(1);
+/// Discovered agents are joined when no new address has arrived for this time.
+const QUIET: Duration = Duration::from_millis(100);
+/// Maximum delay of a join while new addresses keep arriving.
+const GATHER_MAX: Duration = Duration::from_secs(1);
+/// Stack size of the discovery thread.
+const STACK_BYTES: usize = 256 << 10;
+const WAKER: Token = Token(0);
+
+/// Configuration of multicast DNS discovery.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MdnsOptions {
+    /// Name of the cluster. Agents with another name are ignored.
+    pub cluster: String,
+    /// The only interface to use. `None` for all interfaces, without loopback if there is another.
+    pub interface: Option<String>,
+    /// `true` to use IPv4.
+    pub ipv4: bool,
+    /// `true` to use IPv6.
+    pub ipv6: bool,
+}
+
+/// Message from the thread to the poll loop.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Found {
+    /// Addresses of agents, each with the host that announced it. They may have been reported
+    /// before.
+    Hosts(Vec<(IpAddr, SocketAddr)>),
+    /// No query could be sent. Reported only for the first failure in a row.
+    Problem(String),
+}
+
+/// The names in our records.
+struct Names {
+    service: DomainName,
+    instance: DomainName,
+    host: DomainName,
+}
+
+impl Names {
+    /// Returns an error if the name of the cluster or the node is no valid DNS name.
+    fn new(cluster: &str, node: &Name) -> Result<Self, String> {
+        let service = format!("_serf_{cluster}");
+        let service: Vec<&[u8]> = labels(service.as_bytes())
+            .chain([&b"_tcp"[..], b"local"])
+            .collect();
+        let unfit = |what, name: &str| {
+            format!(
+                "the {what} '{name}' does not fit into DNS: between dots there are 1 to 63 bytes (8 are ours in a \
+                 cluster's name), 255 in all"
+            )
+        };
+        let instance = DomainName::new(labels(node.as_bytes()).chain(service.iter().copied()));
+        let service = DomainName::new(service).ok_or_else(|| unfit("cluster name", cluster))?;
+        let instance = instance
+            .ok_or_else(|| unfit("node name", &String::from_utf8_lossy(node.as_bytes())))?;
+        Ok(Self {
+            service,
+            instance,
+            host: host_name(),
+        })
+    }
+
+    /// Returns the records of our answer, in upstream's order.
+    fn records(&self, cluster: &str, addr: SocketAddr) -> [Record; 4] {
+        let (port, target) = (addr.port(), self.host.clone());
+        let text = format!("Serf '{cluster}' cluster").into_bytes();
+        [
+            (&self.service, Data::Ptr(self.instance.clone())),
+            (&self.instance, Data::Srv { port, target }),
+            (&self.host, Data::Address(addr.ip().to_canonical())),
+            (&self.instance, Data::Txt(text)),
+        ]
+        .map(|(name, data)| Record {
+            name: name.clone(),
+            data,
+        })
+    }
+}
+
+fn labels(name: &[u8]) -> impl Iterator<Item = &[u8]> {
+    name.split(|byte| *byte == b'.')
+}
+
+/// Returns the host name without a domain, as upstream does. It only links the records of one
+/// answer.
+fn host_name() -> DomainName {
+    let name = DomainName::new(labels(gethostname::gethostname().as_encoded_bytes()));
+    name.or_else(|| DomainName::new([&b"localhost"[..]]))
+        .expect("this label fits")
+}
+
+/// State of the discovery thread.
+struct Worker {
+    names: Names,
+    records: [Record; 4],
+    question: Vec<u8>,
+    options: MdnsOptions,
+    poll: Poll,
+    sockets: Sockets,
+    clock: Clock,
+    ask_at: Time,
+    /// When the discovered addresses are reported, unless new ones arrive before.
+    quiet_at: Option<Time>,
+    /// Latest time of that report.
+    tell_at: Time,
+    hosts: Candidates,
+    /// The number of queries that may be answered until a time. The source of a query can be
+    /// forged.
+    answers_left: u32,
+    answers_until: Time,
+    /// Number of consecutive failures to send a query.
+    failures: u32,
+    found: SyncSender<Found>,
+    loop_waker: Arc<Waker>,
+    stopped: Arc<AtomicBool>,
+}
+
+impl Worker {
+    fn run(mut self) {
+        let mut events = Events::with_capacity(32);
+        let mut buffer = vec![0; MDNS_MESSAGE_BYTES_MAX];
+        let mut busy = false;
+        while !self.stopped.load(Ordering::Relaxed) {
+            let now = self.clock.now();
+            if now >= self.ask_at {
+                self.ask_at = now + self.ask();
+            }
+            if self.quiet_at.is_some_and(|at| at <= now) {
+                self.tell_hosts(now);
+            }
+            let until = self.quiet_at.unwrap_or(self.ask_at).min(self.ask_at);
+            let timeout = if busy {
+                Duration::ZERO
+            } else {
+                until.since(now)
+            };
+            match self.poll.poll(&mut events, Some(timeout)) {
+                Err(error) if error.kind() != io::ErrorKind::Interrupted => {
+                    self.report(Found::Problem(os_error(&error)));
+                    return;
+                }
+                Ok(()) | Err(_) => busy = self.read(&mut buffer),
+            }
+        }
+    }
+
+    fn follow_links(&mut self) {
+        self.sockets.follow(
+            &links::links(&self.options, &interfaces::all()),
+            self.poll.registry(),
+        );
+    }
+
+    /// Sends a query. Returns the time until the next one.
+    fn ask(&mut self) -> Duration {
+        self.follow_links();
+        let Err(error) = self.sockets.ask(&self.question) else {
+            self.failures = 0;
+            return ASK_INTERVAL;
+        };
+        if self.failures == 0 {
+            self.report(Found::Problem(os_error(&error)));
+        }
+        let again = ASK_AGAIN * 2_u32.pow(self.failures.min(8));
+        self.failures = self.failures.saturating_add(1);
+        ASK_INTERVAL.min(again)
+    }
+
+    /// Reads the received packets. Returns `true` if there may be more.
+    fn read(&mut self, buffer: &mut [u8]) -> bool {
+        let now = self.clock.now();
+        if now >= self.answers_until {
+            (self.answers_until, self.answers_left) =
+                (now + Duration::from_secs(1), MDNS_ANSWERS_PER_SECOND);
+        }
+        let mut left = self.answers_left;
+        let mut found = Vec::new();
+        let mut busy = false;
+        for (socket, answers) in self.sockets.all() {
+            let allowed = if answers { &mut left } else { &mut 0 };
+            busy |= self.read_socket(socket, allowed, buffer, &mut found);
+        }
+        self.answers_left = left;
+        self.note_hosts(found, now);
+        busy
+    }
+
+    /// Reads from one socket and answers at most `answers_left` queries.
+    fn read_socket(
+        &self,
+        socket: &UdpSocket,
+        answers_left: &mut u32,
+        buffer: &mut [u8],
+        found: &mut Vec<(IpAddr, SocketAddr)>,
+    ) -> bool {
+        for _ in 0..MDNS_MESSAGES_PER_TURN {
+            let (len, from) = match socket.recv_from(buffer) {
+                Ok(received) => received,
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return false,
+                // An error report about an earlier packet. The call has cleared it.
+                Err(_) => continue,
+            };
+            let Some(message) = buffer.get(..len).and_then(Message::parse) else {
+                continue;
+            };
+            if message.is_response {
+                let named = message.instances(&self.names.service).map(SocketAddr::from);
+                found.extend(named.map(|addr| (from.ip(), addr)));
+            } else if *answers_left > 0
+                && let Some(answer) = self.answer(&message)
+            {
+                *answers_left -= 1;
+                // If sending fails, the other host will query again.
+                let _ = socket.send_to(&answer, from);
+            }
+        }
+        true
+    }
+
+    fn note_hosts(&mut self, found: Vec<(IpAddr, SocketAddr)>, now: Time) {
+        for (host, addr) in found {
+            let is_first = self.hosts.is_empty();
+            let is_new =
+                addr.port() != 0 && !addr.ip().is_unspecified() && self.hosts.insert(host, addr);
+            if is_new {
+                if is_first {
+                    self.tell_at = now + GATHER_MAX;
+                }
+                self.quiet_at = Some(self.tell_at.min(now + QUIET));
+            }
+        }
+    }
+
+    /// Returns the answer to a query. Returns `None` if the query does not concern us.
+    fn answer(&self, message: &Message) -> Option<Vec<u8>> {
+        let questions = || message.questions.iter();
+        let all = questions().any(|one| one.name == self.names.service && one.wants_instances());
+        let wanted = |record: &&Record| all || questions().any(|one| one.wants(record));
+        let records: Vec<Record> = self.records.iter().filter(wanted).cloned().collect();
+        (!records.is_empty()).then(|| Message::answer(message.id, records).encode())
+    }
+
+    fn tell_hosts(&mut self, now: Time) {
+        self.quiet_at = None;
+        if self.report(Found::Hosts(self.hosts.all())) {
+            self.hosts = Candidates::new(limits::JOIN_TARGETS_MAX);
+        } else {
+            self.quiet_at = Some(now + QUIET);
+        }
+    }
+
+    /// Sends a message to the poll loop. Returns `false` if the queue is full.
+    fn report(&self, found: Found) -> bool {
+        self.found.try_send(found).is_ok() && self.loop_waker.wake().is_ok()
+    }
+}
+
+/// Parses a multicast DNS packet and encodes it again. Returns the new packet and the number of
+/// instances that it announces, or `None` if it is invalid.
+pub fn reread_mdns(packet: &[u8]) -> Option<(Vec<u8>, usize)> {
+    let message = Message::parse(packet)?;
+    let found = message
+        .records
+        .iter()
+        .map(|record| message.instances(&record.name).count())
+        .sum();
+    Some((message.encode(), found))
+}
+
+#[cfg(test)]
+mod tests;

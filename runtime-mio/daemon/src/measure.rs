@@ -1,0 +1,251 @@
+//! Metrics about cluster traffic, events and scripts, and their dump on SIGUSR1 (cli.md 3.6).
+
+use std::borrow::Cow;
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mio::Waker;
+use villein_core::event::{Event, MemberEventKind, Status};
+use villein_core::io::{Persist, PersistId, StreamAction, StreamEvent};
+use villein_core::node::MemberView;
+use villein_core::{Measurement, Node, Output, Time};
+
+use crate::metrics::{Telemetry, TelemetryOptions, to_float};
+use crate::parts::Context;
+use villein::internal::gossip::Arrival;
+use villein::internal::log::Journal;
+use villein::internal::log::outlet::{Outlet, Sink};
+use villein::internal::os::clock::Clock;
+
+/// Counts what happens, for monitoring.
+pub(super) struct Metrics {
+    telemetry: Telemetry,
+    dump: Outlet,
+    /// Records of the snapshot that wait for the disk, since when, and the name of their metric.
+    snapshot_writes: VecDeque<(PersistId, Time, &'static str)>,
+}
+
+impl Metrics {
+    pub(super) fn new(options: &TelemetryOptions, dump: Sink, waker: &Arc<Waker>) -> Self {
+        let mut dump = Outlet::new(dump);
+        dump.set_waker(Arc::clone(waker));
+        Self {
+            telemetry: Telemetry::new(options, Time::ZERO),
+            dump,
+            snapshot_writes: VecDeque::new(),
+        }
+    }
+
+    /// Adds to a counter.
+    pub(super) fn count(&mut self, now: Time, name: impl Into<Cow<'static, str>>, n: u64) {
+        self.telemetry.count(now, name, n);
+    }
+
+    /// Sets a gauge.
+    pub(super) fn gauge(&mut self, now: Time, name: &'static str, value: usize) {
+        self.telemetry.gauge(now, name, to_float(value as u64));
+    }
+
+    /// Records what the core measured while it handled the last input.
+    pub(super) fn on_core(&mut self, node: &Node, now: Time, clock: &Clock) {
+        let bytes = |bytes: usize| Some(to_float(bytes as u64));
+        let time = |time| Some(millis(time));
+        for measurement in node.measurements() {
+            // A measurement without a value is counted.
+            let (name, value) = match *measurement {
+                Measurement::Alive => ("memberlist.msg.alive", None),
+                Measurement::Suspect => ("memberlist.msg.suspect", None),
+                Measurement::Dead => ("memberlist.msg.dead", None),
+                Measurement::DegradedProbe => ("memberlist.degraded.probe", None),
+                Measurement::DegradedTimeout => ("memberlist.degraded.timeout", None),
+                Measurement::Member(MemberEventKind::Join) => ("serf.member.join", None),
+                Measurement::Member(MemberEventKind::Leave) => ("serf.member.left", None),
+                Measurement::Member(MemberEventKind::Failed) => ("serf.member.failed", None),
+                Measurement::Member(MemberEventKind::Update) => ("serf.member.update", None),
+                Measurement::Member(MemberEventKind::Reap) => continue,
+                Measurement::Flap => ("serf.member.flap", None),
+                Measurement::CoordinateRejected => ("serf.coordinate.rejected", None),
+                Measurement::QueryAck => ("serf.query_acks", None),
+                Measurement::QueryAckAgain => ("serf.query_duplicate_acks", None),
+                Measurement::QueryResponse => ("serf.query_responses", None),
+                Measurement::QueryResponseAgain => ("serf.query_duplicate_responses", None),
+                Measurement::Probe(took) => ("memberlist.probeNode", time(took)),
+                Measurement::PushPull(took) => ("memberlist.pushPullNode", time(took)),
+                Measurement::GossipRound => ("memberlist.gossip", time(clock.now().since(now))),
+                Measurement::CoordinateMoved(by) => ("serf.coordinate.adjustment-ms", time(by)),
+                Measurement::SerfReceived(len) => ("serf.msgs.received", bytes(len)),
+                Measurement::SerfSent(len) => ("serf.msgs.sent", bytes(len)),
+            };
+            match value {
+                Some(value) => self.telemetry.sample(now, name, value),
+                None => self.count(now, name, 1),
+            }
+        }
+    }
+
+    /// Counts an output of the core. Remembers when a record of the snapshot goes to the disk.
+    pub(super) fn on_output(&mut self, output: &Output, now: Time) {
+        match output {
+            Output::Datagram { bytes, .. } => self.telemetry.udp_sent(now, bytes.len()),
+            Output::Stream { action, .. } => match action {
+                StreamAction::Connect(_) => self.count(now, "memberlist.tcp.connect", 1),
+                StreamAction::Write(frame) => {
+                    self.count(now, "memberlist.tcp.sent", frame.len() as u64);
+                }
+                StreamAction::Finish | StreamAction::Abort => {}
+            },
+            Output::Persist { id, record } => {
+                if let Persist::Snapshot { replace, .. } = **record {
+                    let name = if replace {
+                        "serf.snapshot.compact"
+                    } else {
+                        "serf.snapshot.appendLine"
+                    };
+                    self.snapshot_writes.push_back((*id, now, name));
+                }
+            }
+            Output::Resolve { .. } | Output::Event(_) | Output::Reply { .. } | Output::Log(_) => {}
+        }
+    }
+
+    /// Counts an arrival from the network.
+    pub(super) fn on_arrival(&mut self, arrival: &Arrival, now: Time) {
+        match arrival {
+            Arrival::Datagram(_, len) => self.telemetry.udp_received(now, *len),
+            Arrival::Stream(_, StreamEvent::Accepted { .. }) => {
+                self.telemetry.count(now, "memberlist.tcp.accept", 1)
+            }
+            Arrival::Bytes(..) | Arrival::Stream(..) => {}
+        }
+    }
+
+    /// Counts a cluster event.
+    pub(super) fn on_event(&mut self, event: &Event, now: Time) {
+        match event {
+            Event::User(event) => self.count_named("serf.events", &event.name, now),
+            Event::Query(query) => self.count_named("serf.queries", &query.name, now),
+            // Counted by `on_core`.
+            Event::Members { .. } | Event::Shutdown(_) => {}
+        }
+    }
+
+    /// Records how long a record of the snapshot waited for the disk. `id` is the record that has
+    /// just been written. Earlier ones that still wait were refused.
+    pub(super) fn on_persisted(&mut self, id: PersistId, now: Time) {
+        while let Some(&(written, since, name)) = self.snapshot_writes.front()
+            && written <= id
+        {
+            self.snapshot_writes.pop_front();
+            if written == id {
+                self.telemetry.sample(now, name, millis(now.since(since)));
+            }
+        }
+    }
+
+    /// Records the run time of a script.
+    pub(super) fn on_script(&mut self, line: &str, took: Duration, now: Time) {
+        self.telemetry
+            .sample(now, format!("agent.invoke.{line}"), millis(took));
+    }
+
+    fn count_named(&mut self, kind: &'static str, name: &[u8], now: Time) {
+        self.count(now, kind, 1);
+        let name = format!("{kind}.{}", String::from_utf8_lossy(name));
+        self.count(now, name, 1);
+    }
+
+    /// Returns `true` if [`Self::poll`] has something to do although nothing has happened.
+    pub(super) fn is_due(&self, now: Time) -> bool {
+        self.telemetry.is_due(now)
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.telemetry.deadline()
+    }
+
+    /// Reads periodic values, feeds the sinks, and logs why a dump could not be written.
+    pub(super) fn poll(&mut self, context: &mut Context<'_>) {
+        if let Some(error) = self.dump.failure() {
+            context.journal.warn(format_args!(
+                "agent: measurements cannot be written: {error}"
+            ));
+        }
+        self.telemetry.mind(context.now, context.node);
+    }
+
+    /// Writes the current measurements. A failure is only logged.
+    pub(super) fn dump(&mut self, context: &mut Context<'_>) {
+        self.telemetry.ask_system(context.now, context.node);
+        let text = self.telemetry.dump(context.now);
+        self.put(&text, context.journal);
+    }
+
+    fn put(&mut self, text: &str, journal: &mut Journal) {
+        if !self.dump.put(text) {
+            journal.warn(format_args!(
+                "agent: measurements cannot be written: output is blocked or too slow"
+            ));
+        }
+    }
+
+    /// Waits until the dumps are written, for `timeout` at most.
+    pub(super) fn finish(&mut self, timeout: Duration) {
+        self.dump.finish(timeout);
+    }
+
+    /// Returns all values since the start, for Prometheus.
+    pub(super) fn page(&mut self, context: &Context<'_>) -> String {
+        let (mut page, stats) = self.telemetry.exposition(context.now, context.node);
+        for (queue, length) in [
+            ("intent", stats.intent_queue),
+            ("event", stats.event_queue),
+            ("query", stats.query_queue),
+        ] {
+            page.add_gauge("queue_length", ("queue", queue), length as f64);
+        }
+        if self.telemetry.lists_members {
+            for MemberView { info, .. } in context.node.members() {
+                if matches!(info.status, Status::Alive | Status::Failed) {
+                    let is_up = f64::from(u8::from(info.status == Status::Alive));
+                    page.add_gauge("member_up", ("member", &info.name.to_string()), is_up);
+                }
+            }
+        }
+        page.text
+    }
+}
+
+fn millis(time: Duration) -> f64 {
+    time.as_secs_f64() * 1_000.0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use villein_core::log::Level;
+
+    use villein::internal::limits::OUTPUT_BYTES_MAX;
+
+    #[test]
+    fn measurements_that_nobody_reads_are_given_up_and_that_is_said() {
+        let poll = mio::Poll::new().expect("a poll");
+        let waker = Arc::new(Waker::new(poll.registry(), mio::Token(0)).expect("a waker"));
+        let (reader, sink) = villein_testing::stalled();
+        let mut metrics = Metrics::new(&TelemetryOptions::default(), Box::new(sink), &waker);
+        let mut journal = Journal::new(Box::new(std::io::sink()), Level::Err);
+        let text = "x".repeat(OUTPUT_BYTES_MAX);
+        let problem = "agent: measurements cannot be written: output is blocked or too slow";
+        let problems = [(); 2].map(|()| {
+            metrics.put(&text, &mut journal);
+            journal
+                .since(0)
+                .filter(|line| line.text.ends_with(problem))
+                .count()
+        });
+        assert_eq!(problems, [0, 1]);
+        reader.read_on();
+        assert!(metrics.dump.finish(villein_testing::PATIENCE));
+        assert!(reader.text() == text);
+    }
+}

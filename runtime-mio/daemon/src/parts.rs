@@ -1,0 +1,398 @@
+//! Connects the daemon's parts with the driver's loop.
+//!
+//! Each part is a type with its own fields. [`DaemonParts`] calls them and passes to each what it needs
+//! of the others.
+
+use std::mem;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use villein_core::command::{Command, JoinErrors, Reply};
+use villein_core::event::Event;
+use villein_core::io::PersistId;
+use villein_core::types::JoinTarget;
+use villein_core::{LamportTime, Loss, Name, Node, Note, Output, Request, RunUpdate, Time};
+
+use crate::discovery::Joiner;
+use crate::handlers::Cause;
+use crate::handlers::process::Tail;
+use crate::handlers::succession::Succession;
+use crate::http::HttpServer;
+use crate::measure::Metrics;
+use crate::options::DaemonOptions;
+use crate::ready::{Readiness, Supervisor};
+use crate::reload::Configuration;
+use crate::rpc::clients::{Clients, Pending, stats};
+use crate::scripts::Scripts;
+use crate::signals::{SignalSender, SignalSource};
+use crate::source::Source;
+use crate::start::StartError;
+use crate::{pages, reload, signals};
+use villein::internal::driver::End;
+use villein::internal::driver::context::{self, Asker};
+use villein::internal::driver::parts::{Parts, Polled, Startup};
+use villein::internal::gossip::Arrival;
+use villein::internal::log::text::{Breaks, LogText};
+use villein::internal::os::clock::Clock;
+
+/// What a part may use while the loop calls it.
+pub(crate) type Context<'a> = context::Context<'a, Ticket>;
+
+/// All parts of the daemon.
+pub(crate) struct DaemonParts {
+    banner: String,
+    start_join: Vec<JoinTarget>,
+    replay: bool,
+    joiner: Option<Joiner>,
+    signals: SignalSource,
+    pub(super) stop_timeout: Duration,
+    pub(super) configuration: Configuration,
+    scripts: Scripts,
+    pub(super) clients: Clients,
+    http: Option<HttpServer>,
+    readiness: Readiness,
+    /// Set if systemd expects messages from this process.
+    supervisor: Option<Supervisor>,
+    pub(super) metrics: Metrics,
+    /// Reports of dropped user events. A request in the middle of the core's outputs could make it
+    /// deliver newer events before the rest of them.
+    dropped: Vec<Request>,
+}
+
+/// The purpose of a command, which decides who gets the reply.
+#[derive(Debug)]
+pub(crate) enum Ticket {
+    /// The start-up join.
+    Start,
+    /// A signal that requested a leave.
+    Signal,
+    /// A configuration reload that sets the tags.
+    Reload,
+    /// An event handler that responds to a query, with a shorter response for the case that this
+    /// one is too long.
+    Handler(Cause, Option<Tail>),
+    /// The mDNS discovery, which joins these agents.
+    Discovery(Vec<SocketAddr>),
+    /// An RPC client.
+    Client(Box<Pending>),
+}
+
+impl DaemonParts {
+    /// Opens the servers.
+    pub(crate) fn start(options: DaemonOptions, startup: Startup<'_>) -> Result<Self, StartError> {
+        let Startup {
+            node,
+            snapshot,
+            registry,
+            waker,
+            journal,
+        } = startup;
+        let joiner = options
+            .mdns
+            .map(|mdns| Joiner::start(mdns, node, waker, journal))
+            .transpose()?;
+        let clients = Clients::open(&options.rpc_addr, options.rpc_auth, registry)?;
+        let http = Some(options.telemetry.http.as_str()).filter(|addr| !addr.is_empty());
+        let http = http
+            .map(|addr| HttpServer::open(addr, registry))
+            .transpose()
+            .map_err(StartError::Http)?;
+        journal.print(format_args!("==> Starting Serf agent RPC..."));
+        Ok(Self {
+            banner: options.banner,
+            start_join: options.start_join,
+            replay: options.replay,
+            readiness: Readiness::new(joiner.is_some()),
+            joiner,
+            signals: SignalSource::new(options.signals, Arc::clone(waker)),
+            stop_timeout: options.stop_timeout,
+            configuration: Configuration::new(options.reload, options.live, Arc::clone(waker)),
+            scripts: Scripts::new(waker, Succession::open(snapshot, journal)),
+            clients,
+            http,
+            supervisor: options.signals.then(Supervisor::find).flatten(),
+            metrics: Metrics::new(&options.telemetry, options.dump, waker),
+            dropped: Vec::new(),
+        })
+    }
+
+    pub(crate) fn signal_sender(&self) -> SignalSender {
+        self.signals.sender()
+    }
+
+    pub(crate) const fn rpc_addr(&self) -> Option<SocketAddr> {
+        self.clients.local_addr()
+    }
+
+    /// Ends the start-up. From now on, log lines are written and signals no longer kill the
+    /// process.
+    fn open_gate(&self, context: &mut Context<'_>) {
+        self.signals.handle_all(context.journal);
+        context.journal.print(format_args!(
+            "\n==> Log data will now stream in as it occurs:\n"
+        ));
+        context.open_gate();
+    }
+
+    /// Handles the result of the start-up join.
+    fn start_joined(&self, context: &mut Context<'_>, reply: Reply) {
+        if let Reply::Joined { contacted, .. } = reply
+            && contacted > 0
+        {
+            context.journal.print(format_args!(
+                "    Join completed. Synced with {contacted} initial agents"
+            ));
+            return self.open_gate(context);
+        }
+        let problem =
+            join_failure(&reply).unwrap_or_else(|| format!("the join was answered with {reply:?}"));
+        let problem = LogText(format_args!("{problem}"), Breaks::List);
+        context.journal.print(format_args!("==> {problem}"));
+        context.stop(End::ABRUPT);
+    }
+
+    /// Tells the core about the queries that no handler will respond to any more. A client with a
+    /// stream of queries may still respond.
+    fn decline_queries(&mut self, context: &mut Context<'_>) {
+        let finished = self.scripts.take_finished();
+        if !finished.is_empty() && !self.clients.streams_queries() {
+            for query in finished {
+                context.request(Asker::Nobody, Request::Decline(query));
+            }
+        }
+    }
+
+    /// Tells the core which user events have been handled or dropped.
+    fn report_events(&mut self, context: &mut Context<'_>) {
+        let handled = self.scripts.take_handled();
+        if !handled.is_empty() && context.node.config().serf.snapshot.is_some() {
+            context.request(Asker::Nobody, Request::EventsHandled(handled));
+        }
+        let of_handlers = self.scripts.take_dropped().into_iter();
+        let of_handlers = of_handlers.map(|it| Request::EventDropped(it, Loss::HandlerQueue));
+        for request in mem::take(&mut self.dropped).into_iter().chain(of_handlers) {
+            context.request(Asker::Nobody, request);
+        }
+    }
+
+    pub(super) fn serve_clients(&mut self, context: &mut Context<'_>) -> Polled {
+        let (node, handlers) = (context.node, &self.configuration.live().event_handlers);
+        let now = context.now;
+        let stats = || stats::sections(node, handlers, &self.scripts.load(now));
+        if self.clients.poll(context, &mut self.metrics, &stats) {
+            Polled::GoesOn
+        } else {
+            Polled::Done("RPC clients")
+        }
+    }
+}
+
+impl Parts for DaemonParts {
+    type Ticket = Ticket;
+
+    fn begin(&mut self, context: &mut Context<'_>) {
+        self.scripts.warn(context, self.configuration.live(), &[]);
+        self.scripts.report_runs(context);
+        context
+            .journal
+            .print(format_args!("==> Serf agent running!\n{}", self.banner));
+        self.signals.listen(context);
+        let targets = mem::take(&mut self.start_join);
+        if targets.is_empty() {
+            return self.open_gate(context);
+        }
+        let replay = self.replay;
+        context
+            .journal
+            .print(format_args!("==> Joining cluster...(replay: {replay})"));
+        context.command(Ticket::Start, Command::Join { targets, replay });
+    }
+
+    fn on_ready(&mut self, source: usize, readable: bool, writable: bool) {
+        let source = Source::of_number(source);
+        match (source, &mut self.http) {
+            (Source::RpcListener | Source::Client(_), _) => {
+                self.clients.on_ready(source, readable, writable);
+            }
+            (Source::HttpListener, Some(http)) => http.listener_ready(),
+            (Source::HttpClient(client), Some(http)) => http.client_ready(client),
+            (Source::Script(pipe), _) => self.scripts.on_ready(pipe),
+            // Signals are read in each housekeeping.
+            (Source::Signals, _) | (Source::HttpListener | Source::HttpClient(_), None) => {}
+        }
+    }
+
+    fn on_event(&mut self, context: &mut Context<'_>, event: &Event) {
+        self.metrics.on_event(event, context.now);
+        let is_dropped = self.clients.publish(context, event);
+        if let (true, Event::User(event)) = (is_dropped, event) {
+            self.dropped
+                .push(Request::EventDropped(event.ltime, Loss::RpcStream));
+        }
+        self.scripts
+            .on_event(context, self.configuration.live(), event);
+    }
+
+    fn on_reply(&mut self, context: &mut Context<'_>, ticket: &Ticket, reply: Reply) {
+        match ticket {
+            Ticket::Start => self.start_joined(context, reply),
+            Ticket::Signal => signals::left(context, &reply),
+            Ticket::Client(request) => {
+                self.clients
+                    .answer(context, &mut self.metrics, request, reply);
+            }
+            Ticket::Reload => reload::tags_set(context, &reply),
+            Ticket::Discovery(hosts) => self
+                .joiner
+                .iter_mut()
+                .for_each(|joiner| joiner.joined(context, hosts, &reply)),
+            Ticket::Handler(cause, shorter) => {
+                self.scripts
+                    .answered(context, cause, shorter.as_ref(), &reply)
+            }
+        }
+    }
+
+    fn on_update(&mut self, context: &mut Context<'_>, ticket: &Ticket, update: RunUpdate) {
+        if let Ticket::Client(request) = ticket {
+            self.clients.report(context, request, update);
+        }
+    }
+
+    fn on_pinged(&mut self, context: &mut Context<'_>, ticket: &Ticket, answered: &[Name]) {
+        if let Ticket::Client(request) = ticket {
+            self.clients.report_pings(context, request, answered);
+        }
+    }
+
+    fn on_note(&mut self, context: &mut Context<'_>, note: &Note) {
+        if let Note::Missed(missed) = note {
+            // A slow client is no fault of this agent, and must not raise an alert.
+            if missed.loss != Loss::RpcStream {
+                self.metrics
+                    .count(context.now, "serf.missed_events", missed.count);
+            }
+            self.clients.publish_missed(context, missed);
+        }
+        self.scripts
+            .on_note(context, self.configuration.live(), note);
+    }
+
+    fn on_tags(&mut self, context: &mut Context<'_>) {
+        self.scripts
+            .warn_of_tags(context, self.configuration.live());
+    }
+
+    fn poll(&mut self, part: usize, context: &mut Context<'_>) -> Option<Polled> {
+        Some(Polled::Done(match part {
+            0 => {
+                self.joiner
+                    .iter_mut()
+                    .for_each(|joiner| joiner.poll(context));
+                for signal in self.signals.take() {
+                    self.on_signal(context, signal);
+                }
+                self.configuration.poll(context, &mut self.scripts);
+                "signals and the configuration"
+            }
+            1 => {
+                self.scripts
+                    .poll(context, self.configuration.live(), &mut self.metrics);
+                self.decline_queries(context);
+                self.report_events(context);
+                "event handlers"
+            }
+            2 => return Some(self.serve_clients(context)),
+            3 => {
+                if let Some(http) = &mut self.http {
+                    http.serve(context.now, |path| {
+                        pages::page(path, context, &mut self.readiness, &mut self.metrics)
+                    });
+                }
+                "HTTP clients"
+            }
+            4 => {
+                if let Some(supervisor) = &mut self.supervisor {
+                    supervisor.poll(context, &mut self.readiness);
+                }
+                "the service manager"
+            }
+            5 => {
+                self.metrics.poll(context);
+                "metrics"
+            }
+            _ => return None,
+        }))
+    }
+
+    fn is_due(&self, now: Time) -> bool {
+        self.metrics.is_due(now)
+    }
+
+    fn deadline(&self, context: &Context<'_>) -> Option<Time> {
+        let now = context.now;
+        let deadlines = [
+            self.joiner
+                .as_ref()
+                .and_then(|joiner| joiner.deadline(context)),
+            self.scripts.handlers().deadline(now),
+            self.clients.deadline(now),
+            self.http.as_ref().and_then(|http| http.deadline(now)),
+            self.supervisor.as_ref().and_then(Supervisor::deadline),
+            self.metrics.deadline(),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+
+    fn is_busy(&self) -> bool {
+        self.scripts.handlers().is_busy()
+    }
+
+    fn log_undone(&mut self, context: &mut Context<'_>) {
+        self.scripts.handlers().log_unhandled(context.journal);
+        // No event may arrive after the last report.
+        context.request(Asker::Nobody, Request::PauseEvents);
+        self.report_events(context);
+        let (started, waiting) = (LamportTime(0), Vec::new());
+        context.request(Asker::Nobody, Request::RecordUnhandled { started, waiting });
+        self.clients.log_missed(context.journal);
+        self.scripts.hand_over(context);
+    }
+
+    fn flush(&mut self, context: &mut Context<'_>) -> bool {
+        self.clients.flush(context)
+    }
+
+    fn finish(&mut self, timeout: Duration) {
+        self.scripts.handlers().finish(timeout);
+        self.metrics.finish(timeout);
+    }
+
+    fn measure_core(&mut self, node: &Node, at: Time, clock: &Clock) {
+        self.metrics.on_core(node, at, clock);
+    }
+
+    fn measure_output(&mut self, output: &Output, at: Time) {
+        self.metrics.on_output(output, at);
+    }
+
+    fn measure_arrival(&mut self, arrival: &Arrival, now: Time) {
+        self.metrics.on_arrival(arrival, now);
+    }
+
+    fn measure_persisted(&mut self, id: PersistId, now: Time) {
+        self.metrics.on_persisted(id, now);
+    }
+}
+
+/// Returns the reason if a join has reached nobody.
+pub(super) fn join_failure(reply: &Reply) -> Option<String> {
+    match reply {
+        Reply::Joined { contacted, errors } => {
+            (*contacted == 0).then(|| JoinErrors(errors).to_string())
+        }
+        Reply::Failed(error) => Some(error.to_string()),
+        _ => None,
+    }
+}

@@ -1,0 +1,134 @@
+//! SIGHUP: reads the configuration again, in a thread, because a disk that hangs must not stop the
+//! agent.
+
+use std::mem;
+use std::sync::mpsc::TryRecvError;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use mio::Waker;
+use villein_core::command::{Command, Reply};
+use villein_core::keyring;
+
+use crate::options::{LiveOptions, Reload, Reloader};
+use crate::parts::Context;
+use crate::parts::Ticket;
+use crate::scripts::Scripts;
+use villein::internal::driver::Stage;
+use villein::internal::log::Journal;
+use villein::internal::os::background::Background;
+use villein::internal::os::errors::os_error;
+
+/// A configuration that was read, or the problems with it, line by line.
+type Read = Result<Reload, Vec<String>>;
+
+/// The settings that a reload can change. Reads the configuration in a thread, once at a time.
+pub(super) struct Configuration {
+    live: LiveOptions,
+    reloader: Option<Arc<Mutex<Reloader>>>,
+    reading: Background<Read>,
+    /// Set if a request came during the current read. The files may have changed since, so they are
+    /// read once more.
+    is_stale: bool,
+}
+
+impl Configuration {
+    pub(super) fn new(reloader: Option<Reloader>, live: LiveOptions, waker: Arc<Waker>) -> Self {
+        let reloader = reloader.map(|reloader| Arc::new(Mutex::new(reloader)));
+        Self {
+            live,
+            reloader,
+            reading: Background::new("reload", waker),
+            is_stale: false,
+        }
+    }
+
+    /// Starts to read the configuration; [`Self::poll`] applies it. Any number of requests during a
+    /// read lead to one more.
+    pub(super) fn reload(&mut self, journal: &mut Journal) {
+        if self.reading.is_busy() {
+            self.is_stale = true;
+            return journal.print(format_args!(
+                "==> The configuration is still being read; it will be read once more after that"
+            ));
+        }
+        let started = self.reloader.clone().map(|reloader| {
+            self.reading.start(move || {
+                #[expect(clippy::disallowed_methods, reason = "runs in the thread that reads")]
+                let read = reloader.lock().unwrap_or_else(PoisonError::into_inner)();
+                // The configuration may contain a key, and the system may reuse the memory of this
+                // stack for the next thread.
+                keyring::wipe_stack();
+                read
+            })
+        });
+        if let Some(Err(error)) = started {
+            let problem = format!("No thread to read the configuration: {}", os_error(&error));
+            return print_failure(&[problem], journal);
+        }
+        journal.print(format_args!("==> Reloading configuration..."));
+    }
+
+    /// Applies a configuration that was read.
+    pub(super) fn poll(&mut self, context: &mut Context<'_>, scripts: &mut Scripts) {
+        let read = match self.reading.take() {
+            Ok(read) => read,
+            Err(TryRecvError::Empty) => return,
+            Err(TryRecvError::Disconnected) => Err(vec![
+                "The thread that reads the configuration has failed".to_owned(),
+            ]),
+        };
+        if context.stage() != Stage::Running {
+            return;
+        }
+        match read {
+            Ok(reload) => self.apply(reload, context, scripts),
+            Err(problems) => print_failure(&problems, context.journal),
+        }
+        if mem::take(&mut self.is_stale) {
+            self.reload(context.journal);
+        }
+    }
+
+    fn apply(&mut self, reload: Reload, context: &mut Context<'_>, scripts: &mut Scripts) {
+        for warning in reload.warnings {
+            context.journal.print(format_args!("==> {warning}"));
+        }
+        let changed = if reload.changed.is_empty() {
+            "nothing".to_owned()
+        } else {
+            reload.changed.join(", ")
+        };
+        context.journal.info(format_args!(
+            "agent: Configuration reloaded, changed: {changed}"
+        ));
+        match reload.log_level {
+            Ok(level) => context.journal.set_level(level),
+            Err(problem) => context.journal.print(format_args!("==> {problem}")),
+        }
+        let known = mem::replace(&mut self.live, reload.live).event_handlers;
+        scripts.warn(context, &self.live, &known);
+        if let Some(tags) = reload.tags {
+            context.command(Ticket::Reload, Command::ReplaceTags(tags));
+        }
+    }
+
+    pub(super) const fn live(&self) -> &LiveOptions {
+        &self.live
+    }
+}
+
+/// Logs why the tags of a reload could not be set.
+pub(super) fn tags_set(context: &mut Context<'_>, reply: &Reply) {
+    if let Reply::Failed(error) = reply {
+        context
+            .journal
+            .print(format_args!("==> Failed to update tags: {error}"));
+    }
+}
+
+fn print_failure(problems: &[String], journal: &mut Journal) {
+    for problem in problems {
+        journal.print(format_args!("==> {problem}"));
+    }
+    journal.print(format_args!("==> Failed to reload configs"));
+}

@@ -1,0 +1,244 @@
+//! Statistics for `serf info` (rpc.md 6.6).
+
+use std::collections::BTreeMap;
+use std::thread;
+
+use std::time::Duration;
+
+use crate::rpc::protocol::{Pairs, Stats};
+use villein_core::keyring::SEALED_MAX;
+use villein_core::time::About;
+use villein_core::{Node, Reach, Trouble};
+
+use crate::handlers::event_script::EventScript;
+use crate::scripts::Load;
+
+/// Maximum number of members or addresses that are listed for one reason. The rest are counted.
+const SHOWN_MAX: usize = 5;
+
+/// Returns all sections of the statistics.
+pub(crate) fn sections(node: &Node, scripts: &[EventScript], load: &Load<'_>) -> Stats {
+    let stats = node.stats();
+    let mut serf = vec![
+        ("members", stats.members.to_string()),
+        ("failed", stats.failed.to_string()),
+        ("left", stats.left.to_string()),
+        ("health_score", stats.health_score.to_string()),
+        ("member_time", stats.member_time.0.to_string()),
+        ("event_time", stats.event_time.0.to_string()),
+        ("query_time", stats.query_time.0.to_string()),
+        ("intent_queue", stats.intent_queue.to_string()),
+        ("event_queue", stats.event_queue.to_string()),
+        ("query_queue", stats.query_queue.to_string()),
+        ("encrypted", stats.encrypted.to_string()),
+    ];
+    if let Some(resets) = stats.coordinate_resets {
+        serf.push(("coordinate_resets", resets.to_string()));
+    }
+    let config = node.config();
+    let mut gossip = vec![
+        ("contact", node.contact().to_string()),
+        ("encoding", stats.encoding.to_string()),
+        ("wire", config.wire.to_string()),
+    ];
+    if stats.without_native > 0 {
+        // Because of these members, the cluster uses the memberlist encoding.
+        gossip.push(("because_of", shown(&node.without_native())));
+    }
+    if !config.label.is_empty() {
+        gossip.push(("label", String::from_utf8_lossy(&config.label).into_owned()));
+    }
+    if stats.encrypted {
+        gossip.push(("key_budget", key_budget(stats.sealed, stats.sealed_by_all)));
+    }
+    let mut sections: Stats = vec![
+        ("agent".into(), pairs([("name", config.name.as_bytes())])),
+        ("runtime".into(), runtime()),
+        ("gossip".into(), pairs(gossip)),
+        ("serf".into(), pairs(serf)),
+        ("tags".into(), pairs(node.tags())),
+        ("event_handlers".into(), handlers(scripts)),
+    ];
+    // Programs know upstream's sections, so these exist only while there is something to see.
+    let reach = reachability(&node.reach(), config.advertise.to_string());
+    if !reach.is_empty() {
+        sections.push(("reachability".into(), reach));
+    }
+    if let Some(pause) = node.longest_pause(PAUSE_SHOWN) {
+        sections.push((
+            "pauses".into(),
+            pairs([("longest_in_last_minute", About(pause).to_string())]),
+        ));
+    }
+    if node.waiting_events() > 0 {
+        let count = [("events_undelivered", node.waiting_events().to_string())];
+        sections.push(("catching_up".into(), pairs(count)));
+    }
+    let troubles = node.troubles();
+    if !troubles.is_empty() {
+        let entry = |it: &Trouble| (it.cause.name(), format!("{}: {}", it.member, it.text));
+        sections.push(("troubles".into(), pairs(troubles.iter().map(entry))));
+    }
+    if !load.running.is_empty() {
+        let mut busy = vec![
+            ("running", load.running.join("; ")),
+            ("events_waiting", load.waiting.to_string()),
+        ];
+        if load.waiting > 0 {
+            busy.push(("blocked_seconds", load.blocked.as_secs().to_string()));
+        }
+        if load.is_full {
+            busy.push(("queue_full", "true".to_owned()));
+        }
+        sections.push(("running_handlers".into(), pairs(busy)));
+    }
+    let failed = pairs(
+        load.failed
+            .iter()
+            .map(|(line, why)| (line.as_str(), why.as_str())),
+    );
+    if !failed.is_empty() {
+        sections.push(("failed_handlers".into(), failed));
+    }
+    sections
+}
+
+/// Time for which a pause of the process is shown.
+const PAUSE_SHOWN: Duration = Duration::from_secs(60);
+
+/// Returns the signs that this agent and its cluster do not reach each other. `serf health` turns
+/// them into warnings.
+fn reachability(reach: &Reach, address: String) -> Pairs {
+    let flag = |is_set: bool, key| is_set.then(|| (key, "true".to_owned()));
+    let list = |items: &[String], key| (!items.is_empty()).then(|| (key, shown(items)));
+    let names: Vec<String> = reach.silent.iter().map(ToString::to_string).collect();
+    let silent = (!names.is_empty()).then(|| ("silent", names.len().to_string()));
+    let same_address = reach
+        .same_address
+        .as_ref()
+        .map(|name| ("same_address", name.to_string()));
+    let signs = [
+        list(&reach.missed, "missed"),
+        flag(reach.is_unanswered, "no_answers"),
+        flag(reach.is_unpinged, "no_pings"),
+        same_address,
+        silent,
+        list(&names, "silent_members"),
+    ];
+    let signs: Vec<_> = signs.into_iter().flatten().collect();
+    let address = (!signs.is_empty()).then_some(("address", address));
+    pairs(address.into_iter().chain(signs))
+}
+
+/// Lists the first items and counts the rest.
+fn shown<T: ToString>(items: &[T]) -> String {
+    villein_core::faults::list(items, SHOWN_MAX)
+}
+
+/// Returns how much of a key's message limit has been used, in percent. The estimate assumes that
+/// every member has sealed as many messages as this agent.
+fn key_budget(sealed: u64, all: u64) -> String {
+    let hundredths = u128::from(all) * 10_000 / u128::from(SEALED_MAX);
+    format!(
+        "{}.{:02} % ({sealed} messages sealed here)",
+        hundredths / 100,
+        hundredths % 100
+    )
+}
+
+fn pairs(entries: impl IntoIterator<Item = (impl Into<Vec<u8>>, impl Into<Vec<u8>>)>) -> Pairs {
+    let entries = entries.into_iter();
+    entries
+        .map(|(key, text)| (key.into(), text.into()))
+        .collect()
+}
+
+/// Returns the section that upstream fills from Go's runtime. This agent does all its work in one
+/// thread.
+fn runtime() -> Pairs {
+    let processors = thread::available_parallelism().map_or(1, usize::from);
+    pairs([
+        ("os", go_name(std::env::consts::OS)),
+        ("arch", go_name(std::env::consts::ARCH)),
+        ("version", concat!("villein", env!("CARGO_PKG_VERSION"))),
+        ("max_procs", "1"),
+        ("goroutines", "1"),
+        ("cpu_count", &processors.to_string()),
+    ])
+}
+
+/// Returns Go's name for a system or a processor architecture.
+fn go_name(name: &str) -> &str {
+    match name {
+        "macos" => "darwin",
+        "x86_64" => "amd64",
+        "aarch64" => "arm64",
+        "x86" => "386",
+        "loongarch64" => "loong64",
+        "powerpc64" => "ppc64",
+        other => other,
+    }
+}
+
+/// Lists the scripts by filter. If several share a filter, only the last one is shown, as upstream
+/// does.
+fn handlers(scripts: &[EventScript]) -> Pairs {
+    // The colon is there even if the name is empty.
+    let filter = |script: &EventScript| format!("{}:{}", script.event.as_str(), script.name);
+    let entry = |script: &EventScript| (filter(script), script.script.clone());
+    pairs(scripts.iter().map(entry).collect::<BTreeMap<_, _>>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_keys_budget_is_that_of_all_members() {
+        assert_eq!(
+            key_budget(429_497, 42_949_700),
+            "1.00 % (429497 messages sealed here)"
+        );
+        assert_eq!(key_budget(0, 0), "0.00 % (0 messages sealed here)");
+    }
+
+    #[test]
+    fn only_a_bad_network_has_a_section() {
+        assert!(reachability(&Reach::default(), "10.0.0.6:7946".to_owned()).is_empty());
+        let silent = (1..=7)
+            .map(|number| format!("n{number}").as_str().into())
+            .collect();
+        let section = reachability(
+            &Reach {
+                silent,
+                ..Reach::default()
+            },
+            "10.0.0.6:7946".to_owned(),
+        );
+        let wanted = [
+            ("address", "10.0.0.6:7946"),
+            ("silent", "7"),
+            ("silent_members", "n1, n2, n3, n4, n5 and 2 more"),
+        ];
+        assert_eq!(
+            section,
+            wanted.map(|(key, value)| (key.as_bytes().to_vec(), value.as_bytes().to_vec()))
+        );
+    }
+
+    #[test]
+    fn of_several_scripts_with_one_filter_the_last_is_shown() {
+        let parse = |text| EventScript::parse(text).expect("reads");
+        let scripts = [
+            parse("user:a,query=1.sh"),
+            parse("2.sh"),
+            parse("query=3.sh"),
+        ]
+        .concat();
+        let want = [("*:", "2.sh"), ("query:", "3.sh"), ("user:a", "1.sh")];
+        assert_eq!(
+            handlers(&scripts),
+            want.map(|(key, script)| (key.as_bytes().to_vec(), script.as_bytes().to_vec()))
+        );
+    }
+}

@@ -1,0 +1,133 @@
+//! RPC listener and connections: a TCP port, a socket file or none.
+
+use std::fmt;
+use std::io::{self, Read, Write};
+use std::net::SocketAddr;
+use std::path::Path;
+
+use mio::Registry;
+use mio::event::Source;
+use mio::net::TcpListener;
+
+use crate::source;
+use crate::sys::LocalPeer;
+use crate::sys::socket_file::{self, SocketFile, listen_at};
+use villein::internal::os::errors::os_error;
+use villein::internal::os::listener::{Listener, accept_tcp};
+use villein::internal::os::sockets;
+
+/// The RPC address that disables RPC.
+const OFF: &str = "off";
+/// Prefix of an RPC address that names a socket file.
+const UNIX: &str = "unix:";
+
+/// The listener for RPC clients.
+pub(crate) struct RpcListener {
+    /// The socket file, if there is one. It is dropped before the socket: while the socket exists,
+    /// no other agent treats the file as stale.
+    _file: Option<SocketFile>,
+    /// The address of a TCP port.
+    pub(crate) addr: Option<SocketAddr>,
+    pub(crate) socket: Listener<(Box<dyn Connection>, Peer)>,
+}
+
+/// The remote end of a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Peer {
+    /// A TCP address.
+    Addr(SocketAddr),
+    /// A process on this host.
+    Process(LocalPeer),
+}
+
+impl fmt::Display for Peer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Addr(addr) => addr.fmt(f),
+            Self::Process(LocalPeer { uid, pid, .. }) => match pid {
+                Some(pid) => write!(f, "process {pid} of user {uid}"),
+                None => write!(f, "a process of user {uid}"),
+            },
+        }
+    }
+}
+
+impl Peer {
+    /// Returns `true` if the peer may use RPC. TCP peers always may. Local processes must run as
+    /// root or the agent's user.
+    pub(crate) const fn is_admitted(self) -> bool {
+        match self {
+            Self::Addr(_) => true,
+            Self::Process(peer) => peer.is_trusted,
+        }
+    }
+}
+
+/// A connection to a client.
+pub(crate) trait Connection: Read + Write + Source + Send {}
+
+impl<T: Read + Write + Source + Send> Connection for T {}
+
+fn accept_by_tcp(socket: &TcpListener) -> io::Result<(Box<dyn Connection>, Peer)> {
+    let (client, from) = accept_tcp(socket)?;
+    // Disables Nagle's algorithm, so that each write is sent at once. If this fails, replies are
+    // only slower.
+    let _ = client.set_nodelay(true);
+    Ok((Box::new(client), Peer::Addr(from)))
+}
+
+impl RpcListener {
+    /// Opens the listener for `addr`, which is `off`, `unix:PATH` or `host:port`.
+    ///
+    /// # Errors
+    /// Returns the system's error, worded as in Go.
+    pub(crate) fn open(addr: &str, registry: &Registry) -> io::Result<Self> {
+        let token = source::Source::RpcListener.token();
+        let failed = |error: io::Error| io::Error::new(error.kind(), os_error(&error));
+        let (socket, addr, file) = if addr == OFF {
+            (Ok(Listener::closed()), None, None)
+        } else if let Some(path) = addr.strip_prefix(UNIX) {
+            let (socket, file) = listen_at(Path::new(path)).map_err(|error| {
+                io::Error::new(error.kind(), format!("listen unix {path}: {error}"))
+            })?;
+            let accept = |socket: &_| {
+                let (client, peer) = socket_file::accept(socket)?;
+                Ok((Box::new(client) as Box<dyn Connection>, Peer::Process(peer)))
+            };
+            let socket = Listener::new(socket, accept, registry, token);
+            (socket, None, Some(file))
+        } else {
+            let socket = TcpListener::from_std(sockets::tcp_listener(addr)?);
+            let addr = socket.local_addr().map_err(failed)?;
+            let socket = Listener::new(socket, accept_by_tcp, registry, token);
+            (socket, Some(addr), None)
+        };
+        Ok(Self {
+            _file: file,
+            addr,
+            socket: socket.map_err(failed)?,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use mio::Poll;
+    use villein_core::Time;
+
+    #[test]
+    fn where_it_is_off_nothing_listens() {
+        let poll = Poll::new().expect("a poll");
+        let mut listener =
+            RpcListener::open("off", poll.registry()).expect("there is nothing to open");
+        listener.socket.set_ready();
+        listener
+            .socket
+            .accept(Time::ZERO, |_| panic!("nobody can come"));
+        assert_eq!(
+            (listener.addr, listener.socket.deadline(Time::ZERO)),
+            (None, None)
+        );
+    }
+}

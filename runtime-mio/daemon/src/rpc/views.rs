@@ -1,0 +1,219 @@
+//! Converts values of the core to their RPC form (rpc.md 6).
+
+use crate::rpc::protocol::{self as rpc, KeyOperation, StreamEvent};
+use serde_json::{Value, json};
+use villein_core::command::KeyOutcome;
+use villein_core::coordinate::Coordinate;
+use villein_core::event::{Event, MemberInfo};
+use villein_core::node::MemberView;
+use villein_core::time::nanos;
+use villein_core::wire::Encoding;
+use villein_core::{Diagnosis, Finding, Name, Node, Status, SwimState};
+
+use crate::handlers::event_script::EventKind;
+use villein::internal::os::clock::Clock;
+use villein::internal::os::local_time::rfc3339;
+
+/// The optional fields that a client wants in a member list.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Extras {
+    /// The encoding and the last failure.
+    pub(crate) encodings: bool,
+    pub(crate) details: bool,
+}
+
+/// Converts an entry of the member list. [`complete`] adds the extras that need the node.
+pub(crate) fn listed(view: &MemberView, extras: Extras) -> rpc::Member {
+    let encoding = if view.native {
+        Encoding::Native
+    } else {
+        Encoding::Memberlist
+    };
+    let details = rpc::Details {
+        is_suspected: view.state == Some(SwimState::Suspect),
+        ..rpc::Details::default()
+    };
+    rpc::Member {
+        encoding: extras.encodings.then(|| encoding.name().into()),
+        details: extras.details.then_some(details),
+        ..member(&view.info)
+    }
+}
+
+/// Fills in the extras of a member list.
+pub(crate) fn complete(mut reply: rpc::Reply, node: &Node) -> rpc::Reply {
+    let rpc::Body::Members(members) = &mut reply.body else {
+        return reply;
+    };
+    let has_extras = |it: &&mut rpc::Member| it.encoding.is_some() || it.details.is_some();
+    for member in members.iter_mut().filter(has_extras) {
+        let name = Name::new(&member.name);
+        let failure = node.failure(&name);
+        if let Some((details, known)) = member.details.as_mut().zip(node.details(&name)) {
+            details.age = known.status_age.map(nanos);
+            details.release = known
+                .release
+                .map(|it| it.to_string())
+                .unwrap_or_default()
+                .into();
+            details.is_pending = known.is_pending;
+            if let Some(failure) = &failure
+                && node.status(&name) == Status::Failed
+            {
+                details.reason = failure.summary().into();
+            }
+        }
+        if member.encoding.is_some() {
+            member.failure = failure.map(|failure| failure.to_string().into_bytes());
+        }
+    }
+    reply
+}
+
+/// Converts the whole member list, without encodings.
+pub(crate) fn members(node: &Node) -> impl Iterator<Item = rpc::Member> {
+    node.members().into_iter().map(|view| member(&view.info))
+}
+
+/// Converts a member.
+pub(crate) fn member(info: &MemberInfo) -> rpc::Member {
+    let versions = info.versions;
+    rpc::Member {
+        name: info.name.as_bytes().to_vec(),
+        addr: info.addr.ip_bytes().to_vec(),
+        port: info.addr.port(),
+        tags: info.tags().into_iter().collect(),
+        status: info.status.to_string().into_bytes(),
+        protocol: [
+            versions.protocol_min(),
+            versions.protocol_max(),
+            versions.protocol_current(),
+        ],
+        delegate: [
+            versions.delegate_min(),
+            versions.delegate_max(),
+            versions.delegate_current(),
+        ],
+        encoding: None,
+        failure: None,
+        details: None,
+    }
+}
+
+/// Returns a member as `serf members -format=json` and the page `/members` show it. Invalid UTF-8
+/// is replaced.
+pub fn member_json(member: &rpc::Member) -> Value {
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let [least, most, spoken] = member.delegate;
+    let mut json = json!({
+        "name": text(&member.name),
+        "addr": member.address(),
+        "port": member.port,
+        "tags": member.tags.iter().map(|(key, value)| (text(key), text(value))).collect::<Value>(),
+        "status": text(&member.status),
+        "protocol": {
+            "max": most,
+            "min": least,
+            "version": spoken,
+        },
+    });
+    if let Some(encoding) = &member.encoding {
+        json["encoding"] = text(encoding).into();
+    }
+    if let Some(failure) = &member.failure {
+        json["last_failure"] = text(failure).into();
+    }
+    json
+}
+
+/// Converts a diagnosis that has just ended.
+pub(crate) fn diagnosis(diagnosis: Diagnosis) -> rpc::WhyReport {
+    let texts = |texts: Vec<String>| texts.into_iter().map(String::into_bytes).collect();
+    let bytes = |name: &Name| name.as_bytes().to_vec();
+    let finding = |finding: Finding| rpc::WhyFinding {
+        cause: finding.cause.name().into(),
+        member: bytes(&finding.member),
+        with: finding.with.iter().map(bytes).collect(),
+        since: rfc3339(
+            Clock::wall().saturating_sub_unsigned(finding.age.unwrap_or_default().as_secs()),
+        )
+        .into(),
+        text: finding.text.into_bytes(),
+        evidence: texts(finding.evidence),
+    };
+    let rows = diagnosis.matrix.into_iter();
+    rpc::WhyReport {
+        asked: diagnosis.asked.into(),
+        answered: diagnosis.answered.into(),
+        findings: diagnosis.findings.into_iter().map(finding).collect(),
+        notes: texts(diagnosis.notes),
+        evidence: texts(diagnosis.evidence),
+        matrix: rows.map(|(name, row)| (bytes(&name), texts(row))).collect(),
+    }
+}
+
+/// Converts a network coordinate.
+pub(crate) fn coordinate(coordinate: Coordinate) -> rpc::Coordinate {
+    rpc::Coordinate {
+        adjustment: coordinate.adjustment,
+        error: coordinate.error,
+        height: coordinate.height,
+        vec: coordinate.vec.to_vec(),
+    }
+}
+
+/// Converts the result of a key operation. Includes only what the operation asked for.
+pub(crate) fn keys(outcome: KeyOutcome, operation: KeyOperation) -> rpc::KeyReport {
+    let messages = outcome.messages.into_iter();
+    let keys = outcome
+        .keys
+        .into_iter()
+        .map(|(key, count)| (key.into_bytes(), count.into()));
+    let bytes = |ring: Vec<String>| ring.into_iter().map(String::into_bytes).collect();
+    let rings = outcome
+        .rings
+        .into_iter()
+        .map(|(name, ring)| (name.as_bytes().to_vec(), Some(bytes(ring))));
+    let silent = outcome
+        .missing
+        .iter()
+        .map(|name| (name.as_bytes().to_vec(), None));
+    rpc::KeyReport {
+        messages: messages
+            .map(|(name, text)| (name.as_bytes().to_vec(), text.into_bytes()))
+            .collect(),
+        keys: operation.is_question().then(|| keys.collect()),
+        nodes: outcome.nodes.into(),
+        errors: outcome.errors.into(),
+        responses: outcome.responses.into(),
+        rings: (operation == KeyOperation::Status).then(|| rings.chain(silent).collect()),
+    }
+}
+
+/// Converts an event for a stream. Returns `None` if streams do not show it.
+pub(crate) fn stream_event(event: &Event) -> Option<StreamEvent> {
+    Some(match event {
+        Event::Members { kind, members } => StreamEvent::Members {
+            kind: EventKind::Members(*kind).as_str(),
+            members: members.iter().map(member).collect(),
+        },
+        Event::User(event) => StreamEvent::User {
+            ltime: event.ltime.0,
+            name: event.name.to_vec(),
+            payload: payload(&event.payload),
+            coalesce: event.coalesce,
+        },
+        Event::Query(query) => StreamEvent::Query {
+            ltime: query.key.ltime.0,
+            name: query.name.to_vec(),
+            payload: payload(&query.payload),
+        },
+        Event::Shutdown(_) => return None,
+    })
+}
+
+/// Converts the payload of a record. An empty payload becomes nil, as upstream encodes it (rpc.md
+/// 2).
+pub(crate) fn payload(bytes: &[u8]) -> Option<Vec<u8>> {
+    (!bytes.is_empty()).then(|| bytes.to_vec())
+}

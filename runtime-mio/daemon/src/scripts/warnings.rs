@@ -1,0 +1,109 @@
+//! Warnings about risky event handler configurations (U-69, U-70).
+
+use villein_core::go_text::GoQuoted;
+use villein_core::types::Tags;
+
+use crate::handlers::event_script::EventScript;
+use crate::handlers::invocation;
+use crate::options::LiveOptions;
+use crate::parts::Context;
+use crate::scripts::Scripts;
+use villein::internal::log::Journal;
+
+impl Scripts {
+    /// Warns about risky event handlers, except for those in `known`, which were checked before.
+    pub(crate) fn warn(
+        &mut self,
+        context: &mut Context<'_>,
+        live: &LiveOptions,
+        known: &[EventScript],
+    ) {
+        let new: Vec<_> = live
+            .event_handlers
+            .iter()
+            .filter(|handler| !known.contains(handler))
+            .cloned()
+            .collect();
+        if !context.node.stats().encrypted {
+            warn_of_shells(&new, context.journal);
+        }
+        // Missing programs are logged later, by `poll_check`.
+        self.check.request(new);
+        self.warn_of_tags(context, live);
+    }
+
+    /// Warns about tags that share an environment variable in handlers. Repeats the warning only
+    /// when these tags change. Without handlers there is no warning.
+    pub(crate) fn warn_of_tags(&mut self, context: &mut Context<'_>, live: &LiveOptions) {
+        let shared = if live.event_handlers.is_empty() {
+            Vec::new()
+        } else {
+            shared_lines(&context.node.tags())
+        };
+        if shared != self.shared_variables {
+            for line in &shared {
+                context.journal.warn(format_args!("agent: {line}"));
+            }
+            self.shared_variables = shared;
+        }
+    }
+
+    /// Warns about handlers whose program is missing or not executable.
+    pub(super) fn poll_check(&mut self, journal: &mut Journal) {
+        for problem in self.check.take() {
+            journal.warn(format_args!("agent: {problem}"));
+        }
+    }
+}
+
+/// Warns about handlers that execute their input, because gossip is unencrypted.
+fn warn_of_shells(handlers: &[EventScript], journal: &mut Journal) {
+    for handler in handlers.iter().filter(|handler| handler.runs_its_input()) {
+        let problem = format_args!(
+            "agent: Event handler '{}={}' executes its input and gossip is unencrypted: anyone who can reach this port can \
+             run commands. Set encrypt_key.",
+            handler.filter(),
+            handler.script
+        );
+        journal.warn(problem);
+    }
+}
+
+fn shared_lines(tags: &Tags) -> Vec<String> {
+    let line = |(variable, tags): (String, Vec<&[u8]>)| {
+        let (last, others) = tags.split_last()?;
+        let others: Vec<String> = others.iter().map(|tag| GoQuoted(tag).to_string()).collect();
+        let (last, others) = (GoQuoted(last), others.join(", "));
+        Some(format!(
+            "The tags {others} and {last} are one variable for event handlers: {variable} is that of {last}"
+        ))
+    };
+    invocation::shared_variables(tags)
+        .into_iter()
+        .filter_map(line)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_tags_of_a_variable_are_named_and_the_one_that_counts() {
+        let tags = |names: &[&str]| {
+            names
+                .iter()
+                .map(|name| (name.as_bytes().to_vec(), Vec::new()))
+                .collect()
+        };
+        assert_eq!(shared_lines(&tags(&["a-b", "a", "role"])), [""; 0]);
+        let wanted = [
+            "The tags \"A_B\", \"a-b\" and \"a_b\" are one variable for event handlers: SERF_TAG_A_B is that of \"a_b\"",
+            "The tags \"X\" and \"x\" are one variable for event handlers: SERF_TAG_X is that of \"x\"",
+        ];
+        assert_eq!(
+            shared_lines(&tags(&["x", "a_b", "A_B", "X", "a-b", "y"])),
+            wanted
+        );
+    }
+}

@@ -1,0 +1,135 @@
+//! Signals (cli.md 3.5 and 3.6).
+
+use std::mem;
+use std::sync::Arc;
+
+use mio::Waker;
+use villein_core::MemberEventKind;
+use villein_core::command::Reply;
+
+use crate::handlers::event_script::EventKind;
+use crate::parts::Context;
+use crate::parts::{DaemonParts, Ticket};
+use crate::source::Source;
+use crate::sys::Signal;
+use crate::sys::signals::Signals;
+use villein::internal::driver::context::Asker;
+use villein::internal::driver::{End, Stage};
+use villein::internal::log::Journal;
+use villein::internal::os::threads::Watched;
+
+/// The signals of this process.
+pub(super) struct SignalSource {
+    is_wanted: bool,
+    waker: Arc<Waker>,
+    signals: Option<Signals>,
+    /// The signals from a [`SignalSender`].
+    sent: Arc<Watched<Vec<Signal>>>,
+}
+
+/// Passes signals to one daemon, for tests that run several in one process.
+pub struct SignalSender {
+    sent: Arc<Watched<Vec<Signal>>>,
+    waker: Arc<Waker>,
+}
+
+impl SignalSender {
+    /// Makes the daemon handle a signal as if the process had received it.
+    pub fn send(&self, signal: Signal) {
+        self.sent.lock().push(signal);
+        // Waking fails only if the daemon has ended.
+        _ = self.waker.wake();
+    }
+}
+
+impl SignalSource {
+    pub(super) fn new(is_wanted: bool, waker: Arc<Waker>) -> Self {
+        Self {
+            is_wanted,
+            waker,
+            signals: None,
+            sent: Arc::default(),
+        }
+    }
+
+    pub(super) fn sender(&self) -> SignalSender {
+        SignalSender {
+            sent: Arc::clone(&self.sent),
+            waker: Arc::clone(&self.waker),
+        }
+    }
+
+    /// Handles SIGUSR1 and SIGUSR2 from the start, so that they never kill the process.
+    pub(super) fn listen(&mut self, context: &mut Context<'_>) {
+        if self.is_wanted {
+            match Signals::listen(context.registry, Source::Signals.token(), &self.waker) {
+                Ok(signals) => self.signals = Some(signals),
+                Err(error) => context
+                    .journal
+                    .error(format_args!("agent: signals are not handled: {error}")),
+            }
+        }
+    }
+
+    /// Handles all signals from now on.
+    pub(super) fn handle_all(&self, journal: &mut Journal) {
+        if let Some(Err(error)) = self.signals.as_ref().map(Signals::listen_to_all) {
+            journal.error(format_args!("agent: signals are not handled: {error}"));
+        }
+    }
+
+    /// Returns the received signals, each once.
+    pub(super) fn take(&mut self) -> Vec<Signal> {
+        let mut signals = mem::take(&mut *self.sent.lock());
+        if let Some(received) = &mut self.signals {
+            signals.extend(received.take());
+        }
+        signals
+    }
+}
+
+impl DaemonParts {
+    /// Handles a signal. During start-up and shutdown, only [`Signal::Measurements`] has an effect.
+    pub(crate) fn on_signal(&mut self, context: &mut Context<'_>, signal: Signal) {
+        if signal == Signal::Measurements {
+            return self.metrics.dump(context);
+        }
+        match context.stage() {
+            Stage::Running => {}
+            Stage::Leaving(_) => return context.stop(End::ABRUPT),
+            Stage::Finishing { end, .. } => return context.stop(end),
+            Stage::Starting | Stage::Stopping(_) => return,
+        }
+        context
+            .journal
+            .print(format_args!("==> Caught signal: {}", signal.name()));
+        let live = self.configuration.live();
+        let leaves = match signal {
+            Signal::Hangup => return self.configuration.reload(context.journal),
+            Signal::Measurements => return,
+            Signal::Interrupt => !live.skip_leave_on_interrupt,
+            Signal::Terminate => live.leave_on_terminate,
+        };
+        let on_leave = EventKind::Members(MemberEventKind::Leave);
+        let has_leave_handlers = live
+            .event_handlers
+            .iter()
+            .any(|it| it.is_for(on_leave, b""));
+        context.limit_stop(self.stop_timeout, has_leave_handlers);
+        if !leaves {
+            return context.stop(End::ABRUPT);
+        }
+        context
+            .journal
+            .print(format_args!("==> Gracefully shutting down agent..."));
+        context.leave_and_stop(Asker::Part(Ticket::Signal));
+    }
+}
+
+/// Handles the result of a leave requested by a signal.
+pub(super) fn left(context: &mut Context<'_>, reply: &Reply) {
+    if let Reply::Failed(error) = reply {
+        context.journal.print(format_args!("==> Error: {error}"));
+        context.stop(End::ABRUPT);
+    }
+}

@@ -1,0 +1,85 @@
+//! Runs a process to its end, with a time limit. This is for commands: the agent must not wait.
+
+#![expect(clippy::disallowed_methods, reason = "only commands call it")]
+
+use std::io::{self, Write as _};
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::mpsc::{RecvTimeoutError, sync_channel};
+use std::time::Duration;
+use std::{fmt, thread};
+
+use villein_core::limits::HANDLER_KILL_DELAY;
+
+use crate::handlers::process::SUPERVISOR_VARIABLES;
+use crate::sys::process::{self, Killer};
+use villein::internal::os::errors::os_error;
+
+/// Why a process did not succeed.
+#[derive(Debug)]
+pub enum Failure {
+    /// It could not be started.
+    Start(io::Error),
+    /// It ended with an error, or by a signal.
+    Exit(std::process::ExitStatus),
+    /// It was ended at its time limit.
+    TimedOut,
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Start(error) => f.write_str(&os_error(error)),
+            Self::Exit(status) => f.write_str(&process::status_text(*status)),
+            Self::TimedOut => f.write_str("timed out"),
+        }
+    }
+}
+
+/// Returns the command that runs a line in the system's shell.
+pub fn shell(line: &str) -> Command {
+    process::shell(line)
+}
+
+/// Runs a command in a process group of its own, with `input` as its standard input. After
+/// `timeout`, the group is ended like that of an event handler.
+///
+/// # Errors
+/// Fails unless the process exits with 0 in time.
+pub fn run(mut command: Command, input: Arc<[u8]>, timeout: Duration) -> Result<(), Failure> {
+    for name in SUPERVISOR_VARIABLES {
+        command.env_remove(name);
+    }
+    let (mut writer, stdin) = process::blocking_pipe_to_child().map_err(Failure::Start)?;
+    // The process need not read its input, and may pass the pipe on to a service that outlives it.
+    // So nobody waits for this thread.
+    let feed = move || _ = writer.write_all(&input);
+    thread::Builder::new().spawn(feed).map_err(Failure::Start)?;
+
+    let killer = Arc::new(Killer::default());
+    let (sender, ended) = sync_channel(1);
+    let wait = {
+        let killer = Arc::clone(&killer);
+        move || _ = sender.send(process::run(command, stdin, Some(&killer), drop))
+    };
+    thread::Builder::new().spawn(wait).map_err(Failure::Start)?;
+
+    let mut result = ended.recv_timeout(timeout);
+    if matches!(result, Err(RecvTimeoutError::Timeout)) && killer.terminate().is_none() {
+        // It has ended just now, or while this process was frozen.
+        result = ended.recv_timeout(HANDLER_KILL_DELAY);
+    }
+    match result {
+        Ok(Ok(status)) if status.success() => Ok(()),
+        Ok(Ok(status)) => Err(Failure::Exit(status)),
+        Ok(Err(error)) => Err(Failure::Start(error)),
+        Err(_) => {
+            if ended.recv_timeout(HANDLER_KILL_DELAY).is_err() {
+                killer.kill();
+                // A process with other privileges cannot be killed. The next one must not overlap it.
+                _ = ended.recv();
+            }
+            Err(Failure::TimedOut)
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Everything of the daemon and of `serf` that differs between operating systems: processes,
+//! signals, socket files and access rights.
+//!
+//! `unix/` and `windows/` have the same modules with the same interface. In `unix/`, `linux.rs` has
+//! what only Linux offers, and `posix.rs` the portable counterpart, which the feature `posix`
+//! selects on Linux too, so that it can be tested there. A setting that a system cannot honour goes
+//! into its `UNSUPPORTED`.
+
+mod signal;
+#[cfg(unix)]
+mod unix;
+#[cfg(windows)]
+mod windows;
+
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::Errno;
+pub use signal::Signal;
+#[cfg(unix)]
+pub use unix::*;
+use villein::internal::os::sys::AsSocket;
+pub use villein::internal::os::sys::read_proc;
+#[cfg(windows)]
+pub use windows::*;
+
+/// A feature that not every system has. [`UNSUPPORTED`] lists those that this one lacks.
+#[derive(Clone, Copy, Debug)]
+pub enum Feature {
+    /// Logging to syslog.
+    Syslog,
+    /// RPC on a socket file.
+    UnixSockets,
+}
+
+/// A kind of access to a file or directory.
+#[derive(Clone, Copy, Debug)]
+pub enum Access {
+    /// Reading and writing a file.
+    ReadWrite,
+    /// Creating a file in a directory.
+    Create,
+    /// Executing a program.
+    Execute,
+}
+
+/// How processes are ended.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Ending {
+    /// They may clean up first.
+    Terminate,
+    Kill,
+}
+
+/// A process at the other end of a socket file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LocalPeer {
+    /// Its user id.
+    pub uid: u32,
+    /// Its process id, if the system reports it.
+    pub pid: Option<i32>,
+    /// `true` for root and for the user of this process.
+    pub is_trusted: bool,
+}
+
+/// Returns the wildcard address with the IP version and port of `addr`.
+#[cfg_attr(target_os = "linux", allow(dead_code))]
+fn wildcard(addr: SocketAddr) -> SocketAddr {
+    match addr {
+        SocketAddr::V4(_) => (Ipv4Addr::UNSPECIFIED, addr.port()).into(),
+        SocketAddr::V6(_) => (Ipv6Addr::UNSPECIFIED, addr.port()).into(),
+    }
+}
+
+/// Waits until a read from a socket does not block.
+///
+/// A read timeout on the socket can lose data: on Windows, what arrives as it expires, and on macOS,
+/// what has arrived before the peer closed, because it cannot be set any more.
+///
+/// # Errors
+/// Returns `TimedOut` after `timeout`, and `Interrupted` after a signal.
+pub fn wait_readable(socket: &impl AsSocket, timeout: Duration) -> io::Result<()> {
+    let longest = Duration::from_millis(i32::MAX as u64);
+    let timeout = timeout.min(longest).try_into().map_err(io::Error::other)?;
+    match poll(&mut [PollFd::new(socket, PollFlags::IN)], Some(&timeout))? {
+        0 => Err(io::ErrorKind::TimedOut.into()),
+        _ => Ok(()),
+    }
+}
+
+/// Returns `true` if a datagram was too large for its socket.
+pub(crate) fn is_too_large(error: &io::Error) -> bool {
+    Errno::from_io_error(error) == Some(Errno::MSGSIZE)
+}
+
+/// Returns `true` if the queue of a Unix datagram socket is full on macOS or FreeBSD. Linux blocks
+/// instead.
+pub(crate) fn is_queue_full(error: &io::Error) -> bool {
+    Errno::from_io_error(error) == Some(Errno::NOBUFS)
+}

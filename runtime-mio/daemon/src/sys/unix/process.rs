@@ -1,0 +1,307 @@
+//! Child processes, and pipes to them that the poll loop can watch.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsRawFd as _, OwnedFd};
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
+use std::process::{Command, ExitStatus, Stdio};
+use std::time::Duration;
+
+pub(crate) use mio::unix::pipe::{Receiver as Reader, Sender as Writer};
+use rustix::io::Errno;
+use rustix::process::{
+    Pid, Signal, WaitId, WaitIdOptions, getpgid, kill_process, kill_process_group,
+    test_kill_process_group, waitid,
+};
+use signal_hook::consts::{
+    SIGABRT, SIGALRM, SIGBUS, SIGFPE, SIGHUP, SIGILL, SIGINT, SIGKILL, SIGPIPE, SIGQUIT, SIGSEGV,
+    SIGTERM, SIGTRAP, SIGUSR1, SIGUSR2,
+};
+
+use super::descriptors;
+use crate::sys::Ending;
+use villein::internal::os::threads::Watched;
+
+/// The program that runs command lines.
+pub(crate) const SHELL: &str = "/bin/sh";
+
+/// Interval of the checks on a stopped process or a terminated group, for which no call waits.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Returns the command that runs a line in the shell.
+pub(crate) fn shell(line: &str) -> Command {
+    let mut command = Command::new(SHELL);
+    command.arg("-c").arg(line);
+    command
+}
+
+/// Returns the shell's text for the value of a variable.
+pub fn shell_variable(name: &str) -> String {
+    format!("${name}")
+}
+
+/// Returns the shell's command that sets a variable for later commands.
+pub fn shell_assignment(name: &str, value: &str) -> String {
+    format!("export {name}={value}")
+}
+
+/// Gives a child its own process group, so that it does not get the terminal's Ctrl-C.
+pub fn detach(command: &mut Command) -> &mut Command {
+    command.process_group(0)
+}
+
+/// Returns a pipe to a child: our end, which does not block, and the child's.
+pub(crate) fn pipe_to_child() -> io::Result<(Writer, File)> {
+    let (theirs, ours) = descriptors::retry_with_raised_limit(io::pipe)?;
+    let ours = Writer::from(OwnedFd::from(ours));
+    ours.set_nonblocking(true)?;
+    Ok((ours, OwnedFd::from(theirs).into()))
+}
+
+/// Returns a pipe to a child whose writes block: our end and the child's.
+pub(crate) fn blocking_pipe_to_child() -> io::Result<(io::PipeWriter, File)> {
+    let (theirs, ours) = io::pipe()?;
+    Ok((ours, OwnedFd::from(theirs).into()))
+}
+
+/// Returns a pipe from a child: our end, which does not block, and the child's.
+pub(crate) fn pipe_from_child() -> io::Result<(Reader, File)> {
+    let (ours, theirs) = descriptors::retry_with_raised_limit(io::pipe)?;
+    let ours = Reader::from(OwnedFd::from(ours));
+    ours.set_nonblocking(true)?;
+    Ok((ours, OwnedFd::from(theirs).into()))
+}
+
+/// Returns a second handle for a child's end of a pipe.
+pub(crate) fn duplicate(end: &File) -> io::Result<File> {
+    descriptors::retry_with_raised_limit(|| end.try_clone())
+}
+
+/// Discards the rest of a child's output in a process that outlives this one. Otherwise the child
+/// would die of SIGPIPE.
+pub(crate) fn drain_after_exit(output: Reader) -> io::Result<()> {
+    output.set_nonblocking(false)?;
+    spawn_cat(OwnedFd::from(output).into(), Stdio::null())
+}
+
+/// Returns a pipe whose content such a process copies to a child's input.
+pub(crate) fn feed_after_exit(input: Writer) -> io::Result<Writer> {
+    input.set_nonblocking(false)?;
+    let (ours, theirs) = pipe_to_child()?;
+    spawn_cat(theirs.into(), OwnedFd::from(input).into())?;
+    Ok(ours)
+}
+
+#[expect(clippy::disallowed_methods, reason = "runs only at the end")]
+fn spawn_cat(from: Stdio, to: Stdio) -> io::Result<()> {
+    let mut cat = shell("exec cat");
+    cat.stdin(from).stdout(to).stderr(Stdio::null());
+    detach(cat.current_dir("/")).spawn().map(drop)
+}
+
+/// Lets another thread end a process and its group while [`run`] waits for them.
+#[derive(Default)]
+pub(crate) struct Killer(Watched<Victim>);
+
+#[derive(Default)]
+struct Victim {
+    /// Set only until the process is reaped, because the system may reuse the id then.
+    process: Option<Pid>,
+    /// The group, from SIGTERM until it is empty or killed.
+    terminated: Option<Pid>,
+}
+
+impl Killer {
+    /// Sends SIGTERM. Returns whether that worked, or `None` if the process does not run.
+    pub(crate) fn terminate(&self) -> Option<bool> {
+        let mut victim = self.0.lock();
+        let process = victim.process?;
+        // It may have ended in time while this process was frozen.
+        if has_ended(process, WaitIdOptions::NOHANG) {
+            return None;
+        }
+        victim.terminated = terminate(process).then_some(process);
+        Some(victim.terminated.is_some())
+    }
+
+    /// Kills what [`Self::terminate`] has left running.
+    pub(crate) fn kill(&self) {
+        let mut victim = self.0.lock();
+        if let Some(group) = victim.terminated.take() {
+            let _ = kill_process_group(group, Signal::KILL);
+        }
+        if let Some(process) = victim.process {
+            let _ = kill_process(process, Signal::KILL);
+        }
+    }
+
+    /// Waits for the rest of a terminated group, because `sh -c` dies at once while the script that
+    /// it has started may be cleaning up. The id of a group is not reused while it has members.
+    #[expect(clippy::disallowed_methods, reason = "runs in the thread of a script")]
+    fn wait_for_group(&self) {
+        let has_members = |group| test_kill_process_group(group).is_ok();
+        while self.0.lock().terminated.is_some_and(has_members) {
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        self.0.lock().terminated = None;
+    }
+}
+
+/// Waits until a child ends or stops, unless `options` has `NOHANG`. The child is not reaped, so its
+/// id stays valid.
+fn has_ended(child: Pid, options: WaitIdOptions) -> bool {
+    // macOS reports a stopped child even without `STOPPED`. With it, all systems behave alike.
+    let options = options | WaitIdOptions::EXITED | WaitIdOptions::STOPPED | WaitIdOptions::NOWAIT;
+    match waitid(WaitId::Pid(child), options) {
+        Ok(status) => status.is_some_and(|status| !status.stopped()),
+        Err(error) => error != Errno::INTR,
+    }
+}
+
+/// Sends SIGTERM as [`signal`] does, and returns whether that worked.
+fn terminate(process: Pid) -> bool {
+    let is_sent = signal(process, Signal::TERM);
+    // A stopped process could not clean up.
+    signal(process, Signal::CONT);
+    is_sent
+}
+
+/// Signals a process's group, and the process if it has left that. Neither works if they run with
+/// other privileges.
+fn signal(process: Pid, signal: Signal) -> bool {
+    let has_left = getpgid(Some(process)) != Ok(process);
+    let group = kill_process_group(process, signal).is_ok();
+    (has_left && kill_process(process, signal).is_ok()) || group
+}
+
+/// Returns the group that a process leads. No handler has the pid 1, and as a group it means all
+/// processes.
+fn group_of(leader: u32) -> Option<Pid> {
+    Pid::from_raw(leader.try_into().ok()?).filter(|leader| !leader.is_init())
+}
+
+/// Returns `true` while the group of a process that is not our child has members.
+pub(crate) fn has_group(leader: u32) -> bool {
+    group_of(leader).is_some_and(|group| test_kill_process_group(group).is_ok())
+}
+
+/// Signals such a process and its group. Returns `true` if that has worked.
+pub(crate) fn end_group(leader: u32, ending: Ending) -> bool {
+    let Some(leader) = group_of(leader) else {
+        return false;
+    };
+    match ending {
+        Ending::Terminate => terminate(leader),
+        Ending::Kill => signal(leader, Signal::KILL),
+    }
+}
+
+/// Starts a process with this input, passes its pid to `on_start`, and waits for its end. With a
+/// `killer`, it gets its own process group.
+#[expect(clippy::disallowed_methods, reason = "its callers say why")]
+pub(crate) fn run(
+    mut command: Command,
+    input: File,
+    killer: Option<&Killer>,
+    on_start: impl FnOnce(u32),
+) -> io::Result<ExitStatus> {
+    if killer.is_some() {
+        detach(&mut command);
+    }
+    let newest = input.as_raw_fd();
+    let child = descriptors::spawn(command.stdin(input), newest);
+    // Closes our copies of the child's pipe ends. Otherwise its output would never end.
+    drop(command);
+    let mut child = child?;
+    on_start(child.id());
+    let Some(killer) = killer else {
+        return child.wait();
+    };
+    let pid = Pid::from_child(&child);
+    killer.0.lock().process = Some(pid);
+    while !has_ended(pid, WaitIdOptions::empty()) {
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    killer.0.lock().process = None;
+    let status = child.wait();
+    killer.wait_for_group();
+    status
+}
+
+/// Returns the exit status worded as in Go.
+pub(crate) fn status_text(status: ExitStatus) -> String {
+    let Some(signal) = status.signal() else {
+        return format!("exit status {}", status.code().unwrap_or_default());
+    };
+    let dumped = if status.core_dumped() {
+        " (core dumped)"
+    } else {
+        ""
+    };
+    match SIGNALS.iter().find(|(number, _)| *number == signal) {
+        Some((_, name)) => format!("signal: {name}{dumped}"),
+        None => format!("signal: signal {signal}{dumped}"),
+    }
+}
+
+/// Go's names of the signals that end a process.
+const SIGNALS: [(i32, &str); 15] = [
+    (SIGHUP, "hangup"),
+    (SIGINT, "interrupt"),
+    (SIGQUIT, "quit"),
+    (SIGILL, "illegal instruction"),
+    (SIGTRAP, "trace/breakpoint trap"),
+    (SIGABRT, "aborted"),
+    (SIGBUS, "bus error"),
+    (SIGFPE, "floating point exception"),
+    (SIGKILL, "killed"),
+    (SIGUSR1, "user defined signal 1"),
+    (SIGSEGV, "segmentation fault"),
+    (SIGUSR2, "user defined signal 2"),
+    (SIGPIPE, "broken pipe"),
+    (SIGALRM, "alarm clock"),
+    (SIGTERM, "terminated"),
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[expect(clippy::disallowed_methods, reason = "a test may wait")]
+    fn a_process_that_has_ended_is_not_terminated() {
+        let mut child = detach(&mut shell("true")).spawn().expect("it starts");
+        let (killer, pid) = (Killer::default(), Pid::from_child(&child));
+        killer.0.lock().process = Some(pid);
+        while !has_ended(pid, WaitIdOptions::empty()) {}
+        assert_eq!(killer.terminate(), None);
+        assert!(child.wait().expect("it has ended").success());
+    }
+
+    #[test]
+    fn an_end_is_told_in_gos_words() {
+        for (raw, text) in [
+            (3 << 8, "exit status 3"),
+            (9, "signal: killed"),
+            (11 | 0x80, "signal: segmentation fault (core dumped)"),
+        ] {
+            assert_eq!(status_text(ExitStatus::from_raw(raw)), text);
+        }
+    }
+
+    #[test]
+    fn a_stopped_process_is_terminated() {
+        let killer = std::sync::Arc::new(Killer::default());
+        let (_writer, input) = pipe_to_child().expect("a pipe");
+        let (theirs, (sender, ended)) = (killer.clone(), std::sync::mpsc::sync_channel(1));
+        std::thread::spawn(move || {
+            sender.send(run(shell("kill -STOP $$"), input, Some(&theirs), drop))
+        });
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
+        let is_stopped = |pid| matches!(waitid(WaitId::Pid(pid), options), Ok(Some(_)));
+        villein_testing::wait_until(|| killer.0.lock().process.is_some_and(is_stopped));
+        assert_eq!(killer.terminate(), Some(true));
+        let status = ended.iter().next().expect("a result").expect("it has run");
+        assert_eq!(status.signal(), Some(SIGTERM));
+    }
+}

@@ -1,0 +1,130 @@
+//! Unix signals as events of the poll loop.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use mio::{Interest, Registry, Token, Waker};
+use signal_hook::consts::{SIGCHLD, SIGHUP, SIGINT, SIGPIPE, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2};
+use signal_hook::flag;
+use signal_hook_mio::v1_0::Signals as Pipe;
+
+use crate::sys::Signal;
+
+/// The exit code after SIGQUIT, which is that of Go.
+const QUIT_CODE: i32 = 2;
+
+const NUMBERS: [(Signal, i32); 4] = [
+    (Signal::Interrupt, SIGINT),
+    (Signal::Terminate, SIGTERM),
+    (Signal::Hangup, SIGHUP),
+    (Signal::Measurements, SIGUSR1),
+];
+
+/// The signal handlers of this process.
+pub(crate) struct Signals(Pipe);
+
+impl Signals {
+    /// Installs handlers for SIGUSR1 and for SIGUSR2, which is ignored.
+    ///
+    /// SIGCHLD gets a handler without effect. If the parent process ignores SIGCHLD, the agent
+    /// inherits that, and the system would then discard the exit status of its scripts.
+    ///
+    /// SIGQUIT ends the process at once (cli.md 3.5), also if the parent ignores it, as a script
+    /// does for `serf agent &`.
+    pub(crate) fn listen(registry: &Registry, token: Token, _: &Arc<Waker>) -> io::Result<Self> {
+        flag::register(SIGCHLD, Arc::default())?;
+        flag::register_conditional_shutdown(SIGQUIT, QUIT_CODE, Arc::new(AtomicBool::new(true)))?;
+        let mut pipe = Pipe::new([SIGUSR1, SIGUSR2])?;
+        registry.register(&mut pipe, token, Interest::READABLE)?;
+        Ok(Self(pipe))
+    }
+
+    /// Installs the handlers for SIGINT, SIGTERM and SIGHUP. Until then these signals end the
+    /// process.
+    pub(crate) fn listen_to_all(&self) -> io::Result<()> {
+        [SIGINT, SIGTERM, SIGHUP]
+            .into_iter()
+            .try_for_each(|number| self.0.add_signal(number))
+    }
+
+    /// Returns the received signals, each once.
+    pub(crate) fn take(&mut self) -> impl Iterator<Item = Signal> {
+        let known = |number| NUMBERS.into_iter().find(|known| known.1 == number);
+        self.0.pending().filter_map(known).map(|(signal, _)| signal)
+    }
+}
+
+/// Calls `act` in a new thread whenever one of these signals arrives. Each signal can have one such
+/// function.
+///
+/// # Errors
+/// Returns the system's error if no handler or thread can be created.
+pub fn on_signal(
+    wanted: &[Signal],
+    mut act: impl FnMut(Signal) + Send + 'static,
+) -> io::Result<()> {
+    let numbers = NUMBERS.iter().filter(|(signal, _)| wanted.contains(signal));
+    let mut signals = signal_hook::iterator::Signals::new(numbers.map(|(_, number)| number))?;
+    let known = |number| NUMBERS.into_iter().find(|known| known.1 == number);
+    let wait = move || signals.forever().filter_map(known).for_each(|it| act(it.0));
+    std::thread::Builder::new().spawn(wait).map(drop)
+}
+
+/// Returns `true` if this process was started with SIGHUP ignored, as by `nohup`.
+#[expect(clippy::disallowed_methods, reason = "only commands call it")]
+pub fn ignores_hangup() -> bool {
+    let mask = crate::sys::read_proc("self/status").and_then(|status| {
+        let mask = status
+            .lines()
+            .find_map(|line| line.strip_prefix("SigIgn:"))?;
+        u128::from_str_radix(mask.trim(), 16).ok()
+    });
+    if let Some(mask) = mask {
+        return mask & (1 << (SIGHUP - 1)) != 0;
+    }
+    // `sigaction` needs unsafe code, but a child inherits the disposition.
+    let child = super::process::shell("kill -HUP $$").status();
+    child.is_ok_and(|status| status.success())
+}
+
+/// Ends the process with SIGPIPE, like any program that writes to a closed pipe. A shell shows this
+/// as exit code 141.
+///
+/// This is necessary because Rust's runtime ignores SIGPIPE. It does nothing if the signal cannot
+/// be raised.
+pub fn die_of_broken_pipe() {
+    // This fails only for an invalid signal number.
+    let _ = signal_hook::low_level::emulate_default_handler(SIGPIPE);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use mio::{Events, Poll};
+    use std::time::Duration;
+
+    #[test]
+    fn signals_of_the_process_wake_the_loop() {
+        let mut poll = Poll::new().expect("a poll");
+        let mut signals = Signals::listen(
+            poll.registry(),
+            Token(0),
+            &Arc::new(Waker::new(poll.registry(), Token(9)).expect("a waker")),
+        )
+        .expect("listens");
+        signals.listen_to_all().expect("listens");
+        for number in [SIGUSR2, SIGHUP] {
+            signal_hook::low_level::raise(number).expect("is raised");
+        }
+        let mut events = Events::with_capacity(1);
+        let woken = poll.poll(&mut events, Some(Duration::from_secs(10)));
+        // A signal may also interrupt the wait itself.
+        assert!(woken.is_err() || !events.is_empty());
+        assert_eq!(signals.take().collect::<Vec<_>>(), [Signal::Hangup]);
+        signal_hook::low_level::raise(SIGTERM).expect("is raised");
+        assert_eq!(signals.take().collect::<Vec<_>>(), [Signal::Terminate]);
+        signal_hook::low_level::raise(SIGUSR1).expect("is raised");
+        assert_eq!(signals.take().collect::<Vec<_>>(), [Signal::Measurements]);
+    }
+}

@@ -1,0 +1,104 @@
+//! A line of the log, and the interfaces through which the daemon gives it other forms and
+//! destinations.
+
+use std::fmt::{self, Write as _};
+use std::time::Duration;
+
+use villein_core::log::{Level, Log};
+use villein_core::text::prefix;
+
+use crate::limits::LOG_LINE_BYTES_MAX;
+use crate::os::local_time::Stamp;
+
+/// Indentation of log lines in upstream's output.
+pub(super) const INDENT: &str = "    ";
+
+/// A line on its way to the output.
+pub struct Entry<'a> {
+    /// The time in seconds since 1970.
+    pub unix_time: i64,
+    /// The level.
+    pub level: Level,
+    /// The record of the core that the line shows. A line that the rate limit held back has none.
+    pub record: Option<&'a Log>,
+    line: String,
+    /// The position in `line` behind the time and the level.
+    text_start: usize,
+}
+
+impl<'a> Entry<'a> {
+    /// Formats a line. `stamp` is `unix_time` as local time.
+    pub(super) fn new(
+        unix_time: i64,
+        stamp: &str,
+        level: Level,
+        text: fmt::Arguments<'_>,
+        record: Option<&'a Log>,
+    ) -> Self {
+        let mut line = format!("{stamp} [{level}] ");
+        let text_start = line.len();
+        let _ = line.write_fmt(text); // Writing to a string cannot fail.
+        cut(&mut line, LOG_LINE_BYTES_MAX);
+        // As in Go, remove a final line break here. The output adds one again, and `serf monitor`
+        // gets none.
+        if line.ends_with('\n') {
+            line.pop();
+        }
+        Self {
+            unix_time,
+            level,
+            record,
+            line,
+            text_start,
+        }
+    }
+
+    /// Returns the whole line, for example `2026/11/23 06:07:53 [INFO] agent: Serf agent starting`.
+    pub fn line(&self) -> &str {
+        &self.line
+    }
+
+    /// Returns the line without its time and level.
+    pub fn text(&self) -> &str {
+        &self.line[self.text_start..]
+    }
+}
+
+/// The form of the output. Each result consists of whole lines with their line breaks.
+pub trait Format: Send {
+    /// Returns the output for a line of the log.
+    fn entry(&self, entry: &Entry<'_>) -> String;
+
+    /// Returns the output for a message to the terminal, such as `==> Serf agent running!`.
+    fn message(&self, text: &str) -> String {
+        format!("{text}\n")
+    }
+}
+
+/// The form of upstream's output.
+pub struct Plain;
+
+impl Format for Plain {
+    fn entry(&self, entry: &Entry<'_>) -> String {
+        format!("{INDENT}{}\n", entry.line())
+    }
+}
+
+/// A second destination for the lines of the log, such as the syslog.
+pub trait Mirror: Send {
+    /// Queues a line. It must not wait.
+    fn send(&mut self, level: Level, stamp: &Stamp, text: &str);
+
+    /// Waits until all lines are sent, for `remaining` at most.
+    fn finish(&mut self, stamp: &Stamp, remaining: &dyn Fn() -> Duration);
+}
+
+/// Truncates a line to `bytes`, and appends how many bytes were removed.
+pub fn cut(line: &mut String, bytes: usize) {
+    if line.len() > bytes {
+        let left = prefix(line, bytes).len();
+        let out = line.len() - left;
+        line.truncate(left);
+        let _ = write!(line, "... ({out} more bytes)"); // Writing to a string cannot fail.
+    }
+}
