@@ -1,5 +1,5 @@
-//! The rules that keep `serf xray` harmless (docs/operators/xray.md), and its findings in beliefs that
-//! real agents hold only for moments.
+//! The rules that keep `serf xray` harmless (docs/reference/serf-xray.md), and its findings in
+//! beliefs that real agents hold only for moments.
 
 use std::io::Read as _;
 use std::sync::atomic::{AtomicUsize, Ordering};

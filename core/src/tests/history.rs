@@ -1,4 +1,4 @@
-//! The past events that a process handles: the table in docs/operators/events-and-queries.md.
+//! The past events that a process handles: the table in docs/reference/events.md.
 
 use super::*;
 use crate::wire::{EventsAt, Fired, native};

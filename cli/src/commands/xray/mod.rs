@@ -1,5 +1,5 @@
 //! The `serf xray` command: asks each member of any memberlist cluster for its member list, without
-//! joining. docs/operators/xray.md lists the rules that keep this harmless.
+//! joining. docs/reference/serf-xray.md lists the rules that keep this harmless.
 
 // Each module imports only from those that follow it.
 

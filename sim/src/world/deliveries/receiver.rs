@@ -3,7 +3,7 @@
 //! A process *continues* the previous one if it starts from the snapshot that that one has left. It
 //! then owes the events that its predecessors have not handled, and must not repeat the others.
 //! Which events a process may and must skip follows the table of past events in
-//! docs/operators/events-and-queries.md.
+//! docs/reference/events.md.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
