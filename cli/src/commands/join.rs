@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 
 use clap::Parser;
+use villein_core::command::JoinErrors;
 
 use super::{ClientCommand, Failure};
 use crate::rpc::{Client, RpcArgs};
@@ -46,7 +47,7 @@ impl ClientCommand for Join {
         let contacted = client.join(addresses, self.replay).map_err(|error| {
             hints.iter().for_each(ui::hint);
             let error = format!("Error joining the cluster: {error}");
-            if error.lines().any(|line| line.ends_with(": EOF")) {
+            if JoinErrors::has_closed_stream(&error) {
                 format!("{error}\n{CLOSED}")
             } else {
                 error

@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use clap::Parser;
 use serde_json::{Value, json};
+use villein_core::phrases::Guess;
 use villein_core::{Cause, faults};
 use villein_daemon::rpc::protocol::{WhyFinding, WhyReport};
 
@@ -219,13 +220,12 @@ impl Output for Findings {
 }
 
 /// Gives each part of a finding its own line in a terminal. Scripts get one line per finding.
-fn layout(mut text: String) -> String {
+fn layout(text: String) -> String {
     if stdout().is_terminal() {
-        for label in [faults::CAUSES_LABEL, faults::CHECK_LABEL] {
-            text = text.replacen(&format!(". {label}"), &format!(".\n    {label}"), 1);
-        }
+        Guess::break_lines(text)
+    } else {
+        text
     }
-    text
 }
 
 fn texts(texts: &[Vec<u8>]) -> Value {

@@ -10,11 +10,11 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::event::QueryKey;
-use crate::api::io::RequestId;
+use crate::api::io::{RequestId, StreamError};
 use crate::api::why::Diagnosis;
 use crate::base::types::{JoinTarget, Name, Tags};
-use crate::wire::Filter;
 use crate::wire::tags::TagCosts;
+use crate::wire::{Filter, says_no_key};
 
 /// A command to a node, such as a join or a user event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -226,13 +226,22 @@ impl ExchangeError {
     /// Returns `true` if the peer has other keys or another label.
     pub fn shows_other_key(&self) -> bool {
         matches!(self, Self::Wire(error) if error.is_of_other_cluster())
-            || matches!(self, Self::Remote(text) if text.contains("installed keys could decrypt"))
+            || matches!(self, Self::Remote(text) if says_no_key(text))
     }
 }
 
 /// Displays join errors in upstream's form: a heading, one indented line for each error, and two
 /// line breaks.
 pub struct JoinErrors<'a>(pub &'a [JoinError]);
+
+impl JoinErrors<'_> {
+    /// Returns `true` if displayed errors say that a peer has closed its stream without an answer.
+    /// An RPC client gets only their text.
+    pub fn has_closed_stream(text: &str) -> bool {
+        let ending = alloc::format!(": {}", StreamError::Closed);
+        text.lines().any(|line| line.ends_with(&ending))
+    }
+}
 
 impl fmt::Display for JoinErrors<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -255,16 +264,16 @@ pub enum ExchangeError {
         #[serde(with = "crate::base::types::socket_addr")]
         to: core::net::SocketAddr,
         /// The cause.
-        error: crate::api::io::StreamError,
+        error: StreamError,
     },
     /// The stream failed.
     #[error("{0}")]
-    Stream(crate::api::io::StreamError),
+    Stream(StreamError),
     /// The stream failed, and this agent only supports the native encoding.
     #[error(
         "{0} (this agent speaks only native, -wire=native; the peer may speak only memberlist)"
     )]
-    Unread(crate::api::io::StreamError),
+    Unread(StreamError),
     /// The exchange timed out.
     #[error("i/o timeout")]
     TimedOut,
@@ -359,4 +368,21 @@ pub enum CommandError {
     /// A record could not be stored. Contains the cause.
     #[error("{0}")]
     NotKept(String),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_closed_stream_is_read_back_from_join_errors() {
+        for (error, is_closed) in [(StreamError::Closed, true), (StreamError::Reset, false)] {
+            let errors = [JoinError::Contact {
+                host: "10.0.0.1".into(),
+                reason: ExchangeError::Stream(error),
+            }];
+            let text = JoinErrors(&errors).to_string();
+            assert_eq!(JoinErrors::has_closed_stream(&text), is_closed, "{text}");
+        }
+    }
 }

@@ -10,7 +10,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::command::{JoinError, JoinErrors};
-use crate::api::event::QueryKey;
+use crate::api::event::{MemberEventKind, QueryKey};
 use crate::base::go_text::GoDuration;
 pub use crate::base::level::Level;
 use crate::base::types::{GoList, GossipAddr, JoinTarget, Name, NameError, socket_addr};
@@ -237,10 +237,61 @@ impl fmt::Display for Retrying {
     }
 }
 
+/// A record about a member event, as read from the log of another process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemberLine<'a> {
+    /// What has happened to the member.
+    pub kind: MemberEventKind,
+    /// The member's name as the log shows it.
+    pub name: &'a str,
+}
+
+impl<'a> MemberLine<'a> {
+    /// Reads the text of a record. Returns `None` for any other record, and for forced events.
+    pub fn read(text: &'a str) -> Option<Self> {
+        let (kind, rest) = text.strip_prefix("serf: EventMember")?.split_once(": ")?;
+        let before_address = |text: &'a str| Some(text.rsplit_once(' ')?.0);
+        let (kind, name) = match kind {
+            "Join" => (MemberEventKind::Join, before_address(rest)?),
+            "Leave" => (MemberEventKind::Leave, before_address(rest)?),
+            "Failed" => {
+                // A driver may add the reason of the failure in parentheses.
+                let rest = rest.rsplit_once(" (").map_or(rest, |(before, _)| before);
+                (MemberEventKind::Failed, before_address(rest)?)
+            }
+            "Update" => (MemberEventKind::Update, rest),
+            "Reap" => (MemberEventKind::Reap, rest),
+            _ => return None,
+        };
+        Some(Self { kind, name })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use alloc::string::ToString;
+
+    #[test]
+    fn member_events_are_read_back() {
+        let addr = GossipAddr::from(SocketAddr::from(([10, 0, 0, 1], 7946)));
+        let name = "web 1";
+        for (record, kind) in [
+            (Log::MemberJoin(name.into(), addr), MemberEventKind::Join),
+            (Log::MemberLeave(name.into(), addr), MemberEventKind::Leave),
+            (
+                Log::MemberFailed(name.into(), addr),
+                MemberEventKind::Failed,
+            ),
+            (Log::MemberUpdate(name.into()), MemberEventKind::Update),
+            (Log::MemberReap(name.into()), MemberEventKind::Reap),
+        ] {
+            let text = record.to_string();
+            assert_eq!(MemberLine::read(&text), Some(MemberLine { kind, name }));
+        }
+        let text = alloc::format!("{} (no answer)", Log::MemberFailed(name.into(), addr));
+        assert_eq!(MemberLine::read(&text).map(|line| line.name), Some(name));
+    }
 
     #[test]
     fn long_names_are_cut() {

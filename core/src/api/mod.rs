@@ -10,6 +10,7 @@ pub mod io;
 pub mod log;
 pub(crate) mod measurement;
 pub(crate) mod open;
+pub mod phrases;
 pub(crate) mod run;
 pub mod settings;
 pub(crate) mod why;

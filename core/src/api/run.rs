@@ -9,6 +9,7 @@ use core::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
+use crate::api::phrases::OutputLost;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::text::prefix;
@@ -359,8 +360,8 @@ impl RunResult {
     pub fn conclude(&mut self, status: RunStatus, reason: impl Into<String>) {
         self.status = status;
         let old = core::mem::replace(&mut self.reason, reason.into());
-        if let Some((_, why)) = old.split_once(OUTPUT_LOST) {
-            self.lose_output(why);
+        if let Some(lost) = OutputLost::read(&old) {
+            self.lose_output(lost.why);
         }
     }
 
@@ -368,12 +369,12 @@ impl RunResult {
     pub fn lose_output(&mut self, why: &str) {
         *self = self.summary();
         self.truncated = true;
-        let comma = if self.reason.is_empty() { "" } else { ", " };
-        self.reason.extend([comma, OUTPUT_LOST, why]);
+        if !self.reason.is_empty() {
+            self.reason.push_str(", ");
+        }
+        self.reason.push_str(&OutputLost { why }.to_string());
     }
 }
-
-const OUTPUT_LOST: &str = "output lost: ";
 
 /// Returns how many bytes at the start of a text are the rest of a character. Binary data has none.
 fn partial_character(output: &[u8]) -> usize {

@@ -1,13 +1,13 @@
 //! The text of a finding: what was observed, then the likely causes, and then one check.
 
 use alloc::format;
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::facts::{Pair, Route, shows};
 use super::survey::Survey;
 use crate::api::fact::{Fact, Observed};
-use crate::base::faults::{CAUSES_LABEL, CHECK_LABEL};
+use crate::api::phrases::Guess;
 
 /// Number of routes that are named for one observation. Further links are counted.
 const ROUTES_SHOWN: usize = 2;
@@ -22,10 +22,7 @@ impl Advice {
     /// The likeliest cause comes first, and `check` tells them apart. Commands in it contain no member
     /// names, because those are not safe to paste into a shell.
     pub(super) fn new(causes: &[&str], check: &str) -> Self {
-        Self(format!(
-            "{CAUSES_LABEL}{}. {CHECK_LABEL}{check}.",
-            causes.join("; or ")
-        ))
+        Self(Guess { causes, check }.to_string())
     }
 }
 

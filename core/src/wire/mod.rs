@@ -314,7 +314,7 @@ impl fmt::Display for WireError {
             Self::Encrypted => {
                 f.write_str("Remote state is encrypted and encryption is not configured")
             }
-            Self::NoKey => f.write_str("No installed keys could decrypt the message"),
+            Self::NoKey => write!(f, "No {NO_KEY} the message"),
             Self::Checksum => f.write_str("the checksum is wrong"),
             Self::Malformed => f.write_str("the bytes are no message"),
             Self::TooLong { bytes } => {
@@ -354,3 +354,27 @@ impl fmt::Display for WireError {
 }
 
 impl core::error::Error for WireError {}
+
+/// The middle of the text of [`WireError::NoKey`]. The case of its first word differs between
+/// HashiCorp's releases.
+const NO_KEY: &str = "installed keys could decrypt";
+
+/// Returns `true` if the text of a peer's [`StreamMessage::Error`] reports [`WireError::NoKey`].
+pub fn says_no_key(text: &str) -> bool {
+    text.contains(NO_KEY)
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::string::ToString;
+
+    use super::*;
+
+    #[test]
+    fn a_missing_key_is_read_back_in_both_spellings() {
+        let text = WireError::NoKey.to_string();
+        assert!(says_no_key(&text));
+        assert!(says_no_key(&text.to_lowercase()));
+        assert!(!says_no_key(&WireError::Encrypted.to_string()));
+    }
+}

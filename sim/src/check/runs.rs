@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use villein_core::phrases::NotAlive;
 use villein_core::{Name, Run, RunId, RunResult, RunStatus, Time};
 
 use super::Broken;
@@ -175,7 +176,7 @@ impl RunRules {
         {
             history.pausing.push(now + history.pause);
         }
-        let has_left = !history.awaits_restart && result.reason == "it has left";
+        let has_left = !history.awaits_restart && NotAlive::Left.is_reason_of(result);
         let was_absent =
             status == RunStatus::Unreachable && (history.began == Some(now) || has_left);
         if status != RunStatus::Ok && !was_absent {

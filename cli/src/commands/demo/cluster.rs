@@ -7,6 +7,8 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use villein_core::MemberEventKind;
+use villein_core::log::MemberLine;
 use villein_daemon::sys::Signal;
 use villein_daemon::sys::{detach, on_signal, shell_variable};
 
@@ -308,19 +310,18 @@ fn free_ports() -> io::Result<(u16, UdpSocket)> {
 /// Returns what a log line reports, in words that follow the name of the agent.
 fn seen(line: &str) -> Option<String> {
     let (_, text) = line.split_once("] ")?;
-    let text = text
-        .strip_prefix("serf: EventMember")
-        .or_else(|| text.strip_prefix("agent: Received event: "))?;
-    let (kind, rest) = text.split_once(": ")?;
-    // The address follows the name, and the reason of a failure follows the address.
-    let before_reason = rest.rsplit_once(" (").filter(|_| kind == "Failed");
-    let member = before_reason.map_or(rest, |(before, _)| before);
-    let member = member.rsplit_once(' ').map(|(name, _)| name);
+    if let Some(MemberLine { kind, name }) = MemberLine::read(text) {
+        return match kind {
+            MemberEventKind::Join => Some(format!("sees {name} join")),
+            MemberEventKind::Failed => Some(format!("sees {name} fail")),
+            MemberEventKind::Leave => Some(format!("sees {name} leave")),
+            MemberEventKind::Update => Some(format!("sees {name} change its tags")),
+            MemberEventKind::Reap => None,
+        };
+    }
+    let event = text.strip_prefix("agent: Received event: ")?;
+    let (kind, rest) = event.split_once(": ")?;
     Some(match kind {
-        "Join" => format!("sees {} join", member?),
-        "Failed" => format!("sees {} fail", member?),
-        "Leave" => format!("sees {} leave", member?),
-        "Update" => format!("sees {rest} change its tags"),
         "user-event" => format!("receives the event {rest}"),
         "query" => format!("receives the query {rest}"),
         _ => return None,

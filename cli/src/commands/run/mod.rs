@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use clap::{CommandFactory as _, Parser};
 use villein_core::limits::RUN_PAYLOAD_BYTES_MAX;
+use villein_core::phrases::NotAlive;
 use villein_core::time::nanos;
 use villein_core::{Amount, Name, Run, RunError, RunResult, RunStatus};
 use villein_daemon::rpc::protocol::{self as rpc, RunSelection};
@@ -153,7 +154,8 @@ fn execute(words: &[OsString]) -> Result<u8, String> {
     };
     let mut printer = Printer::new(report, stdout, format, args.verbose, began);
     for name in adopted {
-        printer.on_result(&name, RunResult::new(RunStatus::Unreachable, "it has left"));
+        let result = RunResult::new(RunStatus::Unreachable, NotAlive::Left.to_string());
+        printer.on_result(&name, result);
     }
     Ok(Follower::new(printer, signals).follow(client, seq, restart))
 }

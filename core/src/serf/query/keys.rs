@@ -19,6 +19,7 @@ use super::{Origin, Queries};
 use crate::api::command::CommandError;
 use crate::api::io::{Persist, PersistError, PersistId};
 use crate::api::log::Log;
+use crate::api::phrases::{NoKeyring, TruncatedKeys};
 use crate::base::limits;
 use crate::state::ctx::Ctx;
 use crate::wire::keyring::{Key, KeyError, Keyring};
@@ -96,13 +97,11 @@ impl Queries {
         };
         if ctx.keyring.is_empty() {
             let why = match task {
-                KeyTask::List => "Keyring is empty (encryption not enabled)",
-                KeyTask::Install | KeyTask::Use | KeyTask::Remove => {
-                    "No keyring to modify (encryption not enabled)"
-                }
+                KeyTask::List => NoKeyring::ToList,
+                KeyTask::Install | KeyTask::Use | KeyTask::Remove => NoKeyring::ToModify,
             };
-            ctx.log(Log::NoKeyring(why));
-            self.answer_key(ctx, &origin, Err(why.into()));
+            ctx.log(Log::NoKeyring(why.as_str()));
+            self.answer_key(ctx, &origin, Err(why.as_str().into()));
             return;
         }
         // Ignore key changes from other agents until this node has joined. Before that, it does not
@@ -180,12 +179,10 @@ impl Queries {
         let keys: Vec<String> = ctx.keyring.keys().map(Key::to_base64).collect();
         let primary = keys.first().cloned().unwrap_or_default();
         let most = ctx.config.serf.query_response_bytes / BYTES_PER_LISTED_KEY;
-        for shown in (0..=keys.len().min(most)).rev() {
-            let message = if shown < keys.len() {
-                alloc::format!(
-                    "truncated key list response, showing first {shown} of {} keys",
-                    keys.len()
-                )
+        let total = keys.len();
+        for shown in (0..=total.min(most)).rev() {
+            let message = if shown < total {
+                TruncatedKeys { shown, total }.to_string()
             } else {
                 String::new()
             };

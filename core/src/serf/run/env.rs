@@ -3,10 +3,11 @@
 use super::asker::Shared;
 use super::give_up::Outage;
 use super::message::{Message, Nonce};
-use super::select::{NotAlive, has_left};
+use super::select::has_left;
 use super::transport::{Transport, fits};
 use crate::api::event::QueryKey;
 use crate::api::open::Contact;
+use crate::api::phrases::NotAlive;
 use crate::api::run::RunUpdate;
 use crate::api::why::Reason;
 use crate::base::lamport::LamportTime;

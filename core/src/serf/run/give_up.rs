@@ -14,12 +14,12 @@
 //! Silence alone does not show that a restarted member is down, because the asker may be the one
 //! that is cut off ([`Outage`]). The same process id proves later that the member has stayed up.
 
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use core::time::Duration;
 
 use super::restart::Restart;
-use super::select::NotAlive;
 use super::target::Phase;
+use crate::api::phrases::NotAlive;
 use crate::api::run::{Run, RunResult, RunStatus};
 use crate::base::limits;
 use crate::base::time::Time;
@@ -104,7 +104,7 @@ impl Wait<'_> {
         if self.is_transfer_late() {
             unreachable("no connection before the timeout")
         } else if let Some(absence) = self.absence {
-            unreachable(absence.reason())
+            unreachable(absence.to_string())
         } else {
             Decision::KeepWaiting
         }
@@ -208,7 +208,7 @@ impl Wait<'_> {
     fn no_answer(&self) -> Decision {
         match self.absence {
             _ if self.outage == Outage::Ongoing => unreachable(CUT_OFF),
-            Some(absence) => unreachable(absence.reason()),
+            Some(absence) => unreachable(absence.to_string()),
             None => unreachable("no answer"),
         }
     }

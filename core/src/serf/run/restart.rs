@@ -32,6 +32,7 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::api::event::QueryKey;
+use crate::api::phrases::{Killed, Signal};
 use crate::api::run::{InheritedHandlers, InheritedRun, Run, RunId, RunResult, RunStatus};
 use crate::base::go_text::GoDuration;
 use crate::base::lamport::LamportTime;
@@ -68,18 +69,22 @@ pub(super) fn is_poll_key(key: QueryKey) -> bool {
 /// Returns `true` if a restart may follow this result: the handler has succeeded, or was killed by
 /// a signal that a shutdown sends.
 pub(super) fn may_follow(result: &RunResult) -> bool {
-    // Look for the signal in the text of the reason, because a result has no field for it. Check
-    // the exit code too: if the signal hit a child of the shell, the shell exits with 128 plus the
-    // number of the signal.
-    let signal = result
-        .reason
-        .strip_prefix("signal: ")
-        .and_then(|it| it.split(',').next());
-    let is_killed = matches!(
-        signal,
-        Some("hangup" | "interrupt" | "killed" | "terminated")
-    ) || matches!(result.exit_code, Some(129 | 130 | 137 | 143));
-    result.status == RunStatus::Ok || (result.status == RunStatus::Failed && is_killed)
+    result.status == RunStatus::Ok
+        || (result.status == RunStatus::Failed && has_shutdown_signal(result))
+}
+
+fn has_shutdown_signal(result: &RunResult) -> bool {
+    // If the signal hit a child of the shell, the shell exits with 128 plus its number.
+    if matches!(result.exit_code, Some(129 | 130 | 137 | 143)) {
+        return true;
+    }
+    matches!(
+        Killed::read(&result.reason),
+        Some(Killed {
+            signal: Signal::Hangup | Signal::Interrupt | Signal::Kill | Signal::Terminate,
+            has_dumped_core: false,
+        })
+    )
 }
 
 /// A member's answer to a poll for its process id.

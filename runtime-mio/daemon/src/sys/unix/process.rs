@@ -17,6 +17,7 @@ use signal_hook::consts::{
     SIGABRT, SIGALRM, SIGBUS, SIGFPE, SIGHUP, SIGILL, SIGINT, SIGKILL, SIGPIPE, SIGQUIT, SIGSEGV,
     SIGTERM, SIGTRAP, SIGUSR1, SIGUSR2,
 };
+use villein_core::phrases::{Killed, Signal as Named};
 
 use super::descriptors;
 use crate::sys::Ending;
@@ -230,38 +231,36 @@ pub(crate) fn run(
 
 /// Returns the exit status worded as in Go.
 pub(crate) fn status_text(status: ExitStatus) -> String {
-    let Some(signal) = status.signal() else {
+    let Some(number) = status.signal() else {
         return format!("exit status {}", status.code().unwrap_or_default());
     };
-    let dumped = if status.core_dumped() {
-        " (core dumped)"
-    } else {
-        ""
+    let killed = Killed {
+        signal: named_signal(number),
+        has_dumped_core: status.core_dumped(),
     };
-    match SIGNALS.iter().find(|(number, _)| *number == signal) {
-        Some((_, name)) => format!("signal: {name}{dumped}"),
-        None => format!("signal: signal {signal}{dumped}"),
-    }
+    killed.to_string()
 }
 
-/// Go's names of the signals that end a process.
-const SIGNALS: [(i32, &str); 15] = [
-    (SIGHUP, "hangup"),
-    (SIGINT, "interrupt"),
-    (SIGQUIT, "quit"),
-    (SIGILL, "illegal instruction"),
-    (SIGTRAP, "trace/breakpoint trap"),
-    (SIGABRT, "aborted"),
-    (SIGBUS, "bus error"),
-    (SIGFPE, "floating point exception"),
-    (SIGKILL, "killed"),
-    (SIGUSR1, "user defined signal 1"),
-    (SIGSEGV, "segmentation fault"),
-    (SIGUSR2, "user defined signal 2"),
-    (SIGPIPE, "broken pipe"),
-    (SIGALRM, "alarm clock"),
-    (SIGTERM, "terminated"),
-];
+const fn named_signal(number: i32) -> Named {
+    match number {
+        SIGHUP => Named::Hangup,
+        SIGINT => Named::Interrupt,
+        SIGQUIT => Named::Quit,
+        SIGILL => Named::IllegalInstruction,
+        SIGTRAP => Named::Trap,
+        SIGABRT => Named::Abort,
+        SIGBUS => Named::BusError,
+        SIGFPE => Named::FloatingPoint,
+        SIGKILL => Named::Kill,
+        SIGUSR1 => Named::User1,
+        SIGSEGV => Named::SegmentationFault,
+        SIGUSR2 => Named::User2,
+        SIGPIPE => Named::BrokenPipe,
+        SIGALRM => Named::Alarm,
+        SIGTERM => Named::Terminate,
+        _ => Named::Other(number),
+    }
+}
 
 #[cfg(test)]
 mod tests {
