@@ -41,21 +41,41 @@ fn imports_only_point_down() {
 
 #[test]
 fn imports_inside_the_failure_detector_only_point_down() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../core/src/swim");
+    check_inside_the_core("swim", &[]);
+}
+
+#[test]
+fn imports_inside_the_serf_layer_only_point_down() {
+    check_inside_the_core("serf", &["Serf", "reply"]);
+}
+
+/// Checks that each module of a folder uses only those that follow it in the folder's `mod.rs`. Of
+/// that file's own names it may use only the `shared` ones, because a re-export could hide a circle.
+fn check_inside_the_core(name: &str, shared: &[&str]) {
+    let core = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../core/src");
+    let folder = core.join(name);
     let layers = modules(&read(&folder.join("mod.rs")));
-    assert!(layers.len() > 3, "swim/mod.rs has no modules");
-    for (place, layer) in layers.iter().enumerate() {
-        let text = read(&folder.join(layer).with_extension("rs"));
-        let text = text
-            .replace("crate::swim::", "super::")
-            .replace("crate::", "");
-        for used in used_modules(&text, 1) {
-            assert!(
-                layers[place..].contains(&used),
-                "swim/{layer}.rs must not use `{used}`, which is not below it in swim/mod.rs"
-            );
+    assert!(layers.len() > 3, "{name}/mod.rs has no modules");
+    let mut upward = Vec::new();
+    for file in rust_files(&folder) {
+        let path = module_path(file.strip_prefix(&folder).expect("a file in the folder"));
+        let Some(place) = layers.iter().position(|layer| path.first() == Some(layer)) else {
+            continue;
+        };
+        // Treat the folder as the root of a package, and all other layers as another package.
+        let text = read(&file)
+            .replace("crate::", "other::")
+            .replace(&format!("other::{name}::"), "crate::");
+        for used in used_modules(&text, path.len()) {
+            if !layers[place..].contains(&used) && !shared.contains(&used.as_str()) {
+                upward.push(format!(
+                    "{name}/{} must not use `{used}`, which is not below it in {name}/mod.rs",
+                    path.join("/")
+                ));
+            }
         }
     }
+    assert!(upward.is_empty(), "\n{}", upward.join("\n"));
 }
 
 fn read(file: &Path) -> String {

@@ -15,8 +15,6 @@
 //! - One outage is reported once, however many notices arrive.
 //! - A failure from before this process started is not reported.
 
-use core::time::Duration;
-
 use serde::{Deserialize, Serialize};
 
 use crate::api::open::{Contact, Note};
@@ -25,9 +23,8 @@ use crate::base::lamport::LamportTime;
 use crate::base::rng::Purpose;
 use crate::base::time::Time;
 use crate::base::types::Slot;
-use crate::serf::carrier::{Control, MemberControl};
 use crate::serf::contacts::Contacts;
-use crate::serf::events::may_be_villein;
+use crate::serf::control::{Control, FailureNotice, MemberControl};
 use crate::state::ctx::Ctx;
 
 /// Expected number of members that send a notice. More would only add to the load after an outage.
@@ -38,14 +35,6 @@ const AFTERMATH_INTERVALS: u32 = 10;
 /// Number of probe intervals after a report in which members still declare the same failure,
 /// because they have missed the return. A new outage takes longer to be declared.
 const STRAGGLER_INTERVALS: u32 = 3;
-
-/// Says that the sender listed the receiver as failed until now.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct FailureNotice {
-    failed_for: Duration,
-    /// Whether the sender was cut off in that time.
-    was_cut_off: bool,
-}
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Declared {
@@ -63,7 +52,7 @@ pub(super) fn notify(ctx: &mut Ctx<'_>, contacts: &Contacts, slot: Slot, clock: 
     // A move is recorded as a failure of the old process, which the new one has nothing to do with.
     let exit = ctx.evidence.last_exit(member.name());
     let has_moved = exit.is_some_and(|exit| exit.reason == Some(Reason::Moved));
-    if has_moved || !may_be_villein(ctx.config.wire, member) {
+    if has_moved || !member.may_be_villein(ctx.config.wire) {
         return;
     }
     let notice = FailureNotice {

@@ -26,14 +26,12 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use crate::api::config::Wire;
 use crate::api::event::Status;
 use crate::api::open::Note;
-use crate::api::why::Reason;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::rng::Purpose;
@@ -42,14 +40,13 @@ use crate::base::token_bucket::TokenBucket;
 use crate::base::types::{Name, Slot};
 use crate::formats::snapshot::{Line, Removal};
 use crate::serf::Serf;
-use crate::serf::events::may_be_villein;
+use crate::serf::control::{FailedMember, GonePage, Record};
 use crate::serf::reap;
+use crate::serf::removals::record_removal;
 use crate::serf::transfers::{Job, Transfers};
 use crate::state::ctx::Ctx;
 use crate::state::members::{Inherited, Member};
 use crate::swim::alive::{About, is_valid};
-use crate::wire::Alive;
-use crate::wire::native::fields;
 
 /// Number of members that a search asks at a time.
 const INFORMANTS_AT_ONCE: usize = 3;
@@ -57,49 +54,6 @@ const INFORMANTS_AT_ONCE: usize = 3;
 const INFORMANTS_MAX: usize = 16;
 /// Number of probe intervals after which a search ends.
 const SEARCH_INTERVALS: u32 = 30;
-/// Upper bound for the encoded bytes of a [`Record`] besides its name and tags.
-const RECORD_OVERHEAD_BYTES: usize = 64;
-
-/// A part of an informant's answer, in name order.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct GonePage {
-    records: Vec<Record>,
-    has_more: bool,
-    /// Whether the informant may itself still lack failed members.
-    is_searching: bool,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Record {
-    Failed(FailedMember),
-    Removed(#[serde(deserialize_with = "fields::member")] Name, Removal),
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct FailedMember {
-    alive: Alive,
-    /// The Lamport time of the member's last intent.
-    ltime: LamportTime,
-    age: Duration,
-    reason: Option<Reason>,
-}
-
-impl Record {
-    const fn name(&self) -> &Name {
-        match self {
-            Self::Failed(failed) => &failed.alive.node,
-            Self::Removed(name, _) => name,
-        }
-    }
-
-    fn bytes(&self) -> usize {
-        let tags = match self {
-            Self::Failed(failed) => failed.alive.meta.as_bytes().len(),
-            Self::Removed(..) => 0,
-        };
-        self.name().as_bytes().len() + tags + RECORD_OVERHEAD_BYTES
-    }
-}
 
 /// Both sides of the exchange.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -231,7 +185,7 @@ impl Inheritance {
 }
 
 fn can_inform(wire: Wire, member: &Member) -> bool {
-    member.is_alive() && may_be_villein(wire, member)
+    member.is_alive() && member.may_be_villein(wire)
 }
 
 fn record_of(ctx: &Ctx<'_>, name: &Name) -> Option<Record> {
@@ -249,21 +203,6 @@ fn record_of(ctx: &Ctx<'_>, name: &Name) -> Option<Record> {
             .failure(ctx.now, ctx.table, name)
             .map(|failure| failure.reason),
     }))
-}
-
-/// Remembers a removal, also across restarts.
-fn record_removal(ctx: &mut Ctx<'_>, name: &Name, removal: Removal) {
-    if ctx.table.past.removals.insert(name, removal) {
-        ctx.append_to_snapshot(&Line::Removed(name.clone(), removal));
-    }
-}
-
-/// Remembers that a listed member has left or is being pruned.
-pub(super) fn record_removal_of(ctx: &mut Ctx<'_>, slot: Slot, is_prune: bool) {
-    if let Some(member) = ctx.table.entry(slot).filter(|_| slot != ctx.table.me()) {
-        let (name, ltime) = (member.name().clone(), member.status_ltime);
-        record_removal(ctx, &name, Removal { ltime, is_prune });
-    }
 }
 
 impl Serf {

@@ -27,7 +27,8 @@ use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::{Name, Slot};
 use crate::formats::snapshot::Line;
-use crate::serf::{Serf, inherit};
+use crate::serf::Serf;
+use crate::serf::removals::record_removal_of;
 use crate::state::ctx::Ctx;
 use crate::state::members::{Member, Table};
 use crate::wire::{Intent, SerfMessage};
@@ -151,7 +152,7 @@ impl Serf {
                 }
                 self.emit(ctx, slot, MemberEventKind::Leave);
             }
-            Status::Left => inherit::record_removal_of(ctx, slot, false),
+            Status::Left => record_removal_of(ctx, slot, false),
             Status::Leaving | Status::None => (),
         }
         if prune && slot != ctx.table.me() {

@@ -27,8 +27,9 @@ use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::{Name, Slot};
 use crate::formats::snapshot::Line;
+use crate::serf::Serf;
 use crate::serf::intent::BufferedIntent;
-use crate::serf::{Serf, inherit};
+use crate::serf::removals::record_removal_of;
 use crate::state::ctx::Ctx;
 use crate::state::members::Table;
 use crate::state::timer::Timer;
@@ -109,7 +110,7 @@ impl Serf {
         ctx.coordinates.forget(slot);
         self.prunes.remove(slot);
         if erasure == Erasure::Pruned {
-            inherit::record_removal_of(ctx, slot, true);
+            record_removal_of(ctx, slot, true);
         }
         self.buffer_last_ltime(ctx, name.clone(), ltime);
         self.arm_reap(ctx);

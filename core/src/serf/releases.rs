@@ -20,7 +20,6 @@
 //!   between. It may then have been upgraded, and no release is better than a wrong one.
 
 use alloc::collections::BTreeMap;
-use alloc::string::String;
 use alloc::vec::Vec;
 use core::net::SocketAddr;
 use core::time::Duration;
@@ -38,7 +37,7 @@ use crate::base::rng::Purpose;
 use crate::base::time::Time;
 use crate::base::token_bucket::TokenBucket;
 use crate::base::types::{Incarnation, Name, SeqNo};
-use crate::serf::carrier::{Control, MemberControl};
+use crate::serf::control::{Control, MemberControl, ReleaseAnswer};
 use crate::state::ctx::{Ctx, To};
 use crate::state::evidence::Evidence;
 use crate::state::members::{Member, Table};
@@ -50,14 +49,6 @@ const ATTEMPTS: u8 = 6;
 const ATTEMPT_INTERVAL: Duration = Duration::from_millis(40);
 /// After this many acks without an answer, packet loss is an unlikely reason.
 const ACKS_OF_OLD_AGENT: u8 = 4;
-
-/// A member's answer.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct ReleaseAnswer {
-    seq: SeqNo,
-    version: String,
-    uptime: Duration,
-}
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Releases {

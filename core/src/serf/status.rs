@@ -37,7 +37,8 @@ use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::types::Slot;
 use crate::formats::snapshot::Line;
-use crate::serf::{Serf, declared, inherit};
+use crate::serf::removals::record_removal_of;
+use crate::serf::{Serf, declared};
 use crate::state::ctx::Ctx;
 use crate::state::members::Member;
 use crate::state::timer::Timer;
@@ -171,7 +172,7 @@ impl Serf {
             self.arm_reap(ctx);
         }
         if status == Status::Left {
-            inherit::record_removal_of(ctx, slot, false);
+            record_removal_of(ctx, slot, false);
         }
         if matches!(status, Status::Left | Status::None)
             && let Some(addr) = ctx.table.find(slot).map(|member| member.identity.addr)

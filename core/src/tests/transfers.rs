@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::api::run::{Amount, Run, RunStatus, RunUpdate};
-use crate::serf::carrier::Control;
+use crate::serf::control::Control;
 use crate::wire::{memberlist, native};
 
 fn raised(config: &mut Config) {

@@ -55,8 +55,8 @@ use crate::base::limits;
 use crate::base::rng::Purpose;
 use crate::base::time::Time;
 use crate::base::types::{GossipAddr, Name, Slot};
-use crate::serf::carrier::{Control, Summary};
-use crate::serf::events::fetch::{Page, Progress};
+use crate::serf::control::{Control, Page, Summary};
+use crate::serf::events::fetch::Progress;
 use crate::serf::events::hold::{self, Awaited, Hold};
 use crate::serf::events::log::EventLog;
 use crate::serf::transfers::{Job, Transfers};
@@ -379,7 +379,7 @@ impl CatchUp {
 
     fn fetch_from_any(&mut self, ctx: &mut Ctx<'_>, transfers: &mut Transfers) {
         let wire = ctx.config.wire;
-        let fits = |it: &Member| may_be_villein(wire, it) && !self.is_fetching_from(it.name());
+        let fits = |it: &Member| it.may_be_villein(wire) && !self.is_fetching_from(it.name());
         if let Some(slot) = draw_peer(ctx, fits)
             && let Some(member) = ctx.table.find(slot)
         {
@@ -402,7 +402,7 @@ impl CatchUp {
         transfers.add(Job::Repair, member.clone(), 0);
         self.fetches.push(Fetch {
             member: member.clone(),
-            // Start at 0 to cover the whole log. `FetchRequest::new` raises the start to the floor.
+            // Start at 0 to cover the whole log. `fetch::request` raises the start to the floor.
             since: LamportTime(0),
             next: None,
             falls_back: fallback == Fallback::PushPull,
@@ -526,7 +526,7 @@ impl CatchUp {
             .at(addr)
             .map(|(_, it)| it)
             .max_by_key(|it| it.is_live());
-        if member.is_some_and(|it| !may_be_villein(ctx.config.wire, it)) {
+        if member.is_some_and(|it| !it.may_be_villein(ctx.config.wire)) {
             return;
         }
         self.start_hold(ctx, log.end()..log.end());
@@ -676,12 +676,6 @@ fn may_hold(ctx: &Ctx<'_>) -> bool {
 /// Returns `false` if the operator has turned push/pulls off, and so chosen to do without repairs.
 const fn is_enabled(config: &SwimConfig) -> bool {
     !config.push_pull_interval.is_zero()
-}
-
-/// Returns `true` if `member` may run Villein. With `-wire=memberlist` any member may, because
-/// Villein's agents then look like HashiCorp's.
-pub(in crate::serf) fn may_be_villein(wire: Wire, member: &Member) -> bool {
-    wire == Wire::Memberlist || member.supports_native()
 }
 
 fn may_have_villein_peer(config: &Config, table: &Table) -> bool {

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::lamport::LamportTime;
 use crate::base::time::Time;
 use crate::base::types::Slot;
-use crate::serf::carrier::Control;
+use crate::serf::control::Control;
 use crate::serf::events::log::EventLog;
 use crate::state::ctx::Ctx;
 use crate::state::members::Member;

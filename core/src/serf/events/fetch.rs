@@ -26,7 +26,6 @@
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -35,38 +34,12 @@ use crate::base::limits;
 use crate::base::time::Time;
 use crate::base::token_bucket::TokenBucket;
 use crate::base::types::Name;
-use crate::serf::events::log::{EventLog, Logged, RangeDigest, cost};
+use crate::serf::control::{FetchRequest, Page};
+use crate::serf::events::log::{EventLog, Logged, cost};
 use crate::state::ctx::Ctx;
-use crate::wire::native::fields;
 
 /// The bytes charged for a request. Each logged event adds one, for the work of comparing digests.
 const REQUEST_COST: usize = 1 << 10;
-
-/// The request: a description of the events that the requester already has.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct FetchRequest {
-    /// The start of the first range.
-    since: LamportTime,
-    ranges: Vec<RangeDigest>,
-    /// The time since the requester's first contact, if that was a blank contact.
-    contact_age: Option<Duration>,
-}
-
-/// The answer: events that the requester may lack.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Page {
-    /// The server has forgotten the events below this time, so the requester gives up on them.
-    pub(super) forgotten: LamportTime,
-    /// The event clock at the requester's blank contact, or 0 if unknown or not requested.
-    pub(super) contact_clock: LamportTime,
-    /// The server's current event clock.
-    pub(super) clock: LamportTime,
-    /// The start of the next page, or `None` if this page is the last.
-    pub(super) next: Option<LamportTime>,
-    /// The encoded events. They are decoded one at a time, which bounds the memory.
-    #[serde(with = "fields::bytes")]
-    events: Box<[u8]>,
-}
 
 /// How far this node has got with fetching from a member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -76,102 +49,107 @@ pub(super) struct Progress {
     pub(super) fetched_until: LamportTime,
 }
 
-impl FetchRequest {
-    /// Returns the request for the page that starts at `since`.
-    pub(super) fn new(now: Time, log: &EventLog, since: LamportTime) -> Self {
-        // Do not ask for events below the floor, because the log would reject them.
-        let since = since.max(log.floor());
-        Self {
-            since,
-            ranges: log.range_digests(since, limits::FETCH_RANGES_MAX),
-            contact_age: log.blank_contact().map(|at| now.since(at)),
-        }
-    }
-
-    /// Returns the server's answer, which is empty if `budget` has too few bytes for a full page.
-    pub(super) fn answer(&self, ctx: &Ctx<'_>, log: &EventLog, budget: &mut TokenBucket) -> Page {
-        let mut page = Page {
-            forgotten: log.forgotten(),
-            contact_clock: LamportTime(0),
-            clock: log.time(),
-            next: None,
-            events: Box::default(),
-        };
-        if budget.left(ctx.now) < limits::FETCH_PAGE_BYTES {
-            // This is no fault: in a large cluster, all members may ask one sender at the same time.
-            // Set `next` on this empty page, or the requester would conclude that it has all of our
-            // events.
-            page.next = Some(self.since);
-            return page;
-        }
-        if let Some(age) = self.contact_age {
-            // `age` does not include the request's time in transit, so add the stream timeout. That
-            // may date the contact too early. Dating it too late would be worse: the requester
-            // would assume that some events from after the contact predate its process.
-            let age = age.saturating_add(ctx.config.swim.stream_timeout);
-            page.contact_clock = log.time_ago(ctx.now, age);
-        }
-        // When the requester gets this page, it raises its floor to one window below
-        // `contact_clock` (`EventLog::begin_at`). Leave out the events below that floor.
-        let floor = page.contact_clock.window_start();
-        let overhead = REQUEST_COST.saturating_add(log.len());
-        let spent = page.fill(overhead, self.differing_events(log, floor));
-        budget.take(ctx.now, spent);
-        page
-    }
-
-    /// Returns the server's events in the ranges whose digests differ, except those below `floor`.
-    fn differing_events(&self, log: &EventLog, floor: LamportTime) -> impl Iterator<Item = Logged> {
-        let mut start = self.since;
-        let ranges = self.ranges.iter().take(limits::FETCH_RANGES_MAX);
-        let differing = ranges.filter_map(move |theirs| {
-            let range = start..theirs.end;
-            // Never lower `start`, or a forged request with overlapping ranges could make this node
-            // scan the whole log once per range.
-            start = start.max(theirs.end);
-            if log.digest(range.clone()) == theirs.digest {
-                return None;
-            }
-            Some(range)
-        });
-        differing.flat_map(move |range| log.events(range.start.max(floor)..range.end))
+/// Returns the request for the page that starts at `since`.
+pub(super) fn request(now: Time, log: &EventLog, since: LamportTime) -> FetchRequest {
+    // Do not ask for events below the floor, because the log would reject them.
+    let since = since.max(log.floor());
+    FetchRequest {
+        since,
+        ranges: log.range_digests(since, limits::FETCH_RANGES_MAX),
+        contact_age: log.blank_contact().map(|at| now.since(at)),
     }
 }
 
-impl Page {
-    /// Encodes `events` until the page is full, and points `next` at the first one that is left
-    /// out. Returns the bytes to charge: those of the events, and the request's `overhead`.
-    fn fill(&mut self, overhead: usize, events: impl Iterator<Item = Logged>) -> usize {
-        let mut encoded = Vec::new();
-        let mut spent = overhead;
-        let mut last_ltime = None;
-        for event in events {
-            // `next` is a Lamport time, so a page can end only where the time changes. If the page
-            // is full, keep adding events until then.
-            if spent >= limits::FETCH_PAGE_BYTES && last_ltime != Some(event.ltime) {
-                self.next = Some(event.ltime);
-                break;
-            }
-            spent = spent.saturating_add(cost(&event.fired));
-            last_ltime = Some(event.ltime);
-            encoded.extend(postcard::to_allocvec(&event).unwrap_or_default());
-        }
-        self.events = encoded.into();
-        spent
+/// Returns the server's answer, which is empty if `budget` has too few bytes for a full page.
+pub(super) fn answer(
+    ctx: &Ctx<'_>,
+    request: &FetchRequest,
+    log: &EventLog,
+    budget: &mut TokenBucket,
+) -> Page {
+    let mut page = Page {
+        forgotten: log.forgotten(),
+        contact_clock: LamportTime(0),
+        clock: log.time(),
+        next: None,
+        events: Box::default(),
+    };
+    if budget.left(ctx.now) < limits::FETCH_PAGE_BYTES {
+        // This is no fault: in a large cluster, all members may ask one sender at the same time.
+        // Set `next` on this empty page, or the requester would conclude that it has all of our
+        // events.
+        page.next = Some(request.since);
+        return page;
     }
+    if let Some(age) = request.contact_age {
+        // `age` does not include the request's time in transit, so add the stream timeout. That
+        // may date the contact too early. Dating it too late would be worse: the requester
+        // would assume that some events from after the contact predate its process.
+        let age = age.saturating_add(ctx.config.swim.stream_timeout);
+        page.contact_clock = log.time_ago(ctx.now, age);
+    }
+    // When the requester gets this page, it raises its floor to one window below
+    // `contact_clock` (`EventLog::begin_at`). Leave out the events below that floor.
+    let floor = page.contact_clock.window_start();
+    let overhead = REQUEST_COST.saturating_add(log.len());
+    let spent = fill(&mut page, overhead, differing_events(request, log, floor));
+    budget.take(ctx.now, spent);
+    page
+}
 
-    /// Decodes the events, and stops at the first that is malformed or too large.
-    pub(super) fn events(&self) -> impl Iterator<Item = Logged> {
-        let mut unread = &*self.events;
-        let events = core::iter::from_fn(move || {
-            let (event, rest) = postcard::take_from_bytes::<Logged>(unread).ok()?;
-            unread = rest;
-            if cost(&event.fired) > limits::USER_EVENT_BYTES_MAX + limits::EVENT_OVERHEAD_BYTES {
-                return None;
-            }
-            Some(event)
-        });
-        // Stop after as many events as fit into a log, because an honest server cannot have more.
-        events.take(limits::EVENTS_KEPT_BYTES_MAX / limits::EVENT_OVERHEAD_BYTES)
+/// Returns the server's events in the ranges whose digests differ, except those below `floor`.
+fn differing_events(
+    request: &FetchRequest,
+    log: &EventLog,
+    floor: LamportTime,
+) -> impl Iterator<Item = Logged> {
+    let mut start = request.since;
+    let ranges = request.ranges.iter().take(limits::FETCH_RANGES_MAX);
+    let differing = ranges.filter_map(move |theirs| {
+        let range = start..theirs.end;
+        // Never lower `start`, or a forged request with overlapping ranges could make this node
+        // scan the whole log once per range.
+        start = start.max(theirs.end);
+        if log.digest(range.clone()) == theirs.digest {
+            return None;
+        }
+        Some(range)
+    });
+    differing.flat_map(move |range| log.events(range.start.max(floor)..range.end))
+}
+
+/// Encodes `events` until the page is full, and points `next` at the first one that is left
+/// out. Returns the bytes to charge: those of the events, and the request's `overhead`.
+fn fill(page: &mut Page, overhead: usize, events: impl Iterator<Item = Logged>) -> usize {
+    let mut encoded = Vec::new();
+    let mut spent = overhead;
+    let mut last_ltime = None;
+    for event in events {
+        // `next` is a Lamport time, so a page can end only where the time changes. If the page
+        // is full, keep adding events until then.
+        if spent >= limits::FETCH_PAGE_BYTES && last_ltime != Some(event.ltime) {
+            page.next = Some(event.ltime);
+            break;
+        }
+        spent = spent.saturating_add(cost(&event.fired));
+        last_ltime = Some(event.ltime);
+        encoded.extend(postcard::to_allocvec(&event).unwrap_or_default());
     }
+    page.events = encoded.into();
+    spent
+}
+
+/// Decodes the events, and stops at the first that is malformed or too large.
+pub(super) fn events_of(page: &Page) -> impl Iterator<Item = Logged> {
+    let mut unread = &*page.events;
+    let events = core::iter::from_fn(move || {
+        let (event, rest) = postcard::take_from_bytes::<Logged>(unread).ok()?;
+        unread = rest;
+        if cost(&event.fired) > limits::USER_EVENT_BYTES_MAX + limits::EVENT_OVERHEAD_BYTES {
+            return None;
+        }
+        Some(event)
+    });
+    // Stop after as many events as fit into a log, because an honest server cannot have more.
+    events.take(limits::EVENTS_KEPT_BYTES_MAX / limits::EVENT_OVERHEAD_BYTES)
 }

@@ -18,7 +18,6 @@ use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::rng::Purpose;
 use crate::base::time::Time;
-use crate::serf::events::catch_up::may_be_villein;
 use crate::serf::events::check::{Check, SAMPLE};
 use crate::serf::events::log::EventLog;
 use crate::state::ctx::Ctx;
@@ -75,7 +74,7 @@ impl Flow {
         self.drawn = sample.len();
         // HashiCorp's agents cannot answer. They count as members that keep up, so that a slow
         // minority of Villein agents does not slow the sender down.
-        let answers = |it: &Member| may_be_villein(ctx.config.wire, it);
+        let answers = |it: &Member| it.may_be_villein(ctx.config.wire);
         sample.retain(|&slot| ctx.table.find(slot).is_some_and(answers));
         self.check = Check::new(ctx, range, sample, 1);
     }

@@ -66,9 +66,7 @@ use crate::swim::Streams;
 use crate::wire::{SerfMessage, UserEvent, memberlist};
 
 use catch_up::CatchUp;
-pub(super) use catch_up::may_be_villein;
 use coalesce::Coalescer;
-pub(crate) use fetch::{FetchRequest, Page};
 use flow::Flow;
 use handled::Handled;
 use hold::{Awaited, HOLD_GAP};

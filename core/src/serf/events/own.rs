@@ -27,7 +27,6 @@ use crate::base::limits;
 use crate::base::rng::Purpose;
 use crate::base::time::Time;
 use crate::base::types::{Name, Slot};
-use crate::serf::events::catch_up::may_be_villein;
 use crate::serf::events::check::{Check, SAMPLE};
 use crate::serf::events::log::{END, EventLog};
 use crate::state::ctx::Ctx;
@@ -168,7 +167,7 @@ impl OwnEvents {
         let Some(first) = times.next() else { return };
         let range = first..times.next_back().unwrap_or(first).next();
         let wire = ctx.config.wire;
-        let fits = |it: &Member| it.is_proven && may_be_villein(wire, it);
+        let fits = |it: &Member| it.is_proven && it.may_be_villein(wire);
         let members = ctx.draw_others(Purpose::PushPullPeer, size, fits);
         self.check = Check::new(ctx, range, members, intervals);
     }
@@ -251,7 +250,7 @@ impl OwnEvents {
         ctx.table.listed().any(|it| {
             matches!(it.status, Status::Alive | Status::Failed)
                 && *it.name() != ctx.config.name
-                && may_be_villein(wire, it)
+                && it.may_be_villein(wire)
         })
     }
 }

@@ -35,7 +35,7 @@ use crate::base::rng::Purpose;
 use crate::base::time::Time;
 use crate::base::token_bucket::TokenBucket;
 use crate::base::types::{GossipAddr, Name};
-use crate::serf::carrier::Control;
+use crate::serf::control::Control;
 use crate::serf::direct::fits_datagram;
 use crate::state::ctx::Ctx;
 use crate::swim::Swim;

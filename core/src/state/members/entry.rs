@@ -5,6 +5,7 @@ use core::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
+use crate::api::config::Wire;
 use crate::api::event::{MemberEventKind, MemberInfo, Status};
 use crate::base::identity::Identity;
 use crate::base::lamport::LamportTime;
@@ -124,6 +125,12 @@ impl Member {
     /// Returns `true` if the member supports the native encoding.
     pub(crate) const fn supports_native(&self) -> bool {
         self.native
+    }
+
+    /// Returns `true` if the member may run Villein. With `-wire=memberlist` any member may, because
+    /// Villein's agents then look like HashiCorp's.
+    pub(crate) fn may_be_villein(&self, wire: Wire) -> bool {
+        wire == Wire::Memberlist || self.supports_native()
     }
 
     /// Returns `true` if the member's metadata announces support for the native encoding.
