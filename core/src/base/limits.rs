@@ -312,10 +312,6 @@ pub const RUNS_INHERITED_MAX: usize = 2 * RUNS_ACCEPTED_MAX;
 /// Maximum bytes of output that a member keeps for its askers. Beyond it the oldest is dropped.
 /// A run keeps as much for the members that have yet to restart.
 pub const RUN_OUTPUTS_KEPT_BYTES_MAX: usize = 16 << 20;
-/// Maximum streams with which one run sends payloads and fetches output at a time.
-pub const RUN_TRANSFERS_MAX: usize = TRANSFERS_MAX;
-/// Bytes of output on those streams from which no more are opened.
-pub const RUN_FETCHED_BYTES_MAX: usize = TRANSFER_BYTES_MAX;
 /// Retries of queries that a node reacts to per second, because an attacker can replay them.
 /// Summaries of events and messages of runs each have a budget of the same size.
 pub const CONTROLS_PER_SECOND_MAX: u32 = 256;

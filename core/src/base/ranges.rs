@@ -183,6 +183,9 @@ pub struct Run {
 }
 
 /// Shortens names that are in natural order. At least `shortest` names in a row become a range.
+///
+/// The result is for reading, and each run can be counted or left out. For a list that a command
+/// accepts, see [`fold`].
 pub fn runs(mut names: &[&str], shortest: usize) -> Vec<Run> {
     let mut runs = Vec::new();
     while let Some(first) = names.first() {
@@ -214,6 +217,9 @@ pub fn runs(mut names: &[&str], shortest: usize) -> Vec<Run> {
 
 /// Returns a list of items with these names. Ranges cover the first or the last number in the
 /// names, whichever is shorter.
+///
+/// Unlike [`runs`], it takes names in any order, joins ranges across gaps (`web[1-3,7]`), and escapes
+/// the characters that have a meaning in a list.
 pub fn fold<'a>(names: impl Iterator<Item = &'a [u8]>) -> Vec<u8> {
     let names = Vec::from_iter(names);
     let (last, first) = (fold_at(&names, true), fold_at(&names, false));

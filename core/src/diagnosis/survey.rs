@@ -94,6 +94,8 @@ pub(crate) struct Own {
     pub(crate) announced: GossipAddr,
     pub(crate) uptime: Duration,
     pub(crate) pauses: Option<Pauses>,
+    /// Whether its host has refused any datagram during the test. `Part::CannotSend` has only the
+    /// refusals with a known error, and only for members that are tested.
     pub(crate) has_send_errors: bool,
 }
 

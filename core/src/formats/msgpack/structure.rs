@@ -4,7 +4,10 @@
 //! order, or a list in the order of Go's declaration. So a declaration has one row for each field,
 //! in alphabetical order. A row begins with the position in the list and the key in the map.
 
-/// Implements `read` and [`Encode`](super::Encode) for a type whose fields are those on the wire.
+/// Declares a structure, in one of two forms.
+///
+/// `Name { rows }` implements `read` and [`Encode`](super::Encode) for an existing type whose fields
+/// are those on the wire.
 ///
 /// ```text
 /// 2 b"Payload" payload: read_bytes(limit) => nil_if_empty,
@@ -13,6 +16,17 @@
 /// This row reads the field `payload` with `read_bytes(reader, limit)` and writes
 /// `nil_if_empty(&self.payload)`. The arguments and the part from `=>` on are optional. Parameters
 /// after the name of the type become parameters of `read`. A missing field has its default value.
+///
+/// `Name from (parameters) { rows }` defines a new type, for received fields that must be checked or
+/// combined before they are a message.
+///
+/// ```text
+/// 1 b"Node" node: Raw<'a> = &ping.node,
+/// ```
+///
+/// `read` stores this field as `node`, without copying it. For that it calls the method `update` of
+/// the field's type (`wire/memberlist/fields.rs`). `write` takes the parameters, and writes the
+/// expression. A field that allocates is marked with `[budget]`, and so is its structure.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! msgpack_structure {
@@ -41,6 +55,40 @@ macro_rules! msgpack_structure {
             fn encode(&self, writer: &mut Writer) {
                 $crate::msgpack::structure!(@has_all_fields self $($field $([$index])?)*);
                 writer.structure()$(.field($key, $($convert)?(&self.$field $([$index])?)))*;
+            }
+        }
+    };
+    ($vis:vis $name:ident $(<$a:lifetime>)? $([$budget:ident])? from ($($source:tt)*) {$(
+        $position:literal $key:literal $field:ident $([$lent:ident])?: $type:ty = $value:expr,
+    )*}) => {
+        #[derive(Default)]
+        $vis struct $name<$($a)?> {
+            $($field: $type,)*
+        }
+
+        impl<$($a)?> $name<$($a)?> {
+            $vis fn write(writer: &mut Writer, $($source)*) {
+                writer.structure()$(.field($key, $value))*;
+            }
+
+            #[allow(dead_code, reason = "a nested structure is only updated")]
+            fn read(
+                reader: &mut Reader<$($a)?>,
+                $($budget: &mut Budget)?
+            ) -> Result<Self, ReadError> {
+                let mut fields = Self::default();
+                fields.update(reader, $($budget)?)?;
+                Ok(fields)
+            }
+
+            fn update(
+                &mut self,
+                reader: &mut Reader<$($a)?>,
+                $($budget: &mut Budget)?
+            ) -> Result<(), ReadError> {
+                $crate::msgpack::read_fields!(reader, $(
+                    $position $key => self.$field.update(reader, $($lent)?)?,
+                )*)
             }
         }
     };

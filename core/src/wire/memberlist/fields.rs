@@ -9,54 +9,6 @@ use crate::base::types::{GossipAddr, Versions};
 use crate::formats::msgpack::{ReadError, Reader};
 use crate::wire::WireError;
 
-/// Declares a structure whose received fields must be checked or combined before they are a
-/// message. `formats/msgpack/structure.rs` explains the order of the rows and how they begin.
-///
-/// ```text
-/// 1 b"Node" node: Raw<'a> = &ping.node,
-/// ```
-///
-/// `read` stores this field as `node`, without copying it. `write` takes the parameters after
-/// `from`, and writes the expression. A field that allocates is marked with `[budget]`, and so is
-/// its structure.
-macro_rules! unchecked_structure {
-    ($vis:vis $name:ident $(<$a:lifetime>)? $([$budget:ident])? from ($($source:tt)*) {$(
-        $position:literal $key:literal $field:ident $([$lent:ident])?: $type:ty = $value:expr,
-    )*}) => {
-        #[derive(Default)]
-        $vis struct $name<$($a)?> {
-            $($field: $type,)*
-        }
-
-        impl<$($a)?> $name<$($a)?> {
-            $vis fn write(writer: &mut Writer, $($source)*) {
-                writer.structure()$(.field($key, $value))*;
-            }
-
-            #[allow(dead_code, reason = "a nested structure is only updated")]
-            fn read(
-                reader: &mut Reader<$($a)?>,
-                $($budget: &mut Budget)?
-            ) -> Result<Self, ReadError> {
-                let mut fields = Self::default();
-                fields.update(reader, $($budget)?)?;
-                Ok(fields)
-            }
-
-            fn update(
-                &mut self,
-                reader: &mut Reader<$($a)?>,
-                $($budget: &mut Budget)?
-            ) -> Result<(), ReadError> {
-                $crate::formats::msgpack::read_fields!(reader, $(
-                    $position $key => self.$field.update(reader, $($lent)?)?,
-                )*)
-            }
-        }
-    };
-}
-pub(super) use unchecked_structure;
-
 /// The type of a received field.
 pub(super) trait Field<'a> {
     /// Replaces the value with the next one of `reader`.

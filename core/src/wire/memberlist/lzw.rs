@@ -8,10 +8,10 @@ use weezl::decode::Decoder;
 use weezl::encode::Encoder;
 use weezl::{BitOrder, LzwStatus};
 
-use super::fields::{Field, Raw, unchecked_structure};
+use super::fields::{Field, Raw};
 use super::{kind, written};
 use crate::base::limits;
-use crate::formats::msgpack::{ReadError, Reader, Writer};
+use crate::formats::msgpack::{ReadError, Reader, Writer, structure};
 use crate::wire::{Budget, WireError};
 
 const LZW: u8 = 0;
@@ -19,7 +19,7 @@ const LITERAL_BITS: u8 = 8;
 /// Bytes of a decoder's tables.
 const TABLE_BYTES: usize = 60 << 10;
 
-unchecked_structure! {
+structure! {
     CompressedFields<'a> from (compressed: &[u8]) {
         0 b"Algo" algorithm: u8 = LZW,
         1 b"Buf" compressed: Raw<'a> = compressed,

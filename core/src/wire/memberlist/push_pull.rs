@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::fields::{self, Field, Raw, unchecked_structure};
+use super::fields::{self, Field, Raw};
 use super::swim::{NodeFields, read_node};
 use super::{kind, written};
 use crate::base::lamport::LamportTime;
@@ -37,7 +37,7 @@ impl PushPullHead {
     }
 }
 
-unchecked_structure! {
+structure! {
     HeadFields from (state: &PushPull, serf: &[u8]) {
         2 b"Join" join: bool = state.join,
         0 b"Nodes" nodes: i64 = state.nodes.len(),
@@ -63,7 +63,7 @@ structure! {
     }
 }
 
-unchecked_structure! {
+structure! {
     FiredFields<'a> from (event: &Fired) {
         0 b"Name" name: Raw<'a> = &*event.name,
         1 b"Payload" payload: Raw<'a> = nil_if_empty(&event.payload),

@@ -6,14 +6,14 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::fields::{self, Field, Raw, unchecked_structure};
+use super::fields::{self, Field, Raw};
 use super::written;
 use crate::base::lamport::LamportTime;
 use crate::base::limits;
 use crate::base::time::nanos;
 use crate::base::types::{GossipAddr, Name, QueryId};
 use crate::formats::msgpack::{
-    Encode, Optional, ReadError, Reader, Writer, WrittenBy, nil_if_empty,
+    Encode, Optional, ReadError, Reader, Writer, WrittenBy, nil_if_empty, structure,
 };
 use crate::wire::{
     Budget, Filter, Intent, Query, QueryResponse, Relay, RelayedPing, SerfMessage, UserEvent,
@@ -90,7 +90,7 @@ pub(super) fn read(bytes: &[u8], budget: &mut Budget) -> Result<SerfMessage, Wir
     })
 }
 
-unchecked_structure! {
+structure! {
     IntentFields<'a> from (intent: &Intent, kind: u8) {
         0 b"LTime" ltime: LamportTime = intent.ltime,
         1 b"Node" node: Raw<'a> = &intent.node,
@@ -104,7 +104,7 @@ fn read_intent(reader: &mut Reader<'_>) -> Result<Intent, WireError> {
     Ok(Intent { ltime, node, prune })
 }
 
-unchecked_structure! {
+structure! {
     EventFields<'a> from (event: &UserEvent) {
         3 b"CC" coalesce: bool = event.coalesce,
         0 b"LTime" ltime: LamportTime = event.ltime,
@@ -124,7 +124,7 @@ fn read_event(reader: &mut Reader<'_>) -> Result<UserEvent, WireError> {
     })
 }
 
-unchecked_structure! {
+structure! {
     QueryFields<'a> [budget] from (query: &Query) {
         2 b"Addr" ip: Raw<'a> = query.origin.ip_bytes(),
         5 b"Filters" filters [budget]: ReceivedFilters = nil_if_empty(&query.filters),
@@ -225,7 +225,7 @@ fn read_names(bytes: &[u8], budget: &mut Budget) -> Result<Vec<Name>, WireError>
     Ok(names)
 }
 
-unchecked_structure! {
+structure! {
     TagFields<'a> from (key: &[u8], pattern: &[u8]) {
         1 b"Expr" pattern: Raw<'a> = pattern,
         0 b"Tag" key: Raw<'a> = key,
@@ -240,7 +240,7 @@ fn read_tag_filter(bytes: &[u8]) -> Result<Filter, WireError> {
     })
 }
 
-unchecked_structure! {
+structure! {
     ResponseFields<'a> from (response: &QueryResponse) {
         3 b"Flags" flags: u32 = flag(FLAG_ACK, response.ack),
         2 b"From" from: Raw<'a> = &response.from,
@@ -261,14 +261,14 @@ fn read_response(reader: &mut Reader<'_>) -> Result<QueryResponse, WireError> {
     })
 }
 
-unchecked_structure! {
+structure! {
     RelayFields<'a> from (to: &GossipAddr, node: &Name) {
         0 b"DestAddr" to: AddrFields<'a> = WrittenBy(|writer| AddrFields::write(writer, to)),
         1 b"DestName" node: Raw<'a> = node,
     }
 }
 
-unchecked_structure! {
+structure! {
     AddrFields<'a> from (addr: &GossipAddr) {
         0 b"IP" ip: Raw<'a> = addr.ip_bytes(),
         1 b"Port" port: u16 = addr.port(),

@@ -3,11 +3,11 @@
 
 use alloc::vec::Vec;
 
-use super::fields::{self, Field, Raw, unchecked_structure};
+use super::fields::{self, Field, Raw};
 use super::{kind, serf, written};
 use crate::base::coordinate::{AXES, Coordinate};
 use crate::base::types::{Incarnation, Name, SeqNo, Versions};
-use crate::formats::msgpack::{Optional, ReadError, Reader, Writer};
+use crate::formats::msgpack::{Optional, ReadError, Reader, Writer, structure};
 use crate::wire::{
     Accused, Ack, Alive, IndirectPing, Message, NodeState, Ping, ReplyTo, SwimState, WireError,
     bounds,
@@ -48,7 +48,7 @@ pub(super) fn read(kind: u8, reader: &mut Reader<'_>) -> Result<Message, WireErr
     })
 }
 
-unchecked_structure! {
+structure! {
     pub(super) PingFields<'a> from (ping: &Ping) {
         1 b"Node" node: Raw<'a> = &ping.node,
         0 b"SeqNo" seq: u32 = ping.seq.0,
@@ -67,7 +67,7 @@ pub(super) fn read_ping(reader: &mut Reader<'_>) -> Result<Ping, WireError> {
     })
 }
 
-unchecked_structure! {
+structure! {
     IndirectPingFields<'a> from (ask: &IndirectPing) {
         4 b"Nack" nack: bool = ask.nack,
         3 b"Node" node: Raw<'a> = &ask.node,
@@ -117,7 +117,7 @@ fn reply_to(ip: &[u8], port: u16, node: &[u8]) -> Result<Option<ReplyTo>, WireEr
 }
 
 // Acks on streams and forwarded acks have no coordinate.
-unchecked_structure! {
+structure! {
     pub(super) AckFields<'a> from (seq: SeqNo, coordinate: Option<&Coordinate>) {
         1 b"Payload" payload: Raw<'a> = coordinate.map(ack_payload),
         0 b"SeqNo" seq: u32 = seq.0,
@@ -133,7 +133,7 @@ pub(super) fn read_ack(reader: &mut Reader<'_>) -> Result<Ack, WireError> {
     })
 }
 
-unchecked_structure! {
+structure! {
     CoordinateFields from (coordinate: &Coordinate) {
         2 b"Adjustment" adjustment: f64 = coordinate.adjustment,
         1 b"Error" error: f64 = coordinate.error,
@@ -158,13 +158,13 @@ fn read_coordinate(payload: &[u8]) -> Option<Coordinate> {
     })
 }
 
-unchecked_structure! {
+structure! {
     NackFields from (seq: SeqNo) {
         0 b"SeqNo" seq: u32 = seq.0,
     }
 }
 
-unchecked_structure! {
+structure! {
     AccusedFields<'a> from (accused: &Accused) {
         2 b"From" from: Raw<'a> = &accused.from,
         0 b"Incarnation" incarnation: u32 = accused.incarnation.0,
@@ -181,7 +181,7 @@ fn read_accused(reader: &mut Reader<'_>) -> Result<Accused, WireError> {
     })
 }
 
-unchecked_structure! {
+structure! {
     AliveFields<'a> from (alive: &Alive) {
         2 b"Addr" ip: Raw<'a> = alive.addr.ip_bytes(),
         0 b"Incarnation" incarnation: u32 = alive.incarnation.0,
@@ -205,7 +205,7 @@ impl AliveFields<'_> {
 }
 
 // An entry of a push/pull: an alive message with a state.
-unchecked_structure! {
+structure! {
     pub(super) NodeFields<'a> from (NodeState { alive, state }: &NodeState) {
         1 b"Addr" ip: Raw<'a> = alive.addr.ip_bytes(),
         4 b"Incarnation" incarnation: u32 = alive.incarnation.0,
