@@ -1,5 +1,8 @@
 //! The interface for programs that run a node: configuration, inputs, outputs, commands, events and
 //! log records.
+//!
+//! `settings/` has the table of protocol parameters. Released types such as `Command`, `Log` and
+//! `Config` are closed, so newer commands, outputs and options are in `open.rs`.
 
 pub mod command;
 pub mod config;

@@ -1,4 +1,6 @@
 //! Random numbers: one ChaCha stream per purpose, all derived from one seed.
+//!
+//! So a new draw for one purpose does not change the numbers of the others.
 
 use alloc::boxed::Box;
 use core::fmt;

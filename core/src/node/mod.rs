@@ -1,5 +1,8 @@
 //! The node: owns all state and passes each input to the layer that handles it. The protocol
 //! rules are in those layers, except the ones for push/pulls, which need both (`push_pull.rs`).
+//!
+//! The node also carries the events of the SWIM layer up to the Serf layer, and saves and restores
+//! itself (`checkpoint/`). [`Node::check`] verifies the invariants between its parts.
 
 #[cfg(feature = "record")]
 mod checkpoint;

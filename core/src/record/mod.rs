@@ -4,6 +4,10 @@
 //! the node. One entry for each input follows, also for one at which the node panics. Older
 //! segments may be missing.
 //!
+//! An input is recorded before the node handles it, together with a hash of all earlier outputs.
+//! The simulator's digest uses the same hash. This module only defines the format: the driver
+//! writes the files.
+//!
 //! An entry is its length (`u32`, little-endian), 2 bytes of the CRC-32 of the length, the CRC-32
 //! of the content, and the content in postcard. The last entry of a file may be incomplete. The
 //! length has its own checksum, so that a damaged length does not look like a truncated file.

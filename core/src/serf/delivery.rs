@@ -4,6 +4,19 @@
 //! contact (`history.rs`). [`Delivery`] borrows all of them, and routes carrier messages and
 //! transfers to the right part.
 //!
+//! A user event can travel in four ways, and each has one job:
+//!
+//! | Mechanism | Job |
+//! |---|---|
+//! | Direct send (`direct/`) | Carries the load, in batches. Commands wait while its queue is full, or most members are behind (`events/flow.rs`) |
+//! | Gossip | Covers a sender that dies half way, and senders that only gossip. A long queue takes no events that were sent directly |
+//! | Summary and fetch (`events/catch_up.rs`) | Finds differences, and fetches those ranges, oldest first |
+//! | Push/pull | The first contact, and older agents. It carries 512 Lamport times |
+//!
+//! Lost responses to a query are polled for (`query/retry.rs`). Messages that are too large for a
+//! datagram take a stream (`transfers.rs`), except that large events reach HashiCorp's agents in
+//! push/pulls (`direct/event_push.rs`). docs/operators/events-and-queries.md has the guarantees.
+//!
 //! A push/pull is merged in three steps:
 //! 1. [`Delivery::begin_merge`] advances our clocks to the peer's, and decides which past events
 //!    and queries to skip. This comes first, so that no snapshot lists the peer's members without

@@ -1,4 +1,15 @@
 //! State that the SWIM and the Serf layer share: members, broadcasts and timers.
+//!
+//! | Job | Files |
+//! |---|---|
+//! | Lending the state to a layer for one input | `ctx/` |
+//! | The member table | `members/`, `defects.rs` |
+//! | Queueing gossip, and filling packets with it | `broadcasts/`, `queues.rs`, `ctx/send.rs` |
+//! | The timers of both layers, and their order | `timer.rs`, `timers.rs` |
+//! | Past faults, for `serf why` | `evidence.rs` |
+//! | What survives a restart or an upgrade | `snapshot_lines.rs`, `stable.rs` |
+//!
+//! A timer with nothing to do is not armed, so a single idle node never wakes up.
 
 pub(crate) mod broadcasts;
 pub(crate) mod ctx;

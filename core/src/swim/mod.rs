@@ -29,6 +29,9 @@
 //! | TCP connections (*streams*)                 | `stream`, `connection`, `eviction`, `exchange` |
 //! | Outstanding pings, and rate limits          | `shared`, `pings`, `budgets`                   |
 //!
+//! docs/internals/failure-detection.md has the rules and formulas, `base/scale.rs` the code of the
+//! formulas, and `api/settings/protocol.rs` their constants.
+//!
 //! # Differences from memberlist
 //!
 //! Most differences serve one of four goals. Each module explains its own, and

@@ -105,7 +105,7 @@ pub struct Accused {
 
 /// A member's data as that member last announced it. Others forward it.
 ///
-/// ARCHITECTURE.md lists what a new field needs ("Where to add something").
+/// CONTRIBUTING.md lists what a new field needs ("Where to add something").
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alive {
     /// The member's name.

@@ -2,6 +2,11 @@
 //!
 //! Received data is decoded into plain [`Message`] values here. No other module depends on the
 //! encoding.
+//!
+//! `native.rs` is Villein's own encoding, and `memberlist/` is HashiCorp's. Nodes use the native one
+//! while all live members support it, which each announces in its metadata
+//! (`Table::common_encoding`). A change back to the native encoding may be delayed
+//! (`Queues::active_encoding`). Acks, and answers on streams, use the encoding of their request.
 
 #![deny(
     clippy::unwrap_used,

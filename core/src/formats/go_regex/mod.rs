@@ -2,7 +2,8 @@
 //!
 //! Member filters and query filters are patterns of Go's `regexp` package. The syntax of Rust's
 //! packages differs in about a third of the unusual cases, and they would add 0.8 MB to each
-//! program. Patterns that Go rejects are rejected with Go's error text.
+//! program. Patterns that Go rejects are rejected with Go's error text. The compiled size of a
+//! pattern also decides which query filters a node answers, so it must not depend on a library.
 //!
 //! Differences from Go 1.19:
 //!

@@ -1,5 +1,10 @@
 //! MessagePack in the two dialects that Serf uses, with one reader that enforces limits
 //! (gossip-wire.md 3, rpc.md 2).
+//!
+//! No library fits: the code must work without `std`, be as lenient as Go's decoder, and allocate
+//! within a budget. `rmp` has only the primitives.
+//!
+//! Each of Go's structures is declared once for both directions (`structure.rs`).
 
 #![deny(
     clippy::unwrap_used,

@@ -4,6 +4,10 @@
 //! string, and the whole [`Node`]. A build with the same version reads the last part and continues
 //! exactly. All other builds read the stable part, so a change of internal fields only needs a new
 //! version and no migration.
+//!
+//! [`Node::restore_exact`] continues exactly like the original, which the simulator tests at random
+//! points of every run. Programs use [`Node::restore`], which takes fresh entropy, because an exact
+//! copy would use AES-GCM nonces twice.
 
 mod format31;
 mod stable;
