@@ -35,33 +35,7 @@ pub(crate) fn command() -> Command {
     let files = files
         .value_parser(value_parser!(OsString))
         .action(ArgAction::Append);
-    let mut settings = Settings::default();
-    let flags = Setting::all()
-        .filter(|setting| !setting.flag.is_empty())
-        .map(|setting| {
-            let (name, placeholder) = setting.flag.split_once('=').unwrap_or((setting.flag, ""));
-            let arg = Arg::new(setting.key)
-                .long(name.trim_start_matches('-'))
-                .value_name(placeholder)
-                .help(setting.help());
-            let default = Some(setting.default()).filter(|default| !default.is_empty());
-            match settings.slot(&setting) {
-                Slot::Switch(_) => arg.value_parser(parse_bool),
-                // The flag is the opposite of its key.
-                Slot::Toggle(_) => arg
-                    .value_parser(parse_bool)
-                    .help(format!("Disable {}", setting.help().to_lowercase())),
-                Slot::Integer(_) | Slot::Positive(_) => {
-                    arg.value_parser(parse_int).default_values(default)
-                }
-                Slot::Text(_) | Slot::Duration(_) => arg.default_values(default),
-                Slot::Bytes(_) | Slot::File(_) => arg.value_parser(value_parser!(OsString)),
-                Slot::Tags(_) => arg
-                    .value_parser(value_parser!(OsString))
-                    .action(ArgAction::Append),
-                Slot::List(_) => arg.action(ArgAction::Append),
-            }
-        });
+    let with_flag = Setting::all().filter(|setting| !setting.flag.is_empty());
     let check = Arg::new("check").long("check").value_parser(parse_bool);
     let check = check.help("Check the settings, show where each comes from, and exit");
     let check_reload = Arg::new("check_reload")
@@ -77,7 +51,31 @@ pub(crate) fn command() -> Command {
         .arg(files)
         .arg(check)
         .arg(check_reload)
-        .args(flags)
+        .args(with_flag.map(flag))
+}
+
+/// Returns the clap definition of a setting's flag.
+fn flag(setting: Setting) -> Arg {
+    let placeholder = setting.flag.split_once('=').map_or("", |(_, placeholder)| placeholder);
+    let arg = Arg::new(setting.key)
+        .long(setting.flag_name())
+        .value_name(placeholder)
+        .help(setting.help());
+    let default = Some(setting.default()).filter(|default| !default.is_empty());
+    match Settings::default().slot(&setting) {
+        Slot::Switch(_) => arg.value_parser(parse_bool),
+        // The flag is the opposite of its key.
+        Slot::Toggle(_) => arg
+            .value_parser(parse_bool)
+            .help(format!("Disable {}", setting.help().to_lowercase())),
+        Slot::Integer(_) | Slot::Positive(_) => arg.value_parser(parse_int).default_values(default),
+        Slot::Text(_) | Slot::Duration(_) => arg.default_values(default),
+        Slot::Bytes(_) | Slot::File(_) => arg.value_parser(value_parser!(OsString)),
+        Slot::Tags(_) => arg
+            .value_parser(value_parser!(OsString))
+            .action(ArgAction::Append),
+        Slot::List(_) => arg.action(ArgAction::Append),
+    }
 }
 
 /// The parsed arguments of `serf agent`.
@@ -166,8 +164,10 @@ impl Check {
         let is_set = |name| matches.get_one::<bool>(name).copied().unwrap_or_default();
         if is_set("check") {
             Some(Self::Start)
+        } else if is_set("check_reload") {
+            Some(Self::Reload)
         } else {
-            is_set("check_reload").then_some(Self::Reload)
+            None
         }
     }
 }
@@ -231,7 +231,7 @@ mod tests {
 
     fn load(words: &[&str]) -> Result<AgentConfig, String> {
         let words: Vec<OsString> = words.iter().map(OsString::from).collect();
-        AgentConfig::load(&parse(&words).unwrap().command_line)
+        AgentConfig::load(&parse(&words).unwrap().command_line).map_err(|refusal| refusal.to_string())
     }
 
     /// Creates a directory with one file for each content. Returns it with the paths.

@@ -4,45 +4,47 @@ use villein_core::Profile;
 use villein_core::settings::Value;
 
 use crate::table;
-use villein_daemon::config::Origins;
-use villein_daemon::config::{Mark, Settings};
+use villein_daemon::config::{Mark, Origins, Setting, Settings};
 
 /// Returns the settings that have a value, each with the file, flag or profile that it comes from.
 pub(crate) fn listing(settings: &Settings, origins: &Origins, profile: Profile) -> Vec<u8> {
-    let rows: Vec<Vec<Vec<u8>>> = settings
-        .values()
-        .filter_map(|(setting, value)| {
-            let row = |value, origin| {
-                [setting.path(), value, origin]
-                    .map(String::into_bytes)
-                    .into()
-            };
-            let Some(value) = value else {
-                let tunable = setting.tunable().filter(|_| setting.follows_profile())?;
-                let value = match tunable.default(profile) {
-                    // Like the other settings that are off, it is not listed.
-                    off if off.number() == 0 => return None,
-                    Value::Time(time) => format!("\"{time:?}\""),
-                    other => other.to_string(),
-                };
-                return Some(row(value, format!("profile {profile}")));
-            };
-            let value = if setting.is(Mark::Secret) {
-                "(not shown)".to_owned()
-            } else {
-                value.to_string()
-            };
-            let mut origin = origins
-                .get(setting.key)
-                .map_or("default", |origin| &origin.source)
-                .to_owned();
-            if origin != "default" && setting.is(Mark::IgnoredBySerf) {
-                origin.push_str(" (HashiCorp's Serf ignores this setting)");
-            }
-            Some(row(value, origin))
-        })
-        .collect();
+    let mut rows = Vec::new();
+    for (setting, value) in settings.values() {
+        let (value, origin) = match value {
+            Some(_) if setting.is(Mark::Secret) => ("(not shown)".to_owned(), origin(&setting, origins)),
+            Some(value) => (value.to_string(), origin(&setting, origins)),
+            None => match value_of_profile(&setting, profile) {
+                Some(value) => (value, format!("profile {profile}")),
+                None => continue,
+            },
+        };
+        rows.push(Vec::from([setting.path(), value, origin].map(String::into_bytes)));
+    }
     table::columns(&rows)
+}
+
+/// Returns the file or flag that has set a value.
+fn origin(setting: &Setting, origins: &Origins) -> String {
+    match origins.get(setting.key) {
+        None => "default".to_owned(),
+        Some(origin) if setting.is(Mark::IgnoredBySerf) => {
+            format!("{} (HashiCorp's Serf ignores this setting)", origin.source)
+        }
+        Some(origin) => origin.source.clone(),
+    }
+}
+
+/// Returns the value that a setting has from the profile, unless that is "off".
+fn value_of_profile(setting: &Setting, profile: Profile) -> Option<String> {
+    if !setting.follows_profile() {
+        return None;
+    }
+    match setting.tunable()?.default(profile) {
+        // Like the other settings that are off, it is not listed.
+        off if off.number() == 0 => None,
+        Value::Time(time) => Some(format!("\"{time:?}\"")),
+        other => Some(other.to_string()),
+    }
 }
 
 #[cfg(test)]
@@ -51,7 +53,7 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use villein_daemon::config::{Setting, Slot};
+    use villein_daemon::config::Slot;
 
     const HEAD: &str = "\
 # Settings of the agent

@@ -7,11 +7,9 @@ mod listing;
 mod profiles;
 
 use std::ffi::OsString;
-use std::io::ErrorKind;
 use std::process::ExitCode;
 
 use villein::internal::driver::options::Exit;
-use villein::internal::os::errors::os_error;
 use villein_core::log::Level;
 use villein_daemon::Daemon;
 use villein_daemon::config::{self, AgentConfig, CommandLine, Kept, Origin, Refusal, StartPlan};
@@ -41,7 +39,7 @@ fn load_and_run(words: &[OsString]) -> ExitCode {
     };
     let mut config = match AgentConfig::load(&command_line) {
         Ok(config) => config,
-        Err(message) => return fail(&message),
+        Err(refusal) => return fail(&refusal),
     };
     for warning in &config.warnings {
         ui::print(format!("==> {warning}"));
@@ -204,10 +202,11 @@ fn show_notes(notes: &[String]) {
 }
 
 /// Prints why the agent does not start, with advice if the system has denied it a file.
-fn fail(refusal: &str) -> ExitCode {
+fn fail(refusal: &Refusal) -> ExitCode {
     ui::print(format!("==> {refusal}"));
-    let is_denied = refusal.contains(&os_error(&ErrorKind::PermissionDenied.into()));
-    if let Some(user) = sys::unprivileged_user().filter(|_| is_denied) {
+    if refusal.is_access_denied()
+        && let Some(user) = sys::unprivileged_user()
+    {
         let unit = if sys::HAS_SYSTEMD {
             ", or set User= in the unit of systemd"
         } else {

@@ -7,32 +7,32 @@ use crate::config::Settings;
 ///
 /// The original aligns all labels to the right except that of the advertised address. Scripts read
 /// these lines, so this is kept.
-pub(crate) fn banner(config: &Settings, plan: &StartPlan) -> String {
+pub(crate) fn banner(settings: &Settings, plan: &StartPlan) -> String {
     let line = |label: &str, value: &str| format!("    {label:>27}: {value}\n");
-    let is_encrypted = plan.encrypt_key.is_some() || !config.keyring_file.is_empty();
+    let is_encrypted = plan.encrypt_key.is_some() || !settings.keyring_file.is_empty();
     let quoted = |value: &str| format!("'{value}'");
     let mut text = String::new();
     text.push_str(&line(
         "Node name",
-        &quoted(&String::from_utf8_lossy(&config.node_name)),
+        &quoted(&String::from_utf8_lossy(&settings.node_name)),
     ));
     text.push_str(&line("Bind addr", &quoted(&plan.bind.to_string())));
     if let Some(advertise) = plan.advertise {
         text.push_str(&format!("    Advertise addr: '{advertise}'\n"));
     }
-    text.push_str(&line("RPC addr", &quoted(&config.rpc_addr)));
+    text.push_str(&line("RPC addr", &quoted(&settings.rpc_addr)));
     text.push_str(&line("Encrypted", &is_encrypted.to_string()));
     text.push_str(&line(
         "Snapshot",
-        &(!config.snapshot_path.is_empty()).to_string(),
+        &(!settings.snapshot_path.is_empty()).to_string(),
     ));
     text.push_str(&line("Profile", &plan.profile.to_string()));
     text.push_str(&line(
         "Message Compression Enabled",
-        &config.enable_compression.to_string(),
+        &settings.enable_compression.to_string(),
     ));
-    if !config.discover.is_empty() {
-        text.push_str(&line("mDNS cluster", &config.discover));
+    if !settings.discover.is_empty() {
+        text.push_str(&line("mDNS cluster", &settings.discover));
     }
     text.truncate(text.trim_end().len());
     text

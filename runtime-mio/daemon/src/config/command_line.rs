@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use super::ignored::IgnoredArguments;
+use super::merge::{Origin, Source};
 use super::table::Setting;
 use super::values::{Settings, Slot};
 
@@ -28,9 +29,8 @@ pub struct Flags {
     pub values: BTreeMap<&'static str, Vec<OsString>>,
 }
 
-impl Flags {
-    /// Merges the values into `settings`. The error is a complete message.
-    pub(super) fn merge_into(&self, settings: &mut Settings) -> Result<(), String> {
+impl Source for Flags {
+    fn merge_into(&self, settings: &mut Settings) -> Result<(), String> {
         // The order of the table decides which of several invalid values is reported.
         for setting in Setting::all() {
             let Some(values) = self.values.get(setting.key) else {
@@ -46,5 +46,15 @@ impl Flags {
             }
         }
         Ok(())
+    }
+
+    fn origin(&self, setting: &Setting, _element: Option<usize>) -> Option<Origin> {
+        if !self.values.contains_key(setting.key) {
+            return None;
+        }
+        Some(Origin {
+            source: format!("-{}", setting.flag_name()),
+            line: None,
+        })
     }
 }

@@ -1,11 +1,6 @@
 //! Reads configuration files and converts their JSON to settings, with the original's error
 //! messages.
 
-#![expect(
-    clippy::disallowed_methods,
-    reason = "runs at the start and in the thread of a reload"
-)]
-
 use std::fs;
 use std::io::{self, ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
@@ -14,6 +9,7 @@ use serde_json::{Map, Number, Value};
 
 use super::hints;
 use super::json_file::JsonFile;
+use super::refusal::Refusal;
 use super::values::{Settings, Slot, duration, replace};
 use super::{Mark, OBJECTS, Setting};
 use crate::go;
@@ -21,45 +17,51 @@ use crate::sys::files;
 
 /// The kinds of files that may be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sources {
+pub(super) enum Sources {
     /// Any file. At the start, the agent may wait for a pipe or standard input.
     Any,
     /// Only regular files, because a running agent must not block.
     Files,
 }
 
-/// Returns the file itself, or all `.json` files of a directory in byte order of their names, and a
-/// warning if the directory's files have other names.
-///
-/// The error is a complete message.
-pub fn files(path: &Path) -> Result<(Vec<PathBuf>, Option<String>), String> {
-    let unreadable = |error: &io::Error| {
-        format!(
-            "Error reading '{path}': open {path}: {}",
-            villein::internal::os::errors::os_error(error),
-            path = path.display()
-        )
-    };
-    let metadata = fs::metadata(path).map_err(|error| unreadable(&error))?;
-    if !metadata.is_dir() {
-        return Ok((vec![path.to_owned()], None));
+/// The files behind a `-config-file` or `-config-dir`.
+pub(super) struct Found {
+    /// The file itself, or all `.json` files of a directory in byte order of their names.
+    pub(super) files: Vec<PathBuf>,
+    /// A warning if the directory's files have other names.
+    pub(super) warning: Option<String>,
+}
+
+/// Finds the files behind a path.
+pub(super) fn find(path: &Path) -> Result<Found, Refusal> {
+    let failed = |error: io::Error| unreadable(path, &error);
+    if !fs::metadata(path).map_err(failed)?.is_dir() {
+        return Ok(Found {
+            files: vec![path.to_owned()],
+            warning: None,
+        });
     }
-    let (mut files, mut others) = (Vec::new(), Vec::new());
-    for entry in fs::read_dir(path).map_err(|error| unreadable(&error))? {
-        let entry = entry.map_err(|error| unreadable(&error))?;
-        let is_directory = entry.file_type().is_ok_and(|kind| kind.is_dir());
-        if !is_directory && entry.file_name().as_encoded_bytes().ends_with(b".json") {
+    let mut files = Vec::new();
+    let mut others = Vec::new();
+    for entry in fs::read_dir(path).map_err(failed)? {
+        let entry = entry.map_err(failed)?;
+        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            continue;
+        }
+        if entry.file_name().as_encoded_bytes().ends_with(b".json") {
             files.push(path.join(entry.file_name()));
-        } else if !is_directory && !files::is_executable(&entry.path()) {
+        } else if !files::is_executable(&entry.path()) {
+            // Event handlers often lie beside the configuration, and are no mistake.
             others.push(entry.file_name().to_string_lossy().into_owned());
         }
     }
-    files.sort_by(|a: &PathBuf, b| a.as_os_str().cmp(b.as_os_str()));
-    Ok((files.clone(), unread(path, files.is_empty(), others)))
+    files.sort_by(|a, b| a.as_os_str().cmp(b.as_os_str()));
+    let warning = unread(path, files.is_empty(), others);
+    Ok(Found { files, warning })
 }
 
 /// Returns a warning if files of a directory are not read that were probably meant to be.
-fn unread(directory: &Path, is_all: bool, mut others: Vec<String>) -> Option<String> {
+fn unread(directory: &Path, is_nothing_read: bool, mut others: Vec<String>) -> Option<String> {
     let is_document = |name: &str| {
         name.starts_with('.')
             || name.starts_with("README")
@@ -67,7 +69,7 @@ fn unread(directory: &Path, is_all: bool, mut others: Vec<String>) -> Option<Str
             || name.ends_with(".md")
     };
     others.retain(|name| {
-        name.to_ascii_lowercase().ends_with(".json") || (is_all && !is_document(name))
+        name.to_ascii_lowercase().ends_with(".json") || (is_nothing_read && !is_document(name))
     });
     others.sort();
     let first = others.first()?;
@@ -82,19 +84,18 @@ fn unread(directory: &Path, is_all: bool, mut others: Vec<String>) -> Option<Str
     ))
 }
 
-/// Returns the content of a file. The error is a complete message.
-pub fn read(path: &Path, sources: Sources) -> Result<Vec<u8>, String> {
+/// Returns the content of a file.
+pub(super) fn read(path: &Path, sources: Sources) -> Result<Vec<u8>, Refusal> {
     let text = match sources {
         Sources::Any => fs::read(path),
         Sources::Files => read_at_once(path),
     };
-    let shown = path.display();
-    text.map_err(|error| {
-        format!(
-            "Error reading '{shown}': open {shown}: {}",
-            villein::internal::os::errors::os_error(&error)
-        )
-    })
+    text.map_err(|error| unreadable(path, &error))
+}
+
+fn unreadable(path: &Path, error: &io::Error) -> Refusal {
+    let path = path.display();
+    Refusal::of_file(format_args!("Error reading '{path}': open {path}"), error)
 }
 
 /// Reads a regular file. Fails for other files, because they could block.
@@ -149,7 +150,10 @@ struct Faults {
 impl Faults {
     fn report(mut self) -> Result<(), String> {
         if self.types.is_empty() {
-            return self.durations.into_iter().next().map_or(Ok(()), Err);
+            return match self.durations.into_iter().next() {
+                Some(first) => Err(first),
+                None => Ok(()),
+            };
         }
         self.types.sort();
         let lines: Vec<String> = self
@@ -173,14 +177,14 @@ fn merge_object(
     faults: &mut Faults,
 ) {
     for setting in Setting::all() {
-        let (parent, key) = setting.place();
-        if parent == path
-            && let Some(value) = take(&mut object, key)
+        if setting.object() == path
+            && let Some(value) = take(&mut object, setting.name())
         {
             merge_value(settings.slot(&setting), &setting.path(), value, faults);
         }
     }
-    for name in OBJECTS.into_iter().filter(|_| path.is_empty()) {
+    let inner_objects = if path.is_empty() { &OBJECTS[..] } else { &[] };
+    for name in inner_objects {
         match take(&mut object, name) {
             Some(Value::Object(inner)) => merge_object(inner, name, settings, faults),
             Some(other) => faults.types.push(not_a_map(name, &other)),
@@ -617,7 +621,7 @@ mod tests {
         }
         fs::create_dir(directory.path().join("sub.json")).unwrap();
         let mut settings = Settings::default();
-        let (found, unread) = files(directory.path()).unwrap();
+        let Found { files: found, warning: unread } = find(directory.path()).unwrap();
         for file in found {
             merge(
                 &JsonFile::new("", &read(&file, Sources::Any).unwrap()),
@@ -634,7 +638,7 @@ mod tests {
     #[test]
     fn a_directory_whose_files_have_other_names_is_warned_about() {
         let directory = tempfile::tempdir().unwrap();
-        let unread = || files(directory.path()).unwrap().1;
+        let unread = || find(directory.path()).unwrap().warning;
         fs::write(directory.path().join("README"), "").unwrap();
         assert_eq!(unread(), None);
         fs::write(directory.path().join("serf.conf"), "{}").unwrap();
@@ -649,7 +653,7 @@ mod tests {
 
     #[test]
     fn what_cannot_be_read_is_named() {
-        let refusal = |path| read(Path::new(path), Sources::Any).unwrap_err();
+        let refusal = |path| read(Path::new(path), Sources::Any).unwrap_err().to_string();
         assert_eq!(
             refusal("/nosuch"),
             "Error reading '/nosuch': open /nosuch: no such file or directory"

@@ -1,4 +1,7 @@
 //! Hints for invalid entries of a configuration file: where they are, and what would be right.
+//!
+//! The error message itself is that of HashiCorp's agent, which names no line. So after a file has
+//! been refused, this module reads it a second time, entry by entry.
 
 use std::collections::BTreeMap;
 
@@ -15,29 +18,22 @@ pub fn of_entries(file: &JsonFile<'_>) -> String {
     let mut notes = Vec::new();
     let root = file.entries(&file.text);
     for entry in &root {
-        match OBJECTS
-            .into_iter()
-            .find(|object| object.eq_ignore_ascii_case(&entry.key))
-        {
-            Some(object) => {
-                let inner = file.entries(entry.value);
-                if !entry.value.starts_with('{') && entry.value != "null" {
-                    let name = Setting::all()
-                        .map(|setting| setting.place())
-                        .find(|(parent, _)| *parent == object);
-                    let name = name.map_or("", |(_, name)| name);
-                    let message = format!(
-                        "invalid value for \"{object}\": write an object, like {{ \"{name}\": ... }}"
-                    );
-                    notes.push(file.note(entry.line, message));
-                }
-                notes.extend(
-                    inner
-                        .iter()
-                        .flat_map(|entry| of_entry(file, object, entry, &inner)),
-                );
-            }
-            None => notes.extend(of_entry(file, "", entry, &root)),
+        let is_named = |object: &&str| object.eq_ignore_ascii_case(&entry.key);
+        let Some(object) = OBJECTS.into_iter().find(is_named) else {
+            notes.extend(of_entry(file, "", entry, &root));
+            continue;
+        };
+        if !entry.value.starts_with('{') && !entry.is_null() {
+            let first = Setting::all().find(|setting| setting.object() == object);
+            let name = first.map_or("", |setting| setting.name());
+            let message = format!(
+                "invalid value for \"{object}\": write an object, like {{ \"{name}\": ... }}"
+            );
+            notes.push(file.note(entry.line, message));
+        }
+        let inner = file.entries(entry.value);
+        for entry in &inner {
+            notes.extend(of_entry(file, object, entry, &inner));
         }
     }
     notes.iter().map(|note| format!("\n{note}")).collect()
@@ -57,33 +53,29 @@ pub fn of_no_object(file: &JsonFile<'_>, value: &Value) -> String {
 /// (`start_join[0]`).
 pub fn lines(file: &JsonFile<'_>) -> BTreeMap<String, usize> {
     let mut lines = BTreeMap::new();
-    for entry in file
-        .entries(&file.text)
-        .into_iter()
-        .filter(|entry| entry.value != "null")
-    {
+    for entry in file.entries(&file.text) {
+        if entry.is_null() {
+            continue;
+        }
         let key = entry.key.to_ascii_lowercase();
+        let inner = file.entries(entry.value);
         if OBJECTS.contains(&&*key) {
-            let inner = file
-                .entries(entry.value)
-                .into_iter()
-                .filter(|entry| entry.value != "null");
-            lines.extend(inner.map(|entry| {
-                (
-                    format!("{key}.{}", entry.key.to_ascii_lowercase()),
-                    entry.line,
-                )
-            }));
+            for entry in inner.iter().filter(|entry| !entry.is_null()) {
+                let name = entry.key.to_ascii_lowercase();
+                lines.insert(format!("{key}.{name}"), entry.line);
+            }
         } else {
-            let elements = file.entries(entry.value).into_iter().enumerate();
-            lines
-                .extend(elements.map(|(index, element)| (format!("{key}[{index}]"), element.line)));
+            for (index, element) in inner.iter().enumerate() {
+                lines.insert(format!("{key}[{index}]"), element.line);
+            }
             lines.insert(key, entry.line);
         }
     }
     lines
 }
 
+/// Returns the hints for one entry of `object`, which is empty for the top level. `siblings` are all
+/// entries of that object.
 fn of_entry(
     file: &JsonFile<'_>,
     object: &str,
@@ -91,139 +83,149 @@ fn of_entry(
     siblings: &[Entry<'_>],
 ) -> Vec<String> {
     let key = &entry.key;
-    let is_place = |setting: &Setting| {
-        let (parent, name) = setting.place();
-        parent == object && name.eq_ignore_ascii_case(key)
-    };
-    let Some(setting) = Setting::all().find(is_place) else {
-        let hint = meant(object, key)
-            .map(|key| format!(" (did you mean \"{key}\"?)"))
-            .unwrap_or_default();
+    let has_key =
+        |setting: &Setting| setting.object() == object && setting.name().eq_ignore_ascii_case(key);
+    let Some(setting) = Setting::all().find(has_key) else {
+        let hint = match meant(object, key) {
+            Some(key) => format!(" (did you mean \"{key}\"?)"),
+            None => String::new(),
+        };
         return vec![file.note(entry.line, format!("unknown key \"{key}\"{hint}"))];
     };
-    // The spelling of the table takes precedence, then the first one.
-    let mut same = siblings
-        .iter()
-        .filter(|sibling| sibling.key.eq_ignore_ascii_case(key));
-    let first = same.clone().next();
-    let used = same
-        .find(|sibling| sibling.key == setting.place().1)
-        .or(first);
-    if let Some(used) = used.filter(|used| used.key != *key) {
+    if let Some(used) = used_spelling(&setting, siblings)
+        && used.key != *key
+    {
         let message = format!(
             "\"{key}\" is the same key as \"{}\" in line {}: remove one",
             used.key, used.line
         );
         return vec![file.note(entry.line, message)];
     }
-    let elements = match Settings::default().slot(&setting) {
-        Slot::List(_) | Slot::Tags(_) => file.entries(entry.value),
-        _ => Vec::new(),
+    let invalid = |line: usize, name: &str, example: &str| {
+        let message = format!("invalid value for \"{name}\": write it like {example}");
+        file.note(line, message)
     };
-    let wrong = elements
-        .iter()
-        .filter(|element| !element.value.starts_with('"') && element.value != "null");
-    let of_element = |element: &Entry<'_>| {
-        let name = if element.key.is_empty() {
-            String::new()
-        } else {
-            format!(".{}", element.key)
-        };
-        let example = as_text(element.value).unwrap_or_else(|| "\"text\"".to_owned());
-        file.note(
-            element.line,
-            format!("invalid value for \"{key}{name}\": write it like {example}"),
-        )
-    };
-    let whole = example(&setting, entry.value).map(|example| {
-        file.note(
-            entry.line,
-            format!("invalid value for \"{key}\": write it like {example}"),
-        )
-    });
-    whole.into_iter().chain(wrong.map(of_element)).collect()
+    let mut notes = Vec::new();
+    if let Some(example) = example(&setting, entry.value) {
+        notes.push(invalid(entry.line, key, &example));
+    }
+    if setting.is_collection() {
+        for element in file.entries(entry.value) {
+            if element.value.starts_with('"') || element.is_null() {
+                continue;
+            }
+            let name = match element.key.as_str() {
+                "" => key.clone(),
+                tag => format!("{key}.{tag}"),
+            };
+            let example = as_text(element.value);
+            notes.push(invalid(
+                element.line,
+                &name,
+                example.as_deref().unwrap_or("\"text\""),
+            ));
+        }
+    }
+    notes
+}
+
+/// Returns the entry that counts among those that spell a setting in upper or lower case: the one
+/// with the spelling of the table, or else the first.
+fn used_spelling<'e, 't>(setting: &Setting, entries: &'e [Entry<'t>]) -> Option<&'e Entry<'t>> {
+    let name = setting.name();
+    let exact = entries.iter().find(|entry| entry.key == name);
+    exact.or_else(|| {
+        entries
+            .iter()
+            .find(|entry| entry.key.eq_ignore_ascii_case(name))
+    })
 }
 
 /// Returns the key that was probably meant: one with the name of a flag, a similar one, or one of
 /// another object.
 fn meant(object: &str, key: &str) -> Option<String> {
     let wrong = key.to_ascii_lowercase().replace('-', "_");
-    let (in_object, name) = (
-        |setting: &Setting| setting.place().0 == object,
-        |setting: Setting| setting.place().1,
-    );
-    let flags = [wrong.clone(), format!("{object}_{wrong}")];
-    let by_flag = Setting::all()
-        .filter(in_object)
-        .find(|setting| flags.contains(&setting.flag_name().replace('-', "_")));
-    let known = Setting::all()
-        .filter(in_object)
-        .map(name)
-        .chain(OBJECTS.into_iter().filter(|_| object.is_empty()));
-    let elsewhere = || {
-        Setting::all()
-            .find(|setting| name(*setting) == wrong)
-            .map(|setting| setting.path())
-    };
-    by_flag
-        .map(name)
-        .or_else(|| nearest(&wrong, known))
-        .map(str::to_owned)
-        .or_else(elsewhere)
+    let in_object = Vec::from_iter(Setting::all().filter(|setting| setting.object() == object));
+    for setting in &in_object {
+        let flag = setting.flag_name().replace('-', "_");
+        if flag == wrong || flag == format!("{object}_{wrong}") {
+            return Some(setting.name().to_owned());
+        }
+    }
+    let mut known = Vec::from_iter(in_object.iter().map(Setting::name));
+    if object.is_empty() {
+        known.extend(OBJECTS);
+    }
+    if let Some(similar) = nearest(&wrong, known) {
+        return Some(similar.to_owned());
+    }
+    let elsewhere = Setting::all().find(|setting| setting.name() == wrong)?;
+    Some(elsewhere.path())
 }
 
-/// Returns an example of a valid value if this one is invalid.
+/// Returns an example of a valid value if the `written` one is invalid.
 fn example(setting: &Setting, written: &str) -> Option<String> {
     let value: Value = serde_json::from_str(written).ok()?;
+    let mut settings = Settings::default();
+    let slot = settings.slot(setting);
+    if value.is_null() || fits(&slot, &value) {
+        return None;
+    }
     let text = value.as_str().unwrap_or_default();
-    let own = |example: Option<String>| {
-        example.filter(|example| !setting.is(Mark::Secret) && example.len() < EXAMPLE_BYTES_MAX)
-    };
-    let (is_valid, own, usual) = match Settings::default().slot(setting) {
+    let is_handlers = setting.key == "event_handlers";
+    // The best example is the user's own value in the right form.
+    let may_show = |own: &String| !setting.is(Mark::Secret) && own.len() < EXAMPLE_BYTES_MAX;
+    let (own, usual) = match slot {
         Slot::Text(_) | Slot::Bytes(_) | Slot::File(_) => {
-            (value.is_string(), own(as_text(written)), "\"text\"")
+            (as_text(written).filter(may_show), "\"text\"")
         }
-        Slot::Switch(_) | Slot::Toggle(_) => (
-            value.is_boolean(),
-            parse_bool(text).ok().map(|on| on.to_string()),
-            "true",
-        ),
+        Slot::Switch(_) | Slot::Toggle(_) => {
+            (parse_bool(text).ok().map(|on| on.to_string()), "true")
+        }
         Slot::Integer(_) | Slot::Positive(_) => (
-            value.is_number(),
             text.parse::<i64>().ok().map(|number| number.to_string()),
             "5",
         ),
-        Slot::Duration(_) => {
-            let seconds = value.as_u64().map(|seconds| format!("\"{seconds}s\""));
-            (
-                value.is_string() && duration(text).is_ok(),
-                seconds,
-                "\"30s\" or \"1m30s\"",
-            )
-        }
-        Slot::List(_) if setting.key == "event_handlers" && !value.is_string() => {
-            (value.is_array(), None, "[\"member-join=./joined.sh\"]")
+        Slot::Duration(_) => (
+            value.as_u64().map(|seconds| format!("\"{seconds}s\"")),
+            "\"30s\" or \"1m30s\"",
+        ),
+        Slot::List(_) if is_handlers && !value.is_string() => {
+            (None, "[\"member-join=./joined.sh\"]")
         }
         Slot::List(_) => {
             // A handler may have commas in its filter, an address has none.
-            let is_split =
-                |c: char| setting.key != "event_handlers" && (c == ',' || c.is_whitespace());
-            let elements = text.split(is_split).filter(|element| !element.is_empty());
-            let elements: Vec<Value> = elements.map(Value::from).collect();
-            let list = elements
-                .iter()
-                .map(ToString::to_string)
-                .collect::<Vec<_>>()
-                .join(", ");
+            let is_separator = |c: char| !is_handlers && (c == ',' || c.is_whitespace());
             (
-                value.is_array(),
-                own((!elements.is_empty()).then(|| format!("[{list}]"))),
+                as_list(text.split(is_separator)).filter(may_show),
                 "[\"one\", \"two\"]",
             )
         }
-        Slot::Tags(_) => (value.is_object(), None, "{ \"role\": \"web\" }"),
+        Slot::Tags(_) => (None, "{ \"role\": \"web\" }"),
     };
-    (!is_valid && !value.is_null()).then(|| own.unwrap_or_else(|| usual.to_owned()))
+    Some(own.unwrap_or_else(|| usual.to_owned()))
+}
+
+/// Returns `true` if a value has the type of the slot. The elements of a collection are not checked.
+fn fits(slot: &Slot<'_>, value: &Value) -> bool {
+    match slot {
+        Slot::Text(_) | Slot::Bytes(_) | Slot::File(_) => value.is_string(),
+        Slot::Switch(_) | Slot::Toggle(_) => value.is_boolean(),
+        Slot::Integer(_) | Slot::Positive(_) => value.is_number(),
+        Slot::Duration(_) => value.as_str().is_some_and(|text| duration(text).is_ok()),
+        Slot::List(_) => value.is_array(),
+        Slot::Tags(_) => value.is_object(),
+    }
+}
+
+/// Returns the elements that are not empty as a JSON list, or `None` if there are none.
+fn as_list<'a>(elements: impl Iterator<Item = &'a str>) -> Option<String> {
+    let elements = elements.filter(|element| !element.is_empty());
+    let quoted = Vec::from_iter(elements.map(|element| Value::from(element).to_string()));
+    if quoted.is_empty() {
+        return None;
+    }
+    Some(format!("[{}]", quoted.join(", ")))
 }
 
 /// Examples that are made from the user's value are shorter than this.

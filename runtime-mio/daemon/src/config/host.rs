@@ -1,6 +1,9 @@
 //! Checks what a configuration needs on this host, without changing anything.
+//!
+//! This is for `serf agent -check`, which may run beside the agent that it checks. So it opens none
+//! of the configured ports and writes no file.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsStr;
 use std::fmt::Display;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
@@ -51,7 +54,22 @@ pub fn check_host(settings: &Settings, plan: &StartPlan) -> Vec<String> {
             os_error(&error)
         ));
     }
-    let mut taken = vec![("bind", plan.bind)];
+    check_listeners(settings, plan.bind, &mut problems);
+    check_start_join(&settings.start_join, &mut problems);
+    if let Some(problem) = file_problem(&settings.snapshot_path, Writing::Appends) {
+        problems.push(format!("'snapshot_path': {problem}"));
+    }
+    if !settings.record.is_empty()
+        && let Some(problem) = nearest_problem(Path::new(&settings.record))
+    {
+        problems.push(format!("'record': {problem}"));
+    }
+    problems
+}
+
+/// Checks the addresses for RPC and HTTP, which must differ from each other and from `bind`.
+fn check_listeners(settings: &Settings, bind: SocketAddr, problems: &mut Vec<String>) {
+    let mut taken = vec![("bind", bind)];
     for (key, addr) in [
         ("rpc_addr", &settings.rpc_addr),
         ("metrics_addr", &settings.metrics_addr),
@@ -59,38 +77,30 @@ pub fn check_host(settings: &Settings, plan: &StartPlan) -> Vec<String> {
         match listener(addr) {
             Ok(None) => {}
             Ok(Some(addr)) => {
-                let other = taken.iter().find(|(_, other)| is_same_port(addr, *other));
-                problems.extend(other.map(|(other, _)| {
-                    format!(
-                        "'{key}': '{other}' has the same address and port {}: use another port",
-                        addr.port()
-                    )
-                }));
+                if let Some((other, _)) = taken.iter().find(|(_, other)| is_same_port(addr, *other))
+                {
+                    let port = addr.port();
+                    problems.push(format!(
+                        "'{key}': '{other}' has the same address and port {port}: use another port"
+                    ));
+                }
                 taken.push((key, addr));
             }
             Err(problem) => problems.push(format!("'{key}': {problem}")),
         }
     }
-    let snapshot = file_problem(&settings.snapshot_path, false)
-        .map(|problem| format!("'snapshot_path': {problem}"));
-    let record = Some(&settings.record)
-        .filter(|path| !path.is_empty())
-        .and_then(|path| nearest_problem(Path::new(path)));
-    let targets = settings
-        .start_join
-        .iter()
-        .map(|target| Some((target, JoinTarget::from(&**target).problem()?)));
-    // One valid target is enough for a start.
-    if let Some(invalid) = targets.collect::<Option<Vec<_>>>() {
-        problems.extend(
-            invalid
-                .iter()
-                .map(|(target, problem)| format!("'start_join': '{target}': {problem}")),
-        );
+}
+
+fn check_start_join(targets: &[String], problems: &mut Vec<String>) {
+    let mut invalid = Vec::new();
+    for target in targets {
+        match JoinTarget::from(&**target).problem() {
+            Some(problem) => invalid.push(format!("'start_join': '{target}': {problem}")),
+            // One valid target is enough for a start.
+            None => return,
+        }
     }
-    problems.extend(snapshot);
-    problems.extend(record.map(|problem| format!("'record': {problem}")));
-    problems
+    problems.extend(invalid);
 }
 
 /// Returns what will fail on this host although the agent starts: event handlers, and changes
@@ -105,18 +115,29 @@ pub fn check_warnings(settings: &Settings, handlers: &[EventScript]) -> Vec<Stri
 
 /// Returns why changed tags or keys could not be stored.
 pub fn check_kept_files(settings: &Settings) -> Vec<String> {
-    let files = [
+    let mut problems = Vec::new();
+    for (key, path) in [
         ("tags_file", &settings.tags_file),
         ("keyring_file", &settings.keyring_file),
-    ];
-    let problem =
-        |(key, path): (&str, &OsString)| Some(format!("'{key}': {}", file_problem(path, true)?));
-    files.into_iter().filter_map(problem).collect()
+    ] {
+        if let Some(problem) = file_problem(path, Writing::Replaces) {
+            problems.push(format!("'{key}': {problem}"));
+        }
+    }
+    problems
 }
 
-/// Returns why a file cannot be written. `is_replaced` is set for a file that the agent replaces as
-/// a whole, for which the right to write to its directory is enough.
-fn file_problem(path: &OsStr, is_replaced: bool) -> Option<String> {
+/// How the agent writes a file.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Writing {
+    /// It needs the right to write to the file itself, if that exists.
+    Appends,
+    /// The right to write to the file or to its directory is enough.
+    Replaces,
+}
+
+/// Returns why a file cannot be written.
+fn file_problem(path: &OsStr, writing: Writing) -> Option<String> {
     if path.is_empty() {
         return None;
     }
@@ -128,14 +149,13 @@ fn file_problem(path: &OsStr, is_replaced: bool) -> Option<String> {
     if path.to_string_lossy().ends_with(std::path::is_separator) || file.is_dir() {
         return Some(format!("open {}: is a directory", path.display()));
     }
-    let in_directory = || directory_problem(&file);
-    let in_file = || denied(&file, Access::ReadWrite);
-    let may_create = is_replaced || !file.exists();
-    if (may_create && in_directory().is_none()) || (file.exists() && in_file().is_none()) {
-        return None;
+    if file.exists() {
+        let error = denied(&file, Access::ReadWrite)?;
+        if writing == Writing::Appends {
+            return Some(format!("open {}: {error}", path.display()));
+        }
     }
-    let in_file = || in_file().map(|error| format!("open {}: {error}", path.display()));
-    in_directory().filter(|_| may_create).or_else(in_file)
+    directory_problem(&file)
 }
 
 /// Returns why nothing can be created in the directory of a file.

@@ -6,6 +6,7 @@ use std::path::Path;
 use super::command_line::Flags;
 use super::config_file::{self, Sources};
 use super::json_file::JsonFile;
+use super::merge::Source as _;
 use super::values::Settings;
 
 /// The first argument that is no flag, and the flags behind it.
@@ -68,10 +69,10 @@ fn is_encrypted(settings: &Settings) -> bool {
 
 /// Merges what can be read of a file or directory.
 fn merge_readable_files(path: &Path, settings: &mut Settings) {
-    let Ok((files, _)) = config_file::files(path) else {
+    let Ok(found) = config_file::find(path) else {
         return;
     };
-    for file in files {
+    for file in found.files {
         if let Ok(text) = config_file::read(&file, Sources::Files) {
             let _ = config_file::merge(&JsonFile::new("", &text), settings);
         }

@@ -1,4 +1,7 @@
 //! JSON files as people save and type them. Messages name the line, the cause and the remedy.
+//!
+//! serde_json decides whether a file is valid. This module adds what it does not tell: the line of
+//! each entry, entries that have no effect, and the likely cause of a syntax error.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -27,6 +30,13 @@ pub struct Entry<'a> {
     pub line: usize,
 }
 
+impl Entry<'_> {
+    /// Returns `true` if the value is `null`, which sets nothing.
+    pub fn is_null(&self) -> bool {
+        self.value == "null"
+    }
+}
+
 impl<'a> JsonFile<'a> {
     /// Takes the content of a file. `path` is for messages.
     pub fn new(path: &'a str, bytes: &'a [u8]) -> Self {
@@ -46,27 +56,22 @@ impl<'a> JsonFile<'a> {
     /// Returns the entries of an object or a list that is a part of the text. Returns none for
     /// other values.
     pub fn entries<'t>(&'t self, part: &'t str) -> Vec<Entry<'t>> {
-        let Ok(Parts(parts)) = serde_json::Deserializer::from_str(part)
-            .into_iter()
-            .next()
-            .unwrap_or(Ok(Parts(vec![])))
-        else {
+        let mut values = serde_json::Deserializer::from_str(part).into_iter();
+        let Some(Ok(Parts(parts))) = values.next() else {
             return Vec::new();
         };
-        let entry = |(key, value): (String, &'t RawValue)| {
-            let before = &self.text[..self.offset(value.get())];
+        let mut entries = Vec::new();
+        for (key, value) in parts {
+            let value = value.get();
+            let mut before = &self.text[..self.offset(value)];
             // The line of an entry is that of its key.
-            let before = before
-                .trim_end()
-                .strip_suffix(':')
-                .map_or(before, str::trim_end);
-            Entry {
-                key,
-                value: value.get(),
-                line: line_after(before),
+            if let Some(up_to_key) = before.trim_end().strip_suffix(':') {
+                before = up_to_key.trim_end();
             }
-        };
-        parts.into_iter().map(entry).collect()
+            let line = line_after(before);
+            entries.push(Entry { key, value, line });
+        }
+        entries
     }
 
     /// Returns the position of a part of the text.
@@ -80,7 +85,7 @@ impl<'a> JsonFile<'a> {
     /// Returns a message for everything in a valid file that has no effect: only the first JSON
     /// value counts, and the last one of each key.
     pub fn losses(&self) -> Vec<String> {
-        let mut losses: Vec<String> = self.foreign_letter().into_iter().collect();
+        let mut losses: Vec<String> = self.invalid_letter().into_iter().collect();
         let root = self.entries(&self.text);
         for object in root.iter().filter(|entry| entry.value.starts_with('{')) {
             losses.extend(self.repeated(&self.entries(object.value)));
@@ -93,6 +98,7 @@ impl<'a> JsonFile<'a> {
         losses
     }
 
+    /// Returns a message for each key that an object has twice.
     fn repeated(&self, entries: &[Entry<'_>]) -> Vec<String> {
         let mut notes = Vec::new();
         for (index, entry) in entries
@@ -116,37 +122,31 @@ impl<'a> JsonFile<'a> {
 
     /// Returns a message if the text is not UTF-8. The letters concerned have been replaced by
     /// U+FFFD.
-    fn foreign_letter(&self) -> Option<String> {
-        let line = self.foreign_line()?;
+    fn invalid_letter(&self) -> Option<String> {
+        let line = self.invalid_line()?;
         Some(self.note(
             line,
             "a letter is not UTF-8 and is read as \u{fffd}: save the file as UTF-8",
         ))
     }
 
-    fn foreign_line(&self) -> Option<usize> {
+    /// Returns the first line that is not UTF-8.
+    fn invalid_line(&self) -> Option<usize> {
         let error = str::from_utf8(self.bytes).err()?;
-        Some(
-            self.bytes[..error.valid_up_to()]
-                .iter()
-                .filter(|byte| **byte == b'\n')
-                .count()
-                + 1,
-        )
+        let valid = &self.bytes[..error.valid_up_to()];
+        Some(line_after(&String::from_utf8_lossy(valid)))
     }
 
     /// Returns a message about the first text behind the first `end` bytes, if there is one.
     fn rest(&self, end: usize) -> Option<String> {
-        let (value, rest) = self.text.split_at_checked(end)?;
-        let line = line_after(value)
-            + rest[..rest.len() - rest.trim_start().len()]
-                .matches('\n')
-                .count();
-        let keys: Vec<String> = self
-            .entries(rest)
-            .iter()
-            .map(|entry| format!("\"{}\"", entry.key))
-            .collect();
+        let rest = self.text.get(end..)?;
+        let ignored = rest.trim_start();
+        if ignored.is_empty() {
+            return None;
+        }
+        let line = line_after(&self.text[..self.text.len() - ignored.len()]);
+        let entries = self.entries(rest);
+        let keys = Vec::from_iter(entries.iter().map(|entry| format!("\"{}\"", entry.key)));
         let keys = if keys.is_empty() {
             String::new()
         } else {
@@ -155,30 +155,32 @@ impl<'a> JsonFile<'a> {
         let message = format!(
             "the file ends here, what follows is ignored{keys}: write all settings into one object"
         );
-        (!rest.trim().is_empty()).then(|| self.note(line, message))
+        Some(self.note(line, message))
     }
 
     /// Explains why the text is no JSON, on a line of its own. Returns an empty text if the
     /// parser's message is all there is to say. `sample` is a valid content of such a file.
     pub fn explain(&self, error: Option<&serde_json::Error>, sample: &str) -> String {
-        let of_file = self
-            .cause_of_the_file(sample)
-            .map(|cause| self.note(1, cause));
-        let at = |error: &serde_json::Error| {
-            // The parser counts a line break to the next line.
-            let line = if error.column() == 0 {
-                error.line().saturating_sub(1).max(1)
-            } else {
-                error.line()
-            };
-            // In some encodings, a part of a letter looks like a quote or a backslash.
-            let foreign = self
-                .foreign_letter()
-                .filter(|_| self.foreign_line() == Some(line));
-            foreign.or_else(|| Some(self.note(line, self.cause_at(error, line)?)))
+        let note = match self.cause_of_the_file(sample) {
+            Some(cause) => Some(self.note(1, cause)),
+            None => error.and_then(|error| self.note_about(error)),
         };
-        let cause = of_file.or_else(|| at(error?));
-        cause.map(|cause| format!("\n{cause}")).unwrap_or_default()
+        note.map(|note| format!("\n{note}")).unwrap_or_default()
+    }
+
+    /// Returns a message about the line in which the parser stopped.
+    fn note_about(&self, error: &serde_json::Error) -> Option<String> {
+        // The parser counts a line break to the next line.
+        let line = if error.column() == 0 {
+            error.line().saturating_sub(1).max(1)
+        } else {
+            error.line()
+        };
+        // In some encodings, a part of a letter looks like a quote or a backslash.
+        if self.invalid_line() == Some(line) {
+            return self.invalid_letter();
+        }
+        Some(self.note(line, self.cause_at(error, line)?))
     }
 
     /// Returns what is wrong with the file as a whole.
@@ -202,9 +204,13 @@ impl<'a> JsonFile<'a> {
         }
         let mut lines = self.text.lines().map(str::trim_start);
         let first = lines.find(|line| !line.is_empty() && !line.starts_with(['#', '/']))?;
+        if first.starts_with(['{', '[', '"']) {
+            return None;
+        }
         let begins = &sample[..1];
-        (!first.starts_with(['{', '[', '"']))
-            .then(|| format!("the file is not JSON, which begins with {begins} here"))
+        Some(format!(
+            "the file is not JSON, which begins with {begins} here"
+        ))
     }
 
     /// Returns what is wrong at the place where the parser stopped.
@@ -212,6 +218,7 @@ impl<'a> JsonFile<'a> {
         if error.is_eof() {
             return Some("the end is missing: each { needs a }, and each [ a ]");
         }
+        // serde_json tells these errors apart only in its message.
         let reason = error.to_string();
         for (start, cause) in [
             ("invalid escape", "write each backslash twice"),
@@ -228,8 +235,15 @@ impl<'a> JsonFile<'a> {
                 return Some(cause);
             }
         }
+        self.cause_by_characters(line, error.column())
+    }
+
+    /// Guesses the mistake from the character at which the parser stopped, and the one before it.
+    /// Lines and columns count from 1, and column 0 is the end of the line.
+    fn cause_by_characters(&self, line: usize, column: usize) -> Option<&'static str> {
         let text = self.text.lines().nth(line - 1)?;
-        let at = error.column().checked_sub(1).unwrap_or(text.len());
+        let at = column.checked_sub(1).unwrap_or(text.len());
+        // Columns count bytes, so this one may be inside a letter.
         let rest = text
             .get(at..)
             .or_else(|| text.get(at.saturating_sub(1)..))

@@ -1,7 +1,6 @@
 //! Reads and encodes the files that store tags and keys across restarts (cli.md 3.8).
 
 use std::collections::BTreeMap;
-use std::ffi::OsStr;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -11,11 +10,11 @@ use villein_core::keyring::{Key, decode_base64};
 use villein_core::log::Level;
 use villein_core::types::Tags;
 
-use super::remedies::{self, Refusal};
+use super::refusal::Refusal;
+use super::remedies;
 use crate::config::Settings;
 use crate::config::json_file::JsonFile;
 use crate::go;
-use villein::internal::os::errors::os_error;
 
 /// Content of the tags and keyring files.
 #[derive(Debug, Default)]
@@ -29,78 +28,66 @@ pub struct Kept {
 }
 
 impl Kept {
-    /// Reads the configured files. The error is the original's complete message, with the path and
+    /// Reads the configured files. The error has the original's message, with the path and
     /// position added.
-    pub fn read(config: &Settings) -> Result<Self, Refusal> {
+    pub fn read(settings: &Settings) -> Result<Self, Refusal> {
+        let failed = |refusal: Refusal| refusal.after("Failed to setup the Serf agent: ");
         let mut kept = Self::default();
-        kept.read_all(config)
-            .map_err(|error| error.after("Failed to setup the Serf agent: "))?;
+        if !settings.tags_file.is_empty() {
+            kept.read_tags_file(settings).map_err(failed)?;
+        }
+        if !settings.keyring_file.is_empty() {
+            kept.read_keyring_file(settings).map_err(failed)?;
+        }
         Ok(kept)
     }
 
-    fn read_all(&mut self, config: &Settings) -> Result<(), Refusal> {
-        if !config.tags_file.is_empty() {
-            if !config.tags.is_empty() {
-                return Err(tags_twice());
-            }
-            let path = &*config.tags_file.to_string_lossy();
-            self.tags = Some(Tags::new());
-            match fs::read(&config.tags_file) {
-                Ok(text) => {
-                    let tags = read_tags(&text, path)
-                        .map_err(|error| format!("Failed to decode tags file: {error}"))?;
-                    self.lines.push((
-                        Level::Info,
-                        format!("Restored {} tag(s) from {path}", tags.len()),
-                    ));
-                    self.lines.extend(
-                        JsonFile::new(path, &text)
-                            .losses()
-                            .into_iter()
-                            .map(|loss| (Level::Warn, loss)),
-                    );
-                    self.tags = Some(tags);
-                }
-                Err(error) if error.kind() == ErrorKind::NotFound => {}
-                Err(error) => {
-                    return Err(format!(
-                        "Failed to read tags file: {}",
-                        unreadable(&config.tags_file, &error)
-                    )
-                    .into());
-                }
-            }
+    fn read_tags_file(&mut self, settings: &Settings) -> Result<(), Refusal> {
+        if !settings.tags.is_empty() {
+            return Err(tags_twice());
         }
-        if !config.keyring_file.is_empty() {
-            if !config.encrypt_key.is_empty() {
-                return Err(Refusal::with_remedy(
-                    "encrypt_key",
-                    "Encryption key not allowed while using a keyring",
-                    remedies::key_or_file(Path::new(&config.keyring_file)),
-                ));
+        let file = Path::new(&settings.tags_file);
+        let text = match fs::read(file) {
+            Ok(text) => text,
+            // The first change of a tag creates the file.
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                self.tags = Some(Tags::new());
+                return Ok(());
             }
-            let path = &*config.keyring_file.to_string_lossy();
-            fs::metadata(&config.keyring_file).map_err(|error| {
-                let message = format!("stat {path}: {}", os_error(&error));
-                Refusal::with_remedy(
-                    "keyring_file",
-                    message,
-                    remedies::first_keyring(Path::new(path)),
-                )
-            })?;
-            let text = fs::read(&config.keyring_file).map_err(|error| {
-                format!(
-                    "Failed to read keyring file: {}",
-                    unreadable(&config.keyring_file, &error)
-                )
-            })?;
-            let (keys, count) = read_keys(&text, path)?;
-            self.keys = keys;
-            self.lines.push((
-                Level::Info,
-                format!("Restored keyring with {count} keys from {path}"),
+            Err(error) => return Err(unreadable(file, &error).after("Failed to read tags file: ")),
+        };
+        let path = &*file.to_string_lossy();
+        let tags = read_tags(&text, path)
+            .map_err(|error| format!("Failed to decode tags file: {error}"))?;
+        let restored = format!("Restored {} tag(s) from {path}", tags.len());
+        self.lines.push((Level::Info, restored));
+        for loss in JsonFile::new(path, &text).losses() {
+            self.lines.push((Level::Warn, loss));
+        }
+        self.tags = Some(tags);
+        Ok(())
+    }
+
+    fn read_keyring_file(&mut self, settings: &Settings) -> Result<(), Refusal> {
+        let file = Path::new(&settings.keyring_file);
+        if !settings.encrypt_key.is_empty() {
+            return Err(Refusal::with_remedy(
+                "encrypt_key",
+                "Encryption key not allowed while using a keyring",
+                remedies::key_or_file(file),
             ));
         }
+        let path = &*file.to_string_lossy();
+        if let Err(error) = fs::metadata(file) {
+            let refusal = Refusal::of_file(format_args!("stat {path}"), &error);
+            return Err(refusal.caused_by("keyring_file", remedies::first_keyring(file)));
+        }
+        let text = fs::read(file)
+            .map_err(|error| unreadable(file, &error).after("Failed to read keyring file: "))?;
+        let (keys, count) = read_keys(&text, path)?;
+        self.keys = keys;
+        let restored = format!("Restored keyring with {count} keys from {path}");
+        self.lines.push((Level::Info, restored));
         Ok(())
     }
 }
@@ -143,13 +130,10 @@ fn encode<T: serde::Serialize>(value: &T) -> Vec<u8> {
     go::json::render(value).expect("text can be written")
 }
 
-fn unreadable(path: &OsStr, error: &std::io::Error) -> String {
-    let operation = if Path::new(path).is_dir() {
-        "read"
-    } else {
-        "open"
-    };
-    format!("{operation} {}: {}", path.display(), os_error(error))
+fn unreadable(path: &Path, error: &std::io::Error) -> Refusal {
+    // Go can open a directory, and fails only when it reads it.
+    let operation = if path.is_dir() { "read" } else { "open" };
+    Refusal::of_file(format_args!("{operation} {}", path.display()), error)
 }
 
 /// Parses a file that contains exactly one JSON value. `sample` is a valid content.
@@ -158,6 +142,7 @@ fn parse(file: &JsonFile<'_>, path: &str, sample: &str) -> Result<Value, String>
         .map_err(|error| format!("{error} ({path}){}", file.explain(Some(&error), sample)))
 }
 
+/// Returns Go's message for a value that is not of the type `wanted`.
 fn mismatch(value: &Value, wanted: &str) -> String {
     let got = match value {
         Value::Null => "null",
@@ -212,6 +197,7 @@ pub fn read_tags(text: &[u8], path: &str) -> Result<Tags, String> {
 pub fn read_keys(text: &[u8], path: &str) -> Result<(Vec<Key>, usize), String> {
     read_key_list(text, path).map_err(|error| {
         let file = JsonFile::new(path, text);
+        // A file that is just one key, as `serf keygen > FILE` writes it, gets a better remedy.
         if Key::from_base64(file.text.trim().trim_matches('"')).is_err() {
             return error;
         }

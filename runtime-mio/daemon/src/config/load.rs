@@ -1,15 +1,17 @@
 //! Loads the configuration of an agent: merges its sources and checks the result.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::time::Duration;
 
-use super::command_line::CommandLine;
+use super::command_line::{CommandLine, Flags};
 use super::config_file::{self, Sources};
 use super::interfaces::interface_exists;
 use super::json_file::JsonFile;
-use super::merge::{Merged, Origin, Origins};
-use super::remedies::{self, Refusal};
+use super::merge::{Merged, Origin, Origins, Source};
+use super::refusal::Refusal;
+use super::remedies;
 use super::{Setting, Settings, hints};
 use crate::handlers::event_script::EventScript;
 use crate::limits::{HANDLER_CONCURRENCY_MAX, STOP_TIMEOUT};
@@ -36,52 +38,31 @@ impl AgentConfig {
     /// Loads the configuration from the command line of `serf agent` and the files that it names.
     ///
     /// # Errors
-    /// Returns the complete message about an invalid setting or file.
-    pub fn load(command_line: &CommandLine) -> Result<Self, String> {
+    /// Fails for an invalid setting or file. The message names its origin.
+    pub fn load(command_line: &CommandLine) -> Result<Self, Refusal> {
         Self::of(command_line, Sources::Any)
     }
 
     /// Loads the configuration again while the agent is running. Files that could block are
     /// refused.
-    pub(super) fn reload(command_line: &CommandLine) -> Result<Self, String> {
+    pub(super) fn reload(command_line: &CommandLine) -> Result<Self, Refusal> {
         Self::of(command_line, Sources::Files)
     }
 
-    fn of(command_line: &CommandLine, sources: Sources) -> Result<Self, String> {
-        let flags = &command_line.flags;
-        // An invalid flag takes precedence over an invalid file, so the flags are checked first and
-        // merged last.
-        flags.merge_into(&mut Settings::default())?;
-        let mut merged = Merged::new(Settings::defaults()?);
-        for path in &flags.config_paths {
-            let (files, unread) = config_file::files(path)?;
-            merged.notes.extend(unread);
-            for file in files {
-                merge_file(&mut merged, &file, sources)?;
-            }
-        }
-        let flag = |setting: &Setting, _| {
-            let is_given = flags.values.contains_key(setting.key);
-            is_given.then(|| Origin {
-                source: format!("-{}", setting.flag_name()),
-                line: None,
-            })
-        };
-        merged.add(flag, |settings| flags.merge_into(settings))?;
+    fn of(command_line: &CommandLine, sources: Sources) -> Result<Self, Refusal> {
         let Merged {
             mut settings,
             origins,
-            handlers,
+            handler_origins,
             mut notes,
             ..
-        } = merged.finish();
+        } = merge_sources(&command_line.flags, sources)?;
         let mut event_handlers = Vec::new();
         for (index, handler) in settings.event_handlers.iter().enumerate() {
-            let origin = handlers.get(index).and_then(Option::as_ref);
-            event_handlers.extend(
-                EventScript::parse(handler)
-                    .map_err(|error| remedies::of_handler(error, handler, origin))?,
-            );
+            let origin = handler_origins.get(index).and_then(Option::as_ref);
+            let scripts = EventScript::parse(handler);
+            event_handlers
+                .extend(scripts.map_err(|error| remedies::of_handler(error, handler, origin))?);
             notes.extend(remedies::without_equals_sign(handler, origin));
         }
         notes.extend(command_line.notes.iter().cloned());
@@ -89,26 +70,10 @@ impl AgentConfig {
         let explain = |refusal: Refusal| refusal.explain(&origins);
         check_interfaces(&settings).map_err(explain)?;
         check_stop_timeout(settings.stop_timeout).map_err(explain)?;
-        let live = LiveOptions {
-            leave_on_terminate: settings.leave_on_terminate,
-            skip_leave_on_interrupt: settings.skip_leave_on_interrupt,
-            event_handlers,
-            handler_limit: Some(duration(settings.event_handler_timeout))
-                .filter(|limit| !limit.is_zero()),
-            handler_concurrency: concurrency(
-                "event_handler_concurrency",
-                settings.event_handler_concurrency,
-                1,
-            )
-            .map_err(explain)?
-            .unwrap_or(NonZeroUsize::MIN),
-            run_concurrency: concurrency("run_concurrency", settings.run_concurrency, 0)
-                .map_err(explain)?,
-        };
-        if settings
-            .tags
-            .get(&b"role"[..])
-            .is_some_and(|tag| !settings.role.is_empty() && *tag != settings.role)
+        let live = live_options(&settings, event_handlers).map_err(explain)?;
+        if let Some(tag) = settings.tags.get(&b"role"[..])
+            && !settings.role.is_empty()
+            && *tag != settings.role
         {
             notes.push(
                 "'role' replaces the tag 'role', which has another value: remove one".to_owned(),
@@ -128,28 +93,81 @@ impl AgentConfig {
     }
 }
 
-/// Merges a configuration file. The error is a complete message.
-fn merge_file(merged: &mut Merged, path: &Path, sources: Sources) -> Result<(), String> {
+/// Merges the defaults, the files that the flags name, and the flags.
+fn merge_sources(flags: &Flags, sources: Sources) -> Result<Merged, Refusal> {
+    // An invalid flag takes precedence over an invalid file, so the flags are checked first and
+    // merged last.
+    flags.merge_into(&mut Settings::default())?;
+    let mut merged = Merged::new(Settings::defaults()?);
+    for path in &flags.config_paths {
+        let found = config_file::find(path)?;
+        merged.notes.extend(found.warning);
+        for file in found.files {
+            merge_file(&mut merged, &file, sources)?;
+        }
+    }
+    merged.add(flags)?;
+    Ok(merged.finish())
+}
+
+fn merge_file(merged: &mut Merged, path: &Path, sources: Sources) -> Result<(), Refusal> {
     let text = config_file::read(path, sources)?;
     let shown = path.display().to_string();
     let file = JsonFile::new(&shown, &text);
-    let lines = hints::lines(&file);
-    let origin = |setting: &Setting, element: Option<usize>| {
-        let element = element
-            .map(|index| format!("[{index}]"))
-            .unwrap_or_default();
-        let line = lines.get(&format!("{}{element}", setting.path())).copied();
-        line.map(|line| Origin {
-            source: shown.clone(),
-            line: Some(line),
-        })
-    };
-    merged.add(origin, |settings| {
-        config_file::merge(&file, settings)
-            .map_err(|error| format!("Error decoding '{shown}': {error}"))
+    merged.add(&FileSource {
+        path: &shown,
+        file: &file,
+        lines: hints::lines(&file),
     })?;
     merged.notes.extend(file.losses());
     Ok(())
+}
+
+/// A configuration file as a source of settings.
+struct FileSource<'a> {
+    path: &'a str,
+    file: &'a JsonFile<'a>,
+    /// The result of [`hints::lines`].
+    lines: BTreeMap<String, usize>,
+}
+
+impl Source for FileSource<'_> {
+    fn merge_into(&self, settings: &mut Settings) -> Result<(), String> {
+        config_file::merge(self.file, settings)
+            .map_err(|error| format!("Error decoding '{}': {error}", self.path))
+    }
+
+    fn origin(&self, setting: &Setting, element: Option<usize>) -> Option<Origin> {
+        let key = match element {
+            Some(index) => format!("{}[{index}]", setting.path()),
+            None => setting.path(),
+        };
+        Some(Origin {
+            source: self.path.to_owned(),
+            line: Some(*self.lines.get(&key)?),
+        })
+    }
+}
+
+/// Checks and converts the settings that a reload can change.
+fn live_options(
+    settings: &Settings,
+    event_handlers: Vec<EventScript>,
+) -> Result<LiveOptions, Refusal> {
+    let handler_limit = duration(settings.event_handler_timeout);
+    let handler_concurrency = concurrency(
+        "event_handler_concurrency",
+        settings.event_handler_concurrency,
+        1,
+    )?;
+    Ok(LiveOptions {
+        leave_on_terminate: settings.leave_on_terminate,
+        skip_leave_on_interrupt: settings.skip_leave_on_interrupt,
+        event_handlers,
+        handler_limit: Some(handler_limit).filter(|limit| !limit.is_zero()),
+        handler_concurrency: handler_concurrency.unwrap_or(NonZeroUsize::MIN),
+        run_concurrency: concurrency("run_concurrency", settings.run_concurrency, 0)?,
+    })
 }
 
 /// Corrects settings that the agent cannot use as they are. Returns warnings.
@@ -221,14 +239,17 @@ fn check_interfaces(set: &Settings) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Checks a number of events or runs to handle at the same time.
+/// Checks a number of events or runs to handle at the same time. Returns `None` for 0.
 fn concurrency(key: &'static str, set: i64, least: usize) -> Result<Option<NonZeroUsize>, Refusal> {
-    let most = usize::try_from(set).ok();
-    let most = most.filter(|most| (least..=HANDLER_CONCURRENCY_MAX).contains(most));
-    most.map(NonZeroUsize::new).ok_or_else(|| {
-        let range = format!("Must be in range: [{least}, {HANDLER_CONCURRENCY_MAX}]");
-        Refusal::of(key, format!("Invalid {key}: {set}. {range}"))
-    })
+    match usize::try_from(set) {
+        Ok(number) if (least..=HANDLER_CONCURRENCY_MAX).contains(&number) => {
+            Ok(NonZeroUsize::new(number))
+        }
+        _ => {
+            let range = format!("Must be in range: [{least}, {HANDLER_CONCURRENCY_MAX}]");
+            Err(Refusal::of(key, format!("Invalid {key}: {set}. {range}")))
+        }
+    }
 }
 
 /// Refuses a time that has no room for the handlers of this agent's own leave.

@@ -1,9 +1,14 @@
 //! Merges the sources of a configuration, and records where each value comes from.
+//!
+//! As in HashiCorp's agent, `false`, 0 and empty text mean "not set", and replace nothing. That
+//! surprises users, so each such value that was probably meant to have an effect gets a warning.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::config::{Setting, Settings, Slot};
+use serde_json::Value;
+
+use crate::config::{Setting, Settings};
 
 /// The file or flag that sets a value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,17 +29,32 @@ impl fmt::Display for Origin {
 /// The last source of each setting, by the setting's key.
 pub type Origins = BTreeMap<&'static str, Origin>;
 
+/// A file or the command line.
+pub(super) trait Source {
+    /// Merges its values into `settings`. The error is a complete message.
+    fn merge_into(&self, settings: &mut Settings) -> Result<(), String>;
+
+    /// Returns where it sets a setting, or an element of its list. Returns `None` if it does not.
+    fn origin(&self, setting: &Setting, element: Option<usize>) -> Option<Origin>;
+}
+
+/// A warning that ends when a later source sets its key.
+#[derive(Debug)]
+struct Provisional {
+    key: &'static str,
+    note: String,
+}
+
 /// The settings of all sources so far.
 #[derive(Debug, Default)]
 pub(crate) struct Merged {
     pub(crate) settings: Settings,
     pub(crate) origins: Origins,
     /// The origin of each event handler.
-    pub(crate) handlers: Vec<Option<Origin>>,
+    pub(crate) handler_origins: Vec<Option<Origin>>,
     /// Warnings about values without effect.
     pub(crate) notes: Vec<String>,
-    /// The warnings that end when a later source sets their key.
-    passing: Vec<(&'static str, String)>,
+    provisional: Vec<Provisional>,
 }
 
 impl Merged {
@@ -49,62 +69,68 @@ impl Merged {
     /// Adds the warnings about values that no later source has replaced.
     pub(crate) fn finish(mut self) -> Self {
         self.notes
-            .extend(self.passing.drain(..).map(|(_, note)| note));
+            .extend(self.provisional.drain(..).map(|warning| warning.note));
         self
     }
 
-    /// Merges one source. `origin` returns where the source sets a setting, or an element of its
-    /// list. Returns `None` if it does not set it.
-    pub(crate) fn add(
-        &mut self,
-        origin: impl Fn(&Setting, Option<usize>) -> Option<Origin>,
-        merge: impl Fn(&mut Settings) -> Result<(), String>,
-    ) -> Result<(), String> {
-        merge(&mut self.settings)?;
+    /// Merges one source.
+    pub(super) fn add(&mut self, source: &impl Source) -> Result<(), String> {
+        source.merge_into(&mut self.settings)?;
+        // The merged settings do not show which values are this source's.
         let mut alone = Settings::default();
-        merge(&mut alone)?;
+        source.merge_into(&mut alone)?;
         for (setting, value) in alone.values() {
-            let Some(found) = origin(&setting, None) else {
+            let Some(origin) = source.origin(&setting, None) else {
                 continue;
             };
             if setting.key == "event_handlers" {
-                let elements = 0..alone.event_handlers.len();
-                self.handlers
-                    .extend(elements.map(|index| origin(&setting, Some(index))));
-            }
-            let is_list = matches!(
-                Settings::default().slot(&setting),
-                Slot::List(_) | Slot::Tags(_)
-            );
-            let path = setting.path();
-            if let Some(value) = value {
-                self.passing.retain(|(key, _)| *key != setting.key);
-                if let Some(used) = value
-                    .as_i64()
-                    .and_then(|number| setting.moved_into_range(number))
-                {
-                    let note = format!(
-                        "{found}: '{path}' is out of range: {used} is used instead of {value}"
-                    );
-                    self.passing.push((setting.key, note));
+                for index in 0..alone.event_handlers.len() {
+                    self.handler_origins
+                        .push(source.origin(&setting, Some(index)));
                 }
-                self.origins.insert(setting.key, found);
-            } else if let Some(earlier) = self.origins.get(setting.key).filter(|_| !is_list) {
-                self.notes.push(format!(
-                    "{found}: '{path}' keeps its value from {earlier}, because false, 0 and empty text replace nothing: change it there"
-                ));
-            } else if setting.follows_profile() {
-                let note = format!(
-                    "{found}: '{path}' keeps the value of the profile, because 0 replaces nothing: remove it"
-                );
-                self.passing.push((setting.key, note));
-            } else if found.line.is_none() && matches!(setting.key, "encrypt_key" | "keyring_file")
-            {
-                self.notes.push(format!(
-                    "{found} is empty and encrypts nothing: a variable in quotes may be empty"
-                ));
+            }
+            match value {
+                Some(value) => self.record_value(&setting, &value, origin),
+                None => self.warn_of_empty_value(&setting, &origin),
             }
         }
         Ok(())
+    }
+
+    fn record_value(&mut self, setting: &Setting, value: &Value, origin: Origin) {
+        let key = setting.key;
+        self.provisional.retain(|warning| warning.key != key);
+        if let Some(number) = value.as_i64()
+            && let Some(used) = setting.moved_into_range(number)
+        {
+            let path = setting.path();
+            let note =
+                format!("{origin}: '{path}' is out of range: {used} is used instead of {value}");
+            self.provisional.push(Provisional { key, note });
+        }
+        self.origins.insert(key, origin);
+    }
+
+    /// Handles a source that names a setting, but with a value that means "not set".
+    fn warn_of_empty_value(&mut self, setting: &Setting, origin: &Origin) {
+        let key = setting.key;
+        let path = setting.path();
+        let is_flag = origin.line.is_none();
+        if let Some(earlier) = self.origins.get(key)
+            && !setting.is_collection()
+        {
+            self.notes.push(format!(
+                "{origin}: '{path}' keeps its value from {earlier}, because false, 0 and empty text replace nothing: change it there"
+            ));
+        } else if setting.follows_profile() {
+            let note = format!(
+                "{origin}: '{path}' keeps the value of the profile, because 0 replaces nothing: remove it"
+            );
+            self.provisional.push(Provisional { key, note });
+        } else if is_flag && matches!(key, "encrypt_key" | "keyring_file") {
+            self.notes.push(format!(
+                "{origin} is empty and encrypts nothing: a variable in quotes may be empty"
+            ));
+        }
     }
 }

@@ -12,7 +12,7 @@
 //! | What `serf agent -check` adds | `host.rs` |
 //!
 //! The checks are in the order of HashiCorp's agent, so that the first error is the same (cli.md 3.3).
-//! `remedies.rs` adds the file or flag that caused it, and what would be right.
+//! `refusal.rs` adds the file or flag that caused it, and `remedies.rs` what would be right.
 //!
 //! [`Options`]: crate::Options
 
@@ -34,6 +34,7 @@ mod load;
 mod merge;
 mod nearest;
 mod plan;
+mod refusal;
 mod reloader;
 mod remedies;
 mod start;
@@ -51,8 +52,9 @@ pub use load::AgentConfig;
 pub use merge::{Origin, Origins};
 pub use nearest::nearest;
 pub use plan::{StartPlan, check_reload, check_serf, log_level, plan};
+pub use refusal::{Refusal, port_in_use};
 pub use reloader::without_secrets;
-pub use remedies::{Refusal, port_in_use, target_problem};
+pub use remedies::target_problem;
 pub use start::start_options;
 pub use table::{Mark, OBJECTS, Setting};
 pub use token::TokenFile;

@@ -5,25 +5,32 @@
 /// beginning (`event-handler` for `event-script`).
 pub fn nearest<'a>(wrong: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let wrong = wrong.to_ascii_lowercase();
-    let mut known: Vec<(usize, &str)> = known
-        .into_iter()
-        .map(|word| (strsim::damerau_levenshtein(&wrong, word), word))
-        .collect();
-    known.sort();
-    let (far, word) = *known.first()?;
-    if far <= 2 && far < word.len() {
-        return Some(word);
+    let distance = |word: &str| strsim::damerau_levenshtein(&wrong, word);
+    let mut known = Vec::from_iter(known);
+    known.sort_by_cached_key(|&word| (distance(word), word));
+
+    // Two edits turn anything into a word of two letters.
+    let closest = *known.first()?;
+    if distance(closest) <= 2 && distance(closest) < closest.len() {
+        return Some(closest);
     }
-    let is_form = |word: &str| word.starts_with(&wrong) || wrong.starts_with(word);
-    let form = known
-        .iter()
-        .find(|(_, word)| word.len().min(wrong.len()) >= FORM_BYTES_MIN && is_form(word));
-    let first = |word: &str| word.find(['-', '_']).map(|end| word[..end].to_owned());
-    let mut alike = known
-        .iter()
-        .filter(|(_, word)| first(word).is_some() && first(word) == first(&wrong));
-    let only = alike.next().filter(|_| alike.next().is_none());
-    form.or(only).map(|(_, word)| *word)
+    for &word in &known {
+        let is_other_form = word.starts_with(&wrong) || wrong.starts_with(word);
+        if is_other_form && word.len().min(wrong.len()) >= FORM_BYTES_MIN {
+            return Some(word);
+        }
+    }
+    let beginning = first_part(&wrong)?;
+    known.retain(|word| first_part(word) == Some(beginning));
+    match known[..] {
+        [only] => Some(only),
+        _ => None,
+    }
+}
+
+/// Returns the part of a word before its first hyphen or underscore, if it has one.
+fn first_part(word: &str) -> Option<&str> {
+    word.split_once(['-', '_']).map(|(first, _)| first)
 }
 
 /// Shorter words begin too many others.

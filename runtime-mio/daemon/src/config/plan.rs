@@ -3,7 +3,8 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use super::remedies::{self, Refusal};
+use super::refusal::Refusal;
+use super::remedies;
 use villein_core::config::{ConfigError, Profile, Wire};
 use villein_core::keyring::{Key, decode_base64};
 use villein_core::limits::{LABEL_BYTES_MAX, META_BYTES_MAX};
@@ -86,85 +87,34 @@ fn check_supported(settings: &Settings) -> Result<(), Refusal> {
 }
 
 /// Performs the checks that come before `Starting Serf agent...`, in the original's order, and
-/// connects to syslog. The error is a complete message.
+/// connects to syslog.
 pub fn plan(settings: &Settings) -> Result<StartPlan, Refusal> {
     check_supported(settings)?;
     let log_level =
         log_level(&settings.log_level).map_err(|error| Refusal::of("log_level", error))?;
-    let log_format = match settings.log_format.as_str() {
-        "text" => LogFormat::Text,
-        "json" => LogFormat::Json,
-        other => {
-            return Err(Refusal::of(
-                "log_format",
-                format!("Invalid log format: {other}. Must be text or json"),
-            ));
-        }
-    };
+    let log_format = log_format(&settings.log_format)?;
     let log_to_journal = sys::is_output_to_journal();
-    let syslog = match settings.enable_syslog {
-        true => Some(
-            Syslog::open(&settings.syslog_facility, SYSLOG_PATHS).map_err(|error| match error {
-                SyslogError::Facility(_) => Refusal::with_remedy(
-                    "syslog_facility",
-                    error.to_string(),
-                    "write a facility such as LOCAL0 or DAEMON",
-                ),
-                SyslogError::Unreachable => error.to_string().into(),
-            })?,
-        ),
-        false => None,
-    };
-    let resolve = |key, text| {
-        address::resolve(text).map_err(|error| {
-            let message = format!("Invalid {key} address: {error}");
-            Refusal::with_remedy(key, message, remedies::address(key, text))
-        })
-    };
-    let mut bind = resolve("bind", &settings.bind)?;
+    let syslog = open_syslog(settings)?;
     let mut notices = Vec::new();
-    if !settings.interface.is_empty() {
-        let ip = interface_addr(&settings.interface, bind.ip())?;
-        if bind.ip().is_unspecified() {
-            notices.push(format!(
-                "Using interface '{}' address '{ip}'",
-                settings.interface
-            ));
-        }
-        bind.set_ip(ip);
-    }
+    let bind = bind_addr(settings, &mut notices)?;
     let advertise = match settings.advertise.as_str() {
         "" => None,
         advertise => Some(resolve("advertise", advertise)?),
     };
-    let encrypt_key = match settings.encrypt_key.as_str() {
-        "" => None,
-        key => Some(
-            decode_base64(key.as_bytes())
-                .map_err(|error| {
-                    Refusal::with_remedy(
-                        "encrypt_key",
-                        format!("Invalid encryption key: {error}"),
-                        remedies::key(key),
-                    )
-                })?
-                .to_vec(),
-        ),
-    };
-    let profile = Profile::from_name(&settings.profile).ok_or_else(|| {
-        Refusal::with_remedy(
+    let encrypt_key = encrypt_key(&settings.encrypt_key)?;
+    let Some(profile) = Profile::from_name(&settings.profile) else {
+        let message = format!("Unknown profile: {}", settings.profile);
+        return Err(Refusal::with_remedy(
             "profile",
-            format!("Unknown profile: {}", settings.profile),
+            message,
             "write lan, wan or local",
-        )
-    })?;
-    let wire = Wire::from_name(&settings.wire).ok_or_else(|| {
+        ));
+    };
+    let Some(wire) = Wire::from_name(&settings.wire) else {
         let wire = &settings.wire;
-        Refusal::of(
-            "wire",
-            format!("Unknown wire: {wire}. Known are: auto, native, memberlist"),
-        )
-    })?;
+        let message = format!("Unknown wire: {wire}. Known are: auto, native, memberlist");
+        return Err(Refusal::of("wire", message));
+    };
     if settings.label.len() > LABEL_BYTES_MAX {
         let bytes = settings.label.len();
         return Err(Refusal::of(
@@ -172,22 +122,7 @@ pub fn plan(settings: &Settings) -> Result<StartPlan, Refusal> {
             format!("Invalid label: it has {bytes} bytes, at most {LABEL_BYTES_MAX} are possible"),
         ));
     }
-    if !settings.metrics_addr.is_empty() && !settings.metrics_addr.contains(':') {
-        let text = &settings.metrics_addr;
-        let remedy = match text.parse::<u16>() {
-            Ok(port) => format!("Write it with a host, like 127.0.0.1:{port}"),
-            _ if text.contains('.') || text == "localhost" => {
-                format!("Write it with a port, like {text}:7374")
-            }
-            _ => {
-                "Write HOST:PORT, like 127.0.0.1:7374, or omit it to disable the server".to_owned()
-            }
-        };
-        return Err(Refusal::of(
-            "metrics_addr",
-            format!("Invalid metrics_addr: {text}. {remedy}"),
-        ));
-    }
+    check_metrics_addr(&settings.metrics_addr)?;
     let rpc_auth = rpc_token(settings, &mut notices)?;
     Ok(StartPlan {
         log_level,
@@ -204,8 +139,87 @@ pub fn plan(settings: &Settings) -> Result<StartPlan, Refusal> {
     })
 }
 
+fn log_format(text: &str) -> Result<LogFormat, Refusal> {
+    match text {
+        "text" => Ok(LogFormat::Text),
+        "json" => Ok(LogFormat::Json),
+        other => Err(Refusal::of(
+            "log_format",
+            format!("Invalid log format: {other}. Must be text or json"),
+        )),
+    }
+}
+
+/// Connects to the syslog if that is enabled.
+fn open_syslog(settings: &Settings) -> Result<Option<Syslog>, Refusal> {
+    if !settings.enable_syslog {
+        return Ok(None);
+    }
+    match Syslog::open(&settings.syslog_facility, SYSLOG_PATHS) {
+        Ok(syslog) => Ok(Some(syslog)),
+        Err(error @ SyslogError::Facility(_)) => Err(Refusal::with_remedy(
+            "syslog_facility",
+            error.to_string(),
+            "write a facility such as LOCAL0 or DAEMON",
+        )),
+        Err(error @ SyslogError::Unreachable) => Err(error.to_string().into()),
+    }
+}
+
+/// Returns the gossip address, with the IP address of the interface if one is configured.
+fn bind_addr(settings: &Settings, notices: &mut Vec<String>) -> Result<SocketAddr, Refusal> {
+    let mut bind = resolve("bind", &settings.bind)?;
+    let interface = &settings.interface;
+    if !interface.is_empty() {
+        let ip = interface_addr(interface, bind.ip())?;
+        if bind.ip().is_unspecified() {
+            notices.push(format!("Using interface '{interface}' address '{ip}'"));
+        }
+        bind.set_ip(ip);
+    }
+    Ok(bind)
+}
+
+fn resolve(key: &'static str, text: &str) -> Result<SocketAddr, Refusal> {
+    address::resolve(text).map_err(|error| {
+        let message = format!("Invalid {key} address: {error}");
+        Refusal::with_remedy(key, message, remedies::address(key, text))
+    })
+}
+
+/// Decodes the key, if there is one.
+fn encrypt_key(text: &str) -> Result<Option<Vec<u8>>, Refusal> {
+    if text.is_empty() {
+        return Ok(None);
+    }
+    match decode_base64(text.as_bytes()) {
+        Ok(key) => Ok(Some(key.to_vec())),
+        Err(error) => Err(Refusal::with_remedy(
+            "encrypt_key",
+            format!("Invalid encryption key: {error}"),
+            remedies::key(text),
+        )),
+    }
+}
+
+/// Refuses an address without a port. Other mistakes show when the listener is opened.
+fn check_metrics_addr(text: &str) -> Result<(), Refusal> {
+    if text.is_empty() || text.contains(':') {
+        return Ok(());
+    }
+    let remedy = if let Ok(port) = text.parse::<u16>() {
+        format!("Write it with a host, like 127.0.0.1:{port}")
+    } else if text.contains('.') || text == "localhost" {
+        format!("Write it with a port, like {text}:7374")
+    } else {
+        "Write HOST:PORT, like 127.0.0.1:7374, or omit it to disable the server".to_owned()
+    };
+    let message = format!("Invalid metrics_addr: {text}. {remedy}");
+    Err(Refusal::of("metrics_addr", message))
+}
+
 /// Returns the token for RPC clients, from the configuration or else from its file.
-fn rpc_token(settings: &Settings, notices: &mut Vec<String>) -> Result<Vec<u8>, String> {
+fn rpc_token(settings: &Settings, notices: &mut Vec<String>) -> Result<Vec<u8>, Refusal> {
     let path = &settings.rpc_auth_file;
     if path.is_empty() || !settings.rpc_auth.is_empty() {
         if !path.is_empty() {
@@ -292,7 +306,7 @@ mod tests {
     use crate::config::tests::settings_of as config;
 
     fn plan_of(settings: &Settings) -> Result<StartPlan, String> {
-        plan(settings).map_err(|error| error.message)
+        plan(settings).map_err(|error| error.to_string())
     }
 
     fn refusal(line: &str) -> String {
@@ -443,7 +457,7 @@ mod tests {
         let serf = |line: &str| {
             let config = config(line);
             check_serf(&config, &plan_of(&config).unwrap()).map_err(|error| {
-                let text = error.message;
+                let text = error.to_string();
                 text.strip_prefix("Failed to start the Serf agent: Error creating Serf: ")
                     .unwrap()
                     .to_string()

@@ -41,6 +41,7 @@ pub(super) fn reloader(
     let hasher = RandomState::new();
     // The agent must not hold keys and tokens that it no longer uses.
     let started = hide_secrets(started, &hasher);
+    // The values that are in effect, to tell what a reload has changed.
     let mut applied = started.clone();
     Box::new(move || {
         let AgentConfig {
@@ -49,7 +50,7 @@ pub(super) fn reloader(
             mut warnings,
             notes,
             ..
-        } = AgentConfig::reload(&command_line).map_err(|error| vec![error])?;
+        } = AgentConfig::reload(&command_line).map_err(|error| vec![error.to_string()])?;
         warnings.extend(notes.into_iter().map(|note| format!("Warning: {note}")));
         let mut accepted = hide_secrets(&settings, &hasher);
         let waiting = accepted.changes(&started);
@@ -65,8 +66,8 @@ pub(super) fn reloader(
         if has_tags_file && !settings.tags.is_empty() {
             warnings.push(format!("Failed to update tags: {TAGS_TWICE}"));
         }
+        // A value that is refused must not be listed as changed.
         let log_level = log_level(&settings.log_level);
-
         if log_level.is_err() {
             accepted.log_level.clone_from(&applied.log_level);
         }
@@ -80,7 +81,11 @@ pub(super) fn reloader(
             .map(|setting| setting.path())
             .collect();
         applied = accepted;
-        let tags = (!has_tags_file).then_some(settings.tags);
+        let tags = if has_tags_file {
+            None
+        } else {
+            Some(settings.tags)
+        };
         Ok(Reload {
             log_level,
             live,

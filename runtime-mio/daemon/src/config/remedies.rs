@@ -1,181 +1,37 @@
-//! Errors about settings, with the file or flag that sets them, and what would be right.
+//! Remedies for common mistakes in the values of settings.
 
-use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv6Addr};
 use std::path::Path;
 
-use villein::internal::driver::options::StartError as DriverError;
 use villein_core::keyring::decode_base64;
 use villein_core::types::JoinTarget;
-use villein_core::{ConfigError, NameError};
 
 use super::interfaces::interface_names;
 use super::merge::{Origin, Origins};
-use crate::config::nearest;
-use crate::config::{Setting, Settings};
+use super::{Settings, nearest};
 use crate::handlers::event_script::EventKind;
-use crate::start::StartError;
-
-/// The reason why the agent does not start.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
-    pub(super) message: String,
-    /// The keys of the settings that cause it, each with its remedy. That is empty if the message
-    /// has it.
-    causes: Vec<(&'static str, String)>,
-    /// A remedy that belongs to no single setting.
-    advice: Option<&'static str>,
-}
-
-impl From<String> for Refusal {
-    fn from(message: String) -> Self {
-        Self {
-            message,
-            causes: Vec::new(),
-            advice: None,
-        }
-    }
-}
-
-impl Refusal {
-    /// Creates an error whose message names the setting and its valid values.
-    pub(crate) fn of(key: &'static str, message: impl Into<String>) -> Self {
-        Self::with_remedy(key, message, "")
-    }
-
-    pub(crate) fn with_remedy(
-        key: &'static str,
-        message: impl Into<String>,
-        remedy: impl Into<String>,
-    ) -> Self {
-        let causes = vec![(key, remedy.into())];
-        Self {
-            causes,
-            ..message.into().into()
-        }
-    }
-
-    pub(crate) fn with_advice(message: impl Into<String>, advice: &'static str) -> Self {
-        Self {
-            advice: Some(advice),
-            ..message.into().into()
-        }
-    }
-
-    /// Puts a text before the message.
-    pub(super) fn after(mut self, prefix: &str) -> Self {
-        self.message.insert_str(0, prefix);
-        self
-    }
-
-    /// Names the settings behind an error of the driver or the core.
-    pub fn of_start(error: &StartError, settings: &Settings) -> Self {
-        let message = error.to_string();
-        let is_os_error = |kind: ErrorKind| error.listen_error() == Some(kind);
-        let (key, remedy) = match error {
-            StartError::Driver(DriverError::NoPrivateAddress) => {
-                return Self::with_advice(
-                    message,
-                    "Set 'bind' or 'advertise' to the address of this host",
-                );
-            }
-            StartError::Driver(DriverError::Config(ConfigError::BadName(NameError::Control(
-                ..,
-            )))) => (
-                "node_name",
-                "write a name without line breaks, tabs and the like".into(),
-            ),
-            StartError::Driver(DriverError::Config(error)) => {
-                return Self {
-                    causes: in_gossip(error),
-                    ..message.into()
-                };
-            }
-            StartError::Driver(DriverError::Snapshot(_)) => (
-                "snapshot_path",
-                snapshot(Path::new(&settings.snapshot_path)),
-            ),
-            // A port in use is not the fault of the setting.
-            _ if is_os_error(ErrorKind::AddrInUse) => return message.into(),
-            StartError::Rpc(_) if !settings.rpc_addr.starts_with("unix:") => {
-                ("rpc_addr", "write HOST:PORT, unix:PATH or off".into())
-            }
-            StartError::Http(_) => ("metrics_addr", "write HOST:PORT".into()),
-            _ => return message.into(),
-        };
-        if is_os_error(ErrorKind::AddrNotAvailable) {
-            return Self::with_remedy(
-                key,
-                message,
-                "this host has no such address: write one of its own",
-            );
-        }
-        Self::with_remedy(key, message, remedy)
-    }
-
-    /// Returns the message, and a line with the origin and the remedy of each cause.
-    pub fn explain(self, origins: &Origins) -> String {
-        let lines = self.causes.iter().filter_map(|(key, remedy)| {
-            let origin = origins.get(key)?;
-            match remedy.as_str() {
-                // The message names the setting, so only a line in a file is news.
-                "" => origin.line.map(|_| line(Some(origin), "change this value")),
-                remedy => Some(line(Some(origin), remedy)),
-            }
-        });
-        let advice = self.advice.map(|advice| line(None, advice));
-        self.message + &lines.chain(advice).collect::<String>()
-    }
-}
-
-/// Returns the keys of the object `gossip` that an error of the core is about.
-fn in_gossip(error: &ConfigError) -> Vec<(&'static str, String)> {
-    let names: &[&str] = match error {
-        ConfigError::ProbeTimeout { .. } => &["probe_interval", "probe_timeout"],
-        ConfigError::Zero { what }
-        | ConfigError::TooLong { what, .. }
-        | ConfigError::Range { what, .. } => &[what],
-        ConfigError::Name { .. }
-        | ConfigError::BadName(..)
-        | ConfigError::AdvertisePort
-        | ConfigError::AdvertiseUnspecified
-        | ConfigError::Label { .. }
-        | ConfigError::Keys { .. }
-        | ConfigError::Tags(..)
-        | ConfigError::UserEventBytes
-        | ConfigError::SimulatedSeedWithKeys
-        | _ => &[],
-    };
-    let cause = |setting: Setting| {
-        let name = setting.place().1;
-        let is_named = setting.is_in_gossip() && names.contains(&name);
-        is_named.then(|| (setting.key, format!("change '{name}', or remove it")))
-    };
-    Setting::all().filter_map(cause).collect()
-}
 
 /// Appends the origin and the remedy to the error message about an event handler.
 pub(crate) fn of_handler(refusal: String, handler: &str, origin: Option<&Origin>) -> String {
-    let filters = handler.split_once('=').map_or("", |(filters, _)| filters);
-    let names = || EventKind::ALL.map(EventKind::as_str);
-    let is_event = |filter: &str| names().contains(&filter.split(':').next().unwrap_or_default());
-    let wrong = filters
-        .split(',')
-        .find(|filter| !is_event(filter))
-        .unwrap_or_default();
-    let script = handler.split_once('=').map_or("", |(_, script)| script);
+    let (filters, script) = handler.split_once('=').unwrap_or_default();
+    let names = EventKind::ALL.map(EventKind::as_str);
+    let is_event = |filter: &str| names.contains(&filter.split(':').next().unwrap_or_default());
+    let wrong = filters.split(',').find(|filter| !is_event(filter));
+    let wrong = wrong.unwrap_or_default();
+    // In `LEVEL=debug ./handler.sh`, the assignment is taken for a filter.
     let is_variable = !wrong.is_empty()
         && script.contains(' ')
         && wrong
             .bytes()
             .all(|c| matches!(c, b'A'..=b'Z' | b'0'..=b'9' | b'_'));
-    let remedy = match nearest(wrong.trim(), names()) {
-        _ if is_variable => {
-            format!("the first '=' ends the filter. For all events, write '*={handler}'")
-        }
-        _ if is_event(wrong.trim()) => format!("remove the whitespace around '{}'", wrong.trim()),
-        Some(name) => format!("did you mean '{name}'?"),
-        None => "write events and a script, like member-join=./joined.sh".to_owned(),
+    let remedy = if is_variable {
+        format!("the first '=' ends the filter. For all events, write '*={handler}'")
+    } else if is_event(wrong.trim()) {
+        format!("remove the whitespace around '{}'", wrong.trim())
+    } else if let Some(name) = nearest(wrong.trim(), names) {
+        format!("did you mean '{name}'?")
+    } else {
+        "write events and a script, like member-join=./joined.sh".to_owned()
     };
     refusal + &line(origin, &remedy)
 }
@@ -183,47 +39,41 @@ pub(crate) fn of_handler(refusal: String, handler: &str, origin: Option<&Origin>
 /// Returns a warning if a handler has an event without an equals sign behind it. It would then run
 /// for all events, and fail.
 pub(crate) fn without_equals_sign(handler: &str, origin: Option<&Origin>) -> Option<String> {
+    if handler.contains('=') {
+        return None;
+    }
     let (event, script) = handler.split_once(':').unwrap_or((handler, "SCRIPT"));
     let kind = EventKind::ALL
         .into_iter()
         .find(|kind| kind.as_str() == event)?;
-    // `user:deploy:./x.sh` has a name before the script.
-    let named = script
-        .split_once(':')
-        .filter(|_| matches!(kind, EventKind::User | EventKind::Query));
-    let right = named.map_or_else(
-        || format!("{event}={script}"),
-        |(name, script)| format!("{event}:{name}={script}"),
-    );
-    let place = origin
-        .map(|origin| format!("{origin}: "))
-        .unwrap_or_default();
-    let message = format!(
-        "The event handler '{handler}' has no '=', so it runs for all events and fails: write '{right}'"
-    );
-    (!handler.contains('=')).then(|| place + &message)
+    let right = match (kind, script.split_once(':')) {
+        // `user:deploy:./x.sh` has a name before the script.
+        (EventKind::User | EventKind::Query, Some((name, script))) => {
+            format!("{event}:{name}={script}")
+        }
+        _ => format!("{event}={script}"),
+    };
+    let place = place(origin);
+    Some(format!(
+        "{place}The event handler '{handler}' has no '=', so it runs for all events and fails: write '{right}'"
+    ))
 }
 
 /// Returns a warning for each join target that cannot be what was meant.
 pub(crate) fn join_targets(settings: &Settings, origins: &Origins) -> Vec<String> {
-    let lists = [
+    let mut notes = Vec::new();
+    for (key, targets) in [
         ("start_join", &settings.start_join),
         ("retry_join", &settings.retry_join),
-    ];
-    let targets = lists
-        .into_iter()
-        .flat_map(|(key, list)| list.iter().map(move |target| (key, target)));
-    let note = |(key, target): (&str, &String)| {
-        let place = origins
-            .get(key)
-            .map(|origin| format!("{origin}: "))
-            .unwrap_or_default();
-        Some(format!(
-            "{place}The join target '{target}' {}",
-            target_problem(target)?
-        ))
-    };
-    targets.filter_map(note).collect()
+    ] {
+        let place = place(origins.get(key));
+        for target in targets {
+            if let Some(problem) = target_problem(target) {
+                notes.push(format!("{place}The join target '{target}' {problem}"));
+            }
+        }
+    }
+    notes
 }
 
 /// Returns what is wrong with a join target, as the rest of a sentence about it.
@@ -251,35 +101,25 @@ pub fn target_problem(target: &str) -> Option<String> {
     }
 }
 
-fn line(origin: Option<&Origin>, remedy: &str) -> String {
-    let place = origin
-        .map(|origin| format!("{origin}: "))
-        .unwrap_or_default();
-    format!("\n    {place}{remedy}")
+/// Returns a remedy as a further line of a message.
+pub(super) fn line(origin: Option<&Origin>, remedy: &str) -> String {
+    format!("\n    {}{remedy}", place(origin))
 }
 
+/// Returns the beginning of a message about a value, such as `agent.json:3: `.
+fn place(origin: Option<&Origin>) -> String {
+    origin
+        .map(|origin| format!("{origin}: "))
+        .unwrap_or_default()
+}
+
+/// Returns the remedy for an interface that does not exist.
 pub(super) fn interfaces(wrong: &str) -> String {
     let names = interface_names();
     format!(
         "there is no '{wrong}' on this host, which has: {}",
         names.join(", ")
     )
-}
-
-/// Returns a hint if the agent cannot start because one of its addresses is taken.
-pub fn port_in_use(error: &StartError) -> Option<String> {
-    let flags = match error {
-        StartError::Driver(DriverError::Address(..)) => {
-            "-bind (a second agent also needs its own -rpc-addr and -node)"
-        }
-        StartError::Rpc(_) => "-rpc-addr",
-        StartError::Http(_) => "-metrics-addr",
-        _ => return None,
-    };
-    let is_taken = error.listen_error() == Some(ErrorKind::AddrInUse);
-    is_taken.then(|| {
-        format!("is another agent running? Stop it, or choose another address with {flags}")
-    })
 }
 
 /// Returns the remedy for an invalid value of `bind` or `advertise`.
@@ -315,6 +155,7 @@ pub(crate) fn key(text: &str) -> String {
     }
 }
 
+/// Returns the remedy for a key that is configured beside a keyring file.
 pub(super) fn key_or_file(keyring: &Path) -> String {
     let shown = keyring.display();
     if keyring.exists() {
@@ -325,6 +166,7 @@ pub(super) fn key_or_file(keyring: &Path) -> String {
     )
 }
 
+/// Returns the remedy for a keyring file that does not exist.
 pub(super) fn first_keyring(path: &Path) -> String {
     format!(
         "this is the keyring file. To create it with a new key: (umask 077; echo \"[\\\"$(serf keygen)\\\"]\" > '{}')",
@@ -332,7 +174,8 @@ pub(super) fn first_keyring(path: &Path) -> String {
     )
 }
 
-fn snapshot(path: &Path) -> String {
+/// Returns the remedy for a snapshot file that cannot be opened.
+pub(super) fn snapshot(path: &Path) -> String {
     if path.to_string_lossy().ends_with(std::path::is_separator) || path.is_dir() {
         return format!(
             "write the name of a file, like {}",

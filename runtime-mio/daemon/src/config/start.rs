@@ -23,43 +23,46 @@ use crate::options::{DaemonOptions, LiveOptions, Options};
 
 /// Returns the options with which the daemon starts. Each reload merges `command_line` again.
 pub fn start_options(
-    config: Settings,
+    settings: Settings,
     live: LiveOptions,
     plan: StartPlan,
     kept: Kept,
     command_line: CommandLine,
 ) -> Options {
-    let banner = banner(&config, &plan);
-    let mut node = node_config(&config, &plan);
+    let banner = banner(&settings, &plan);
+    let mut node = node_config(&settings, &plan);
     node.keys = kept.keys;
-    let reload = reloader(command_line, &config, kept.tags.is_some());
-    let (files, record) = (files(&config), record(&config));
+    let reload = reloader(command_line, &settings, kept.tags.is_some());
+    let files = files(&settings);
+    let record = record(&settings);
     let mut options = villein_core::Options::default();
-    options.replay = config.replay_on_join;
-    options.direct_send = !config.disable_direct_send;
-    (options.accept_runs, options.run_handlers) = (!config.disable_runs, true);
+    options.replay = settings.replay_on_join;
+    options.direct_send = !settings.disable_direct_send;
+    options.accept_runs = !settings.disable_runs;
+    // The daemon has event handlers, and tells the core about their progress.
+    options.run_handlers = true;
     options.reports_handled = true;
     let daemon = DaemonOptions {
         log_format: plan.log_format,
         log_to_journal: plan.log_to_journal,
         time_zone: std::env::var("TZ").ok(),
         banner,
-        mdns: mdns(&config),
-        replay: config.replay_on_join,
+        mdns: mdns(&settings),
+        replay: settings.replay_on_join,
         live,
         syslog: plan.syslog,
         telemetry: TelemetryOptions {
-            http: config.metrics_addr,
-            members: config.metrics_members,
-            statsd: config.statsd_addr,
-            statsite: config.statsite_addr,
+            http: settings.metrics_addr,
+            members: settings.metrics_members,
+            statsd: settings.statsd_addr,
+            statsite: settings.statsite_addr,
         },
         signals: true,
-        stop_timeout: duration(config.stop_timeout).min(limits::DURATION_MAX),
+        stop_timeout: duration(settings.stop_timeout).min(limits::DURATION_MAX),
         first_log_lines: kept.lines,
         reload: Some(reload),
-        start_join: targets(config.start_join),
-        rpc_addr: config.rpc_addr,
+        start_join: targets(settings.start_join),
+        rpc_addr: settings.rpc_addr,
         rpc_auth: plan.rpc_auth,
         ..DaemonOptions::default()
     };
@@ -77,47 +80,48 @@ pub fn start_options(
 
 /// Converts the configuration to that of the core. The advertised address is final only when the
 /// sockets are open.
-pub(super) fn node_config(config: &Settings, plan: &StartPlan) -> Config {
+pub(super) fn node_config(settings: &Settings, plan: &StartPlan) -> Config {
     let mut node = Config::new(
-        Name::new(config.node_name.clone()),
+        Name::new(settings.node_name.clone()),
         GossipAddr::from(plan.advertise.unwrap_or(plan.bind)),
         plan.profile,
     );
-    node.tags = config.tags.clone();
+    node.tags = settings.tags.clone();
     node.wire = plan.wire;
-    node.label = config.label.clone().into();
-    node.compress = config.enable_compression;
-    if let Ok(protocol) = u8::try_from(config.protocol) {
+    node.label = settings.label.clone().into();
+    node.compress = settings.enable_compression;
+    if let Ok(protocol) = u8::try_from(settings.protocol) {
+        // Only the last number, the current version of Serf's protocol, can be configured.
         let [pmin, pmax, pcur, dmin, dmax, _] = Versions::CURRENT.0;
         node.versions = Versions([pmin, pmax, pcur, dmin, dmax, protocol]);
     }
-    config.apply(&mut node);
+    settings.apply(&mut node);
     node.serf.coalesce = Some(Coalesce::AGENT);
     node.serf.snapshot = Some(SnapshotConfig {
-        rejoin_after_leave: config.rejoin_after_leave,
+        rejoin_after_leave: settings.rejoin_after_leave,
     });
-    if !config.retry_join.is_empty() {
+    if !settings.retry_join.is_empty() {
         node.serf.retry_join = Some(RetryJoin {
-            targets: targets(config.retry_join.clone()),
-            interval: duration(config.retry_interval).min(limits::DURATION_MAX),
+            targets: targets(settings.retry_join.clone()),
+            interval: duration(settings.retry_interval).min(limits::DURATION_MAX),
             // A negative number means no limit, like 0.
-            max: u32::try_from(config.retry_max_attempts.max(0)).unwrap_or(u32::MAX),
-            replay: config.replay_on_join,
+            max: u32::try_from(settings.retry_max_attempts.max(0)).unwrap_or(u32::MAX),
+            replay: settings.replay_on_join,
         });
     }
     node
 }
 
 /// Returns the files that the agent keeps.
-fn files(config: &Settings) -> FileOptions {
+fn files(settings: &Settings) -> FileOptions {
     let path = |path: &OsStr| (!path.is_empty()).then(|| PathBuf::from(path));
     FileOptions {
-        snapshot: path(&config.snapshot_path),
-        keyring: path(&config.keyring_file).map(|path| KeptFile {
+        snapshot: path(&settings.snapshot_path),
+        keyring: path(&settings.keyring_file).map(|path| KeptFile {
             path,
             encode: encode_keys,
         }),
-        tags: path(&config.tags_file).map(|path| KeptFile {
+        tags: path(&settings.tags_file).map(|path| KeptFile {
             path,
             encode: encode_tags,
         }),
@@ -125,24 +129,29 @@ fn files(config: &Settings) -> FileOptions {
 }
 
 /// Returns the options of the recording, if one is configured.
-fn record(config: &Settings) -> Option<RecordOptions> {
-    let limit = config.record_limit.unsigned_abs().saturating_mul(1 << 20);
-    (!config.record.is_empty()).then(|| RecordOptions {
-        directory: PathBuf::from(&config.record),
-        limit,
+fn record(settings: &Settings) -> Option<RecordOptions> {
+    if settings.record.is_empty() {
+        return None;
+    }
+    Some(RecordOptions {
+        directory: PathBuf::from(&settings.record),
+        limit: settings.record_limit.unsigned_abs().saturating_mul(1 << 20),
     })
 }
 
 /// Returns the options of mDNS discovery, if it is enabled.
-fn mdns(config: &Settings) -> Option<MdnsOptions> {
-    let interface = [&config.mdns_interface, &config.interface]
+fn mdns(settings: &Settings) -> Option<MdnsOptions> {
+    if settings.discover.is_empty() {
+        return None;
+    }
+    let interface = [&settings.mdns_interface, &settings.interface]
         .into_iter()
         .find(|name| !name.is_empty());
-    (!config.discover.is_empty()).then(|| MdnsOptions {
-        cluster: config.discover.clone(),
+    Some(MdnsOptions {
+        cluster: settings.discover.clone(),
         interface: interface.cloned(),
-        ipv4: !config.mdns_disable_ipv4,
-        ipv6: !config.mdns_disable_ipv6,
+        ipv4: !settings.mdns_disable_ipv4,
+        ipv6: !settings.mdns_disable_ipv6,
     })
 }
 

@@ -228,13 +228,15 @@ impl Setting {
 
     /// Returns `true` if it is a key of the object `gossip`.
     pub fn is_in_gossip(&self) -> bool {
-        self.place().0 == "gossip"
+        self.object() == "gossip"
     }
 
     /// Returns the help text, without a full stop.
     pub fn help(&self) -> &'static str {
-        let inherited = self.tunable().filter(|_| self.help.is_empty());
-        inherited.map_or(self.help, |tunable| tunable.help.trim_end_matches('.'))
+        match self.tunable() {
+            Some(tunable) if self.help.is_empty() => tunable.help.trim_end_matches('.'),
+            _ => self.help,
+        }
     }
 
     /// Returns `true` if the value comes from the profile unless it is set.
@@ -263,7 +265,11 @@ impl Setting {
             return None;
         };
         let is_refused = self.is(Mark::Capped) && value > 0;
-        Some(value.clamp(min as i64, max as i64)).filter(|&moved| moved != value && !is_refused)
+        let moved = value.clamp(min as i64, max as i64);
+        if moved == value || is_refused {
+            return None;
+        }
+        Some(moved)
     }
 
     /// Returns the nanoseconds that an agent uses instead of a time that is too short, and any other
@@ -300,23 +306,29 @@ impl Setting {
         (tunable.set)(&mut config.swim, &mut config.serf, number);
     }
 
-    /// Returns the object of the file that contains the setting, and its key there. The object is
-    /// empty for the top level.
-    pub fn place(&self) -> (&'static str, &'static str) {
-        let key = |object| self.key.strip_prefix(object)?.strip_prefix('_');
-        OBJECTS
-            .into_iter()
-            .find_map(|object| Some((object, key(object)?)))
-            .unwrap_or(("", self.key))
+    /// Returns the one of the [`OBJECTS`] that contains the setting in a file. It is empty for the
+    /// top level.
+    pub fn object(&self) -> &'static str {
+        let contains = |object: &&str| {
+            let rest = self.key.strip_prefix(object);
+            rest.is_some_and(|rest| rest.starts_with('_'))
+        };
+        OBJECTS.into_iter().find(contains).unwrap_or_default()
+    }
+
+    /// Returns the key inside its object, for example `interface` for `mdns_interface`.
+    pub fn name(&self) -> &'static str {
+        match self.object() {
+            "" => self.key,
+            object => &self.key[object.len() + 1..],
+        }
     }
 
     /// Returns the key as documents and messages show it, for example `mdns.interface`.
     pub fn path(&self) -> String {
-        let (object, key) = self.place();
-        if object.is_empty() {
-            key.into()
-        } else {
-            format!("{object}.{key}")
+        match self.object() {
+            "" => self.key.into(),
+            object => format!("{object}.{}", self.name()),
         }
     }
 

@@ -47,7 +47,7 @@ pub(super) fn settings_of(line: &str) -> Settings {
 }
 
 pub(super) fn load(words: &[&str]) -> Result<AgentConfig, String> {
-    AgentConfig::load(&command_line(words))
+    AgentConfig::load(&command_line(words)).map_err(|refusal| refusal.to_string())
 }
 
 fn settings(words: &[&str]) -> Settings {
@@ -470,7 +470,9 @@ fn a_number_that_is_ignored_replaced_or_refused_is_named_with_its_line() {
         config.settings.protocol_problem().unwrap(),
     ));
     assert_eq!(
-        Refusal::of_start(&refusal, &config.settings).explain(&config.origins),
+        Refusal::of_start(&refusal, &config.settings)
+            .explain(&config.origins)
+            .to_string(),
         format!("{refusal}\n    {path}:3: change 'gossip_nodes', or remove it")
     );
 }

@@ -1,11 +1,11 @@
 //! Reads the RPC token from a file, which keeps it out of command lines and the environment.
 
 use std::fs::File;
-use std::io::Read as _;
+use std::io::{self, Read as _};
 use std::path::Path;
 
+use super::refusal::Refusal;
 use crate::go::json_text::BYTE_ORDER_MARK;
-use villein::internal::os::errors::os_error;
 
 /// A token read from a file.
 #[derive(Debug)]
@@ -17,18 +17,20 @@ pub struct TokenFile {
 }
 
 impl TokenFile {
-    /// Reads the file and removes a byte-order mark, and one line break at its end. The error is a
-    /// complete message without a full stop.
-    pub fn read(path: &Path) -> Result<Self, String> {
+    /// Reads the file and removes a byte-order mark, and one line break at its end. The error's
+    /// message has no full stop.
+    pub fn read(path: &Path) -> Result<Self, Refusal> {
         let shown = path.display();
-        let failed = |problem: String| format!("Error reading RPC token '{shown}': {problem}");
-        let file = File::open(path)
-            .map_err(|error| failed(format!("open {shown}: {}", os_error(&error))))?;
+        let prefix = format!("Error reading RPC token '{shown}': ");
+        let failed = |problem: String| Refusal::from(problem).after(&prefix);
+        let unreadable = |operation: &str, error: io::Error| {
+            Refusal::of_file(format_args!("{prefix}{operation} {shown}"), &error)
+        };
+        let file = File::open(path).map_err(|error| unreadable("open", error))?;
         let mut token = Vec::new();
-        let read = |error| failed(format!("read {shown}: {}", os_error(&error)));
         file.take(TOKEN_BYTES_MAX as u64 + 1)
             .read_to_end(&mut token)
-            .map_err(read)?;
+            .map_err(|error| unreadable("read", error))?;
         let is_public = crate::sys::files::is_public(path);
         if token.len() > TOKEN_BYTES_MAX {
             return Err(failed(format!("it has more than {TOKEN_BYTES_MAX} bytes")));
@@ -65,7 +67,7 @@ mod tests {
         let shown = path.to_str().unwrap();
         TokenFile::read(&path)
             .map(|file| file.token)
-            .map_err(|error| error.replace(shown, "FILE"))
+            .map_err(|error| error.to_string().replace(shown, "FILE"))
     }
 
     #[test]
@@ -91,12 +93,12 @@ mod tests {
                 "Error reading RPC token 'FILE': it is empty"
             );
         }
-        let refusal = TokenFile::read(Path::new("/no/such")).unwrap_err();
+        let refusal = TokenFile::read(Path::new("/no/such")).unwrap_err().to_string();
         assert_eq!(
             refusal,
             "Error reading RPC token '/no/such': open /no/such: no such file or directory"
         );
-        let refusal = TokenFile::read(Path::new("/")).unwrap_err();
+        let refusal = TokenFile::read(Path::new("/")).unwrap_err().to_string();
         if cfg!(windows) {
             // Windows refuses to open a directory, with a message in the user's language.
             assert!(

@@ -153,6 +153,16 @@ impl Settings {
     }
 }
 
+impl Setting {
+    /// Returns `true` for a list or a map, to which each source adds its elements.
+    pub(super) fn is_collection(&self) -> bool {
+        matches!(
+            Settings::default().slot(self),
+            Slot::List(_) | Slot::Tags(_)
+        )
+    }
+}
+
 impl Slot<'_> {
     /// Returns the form of the value in a file, for documents.
     pub const fn form(&self) -> &'static str {
