@@ -96,9 +96,9 @@ pub trait Mirror: Send {
 /// Truncates a line to `bytes`, and appends how many bytes were removed.
 pub fn cut(line: &mut String, bytes: usize) {
     if line.len() > bytes {
-        let left = prefix(line, bytes).len();
-        let out = line.len() - left;
-        line.truncate(left);
-        let _ = write!(line, "... ({out} more bytes)"); // Writing to a string cannot fail.
+        let kept = prefix(line, bytes).len();
+        let removed = line.len() - kept;
+        line.truncate(kept);
+        let _ = write!(line, "... ({removed} more bytes)"); // Writing to a string cannot fail.
     }
 }

@@ -1,12 +1,27 @@
-//! The log. Keeps recent lines in memory for `serf monitor`, and writes lines from the minimum
-//! level up to the output.
+//! The agent's log.
+//!
+//! Peers choose much of what is logged and how often, and the reader of the output may be slow or
+//! gone. Neither must stall the loop or exhaust memory. So a line passes these steps:
+//!
+//! 1. `text.rs` escapes its control characters.
+//! 2. `pace.rs` applies its rate limit, and may hold it back until [`Journal::release`].
+//! 3. `recent.rs` keeps it in memory for `serf monitor`, whatever its level.
+//! 4. From the minimum level up, it goes to the [`Mirror`], and in a [`Format`] (`format.rs`) to the
+//!    output.
+//! 5. `outlet.rs` queues the output for a thread that writes it.
+//!
+//! As in Serf, the output has a *gate*: log lines are buffered during the start, so that the banner
+//! comes first. [`Journal::open_gate`] writes them.
+//!
+//! That buffer and the outlet's queue are bounded. Lines that do not fit are counted, and a warning
+//! reports their number once there is room.
 
 pub mod format;
 pub mod outlet;
 pub mod pace;
+mod recent;
 pub mod text;
 
-use std::collections::VecDeque;
 use std::fmt;
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -15,74 +30,92 @@ use std::time::Duration;
 use mio::Waker;
 use villein_core::log::{Level, Log};
 
-use crate::limits::{LOG_BYTES_MAX, LOG_GATED_BYTES_MAX, LOG_LINES_MAX, OUTPUT_END_MAX};
+use crate::limits::{LOG_GATED_BYTES_MAX, OUTPUT_END_MAX};
 use crate::log::format::{Entry, Format, Mirror, Plain};
 use crate::log::outlet::{Outlet, Sink};
-use crate::log::pace::{Kind, Pace, Paces};
+use crate::log::pace::{Limiter, Pace, RateLimit};
+use crate::log::recent::RecentLines;
 use crate::log::text::{Breaks, LogText};
 use crate::os::clock::Clock;
 use crate::os::local_time::Zone;
 
-/// A log line. Its text contains the time and the level.
-#[derive(Debug)]
-pub struct Line {
-    /// The level, by which `serf monitor` filters.
-    pub level: Level,
-    /// The text without a final line break, for example `2026/11/23 06:07:53 [INFO] agent: ...`.
-    pub text: String,
-}
+pub use recent::Line;
 
 /// The log and its output.
 pub struct Journal {
     outlet: Outlet,
-    /// Lines that were lost because the output was full, since this was last reported.
-    lost: usize,
-    zone: Zone,
+    /// Lines that did not fit into the outlet, since this was last reported.
+    lost_lines: usize,
+    /// The minimum level for the output and the mirror.
     level: Level,
     format: Box<dyn Format>,
-    /// Wall-clock second of the last line, and its formatted text.
-    second: (i64, String),
-    lines: VecDeque<Line>,
-    bytes: usize,
-    /// Number of the first line in `lines`, counted from the agent's start.
-    first: u64,
-    gate: Option<Gate>,
-    broken: bool,
+    timestamp: Timestamp,
+    recent: RecentLines,
+    /// Exists until [`Journal::open_gate`].
+    startup_buffer: Option<StartupBuffer>,
+    /// Set once the reader of the output has gone.
+    is_broken: bool,
     mirror: Option<Box<dyn Mirror>>,
-    paces: Paces,
+    limiter: Limiter,
 }
 
+/// The output that waits for the end of the start.
 #[derive(Default)]
-struct Gate {
+struct StartupBuffer {
     text: String,
+    /// The number of lines that did not fit.
     dropped: usize,
+}
+
+/// The time of the last line. It is formatted only once for all lines of one second.
+struct Timestamp {
+    zone: Zone,
+    unix_time: i64,
+    /// `unix_time` as local time.
+    text: String,
+}
+
+impl Timestamp {
+    fn new(zone: Zone) -> Self {
+        let text = zone.stamp(0).to_string();
+        Self {
+            zone,
+            unix_time: 0,
+            text,
+        }
+    }
+
+    /// Reads the wall clock, and returns its time.
+    fn update(&mut self) -> i64 {
+        let now = Clock::wall();
+        if now != self.unix_time {
+            self.unix_time = now;
+            self.text = self.zone.stamp(now).to_string();
+        }
+        now
+    }
 }
 
 impl Journal {
     /// Creates an empty log. Its output is held back until [`Journal::open_gate`].
     pub fn new(sink: Sink, level: Level) -> Self {
-        let zone = Zone::default();
         Self {
             outlet: Outlet::new(sink),
-            lost: 0,
-            second: (0, zone.stamp(0).to_string()),
-            zone,
+            lost_lines: 0,
             level,
             format: Box::new(Plain),
-            lines: VecDeque::new(),
-            bytes: 0,
-            first: 0,
-            gate: Some(Gate::default()),
-            broken: false,
+            timestamp: Timestamp::new(Zone::default()),
+            recent: RecentLines::default(),
+            startup_buffer: Some(StartupBuffer::default()),
+            is_broken: false,
             mirror: None,
-            paces: Paces::default(),
+            limiter: Limiter::default(),
         }
     }
 
     /// Sets the time zone of the lines. It is UTC at first.
     pub fn set_zone(&mut self, zone: Zone) {
-        self.second = (0, zone.stamp(0).to_string());
-        self.zone = zone;
+        self.timestamp = Timestamp::new(zone);
     }
 
     /// Sets the form of the output. It must be set before the first line.
@@ -141,45 +174,40 @@ impl Journal {
     /// Same as [`Journal::log`], for text with line breaks of its own.
     #[track_caller]
     pub fn log_lines(&mut self, level: Level, breaks: Breaks, text: fmt::Arguments<'_>) {
-        let kind = Pace::of_level(level).here();
-        self.log_text(kind, level, 1, LogText(text, breaks), None);
+        let limit = Pace::of_level(level).here();
+        self.log_text(limit, level, 1, LogText(text, breaks), None);
     }
 
     /// Same as [`Journal::log`], for a log record of the core.
     /// A `reason` follows in brackets.
     pub fn log_record(&mut self, log: &Log, reason: Option<String>) {
-        let reason = reason
-            .map(|reason| format!(" ({reason})"))
-            .unwrap_or_default();
+        let reason = match reason {
+            Some(reason) => format!(" ({reason})"),
+            None => String::new(),
+        };
         let is_list = matches!(log, Log::JoinFailed(_) | Log::RetryJoinFailed(..));
         let breaks = if is_list { Breaks::List } else { Breaks::None };
         let text = LogText(format_args!("{log}{reason}"), breaks);
-        let kind = self.paces.of(log, Clock::wall());
-        self.log_text(kind, log.level(), 1, text, Some(log));
+        let limit = self.limiter.limit_for(log, Clock::wall());
+        self.log_text(limit, log.level(), 1, text, Some(log));
     }
 
-    /// Same as [`Journal::log`], with an explicit kind and pace. The line stands for `count` lines.
-    pub fn log_at(
-        &mut self,
-        kind: (Kind, Pace),
-        level: Level,
-        count: u64,
-        text: fmt::Arguments<'_>,
-    ) {
-        self.log_text(kind, level, count, LogText(text, Breaks::None), None);
+    /// Same as [`Journal::log`], with an explicit rate limit. The line stands for `count` lines.
+    pub fn log_at(&mut self, limit: RateLimit, level: Level, count: u64, text: fmt::Arguments<'_>) {
+        self.log_text(limit, level, count, LogText(text, Breaks::None), None);
     }
 
     fn log_text(
         &mut self,
-        kind: (Kind, Pace),
+        limit: RateLimit,
         level: Level,
         count: u64,
         text: LogText<'_>,
         record: Option<&Log>,
     ) {
         let text = format_args!("{text}");
-        if self.paces.take(kind, Clock::wall(), level, count, text) {
-            self.write_one_of(level, count.saturating_sub(1), text, record);
+        if self.limiter.admit(limit, Clock::wall(), level, count, text) {
+            self.write_with_count(level, count.saturating_sub(1), text, record);
         }
     }
 
@@ -187,99 +215,71 @@ impl Journal {
     /// `false`, and the caller keeps the sum.
     #[track_caller]
     pub fn log_sum(&mut self, level: Level, text: fmt::Arguments<'_>) -> bool {
-        let kind = Pace::of_level(level).here();
-        let has_room = self.has_room(kind);
+        let limit = Pace::of_level(level).here();
+        let has_room = self.has_room(limit);
         if has_room {
-            self.log_at(kind, level, 1, text);
+            self.log_at(limit, level, 1, text);
         }
         has_room
     }
 
-    /// Returns `true` if a line of this kind would be written at once.
-    pub fn has_room(&mut self, kind: (Kind, Pace)) -> bool {
-        self.paces.has_room(kind, Clock::wall())
+    /// Returns `true` if a line with this limit would be written at once.
+    pub fn has_room(&mut self, limit: RateLimit) -> bool {
+        self.limiter.has_room(limit, Clock::wall())
     }
 
     /// Returns `true` if lines are held back until [`Journal::release`].
     pub(crate) const fn is_holding(&self) -> bool {
-        self.paces.is_holding()
+        self.limiter.is_holding()
     }
 
     /// Writes the held-back lines whose delay has ended, or all of them if `all` is set. Reports
     /// lost lines first.
     pub fn release(&mut self, all: bool) {
-        self.tell_lost();
-        while self.paces.is_holding()
-            && let Some((level, text, more)) = self.paces.release(Clock::wall(), all)
+        self.report_lost_lines();
+        while self.limiter.is_holding()
+            && let Some(held) = self.limiter.release(Clock::wall(), all)
         {
-            self.write_one_of(level, more, format_args!("{text}"), None);
+            self.write_with_count(held.level, held.more, format_args!("{}", held.text), None);
         }
     }
 
-    fn write_one_of(
+    /// Writes a line that stands for `more` others, too.
+    fn write_with_count(
         &mut self,
         level: Level,
         more: u64,
         text: fmt::Arguments<'_>,
         record: Option<&Log>,
     ) {
-        match more {
-            0 => self.write(level, text, record),
-            more => self.write(
-                level,
-                format_args!("{text} (and {more} more like it)"),
-                record,
-            ),
+        if more == 0 {
+            self.write(level, text, record);
+        } else {
+            let text = format_args!("{text} (and {more} more like it)");
+            self.write(level, text, record);
         }
     }
 
+    /// Passes a line that the rate limit has admitted to all its destinations.
     fn write(&mut self, level: Level, text: fmt::Arguments<'_>, record: Option<&Log>) {
-        let now = self.take_time();
-        let is_put_out = level >= self.level;
-        if is_put_out && let Some(mirror) = &mut self.mirror {
-            mirror.send(level, &self.zone.stamp(now), &text.to_string());
-        }
-        let entry = Entry::new(now, &self.second.1, level, text, record);
-        self.keep(level, entry.line());
-        if !is_put_out {
+        let now = self.timestamp.update();
+        let entry = Entry::new(now, &self.timestamp.text, level, text, record);
+        self.recent.push(level, entry.line());
+        if level < self.level {
             return;
         }
+        if let Some(mirror) = &mut self.mirror {
+            mirror.send(level, &self.timestamp.zone.stamp(now), &text.to_string());
+        }
         let output = self.format.entry(&entry);
-        match &mut self.gate {
-            Some(gate) if gate.text.len() + output.len() > LOG_GATED_BYTES_MAX => gate.dropped += 1,
-            Some(gate) => gate.text.push_str(&output),
-            None => self.put(&output),
+        let Some(buffer) = &mut self.startup_buffer else {
+            return self.put(&output);
+        };
+        if buffer.text.len() + output.len() > LOG_GATED_BYTES_MAX {
+            buffer.dropped += 1;
+        } else {
+            buffer.text.push_str(&output);
         }
-    }
-
-    /// Returns the current second, and updates the formatted time.
-    fn take_time(&mut self) -> i64 {
-        let now = Clock::wall();
-        if now != self.second.0 {
-            self.second = (now, self.zone.stamp(now).to_string());
-        }
-        now
-    }
-
-    /// Keeps a line in memory. If there is no room, it replaces the oldest ones.
-    fn keep(&mut self, level: Level, text: &str) {
-        let mut room = String::new();
-        while (self.lines.len() >= LOG_LINES_MAX || self.bytes + text.len() > LOG_BYTES_MAX)
-            && let Some(oldest) = self.lines.pop_front()
-        {
-            room = oldest.text;
-            self.bytes -= room.len();
-            self.first += 1;
-        }
-        room.clear();
-        // LOG_BYTES_MAX counts text, so a short line must not keep the large buffer of the line it
-        // replaces.
-        if room.capacity() / 2 > text.len() {
-            room.shrink_to(text.len());
-        }
-        room.push_str(text);
-        self.bytes += room.len();
-        self.lines.push_back(Line { level, text: room });
     }
 
     /// Prints a message for the terminal. It is not a log line and is not kept in memory.
@@ -290,80 +290,80 @@ impl Journal {
 
     /// Stops holding back log output. Writes the held-back lines first.
     pub fn open_gate(&mut self) {
-        let Some(gate) = self.gate.take() else { return };
-        self.put(&gate.text);
-        if gate.dropped > 0 {
+        let Some(buffer) = self.startup_buffer.take() else {
+            return;
+        };
+        self.put(&buffer.text);
+        if buffer.dropped > 0 {
             self.warn(format_args!(
                 "agent: {} log lines of the start were dropped",
-                gate.dropped
+                buffer.dropped
             ));
         }
     }
 
+    /// Queues text for the output, or counts its lines as lost.
     fn put(&mut self, text: &str) {
-        let is_taken = self.tell_lost() && self.outlet.put(text);
-        if !is_taken {
-            self.lost = self.lost.saturating_add(text.matches('\n').count());
+        // The report stands where the lines are missing, so no text may pass it.
+        let is_queued = self.report_lost_lines() && self.outlet.put(text);
+        if !is_queued {
+            self.lost_lines = self.lost_lines.saturating_add(text.matches('\n').count());
         }
     }
 
     /// Reports how many lines were lost, if any. Returns `false` if there is no room for the
     /// report.
-    fn tell_lost(&mut self) -> bool {
-        if self.lost > 0 {
-            let now = self.take_time();
-            let lost = self.lost;
-            let text =
-                format_args!("agent: dropped {lost} log lines: output is blocked or too slow");
-            let notice =
-                self.format
-                    .entry(&Entry::new(now, &self.second.1, Level::Warn, text, None));
-            if !self.outlet.put(&notice) {
-                return false;
-            }
-            self.lost = 0;
+    fn report_lost_lines(&mut self) -> bool {
+        let lost = self.lost_lines;
+        if lost == 0 {
+            return true;
         }
-        true
+        let now = self.timestamp.update();
+        let text = format_args!("agent: dropped {lost} log lines: output is blocked or too slow");
+        let entry = Entry::new(now, &self.timestamp.text, Level::Warn, text, None);
+        let is_queued = self.outlet.put(&self.format.entry(&entry));
+        if is_queued {
+            self.lost_lines = 0;
+        }
+        is_queued
     }
 
     /// Returns `true` if the reader of the output is known to have gone.
     pub(crate) fn is_broken(&mut self) -> bool {
         // There is no place to report other errors, and the agent can run without its log.
-        self.broken |= self
-            .outlet
-            .failure()
-            .is_some_and(|error| error.kind() == ErrorKind::BrokenPipe);
-        self.broken
+        if let Some(error) = self.outlet.failure()
+            && error.kind() == ErrorKind::BrokenPipe
+        {
+            self.is_broken = true;
+        }
+        self.is_broken
     }
 
     /// Waits until all output is written and the mirror has all lines, for `remaining` at most.
     pub fn finish(&mut self, remaining: impl Fn() -> Duration) {
         // If lines were lost, the queued output must be written before there is room for the
         // report.
-        if self.outlet.finish(remaining()) && self.lost > 0 && self.tell_lost() {
+        if self.outlet.finish(remaining()) && self.lost_lines > 0 && self.report_lost_lines() {
             self.outlet.finish(remaining());
         }
         if let Some(mirror) = &mut self.mirror {
-            mirror.finish(&self.zone.stamp(Clock::wall()), &remaining);
+            mirror.finish(&self.timestamp.zone.stamp(Clock::wall()), &remaining);
         }
     }
 
     /// Returns the number that the next line will get.
     pub fn next(&self) -> u64 {
-        self.first + self.lines.len() as u64
+        self.recent.next()
     }
 
     /// Returns the number of the oldest line in memory.
     pub const fn first(&self) -> u64 {
-        self.first
+        self.recent.first()
     }
 
     /// Returns the lines in memory from number `from` on.
     pub fn since(&self, from: u64) -> impl Iterator<Item = &Line> {
-        let skip = usize::try_from(from.saturating_sub(self.first))
-            .unwrap_or(usize::MAX)
-            .min(self.lines.len());
-        self.lines.range(skip..)
+        self.recent.since(from)
     }
 }
 

@@ -1,4 +1,9 @@
 //! Output written by a separate thread, so that a slow reader blocks only that thread.
+//!
+//! The loop puts texts into a bounded queue and never waits. A thread starts with the first text, and
+//! ends when none has come for [`LINGER`], so an idle agent has none. A queue that has overflowed
+//! refuses all texts until it is half empty. The thread wakes the loop at that point, and when a
+//! write fails.
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
@@ -55,7 +60,7 @@ struct State {
 }
 
 impl State {
-    const fn takes(&self, bytes: usize) -> bool {
+    const fn has_room_for(&self, bytes: usize) -> bool {
         // A single text may exceed the limit, as measurements do.
         self.texts == 0
             || !self.is_full
@@ -90,20 +95,20 @@ impl Outlet {
             return true;
         }
         let mut state = self.shared.state.lock();
-        if !state.takes(text.len()) {
+        if !state.has_room_for(text.len()) {
             state.is_full = true;
             return false;
         }
         state.waiting.push_back(text.to_owned());
         state.texts += 1;
         state.bytes += text.len();
-        self.start(&mut state);
+        self.wake_thread(&mut state);
         true
     }
 
     /// Starts the thread, or wakes it if it runs. If the system starts none, the next text tries
     /// again: writing here could block the loop.
-    fn start(&self, state: &mut State) {
+    fn wake_thread(&self, state: &mut State) {
         if state.has_thread {
             self.shared.state.notify();
             return;
@@ -125,7 +130,8 @@ impl Outlet {
     pub fn finish(&mut self, timeout: Duration) -> bool {
         if !self.has_stalled {
             if self.shared.state.lock().texts > 0 {
-                self.start(&mut self.shared.state.lock());
+                // The thread may have failed to start with the last text.
+                self.wake_thread(&mut self.shared.state.lock());
             }
             let state = self.shared.state.wait(timeout, |state| state.texts == 0);
             self.has_stalled = state.texts > 0;
@@ -158,17 +164,19 @@ impl Shared {
             };
             drop(state);
             let written = sink.write_all(text.as_bytes()).and_then(|()| sink.flush());
-            self.wrote(&mut self.state.lock(), text.len(), written);
+            self.on_written(&mut self.state.lock(), text.len(), written);
         }
     }
 
-    fn wrote(&self, state: &mut State, bytes: usize, written: io::Result<()>) {
+    fn on_written(&self, state: &mut State, bytes: usize, written: io::Result<()>) {
         state.texts -= 1;
         state.bytes -= bytes;
         let has_room = state.is_full
             && state.texts <= OUTPUT_TEXTS_MAX / 2
             && state.bytes <= OUTPUT_BYTES_MAX / 2;
-        state.is_full &= !has_room;
+        if has_room {
+            state.is_full = false;
+        }
         let has_failed = written.is_err();
         if let Err(error) = written {
             state.failure = Some(error);

@@ -1,8 +1,11 @@
 //! Rate limits for log lines. A flood of lines must not fill the disk, but in normal use every line
 //! is written.
 //!
-//! A line that exceeds the limit is held back for at most one second. Further lines of its kind are
-//! only counted, and the held-back line reports their number.
+//! Each [`RateLimit`] has a token bucket, and a line costs one token. The first line that finds the
+//! bucket empty is held back until the next second refills it. Further lines of its kind are only
+//! counted, and the held-back line reports their number. So a flood is never dropped silently.
+//!
+//! All times here are seconds of the wall clock, which can be set back.
 
 use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
@@ -16,13 +19,22 @@ use villein_core::types::Name;
 
 use crate::limits::MEMBER_LINES_PER_MINUTE_MAX;
 
+/// The token bucket that a line is charged to. Lines share one if both fields are equal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RateLimit {
+    /// The group of lines.
+    pub kind: Kind,
+    /// How many of them may be written.
+    pub pace: Pace,
+}
+
 /// A group of log lines with a common rate limit, whatever names and numbers they contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A record type of the core. Records about dropped items have one kind per type of item.
     Core(Discriminant<Log>, &'static str),
     /// Lines from one call site in the driver.
-    Place(&'static Location<'static>),
+    CallSite(&'static Location<'static>),
     /// Events that a slow client has missed.
     MissedEvent,
 }
@@ -38,98 +50,100 @@ impl Kind {
     }
 }
 
-/// A rate limit for one kind of line: the refill per second and the size of a burst.
+/// The size of a token bucket, and how fast it refills.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pace {
     per_second: u32,
-    at_once: u32,
+    burst: u32,
 }
 
 impl Pace {
     /// Warnings and errors. Ten of a kind are enough to understand the problem.
-    const COMPLAINT: Self = Self {
+    const WARNING: Self = Self {
         per_second: 1,
-        at_once: 10,
+        burst: 10,
     };
     /// Lines that others can cause at will. One minute's worth may be written at once.
     pub const CAUSED: Self = Self {
         per_second: 1,
-        at_once: 60,
+        burst: 60,
     };
     /// Connecting clients. Upstream logs each one, and a script may connect 10 times per second for
     /// a minute.
     pub const VISIT: Self = Self {
         per_second: 1,
-        at_once: 600,
+        burst: 600,
     };
     /// Cluster activity. The limit is above what a cluster can gossip with upstream's
     /// configuration.
-    const NEWS: Self = Self {
+    const ACTIVITY: Self = Self {
         per_second: 100,
-        at_once: 6_000,
+        burst: 6_000,
     };
     /// Member changes. All members of a large cluster may change at once, and each change is a
     /// line. The burst has a limit because anybody can invent members.
-    const CHANGE: Self = Self {
+    const MEMBER_CHANGE: Self = Self {
         per_second: 100,
-        at_once: 100_000,
+        burst: 100_000,
     };
 
     /// Returns the rate limit for the driver's own lines of this level.
     pub const fn of_level(level: Level) -> Self {
         match level {
-            Level::Trace | Level::Debug | Level::Info => Self::NEWS,
-            Level::Warn | Level::Err => Self::COMPLAINT,
+            Level::Trace | Level::Debug | Level::Info => Self::ACTIVITY,
+            Level::Warn | Level::Err => Self::WARNING,
         }
     }
 
-    /// Returns this pace, with the kind of all lines from the caller's place in the code.
+    /// Returns the limit with this pace for all lines from the caller's call site.
     #[track_caller]
-    pub const fn here(self) -> (Kind, Self) {
-        (Kind::Place(Location::caller()), self)
+    pub const fn here(self) -> RateLimit {
+        RateLimit {
+            kind: Kind::CallSite(Location::caller()),
+            pace: self,
+        }
     }
 
     /// Returns the rate limit for a log record of the core.
     pub const fn of(log: &Log) -> Self {
         match log.level() {
-            Level::Info => Self::CHANGE,
+            Level::Info => Self::MEMBER_CHANGE,
             Level::Trace | Level::Debug if matches!(log, Log::StreamFrom(_)) => Self::CAUSED,
             level => Self::of_level(level),
         }
     }
 }
 
-/// A line that is held back, and the number of further lines that it stands for.
-#[derive(Debug)]
-struct Held {
-    level: Level,
-    text: String,
-    more: u64,
+/// A line that is held back.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct HeldLine {
+    pub(super) level: Level,
+    pub(super) text: String,
+    /// The number of further lines that it stands for.
+    pub(super) more: u64,
 }
 
-/// A token bucket for the lines of one kind and pace.
+/// The token bucket of one limit.
 #[derive(Debug)]
 struct Bucket {
-    kind: Kind,
-    pace: Pace,
-    /// Lines that may be written now.
-    room: u32,
-    /// The second in which `room` was last updated.
-    second: i64,
+    limit: RateLimit,
+    /// The number of lines that may be written now.
+    tokens: u32,
+    refilled_at: i64,
     /// Boxed, because the unused bytes of a `None` would keep data of the stack, such as a key.
-    held: Option<Box<Held>>,
+    held: Option<Box<HeldLine>>,
 }
 
 /// Counts the lines about each member in the current minute. Members whose names have the same hash
 /// share a counter, so there are at most 65,536 counters.
 #[derive(Debug, Default)]
-struct Repeats {
+struct LinesPerMember {
     hasher: RandomState,
     minute: i64,
     lines: HashMap<u16, u8>,
 }
 
-impl Repeats {
+impl LinesPerMember {
     /// Counts a line. Returns `true` if there are too many about this member in the current minute.
     fn count(&mut self, member: &Name, second: i64) -> bool {
         let minute = second.div_euclid(60);
@@ -137,126 +151,124 @@ impl Repeats {
             self.minute = minute;
             self.lines = HashMap::new();
         }
-        let [first, second, ..] = self.hasher.hash_one(member).to_ne_bytes();
+        let [low, high, ..] = self.hasher.hash_one(member).to_ne_bytes();
         let lines = self
             .lines
-            .entry(u16::from_ne_bytes([first, second]))
+            .entry(u16::from_ne_bytes([low, high]))
             .or_default();
         *lines = lines.saturating_add(1);
         *lines > MEMBER_LINES_PER_MINUTE_MAX
     }
 }
 
-/// Token buckets for all kinds seen so far, which are at most as many as places that write lines.
+/// The token buckets of all limits seen so far, which are at most as many as places that write lines.
 #[derive(Debug, Default)]
-pub(crate) struct Paces {
+pub(super) struct Limiter {
     buckets: Vec<Bucket>,
-    repeats: Repeats,
-    /// Number of lines that are held back.
-    held: usize,
+    lines_per_member: LinesPerMember,
+    /// The number of buckets that hold a line back.
+    held_lines: usize,
 }
 
-impl Paces {
-    /// Returns the kind and pace of a log record of the core. A member that changes again and again
-    /// gets a slower pace, because anybody can invent one.
-    pub(crate) fn of(&mut self, log: &Log, second: i64) -> (Kind, Pace) {
+impl Limiter {
+    /// Returns the limit for a log record of the core. A member that changes again and again gets a
+    /// slower pace, because anybody can invent one.
+    pub(super) fn limit_for(&mut self, log: &Log, now: i64) -> RateLimit {
         let pace = match changed_member(log) {
-            Some(member) if self.repeats.count(member, second) => Pace::COMPLAINT,
+            Some(member) if self.lines_per_member.count(member, now) => Pace::WARNING,
             _ => Pace::of(log),
         };
-        (Kind::of(log), pace)
+        RateLimit {
+            kind: Kind::of(log),
+            pace,
+        }
     }
 
     /// Returns `true` if a line must be written now. Otherwise it is held back or only counted. The
-    /// line stands for `count` lines of its kind. `second` is the wall-clock time.
-    pub(crate) fn take(
+    /// line stands for `count` lines of its kind.
+    pub(super) fn admit(
         &mut self,
-        (kind, pace): (Kind, Pace),
-        second: i64,
+        limit: RateLimit,
+        now: i64,
         level: Level,
         count: u64,
         text: fmt::Arguments<'_>,
     ) -> bool {
-        let bucket = self.bucket(kind, pace, second);
-        match &mut bucket.held {
-            Some(held) => held.more = held.more.saturating_add(count),
-            None if bucket.room > 0 => {
-                bucket.room -= 1;
-                return true;
-            }
-            None => {
-                bucket.held = Some(Box::new(Held {
-                    level,
-                    text: text.to_string(),
-                    more: count.saturating_sub(1),
-                }));
-                self.held += 1;
-            }
+        let bucket = self.bucket(limit, now);
+        if let Some(held) = &mut bucket.held {
+            held.more = held.more.saturating_add(count);
+            return false;
         }
+        if bucket.tokens > 0 {
+            bucket.tokens -= 1;
+            return true;
+        }
+        bucket.held = Some(Box::new(HeldLine {
+            level,
+            text: text.to_string(),
+            more: count.saturating_sub(1),
+        }));
+        self.held_lines += 1;
         false
     }
 
-    /// Returns `true` if a line of this kind would be written at once.
-    pub(crate) fn has_room(&mut self, (kind, pace): (Kind, Pace), second: i64) -> bool {
-        let bucket = self.bucket(kind, pace, second);
-        bucket.room > 0 && bucket.held.is_none()
+    /// Returns `true` if a line with this limit would be written at once.
+    pub(super) fn has_room(&mut self, limit: RateLimit, now: i64) -> bool {
+        let bucket = self.bucket(limit, now);
+        bucket.tokens > 0 && bucket.held.is_none()
     }
 
     /// Returns `true` if any line is held back.
-    pub(crate) const fn is_holding(&self) -> bool {
-        self.held > 0
+    pub(super) const fn is_holding(&self) -> bool {
+        self.held_lines > 0
     }
 
-    /// Returns the next held-back line whose delay has ended, or any of them if `all` is set. The
-    /// result has the level, the text and the number of further lines that it stands for.
-    pub(crate) fn release(&mut self, second: i64, all: bool) -> Option<(Level, String, u64)> {
-        if self.held == 0 {
-            return None;
-        }
-        let mut holding = self
-            .buckets
-            .iter_mut()
-            .filter(|bucket| bucket.held.is_some());
-        let held = holding.find_map(|bucket| {
-            bucket.refill(second);
-            if bucket.room == 0 && !all {
-                return None;
+    /// Returns the next held-back line whose bucket has a token again, or any of them if `all` is set.
+    pub(super) fn release(&mut self, now: i64, all: bool) -> Option<HeldLine> {
+        for bucket in &mut self.buckets {
+            if bucket.held.is_none() {
+                continue;
             }
-            bucket.room = bucket.room.saturating_sub(1);
-            bucket.held.take()
-        })?;
-        self.held -= 1;
-        Some((held.level, held.text, held.more))
+            bucket.refill(now);
+            if bucket.tokens > 0 || all {
+                bucket.tokens = bucket.tokens.saturating_sub(1);
+                self.held_lines -= 1;
+                return bucket.held.take().map(|held| *held);
+            }
+        }
+        None
     }
 
-    /// Returns the bucket of a kind and pace, refilled up to `second`.
-    fn bucket(&mut self, kind: Kind, pace: Pace, second: i64) -> &mut Bucket {
-        let is_it = |bucket: &Bucket| (bucket.kind, bucket.pace) == (kind, pace);
-        let at = self.buckets.iter().position(is_it).unwrap_or_else(|| {
-            self.buckets.push(Bucket {
-                kind,
-                pace,
-                room: pace.at_once,
-                second,
-                held: None,
-            });
-            self.buckets.len() - 1
-        });
-        let bucket = &mut self.buckets[at];
-        bucket.refill(second);
+    /// Returns the bucket of a limit, refilled up to `now`. A new one is full.
+    fn bucket(&mut self, limit: RateLimit, now: i64) -> &mut Bucket {
+        let index = match self.buckets.iter().position(|bucket| bucket.limit == limit) {
+            Some(index) => index,
+            None => {
+                self.buckets.push(Bucket {
+                    limit,
+                    tokens: limit.pace.burst,
+                    refilled_at: now,
+                    held: None,
+                });
+                self.buckets.len() - 1
+            }
+        };
+        let bucket = &mut self.buckets[index];
+        bucket.refill(now);
         bucket
     }
 }
 
 impl Bucket {
     /// Adds the tokens of the time since the last call. A clock that was set back adds none.
-    fn refill(&mut self, second: i64) {
-        let passed = u32::try_from(second.saturating_sub(self.second).max(0)).unwrap_or(u32::MAX);
-        self.second = second;
-        self.room = self
-            .room
-            .saturating_add(passed.saturating_mul(self.pace.per_second))
-            .min(self.pace.at_once);
+    fn refill(&mut self, now: i64) {
+        let Pace { per_second, burst } = self.limit.pace;
+        let seconds = now.saturating_sub(self.refilled_at).max(0);
+        let added = u32::try_from(seconds)
+            .unwrap_or(u32::MAX)
+            .saturating_mul(per_second);
+        self.tokens = self.tokens.saturating_add(added).min(burst);
+        self.refilled_at = now;
     }
 }
 
@@ -282,84 +294,89 @@ const fn changed_member(log: &Log) -> Option<&Name> {
 mod tests {
     use super::*;
 
-    const KIND: (Kind, Pace) = (
-        Kind::MissedEvent,
-        Pace {
+    const LIMIT: RateLimit = RateLimit {
+        kind: Kind::MissedEvent,
+        pace: Pace {
             per_second: 1,
-            at_once: 3,
+            burst: 3,
         },
-    );
+    };
 
-    fn take(paces: &mut Paces, second: i64, count: u64) -> bool {
-        paces.take(KIND, second, Level::Warn, count, format_args!("line"))
+    fn held(more: u64) -> HeldLine {
+        HeldLine {
+            level: Level::Warn,
+            text: "line".to_owned(),
+            more,
+        }
+    }
+
+    fn take(limiter: &mut Limiter, second: i64, count: u64) -> bool {
+        limiter.admit(LIMIT, second, Level::Warn, count, format_args!("line"))
     }
 
     #[test]
     fn a_few_lines_are_written_at_once_and_then_one_a_second() {
-        let mut paces = Paces::default();
+        let mut limiter = Limiter::default();
         let written: Vec<usize> = (100..105)
-            .map(|second| (0..50).filter(|_| take(&mut paces, second, 1)).count())
+            .map(|second| (0..50).filter(|_| take(&mut limiter, second, 1)).count())
             .collect();
         assert_eq!(
             written,
             [3, 0, 0, 0, 0],
             "then those that wait have precedence"
         );
-        assert_eq!(
-            paces.release(104, false),
-            Some((Level::Warn, "line".to_owned(), 5 * 50 - 3 - 1))
-        );
-        assert!(!paces.is_holding());
-        assert!(take(&mut paces, 104, 1), "quiet seconds have made room");
+        assert_eq!(limiter.release(104, false), Some(held(5 * 50 - 3 - 1)));
+        assert!(!limiter.is_holding());
+        assert!(take(&mut limiter, 104, 1), "quiet seconds have made room");
     }
 
     #[test]
     fn what_waits_comes_in_the_next_second_and_counts_what_it_stands_for() {
-        let mut paces = Paces::default();
+        let mut limiter = Limiter::default();
         for _ in 0..3 {
-            assert!(take(&mut paces, 7, 1));
+            assert!(take(&mut limiter, 7, 1));
         }
-        assert!(!paces.is_holding() && !take(&mut paces, 7, 5) && paces.is_holding());
-        assert_eq!(paces.release(7, false), None, "it is too soon");
-        assert!(!take(&mut paces, 7, 2));
+        assert!(!limiter.is_holding() && !take(&mut limiter, 7, 5) && limiter.is_holding());
+        assert_eq!(limiter.release(7, false), None, "it is too soon");
+        assert!(!take(&mut limiter, 7, 2));
+        assert_eq!(limiter.release(8, false), Some(held(6)));
         assert_eq!(
-            paces.release(8, false),
-            Some((Level::Warn, "line".to_owned(), 6))
+            (limiter.release(8, false), limiter.is_holding()),
+            (None, false)
         );
-        assert_eq!((paces.release(8, false), paces.is_holding()), (None, false));
     }
 
     #[test]
     fn everything_goes_at_the_end() {
-        let mut paces = Paces::default();
+        let mut limiter = Limiter::default();
         for _ in 0..5 {
-            take(&mut paces, 7, 1);
+            take(&mut limiter, 7, 1);
         }
-        assert_eq!(
-            paces.release(7, true),
-            Some((Level::Warn, "line".to_owned(), 1))
-        );
-        assert_eq!(paces.release(7, true), None);
+        assert_eq!(limiter.release(7, true), Some(held(1)));
+        assert_eq!(limiter.release(7, true), None);
     }
 
     #[test]
     fn kinds_do_not_wait_for_each_other_and_a_clock_that_is_set_back_makes_no_room() {
-        let mut paces = Paces::default();
-        let there = (Kind::Place(Location::caller()), KIND.1);
+        let mut limiter = Limiter::default();
+        let there = LIMIT.pace.here();
         for second in [9, 8, 7] {
-            assert!(take(&mut paces, second, 1));
+            assert!(take(&mut limiter, second, 1));
         }
-        assert!(!paces.has_room(KIND, 6) && paces.has_room(there, 6));
-        assert!(paces.has_room(KIND, 7));
+        assert!(!limiter.has_room(LIMIT, 6) && limiter.has_room(there, 6));
+        assert!(limiter.has_room(LIMIT, 7));
     }
 
     #[test]
     fn each_change_in_a_large_cluster_is_a_line_and_a_flood_of_them_is_not() {
-        let mut paces = Paces::default();
+        let mut limiter = Limiter::default();
         let log = Log::SeedsGone;
         let mut take = |second| {
-            let kind = (Kind::of(&log), Pace::of(&log));
-            paces.take(kind, second, Level::Info, 1, format_args!("{log}"))
+            let limit = RateLimit {
+                kind: Kind::of(&log),
+                pace: Pace::of(&log),
+            };
+            limiter.admit(limit, second, Level::Info, 1, format_args!("{log}"))
         };
         assert!((0..100_000).all(|_| take(1)));
         assert_eq!((0..100_000).filter(|_| take(1)).count(), 0);

@@ -1,6 +1,7 @@
 //! Tests of which lines are kept and written, and in which order.
 
 use super::*;
+use crate::limits::{LOG_BYTES_MAX, LOG_LINES_MAX};
 use std::io::{self, Write};
 use std::net::SocketAddr;
 use std::sync::Mutex;
@@ -87,14 +88,14 @@ fn the_ring_holds_a_bounded_number_of_bytes() {
         journal.info(format_args!("{}", line_of(LOG_LINE_BYTES_MAX)));
     }
     assert_eq!(
-        (journal.bytes, journal.since(0).count()),
+        (journal.recent.bytes, journal.since(0).count()),
         (LOG_BYTES_MAX, part),
         "the limit is reached"
     );
     journal.info(format_args!("x"));
     assert_eq!(journal.since(0).count(), part);
     assert_eq!(
-        journal.bytes,
+        journal.recent.bytes,
         LOG_BYTES_MAX - LOG_LINE_BYTES_MAX + STAMP_BYTES + 1
     );
 }
@@ -198,7 +199,7 @@ fn lines_that_find_no_room_are_counted_and_told_in_their_place() {
         "nothing else comes"
     );
     journal.print(format_args!("back"));
-    assert_eq!(journal.lost, 0);
+    assert_eq!(journal.lost_lines, 0);
     drop(journal);
     let text = reader.text();
     let last: Vec<_> = text.lines().skip(OUTPUT_TEXTS_MAX - 1).collect();
@@ -238,7 +239,7 @@ fn what_the_gate_holds_is_bounded_and_the_rest_is_counted() {
     }
     assert_eq!(
         journal
-            .gate
+            .startup_buffer
             .as_ref()
             .map(|gate| (gate.text.len(), gate.dropped)),
         Some((LOG_GATED_BYTES_MAX, 0))

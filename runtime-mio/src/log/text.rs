@@ -65,21 +65,22 @@ pub struct LogText<'a>(pub fmt::Arguments<'a>, pub Breaks);
 
 impl fmt::Display for LogText<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = self.0.to_string();
+        let Self(text, breaks) = *self;
+        let text = text.to_string();
         let mut rest = text.as_str();
-        while let Some((before, behind)) = rest.split_once(is_hidden)
+        while let Some((before, after)) = rest.split_once(is_hidden)
             && let Some(character) = rest[before.len()..].chars().next()
         {
             f.write_str(before)?;
             match character {
-                kept if self.1.keep(kept, behind.chars().next()) => f.write_char(kept)?,
+                kept if breaks.keep(kept, after.chars().next()) => f.write_char(kept)?,
                 '\n' => f.write_str("\\n")?,
                 '\r' => f.write_str("\\r")?,
                 '\t' => f.write_str("\\t")?,
                 other if other.is_control() => write!(f, "\\x{:02x}", u32::from(other))?,
                 other => write!(f, "\\u{:04x}", u32::from(other))?,
             }
-            rest = behind;
+            rest = after;
         }
         f.write_str(rest)
     }

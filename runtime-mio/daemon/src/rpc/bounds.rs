@@ -13,12 +13,15 @@ use crate::limits::DESCRIPTORS_KEPT;
 use crate::limits::{CLIENT_REQUESTS_BYTES_MAX, CLIENTS_GONE_MAX, CLIENTS_MAX};
 use crate::rpc::socket::Peer;
 use villein::internal::log::Journal;
-use villein::internal::log::pace::{Kind, Pace};
+use villein::internal::log::pace::{Kind, Pace, RateLimit};
 
 /// Interval for retrying to log missed events.
 const TELL: Duration = Duration::from_secs(1);
 /// Kind and pace of the log lines about missed events.
-const MISSED: (Kind, Pace) = (Kind::MissedEvent, Pace::CAUSED);
+const MISSED: RateLimit = RateLimit {
+    kind: Kind::MissedEvent,
+    pace: Pace::CAUSED,
+};
 
 /// Returns the maximum number of clients for a process that may open `descriptors` files.
 pub(super) fn clients_max(descriptors: Option<u64>) -> usize {
