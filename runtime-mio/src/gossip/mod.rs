@@ -1,4 +1,20 @@
-//! Gossip sockets, combined into one source of inputs for the core.
+//! The node's network: datagrams, streams and name lookups for the core.
+//!
+//! [`Network`] combines the gossip sockets into one source of inputs. The system reports a socket as
+//! ready only once, and a turn of the loop reads a limited amount. So [`Network::on_ready`] only
+//! records what is ready, and [`Network::next_arrival`] reads it piece by piece. Datagrams and streams
+//! take turns, so that neither starves the other.
+//!
+//! No call waits. What cannot be sent now is queued, and a failure comes back as *feedback*: a
+//! [`Stimulus`] that the driver passes to the core.
+//!
+//! | File | Contents |
+//! |---|---|
+//! | `udp.rs` | Datagrams, and their queues |
+//! | `overflow.rs` | The spare socket for events and queries |
+//! | `refusals.rs` | Why the system refuses to send |
+//! | `tcp/` | Streams |
+//! | `resolver.rs` | Name lookups |
 
 mod overflow;
 mod refusals;
@@ -27,13 +43,13 @@ use crate::os::tokens::Source;
 /// The gossip sockets: UDP for datagrams, TCP for streams.
 pub(crate) struct Network {
     udp: Udp,
-    udp_writable: bool,
     listener: Listener<(TcpStream, SocketAddr)>,
     streams: Streams,
-    /// Events that need no further reading.
-    told: VecDeque<(StreamId, StreamEvent<'static>)>,
+    /// Events that are known without reading a stream: accepted, connected or failed.
+    stream_events: VecDeque<(StreamId, StreamEvent<'static>)>,
     /// Set if the last arrival was a datagram. Streams are then read first.
-    datagram_last: bool,
+    is_streams_turn: bool,
+    /// The last error of the listener, until it is logged.
     accept_error: Option<io::Error>,
 }
 
@@ -72,7 +88,6 @@ impl Network {
     pub(crate) fn new(gossip: Gossip, registry: &Registry) -> io::Result<Self> {
         Ok(Self {
             udp: Udp::new(gossip.udp, registry, Source::Udp.token())?,
-            udp_writable: false,
             listener: Listener::new(
                 TcpListener::from_std(gossip.tcp),
                 accept_tcp,
@@ -80,8 +95,8 @@ impl Network {
                 Source::Listener.token(),
             )?,
             streams: Streams::default(),
-            told: VecDeque::new(),
-            datagram_last: false,
+            stream_events: VecDeque::new(),
+            is_streams_turn: false,
             accept_error: None,
         })
     }
@@ -91,12 +106,12 @@ impl Network {
         match Source::of(token) {
             Source::Udp => {
                 self.udp.is_readable |= readable;
-                self.udp_writable |= writable;
+                self.udp.is_writable |= writable;
             }
             Source::Listener => self.listener.set_ready(),
             Source::Stream(id) => {
                 if writable && let Some(event) = self.streams.writable(id) {
-                    self.told.push_back((id, event));
+                    self.stream_events.push_back((id, event));
                 }
                 if readable {
                     self.streams.readable(id);
@@ -109,7 +124,7 @@ impl Network {
 
     /// Returns `true` if input is left that the system will not report again.
     pub(crate) fn is_ready(&self) -> bool {
-        self.udp.is_readable || self.streams.is_ready() || !self.told.is_empty()
+        self.udp.is_readable || self.streams.is_ready() || !self.stream_events.is_empty()
     }
 
     /// Returns the time at which the network needs attention even without socket events.
@@ -124,36 +139,36 @@ impl Network {
         .min()
     }
 
-    /// Returns the next arrival. Datagrams and streams take turns. If `streams` is `false`, no
+    /// Returns the next arrival. Datagrams and streams take turns. Without `reads_streams`, no
     /// stream is read.
     pub(crate) fn next_arrival(
         &mut self,
         now: Time,
         registry: &Registry,
         buffer: &mut [u8],
-        streams: bool,
+        reads_streams: bool,
     ) -> Option<Arrival> {
         // The requests of accepted streams are read before more are accepted. The core would
         // otherwise take them for silent connections, of which it closes the oldest when there are
         // too many.
-        if self.told.is_empty() && !self.streams.has_unread() {
+        if self.stream_events.is_empty() && !self.streams.has_unread() {
             self.accept(now, registry);
         }
-        if let Some((id, event)) = self.told.pop_front() {
+        if let Some((id, event)) = self.stream_events.pop_front() {
             return Some(Arrival::Stream(id, event));
         }
-        if self.datagram_last
-            && streams
+        if self.is_streams_turn
+            && reads_streams
             && let Some(arrival) = self.streams.read(buffer)
         {
-            self.datagram_last = false;
+            self.is_streams_turn = false;
             return Some(arrival);
         }
         if let Some((len, from)) = self.udp.receive(buffer) {
-            self.datagram_last = true;
+            self.is_streams_turn = true;
             return Some(Arrival::Datagram(from, len));
         }
-        if streams {
+        if reads_streams {
             self.streams.read(buffer)
         } else {
             None
@@ -167,7 +182,7 @@ impl Network {
                 Ok((id, StreamEvent::Accepted { from }))
             });
             match registered {
-                Ok(event) => self.told.push_back(event),
+                Ok(event) => self.stream_events.push_back(event),
                 Err(error) => self.accept_error = Some(error),
             }
         });
@@ -177,7 +192,8 @@ impl Network {
     /// closed because peers did not read. Returns what the core should know of the first two.
     pub(crate) fn log_problems(&mut self, now: Time, journal: &mut Journal) -> Vec<Request> {
         self.udp.log_refusals(now, journal);
-        let trouble = self.accept_error.take().map(|error| {
+        let mut problems = Vec::new();
+        if let Some(error) = self.accept_error.take() {
             journal.error(format_args!(
                 "memberlist: Error accepting TCP connection: {error}"
             ));
@@ -185,8 +201,8 @@ impl Network {
                 "connections cannot be accepted: {}. Check LimitNOFILE or 'ulimit -n'.",
                 os_error(&error)
             );
-            Request::Trouble(Cause::CannotAccept, Some(text))
-        });
+            problems.push(Request::Trouble(Cause::CannotAccept, Some(text)));
+        }
         let shed = &mut self.streams.shed;
         let problem = format_args!(
             "memberlist: gave up {shed} streams: too much waits for peers that do not read"
@@ -194,9 +210,10 @@ impl Network {
         if *shed > 0 && journal.log_sum(Level::Warn, problem) {
             *shed = 0;
         }
-        let send_errors = self.udp.refusals.take_news(now).into_iter();
-        let send_errors = send_errors.map(|(to, error)| Request::SendError(to, error));
-        trouble.into_iter().chain(send_errors).collect()
+        for (to, error) in self.udp.refusals.take_unreported(now) {
+            problems.push(Request::SendError(to, error));
+        }
+        problems
     }
 
     /// Sends a datagram. Returns feedback for the core, if any.
@@ -222,10 +239,7 @@ impl Network {
         registry: &Registry,
         journal: &mut Journal,
     ) -> Vec<Stimulus<'static>> {
-        let mut feedback = self.udp.flush_serf(now);
-        if std::mem::take(&mut self.udp_writable) {
-            feedback.extend(self.udp.flush(registry));
-        }
+        let feedback = self.udp.flush(now, registry);
         let dropped = self.udp.dropped;
         let problem = format_args!("memberlist: dropped {dropped} packets: the socket was full");
         if dropped > 0 && journal.log_sum(Level::Warn, problem) {
@@ -247,7 +261,7 @@ impl Network {
             StreamAction::Write(frame) => self.streams.write(id, frame),
             StreamAction::Finish | StreamAction::Abort => {
                 // The core expects no more events of this stream, so drop those that are queued.
-                self.told.retain(|(of, _)| *of != id);
+                self.stream_events.retain(|(of, _)| *of != id);
                 if action == StreamAction::Finish {
                     self.streams.finish(id, finish_by);
                 } else {

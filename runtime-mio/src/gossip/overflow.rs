@@ -9,7 +9,6 @@
 //! socket that takes nothing for [`STUCK_AFTER`] is not behind a narrow link. It is replaced, and the
 //! system drops its datagrams in due course.
 
-use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -19,17 +18,17 @@ use socket2::{Domain, SockRef, Socket, Type};
 use villein_core::Time;
 
 /// The time between two attempts to send the waiting datagrams.
-const RETRY: Duration = Duration::from_millis(5);
+pub(super) const RETRY: Duration = Duration::from_millis(5);
 /// A link of 250 kbit/s takes this long for one datagram.
 const STUCK_AFTER: Duration = Duration::from_millis(50);
-/// The datagrams that are sent after one look at the gossip socket.
-const SENT_PER_LOOK: u8 = 8;
+/// The datagrams that are sent after one check that the gossip socket is half empty.
+const SENT_PER_CHECK: u8 = 8;
 
+/// Chooses the socket for each of these datagrams. Their queue is in `udp.rs`.
 #[derive(Debug, Default)]
 pub(super) struct Overflow {
     spare: Option<UdpSocket>,
-    pub(super) queue: VecDeque<(SocketAddr, Box<[u8]>)>,
-    /// The datagrams that the gossip socket may still take without another look.
+    /// The datagrams that the gossip socket may still take without another check.
     credit: u8,
     /// Since when the sockets have taken nothing.
     full_since: Option<Time>,
@@ -44,7 +43,7 @@ impl Overflow {
         bytes: &[u8],
     ) -> io::Result<usize> {
         if self.credit == 0 && crate::os::sys::is_half_empty(gossip) {
-            self.credit = SENT_PER_LOOK;
+            self.credit = SENT_PER_CHECK;
         }
         let result = if self.credit > 0 {
             self.credit -= 1;
@@ -53,7 +52,7 @@ impl Overflow {
             match &mut self.spare {
                 Some(spare) => spare.send_to(bytes, to),
                 // Without a spare socket, the datagram waits for room in the gossip socket.
-                none => match open_beside(gossip) {
+                none => match open_spare(gossip) {
                     Ok(spare) => none.insert(spare).send_to(bytes, to),
                     Err(_) => Err(io::ErrorKind::WouldBlock.into()),
                 },
@@ -67,20 +66,16 @@ impl Overflow {
 
     /// Records that a waiting datagram has found no room.
     pub(super) fn on_full(&mut self, now: Time) {
-        if now.since(*self.full_since.get_or_insert(now)) >= STUCK_AFTER {
+        let full_since = *self.full_since.get_or_insert(now);
+        if now.since(full_since) >= STUCK_AFTER {
             self.spare = None;
         }
-    }
-
-    /// Returns when to try again.
-    pub(super) fn deadline(&self, now: Time) -> Option<Time> {
-        (!self.queue.is_empty()).then(|| now + RETRY)
     }
 }
 
 /// Opens a socket with the IP address of `gossip` and half its buffer, so that a narrow link has no
 /// longer a queue than with one full socket.
-fn open_beside(gossip: &UdpSocket) -> io::Result<UdpSocket> {
+fn open_spare(gossip: &UdpSocket) -> io::Result<UdpSocket> {
     let mut addr = gossip.local_addr()?;
     addr.set_port(0);
     let socket = Socket::new(Domain::for_address(addr), Type::DGRAM, None)?;

@@ -1,5 +1,8 @@
-//! Logs why the system refuses to send datagrams: a firewall, a missing route, a network card that
+//! Reports why the system refuses to send datagrams: a firewall, a missing route, an interface that
 //! is down.
+//!
+//! To the protocol, a refused datagram looks like a dead peer, although the fault is on this host. So
+//! each cause is logged, and the core is told the error for each address.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,14 +19,15 @@ use crate::os::sys;
 /// Time without a refusal after which its cause is over. The next one is then logged again.
 const QUIET: Duration = Duration::from_secs(60);
 
-/// The causes of refused pings. Each is logged once while it lasts, because every ping may be
-/// refused for hours.
+/// The refusals that have to be logged or reported.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
+    /// The causes of refused pings. Each is logged once while it lasts, because every ping may be
+    /// refused for hours.
     causes: Vec<Cause>,
     /// The errors that the core has not been told, of any datagram.
-    news: BTreeMap<SocketAddr, SendError>,
-    next_news: Time,
+    unreported: BTreeMap<SocketAddr, SendError>,
+    next_report_at: Time,
 }
 
 /// The refusals with one system error. There are only a few errors, so the list stays short.
@@ -32,9 +36,9 @@ struct Cause {
     error: io::Error,
     to: SocketAddr,
     /// When it was last seen by [`Refusals::log`].
-    seen: Option<Time>,
+    seen_at: Option<Time>,
     /// Whether there was a refusal since then.
-    is_fresh: bool,
+    is_pending: bool,
 }
 
 impl Refusals {
@@ -42,9 +46,9 @@ impl Refusals {
     /// and other packets are refused for the same reasons.
     pub(super) fn add(&mut self, activity: Activity, to: SocketAddr, error: io::Error) {
         if let Some(kind) = kind_of(&error)
-            && self.news.len() < PANEL_MAX
+            && self.unreported.len() < PANEL_MAX
         {
-            self.news.insert(to, kind);
+            self.unreported.insert(to, kind);
         }
         if activity != Activity::Probe {
             return;
@@ -54,33 +58,34 @@ impl Refusals {
             .iter_mut()
             .find(|cause| cause.error.raw_os_error() == error.raw_os_error())
         {
-            Some(cause) => (cause.to, cause.is_fresh) = (to, true),
+            Some(cause) => {
+                cause.to = to;
+                cause.is_pending = true;
+            }
             None => self.causes.push(Cause {
                 error,
                 to,
-                seen: None,
-                is_fresh: true,
+                seen_at: None,
+                is_pending: true,
             }),
         }
     }
 
     /// Returns the errors since the last time, at most once per second.
-    pub(super) fn take_news(&mut self, now: Time) -> BTreeMap<SocketAddr, SendError> {
-        if self.news.is_empty() || now < self.next_news {
+    pub(super) fn take_unreported(&mut self, now: Time) -> BTreeMap<SocketAddr, SendError> {
+        if self.unreported.is_empty() || now < self.next_report_at {
             return BTreeMap::new();
         }
-        self.next_news = now + Duration::from_secs(1);
-        std::mem::take(&mut self.news)
+        self.next_report_at = now + Duration::from_secs(1);
+        std::mem::take(&mut self.unreported)
     }
 
     /// Logs the causes that are new. `from` is the address of the socket.
     pub(super) fn log(&mut self, now: Time, from: SocketAddr, journal: &mut Journal) {
-        for cause in self.causes.iter_mut().filter(|cause| cause.is_fresh) {
-            cause.is_fresh = false;
-            let is_new = cause
-                .seen
-                .replace(now)
-                .is_none_or(|seen| now.since(seen) > QUIET);
+        for cause in self.causes.iter_mut().filter(|cause| cause.is_pending) {
+            cause.is_pending = false;
+            let is_new = cause.seen_at.is_none_or(|at| now.since(at) > QUIET);
+            cause.seen_at = Some(now);
             if is_new {
                 let Cause { to, error, .. } = cause;
                 journal.error(format_args!(

@@ -1,4 +1,5 @@
-//! Looks up host names in separate threads.
+//! Looks up host names for the core. A name server can hang, so each lookup has a thread, which wakes
+//! the loop when the result is there.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,15 +17,18 @@ use crate::os::threads;
 const STACK_BYTES: usize = 512 << 10;
 
 type Addrs = Result<Box<[SocketAddr]>, ResolveError>;
-/// The result of a lookup.
-pub(crate) type Found = (ResolveId, Addrs);
+
+/// A lookup that is running.
+struct Lookup {
+    id: ResolveId,
+    result: Receiver<Addrs>,
+}
 
 /// Resolves each name in a thread of its own, so that a slow lookup delays no other. The core has
 /// at most two at a time: one for a join, and one for its seeds.
 pub(crate) struct Resolver {
     waker: Arc<Waker>,
-    /// Where the results of the running lookups arrive.
-    pending: Vec<(ResolveId, Receiver<Addrs>)>,
+    pending: Vec<Lookup>,
 }
 
 impl Resolver {
@@ -58,21 +62,23 @@ impl Resolver {
             }
         });
         spawned.map_err(|error| refused(&format!("no thread for it: {}", os_error(&error))))?;
-        self.pending.push((id, result));
+        self.pending.push(Lookup { id, result });
         Ok(())
     }
 
     /// Returns the next available result.
-    pub(crate) fn take(&mut self) -> Option<Found> {
-        let mut pending = self.pending.iter().enumerate();
-        let (index, addrs) = pending.find_map(|(index, (_, result))| match result.try_recv() {
-            Ok(addrs) => Some((index, addrs)),
-            Err(TryRecvError::Empty) => None,
-            Err(TryRecvError::Disconnected) => {
-                Some((index, Err(ResolveError("the resolver has ended".into()))))
-            }
-        })?;
-        Some((self.pending.remove(index).0, addrs))
+    pub(crate) fn take(&mut self) -> Option<(ResolveId, Addrs)> {
+        for index in 0..self.pending.len() {
+            let addrs = match self.pending[index].result.try_recv() {
+                Ok(addrs) => addrs,
+                Err(TryRecvError::Empty) => continue,
+                Err(TryRecvError::Disconnected) => {
+                    Err(ResolveError("the resolver has ended".into()))
+                }
+            };
+            return Some((self.pending.remove(index).id, addrs));
+        }
+        None
     }
 }
 

@@ -1,14 +1,22 @@
-//! UDP socket for gossip.
+//! The UDP socket for gossip.
+//!
+//! A datagram that finds the socket full waits in a bounded queue. The core must not blame the peer
+//! for that delay, so it gets `Stalled` when the first datagram of an activity has to wait, and
+//! `Resumed` when the last one is sent (ARCHITECTURE.md: the contract, 5).
+//!
+//! There are two queues, one per [`Lane`], so that events and queries cannot hold up probes. Within a
+//! lane, datagrams leave in order.
 
 use std::collections::VecDeque;
 use std::io;
+use std::mem;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV6};
 
 use mio::net::UdpSocket;
 use mio::{Interest, Registry, Token};
 use villein_core::{Activity, Stimulus, Time};
 
-use crate::gossip::overflow::Overflow;
+use crate::gossip::overflow::{self, Overflow};
 use crate::gossip::refusals::Refusals;
 use crate::limits::DATAGRAMS_QUEUED_MAX;
 use crate::log::Journal;
@@ -17,22 +25,41 @@ use crate::os::address::canonical;
 /// Consecutive errors after which the loop serves its other sources.
 const ERRORS_MAX: usize = 4;
 
-/// The UDP socket and its queue of unsent datagrams.
+/// The UDP socket and its unsent datagrams.
 #[derive(Debug)]
 pub(crate) struct Udp {
     socket: UdpSocket,
     token: Token,
-    /// Set for an IPv6 socket, which also handles IPv4.
-    mapped: bool,
+    /// An IPv6 socket also handles IPv4, with mapped addresses.
+    is_ipv6: bool,
     /// Set if datagrams may be waiting.
     pub(super) is_readable: bool,
-    queue: VecDeque<(Activity, SocketAddr, Box<[u8]>)>,
+    /// Set if the system has reported room since the last flush.
+    pub(super) is_writable: bool,
+    main_queue: VecDeque<Datagram>,
+    overflow_queue: VecDeque<Datagram>,
+    /// The number of queued datagrams of each activity.
     waiting: [usize; Activity::COUNT],
-    /// The way of the datagrams of [`Activity::Serf`].
     overflow: Overflow,
     /// Dropped datagrams that have not been logged.
     pub(super) dropped: u64,
     pub(super) refusals: Refusals,
+}
+
+/// The way that a datagram takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Lane {
+    /// The gossip socket. The poll reports when it has room again.
+    Main,
+    /// For [`Activity::Serf`]: the socket that [`Overflow`] chooses. It is tried again after a delay.
+    Overflow,
+}
+
+#[derive(Debug)]
+struct Datagram {
+    activity: Activity,
+    to: SocketAddr,
+    bytes: Box<[u8]>,
 }
 
 impl Udp {
@@ -42,15 +69,17 @@ impl Udp {
         registry: &Registry,
         token: Token,
     ) -> io::Result<Self> {
-        let mapped = socket.local_addr()?.is_ipv6();
+        let is_ipv6 = socket.local_addr()?.is_ipv6();
         let mut socket = UdpSocket::from_std(socket);
         registry.register(&mut socket, token, Interest::READABLE)?;
         Ok(Self {
             socket,
             token,
-            mapped,
+            is_ipv6,
             is_readable: false,
-            queue: VecDeque::new(),
+            is_writable: false,
+            main_queue: VecDeque::new(),
+            overflow_queue: VecDeque::new(),
             waiting: [0; Activity::COUNT],
             overflow: Overflow::default(),
             dropped: 0,
@@ -80,96 +109,96 @@ impl Udp {
         to: SocketAddr,
         bytes: Box<[u8]>,
     ) -> Option<Stimulus<'static>> {
-        if activity == Activity::Serf {
-            return self.send_serf(to, bytes);
-        }
-        if self.queue.is_empty() {
-            match self.try_send(to, &bytes) {
+        let lane = if activity == Activity::Serf {
+            Lane::Overflow
+        } else {
+            Lane::Main
+        };
+        if self.queue(lane).is_empty() {
+            match self.try_send(lane, to, &bytes) {
                 Ok(()) => return None,
                 Err(error) if is_full(&error) => {}
                 Err(error) => return Some(self.refused(activity, to, error)),
             }
             // Watch for writability only now. Otherwise the loop would wake up after every send.
-            if let Err(error) = self.watch(registry, Interest::READABLE | Interest::WRITABLE) {
+            if lane == Lane::Main
+                && let Err(error) = self.watch(registry, Interest::READABLE | Interest::WRITABLE)
+            {
                 return Some(self.refused(activity, to, error));
             }
         }
-        if self.queue.len() == DATAGRAMS_QUEUED_MAX {
+        if self.queue(lane).len() == DATAGRAMS_QUEUED_MAX {
             self.dropped += 1;
             return None;
         }
-        self.queue.push_back((activity, to, bytes));
-        let waiting = self.waiting.get_mut(activity.index())?;
+        self.queue(lane).push_back(Datagram {
+            activity,
+            to,
+            bytes,
+        });
+        let waiting = &mut self.waiting[activity.index()];
         *waiting += 1;
-        (*waiting == 1 && has_timers(activity)).then_some(Stimulus::Stalled { activity })
+        if *waiting == 1 && has_timers(activity) {
+            return Some(Stimulus::Stalled { activity });
+        }
+        None
     }
 
-    fn send_serf(&mut self, to: SocketAddr, bytes: Box<[u8]>) -> Option<Stimulus<'static>> {
-        let (activity, waiting) = (Activity::Serf, self.overflow.queue.len());
-        if waiting == 0 {
-            match sent(self.overflow.try_send(&self.socket, self.map(to), &bytes)) {
-                Ok(()) => return None,
-                Err(error) if is_full(&error) => {}
-                Err(error) => return Some(self.refused(activity, to, error)),
-            }
-        }
-        if waiting == DATAGRAMS_QUEUED_MAX {
-            self.dropped += 1;
-            return None;
-        }
-        self.overflow.queue.push_back((to, bytes));
-        (waiting == 0).then_some(Stimulus::Stalled { activity })
-    }
-
-    /// Sends the queued datagrams of [`Activity::Serf`]. Reports like [`Self::flush`].
-    pub(super) fn flush_serf(&mut self, now: Time) -> Vec<Stimulus<'static>> {
-        let (activity, mut feedback) = (Activity::Serf, Vec::new());
-        while let Some((to, bytes)) = self.overflow.queue.pop_front() {
-            match sent(self.overflow.try_send(&self.socket, self.map(to), &bytes)) {
-                Ok(()) => {}
-                Err(error) if is_full(&error) => {
-                    self.overflow.queue.push_front((to, bytes));
-                    self.overflow.on_full(now);
-                    break;
-                }
-                Err(error) => feedback.push(self.refused(activity, to, error)),
-            }
-            if self.overflow.queue.is_empty() {
-                feedback.push(Stimulus::Resumed { activity });
-            }
-        }
-        feedback
-    }
-
-    /// Returns when [`Self::flush_serf`] is due.
+    /// Returns when [`Self::flush`] is due even without an event of the socket.
     pub(super) fn deadline(&self, now: Time) -> Option<Time> {
-        self.overflow.deadline(now)
+        if self.overflow_queue.is_empty() {
+            None
+        } else {
+            Some(now + overflow::RETRY)
+        }
     }
 
     /// Sends queued datagrams. Reports rejected datagrams, and activities that have none left in
     /// the queue.
-    pub(crate) fn flush(&mut self, registry: &Registry) -> Vec<Stimulus<'static>> {
+    pub(crate) fn flush(&mut self, now: Time, registry: &Registry) -> Vec<Stimulus<'static>> {
         let mut feedback = Vec::new();
-        while let Some((activity, to, bytes)) = self.queue.front() {
-            let (activity, to) = (*activity, *to);
-            match self.try_send(to, bytes) {
-                Ok(()) => {}
-                Err(error) if is_full(&error) => return feedback,
-                Err(error) => feedback.push(self.refused(activity, to, error)),
-            }
-            self.queue.pop_front();
-            if let Some(waiting) = self.waiting.get_mut(activity.index()) {
-                *waiting -= 1;
-                if *waiting == 0 && has_timers(activity) {
-                    feedback.push(Stimulus::Resumed { activity });
-                }
+        self.flush_lane(Lane::Overflow, &mut feedback);
+        if !self.overflow_queue.is_empty() {
+            self.overflow.on_full(now);
+        }
+        if mem::take(&mut self.is_writable) {
+            self.flush_lane(Lane::Main, &mut feedback);
+            if self.main_queue.is_empty() {
+                // If this fails, the loop only wakes up more often than needed.
+                let _ = self.watch(registry, Interest::READABLE);
             }
         }
-        // If this fails, the loop only wakes up more often than needed.
-        let _ = self.watch(registry, Interest::READABLE);
         feedback
     }
 
+    /// Sends the queued datagrams of a lane until its socket is full.
+    fn flush_lane(&mut self, lane: Lane, feedback: &mut Vec<Stimulus<'static>>) {
+        while let Some(datagram) = self.queue(lane).pop_front() {
+            let Datagram { activity, to, .. } = datagram;
+            match self.try_send(lane, to, &datagram.bytes) {
+                Ok(()) => {}
+                Err(error) if is_full(&error) => {
+                    self.queue(lane).push_front(datagram);
+                    return;
+                }
+                Err(error) => feedback.push(self.refused(activity, to, error)),
+            }
+            let waiting = &mut self.waiting[activity.index()];
+            *waiting -= 1;
+            if *waiting == 0 && has_timers(activity) {
+                feedback.push(Stimulus::Resumed { activity });
+            }
+        }
+    }
+
+    const fn queue(&mut self, lane: Lane) -> &mut VecDeque<Datagram> {
+        match lane {
+            Lane::Main => &mut self.main_queue,
+            Lane::Overflow => &mut self.overflow_queue,
+        }
+    }
+
+    /// Sends a datagram from a new socket with the same IP address. It is never queued.
     pub(super) fn send_from_new_port(&self, to: SocketAddr, bytes: &[u8]) -> io::Result<()> {
         let mut from = self.socket.local_addr()?;
         from.set_port(0);
@@ -193,14 +222,18 @@ impl Udp {
         registry.reregister(&mut self.socket, self.token, interest)
     }
 
-    fn try_send(&self, to: SocketAddr, bytes: &[u8]) -> io::Result<()> {
-        sent(self.socket.send_to(bytes, self.map(to)))
+    fn try_send(&mut self, lane: Lane, to: SocketAddr, bytes: &[u8]) -> io::Result<()> {
+        let to = self.map(to);
+        sent(match lane {
+            Lane::Main => self.socket.send_to(bytes, to),
+            Lane::Overflow => self.overflow.try_send(&self.socket, to, bytes),
+        })
     }
 
     /// Returns the form of an address that the socket takes.
     fn map(&self, to: SocketAddr) -> SocketAddr {
         match to {
-            SocketAddr::V4(to) if self.mapped => {
+            SocketAddr::V4(to) if self.is_ipv6 => {
                 SocketAddrV6::new(to.ip().to_ipv6_mapped(), to.port(), 0, 0).into()
             }
             SocketAddr::V4(_) | SocketAddr::V6(_) => to,
@@ -337,7 +370,11 @@ mod tests {
         // Loopback never fills a socket: the queue is filled by hand, as after a send that would
         // have blocked.
         let packet = || -> Box<[u8]> { b"x".as_slice().into() };
-        udp.queue.push_back((Activity::Gossip, to, packet()));
+        udp.main_queue.push_back(Datagram {
+            activity: Activity::Gossip,
+            to,
+            bytes: packet(),
+        });
         udp.waiting[Activity::Gossip.index()] = 1;
         let stalled = udp.send(poll.registry(), Activity::Probe, to, packet());
         assert!(
@@ -354,7 +391,8 @@ mod tests {
                 .is_none(),
             "it is said once"
         );
-        let resumed = udp.flush(poll.registry());
+        udp.is_writable = true;
+        let resumed = udp.flush(Time::ZERO, poll.registry());
         let [
             Stimulus::Resumed { activity: first },
             Stimulus::Resumed { activity: second },
@@ -375,11 +413,18 @@ mod tests {
         let poll = Poll::new().expect("a poll");
         let mut udp = Udp::new(socket("127.0.0.1:0"), poll.registry(), TOKEN).expect("registers");
         let to: SocketAddr = "127.0.0.1:9".parse().expect("an address");
-        udp.queue.push_back((Activity::Gossip, to, Box::default()));
+        udp.main_queue.push_back(Datagram {
+            activity: Activity::Gossip,
+            to,
+            bytes: Box::default(),
+        });
         for _ in 0..DATAGRAMS_QUEUED_MAX {
             udp.send(poll.registry(), Activity::Probe, to, Box::default());
         }
-        assert_eq!((udp.queue.len(), udp.dropped), (DATAGRAMS_QUEUED_MAX, 1));
+        assert_eq!(
+            (udp.main_queue.len(), udp.dropped),
+            (DATAGRAMS_QUEUED_MAX, 1)
+        );
     }
 
     #[test]
