@@ -1,5 +1,12 @@
-//! The agent's files: snapshot, keyring and tags. A thread writes them, so the poll loop never
-//! waits for the disk (cli.md 3.8 and 3.9).
+//! The agent's files: snapshot, keyring and tags (cli.md 3.8 and 3.9), and recordings.
+//!
+//! The core asks for a record to be persisted, and waits for the result before it announces a change.
+//! A disk can hang, so a thread writes the records, and wakes the loop when a result is there. It
+//! exists only while records are pending. They are written and answered in order, and appends that
+//! wait together share one sync. If too many wait, the next one fails at once.
+//!
+//! `writer.rs` turns a record into a write. `durable/` replaces or appends so that a power cut leaves
+//! the old or the new content. `recorder/` has a thread of its own.
 
 pub mod durable;
 #[cfg(feature = "record")]
@@ -81,9 +88,10 @@ pub(crate) struct Files {
     worker: Option<Worker>,
 }
 
+/// The loop's end of the writing thread. Dropping it ends the thread.
 struct Worker {
     jobs: SyncSender<(PersistId, Job)>,
-    kept: Receiver<Persisted>,
+    results: Receiver<Persisted>,
     /// Bytes of each pending record, in the order in which results arrive.
     waiting: VecDeque<usize>,
     waiting_bytes: usize,
@@ -138,7 +146,8 @@ impl Files {
                 })?)
             }
         };
-        let (records, bytes) = (worker.waiting.len(), worker.waiting_bytes);
+        let records = worker.waiting.len();
+        let bytes = worker.waiting_bytes;
         if records >= RECORDS_WAITING_MAX || bytes >= RECORDS_WAITING_BYTES_MAX {
             return Err(PersistError(format!(
                 "{records} other records of {bytes} bytes wait for the disk"
@@ -156,9 +165,9 @@ impl Files {
 
     /// Returns the next result, if one is ready.
     pub(crate) fn take(&mut self) -> Option<Persisted> {
-        let kept = self.worker.as_ref()?.kept.try_recv().ok()?;
-        self.count_answer();
-        Some(kept)
+        let result = self.worker.as_ref()?.results.try_recv().ok()?;
+        self.count_result();
+        Some(result)
     }
 
     /// Waits at shutdown until all records are written or no time remains. Returns the number of
@@ -166,68 +175,83 @@ impl Files {
     #[expect(clippy::disallowed_methods, reason = "runs only at the end")]
     pub(crate) fn finish(&mut self, remaining: impl Fn() -> Duration) -> usize {
         while let Some(worker) = &self.worker {
-            if worker.kept.recv_timeout(remaining()).is_err() {
+            if worker.results.recv_timeout(remaining()).is_err() {
                 return worker.waiting.len();
             }
-            self.count_answer();
+            self.count_result();
         }
         0
     }
 
     /// Counts the oldest record as answered. The thread ends after the last one.
-    fn count_answer(&mut self) {
-        if let Some(worker) = &mut self.worker {
-            worker.waiting_bytes -= worker.waiting.pop_front().unwrap_or_default();
+    fn count_result(&mut self) {
+        let Some(worker) = &mut self.worker else {
+            return;
+        };
+        worker.waiting_bytes -= worker.waiting.pop_front().unwrap_or_default();
+        if worker.waiting.is_empty() {
+            self.worker = None;
         }
-        self.worker.take_if(|worker| worker.waiting.is_empty());
     }
 }
 
 impl Worker {
     fn start(writer: Arc<Mutex<Writer<RealDisk>>>, waker: &Arc<Waker>) -> io::Result<Self> {
-        let (jobs, asked) = sync_channel::<(PersistId, Job)>(RECORDS_WAITING_MAX);
-        let (answers, kept) = sync_channel(RECORDS_WAITING_MAX);
+        let (jobs, queued) = sync_channel(RECORDS_WAITING_MAX);
+        let (answers, results) = sync_channel(RECORDS_WAITING_MAX);
         let waker = Arc::clone(waker);
-        #[expect(clippy::disallowed_methods, reason = "runs in this new thread")]
         threads::spawn("files", STACK_BYTES, move || {
-            let mut next = asked.recv().ok();
-            while let Some((id, mut job)) = next.take() {
-                let mut ids = vec![id];
-                if let Job::Append(lines) = &mut job {
-                    next = gather(&asked, &mut ids, lines);
-                }
-                let result = writer
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .write(&job);
-                for id in ids {
-                    if answers.send((id, result.clone())).is_err() {
-                        return;
-                    }
-                }
-                if waker.wake().is_err() {
-                    return;
-                }
-                next = next.or_else(|| asked.recv().ok());
-            }
+            write_jobs(&writer, &queued, &answers, &waker)
         })?;
         Ok(Self {
             jobs,
-            kept,
+            results,
             waiting: VecDeque::new(),
             waiting_bytes: 0,
         })
     }
 }
 
+/// Performs the queued jobs until the [`Worker`] is dropped.
+#[expect(clippy::disallowed_methods, reason = "runs in the thread that writes")]
+fn write_jobs(
+    writer: &Mutex<Writer<RealDisk>>,
+    queued: &Receiver<(PersistId, Job)>,
+    answers: &SyncSender<Persisted>,
+    waker: &Waker,
+) {
+    let mut next = queued.recv().ok();
+    while let Some((id, mut job)) = next.take() {
+        let mut ids = vec![id];
+        if let Job::Append(lines) = &mut job {
+            next = merge_appends(queued, &mut ids, lines);
+        }
+        let result = writer
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .write(&job);
+        for id in ids {
+            if answers.send((id, result.clone())).is_err() {
+                return;
+            }
+        }
+        if waker.wake().is_err() {
+            return;
+        }
+        if next.is_none() {
+            next = queued.recv().ok();
+        }
+    }
+}
+
 /// Merges queued appends into the current one. Returns the first job of another kind.
-fn gather(
-    asked: &Receiver<(PersistId, Job)>,
+fn merge_appends(
+    queued: &Receiver<(PersistId, Job)>,
     ids: &mut Vec<PersistId>,
     lines: &mut Vec<u8>,
 ) -> Option<(PersistId, Job)> {
     while lines.len() < APPENDED_BYTES_MAX {
-        match asked.try_recv().ok()? {
+        match queued.try_recv().ok()? {
             (id, Job::Append(more)) => {
                 ids.push(id);
                 lines.extend(more);
@@ -296,7 +320,7 @@ mod tests {
             let mut events = Events::with_capacity(1);
             loop {
                 match self.files.take() {
-                    Some(kept) => return kept,
+                    Some(result) => return result,
                     None => villein_testing::wait_for_events(&mut self.poll, &mut events),
                 }
             }
@@ -479,22 +503,22 @@ mod tests {
 
     #[test]
     fn what_is_appended_at_once_is_bounded() {
-        let (jobs, asked) = sync_channel(8);
+        let (jobs, queued) = sync_channel(8);
         for (id, text) in [(1, "a"), (2, "b"), (3, "c")] {
             jobs.send((PersistId(id), Job::Append(text.as_bytes().into())))
                 .expect("there is room");
         }
         let (mut ids, mut lines) = (vec![PersistId(0)], vec![b'x'; APPENDED_BYTES_MAX - 2]);
-        assert!(gather(&asked, &mut ids, &mut lines).is_none());
+        assert!(merge_appends(&queued, &mut ids, &mut lines).is_none());
         assert_eq!(
             (ids.len(), lines.len()),
             (3, APPENDED_BYTES_MAX),
             "the limit is reached"
         );
         let (mut ids, mut lines) = (vec![PersistId(0)], vec![b'x'; APPENDED_BYTES_MAX]);
-        assert!(gather(&asked, &mut ids, &mut lines).is_none());
+        assert!(merge_appends(&queued, &mut ids, &mut lines).is_none());
         assert_eq!(
-            (ids.len(), asked.try_iter().count()),
+            (ids.len(), queued.try_iter().count()),
             (1, 1),
             "the next record is not taken"
         );

@@ -1,4 +1,7 @@
 //! Writes records to a disk: appends to the snapshot or replaces a file.
+//!
+//! The loop converts each record of the core into a [`Job`], and the writing thread performs it with a
+//! [`Writer`]. The disk is a type parameter, so that tests can cut its power after any operation.
 
 use std::path::{Path, PathBuf};
 
@@ -72,7 +75,7 @@ impl<D: Disk + Clone> Writer<D> {
             Some(path) => Some(Snapshot {
                 path: path.to_owned(),
                 file: Some(AppendFile::open(disk.clone(), path, SHARED)?),
-                incomplete: false,
+                is_incomplete: false,
             }),
             None => None,
         };
@@ -103,19 +106,19 @@ struct Snapshot<D: Disk> {
     file: Option<AppendFile<D>>,
     /// `true` if records are missing, and the file may end with part of one. Nothing is appended
     /// then, because it could merge with that part. The core soon replaces the whole file.
-    incomplete: bool,
+    is_incomplete: bool,
 }
 
 impl<D: Disk + Clone> Snapshot<D> {
     fn append(&mut self, disk: &D, lines: &[u8]) -> Result<(), PersistError> {
-        if self.incomplete {
+        if self.is_incomplete {
             return Err(PersistError(format!(
                 "an earlier write to {} failed, and the file has not been replaced yet",
                 self.path.display()
             )));
         }
         let appended = self.opened(disk).and_then(|file| file.append(lines));
-        self.incomplete = appended.is_err();
+        self.is_incomplete = appended.is_err();
         appended.map_err(|error| PersistError(error.to_string()))
     }
 
@@ -131,7 +134,7 @@ impl<D: Disk + Clone> Snapshot<D> {
         // again.
         self.file = None;
         let replaced = replace(disk, &self.path, lines, SHARED);
-        self.incomplete = replaced.is_err();
+        self.is_incomplete = replaced.is_err();
         replaced.map_err(|error| PersistError(error.to_string()))
     }
 }

@@ -105,7 +105,8 @@ pub(crate) struct DurableError {
 impl fmt::Display for DurableError {
     /// Formats the error as Go does: operation, path, reason.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (operation, path) = (self.operation.name(), self.path.display());
+        let operation = self.operation.name();
+        let path = self.path.display();
         write!(f, "{operation} {path}: {}", os_error(&self.source))
     }
 }
@@ -151,6 +152,7 @@ impl Operation {
         }
     }
 
+    /// Attributes the error of a result to this operation on `path`.
     fn on<T>(self, path: &Path, result: io::Result<T>) -> Result<T, DurableError> {
         result.map_err(|source| DurableError {
             operation: self,
@@ -220,21 +222,31 @@ fn replace_through<D: Disk>(
             let _ = disk.remove(beside);
         }
         if old.is_some()
-            && takes_no_other(disk, path, &error)
+            && cannot_be_replaced(disk, path, &error)
             && let Ok(mut file) = disk.open(path)
         {
-            Operation::Truncate.on(path, disk.truncate(&mut file, 0))?;
-            Operation::Write.on(path, write_all(disk, &mut file, content))?;
-            return Operation::Sync.on(path, disk.sync(&mut file));
+            return overwrite(disk, &mut file, path, content);
         }
         return Err(error);
     }
     sync_parent(disk, path)
 }
 
+/// Replaces the content of an open file in place, which is not atomic.
+fn overwrite<D: Disk>(
+    disk: &mut D,
+    file: &mut D::File,
+    path: &Path,
+    content: &[u8],
+) -> Result<(), DurableError> {
+    Operation::Truncate.on(path, disk.truncate(file, 0))?;
+    Operation::Write.on(path, write_all(disk, file, content))?;
+    Operation::Sync.on(path, disk.sync(file))
+}
+
 /// Returns `true` if every other replacement would fail too, so that the file can only be
 /// overwritten in place.
-fn takes_no_other<D: Disk>(disk: &mut D, path: &Path, error: &DurableError) -> bool {
+fn cannot_be_replaced<D: Disk>(disk: &mut D, path: &Path, error: &DurableError) -> bool {
     use io::ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
     match error.operation {
         Operation::Rename if is_pinned(&error.source) => true,
@@ -261,9 +273,9 @@ pub(crate) struct AppendFile<D: Disk> {
     /// Length that is known to be on the disk, in bytes.
     len: u64,
     /// `true` if the file may contain more than `len` bytes.
-    torn: bool,
+    is_torn: bool,
     /// `true` if the directory entry may not be on the disk yet.
-    nameless: bool,
+    needs_directory_sync: bool,
 }
 
 impl<D: Disk> AppendFile<D> {
@@ -286,8 +298,8 @@ impl<D: Disk> AppendFile<D> {
             path,
             file,
             len,
-            torn: false,
-            nameless: true,
+            is_torn: false,
+            needs_directory_sync: true,
         })
     }
 
@@ -298,12 +310,12 @@ impl<D: Disk> AppendFile<D> {
     /// None of the records count, and they can be appended again. Parts of them are truncated now
     /// or before the next append.
     pub(crate) fn append(&mut self, records: &[u8]) -> Result<(), DurableError> {
-        if self.torn {
-            self.cut_back()?;
+        if self.is_torn {
+            self.truncate_torn_end()?;
         }
         self.write(records).inspect_err(|_| {
-            self.torn = true;
-            let _ = self.cut_back();
+            self.is_torn = true;
+            let _ = self.truncate_torn_end();
         })
     }
 
@@ -311,17 +323,17 @@ impl<D: Disk> AppendFile<D> {
         let path = &self.path;
         Operation::Write.on(path, write_all(&mut self.disk, &mut self.file, records))?;
         Operation::Sync.on(path, self.disk.sync_data(&mut self.file))?;
-        if self.nameless {
+        if self.needs_directory_sync {
             sync_parent(&mut self.disk, path)?;
         }
-        self.nameless = false;
+        self.needs_directory_sync = false;
         self.len = self.len.saturating_add(records.len() as u64);
         Ok(())
     }
 
-    fn cut_back(&mut self) -> Result<(), DurableError> {
+    fn truncate_torn_end(&mut self) -> Result<(), DurableError> {
         Operation::Truncate.on(&self.path, self.disk.truncate(&mut self.file, self.len))?;
-        self.torn = false;
+        self.is_torn = false;
         Ok(())
     }
 }
@@ -348,6 +360,7 @@ fn follow<D: Disk>(disk: &mut D, path: &Path) -> Result<PathBuf, DurableError> {
     Operation::ReadLink.on(path, Err(link_loop()))
 }
 
+/// Writes and syncs the temporary file. It gets the attributes of the `old` file, or else `mode`.
 fn write_beside<D: Disk>(
     disk: &mut D,
     beside: &Path,
@@ -361,6 +374,7 @@ fn write_beside<D: Disk>(
         .as_ref()
         .is_err_and(|error| error.kind() == io::ErrorKind::AlreadyExists)
     {
+        // An earlier attempt has left it.
         Operation::Remove.on(beside, disk.remove(beside))?;
         created = disk.create(beside, mode);
     }
@@ -408,6 +422,7 @@ fn beside(path: &Path) -> PathBuf {
 pub const PRIVATE: u32 = 0o600;
 /// Mode of a snapshot file (cli.md 3.9).
 pub(crate) const SHARED: u32 = 0o644;
+/// The longest chain of symbolic links that is followed, as on Linux.
 const LINKS_MAX: usize = 40;
 
 #[cfg(all(test, unix))]

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use super::parent;
 use crate::files::durable::{Attributes, Disk};
-use crate::os::sys::files;
+use crate::os::sys::{Permissions, files};
 
 /// The host's file system.
 #[derive(Clone, Copy, Debug, Default)]
@@ -32,7 +32,7 @@ impl Disk for RealDisk {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             found => found?,
         };
-        let (mode, uid, gid) = files::permissions(&found);
+        let Permissions { mode, uid, gid } = files::permissions(&found);
         Ok(Some(Attributes {
             regular: found.is_file(),
             mode,
@@ -56,7 +56,8 @@ impl Disk for RealDisk {
         wanted: Attributes,
         like: &Path,
     ) -> io::Result<()> {
-        files::set_permissions(file, (wanted.mode, wanted.uid, wanted.gid), like)
+        let Attributes { mode, uid, gid, .. } = wanted;
+        files::set_permissions(file, Permissions { mode, uid, gid }, like)
     }
 
     fn write(&mut self, file: &mut File, bytes: &[u8]) -> io::Result<usize> {

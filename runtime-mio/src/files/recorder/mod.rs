@@ -45,12 +45,14 @@ pub(crate) struct Recorder {
     limit: u64,
     /// Start time of this run in nanoseconds of Unix time. Stored in each of its segments.
     run: u64,
-    /// Number in the next file's name. `number` below counts the segments of this run.
-    next: u64,
-    number: u64,
+    /// The number in the next file's name. It continues after the files of earlier runs.
+    next_file: u64,
+    /// The number of the next segment within this run.
+    next_segment: u64,
+    /// `None` during a pause.
     segment: Option<Segment>,
     /// Nothing is recorded before this time, because a write failed.
-    pause: Option<Time>,
+    paused_until: Option<Time>,
     /// `true` if the interruption has been logged.
     is_interrupted: bool,
     writer: Writer,
@@ -81,12 +83,13 @@ impl Notice {
     }
 }
 
+/// The segment that is being recorded.
 struct Segment {
     record: record::Writer,
     /// Time of the input that the core is handling.
     handling: Option<Time>,
     /// Bytes of the segment's head, including the checkpoint.
-    head: u64,
+    head_bytes: u64,
     /// Bytes of the whole segment.
     bytes: u64,
 }
@@ -95,7 +98,7 @@ impl Segment {
     /// Returns `true` if the next segment is due. A segment with a large checkpoint continues until
     /// its inputs are as large, because otherwise most of the recording would be checkpoints.
     const fn is_full(&self, limit: u64) -> bool {
-        self.bytes >= limit / PARTS && self.bytes >= self.head.saturating_mul(2)
+        self.bytes >= limit / PARTS && self.bytes >= self.head_bytes.saturating_mul(2)
     }
 }
 
@@ -131,7 +134,8 @@ impl Recorder {
                 let why = format!("no number is left for a segment behind {}", path.display());
                 return Err(io::Error::new(io::ErrorKind::InvalidData, why));
             }
-            last => last.map_or(0, |(number, _)| number + 1),
+            Some((number, _)) => number + 1,
+            None => 0,
         };
         let limit = options.limit;
         let mut files = Segments::new(options);
@@ -141,10 +145,10 @@ impl Recorder {
         Ok(Self {
             limit,
             run,
-            next: next + 1,
-            number: 1,
+            next_file: next + 1,
+            next_segment: 1,
             segment: Some(segment),
-            pause: None,
+            paused_until: None,
             is_interrupted: false,
             writer,
         })
@@ -167,6 +171,7 @@ impl Recorder {
         self.record(node, at, |writer, out| writer.request(at, id, request, out))
     }
 
+    /// Records an input with `write`, in a new segment if one is due.
     fn record(
         &mut self,
         node: &Node,
@@ -174,7 +179,7 @@ impl Recorder {
         write: impl FnOnce(&record::Writer, &mut Vec<u8>),
     ) -> Option<Notice> {
         let notice = self.check_writer(at);
-        if self.pause.is_some_and(|until| at < until) {
+        if self.paused_until.is_some_and(|until| at < until) {
             return notice;
         }
         if self
@@ -226,11 +231,15 @@ impl Recorder {
         };
         if let Some(trouble) = trouble {
             self.segment = None;
-            self.pause = Some(now + RETRY_INTERVAL);
-            let is_news = !std::mem::replace(&mut self.is_interrupted, true);
-            return is_news.then_some(Notice::Interrupted(trouble));
+            self.paused_until = Some(now + RETRY_INTERVAL);
+            if self.is_interrupted {
+                return None;
+            }
+            self.is_interrupted = true;
+            return Some(Notice::Interrupted(trouble));
         }
-        if report.has_begun && self.pause.is_none() && std::mem::take(&mut self.is_interrupted) {
+        if report.has_begun && self.paused_until.is_none() && self.is_interrupted {
+            self.is_interrupted = false;
             return Some(Notice::Resumed);
         }
         report.warning.map(Notice::Warning)
@@ -247,16 +256,16 @@ impl Recorder {
     /// Ends a segment and begins the next.
     fn begin_segment(&mut self, node: &Node) {
         self.end_segment();
-        if self.pause.take().is_some() {
+        if self.paused_until.take().is_some() {
             // Skips a number, so that a replay does not take this segment for the continuation of
             // the last one.
-            self.number += 1;
+            self.next_segment += 1;
         }
-        let (segment, head) = Segment::begin(self.run, self.number, node);
-        self.writer.push(Job::Begin(self.next, head));
+        let (segment, head) = Segment::begin(self.run, self.next_segment, node);
+        self.writer.push(Job::Begin(self.next_file, head));
         self.segment = Some(segment);
-        self.next += 1;
-        self.number += 1;
+        self.next_file += 1;
+        self.next_segment += 1;
     }
 
     /// Ends the recording and waits up to `timeout` for the disk. Returns `true` if everything is
@@ -284,16 +293,14 @@ impl Segment {
             checkpoint: node.checkpoint(),
         };
         let record = record::Writer::begin(&head, &mut bytes);
-        let head = bytes.len() as u64;
-        (
-            Self {
-                record,
-                handling: None,
-                head,
-                bytes: head,
-            },
-            bytes,
-        )
+        let head_bytes = bytes.len() as u64;
+        let segment = Self {
+            record,
+            handling: None,
+            head_bytes,
+            bytes: head_bytes,
+        };
+        (segment, bytes)
     }
 }
 

@@ -130,13 +130,13 @@ fn the_oldest_segments_go_and_the_rest_replays() {
         .map(|path| std::fs::metadata(path).expect("it is there"));
     let total: u64 = sizes
         .map(|meta| {
-            assert!(cfg!(windows) || permissions(&meta).0 == 0o600);
+            assert!(cfg!(windows) || permissions(&meta).mode == 0o600);
             meta.len()
         })
         .sum();
     assert!(total <= limit + limit / PARTS, "{total} bytes");
     let directory = std::fs::metadata(&path).expect("it is there");
-    assert!(cfg!(windows) || permissions(&directory).0 == 0o700);
+    assert!(cfg!(windows) || permissions(&directory).mode == 0o700);
     let (head, again, _, inputs) = replay_file(&left[0]);
     let next = replay_file(&left[1]).0;
     assert_eq!(
@@ -378,21 +378,21 @@ fn a_checkpoint_larger_than_a_segment_is_not_written_before_every_input() {
     let mut node = node();
     // A limit of 128 bytes means segments of 16 bytes. Every checkpoint is larger.
     let mut recorder = begin(directory.path(), 128, &node);
-    let head = recorder.segment.as_ref().expect("a segment").head;
+    let head = recorder.segment.as_ref().expect("a segment").head_bytes;
     for second in 0..400 {
         assert_eq!(tick(&mut recorder, &mut node, second), None);
         assert!(
             recorder
                 .segment
                 .as_ref()
-                .is_some_and(|segment| segment.bytes < segment.head * 2 + 100)
+                .is_some_and(|segment| segment.bytes < segment.head_bytes * 2 + 100)
         );
     }
-    assert!(recorder.number > 1, "there is a next segment");
+    assert!(recorder.next_segment > 1, "there is a next segment");
     assert!(
-        recorder.number * head < 400 * 100,
+        recorder.next_segment * head < 400 * 100,
         "{} checkpoints of {head} bytes",
-        recorder.number
+        recorder.next_segment
     );
     let left = files(directory.path());
     assert_eq!(left.len(), 1, "the one that is written is left: {left:?}");

@@ -1,4 +1,9 @@
 //! The thread that writes a recording. A blocked disk must not block the agent.
+//!
+//! The record of an input is *held* while the core handles it, and *settled* afterwards, when it is
+//! known whether a shorter form is enough. If the core hangs or panics meanwhile, the thread writes
+//! the held record by itself. After a failed write the queue is dropped, and the recorder learns of
+//! it from the next [`Report`].
 
 use std::collections::VecDeque;
 use std::io;
@@ -146,7 +151,8 @@ fn run(shared: &Watched<State>, mut segments: Segments) {
         state.appended -= job.appended();
         if let Err(error) = written {
             state.waiting.clear();
-            (state.jobs, state.appended) = (0, 0);
+            state.jobs = 0;
+            state.appended = 0;
             state.report.failure = Some(error);
         } else if matches!(job, Job::Begin(..)) {
             state.report.has_begun = true;

@@ -18,8 +18,14 @@ pub use unix::*;
 #[cfg(windows)]
 pub use windows::*;
 
-/// The permission bits, user id and group id of a file.
-pub(crate) type Permissions = (u32, u32, u32);
+/// The mode and the owner of a file. All are 0 on Windows.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Permissions {
+    /// The permission bits.
+    pub(crate) mode: u32,
+    pub(crate) uid: u32,
+    pub(crate) gid: u32,
+}
 
 /// Returns `true` if macOS or FreeBSD refused a datagram because ARP got no answer. Linux drops it
 /// silently.

@@ -48,7 +48,11 @@ pub(crate) fn link_loop() -> io::Error {
 }
 
 pub(crate) fn permissions(file: &Metadata) -> Permissions {
-    (file.mode() & 0o7777, file.uid(), file.gid())
+    Permissions {
+        mode: file.mode() & 0o7777,
+        uid: file.uid(),
+        gid: file.gid(),
+    }
 }
 
 /// Returns `true` if every user of the host can read the file.
@@ -89,13 +93,10 @@ pub(crate) fn truncate(file: &File, len: u64) -> io::Result<()> {
 
 /// Gives a file the mode, the access list of the file at `like` and, where permitted, the owner and
 /// group. If the group or the list cannot be copied, the group gets only what all users have.
-pub(crate) fn set_permissions(
-    file: &File,
-    (mode, uid, gid): Permissions,
-    like: &Path,
-) -> io::Result<()> {
-    let has = file.metadata()?;
-    if (has.uid(), has.gid()) != (uid, gid) {
+pub(crate) fn set_permissions(file: &File, wanted: Permissions, like: &Path) -> io::Result<()> {
+    let Permissions { mode, uid, gid } = wanted;
+    let current = file.metadata()?;
+    if current.uid() != uid || current.gid() != gid {
         // Only root can change the owner, but every user can set a group that they belong to.
         let both = fchown(file, Some(uid), Some(gid));
         match both.or_else(|_| fchown(file, None, Some(gid))) {

@@ -22,7 +22,11 @@ pub(crate) fn link_loop() -> io::Error {
 }
 
 pub(crate) const fn permissions(_file: &Metadata) -> Permissions {
-    (0, 0, 0)
+    Permissions {
+        mode: 0,
+        uid: 0,
+        gid: 0,
+    }
 }
 
 /// Returns `false`, because access lists are not read.
