@@ -182,6 +182,16 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 // The modules stand in layers: each imports only from those that follow it. A test checks that.
+//
+// testing  A simulated driver, for the tests of programs.
+// agent    The interface for programs: `Agent`, `Builder`, and the feeds of events.
+// driver   The poll loop around one node. Its header says which threads there are.
+// gossip   Datagrams, streams and name lookups for the core.
+// files    Snapshots, tags, keys and recordings.
+// log      The log, its rate limits and its output.
+// os       Clocks, threads, sockets and addresses.
+// go       Go's syntax of durations and numbers.
+// limits   The limits of the library. The daemon has its own.
 
 #[cfg(feature = "testing")]
 pub mod testing;

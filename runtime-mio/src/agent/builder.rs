@@ -1,4 +1,8 @@
 //! Settings and start of an agent.
+//!
+//! A [`Builder`] only collects values, so all errors come from the start. [`Builder::start`] opens the
+//! sockets in the caller's thread, and then moves the driver into its own. `testing::Cluster` starts a
+//! simulated agent from the same builder, and shares the functions `config` and `into_agent`.
 
 use std::fmt;
 use std::io::{self, ErrorKind};
@@ -25,7 +29,6 @@ use crate::driver::parts::{NoParts, Setup, Startup};
 #[cfg(feature = "record")]
 use crate::files::recorder::RecordOptions;
 use crate::log::Journal;
-use crate::log::outlet::Sink;
 use crate::os::address::{self, GOSSIP_PORT};
 
 /// Time between two attempts to reach the addresses of [`Builder::join`].
@@ -209,7 +212,8 @@ impl Builder {
     /// means "not set" in those files. A negative duration turns off `gossip_to_dead`,
     /// `push_pull_interval`, `dead_reclaim` and `refused_grace`.
     pub fn setting(mut self, name: impl Into<String>, value: impl fmt::Display) -> Self {
-        let (name, value) = (name.into(), value.to_string());
+        let name = name.into();
+        let value = value.to_string();
         self.settings.push(Arc::new(move |config, options| {
             setting::apply(&name, &value, config, options)
         }));
@@ -268,6 +272,29 @@ impl Builder {
         let advertise =
             advertise.map_err(|error| Error::Start(format!("advertised address: {error}")))?;
         let readers = Readers::new(self.catches_up());
+        let mut options = self.take_driver_options(bind, advertise)?;
+        options.feeds = Some(Box::new(readers.clone()));
+        let driver = Driver::start(options, Embedded).map_err(failure)?;
+        let addr = driver.gossip_addr();
+        let controls = driver.controls();
+        let feeds = EndFeeds(readers.clone());
+        let run = move || {
+            let _feeds = feeds;
+            driver.run()
+        };
+        let thread = thread::Builder::new()
+            .name("villein".to_owned())
+            .spawn(run)
+            .map_err(|error| Error::Start(error.to_string()))?;
+        Ok(self.into_agent(bind.port(), addr, controls, readers, Some(thread)))
+    }
+
+    /// Returns the options of a real driver, and moves the paths and the log function into them.
+    fn take_driver_options(
+        &mut self,
+        bind: SocketAddr,
+        advertise: Option<SocketAddr>,
+    ) -> Result<Options, Error> {
         let (config, node_options) = self.config(bind)?;
         let mut options = Options::new(config, bind);
         options.node = node_options;
@@ -275,28 +302,20 @@ impl Builder {
         options.advertises_bound_port = self.advertises_no_port() && bind.port() == 0;
         options.files.snapshot = self.snapshot.take();
         #[cfg(feature = "record")]
-        {
-            options.record = self.record.take().map(|directory| RecordOptions {
+        if let Some(directory) = self.record.take() {
+            options.record = Some(RecordOptions {
                 directory,
                 limit: RECORD_BYTES,
             });
         }
-        (options.log_level, options.sink) = match self.take_log() {
-            Some(line) => (Level::Debug, Box::new(LogLines(line)) as Sink),
-            None => (Level::Err, Box::new(io::sink()) as Sink),
-        };
-        options.feeds = Some(Box::new(readers.clone()));
-        let driver = Driver::start(options, Embedded).map_err(failure)?;
-        let (addr, controls) = (driver.gossip_addr(), driver.controls());
-        let feeds = EndFeeds(readers.clone());
-        let thread = thread::Builder::new()
-            .name("villein".to_owned())
-            .spawn(move || {
-                let _feeds = feeds;
-                driver.run()
-            });
-        let thread = Some(thread.map_err(|error| Error::Start(error.to_string()))?);
-        Ok(self.into_agent(bind.port(), addr, controls, readers, thread))
+        if let Some(on_log) = self.take_log() {
+            options.log_level = Level::Debug;
+            options.sink = Box::new(LogLines(on_log));
+        } else {
+            options.log_level = Level::Err;
+            options.sink = Box::new(io::sink());
+        }
+        Ok(options)
     }
 
     /// Returns the handle of an agent whose driver has started.
@@ -373,9 +392,13 @@ impl Builder {
         }
         // A program that stops leaves the cluster, and its next start must find the others
         // nevertheless.
-        config.serf.snapshot = self.snapshot.is_some().then_some(SnapshotConfig {
-            rejoin_after_leave: true,
-        });
+        config.serf.snapshot = if self.snapshot.is_some() {
+            Some(SnapshotConfig {
+                rejoin_after_leave: true,
+            })
+        } else {
+            None
+        };
         let mut options = NodeOptions::default();
         options.replay = self.replay;
         for setting in &self.settings {

@@ -1,4 +1,7 @@
-//! Events of the cluster.
+//! The events and members that a program sees.
+//!
+//! These types mirror those of the core, with strings where the core has bytes. `readers.rs` delivers
+//! them.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -205,8 +208,10 @@ impl Query {
     /// Sends an answer. The result is an error if the answer is too late, too long, or not the
     /// first one.
     pub fn try_answer(&self, payload: impl AsRef<[u8]>) -> Pending<()> {
-        let (query, payload) = (self.key, payload.as_ref().into());
-        let command = Command::Respond { query, payload };
+        let command = Command::Respond {
+            query: self.key,
+            payload: payload.as_ref().into(),
+        };
         request_or_warn(
             &self.controls,
             command,

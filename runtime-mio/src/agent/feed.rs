@@ -1,4 +1,12 @@
 //! Channels from the agent to the threads and tasks of its program.
+//!
+//! The agent must never wait for a reader, and a reader may be a thread, an async task or a test on a
+//! simulated clock. So a feed is a queue under a lock, whose sender wakes both a waiting thread and a
+//! waiting task. A [`Pending`] result is a feed with one item.
+//!
+//! A feed of events has a [`Bound`] for each [`Lane`], so that a flood of one kind does not displace
+//! the others. A full lane leaves a gap in the queue, and counts what it drops until the reader has
+//! reached that gap. There the reader gets one item with the count.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -25,14 +33,22 @@ pub struct Feed<T>(Arc<Watched<State<T>>>);
 pub(crate) struct Sender<T>(Arc<Watched<State<T>>>);
 
 struct State<T> {
-    /// `None` marks the place where a lane began to drop items.
-    items: VecDeque<(Lane, Option<T>)>,
+    items: VecDeque<Entry<T>>,
     bound: Option<Bound<T>>,
+    /// Indexed by [`Lane`].
     lanes: [Usage; 3],
     /// A blocking read has to advance the simulation, because no thread does.
     simulation: Option<Weak<dyn Simulation>>,
+    /// The task that waits for the next item.
     task: Option<Waker>,
+    /// Set once the sender is dropped.
     is_over: bool,
+}
+
+enum Entry<T> {
+    Item(Lane, T),
+    /// The place where a lane began to drop items.
+    Gap(Lane),
 }
 
 /// A kind of item with a bound of its own. Items of all lanes are read in one order.
@@ -80,33 +96,56 @@ pub(crate) fn feed<T>(
 
 impl<T> State<T> {
     fn take(&mut self) -> Option<T> {
-        let (lane, item) = self.items.pop_front()?;
-        let usage = &mut self.lanes[lane as usize];
-        let Some(item) = item else {
-            return Some((self.bound.as_ref()?.lost)(mem::take(&mut usage.lost)));
-        };
-        usage.queued -= 1;
-        usage.bytes -= self.bound.as_ref().map_or(0, |it| (it.bytes_of)(&item));
-        Some(item)
+        match self.items.pop_front()? {
+            Entry::Item(lane, item) => {
+                let bytes = self.bytes_of(&item);
+                let usage = &mut self.lanes[lane as usize];
+                usage.queued -= 1;
+                usage.bytes -= bytes;
+                Some(item)
+            }
+            Entry::Gap(lane) => {
+                let bound = self.bound.as_ref()?;
+                let count = mem::take(&mut self.lanes[lane as usize].lost);
+                Some((bound.lost)(count))
+            }
+        }
     }
 
+    /// Returns `false` if the item was dropped.
     fn push(&mut self, lane: Lane, item: T) -> bool {
+        if !self.has_room(lane) {
+            let usage = &mut self.lanes[lane as usize];
+            if usage.lost == 0 {
+                self.items.push_back(Entry::Gap(lane));
+            }
+            usage.lost += 1;
+            return false;
+        }
+        let bytes = self.bytes_of(&item);
         let usage = &mut self.lanes[lane as usize];
-        let has_room = |bound: &Bound<T>| {
-            usage.queued < bound.items
-                || (matches!(lane, Lane::UserEvents) && usage.bytes < bound.user_bytes)
-        };
-        if usage.lost == 0 && self.bound.as_ref().is_none_or(has_room) {
-            usage.bytes += self.bound.as_ref().map_or(0, |it| (it.bytes_of)(&item));
-            usage.queued += 1;
-            self.items.push_back((lane, Some(item)));
+        usage.queued += 1;
+        usage.bytes += bytes;
+        self.items.push_back(Entry::Item(lane, item));
+        true
+    }
+
+    fn has_room(&self, lane: Lane) -> bool {
+        let Some(bound) = &self.bound else {
             return true;
+        };
+        let usage = &self.lanes[lane as usize];
+        if usage.lost > 0 {
+            return false;
         }
-        if usage.lost == 0 {
-            self.items.push_back((lane, None));
-        }
-        usage.lost += 1;
-        false
+        usage.queued < bound.items
+            || (matches!(lane, Lane::UserEvents) && usage.bytes < bound.user_bytes)
+    }
+
+    fn bytes_of(&self, item: &T) -> usize {
+        self.bound
+            .as_ref()
+            .map_or(0, |bound| (bound.bytes_of)(item))
     }
 }
 
@@ -120,13 +159,16 @@ impl<T> Sender<T> {
         self.0.lock().lanes.iter().map(|it| it.queued).sum()
     }
 
+    /// Changes the state, and wakes the reader after the lock is released.
     fn change<R>(&self, change: impl FnOnce(&mut State<T>) -> R) -> R {
         let mut state = self.0.lock();
         let result = change(&mut state);
         let task = state.task.take();
         drop(state);
         self.0.notify();
-        task.into_iter().for_each(Waker::wake);
+        if let Some(task) = task {
+            task.wake();
+        }
         result
     }
 
@@ -204,6 +246,7 @@ impl<T> Feed<T> {
             }
             None => {
                 drop(state);
+                // The feed may have ended because a panic has stopped the simulation.
                 if let Some(simulation) = self.simulation().and_then(|it| it.upgrade()) {
                     simulation.repeat_panic();
                 }
@@ -239,7 +282,9 @@ impl<T: Send + 'static> Feed<T> {
 
     pub(crate) fn into_task(self, mut read: impl FnMut(T) + Send + 'static) -> Task {
         Box::new(move || {
-            std::iter::from_fn(|| self.try_take()).for_each(&mut read);
+            while let Some(item) = self.try_take() {
+                read(item);
+            }
             !self.is_over()
         })
     }

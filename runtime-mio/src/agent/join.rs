@@ -1,15 +1,18 @@
 //! Joins a cluster, and says why that has failed.
+//!
+//! [`join`] is one attempt. [`joined`] waits for the attempts that the node makes by itself. Those have
+//! no reply, so after its timeout it makes one more, whose errors are the reason.
 
 use std::fmt;
 use std::time::Duration;
 
 use villein_core::command::{ExchangeError, JoinError as TargetError};
 use villein_core::wire::WireError;
-use villein_core::{Command, Node, Reply, Status, StreamError};
+use villein_core::{Command, Node, Reply, Status, StreamError, Time};
 
 use crate::agent::feed::{Pending, Sender, pending};
 use crate::agent::request::{Error, refusal, request};
-use crate::driver::controls::{Control, Controls};
+use crate::driver::controls::{Control, Controls, NextCall, Observer};
 
 /// The reason why [`Agent::try_joined`](crate::Agent::try_joined) or
 /// [`Agent::try_join`](crate::Agent::try_join) has found no cluster. `Display` writes the problem
@@ -96,6 +99,7 @@ pub(super) fn flat<T>(outcome: Result<T, JoinError>) -> Result<T, Error> {
     outcome.map_err(Error::from)
 }
 
+/// Makes one attempt. The result is the number of addresses that have answered.
 pub(super) fn join<R: Send + 'static>(
     controls: &Controls,
     command: Command,
@@ -121,47 +125,85 @@ pub(super) fn joined<R: Send + 'static>(
     wrap: Wrap<(), R>,
 ) -> Pending<R> {
     let (sender, pending) = pending(controls.simulation());
-    let (mut waiter, mut deadline) = (Some((sender, attempt, controls.clone())), None);
-    controls.notify(Control::Observe(Box::new(move |node, now| {
-        let deadline = *deadline.get_or_insert(now + timeout);
-        let is_alone = is_alone(node);
-        if is_alone && now < deadline {
-            return waiter.as_ref()?.0.is_read().then_some(deadline);
-        }
-        let (sender, attempt, controls) = waiter.take()?;
-        if is_alone {
-            join_once_more(&controls, attempt, sender, wrap);
-        } else {
-            sender.send(wrap(Ok(())));
-        }
-        None
-    })));
+    let wait = JoinWait {
+        timeout,
+        deadline: None,
+        attempt,
+        waiter: Some(Waiter {
+            sender,
+            wrap,
+            controls: controls.clone(),
+        }),
+    };
+    controls.notify(Control::Observe(Box::new(wait)));
     pending
 }
 
-/// A join also succeeds with the agent's own address, so the member list decides the result.
-fn join_once_more<R: Send + 'static>(
-    controls: &Controls,
+/// The driver's side of [`joined`], until its timeout.
+struct JoinWait<R> {
+    timeout: Duration,
+    /// Set by the first call, because only the driver knows the time.
+    deadline: Option<Time>,
     attempt: Command,
+    /// `None` once the wait has ended.
+    waiter: Option<Waiter<R>>,
+}
+
+/// The caller of [`joined`].
+struct Waiter<R> {
     sender: Sender<Result<R, Error>>,
     wrap: Wrap<(), R>,
-) {
-    let mut waiter = Some((sender, controls.clone()));
-    request::<()>(controls, attempt, move |reply| {
+    controls: Controls,
+}
+
+impl<R: Send + 'static> Observer for JoinWait<R> {
+    fn observe(&mut self, node: &Node, now: Time) -> NextCall {
+        let deadline = *self.deadline.get_or_insert(now + self.timeout);
+        let Some(waiter) = self.waiter.take() else {
+            return NextCall::Never;
+        };
+        if !is_alone(node) {
+            waiter.succeed();
+        } else if deadline <= now {
+            waiter.join_once_more(self.attempt.clone());
+        } else if waiter.sender.is_read() {
+            self.waiter = Some(waiter);
+            return NextCall::OnChangeOrAt(deadline);
+        }
+        NextCall::Never
+    }
+}
+
+impl<R: Send + 'static> Waiter<R> {
+    fn succeed(self) {
+        self.sender.send((self.wrap)(Ok(())));
+    }
+
+    fn join_once_more(self, attempt: Command) {
+        let controls = self.controls.clone();
+        // A join has one reply, but the function for replies must be callable more often.
+        let mut waiter = Some(self);
+        request::<()>(&controls, attempt, move |reply| {
+            waiter.take()?.on_last_attempt(reply);
+            None
+        });
+    }
+
+    /// A join also succeeds with the agent's own address, so the member list decides the result.
+    fn on_last_attempt(self, reply: Reply) {
         let failure = match reply {
-            Reply::Joined { errors, .. } => wrap(Err(JoinError::new(&errors))),
+            Reply::Joined { errors, .. } => (self.wrap)(Err(JoinError::new(&errors))),
             other => Err(refusal(other)),
         };
-        let (sender, controls) = waiter.take()?;
-        controls.notify(Control::Look(Box::new(move |node, _| {
-            sender.send(if is_alone(node) {
-                failure
+        let controls = self.controls.clone();
+        controls.notify(Control::Inspect(Box::new(move |node, _| {
+            if is_alone(node) {
+                self.sender.send(failure);
             } else {
-                wrap(Ok(()))
-            });
+                self.succeed();
+            }
         })));
-        None
-    });
+    }
 }
 
 fn is_alone(node: &Node) -> bool {

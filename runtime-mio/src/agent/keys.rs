@@ -1,4 +1,7 @@
 //! The encryption keys of the cluster.
+//!
+//! Each operation is a query to all members. If it fails, the error names the members that have not
+//! answered, and what the others have said.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,4 +1,8 @@
-//! The log as a program gets it.
+//! The log as a program gets it: a function that is called with a level and a line.
+//!
+//! That function may block, so it runs in the thread that writes the log's output. The queue to that
+//! thread carries only text. [`Queued`] therefore encodes the level as a letter, and [`LogLines`]
+//! decodes it on the other side.
 
 use std::io::{self, Write};
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -1,4 +1,13 @@
-//! An agent as a part of a program.
+//! The interface for programs: an [`Agent`] and the types of its requests and results.
+//!
+//! An `Agent` is a handle, and the node lives in the thread of its driver. Each call sends a
+//! [`Control`] message there, usually with a function for the replies. That function runs in the
+//! driver's thread, and passes the result back through a [`Feed`] (`feed.rs`). Events take the same
+//! way, through `readers.rs`. The simulated driver of `testing/` serves the same messages, so a
+//! program cannot tell the two apart.
+//!
+//! `builder.rs` starts an agent, and `request.rs` sends a command. Most other files have one kind of
+//! request each.
 
 pub(crate) mod builder;
 mod events;
@@ -66,6 +75,7 @@ impl fmt::Debug for WeakAgent {
     }
 }
 
+/// What the clones of an [`Agent`] share. Dropping it ends the agent.
 struct Running {
     name: String,
     addr: SocketAddr,
@@ -75,6 +85,7 @@ struct Running {
     join: Vec<JoinTarget>,
     crashes_on_drop: bool,
     replay: bool,
+    /// The driver's thread. A simulated agent has none.
     thread: Option<JoinHandle<Exit>>,
     /// Keeps a simulated cluster running after the test has dropped its own handle.
     _simulation: Option<Arc<dyn Simulation>>,
@@ -130,7 +141,7 @@ impl Agent {
     ///
     /// This call [blocks briefly](crate#which-calls-block), unlike [`Agent::watch_members`].
     pub fn members(&self) -> Vec<Member> {
-        self.look(|node, _| node.members().iter().map(Member::listed).collect())
+        self.inspect(|node, _| node.members().iter().map(Member::listed).collect())
             .unwrap_or_default()
     }
 
@@ -141,7 +152,7 @@ impl Agent {
     ///
     /// This call [blocks briefly](crate#which-calls-block).
     pub fn contact(&self) -> Contact {
-        self.look(|node, _| node.contact())
+        self.inspect(|node, _| node.contact())
             .unwrap_or(Contact::CutOff)
     }
 
@@ -299,7 +310,8 @@ impl Agent {
                 query.answer(answer(&query));
             }
         };
-        let (controls, query) = (self.0.controls.clone(), name.clone());
+        let controls = self.0.controls.clone();
+        let query = name.clone();
         let warn = move |message: &str| {
             let warning = format!("agent: The function for query '{query}' panicked: {message}");
             controls.notify(Control::Warn(warning));
@@ -381,7 +393,7 @@ impl Agent {
     /// `None` if one of the two members has none yet.
     pub fn round_trip(&self, name: &str) -> Option<Duration> {
         let name = Name::from(name);
-        self.look(move |node, _| {
+        self.inspect(move |node, _| {
             let own = node.coordinate(&node.config().name)?;
             Some(own.distance(&node.coordinate(&name)?))
         })?
@@ -391,7 +403,7 @@ impl Agent {
     /// slow, or that its network loses packets. The score is also 0 while no other member is alive,
     /// so use [`Agent::contact`] to find out whether this member is cut off.
     pub fn health(&self) -> u8 {
-        self.look(|node, _| node.stats().health_score)
+        self.inspect(|node, _| node.stats().health_score)
             .unwrap_or_default()
     }
 
@@ -400,7 +412,7 @@ impl Agent {
     /// This call [blocks briefly](crate#which-calls-block).
     pub fn stats(&self) -> Stats {
         let readers = self.0.readers.clone();
-        self.look(move |node, counters| Stats::new(node, counters, &readers))
+        self.inspect(move |node, counters| Stats::new(node, counters, &readers))
             .unwrap_or_default()
     }
 
@@ -413,7 +425,7 @@ impl Agent {
         let (reader, feed) = Reader::new(self.0.controls.simulation(), only_query);
         let readers = self.0.readers.clone();
         // This waits, because an event that is sent right after the call must not pass the feed.
-        self.look(move |node, _| readers.add(reader, &node.members()));
+        self.inspect(move |node, _| readers.add(reader, &node.members()));
         feed
     }
 
@@ -422,13 +434,13 @@ impl Agent {
     }
 
     /// Returns what a function reads from the node. Returns `None` if the agent has ended.
-    fn look<T: Send + 'static>(
+    fn inspect<T: Send + 'static>(
         &self,
         read: impl FnOnce(&Node, Counters) -> T + Send + 'static,
     ) -> Option<T> {
         let (sender, mut feed) = feed::feed(self.0.controls.simulation(), None);
-        let look = move |node: &Node, counters| sender.send(read(node, counters));
-        self.0.controls.notify(Control::Look(Box::new(look)));
+        let inspect = move |node: &Node, counters| sender.send(read(node, counters));
+        self.0.controls.notify(Control::Inspect(Box::new(inspect)));
         match self.0.controls.simulation() {
             // The result is there without advancing the cluster, which a read must not do.
             Some(_) => feed.wait_for(Duration::ZERO),

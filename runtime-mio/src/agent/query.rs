@@ -1,4 +1,8 @@
 //! Queries to other members.
+//!
+//! The core replies to a query several times. The first reply resolves the pending result to a feed,
+//! and each response becomes an item of it. After the last reply the driver drops the function that
+//! holds the sender, which ends the feed.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -92,6 +96,7 @@ impl Answer {
 }
 
 /// Sends a query.
+/// Starts a query.
 pub(super) fn ask(controls: &Controls, question: Question) -> Pending<Feed<Answer>> {
     for filter in &question.0.filters {
         // Members ignore a query with an invalid expression.

@@ -1,4 +1,8 @@
 //! Distributes the events of an agent to the program's feeds, and ends these with the agent.
+//!
+//! Each call of `Agent::events` or `Agent::on_query` adds a [`Reader`]. The driver converts each event
+//! of the core once, and offers a copy to all readers. Each has its own bound, so a slow one loses
+//! only its own events.
 
 use std::sync::{Arc, Weak};
 
@@ -24,13 +28,21 @@ struct State {
     readers: Vec<Reader>,
     /// Keeps user events until the program opens its first feed. Past events arrive right after the
     /// join, which a program usually awaits first.
-    backlog: Option<(Reader, Feed<Event>)>,
+    backlog: Option<Backlog>,
+    /// The number of events that readers have lost because their feeds were full.
     lost: u64,
     /// The callers of `Agent::shutdown`.
     end_waiters: Vec<Sender<Result<(), Error>>>,
     has_ended: bool,
 }
 
+/// Both ends of a feed that the program has not asked for yet.
+struct Backlog {
+    reader: Reader,
+    feed: Feed<Event>,
+}
+
+/// The agent's end of one feed of events.
 pub(super) struct Reader {
     sender: Sender<Event>,
     /// If set, the reader gets only the queries with this name.
@@ -67,17 +79,20 @@ impl Reader {
             (Event::User(_), None) => Lane::UserEvents,
             (_, None) => Lane::Other,
         };
-        (!self.sender.send_in(lane, event.clone())).into()
+        let is_queued = self.sender.send_in(lane, event.clone());
+        if is_queued { 0 } else { 1 }
     }
 }
 
 impl Readers {
     /// Creates the readers of an agent. If it `catches_up` on past events, its first feed gets those.
     pub(crate) fn new(catches_up: bool) -> Self {
-        Self(Arc::new(Watched::new(State {
-            backlog: catches_up.then(|| Reader::new(None, None)),
-            ..State::default()
-        })))
+        let mut state = State::default();
+        if catches_up {
+            let (reader, feed) = Reader::new(None, None);
+            state.backlog = Some(Backlog { reader, feed });
+        }
+        Self(Arc::new(Watched::new(state)))
     }
 
     /// Adds a reader. Its first events are the live members, and then the backlog.
@@ -89,9 +104,9 @@ impl Readers {
             }
         }
         if reader.only_query.is_none()
-            && let Some((_, backlog)) = state.backlog.take()
+            && let Some(backlog) = state.backlog.take()
         {
-            while let Some(event) = backlog.try_take() {
+            while let Some(event) = backlog.feed.try_take() {
                 if let Event::Lost(count) = event {
                     state.lost += count;
                 }
@@ -124,8 +139,11 @@ impl Readers {
 
     fn publish(&self, event: &Event) {
         let state = &mut *self.0.lock();
-        if let (Some((backlog, _)), Event::User(_) | Event::Missed(_)) = (&state.backlog, event) {
-            backlog.offer(event);
+        if let Some(backlog) = &state.backlog
+            && matches!(event, Event::User(_) | Event::Missed(_))
+        {
+            // Its losses are counted when the first reader takes it over.
+            backlog.reader.offer(event);
         }
         state.readers.retain(|it| it.sender.is_read());
         for reader in &state.readers {
@@ -159,8 +177,11 @@ impl Feeds for Readers {
     }
 
     fn on_missed(&self, missed: &villein_core::Missed) {
-        let (count, first, last) = (missed.count, missed.first.0, missed.last.0);
-        self.publish(&Event::Missed(Missed { count, first, last }));
+        self.publish(&Event::Missed(Missed {
+            count: missed.count,
+            first: missed.first.0,
+            last: missed.last.0,
+        }));
     }
 
     fn on_contact(&self, contact: Contact) {
@@ -178,9 +199,12 @@ pub(crate) struct EndFeeds(pub(crate) Readers);
 
 impl Drop for EndFeeds {
     fn drop(&mut self) {
-        let mut state = self.0.0.lock();
+        let Self(Readers(state)) = self;
+        let mut state = state.lock();
         state.has_ended = true;
         state.readers.clear();
-        state.end_waiters.drain(..).for_each(|it| it.send(Ok(())));
+        for waiter in state.end_waiters.drain(..) {
+            waiter.send(Ok(()));
+        }
     }
 }

@@ -1,4 +1,7 @@
-//! Sends commands to the driver.
+//! Sends commands to the driver, and turns their replies into results for the program.
+//!
+//! The function that reads the replies runs in the driver's thread. If the agent ends first, that
+//! function is dropped with its sender, and the result is [`Error::Ended`].
 
 use std::fmt;
 
@@ -58,9 +61,9 @@ pub(super) fn request<T: Send + 'static>(
             sender.send(result);
         }
     });
-    if let Err(Control::Command(_, mut on_reply)) =
-        controls.send(Control::Command(Box::new(command), on_reply))
-    {
+    // A full queue hands the message back. That is reported as if the node had refused it.
+    let sent = controls.send(Control::Command(Box::new(command), on_reply));
+    if let Err(Control::Command(_, mut on_reply)) = sent {
         on_reply(Reply::Failed(CommandError::Busy));
     }
     pending

@@ -1,4 +1,8 @@
 //! Runs: one handler on many members, with a result for each.
+//!
+//! The core reports a run as a series of updates. The first one resolves the pending result, to a
+//! feed or to an error. Of the others, only the members' results reach that feed. Once the program has
+//! dropped it, the next update makes the driver end the run.
 
 use std::time::Duration;
 
@@ -121,11 +125,13 @@ pub struct RunResult {
 }
 
 /// Starts a run.
+/// Starts a run.
 pub(super) fn start(controls: &Controls, run: Run) -> Pending<Feed<RunResult>> {
     let (started, pending) = pending(controls.simulation());
     let (results, feed) = feed(controls.simulation(), None);
     // Dropping the sender frees the feed if the program has dropped the pending result.
     let mut start = Some((started, feed));
+    // The member that has left, which the core reports before its result.
     let mut left = None;
     let on_update = Box::new(move |update| {
         if let Some((started, feed)) = start.take() {

@@ -1,4 +1,9 @@
 //! The things that a part of the agent may use while the loop calls it.
+//!
+//! [`Driver::call`] lends a part a [`Context`]: the node to read, the log, the time, and a queue for
+//! its commands. The part cannot change the node itself, because the loop may be in the middle of the
+//! node's outputs. The loop carries out the commands after the call. A part gives each a *ticket*, a
+//! value of its own choice, which comes back with the replies.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -9,15 +14,13 @@ use villein_core::command::Command;
 use villein_core::io::RequestId;
 use villein_core::{Node, Request, Stimulus, Time};
 
+use crate::driver::Driver;
 use crate::driver::parts::Parts;
 use crate::driver::shutdown::StopLimit;
-use crate::driver::{Driver, End, Stage};
+use crate::driver::stage::{End, LeaveDeadline, Stage};
 use crate::limits::HANDLERS_END_MAX;
 use crate::log::Journal;
 use crate::os::clock::Clock;
-
-/// Maximum duration of a leave before the agent stops, from when its user events are sent.
-pub(crate) const LEAVE_MAX: Duration = Duration::from_secs(3);
 
 /// The things that a part may use during a call. The loop carries out its commands after the call.
 pub struct Context<'a, Ticket> {
@@ -40,15 +43,16 @@ pub struct Context<'a, Ticket> {
 
 /// Commands for the core, and who gets their replies.
 pub(crate) struct Commands<Ticket> {
+    /// Who waits for a reply, by the id of the command.
     askers: BTreeMap<RequestId, Asker<Ticket>>,
-    next: u64,
-    given: Vec<(RequestId, Given)>,
-    /// Set once a leave has been requested.
-    leaves: bool,
+    next_id: u64,
+    /// What the core gets after the current call.
+    queue: Vec<(RequestId, Queued)>,
+    has_requested_leave: bool,
 }
 
 /// A command or a request for the core.
-enum Given {
+enum Queued {
     Command(Command),
     Request(Request),
 }
@@ -65,28 +69,28 @@ impl<Ticket> Commands<Ticket> {
     pub(crate) const fn new() -> Self {
         Self {
             askers: BTreeMap::new(),
-            next: 0,
-            given: Vec::new(),
-            leaves: false,
+            next_id: 0,
+            queue: Vec::new(),
+            has_requested_leave: false,
         }
     }
 
     /// Gives a command. The reply goes to `asker`.
     pub(crate) fn give(&mut self, asker: Asker<Ticket>, command: Command) {
-        self.push(asker, Given::Command(command));
+        self.push(asker, Queued::Command(command));
     }
 
-    fn push(&mut self, asker: Asker<Ticket>, given: Given) {
-        let id = RequestId(self.next);
-        self.next += 1;
+    fn push(&mut self, asker: Asker<Ticket>, queued: Queued) {
+        let id = RequestId(self.next_id);
+        self.next_id += 1;
         if !matches!(asker, Asker::Nobody) {
             self.askers.insert(id, asker);
         }
-        self.given.push((id, given));
+        self.queue.push((id, queued));
     }
 
-    /// Returns the requester of a command until [`Self::expect_more`] is called.
-    pub(crate) fn asker(&mut self, id: RequestId) -> Option<Asker<Ticket>> {
+    /// Removes the requester of a command. [`Self::expect_more`] puts it back for another reply.
+    pub(crate) fn take_asker(&mut self, id: RequestId) -> Option<Asker<Ticket>> {
         self.askers.remove(&id)
     }
 
@@ -104,7 +108,7 @@ impl<Ticket> Context<'_, Ticket> {
 
     /// Gives a request to the core. Its reply, if it has one, goes to `asker`.
     pub fn request(&mut self, asker: Asker<Ticket>, request: Request) {
-        self.commands.push(asker, Given::Request(request));
+        self.commands.push(asker, Queued::Request(request));
     }
 
     /// Returns the tickets of the commands that wait for a reply.
@@ -118,10 +122,10 @@ impl<Ticket> Context<'_, Ticket> {
 
     /// Returns `true` if commands wait for the end of this call.
     pub const fn has_commands(&self) -> bool {
-        !self.commands.given.is_empty()
+        !self.commands.queue.is_empty()
     }
 
-    /// Returns the commands with these tickets, which get no more replies.
+    /// Drops the further replies for these tickets, and returns the ids of their commands.
     pub fn forget(&mut self, is_gone: impl Fn(&Ticket) -> bool) -> Vec<RequestId> {
         let gone = self.tickets().filter(|(_, ticket)| is_gone(ticket));
         let gone = Vec::from_iter(gone.map(|(id, _)| id));
@@ -149,12 +153,12 @@ impl<Ticket> Context<'_, Ticket> {
 
     /// Returns `true` once a leave has been requested.
     pub const fn leaves(&self) -> bool {
-        self.commands.leaves
+        self.commands.has_requested_leave
     }
 
     /// Starts a graceful leave.
     pub fn leave(&mut self, asker: Asker<Ticket>) {
-        self.commands.leaves = true;
+        self.commands.has_requested_leave = true;
         self.journal
             .info(format_args!("agent: requesting graceful leave from Serf"));
         self.commands.give(asker, Command::Leave);
@@ -162,7 +166,7 @@ impl<Ticket> Context<'_, Ticket> {
 
     /// Leaves the cluster, then stops.
     pub fn leave_and_stop(&mut self, asker: Asker<Ticket>) {
-        *self.stage = Stage::Leaving(self.now + LEAVE_MAX);
+        *self.stage = Stage::Leaving(LeaveDeadline::new(self.now));
         // If a leave has already been requested, wait for that one.
         if !self.leaves() {
             self.leave(asker);
@@ -220,16 +224,16 @@ impl<P: Parts> Driver<P> {
 
     /// Gives a request to the core.
     pub fn request(&mut self, asker: Asker<P::Ticket>, request: Request) {
-        self.commands.push(asker, Given::Request(request));
+        self.commands.push(asker, Queued::Request(request));
         self.carry_out_commands();
     }
 
     fn carry_out_commands(&mut self) {
-        for (id, given) in mem::take(&mut self.commands.given) {
+        for (id, queued) in mem::take(&mut self.commands.queue) {
             let now = self.clock.now();
-            match given {
-                Given::Command(command) => self.feed(now, Stimulus::Command { id, command }),
-                Given::Request(request) => self.feed_request(now, id, request),
+            match queued {
+                Queued::Command(command) => self.feed(now, Stimulus::Command { id, command }),
+                Queued::Request(request) => self.feed_request(now, id, request),
             }
         }
     }

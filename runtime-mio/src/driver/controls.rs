@@ -25,9 +25,9 @@ pub enum Control {
     /// Start a run, and pass each of its updates to the function.
     Run(Box<Run>, OnUpdate),
     /// Call a function with the node.
-    Look(Look),
-    /// Call a function now, and whenever the members may have changed.
-    Observe(Observer),
+    Inspect(Inspector),
+    /// Call an observer now, and whenever the members may have changed.
+    Observe(Box<dyn Observer>),
     /// Log a warning.
     Warn(String),
     /// Leave the cluster, then stop.
@@ -42,10 +42,24 @@ pub type OnReply = Box<dyn FnMut(Reply) + Send>;
 /// A function that is called with each update of a run. It returns `false` to abandon the run.
 pub type OnUpdate = Box<dyn FnMut(RunUpdate) -> bool + Send>;
 
-type Look = Box<dyn FnOnce(&Node, Counters) + Send>;
+type Inspector = Box<dyn FnOnce(&Node, Counters) + Send>;
 
-/// Gets the node and the time. Returns the latest time for its next call, or `None` if it is done.
-pub(crate) type Observer = Box<dyn FnMut(&Node, Time) -> Option<Time> + Send>;
+/// Follows the member list from inside the driver.
+pub trait Observer: Send {
+    /// Reads the node. It may also be called if nothing has changed, and must not block.
+    fn observe(&mut self, node: &Node, now: Time) -> NextCall;
+}
+
+/// When an [`Observer`] wants to be called again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NextCall {
+    /// When the members may have changed.
+    OnChange,
+    /// The same, but at this time at the latest.
+    OnChangeOrAt(Time),
+    /// It is done, and is dropped.
+    Never,
+}
 
 /// What a driver has counted since its start.
 #[derive(Clone, Copy, Debug, Default)]
@@ -78,9 +92,12 @@ pub(crate) type Task = Box<dyn FnMut() -> bool + Send>;
 #[derive(Clone)]
 pub(crate) enum Backend {
     Thread(Arc<Waker>),
-    /// The simulation and the agent's host. Weak, because the simulation itself holds `Controls`.
     #[cfg_attr(not(feature = "testing"), expect(dead_code))]
-    Simulated(Weak<dyn Simulation>, usize),
+    Simulated {
+        /// Weak, because the simulation itself holds `Controls`.
+        simulation: Weak<dyn Simulation>,
+        host: usize,
+    },
 }
 
 /// A handle that controls a driver from any thread.
@@ -130,8 +147,10 @@ impl Controls {
         match &self.backend {
             // Waking fails only if the agent has ended.
             Backend::Thread(waker) => _ = waker.wake(),
-            Backend::Simulated(simulation, host) => {
-                simulation.upgrade().iter().for_each(|it| it.wake(*host))
+            Backend::Simulated { simulation, host } => {
+                if let Some(simulation) = simulation.upgrade() {
+                    simulation.wake(*host);
+                }
             }
         }
         Ok(())
@@ -147,7 +166,7 @@ impl Controls {
     pub(crate) fn simulation(&self) -> Option<Weak<dyn Simulation>> {
         match &self.backend {
             Backend::Thread(_) => None,
-            Backend::Simulated(simulation, _) => Some(simulation.clone()),
+            Backend::Simulated { simulation, .. } => Some(simulation.clone()),
         }
     }
 
@@ -169,6 +188,7 @@ impl Controls {
     /// Drops the waiting messages and all later ones, which fails their pending results.
     pub(super) fn close(&self) {
         self.queue.lock().is_closed = true;
+        // One by one, so that each is dropped while the queue is unlocked.
         while self.take(|_| true).is_some() {}
     }
 }

@@ -1,5 +1,34 @@
-//! The poll loop around one node. It runs the agent of this package's API and of the program
-//! `serf`.
+//! The poll loop around one node. It runs the agent of this package's API and of `serf agent`.
+//!
+//! The loop owns the node, its network and its files. Everything else is a *part* (`parts.rs`). One
+//! *turn* sleeps until a socket is ready or a deadline has come, passes arrivals and due
+//! timers to the core, and performs its outputs. All other work is *housekeeping*, which a turn skips
+//! if it has handled only datagrams.
+//!
+//! | File | Contents |
+//! |---|---|
+//! | `options.rs`, `start.rs` | The start |
+//! | `outputs.rs` | Performs the outputs and notes of the core |
+//! | `parts.rs`, `context.rs` | How the loop calls its parts, and what they may use |
+//! | `controls.rs`, `program.rs` | Serve an `Agent` without I/O, for this driver and the simulated one |
+//! | `own_address.rs` | Watches the advertised address |
+//! | `stage.rs`, `shutdown.rs` | The stages of an agent's life, and its end |
+//!
+//! # The loop never waits
+//!
+//! One thread runs the loop, and while it waits, the agent answers no probe. So operations that can
+//! block have threads of their own: name lookups, files and output, and in the daemon also scripts,
+//! mDNS, reloads and metrics. Most of these threads exist only while there is work.
+//! `os/background.rs` runs a job for one answer.
+//!
+//! `runtime-mio/clippy.toml` forbids calls that can block, and a function that may use one says why.
+//! Clippy sees only direct calls, so a function that blocks its caller belongs on that list, too. It
+//! sees neither long computations, such as the member list of a large cluster, nor how long another
+//! thread holds a lock (`os/threads.rs`).
+//!
+//! So the loop also measures itself (`os/pause.rs`). A turn over 100 ms logs its longest part at level
+//! DEBUG, and one over 1 s as a warning. A turn that never ends logs nothing. Under systemd, the
+//! daemon's watchdog then ends the process.
 
 pub mod context;
 pub mod controls;
@@ -9,42 +38,40 @@ mod own_address;
 pub mod parts;
 pub mod program;
 mod shutdown;
+pub(crate) mod stage;
+mod start;
 
 use std::collections::VecDeque;
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::mem;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 use mio::event::Event as Readiness;
-use mio::{Events, Poll, Waker};
-use villein_core::keyring::{self, Key};
-use villein_core::limits;
-use villein_core::log::Level;
-use villein_core::types::GossipAddr;
-use villein_core::{Input, Node, Note, Output, Request, RequestId, Saved, Seed, Stimulus, Time};
+use mio::{Events, Poll};
+use villein_core::keyring;
+use villein_core::{Input, Node, Note, Output, Request, RequestId, Stimulus, Time};
+
+pub use stage::{End, LeaveDeadline, Stage};
+pub use start::advertised;
 
 use crate::driver::context::{Asker, Commands};
-use crate::driver::controls::{Backend, Controls};
-use crate::driver::options::{Exit, Options, StartError};
+use crate::driver::controls::Controls;
+use crate::driver::options::Exit;
 use crate::driver::own_address::OwnAddress;
-use crate::driver::parts::{Parts, Polled, Setup, Startup};
+use crate::driver::parts::{Parts, Polled};
 use crate::driver::program::{Action, Program};
 use crate::driver::shutdown::StopLimit;
+use crate::files::Files;
 #[cfg(feature = "record")]
 use crate::files::recorder::Recorder;
-use crate::files::{Files, KeptFile};
 use crate::gossip::resolver::Resolver;
 use crate::gossip::{Arrival, Network};
 use crate::limits::{EVENTS_PER_TURN, INPUTS_PER_TURN, LOG_WAIT_MAX, STREAM_BYTES_PER_TURN};
 use crate::log::Journal;
 use crate::os::clock::Clock;
-use crate::os::interfaces::DefaultAddress;
 use crate::os::pause::{PROTOCOL, PauseDetector};
-use crate::os::sockets::Gossip;
 use crate::os::tokens::Source;
-use crate::os::{address, interfaces};
 
 /// Interval at which fresh entropy is mixed into the nonces.
 const ENTROPY_INTERVAL: Duration = Duration::from_secs(3_600);
@@ -54,9 +81,6 @@ const STACK_WIPED_EVERY: Duration = Duration::from_secs(1);
 const EVENTS_CHECKED_EVERY: Duration = Duration::from_millis(10);
 /// Smallest change of the suspended time that counts as a suspend.
 const SUSPENDED_MIN: Duration = Duration::from_secs(1);
-/// Size of the read buffer in bytes. A datagram needs one third of it, but the allocator maps a
-/// buffer of this size separately. Pages that no packet touches then take no memory.
-const BUFFER_BYTES: usize = 3 * limits::DATAGRAM_BYTES_MAX;
 
 /// A node with its sockets and files. [`Driver::start`] creates it and [`Driver::run`] runs it.
 pub struct Driver<P: Parts> {
@@ -64,21 +88,25 @@ pub struct Driver<P: Parts> {
     #[cfg(feature = "record")]
     recorder: Option<Recorder>,
     clock: Clock,
-    /// Time of the last input.
-    last: Time,
+    /// Time of the last input. The core never gets an earlier one.
+    last_input_at: Time,
     poll: Poll,
     network: Network,
     resolver: Resolver,
     files: Files,
     journal: Journal,
     commands: Commands<P::Ticket>,
-    /// Failed or delayed outputs that must be reported to the core.
-    answers: VecDeque<Stimulus<'static>>,
+    /// Inputs that report failed or delayed outputs. They wait until all outputs are performed.
+    feedback: VecDeque<Stimulus<'static>>,
+    /// Empty between inputs. It is kept for its allocation.
     outputs: Vec<Output>,
     /// Notes of the core that wait until the outputs before them are performed.
     notes: VecDeque<Note>,
+    /// The buffer for all reads.
     buffer: Box<[u8]>,
+    /// Next time to give the core fresh entropy.
     entropy_at: Time,
+    /// The value of [`Clock::suspended`] after the last suspension.
     suspended: Duration,
     pauses: PauseDetector,
     program: Program,
@@ -92,174 +120,14 @@ pub struct Driver<P: Parts> {
     /// Next time to wipe key material from the stack.
     wipe_at: Time,
     /// Set if anything except datagram traffic has happened since the last housekeeping.
-    stirred: bool,
+    needs_housekeeping: bool,
     /// Next time for housekeeping if nothing happens before.
-    look_at: Time,
+    housekeeping_at: Time,
     /// Everything besides the node, its network and its files.
     pub parts: P,
 }
 
-/// Lifecycle stage of an agent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
-    /// The agent joins the cluster. Its log output is held back.
-    Starting,
-    /// The agent runs.
-    Running,
-    /// The agent leaves because of a signal. It stops at this time at the latest.
-    Leaving(Time),
-    /// The last event handlers run. Then the agent stops.
-    Finishing {
-        /// When it stops at the latest.
-        until: Time,
-        /// How it stops.
-        end: End,
-    },
-    /// The agent stops.
-    Stopping(End),
-}
-
-/// How an agent stops.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct End {
-    /// Set if the agent has left, or if the log already contains the warning that it has not.
-    pub(crate) warned: bool,
-    /// The way in which the process exits.
-    pub exit: Exit,
-}
-
-impl End {
-    /// The agent has left.
-    pub const GRACEFUL: Self = Self {
-        warned: true,
-        exit: Exit::Graceful,
-    };
-    /// The agent stops without a leave.
-    pub const ABRUPT: Self = Self {
-        warned: false,
-        exit: Exit::Abrupt,
-    };
-}
-
 impl<P: Parts> Driver<P> {
-    /// Opens the sockets and creates the node.
-    ///
-    /// # Errors
-    /// Fails if an address is in use or not local, if the configuration is invalid, or if the
-    /// system has no entropy.
-    pub fn start<S: Setup<Parts = P>>(options: Options, mut setup: S) -> Result<Self, S::Error> {
-        let (mut config, bind) = (options.config, options.bind);
-        let mut journal = Journal::new(options.sink, options.log_level);
-        setup.prepare_log(&mut journal);
-        if let Some(key) = options.encrypt_key {
-            let key = Key::new(&key).map_err(|error| memberlist_error(&error.to_string()))?;
-            config.keys.insert(0, key);
-        }
-        let poll = Poll::new().map_err(StartError::System)?;
-        let waker = Waker::new(poll.registry(), Source::Waker.token());
-        let waker = Arc::new(waker.map_err(StartError::System)?);
-        journal.set_waker(Arc::clone(&waker));
-        config.serf.keyring_file = options.files.keyring.is_some();
-        let public_keyring = options.files.keyring.clone().filter(KeptFile::is_public);
-        config.serf.tags_file = options.files.tags.is_some();
-        if options.files.snapshot.is_none() {
-            config.serf.snapshot = None;
-        }
-        let (files, snapshot) =
-            Files::open(options.files, Arc::clone(&waker)).map_err(StartError::Snapshot)?;
-        let gossip =
-            Gossip::open(bind).map_err(|(kind, problem)| StartError::Address(kind, problem))?;
-        let mut advertise = options.advertise;
-        if let Some(addr) = advertise.as_mut().filter(|_| options.advertises_bound_port) {
-            addr.set_port(gossip.port);
-        }
-        let (advertise, chosen) = advertised(bind, advertise, gossip.port)?;
-        config.advertise = advertise;
-        config.sends_from_advertise =
-            bind.ip() == config.advertise.ip() && gossip.port == config.advertise.port();
-        let clock = Clock::start();
-        let now = clock.now();
-        let mut seed = [0; 32];
-        getrandom::fill(&mut seed).map_err(|error| StartError::System(io::Error::other(error)))?;
-        config.trace = options.log_level == Level::Trace;
-        let saved = Saved {
-            snapshot,
-            ..Saved::default()
-        };
-        let mut node_options = options.node;
-        // A port that the system has chosen says nothing about the ports of other agents.
-        node_options.bind_port = Some(bind.port()).filter(|&port| port != 0);
-        let node = Node::with_options(config, &node_options, Seed::from_entropy(seed), now, saved)
-            .map_err(StartError::Config)?;
-        #[cfg(feature = "record")]
-        let recorder = options
-            .record
-            .map(|record| Recorder::start(record, &node, &mut journal).map_err(StartError::Record))
-            .transpose()?;
-        setup.log_first_lines(&mut journal);
-        journal.info(format_args!("agent: Serf agent starting"));
-        if let Some(chosen @ DefaultAddress { ip, reason, .. }) = &chosen {
-            let level = if chosen.is_doubtful {
-                Level::Warn
-            } else {
-                Level::Info
-            };
-            let line = format_args!(
-                "agent: Advertising {ip} ({reason}). Set 'interface' or 'advertise' for another one"
-            );
-            journal.log(level, line);
-        }
-        if node.keys().len() == 0 && address::is_public(advertise.ip()) {
-            journal.warn(format_args!(
-                "memberlist: Binding to public address without encryption!"
-            ));
-        }
-        let parts = setup.start(Startup {
-            node: &node,
-            snapshot: files.snapshot(),
-            registry: poll.registry(),
-            waker: &waker,
-            journal: &mut journal,
-        })?;
-        let mut driver = Self {
-            node,
-            #[cfg(feature = "record")]
-            recorder,
-            last: now,
-            network: Network::new(gossip, poll.registry()).map_err(StartError::System)?,
-            resolver: Resolver::new(Arc::clone(&waker)),
-            files,
-            journal,
-            commands: Commands::new(),
-            answers: VecDeque::new(),
-            outputs: Vec::new(),
-            notes: VecDeque::new(),
-            buffer: vec![0; BUFFER_BYTES].into(),
-            entropy_at: now,
-            suspended: clock.suspended(now),
-            pauses: PauseDetector::default(),
-            own_address: chosen.map(|chosen| OwnAddress::new(chosen.ip, now, Arc::clone(&waker))),
-            program: Program::new(Backend::Thread(waker), options.feeds),
-            stage: Stage::Starting,
-            drain_until: None,
-            stop_limit: None,
-            wipe_at: Time::ZERO,
-            stirred: true,
-            look_at: now,
-            parts,
-            clock,
-            poll,
-        };
-        if let Some(KeptFile { path, .. }) = public_keyring {
-            let path = path.display();
-            let problem = format_args!(
-                "agent: Every user of this host can read the keys in '{path}'. Give it the mode 0600."
-            );
-            driver.journal.warn(problem);
-        }
-        Ok(driver)
-    }
-
     /// Returns the address advertised to peers. It contains the actual port even if the system
     /// chose it.
     pub fn gossip_addr(&self) -> SocketAddr {
@@ -300,7 +168,7 @@ impl<P: Parts> Driver<P> {
         if let Some(turn) = self.pauses.slow_turn() {
             self.journal.debug(format_args!("agent: {turn}"));
             // Housekeeping passes the line on to `serf monitor`.
-            self.stirred = true;
+            self.needs_housekeeping = true;
         }
         if let Err(error) = self.poll.poll(events, timeout)
             && error.kind() != ErrorKind::Interrupted
@@ -312,13 +180,7 @@ impl<P: Parts> Driver<P> {
         }
         let now = self.clock.now();
         let suspended = self.take_suspension(now);
-        if let Some(pause) = self.pauses.wake(now, suspended.unwrap_or_default()) {
-            self.journal.warn(format_args!(
-                    "agent: process was paused or too busy for {:.1} s; other members may have marked this one as failed. {pause}",
-                    pause.length.as_secs_f64()
-                ),
-            );
-        }
+        self.log_pause(now, suspended.unwrap_or_default());
         for readiness in events.iter() {
             self.on_ready(readiness);
         }
@@ -329,28 +191,38 @@ impl<P: Parts> Driver<P> {
         if self.core_deadline().is_some_and(|at| at <= now) {
             self.feed(now, Stimulus::Tick);
         }
-        for answer in self
+        for stimulus in self
             .network
             .flush(now, self.poll.registry(), &mut self.journal)
         {
-            self.feed(now, answer);
+            self.feed(now, stimulus);
         }
         if now >= self.entropy_at || suspended.is_some() {
             self.mix_entropy(now);
         }
-        self.stirred |= self.program.observe(&self.node, now);
+        self.needs_housekeeping |= self.program.observe(&self.node, now);
         // Most turns of an idle agent handle one packet. Skipping housekeeping keeps its data out
         // of the processor caches.
-        if self.stirred || self.look_at <= now || self.parts.is_due(now) {
-            self.stirred = false;
+        if self.needs_housekeeping || self.housekeeping_at <= now || self.parts.is_due(now) {
+            self.needs_housekeeping = false;
             self.housekeeping(now)?;
-            self.look_at = self.next_look(now);
+            self.housekeeping_at = self.next_housekeeping(now);
         }
         if self.wipe_at <= now && self.node.keys().len() > 0 {
             keyring::wipe_stack();
             self.wipe_at = now + STACK_WIPED_EVERY;
         }
         Ok(())
+    }
+
+    /// Warns if the loop has not run for so long that other members may have noticed.
+    fn log_pause(&mut self, now: Time, suspended: Duration) {
+        if let Some(pause) = self.pauses.wake(now, suspended) {
+            let seconds = pause.length.as_secs_f64();
+            self.journal.warn(format_args!(
+                "agent: process was paused or too busy for {seconds:.1} s; other members may have marked this one as failed. {pause}"
+            ));
+        }
     }
 
     /// Runs housekeeping: everything that datagram traffic does not need.
@@ -375,6 +247,7 @@ impl<P: Parts> Driver<P> {
         self.take_controls(now)?;
         self.lap("requests of the program");
         self.poll_parts(now);
+        // The requests and the parts may have changed the members, or added an observer.
         self.program.observe(&self.node, now);
         self.poll_leave(now);
         self.journal.release(false);
@@ -404,7 +277,7 @@ impl<P: Parts> Driver<P> {
         if self.network.is_ready() {
             return Some(Duration::ZERO);
         }
-        let own = self.look_at.min(self.entropy_at);
+        let own = self.housekeeping_at.min(self.entropy_at);
         let at = self.core_deadline().map_or(own, |at| at.min(own));
         Some(at.since(now))
     }
@@ -414,15 +287,16 @@ impl<P: Parts> Driver<P> {
     }
 
     /// Returns the time of the next housekeeping if nothing happens before.
-    fn next_look(&mut self, now: Time) -> Time {
-        let leave = match self.stage {
+    fn next_housekeeping(&mut self, now: Time) -> Time {
+        let stage = match self.stage {
             Stage::Leaving(_) if self.node.is_sending_events() => Some(now + EVENTS_CHECKED_EVERY),
-            Stage::Leaving(until) | Stage::Finishing { until, .. } => Some(until),
+            Stage::Leaving(deadline) => Some(deadline.at()),
+            Stage::Finishing { until, .. } => Some(until),
             Stage::Stopping(_) => self.drain_until,
             Stage::Starting | Stage::Running => None,
         };
         let deadlines = [
-            leave,
+            stage,
             self.stop_limit.and_then(|it| it.deadline(now)),
             Some(self.program.deadline()),
             self.network.deadline(now),
@@ -439,12 +313,13 @@ impl<P: Parts> Driver<P> {
 
     /// Records that a source is ready.
     fn on_ready(&mut self, readiness: &Readiness) {
+        // The next read or write reports a closed socket or an error.
         let readable =
             readiness.is_readable() || readiness.is_read_closed() || readiness.is_error();
         let writable =
             readiness.is_writable() || readiness.is_write_closed() || readiness.is_error();
         let source = Source::of(readiness.token());
-        self.stirred |= source != Source::Udp;
+        self.needs_housekeeping |= source != Source::Udp;
         match source {
             Source::Udp | Source::Listener | Source::Stream(_) => {
                 self.network.on_ready(readiness.token(), readable, writable);
@@ -457,17 +332,21 @@ impl<P: Parts> Driver<P> {
     /// Passes arrivals from the network to the core, up to the limits per turn.
     fn take_network(&mut self, now: Time) {
         let mut buffer = mem::take(&mut self.buffer);
-        let mut bytes = 0;
+        let mut stream_bytes = 0;
         for _ in 0..INPUTS_PER_TURN {
-            let streams = bytes < STREAM_BYTES_PER_TURN;
+            let reads_streams = stream_bytes < STREAM_BYTES_PER_TURN;
             let arrival =
                 self.network
-                    .next_arrival(now, self.poll.registry(), &mut buffer, streams);
+                    .next_arrival(now, self.poll.registry(), &mut buffer, reads_streams);
             let Some(arrival) = arrival else { break };
             if let Arrival::Bytes(_, len) = arrival {
-                bytes += len;
+                stream_bytes += len;
             }
-            let at = self.core_deadline().map_or(now, Time::previous).min(now);
+            // Stamped before the next deadline, so that a waiting ack counts before its probe times out.
+            let at = match self.core_deadline() {
+                Some(deadline) => deadline.previous().min(now),
+                None => now,
+            };
             self.parts.measure_arrival(&arrival, now);
             self.feed(at, arrival.stimulus(&buffer));
         }
@@ -476,7 +355,7 @@ impl<P: Parts> Driver<P> {
 
     /// Passes one input to the core and performs all resulting outputs.
     fn feed(&mut self, at: Time, stimulus: Stimulus<'_>) {
-        self.last = self.last.max(at);
+        self.last_input_at = self.last_input_at.max(at);
         let mut outputs = mem::take(&mut self.outputs);
         self.handle(stimulus, &mut outputs);
         self.perform_all(outputs);
@@ -484,31 +363,32 @@ impl<P: Parts> Driver<P> {
 
     /// Passes one request to the core and performs all resulting outputs.
     fn feed_request(&mut self, at: Time, id: RequestId, request: Request) {
-        self.last = self.last.max(at);
+        self.last_input_at = self.last_input_at.max(at);
         #[cfg(feature = "record")]
         if let Some(recorder) = &mut self.recorder
-            && let Some(notice) = recorder.request(&self.node, self.last, id, &request)
+            && let Some(notice) = recorder.request(&self.node, self.last_input_at, id, &request)
         {
             notice.log(&mut self.journal);
         }
-        let outputs = self.node.request(self.last, id, request);
-        self.handled(&outputs);
+        let outputs = self.node.request(self.last_input_at, id, request);
+        self.after_input(&outputs);
         self.perform_all(outputs);
     }
 
+    /// Performs outputs and passes their feedback to the core, until no more follow. Notes come last.
     fn perform_all(&mut self, mut outputs: Vec<Output>) {
         loop {
             for output in outputs.drain(..) {
                 self.perform(output);
             }
-            let Some(answer) = self.answers.pop_front() else {
+            let Some(stimulus) = self.feedback.pop_front() else {
                 break;
             };
-            self.handle(answer, &mut outputs);
+            self.handle(stimulus, &mut outputs);
         }
         self.outputs = outputs;
         while let Some(note) = self.notes.pop_front() {
-            self.noted(note);
+            self.on_note(note);
         }
     }
 
@@ -518,7 +398,7 @@ impl<P: Parts> Driver<P> {
     fn handle(&mut self, stimulus: Stimulus<'_>, outputs: &mut Vec<Output>) {
         self.program.count_input(&stimulus);
         let input = Input {
-            at: self.last,
+            at: self.last_input_at,
             stimulus,
         };
         #[cfg(feature = "record")]
@@ -528,7 +408,7 @@ impl<P: Parts> Driver<P> {
             notice.log(&mut self.journal);
         }
         self.node.handle_into(input, outputs);
-        self.handled(outputs);
+        self.after_input(outputs);
     }
 
     /// Measures and records the result of an input, and queues its notes.
@@ -536,8 +416,9 @@ impl<P: Parts> Driver<P> {
         not(feature = "record"),
         expect(unused_variables, reason = "only for the recorder")
     )]
-    fn handled(&mut self, outputs: &[Output]) {
-        self.parts.measure_core(&self.node, self.last, &self.clock);
+    fn after_input(&mut self, outputs: &[Output]) {
+        self.parts
+            .measure_core(&self.node, self.last_input_at, &self.clock);
         self.notes.extend(self.node.notes().iter().cloned());
         #[cfg(feature = "record")]
         if let Some(recorder) = &mut self.recorder {
@@ -575,12 +456,14 @@ impl<P: Parts> Driver<P> {
     fn take_controls(&mut self, now: Time) -> Result<(), Exit> {
         // A busy program must not keep the loop from the network. Later messages wake it again.
         let waiting = self.program.controls().len();
-        if let Some(warning) = self.program.refusals() {
+        if let Some(warning) = self.program.take_refusal_warning() {
             self.journal.warn(format_args!("{warning}"));
         }
         for _ in 0..waiting {
-            let control = self.program.controls().take(|_| true);
-            match control.and_then(|it| self.program.on_control(it, &self.node)) {
+            let Some(control) = self.program.controls().take(|_| true) else {
+                break;
+            };
+            match self.program.on_control(control, &self.node) {
                 None => {}
                 Some(Action::Command(id, command)) => {
                     let command = *command;
@@ -596,30 +479,6 @@ impl<P: Parts> Driver<P> {
         }
         Ok(())
     }
-}
-
-fn memberlist_error(problem: &str) -> StartError {
-    StartError::Serf(format!("Failed to create memberlist: {problem}"))
-}
-
-/// Returns the address to advertise to peers: the configured one, the bind address or a private
-/// address of the host. For the last one, also returns why it was chosen.
-///
-/// # Errors
-/// Fails if the agent listens on all addresses and the host has no private one.
-pub fn advertised(
-    bind: SocketAddr,
-    advertise: Option<SocketAddr>,
-    port: u16,
-) -> Result<(GossipAddr, Option<DefaultAddress>), StartError> {
-    if advertise.is_some() || !bind.ip().is_unspecified() {
-        let bound = SocketAddr::new(bind.ip(), port);
-        return Ok((advertise.unwrap_or(bound).into(), None));
-    }
-    let chosen = interfaces::default_address().ok_or(StartError::NoPrivateAddress)?;
-    // Like upstream's, it has 16 bytes even for IPv4 (rpc.md 6).
-    let addr = GossipAddr::in_16_bytes(SocketAddr::new(chosen.ip, port));
-    Ok((addr, Some(chosen)))
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use crate::files::FileOptions;
 #[cfg(feature = "record")]
 use crate::files::recorder::RecordOptions;
 use crate::log::outlet::Sink;
+use crate::os::sockets::GossipError;
 
 /// Start options of a driver.
 pub struct Options {
@@ -66,7 +67,7 @@ impl Options {
 /// The reason why an agent cannot start. `Display` writes upstream's message (cli.md 3.3).
 #[derive(Debug)]
 pub enum StartError {
-    /// The address for gossip cannot be used.
+    /// The address for gossip cannot be used: the kind of the system's error, and Go's message.
     Address(ErrorKind, String),
     /// The node cannot be set up.
     Serf(String),
@@ -86,7 +87,10 @@ impl StartError {
     /// Returns the cause, without the steps that upstream's message names before it.
     pub(crate) fn problem(&self) -> String {
         match self {
-            Self::Address(_, problem) | Self::Serf(problem) | Self::Snapshot(problem) | Self::Record(problem) => problem.clone(),
+            Self::Address(_, problem)
+            | Self::Serf(problem)
+            | Self::Snapshot(problem)
+            | Self::Record(problem) => problem.clone(),
             Self::Config(error) => error.to_string(),
             Self::NoPrivateAddress => "Failed to create memberlist: Failed to get final advertise address: No private IP address found, and explicit IP not provided".to_owned(),
             Self::System(_) => self.to_string(),
@@ -114,6 +118,12 @@ impl fmt::Display for StartError {
 }
 
 impl std::error::Error for StartError {}
+
+impl From<GossipError> for StartError {
+    fn from(error: GossipError) -> Self {
+        Self::Address(error.kind(), error.to_string())
+    }
+}
 
 /// The way an agent ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,4 +1,9 @@
-//! Performs the outputs of the core.
+//! Performs the outputs and notes of the core.
+//!
+//! Packets, lookups and records go to the network, the resolver and the files. If one of them fails
+//! at once or has to wait, the core gets feedback after the remaining outputs. Events go to the
+//! program and to the parts. A reply goes to the part that has given the command, and otherwise to
+//! the program, which ignores ids that are not its own.
 
 use villein_core::command::Reply;
 use villein_core::event::{Event, ShutdownReason};
@@ -7,55 +12,61 @@ use villein_core::{Log, Node, Note, Output, Request, RunUpdate, Stimulus};
 
 use crate::driver::context::Asker;
 use crate::driver::parts::Parts;
-use crate::driver::{Driver, End, Stage, program};
+use crate::driver::stage::{End, STOPS_WITHOUT_LEAVE, Stage};
+use crate::driver::{Driver, program};
 
 impl<P: Parts> Driver<P> {
     /// Performs one output of the core.
     pub(crate) fn perform(&mut self, output: Output) {
-        self.parts.measure_output(&output, self.last);
+        self.parts.measure_output(&output, self.last_input_at);
         self.program.count_output(&output);
-        self.stirred |= !matches!(output, Output::Datagram { .. });
-        let answer = match output {
+        self.needs_housekeeping |= !matches!(output, Output::Datagram { .. });
+        let feedback = match output {
             Output::Datagram {
                 activity,
                 to,
                 bytes,
             } => self.network.send(self.poll.registry(), activity, to, bytes),
             Output::Stream { id, action, .. } => {
-                let finish_by = self.last + self.node.config().swim.stream_timeout;
+                let finish_by = self.last_input_at + self.node.config().swim.stream_timeout;
                 self.network
                     .act(self.poll.registry(), id, action, finish_by)
             }
-            Output::Resolve { id, host } => {
-                let refusal = self.resolver.ask(id, host).err().map(Err);
-                refusal.map(|result| Stimulus::Resolved { id, result })
-            }
-            Output::Persist { id, record } => {
-                let refusal = self.files.keep(id, *record).err().map(Err);
-                refusal.map(|result| Stimulus::Persisted { id, result })
-            }
-            Output::Event(event) => return self.happened(&event),
-            Output::Reply { id, reply } => return self.replied(id, *reply),
+            Output::Resolve { id, host } => match self.resolver.ask(id, host) {
+                Ok(()) => None,
+                Err(error) => Some(Stimulus::Resolved {
+                    id,
+                    result: Err(error),
+                }),
+            },
+            Output::Persist { id, record } => match self.files.keep(id, *record) {
+                Ok(()) => None,
+                Err(error) => Some(Stimulus::Persisted {
+                    id,
+                    result: Err(error),
+                }),
+            },
+            Output::Event(event) => return self.on_event(&event),
+            Output::Reply { id, reply } => return self.on_reply(id, *reply),
             Output::Log(log) => {
-                return self
-                    .journal
-                    .log_record(&log, failure_reason(&self.node, &log));
+                let reason = failure_reason(&self.node, &log);
+                return self.journal.log_record(&log, reason);
             }
         };
         // A datagram that has to wait sets a deadline, which only housekeeping finds.
-        self.stirred |= answer.is_some();
-        self.answers.extend(answer);
+        self.needs_housekeeping |= feedback.is_some();
+        self.feedback.extend(feedback);
     }
 
     /// Logs a note of the core, and passes it on.
-    pub(crate) fn noted(&mut self, note: Note) {
-        self.stirred = true;
+    pub(crate) fn on_note(&mut self, note: Note) {
+        self.needs_housekeeping = true;
         match note {
             // Of the updates only results are logged, which have their own note.
-            Note::Run(id, update) => return self.updated(id, *update),
+            Note::Run(id, update) => return self.on_run_update(id, *update),
             Note::Pinged(id, answered) => {
-                if let Some(Asker::Part(ticket)) = &self.commands.asker(id) {
-                    self.call(self.last, |parts, context| {
+                if let Some(Asker::Part(ticket)) = &self.commands.take_asker(id) {
+                    self.call(self.last_input_at, |parts, context| {
                         parts.on_pinged(context, ticket, &answered)
                     });
                 }
@@ -86,11 +97,13 @@ impl<P: Parts> Driver<P> {
             | _ => {}
         }
         self.journal.log(note.level(), format_args!("{note}"));
-        self.call(self.last, |parts, context| parts.on_note(context, &note));
+        self.call(self.last_input_at, |parts, context| {
+            parts.on_note(context, &note)
+        });
     }
 
-    fn updated(&mut self, id: RequestId, update: RunUpdate) {
-        let Some(asker) = self.commands.asker(id) else {
+    fn on_run_update(&mut self, id: RequestId, update: RunUpdate) {
+        let Some(asker) = self.commands.take_asker(id) else {
             if let Some(request) = self.program.on_update(id, update) {
                 self.request(Asker::Nobody, request);
             }
@@ -98,7 +111,7 @@ impl<P: Parts> Driver<P> {
         };
         let is_last = update.is_last();
         if let Asker::Part(ticket) = &asker {
-            self.call(self.last, |parts, context| {
+            self.call(self.last_input_at, |parts, context| {
                 parts.on_update(context, ticket, update)
             });
         }
@@ -107,46 +120,51 @@ impl<P: Parts> Driver<P> {
         }
     }
 
-    fn happened(&mut self, event: &Event) {
+    fn on_event(&mut self, event: &Event) {
         self.program.on_event(event);
         if let Event::Shutdown(reason) = event {
-            return self.must_stop(*reason);
+            return self.on_shutdown(*reason);
         }
-        self.call(self.last, |parts, context| parts.on_event(context, event));
+        self.call(self.last_input_at, |parts, context| {
+            parts.on_event(context, event)
+        });
     }
 
     /// Stops the agent because its node cannot continue. The loser of a name conflict exits with an
     /// error, so that a supervisor restarts it. Upstream exits with 0 (cli.md 3.5).
-    fn must_stop(&mut self, reason: ShutdownReason) {
+    fn on_shutdown(&mut self, reason: ShutdownReason) {
         self.stage = match reason {
             ShutdownReason::RetryJoinExhausted => Stage::Stopping(End::ABRUPT),
             ShutdownReason::NameConflict => {
-                self.journal
-                    .warn(format_args!("serf: Shutdown without a Leave"));
+                self.journal.warn(format_args!("{STOPS_WITHOUT_LEAVE}"));
                 self.journal
                     .warn(format_args!("agent: Serf shutdown detected, quitting"));
                 Stage::Stopping(End {
-                    warned: true,
+                    skips_warning: true,
                     ..End::ABRUPT
                 })
             }
         };
     }
 
-    fn replied(&mut self, id: RequestId, reply: Reply) {
+    fn on_reply(&mut self, id: RequestId, reply: Reply) {
         match reply {
             Reply::Left if matches!(self.stage, Stage::Leaving(_)) => {
-                self.call(self.last, |_, context| context.finish(End::GRACEFUL));
+                self.call(self.last_input_at, |_, context| {
+                    context.finish(End::GRACEFUL)
+                });
             }
-            Reply::TagsSet => self.call(self.last, |parts, context| parts.on_tags(context)),
+            Reply::TagsSet => {
+                self.call(self.last_input_at, |parts, context| parts.on_tags(context))
+            }
             _ => {}
         }
-        let Some(asker) = self.commands.asker(id) else {
+        let Some(asker) = self.commands.take_asker(id) else {
             return self.program.on_reply(id, reply);
         };
         let is_last = program::is_last(&reply);
         if let Asker::Part(ticket) = &asker {
-            self.call(self.last, |parts, context| {
+            self.call(self.last_input_at, |parts, context| {
                 parts.on_reply(context, ticket, reply)
             });
         }
@@ -158,8 +176,8 @@ impl<P: Parts> Driver<P> {
 
 /// Returns why a member has failed, if that is what the record reports.
 pub(crate) fn failure_reason(node: &Node, log: &Log) -> Option<String> {
-    let failed = log
-        .member()
-        .filter(|_| matches!(log, Log::MemberFailed(..)))?;
-    Some(node.failure(failed)?.summary())
+    if !matches!(log, Log::MemberFailed(..)) {
+        return None;
+    }
+    Some(node.failure(log.member()?)?.summary())
 }

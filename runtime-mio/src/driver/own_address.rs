@@ -1,6 +1,11 @@
 //! Notices when the host loses the address that the agent has chosen and announces, or gets a
 //! better one.
+//!
+//! An agent chooses its address once, at its start, when the host may not have its usual one yet. It
+//! cannot change it while it runs, so it scans the interfaces from time to time, and its log says when
+//! a restart would help. Each change is logged once.
 
+use std::mem;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,95 +17,98 @@ use crate::log::Journal;
 use crate::os::background::Background;
 use crate::os::interfaces::{self, DefaultAddress};
 
-/// Time between two looks at the host's addresses.
-const LOOK_INTERVAL: Duration = Duration::from_secs(20);
+/// Time between two scans of the host's addresses.
+const SCAN_INTERVAL: Duration = Duration::from_secs(20);
 
-/// Looks at the host's addresses from time to time, in a thread, because the kernel may make the
-/// caller wait.
+/// The announced address, and what the log has said about it.
 pub(super) struct OwnAddress {
     ip: IpAddr,
     /// Set while the host does not have the address.
     is_lost: bool,
     /// The better address that the log has named last.
-    better: Option<IpAddr>,
-    next: Time,
-    look: Background<Found>,
+    suggested: Option<IpAddr>,
+    next_scan_at: Time,
+    /// Scans run in a thread, because the kernel may make the caller wait.
+    scanner: Background<Scan>,
 }
 
-/// Whether the host has the address, and the one that a new start would choose if it is on the
-/// default route.
-type Found = (bool, Option<DefaultAddress>);
+/// The result of a scan.
+struct Scan {
+    is_lost: bool,
+    /// Another address on the default route, which a new start would choose.
+    better: Option<DefaultAddress>,
+}
+
+impl Scan {
+    fn run(announced: IpAddr) -> Self {
+        Self {
+            is_lost: !interfaces::all().iter().any(|found| found.ip == announced),
+            better: interfaces::default_address()
+                .filter(|found| found.has_route && found.ip != announced),
+        }
+    }
+}
 
 impl OwnAddress {
     pub(super) const fn new(ip: IpAddr, now: Time, waker: Arc<Waker>) -> Self {
         Self {
             ip,
             is_lost: false,
-            better: None,
-            next: now,
-            look: Background::new("addresses", waker),
+            suggested: None,
+            next_scan_at: now,
+            scanner: Background::new("addresses", waker),
         }
     }
 
-    /// Returns the time of the next look.
+    /// Returns the time of the next scan.
     pub(super) const fn deadline(&self) -> Time {
-        self.next
+        self.next_scan_at
     }
 
-    /// Starts a look if one is due. Returns the result of the last one.
-    fn look(&mut self, now: Time) -> Option<Found> {
-        if self.next <= now {
-            self.next = now + LOOK_INTERVAL;
-            let ip = self.ip;
-            let look = move || {
-                let has_it = interfaces::all().iter().any(|found| found.ip == ip);
-                (
-                    has_it,
-                    interfaces::default_address().filter(|found| found.has_route),
-                )
-            };
-            if !self.look.is_busy() {
-                // Without a thread, the next look may have one.
-                let _ = self.look.start(look);
+    /// Starts a scan if one is due, and logs what the last one has found.
+    pub(super) fn poll(&mut self, now: Time, journal: &mut Journal) {
+        if self.next_scan_at <= now {
+            self.next_scan_at = now + SCAN_INTERVAL;
+            if !self.scanner.is_busy() {
+                let ip = self.ip;
+                // If no thread starts, the next scan tries again.
+                let _ = self.scanner.start(move || Scan::run(ip));
             }
         }
-        self.look.take().ok()
+        if let Ok(scan) = self.scanner.take() {
+            self.log_changes(scan, journal);
+        }
     }
 
-    /// Logs when the host has lost the announced address and when it has it again, and once for
-    /// each address on the default route that a new start would choose instead. Before that, the
-    /// agent may have started without the host's usual address.
-    pub(super) fn poll(&mut self, now: Time, journal: &mut Journal) {
-        let Some((has_it, chosen)) = self.look(now) else {
-            return;
-        };
+    fn log_changes(&mut self, scan: Scan, journal: &mut Journal) {
         let ip = self.ip;
-        let better = chosen.filter(|chosen| chosen.ip != ip);
-        let better_ip = better.as_ref().map(|better| better.ip);
-        let is_news = better_ip.is_some() && better_ip != self.better;
-        self.better = better_ip.or(self.better);
-        let has_changed = self.is_lost == has_it;
-        self.is_lost = !has_it;
-        if has_it && has_changed {
+        let was_lost = mem::replace(&mut self.is_lost, scan.is_lost);
+        if was_lost && !scan.is_lost {
             journal.info(format_args!(
                 "agent: This host has the announced address {ip} again"
             ));
         }
-        let problem = match (has_it, better) {
-            (false, Some(better)) if has_changed || is_news => format!(
+        let is_newly_lost = scan.is_lost && !was_lost;
+        let mut is_new_suggestion = false;
+        if let Some(better) = &scan.better {
+            is_new_suggestion = self.suggested != Some(better.ip);
+            self.suggested = Some(better.ip);
+        }
+        if !is_newly_lost && !is_new_suggestion {
+            return;
+        }
+        let problem = match scan.better {
+            Some(better) if scan.is_lost => format!(
                 "This host no longer has the announced address {ip}. Restart the agent to announce {} ({})",
                 better.ip, better.reason
             ),
-            (false, None) if has_changed => {
-                format!(
-                    "This host no longer has the announced address {ip}. No other host reaches the agent until it is back"
-                )
-            }
-            (true, Some(better)) if is_news => format!(
+            Some(better) => format!(
                 "This agent announces {ip}, but a new start would announce {} ({}). Restart it if other hosts do not reach it",
                 better.ip, better.reason
             ),
-            _ => return,
+            None => format!(
+                "This host no longer has the announced address {ip}. No other host reaches the agent until it is back"
+            ),
         };
         journal.warn(format_args!("agent: {problem}"));
     }

@@ -3,9 +3,8 @@
 //! The loop owns the node, its network and its files. An embedded agent needs nothing else. The
 //! daemon adds RPC clients, event handlers and more, as an implementation of [`Parts`].
 //!
-//! A part never calls the node, because the loop may be in the middle of its outputs. During a call
-//! it has a [`Context`], in which it lists commands. The loop carries them out after the call, and
-//! each reply comes back with the ticket of its command.
+//! A part is a type with private fields. It acts on the rest of the agent only through the
+//! [`Context`] that it has during a call.
 
 use std::convert::Infallible;
 use std::path::Path;

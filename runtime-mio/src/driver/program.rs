@@ -4,14 +4,15 @@
 //! driver is returned as an [`Action`].
 
 use std::collections::BTreeMap;
-use std::mem;
 
 use villein_core::{
     Command, Contact, Event, Missed, Node, Output, Reply, Request, RequestId, RunUpdate, Stimulus,
     StreamAction, StreamEvent, Time,
 };
 
-use crate::driver::controls::{Backend, Control, Controls, Counters, Observer, OnReply, OnUpdate};
+use crate::driver::controls::{
+    Backend, Control, Controls, Counters, NextCall, Observer, OnReply, OnUpdate,
+};
 use crate::limits::CONTROLS_MAX;
 
 /// The ids below this one are left to the driver's own commands.
@@ -42,6 +43,7 @@ pub(crate) enum Action {
     Kill,
 }
 
+/// The function that gets the results of a request.
 enum Waiter {
     Command(OnReply),
     Run(OnUpdate),
@@ -53,9 +55,9 @@ pub(crate) struct Program {
     feeds: Option<Box<dyn Feeds>>,
     waiters: BTreeMap<RequestId, Waiter>,
     next_id: u64,
-    observers: Vec<Observer>,
+    observers: Vec<Box<dyn Observer>>,
     /// The revision of the member table at the observers' last call.
-    observed: u64,
+    observed_revision: u64,
     /// When an observer has to be called even without a change.
     observe_at: Time,
     is_leaving: bool,
@@ -70,7 +72,7 @@ impl Program {
             waiters: BTreeMap::new(),
             next_id: FIRST_ID,
             observers: Vec::new(),
-            observed: 0,
+            observed_revision: 0,
             observe_at: Time::MAX,
             is_leaving: false,
             counters: Counters::default(),
@@ -81,6 +83,7 @@ impl Program {
         &self.controls
     }
 
+    /// Handles a message of the program. Returns what is left for the driver to do.
     pub(crate) fn on_control(&mut self, control: Control, node: &Node) -> Option<Action> {
         match control {
             Control::Command(command, on_reply) => {
@@ -93,8 +96,8 @@ impl Program {
                 self.waiters.insert(id, Waiter::Run(on_update));
                 Some(Action::Request(id, Request::Run(run)))
             }
-            Control::Look(look) => {
-                look(node, self.counters);
+            Control::Inspect(inspect) => {
+                inspect(node, self.counters);
                 None
             }
             Control::Observe(observer) => {
@@ -103,16 +106,23 @@ impl Program {
                 None
             }
             Control::Warn(text) => Some(Action::Warn(text)),
-            Control::Leave => (!mem::replace(&mut self.is_leaving, true)).then_some(Action::Leave),
+            Control::Leave if self.is_leaving => None,
+            Control::Leave => {
+                self.is_leaving = true;
+                Some(Action::Leave)
+            }
             Control::Kill => Some(Action::Kill),
         }
     }
 
     /// Returns a warning if requests were refused since the last call.
-    pub(crate) fn refusals(&mut self) -> Option<String> {
+    pub(crate) fn take_refusal_warning(&mut self) -> Option<String> {
         let refused = self.controls.take_refused();
         self.counters.refused_requests += refused;
-        (refused > 0).then(|| format!(
+        if refused == 0 {
+            return None;
+        }
+        Some(format!(
             "agent: Refused {refused} requests of the program, because {CONTROLS_MAX} were waiting. Wait for their results"
         ))
     }
@@ -137,7 +147,11 @@ impl Program {
         if is_last || is_abandoned {
             self.waiters.remove(&id);
         }
-        is_abandoned.then_some(Request::EndRun(id))
+        if is_abandoned {
+            Some(Request::EndRun(id))
+        } else {
+            None
+        }
     }
 
     pub(crate) fn on_event(&self, event: &Event) {
@@ -190,15 +204,21 @@ impl Program {
     /// Calls the observers if they are due, and returns whether there were any. A driver does this
     /// in every turn, because a member can start to leave without an event.
     pub(crate) fn observe(&mut self, node: &Node, now: Time) -> bool {
-        if self.observers.is_empty() || (self.observed == node.revision() && now < self.observe_at)
-        {
+        if self.observers.is_empty() {
             return false;
         }
-        (self.observed, self.observe_at) = (node.revision(), Time::MAX);
+        let has_changed = self.observed_revision != node.revision();
+        if !has_changed && now < self.observe_at {
+            return false;
+        }
+        self.observed_revision = node.revision();
+        self.observe_at = Time::MAX;
         self.observers.retain_mut(|observer| {
-            let again = observer(node, now);
-            self.observe_at = self.observe_at.min(again.unwrap_or(Time::MAX));
-            again.is_some()
+            let next = observer.observe(node, now);
+            if let NextCall::OnChangeOrAt(at) = next {
+                self.observe_at = self.observe_at.min(at);
+            }
+            next != NextCall::Never
         });
         true
     }

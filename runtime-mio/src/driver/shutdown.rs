@@ -12,10 +12,11 @@ use villein_core::command::Command;
 use villein_core::go_text::GoDuration;
 use villein_core::{Request, Time};
 
-use crate::driver::context::{Asker, LEAVE_MAX};
+use crate::driver::Driver;
+use crate::driver::context::Asker;
 use crate::driver::options::Exit;
 use crate::driver::parts::Parts;
-use crate::driver::{Driver, End, Stage};
+use crate::driver::stage::{End, STOPPED, STOPS_WITHOUT_LEAVE, Stage};
 use crate::limits::{
     CLIENT_GOODBYE_MAX, DISK_END_MAX, EVENTS_END_MAX, EVENTS_PER_TURN, HANDLERS_END_MAX,
     OUTPUT_END_MAX,
@@ -41,6 +42,7 @@ pub(crate) struct StopLimit {
 }
 
 impl StopLimit {
+    /// Divides `timeout`, in which the process must exit, among the stages.
     pub(super) fn new(now: Time, timeout: Duration, has_leave_handlers: bool) -> Self {
         let running = timeout.saturating_sub(SHUTDOWN_RESERVED);
         // The handlers run while the leave is being announced.
@@ -56,9 +58,13 @@ impl StopLimit {
         }
     }
 
+    /// Returns the next deadline that needs a turn of the loop.
     pub(super) fn deadline(self, now: Time) -> Option<Time> {
-        self.hurry_at
-            .or_else(|| (now < self.stop_at).then_some(self.stop_at))
+        match self.hurry_at {
+            Some(at) => Some(at),
+            None if now < self.stop_at => Some(self.stop_at),
+            None => None,
+        }
     }
 }
 
@@ -72,13 +78,10 @@ impl<P: Parts> Driver<P> {
             self.request(Asker::Nobody, Request::HurryLeave);
         }
         let is_late = self.stop_limit.is_some_and(|it| it.stop_at <= now);
-        if let Stage::Leaving(until) = &mut self.stage {
-            // The core limits the time for sending the events that it has accepted.
-            if self.node.is_sending_events() && !is_late {
-                *until = now + LEAVE_MAX;
-            } else if *until <= now || is_late {
-                self.call(now, |_, context| context.finish(End::ABRUPT));
-            }
+        if let Stage::Leaving(deadline) = &mut self.stage
+            && (is_late || deadline.poll(&self.node, now))
+        {
+            self.call(now, |_, context| context.finish(End::ABRUPT));
         }
         if let Stage::Finishing { until, end } = self.stage
             && (until <= now || is_late || !self.parts.is_busy())
@@ -92,10 +95,11 @@ impl<P: Parts> Driver<P> {
         if self.drain_until.is_none() && self.node.is_sending_events() {
             let stop_at = self.stop_limit.map_or(Time::MAX, |it| it.stop_at);
             self.drain_until = Some(stop_at.min(self.now() + EVENTS_END_MAX));
-            self.look_at = Time::ZERO;
+            // The next housekeeping makes the loop wake up at the new deadline.
+            self.housekeeping_at = Time::ZERO;
             self.request(Asker::Nobody, Request::DrainEvents);
         }
-        self.node.is_sending_events() && Some(self.now()) < self.drain_until
+        self.node.is_sending_events() && self.drain_until.is_some_and(|until| self.now() < until)
     }
 
     /// Returns how long a step of the shutdown may wait. It leaves `reserved` for the following ones.
@@ -106,17 +110,18 @@ impl<P: Parts> Driver<P> {
 
     /// Finishes writing to disk, sends clients their remaining data and closes everything.
     #[expect(clippy::disallowed_methods, reason = "runs only at the end")]
-    pub fn shut_down(mut self, End { warned, exit }: End) -> Exit {
+    pub fn shut_down(mut self, end: End) -> Exit {
         self.journal
             .info(format_args!("agent: requesting serf shutdown"));
-        if !warned {
-            self.journal
-                .warn(format_args!("serf: Shutdown without a Leave"));
+        if !end.skips_warning {
+            self.journal.warn(format_args!("{STOPS_WITHOUT_LEAVE}"));
             // The agent may be restarting. Members that know that wait longer before they report
             // it.
             self.command(Asker::Nobody, Command::Stop);
         }
-        self.call(self.last, |parts, context| parts.log_undone(context));
+        self.call(self.last_input_at, |parts, context| {
+            parts.log_undone(context)
+        });
         // Wait for pending writes, so that the shutdown does not cut them short.
         let disk_wait = self.allowed_wait(DISK_END_MAX, SHUTDOWN_RESERVED / 5);
         let disk_until = self.now() + disk_wait;
@@ -137,7 +142,7 @@ impl<P: Parts> Driver<P> {
             ));
         }
         self.journal.release(true);
-        self.journal.info(format_args!("agent: shutdown complete"));
+        self.journal.info(format_args!("{STOPPED}"));
         self.close_clients();
         let output_until = self.now() + self.allowed_wait(OUTPUT_END_MAX, Duration::ZERO);
         self.journal.finish(|| output_until.since(self.clock.now()));
@@ -145,7 +150,7 @@ impl<P: Parts> Driver<P> {
         if self.journal.is_broken() {
             Exit::BrokenPipe
         } else {
-            exit
+            end.exit
         }
     }
 
@@ -155,10 +160,11 @@ impl<P: Parts> Driver<P> {
         let until = self.now() + self.allowed_wait(CLIENT_GOODBYE_MAX, SHUTDOWN_RESERVED / 10);
         loop {
             let now = self.now();
-            if !self.call(now, |parts, context| parts.flush(context))
-                || now >= until
-                || self.wait_for_sources(until.since(now)).is_err()
-            {
+            let has_more = self.call(now, |parts, context| parts.flush(context));
+            if !has_more || now >= until {
+                return;
+            }
+            if self.wait_for_sources(until.since(now)).is_err() {
                 return;
             }
         }

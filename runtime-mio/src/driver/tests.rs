@@ -3,16 +3,20 @@
 use std::io::{self, Read as _, Seek as _};
 use std::net::UdpSocket;
 use std::path::Path;
-use std::sync::Mutex;
 use std::sync::mpsc::SyncSender;
+use std::sync::{Arc, Mutex};
 
-use mio::{Interest, Token};
+use mio::{Interest, Token, Waker};
 use villein_core::Config;
 use villein_core::config::Profile;
 use villein_core::io::{Persist, PersistId};
+use villein_core::log::Level;
 
 use super::*;
 use crate::driver::context::Context;
+use crate::driver::controls::Backend;
+use crate::driver::options::{Options, StartError};
+use crate::driver::parts::{Setup, Startup};
 use crate::files::FileOptions;
 use crate::limits::SHUTDOWN_MAX;
 use villein_testing::settle;
@@ -64,7 +68,7 @@ impl Driver<Stuck> {
     fn waker(&self) -> Arc<Waker> {
         match self.controls().backend {
             Backend::Thread(waker) => waker,
-            Backend::Simulated(..) => unreachable!("this driver is real"),
+            Backend::Simulated { .. } => unreachable!("this driver is real"),
         }
     }
 

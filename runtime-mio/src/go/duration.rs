@@ -40,7 +40,8 @@ impl fmt::Display for DurationError {
             Self::Invalid(text) => write!(f, "time: invalid duration {}", quote(text)),
             Self::MissingUnit(text) => write!(f, "time: missing unit in duration {}", quote(text)),
             Self::UnknownUnit { unit, text } => {
-                let (unit, text) = (quote(unit), quote(text));
+                let unit = quote(unit);
+                let text = quote(text);
                 write!(f, "time: unknown unit {unit} in duration {text}")
             }
         }

@@ -1,5 +1,6 @@
 //! Parses and resolves addresses as Go does, with Go's error messages (cli.md 3.3, steps 8 to 10).
 
+use std::fmt;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -10,7 +11,25 @@ pub use crate::os::names::look_up;
 /// Default gossip port.
 pub(crate) const GOSSIP_PORT: u16 = 7946;
 
-const MISSING_PORT: &str = "missing port in address";
+/// The reason why an address is not `host:port`. `Display` writes Go's words.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SplitError {
+    MissingPort,
+    TooManyColons,
+    MissingBracket,
+    Unexpected(char),
+}
+
+impl fmt::Display for SplitError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::MissingPort => f.write_str("missing port in address"),
+            Self::TooManyColons => f.write_str("too many colons in address"),
+            Self::MissingBracket => f.write_str("missing ']' in address"),
+            Self::Unexpected(bracket) => write!(f, "unexpected '{bracket}' in address"),
+        }
+    }
+}
 
 /// Parses and resolves a gossip address: `host`, `host:port`, `[v6]` or `[v6]:port`. Blocks during
 /// name resolution.
@@ -19,17 +38,21 @@ const MISSING_PORT: &str = "missing port in address";
 /// Returns Go's message, for example `address ::1: too many colons in address`.
 #[expect(clippy::disallowed_methods, reason = "its callers say why")]
 pub fn resolve(address: &str) -> Result<SocketAddr, String> {
-    match resolve_with_port(address) {
-        Err(error) if error.ends_with(MISSING_PORT) => {
-            resolve_with_port(&format!("{address}:{GOSSIP_PORT}"))
-        }
-        resolved => resolved,
+    resolve_with_port(&with_gossip_port(address))
+}
+
+/// Appends the default gossip port to an address that is only a host.
+pub(crate) fn with_gossip_port(address: &str) -> String {
+    if lacks_port(address) {
+        format!("{address}:{GOSSIP_PORT}")
+    } else {
+        address.to_owned()
     }
 }
 
 /// Returns `true` if an address is only a host.
 pub(crate) fn lacks_port(address: &str) -> bool {
-    split_host_port(address) == Err(MISSING_PORT)
+    split_host_port(address) == Err(SplitError::MissingPort)
 }
 
 /// Parses and resolves `host:port`. Prefers IPv4 addresses, as Go does. Blocks during name
@@ -41,11 +64,8 @@ pub fn resolve_with_port(address: &str) -> Result<SocketAddr, String> {
         return Ok(SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port));
     }
     let found = look_up(host, port)?;
-    Ok(found
-        .iter()
-        .find(|addr| addr.is_ipv4())
-        .copied()
-        .unwrap_or(found[0]))
+    let ipv4 = found.iter().find(|addr| addr.is_ipv4());
+    Ok(*ipv4.unwrap_or(&found[0]))
 }
 
 /// Splits `host:port` or `[host]:port`. Both parts may be empty. The port may be the name of a TCP
@@ -60,25 +80,26 @@ pub fn split(address: &str) -> Result<(&str, u16), String> {
 }
 
 /// Splits an address like Go's `net.SplitHostPort`.
-pub(crate) fn split_host_port(address: &str) -> Result<(&str, &str), &'static str> {
-    const TOO_MANY_COLONS: &str = "too many colons in address";
-    let (mut host, port) = address.rsplit_once(':').ok_or(MISSING_PORT)?;
-    let mut behind_host = address;
-    if let Some(quoted) = address.strip_prefix('[') {
-        (host, behind_host) = quoted.split_once(']').ok_or("missing ']' in address")?;
-        match behind_host.strip_prefix(':') {
-            None => return Err(MISSING_PORT),
-            Some(rest) if rest != port => return Err(TOO_MANY_COLONS),
+pub(crate) fn split_host_port(address: &str) -> Result<(&str, &str), SplitError> {
+    let (mut host, port) = address.rsplit_once(':').ok_or(SplitError::MissingPort)?;
+    let mut after_host = address;
+    if let Some(bracketed) = address.strip_prefix('[') {
+        (host, after_host) = bracketed
+            .split_once(']')
+            .ok_or(SplitError::MissingBracket)?;
+        match after_host.strip_prefix(':') {
+            None => return Err(SplitError::MissingPort),
+            Some(rest) if rest != port => return Err(SplitError::TooManyColons),
             Some(_) => {}
         }
     } else if host.contains(':') {
-        return Err(TOO_MANY_COLONS);
+        return Err(SplitError::TooManyColons);
     }
     if host.contains('[') || port.contains('[') {
-        return Err("unexpected '[' in address");
+        return Err(SplitError::Unexpected('['));
     }
-    if behind_host.contains(']') {
-        return Err("unexpected ']' in address");
+    if after_host.contains(']') {
+        return Err(SplitError::Unexpected(']'));
     }
     Ok((host, port))
 }
@@ -95,11 +116,8 @@ fn parse_port(port: &str) -> Result<u16, String> {
             .parse()
             .map_err(|_| format!("address {port}: invalid port"));
     }
-    service_port(
-        &fs::read_to_string(crate::os::sys::etc().join("services")).unwrap_or_default(),
-        port,
-    )
-    .ok_or_else(|| format!("address tcp/{port}: unknown port"))
+    let services = fs::read_to_string(crate::os::sys::etc().join("services")).unwrap_or_default();
+    service_port(&services, port).ok_or_else(|| format!("address tcp/{port}: unknown port"))
 }
 
 /// Returns the port of a TCP service. `services` is the content of /etc/services.
@@ -108,7 +126,11 @@ fn service_port(services: &str, wanted: &str) -> Option<u16> {
         let mut words = line.split('#').next()?.split_whitespace();
         let name = words.next()?;
         let port = words.next()?.strip_suffix("/tcp")?;
-        (name == wanted || words.any(|alias| alias == wanted)).then(|| port.parse().ok())?
+        if name == wanted || words.any(|alias| alias == wanted) {
+            port.parse().ok()
+        } else {
+            None
+        }
     })
 }
 

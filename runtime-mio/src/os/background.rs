@@ -1,4 +1,6 @@
-//! Jobs that may hang, each in a thread of its own.
+//! Runs a job that may hang in a thread of its own, for one answer.
+//!
+//! The loop starts the job and goes on. The thread wakes it when the answer is there, and then ends.
 
 use std::io;
 use std::sync::Arc;

@@ -203,7 +203,8 @@ impl Message {
         let count = |len: usize| u16::try_from(len).unwrap_or(u16::MAX);
         let words =
             |words: &[u16]| Vec::from_iter(words.iter().flat_map(|word| word.to_be_bytes()));
-        let (questions, records) = (count(self.questions.len()), count(self.records.len()));
+        let questions = count(self.questions.len());
+        let records = count(self.records.len());
         let mut bytes = words(&[self.id, flags, questions, records, 0, 0]);
         for question in &self.questions {
             bytes.extend(&question.name.0);
@@ -231,8 +232,9 @@ impl Message {
         let mut message = Self::answer(reader.word()?, Vec::new());
         message.is_response = reader.word()? & RESPONSE != 0;
         let mut count = || reader.word().map(usize::from);
+        let questions = count()?;
         // Records come in three sections: answers, authorities and additional ones.
-        let (questions, records) = (count()?, count()? + count()? + count()?);
+        let records = count()? + count()? + count()?;
         if questions > MDNS_ENTRIES_MAX {
             return None;
         }
@@ -246,7 +248,7 @@ impl Message {
             }
         }
         for _ in 0..records_max.min(records) {
-            message.records.extend(reader.record()?);
+            reader.record_into(&mut message.records)?;
         }
         Some(message)
     }
@@ -287,6 +289,7 @@ pub fn addresses(answer: &[u8], id: u16) -> Vec<IpAddr> {
         .unwrap_or_default()
 }
 
+/// A cursor in a packet. Its functions return `None` if the packet is truncated or invalid.
 struct Reader<'a> {
     bytes: &'a [u8],
     at: usize,
@@ -312,13 +315,14 @@ impl<'a> Reader<'a> {
     /// limited, because a valid name has at least one label for each pointer.
     fn name(&mut self) -> Option<DomainName> {
         let mut name = Vec::new();
-        let mut before = self.at;
-        let mut behind = None;
+        let mut earliest = self.at;
+        // The message continues after the first pointer.
+        let mut resume_at = None;
         for _ in 0..NAME_BYTES_MAX {
             let [len] = self.array()?;
             match len {
                 0 => {
-                    self.at = behind.unwrap_or(self.at);
+                    self.at = resume_at.unwrap_or(self.at);
                     name.push(0);
                     return Some(DomainName(name));
                 }
@@ -331,12 +335,13 @@ impl<'a> Reader<'a> {
                 }
                 len if len & 0xc0 == 0xc0 => {
                     let [low] = self.array()?;
-                    behind.get_or_insert(self.at);
+                    resume_at.get_or_insert(self.at);
                     let to = usize::from(u16::from_be_bytes([len & 0x3f, low]));
-                    if to >= before {
+                    if to >= earliest {
                         return None;
                     }
-                    (before, self.at) = (to, to);
+                    earliest = to;
+                    self.at = to;
                 }
                 _ => return None,
             }
@@ -344,18 +349,19 @@ impl<'a> Reader<'a> {
         None
     }
 
-    /// Reads a record. Returns `Some(None)` for an unsupported one.
-    fn record(&mut self) -> Option<Option<Record>> {
+    /// Reads a record and adds it to `records`, unless its data is unsupported or malformed.
+    fn record_into(&mut self, records: &mut Vec<Record>) -> Option<()> {
         let name = self.name()?;
-        let [kind, class] = [self.word()?, self.word()?];
-        self.take(4)?;
+        let kind = self.word()?;
+        let class = self.word()?;
+        let _ttl = self.take(4)?;
         let len = usize::from(self.word()?);
         let end = self.at.checked_add(len)?;
         let start = self.at;
         let data = match kind {
             TYPE_PTR => self.name().map(Data::Ptr),
             TYPE_SRV => {
-                self.take(4)?;
+                let _priority_and_weight = self.take(4)?;
                 let port = self.word()?;
                 self.name().map(|target| Data::Srv { port, target })
             }
@@ -370,10 +376,16 @@ impl<'a> Reader<'a> {
             _ => None,
         };
         let fits = self.at <= end;
+        // The stated length decides where the next record begins, however much was understood.
         self.at = start;
         self.take(len)?;
-        let known = data.filter(|_| fits && class & CLASS_MASK == CLASS_IN);
-        Some(known.map(|data| Record { name, data }))
+        if let Some(data) = data
+            && fits
+            && class & CLASS_MASK == CLASS_IN
+        {
+            records.push(Record { name, data });
+        }
+        Some(())
     }
 }
 

@@ -78,10 +78,15 @@ pub(crate) fn default_address() -> Option<DefaultAddress> {
     match sys::read_proc("net/route") {
         Some(routes) => choose(interfaces, &routes),
         None => {
+            // Without /proc, ask the system which address it would send from.
             let source = default_source();
             let routed = interfaces.iter().find(|found| Some(found.ip) == source);
             let routed = routed.map(|found| found.name.clone());
-            choose_by(interfaces, [routed.as_deref(), None])
+            let routes = DefaultRoutes {
+                via_gateway: routed.as_deref(),
+                direct: None,
+            };
+            choose_by(interfaces, routes)
         }
     }
 }
@@ -103,17 +108,26 @@ fn default_source() -> Option<IpAddr> {
 /// where upstream takes whatever the system lists first. `routes` is the content of
 /// /proc/net/route.
 fn choose(interfaces: Vec<Interface>, routes: &str) -> Option<DefaultAddress> {
-    choose_by(
-        interfaces,
-        [true, false].map(|has_gateway| default_route(routes, has_gateway)),
-    )
+    let routes = DefaultRoutes {
+        via_gateway: default_route(routes, true),
+        direct: default_route(routes, false),
+    };
+    choose_by(interfaces, routes)
 }
 
-/// Chooses by the interfaces of the default routes with and without a gateway.
-fn choose_by(
-    interfaces: Vec<Interface>,
-    [via_gateway, direct]: [Option<&str>; 2],
-) -> Option<DefaultAddress> {
+/// The interfaces of the default routes with and without a gateway.
+#[derive(Clone, Copy)]
+struct DefaultRoutes<'a> {
+    via_gateway: Option<&'a str>,
+    direct: Option<&'a str>,
+}
+
+/// Same as [`choose`], for routes that are known.
+fn choose_by(interfaces: Vec<Interface>, routes: DefaultRoutes<'_>) -> Option<DefaultAddress> {
+    let DefaultRoutes {
+        via_gateway,
+        direct,
+    } = routes;
     let candidates: Vec<Interface> = interfaces
         .into_iter()
         .filter(|found| found.is_up && is_private(found.ip))
@@ -121,12 +135,11 @@ fn choose_by(
     let is_only = candidates.len() == 1;
     let has = |route: Option<&str>, found: &Interface| route == Some(found.name.as_str());
     let chosen = candidates.into_iter().min_by_key(|found| {
-        let [via_gateway, direct] = [via_gateway, direct].map(|route| Reverse(has(route, found)));
         (
-            via_gateway,
+            Reverse(has(via_gateway, found)),
             found.ip.is_ipv6(),
             found.prefix,
-            direct,
+            Reverse(has(direct, found)),
             found.is_loopback,
         )
     })?;
@@ -160,7 +173,10 @@ fn default_route(routes: &str, has_gateway: bool) -> Option<&str> {
             return None;
         };
         let flags = u32::from_str_radix(flags, 16).ok()? & (UP | GATEWAY | REJECT);
-        Some((metric.parse::<u32>().ok()?, name)).filter(|_| flags == wanted)
+        if flags != wanted {
+            return None;
+        }
+        Some((metric.parse::<u32>().ok()?, name))
     });
     defaults
         .min_by_key(|(metric, _)| *metric)

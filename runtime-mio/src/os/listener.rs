@@ -1,4 +1,8 @@
-//! Accepts connections, with a limit for each turn of the poll loop.
+//! Accepts connections without starving the rest of the loop.
+//!
+//! The system reports a listener as ready only once, however many connections wait. A turn accepts a
+//! limited number of them, so the listener remembers that it is still ready. After an error, such as
+//! a lack of file descriptors, it pauses: trying again at once would spin.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -14,14 +18,14 @@ use crate::os::address::canonical;
 use crate::os::sockets::keep_alive;
 
 /// Pause after a failed accept, for example because the process has no free file descriptor.
-const ACCEPT_REST: Duration = Duration::from_secs(1);
+const ACCEPT_PAUSE: Duration = Duration::from_secs(1);
 
 /// A registered listening socket. It pauses after an error.
 pub struct Listener<C> {
     /// Takes the next connection from the socket.
     take: Box<dyn Fn() -> io::Result<C> + Send>,
-    ready: bool,
-    rests_until: Option<Time>,
+    is_ready: bool,
+    paused_until: Option<Time>,
 }
 
 /// Accepts a TCP connection, with keep-alive. Returns it with the address of its other end.
@@ -52,8 +56,8 @@ impl<C: 'static> Listener<C> {
         registry.register(&mut socket, token, Interest::READABLE)?;
         Ok(Self {
             take: Box::new(move || take(&socket)),
-            ready: false,
-            rests_until: None,
+            is_ready: false,
+            paused_until: None,
         })
     }
 
@@ -61,42 +65,46 @@ impl<C: 'static> Listener<C> {
     pub fn closed() -> Self {
         Self {
             take: Box::new(|| Err(ErrorKind::WouldBlock.into())),
-            ready: false,
-            rests_until: None,
+            is_ready: false,
+            paused_until: None,
         }
     }
 
     /// Handles a readiness event.
     pub const fn set_ready(&mut self) {
-        self.ready = true;
+        self.is_ready = true;
     }
 
     /// Returns when [`Self::accept`] must be called without a readiness event; `now` if it is
     /// ready.
     pub fn deadline(&self, now: Time) -> Option<Time> {
-        self.rests_until.or_else(|| self.ready.then_some(now))
+        match self.paused_until {
+            Some(until) => Some(until),
+            None if self.is_ready => Some(now),
+            None => None,
+        }
     }
 
     /// Accepts pending connections, up to the limit for one turn. Passes on an error, and pauses
     /// after it.
-    pub fn accept(&mut self, now: Time, mut each: impl FnMut(io::Result<C>)) {
-        if self.rests_until.is_some_and(|until| now < until) {
+    pub fn accept(&mut self, now: Time, mut on_accepted: impl FnMut(io::Result<C>)) {
+        if self.paused_until.is_some_and(|until| now < until) {
             return;
         }
-        if self.rests_until.take().is_some() {
-            self.ready = true;
+        if self.paused_until.take().is_some() {
+            self.is_ready = true;
         }
         for _ in 0..ACCEPTED_PER_TURN {
-            if !self.ready {
+            if !self.is_ready {
                 return;
             }
             match (self.take)() {
-                Ok(connection) => each(Ok(connection)),
-                Err(error) if error.kind() == ErrorKind::WouldBlock => self.ready = false,
+                Ok(connection) => on_accepted(Ok(connection)),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => self.is_ready = false,
                 Err(error) if has_ended(&error) => {}
                 Err(error) => {
-                    self.rests_until = Some(now + ACCEPT_REST);
-                    each(Err(error));
+                    self.paused_until = Some(now + ACCEPT_PAUSE);
+                    on_accepted(Err(error));
                     return;
                 }
             }
@@ -145,8 +153,8 @@ mod tests {
         ] {
             let mut listener = Listener::<()> {
                 take: Box::new(move || Err(kind.into())),
-                ready: true,
-                rests_until: None,
+                is_ready: true,
+                paused_until: None,
             };
             listener.accept(Time::ZERO, |error| panic!("{error:?} is reported"));
             assert_eq!(listener.deadline(Time::ZERO), Some(Time::ZERO));

@@ -1,4 +1,7 @@
 //! Local time for log lines.
+//!
+//! Serf's log shows local time, which Rust's standard library does not know. A [`Zone`] is read once
+//! from the system's zone files, so that formatting a line never waits for the disk.
 
 use std::fmt;
 use std::fs;
@@ -73,7 +76,9 @@ pub struct Stamp(UtcDateTime);
 
 impl fmt::Display for Stamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (year, month, day) = (self.0.year(), self.0.month(), self.0.month_day());
+        let year = self.0.year();
+        let month = self.0.month();
+        let day = self.0.month_day();
         write!(f, "{year:04}/{month:02}/{day:02} {}", self.time_of_day())
     }
 }
@@ -96,7 +101,9 @@ impl Stamp {
     }
 
     fn time_of_day(self) -> String {
-        let (hour, minute, second) = (self.0.hour(), self.0.minute(), self.0.second());
+        let hour = self.0.hour();
+        let minute = self.0.minute();
+        let second = self.0.second();
         format!("{hour:02}:{minute:02}:{second:02}")
     }
 }

@@ -1,4 +1,14 @@
-//! Operating system interfaces: addresses, clocks, threads and sockets.
+//! Interfaces to the operating system.
+//!
+//! | Files | Contents |
+//! |---|---|
+//! | `clock.rs`, `local_time.rs` | Time. Only `clock.rs` reads a clock, and `clippy.toml` forbids it elsewhere |
+//! | `pause.rs` | Notices that the loop was slow or did not run |
+//! | `threads.rs`, `background.rs` | Threads for calls that can block |
+//! | `sockets.rs`, `listener.rs`, `tokens.rs` | Opening, accepting and registering sockets |
+//! | `address.rs`, `names.rs`, `dns.rs`, `interfaces.rs` | Parsing and resolving addresses, and those of this host |
+//! | `errors.rs` | System errors in Go's words, which Serf's messages contain |
+//! | `sys/` | All code that differs between operating systems |
 
 pub mod address;
 pub mod background;

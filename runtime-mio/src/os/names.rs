@@ -1,4 +1,8 @@
 //! Looks up host names, with Go's error messages.
+//!
+//! The system's resolver does the work, with two corrections. Text that it would misread as an address
+//! is not passed to it ([`can_be_asked`]). And for join targets, [`TargetNames`] also asks the name
+//! server over TCP, whose answer has all addresses. Every function here can block.
 
 #![expect(
     clippy::disallowed_methods,
@@ -29,41 +33,58 @@ pub fn look_up(host: &str, port: u16) -> Result<Box<[SocketAddr]>, String> {
         return Ok([SocketAddr::new(ip, port)].into());
     }
     if !can_be_asked(host) {
-        let padded = padded_ip(host);
-        let ips = in_hosts_file(host)
-            .into_iter()
-            .chain(padded.flatten().map(IpAddr::from));
-        let found: Box<[_]> = ips.map(|ip| SocketAddr::new(ip, port)).collect();
-        if !found.is_empty() {
-            return Ok(found);
-        }
-        let remedy = padded.map_or("", |_| ". Remove the leading zeros");
-        return Err(format!("lookup {host}: {NO_SUCH_HOST}{remedy}"));
+        return look_up_locally(host, port);
     }
     let reason = match (host, port).to_socket_addrs().map(Box::<[_]>::from_iter) {
         Ok(found) if !found.is_empty() => return Ok(found),
         Ok(_) => NO_SUCH_HOST.to_owned(),
-        // The same two errors on Windows, whose texts are translated.
-        Err(error) if matches!(error.raw_os_error(), Some(11_001 | 11_004)) => {
-            NO_SUCH_HOST.to_owned()
-        }
-        Err(error) => match os_error(&error).strip_prefix("failed to lookup address information: ")
-        {
-            // The texts of glibc, musl, macOS and FreeBSD for an unknown name, and for one without addresses.
-            Some(
-                "Name or service not known"
-                | "No address associated with hostname"
-                | "Name does not resolve"
-                | "Name has no usable address"
-                | "nodename nor servname provided, or not known"
-                | "Address family for hostname not supported",
-            ) => NO_SUCH_HOST.to_owned(),
-            Some(reason) => lower_first(reason),
-            None => os_error(&error),
-        },
+        Err(error) => go_reason(&error),
     };
-    let server = name_server().map_or_else(String::new, |server| format!(" on {server}"));
-    Err(format!("lookup {host}{server}: {reason}"))
+    match name_server() {
+        Some(server) => Err(format!("lookup {host} on {server}: {reason}")),
+        None => Err(format!("lookup {host}: {reason}")),
+    }
+}
+
+/// Looks up a name that the system must not resolve: in the hosts file, and as a padded address.
+fn look_up_locally(host: &str, port: u16) -> Result<Box<[SocketAddr]>, String> {
+    let mut ips = in_hosts_file(host);
+    let mut hint = "";
+    match padded_ip(host) {
+        Some(PaddedIp::Unambiguous(ip)) => ips.push(ip.into()),
+        Some(PaddedIp::Ambiguous) => hint = ". Remove the leading zeros",
+        None => {}
+    }
+    if ips.is_empty() {
+        return Err(format!("lookup {host}: {NO_SUCH_HOST}{hint}"));
+    }
+    Ok(ips
+        .into_iter()
+        .map(|ip| SocketAddr::new(ip, port))
+        .collect())
+}
+
+/// Returns Go's words for an error of the system's resolver.
+fn go_reason(error: &io::Error) -> String {
+    // Windows translates its texts, but has numbers for an unknown name and one without addresses.
+    if matches!(error.raw_os_error(), Some(11_001 | 11_004)) {
+        return NO_SUCH_HOST.to_owned();
+    }
+    // Elsewhere, the standard library keeps only the C library's text of the error.
+    let text = os_error(error);
+    match text.strip_prefix("failed to lookup address information: ") {
+        // The texts of glibc, musl, macOS and FreeBSD for the same two errors.
+        Some(
+            "Name or service not known"
+            | "No address associated with hostname"
+            | "Name does not resolve"
+            | "Name has no usable address"
+            | "nodename nor servname provided, or not known"
+            | "Address family for hostname not supported",
+        ) => NO_SUCH_HOST.to_owned(),
+        Some(reason) => lower_first(reason),
+        None => text,
+    }
 }
 
 /// Looks up the names of join targets.
@@ -84,9 +105,9 @@ impl TargetNames {
     /// Like [`look_up`].
     pub fn look_up(&mut self, host: &str, port: u16) -> Result<Box<[SocketAddr]>, String> {
         let mut found = look_up(host, port)?.into_vec();
-        let is_asked =
+        let is_from_dns =
             host.parse::<IpAddr>().is_err() && host.contains('.') && in_hosts_file(host).is_empty();
-        if is_asked
+        if is_from_dns
             && !self.lacks_tcp
             && let Some(server) = name_server()
             && let Some(name) =
@@ -115,12 +136,9 @@ fn complete(found: &mut Vec<SocketAddr>, over_tcp: &[IpAddr], port: u16) {
 /// `0x7f.1` as an address. Text with other characters than names, such as a URL, is not sent to a
 /// name server.
 fn can_be_asked(host: &str) -> bool {
-    let is_number = |part: &str| {
-        let digits = part.strip_prefix("0x").or_else(|| part.strip_prefix("0X"));
-        digits.map_or_else(
-            || part.bytes().all(|byte| byte.is_ascii_digit()),
-            |digits| digits.bytes().all(|byte| byte.is_ascii_hexdigit()),
-        )
+    let is_number = |part: &str| match part.strip_prefix("0x").or_else(|| part.strip_prefix("0X")) {
+        Some(digits) => digits.bytes().all(|byte| byte.is_ascii_hexdigit()),
+        None => part.bytes().all(|byte| byte.is_ascii_digit()),
     };
     host.len() <= NAME_BYTES_MAX
         && !host.split('.').all(is_number)
@@ -128,19 +146,28 @@ fn can_be_asked(host: &str) -> bool {
         && host.chars().all(|char| char.is_alphanumeric() || ['.', '-', '_', ':', '%'].contains(&char))
 }
 
-/// Reads an IPv4 address with leading zeros, as spreadsheets and inventories write it. Returns
-/// `None` if the text is none, and `Some(None)` if the C library reads such a number as another
-/// one, because the zero makes it octal: `031` is 25.
-fn padded_ip(host: &str) -> Option<Option<Ipv4Addr>> {
+/// An IPv4 address with leading zeros, as spreadsheets and inventories write it.
+enum PaddedIp {
+    Unambiguous(Ipv4Addr),
+    /// The C library reads one of its numbers differently, because a zero makes it octal: `031` is 25.
+    Ambiguous,
+}
+
+/// Returns `None` unless the text consists of four decimal octets.
+fn padded_ip(host: &str) -> Option<PaddedIp> {
     let parts: Vec<&str> = host.split('.').collect();
     let [a, b, c, d] = parts[..] else { return None };
     let mut octets = [0; 4];
-    let mut is_clear = true;
+    let mut is_unambiguous = true;
     for (octet, part) in octets.iter_mut().zip([a, b, c, d]) {
         *octet = part.parse::<u8>().ok()?;
-        is_clear &= !part.starts_with('0') || u8::from_str_radix(part, 8) == Ok(*octet);
+        is_unambiguous &= !part.starts_with('0') || u8::from_str_radix(part, 8) == Ok(*octet);
     }
-    Some(is_clear.then(|| octets.into()))
+    if is_unambiguous {
+        Some(PaddedIp::Unambiguous(octets.into()))
+    } else {
+        Some(PaddedIp::Ambiguous)
+    }
 }
 
 /// Returns the addresses that /etc/hosts has for a name.

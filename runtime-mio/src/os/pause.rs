@@ -1,5 +1,10 @@
-//! Detects that the process did not run because it was stopped or swapped out, or because the
-//! machine was suspended. Finds the longest part of a slow turn of the loop.
+//! Notices that the loop has not run for a while, and says why.
+//!
+//! Members suspect an agent that does not answer, and its operator must be able to tell a busy agent
+//! from a stopped or swapped-out process, or a suspended machine. So the loop reports when it goes to
+//! sleep, when it wakes, and when each part of a turn ends (a *lap*). The time in which it could not
+//! answer is the sum of the last turn, the delay of the wake-up, and the suspension. The largest of
+//! the three counts as the cause.
 
 use std::fmt;
 use std::mem;
@@ -23,15 +28,22 @@ pub(crate) const PROTOCOL: &str = "gossip";
 #[derive(Debug, Default)]
 pub(crate) struct PauseDetector {
     /// When the last wait ended.
-    woke: Option<Time>,
+    woke_at: Option<Time>,
     /// End of the last part of the current turn.
-    lap: Time,
+    lap_ended_at: Time,
     /// The longest part of the current turn.
-    longest: (Duration, &'static str),
+    longest: Lap,
     /// Time that the loop was busy after the last wait.
     busy: Duration,
     /// When the current wait should end. `None` if no timer is set.
     due: Option<Time>,
+}
+
+/// A part of a turn. Longer ones are greater.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Lap {
+    took: Duration,
+    part: &'static str,
 }
 
 /// A time in which the loop did not run. `Display` writes where it went, as a sentence for the log.
@@ -49,7 +61,7 @@ enum Cause {
     NotScheduled,
     /// This part of a turn took this long: the process was busy, waited for something, or was
     /// stopped meanwhile.
-    Busy(Duration, &'static str),
+    Busy(Lap),
 }
 
 impl fmt::Display for Pause {
@@ -59,7 +71,7 @@ impl fmt::Display for Pause {
             Cause::NotScheduled => f.write_str(
                 "The process got no CPU time: look for swapping, CPU limits or a stopped process",
             ),
-            Cause::Busy(took, part) => {
+            Cause::Busy(Lap { took, part }) => {
                 write!(
                     f,
                     "For {:.1} s of it, the agent was handling {part}",
@@ -73,25 +85,30 @@ impl fmt::Display for Pause {
 impl PauseDetector {
     /// Records the end of a part of the current turn.
     pub(crate) fn lap(&mut self, now: Time, part: &'static str) {
-        self.longest = self.longest.max((now.since(self.lap), part));
-        self.lap = now;
+        let took = now.since(self.lap_ended_at);
+        self.longest = self.longest.max(Lap { took, part });
+        self.lap_ended_at = now;
     }
 
     /// Records the start of a wait of at most `timeout`.
     pub(crate) fn sleep(&mut self, now: Time, timeout: Option<Duration>) {
         self.lap(now, PROTOCOL);
-        self.busy = self.woke.map_or(Duration::ZERO, |woke| now.since(woke));
+        self.busy = self.woke_at.map_or(Duration::ZERO, |woke| now.since(woke));
         self.due = timeout.map(|timeout| now + timeout);
     }
 
     /// Describes the turn before the current wait and its longest part, if it took longer than
     /// [`TURN_MAX`]. A wait that ended too late does not count, because the process did not run.
     pub(crate) fn slow_turn(&self) -> Option<String> {
-        let (took, part) = self.longest;
-        (self.busy > TURN_MAX).then(|| {
-            let (busy, took) = (self.busy.as_millis(), took.as_millis());
-            format!("the loop was busy for {busy} ms: {part} ({took} ms)")
-        })
+        if self.busy <= TURN_MAX {
+            return None;
+        }
+        Some(format!(
+            "the loop was busy for {} ms: {} ({} ms)",
+            self.busy.as_millis(),
+            self.longest.part,
+            self.longest.took.as_millis()
+        ))
     }
 
     /// Records the end of a wait. Returns the pause if it has at least [`PAUSE_MIN`].
@@ -99,19 +116,22 @@ impl PauseDetector {
     /// `suspended` is time that `now` does not include, because the clock stops during suspension.
     /// Time spent in the loop also counts, because a turn normally takes milliseconds.
     pub(crate) fn wake(&mut self, now: Time, suspended: Duration) -> Option<Pause> {
-        self.woke = Some(now);
-        self.lap = now;
-        let (took, part) = mem::take(&mut self.longest);
+        self.woke_at = Some(now);
+        self.lap_ended_at = now;
+        let longest = mem::take(&mut self.longest);
         let overslept = self.due.map_or(Duration::ZERO, |due| now.since(due));
         let length = self.busy + overslept + suspended;
+        if length < PAUSE_MIN {
+            return None;
+        }
         let cause = if suspended >= overslept.max(self.busy) {
             Cause::Suspended
         } else if overslept >= self.busy {
             Cause::NotScheduled
         } else {
-            Cause::Busy(took, part)
+            Cause::Busy(longest)
         };
-        Some(Pause { length, cause }).filter(|pause| pause.length >= PAUSE_MIN)
+        Some(Pause { length, cause })
     }
 }
 

@@ -1,5 +1,6 @@
 //! Opens the agent's listening sockets, with Go's error messages (cli.md 3.3, steps 12 and 14).
 
+use std::fmt;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
 use std::time::Duration;
@@ -49,52 +50,101 @@ impl Gossip {
     /// Opens both sockets. With port 0, the system chooses a port that is free for both.
     ///
     /// # Errors
-    /// Returns the kind of the system's error, and Go's message.
-    pub(crate) fn open(bind: SocketAddr) -> Result<Self, (ErrorKind, String)> {
+    /// Fails if the address is in use or not local, for example.
+    pub(crate) fn open(bind: SocketAddr) -> Result<Self, GossipError> {
         on_free_port(bind, Self::try_open)
     }
 
-    fn try_open(bind: SocketAddr) -> Result<Self, (ErrorKind, String)> {
-        let failed = |kind: &str, network: &str, addr: SocketAddr, error: ListenError| {
-            let (ip, port) = (addr.ip(), addr.port());
-            let text = format!(
-                "Failed to start {kind} listener on \"{ip}\" port {port}: listen {network} {addr}: {error}"
-            );
-            (error.1.kind(), text)
+    fn try_open(bind: SocketAddr) -> Result<Self, GossipError> {
+        let tcp_error = |source| GossipError {
+            protocol: "tcp",
+            addr: bind,
+            source,
         };
-        let tcp = listen(bind).map_err(|error| failed("TCP", "tcp", bind, error))?;
-        let port = tcp
+        let tcp = listen(bind).map_err(tcp_error)?;
+        let bound = tcp
             .local_addr()
-            .map_err(|error| failed("TCP", "tcp", bind, ListenError("getsockname", error)))?
-            .port();
+            .map_err(failed("getsockname"))
+            .map_err(tcp_error)?;
+        let port = bound.port();
         let addr = SocketAddr::new(bind.ip(), port);
-        let udp = datagrams(addr).map_err(|error| failed("UDP", "udp", addr, error))?;
+        let udp = bind_udp(addr).map_err(|source| GossipError {
+            protocol: "udp",
+            addr,
+            source,
+        })?;
         Ok(Self { tcp, udp, port })
+    }
+}
+
+/// The reason why a gossip socket cannot be opened. `Display` writes Go's message.
+#[derive(Debug)]
+pub(crate) struct GossipError {
+    /// `tcp` or `udp`.
+    protocol: &'static str,
+    addr: SocketAddr,
+    source: SyscallError,
+}
+
+impl GossipError {
+    /// Returns the kind of the system's error.
+    pub(crate) fn kind(&self) -> ErrorKind {
+        self.source.error.kind()
+    }
+}
+
+impl fmt::Display for GossipError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            protocol,
+            addr,
+            source,
+        } = self;
+        write!(
+            f,
+            "Failed to start {} listener on \"{}\" port {}: listen {protocol} {addr}: {source}",
+            protocol.to_ascii_uppercase(),
+            addr.ip(),
+            addr.port()
+        )
     }
 }
 
 /// Calls `open`, and for port 0 tries random ports if that fails. Asking the system again would not
 /// help on Windows, which assigns ports in sequence and reserves blocks of 100 for UDP alone.
 fn on_free_port<T, E>(bind: SocketAddr, open: impl Fn(SocketAddr) -> Result<T, E>) -> Result<T, E> {
-    let tries = if bind.port() == 0 {
-        RANDOM_PORT_TRIES
-    } else {
-        0
-    };
-    let at_random = |_| {
+    let first = open(bind);
+    if first.is_ok() || bind.port() != 0 {
+        return first;
+    }
+    for _ in 0..RANDOM_PORT_TRIES {
+        let Ok(random) = getrandom::u32() else {
+            continue;
+        };
         let mut addr = bind;
-        addr.set_port(DYNAMIC_PORTS_START | getrandom::u32().ok()? as u16);
-        open(addr).ok()
-    };
-    open(bind).or_else(|error| (0..tries).find_map(at_random).ok_or(error))
+        addr.set_port(DYNAMIC_PORTS_START | random as u16);
+        if let Ok(opened) = open(addr) {
+            return Ok(opened);
+        }
+    }
+    first
 }
 
-/// A failed system call while opening a socket, with its error.
-struct ListenError(&'static str, io::Error);
+/// A failed system call while opening a socket.
+#[derive(Debug)]
+struct SyscallError {
+    call: &'static str,
+    error: io::Error,
+}
 
-impl std::fmt::Display for ListenError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}: {}", self.0, os_error(&self.1))
+/// Returns a function that attributes an error to a system call.
+fn failed(call: &'static str) -> impl Fn(io::Error) -> SyscallError {
+    move |error| SyscallError { call, error }
+}
+
+impl fmt::Display for SyscallError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.call, os_error(&self.error))
     }
 }
 
@@ -103,20 +153,23 @@ impl std::fmt::Display for ListenError {
 pub fn tcp_listener(addr: &str) -> io::Result<TcpListener> {
     let addr = crate::os::address::resolve_with_port(addr)
         .map_err(|error| io::Error::other(format!("listen tcp: {error}")))?;
-    listen(addr)
-        .map_err(|error| io::Error::new(error.1.kind(), format!("listen tcp {addr}: {error}")))
+    listen(addr).map_err(|failure| {
+        io::Error::new(
+            failure.error.kind(),
+            format!("listen tcp {addr}: {failure}"),
+        )
+    })
 }
 
-fn listen(addr: SocketAddr) -> Result<TcpListener, ListenError> {
+fn listen(addr: SocketAddr) -> Result<TcpListener, SyscallError> {
     let socket = open(addr, Type::STREAM, Protocol::TCP)?;
-    socket
-        .listen(BACKLOG)
-        .map_err(|error| ListenError("listen", error))?;
+    socket.listen(BACKLOG).map_err(failed("listen"))?;
     Ok(socket.into())
 }
 
-fn datagrams(addr: SocketAddr) -> Result<UdpSocket, ListenError> {
+fn bind_udp(addr: SocketAddr) -> Result<UdpSocket, SyscallError> {
     let socket = open(addr, Type::DGRAM, Protocol::UDP)?;
+    // Take the largest buffer that the system accepts.
     let mut bytes = RECEIVE_BUFFER_BYTES;
     while bytes > 0 && socket.set_recv_buffer_size(bytes).is_err() {
         bytes /= 2;
@@ -133,30 +186,31 @@ fn datagrams(addr: SocketAddr) -> Result<UdpSocket, ListenError> {
 
 /// Opens and binds a non-blocking socket. If bound to all addresses, it accepts both IP versions,
 /// if the system supports both.
-fn open(addr: SocketAddr, kind: Type, protocol: Protocol) -> Result<Socket, ListenError> {
+fn open(addr: SocketAddr, kind: Type, protocol: Protocol) -> Result<Socket, SyscallError> {
     if addr.ip().is_unspecified() {
         let any = SocketAddr::new(IpAddr::V6(Ipv6Addr::UNSPECIFIED), addr.port());
         match open_one(any, kind, protocol) {
-            Err(ListenError(_, error)) if addr.is_ipv4() && lacks_ipv6(&error) => {}
+            Err(SyscallError { error, .. }) if addr.is_ipv4() && lacks_ipv6(&error) => {}
             result => return result,
         }
     }
     open_one(addr, kind, protocol)
 }
 
-fn open_one(addr: SocketAddr, kind: Type, protocol: Protocol) -> Result<Socket, ListenError> {
-    let call = |name: &'static str| move |error| ListenError(name, error);
+fn open_one(addr: SocketAddr, kind: Type, protocol: Protocol) -> Result<Socket, SyscallError> {
     let domain = Domain::for_address(addr);
-    let socket = Socket::new(domain, kind, Some(protocol)).map_err(call("socket"))?;
-    socket.set_nonblocking(true).map_err(call("fcntl"))?;
+    let socket = Socket::new(domain, kind, Some(protocol)).map_err(failed("socket"))?;
+    socket.set_nonblocking(true).map_err(failed("fcntl"))?;
     if domain == Domain::IPV6 {
-        let both = addr.ip().is_unspecified();
-        socket.set_only_v6(!both).map_err(call("setsockopt"))?;
+        let is_dual_stack = addr.ip().is_unspecified();
+        socket
+            .set_only_v6(!is_dual_stack)
+            .map_err(failed("setsockopt"))?;
     }
     if kind == Type::STREAM {
-        reuse_address(&socket).map_err(call("setsockopt"))?;
+        reuse_address(&socket).map_err(failed("setsockopt"))?;
     }
-    socket.bind(&SockAddr::from(addr)).map_err(call("bind"))?;
+    socket.bind(&SockAddr::from(addr)).map_err(failed("bind"))?;
     Ok(socket)
 }
 
@@ -177,9 +231,14 @@ mod tests {
             );
             Some((ErrorKind::AddrInUse, text))
         };
-        assert_eq!(Gossip::open(taken).err(), problem("TCP", "tcp"));
+        let open = || {
+            Gossip::open(taken)
+                .err()
+                .map(|error| (error.kind(), error.to_string()))
+        };
+        assert_eq!(open(), problem("TCP", "tcp"));
         drop(first.tcp);
-        villein_testing::wait_until(|| Gossip::open(taken).err() == problem("UDP", "udp"));
+        villein_testing::wait_until(|| open() == problem("UDP", "udp"));
     }
 
     #[test]

@@ -1,4 +1,7 @@
 //! Maps mio tokens to event sources.
+//!
+//! The poll reports a ready socket only by its token, which is a number. The source is encoded in that
+//! number, so the loop needs no table to look it up.
 
 use std::io;
 

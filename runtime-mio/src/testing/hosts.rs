@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use villein_core::ResolveError;
 
 use crate::agent::{Builder, Error};
-use crate::os::address::{self, GOSSIP_PORT};
+use crate::os::address;
 
 /// The index of a host, in the order of their first starts.
 pub(super) type HostId = usize;
@@ -20,12 +20,19 @@ const FIRST_CHOSEN_PORT: u16 = 49_152;
 
 #[derive(Default)]
 pub(super) struct Hosts {
-    /// The name of each host, and the addresses of its last agent.
-    all: Vec<(String, Addrs)>,
+    /// Indexed by [`HostId`].
+    all: Vec<Host>,
     /// The addresses of the running agents.
     listeners: BTreeMap<SocketAddr, HostId>,
 }
 
+struct Host {
+    name: String,
+    /// The addresses of its last agent.
+    addrs: Addrs,
+}
+
+/// The addresses of an agent.
 #[derive(Clone, Copy)]
 pub(super) struct Addrs {
     /// The port that the builder asked for, which may be 0.
@@ -39,24 +46,24 @@ pub(super) struct Addrs {
 
 impl Hosts {
     pub(super) fn find(&self, name: &str) -> Option<HostId> {
-        self.all.iter().position(|(known, _)| known == name)
+        self.all.iter().position(|host| host.name == name)
     }
 
     #[track_caller]
     pub(super) fn id(&self, name: &str) -> HostId {
         let Some(host) = self.find(name) else {
-            let known = Vec::from_iter(self.all.iter().map(|(name, _)| name));
+            let known = Vec::from_iter(self.all.iter().map(|host| &host.name));
             panic!("unknown host {name:?}: the cluster has {known:?}");
         };
         host
     }
 
     pub(super) fn name(&self, host: HostId) -> &str {
-        &self.all[host].0
+        &self.all[host].name
     }
 
     pub(super) fn source(&self, host: HostId) -> SocketAddr {
-        self.all[host].1.public
+        self.all[host].addrs.public
     }
 
     pub(super) fn listener(&self, addr: SocketAddr) -> Option<HostId> {
@@ -74,9 +81,13 @@ impl Hosts {
         let any_case = || {
             self.all
                 .iter()
-                .position(|it| it.0.eq_ignore_ascii_case(name))
+                .position(|it| it.name.eq_ignore_ascii_case(name))
         };
-        match self.find(name).or_else(any_case).map(|it| self.all[it].1) {
+        match self
+            .find(name)
+            .or_else(any_case)
+            .map(|it| self.all[it].addrs)
+        {
             // Nobody can know the port that was chosen.
             Some(addrs) if addrs.bind_port == 0 => Ok(addrs.bound),
             Some(addrs) => Ok(SocketAddr::new(addrs.bound.ip(), port)),
@@ -89,7 +100,7 @@ impl Hosts {
     pub(super) fn plan(&self, name: &str, builder: &Builder) -> Result<Addrs, Error> {
         let host = self.find(name);
         let is_free = |addr: &SocketAddr| self.listener(*addr).is_none_or(|it| Some(it) == host);
-        let own_ip = host.map_or_else(|| self.unused_ip(), |it| self.all[it].1.bound.ip());
+        let own_ip = host.map_or_else(|| self.unused_ip(), |it| self.all[it].addrs.bound.ip());
         let mut bound = parse("bind", &builder.bind, own_ip)?;
         if bound.ip().is_unspecified() {
             bound.set_ip(own_ip);
@@ -129,8 +140,11 @@ impl Hosts {
     pub(super) fn listen(&mut self, name: &str, addrs: Addrs) -> HostId {
         let host = self.find(name).unwrap_or(self.all.len());
         match self.all.get_mut(host) {
-            Some((_, known)) => *known = addrs,
-            None => self.all.push((name.to_owned(), addrs)),
+            Some(known) => known.addrs = addrs,
+            None => self.all.push(Host {
+                name: name.to_owned(),
+                addrs,
+            }),
         }
         self.listeners
             .extend([(addrs.bound, host), (addrs.public, host)]);
@@ -144,7 +158,7 @@ impl Hosts {
     fn owner(&self, matches: impl Fn(SocketAddr) -> bool) -> Option<HostId> {
         self.all
             .iter()
-            .position(|(_, it)| matches(it.bound) || matches(it.public))
+            .position(|host| matches(host.addrs.bound) || matches(host.addrs.public))
     }
 
     fn unused_ip(&self) -> IpAddr {
@@ -158,12 +172,11 @@ impl Hosts {
 
 /// Parses an address of a builder without a lookup: a name there can only mean its own host.
 fn parse(what: &str, text: &str, own_ip: IpAddr) -> Result<SocketAddr, Error> {
-    let text = match address::lacks_port(text) {
-        true => format!("{text}:{GOSSIP_PORT}"),
-        false => text.to_owned(),
-    };
-    let invalid = |problem| Error::Start(format!("{what} address: address {text}: {problem}"));
-    let (host, port) = address::split_host_port(&text).map_err(invalid)?;
+    let text = address::with_gossip_port(text);
+    let invalid =
+        |problem: &str| Error::Start(format!("{what} address: address {text}: {problem}"));
+    let (host, port) =
+        address::split_host_port(&text).map_err(|error| invalid(&error.to_string()))?;
     let ip = match host {
         "localhost" => Ipv4Addr::LOCALHOST.into(),
         "" => Ipv4Addr::UNSPECIFIED.into(),

@@ -1,5 +1,10 @@
 #![doc = include_str!("../../TESTING.md")]
 
+// The text above is the users' guide. This module is a second driver: `process.rs` drives one node,
+// `network.rs` and `hosts.rs` connect the nodes, `world.rs` steps through their events, and
+// `scheduler.rs` stands in for threads. It does not use the simulator in `sim/`, which would add its
+// dependencies to the tests of programs. `runtime-mio/tests/api/agent.rs` runs on both drivers.
+
 mod hosts;
 mod network;
 mod process;
@@ -16,11 +21,11 @@ use villein_core::Time;
 use villein_core::go_text::GoDuration;
 
 use self::hosts::HostId;
-use self::process::Process;
+use self::process::{LogLine, Process};
 use self::scheduler::Scheduler;
 use self::world::World;
 use crate::agent::feed::feed;
-use crate::agent::{Agent, Builder, Error, LogLevel};
+use crate::agent::{Agent, Builder, Error};
 use crate::driver::controls::Simulation;
 
 /// Agents on a simulated network and clock. The same seed and calls give the same run on every
@@ -62,9 +67,9 @@ impl Cluster {
         let simulation: Weak<dyn Simulation> = Arc::<Scheduler>::downgrade(&self.0);
         let mut log = None;
         if let Some(on_line) = builder.take_log() {
-            let (sender, lines) = feed::<(LogLevel, String)>(Some(simulation.clone()), None);
+            let (sender, lines) = feed::<LogLine>(Some(simulation.clone()), None);
             self.0
-                .spawn(lines.into_task(move |(level, line)| on_line.call(level, &line)));
+                .spawn(lines.into_task(move |line| on_line.call(line.level, &line.text)));
             log = Some(sender);
         }
         self.0.settle().world.start(host, builder, log, simulation)
@@ -119,7 +124,7 @@ impl Cluster {
     /// Ends all cuts. Loss and delay stay as they are.
     pub fn heal(&self) {
         let world = &mut self.0.settle().world;
-        world.env.network.cuts.clear();
+        world.env.network.heal();
         world.record("heal all".into());
     }
 
@@ -128,8 +133,7 @@ impl Cluster {
     #[track_caller]
     pub fn can_reach(&self, from: &str, to: &str) -> bool {
         let network = &self.0.settle().world.env.network;
-        let link = (network.hosts.id(from), network.hosts.id(to));
-        !network.cuts.contains(&link)
+        !network.is_cut(network.hosts.id(from), network.hosts.id(to))
     }
 
     /// Drops each packet with this probability. TCP retransmits after 200 ms, 400 ms and so on.
@@ -164,10 +168,11 @@ impl Cluster {
             "packets need a delay: the default is 200 µs"
         );
         let world = &mut self.0.settle().world;
-        world.env.network.delay = (min, max);
-        let range = match min == max {
-            true => GoDuration(min).to_string(),
-            false => format!("{}..{}", GoDuration(min), GoDuration(max)),
+        world.env.network.delay = min..=max;
+        let range = if min == max {
+            GoDuration(min).to_string()
+        } else {
+            format!("{}..{}", GoDuration(min), GoDuration(max))
         };
         world.record(format!("link all -> all: delay {range}"));
     }
@@ -240,9 +245,7 @@ fn block(world: &mut World, senders: &[&str], receivers: &[&str]) {
     for from in senders {
         for to in receivers {
             assert!(from != to, "host {from:?} is on both sides of the cut");
-            network
-                .cuts
-                .insert((network.hosts.id(from), network.hosts.id(to)));
+            network.cut(network.hosts.id(from), network.hosts.id(to));
         }
     }
 }

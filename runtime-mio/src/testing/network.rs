@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
@@ -25,12 +26,18 @@ const RETRANSMITS_MAX: u32 = 7;
 /// it also serves as the id of its stream.
 type PipeId = u64;
 
+/// Returns the other pipe of a connection.
+const fn opposite(id: PipeId) -> PipeId {
+    id ^ 1
+}
+
 pub(super) struct Network {
     pub(super) hosts: Hosts,
     /// The blocked directions, as (sender, receiver).
-    pub(super) cuts: BTreeSet<(HostId, HostId)>,
+    cuts: BTreeSet<(HostId, HostId)>,
+    /// The probability that a packet is lost.
     pub(super) loss: f64,
-    pub(super) delay: (Duration, Duration),
+    pub(super) delay: RangeInclusive<Duration>,
     random: ChaCha8Rng,
     /// What is due when. The serial number keeps entries with the same time in order.
     agenda: BTreeMap<(Time, u64), Due>,
@@ -58,6 +65,7 @@ impl Arrival {
     }
 }
 
+/// Something that happens at a later time.
 enum Due {
     Datagram {
         to: SocketAddr,
@@ -68,12 +76,14 @@ enum Due {
     Retransmit(PipeId),
 }
 
+/// What a pipe carries.
 enum Segment {
     Connect { from: HostId, to: SocketAddr },
     Bytes(Box<[u8]>),
     Event(StreamEvent<'static>),
 }
 
+/// One direction of a connection.
 #[derive(Default)]
 struct Pipe {
     from: HostId,
@@ -83,6 +93,7 @@ struct Pipe {
     unsent: VecDeque<Segment>,
     /// How often the first unsent segment was lost. If it is not 0, a retransmission is due.
     losses: u32,
+    /// No segment arrives earlier, which keeps them in order.
     last_arrival: Time,
 }
 
@@ -92,12 +103,25 @@ impl Network {
             hosts: Hosts::default(),
             cuts: BTreeSet::new(),
             loss: 0.0,
-            delay: (DEFAULT_DELAY, DEFAULT_DELAY),
+            delay: DEFAULT_DELAY..=DEFAULT_DELAY,
             random: ChaCha8Rng::seed_from_u64(seed),
             agenda: BTreeMap::new(),
             serial: 0,
             pipes: BTreeMap::new(),
         }
+    }
+
+    /// Blocks the packets in one direction.
+    pub(super) fn cut(&mut self, from: HostId, to: HostId) {
+        self.cuts.insert((from, to));
+    }
+
+    pub(super) fn is_cut(&self, from: HostId, to: HostId) -> bool {
+        self.cuts.contains(&(from, to))
+    }
+
+    pub(super) fn heal(&mut self) {
+        self.cuts.clear();
     }
 
     pub(super) fn draw_seed(&mut self) -> u64 {
@@ -124,12 +148,15 @@ impl Network {
     }
 
     pub(super) fn send(&mut self, now: Time, from: HostId, to: SocketAddr, bytes: Box<[u8]>) {
-        if let Some(delay) = self.hosts.route(to).and_then(|to| self.travel(from, to)) {
+        if let Some(host) = self.hosts.route(to)
+            && let Some(delay) = self.travel(from, host)
+        {
             let arrival = Arrival::Datagram(self.hosts.source(from), bytes);
             self.schedule(now + delay, Due::Datagram { to, arrival });
         }
     }
 
+    /// Performs a stream action of a host's node.
     pub(super) fn act(&mut self, now: Time, from: HostId, stream: StreamId, action: StreamAction) {
         let mut pipes = self.pipes.iter_mut();
         let found = pipes.find(|(_, it)| it.from == from && it.stream == Some(stream));
@@ -179,25 +206,26 @@ impl Network {
         );
     }
 
+    /// Delivers a segment to the host that sends through the pipe `id`, unless it has closed its stream.
     fn receive(&mut self, now: Time, id: PipeId, segment: Segment) -> Option<(HostId, Arrival)> {
-        let socket = self
-            .pipes
-            .get(&id)
-            .and_then(|it| Some((it.from, it.stream?)));
         match segment {
             Segment::Connect { from, to } => self.accept(now, id, from, to),
             Segment::Bytes(bytes) => {
-                socket.map(|(host, stream)| (host, Arrival::Bytes(stream, bytes)))
+                let pipe = self.pipes.get(&id)?;
+                Some((pipe.from, Arrival::Bytes(pipe.stream?, bytes)))
+            }
+            Segment::Event(event @ StreamEvent::Failed(_)) => {
+                let pipe = self.pipes.remove(&id)?;
+                Some((pipe.from, Arrival::Event(pipe.stream?, event)))
             }
             Segment::Event(event) => {
-                if let StreamEvent::Failed(_) = event {
-                    self.pipes.remove(&id);
-                }
-                socket.map(|(host, stream)| (host, Arrival::Event(stream, event)))
+                let pipe = self.pipes.get(&id)?;
+                Some((pipe.from, Arrival::Event(pipe.stream?, event)))
             }
         }
     }
 
+    /// Answers an attempt to connect. A host on which no agent listens at `to` refuses it.
     fn accept(
         &mut self,
         now: Time,
@@ -236,16 +264,17 @@ impl Network {
         };
         // TCP needs the opposite direction for its acknowledgements.
         while !pipe.unsent.is_empty()
-            && !self.cuts.contains(&(pipe.to, pipe.from))
+            && !self.is_cut(pipe.to, pipe.from)
             && let Some(delay) = self.travel(pipe.from, pipe.to)
             && let Some(segment) = pipe.unsent.pop_front()
         {
             pipe.losses = 0;
             pipe.last_arrival = pipe.last_arrival.max(now + delay);
-            self.schedule(pipe.last_arrival, Due::Segment(id ^ 1, segment));
+            self.schedule(pipe.last_arrival, Due::Segment(opposite(id), segment));
         }
         if pipe.unsent.is_empty() {
             if pipe.stream.is_none() {
+                // It is closed and has sent everything, so it is not put back.
                 return;
             }
         } else if pipe.losses < RETRANSMITS_MAX {
@@ -267,13 +296,12 @@ impl Network {
         if from == to {
             return Some(DEFAULT_DELAY);
         }
-        if self.cuts.contains(&(from, to))
-            || f64::from(self.random.next_u32()) < self.loss * DRAWS as f64
-        {
+        if self.is_cut(from, to) || f64::from(self.random.next_u32()) < self.loss * DRAWS as f64 {
             return None;
         }
-        let (min, max) = self.delay;
-        Some(min + scaled(max - min, self.random.next_u32().into(), DRAWS))
+        let min = *self.delay.start();
+        let spread = *self.delay.end() - min;
+        Some(min + scaled(spread, self.random.next_u32().into(), DRAWS))
     }
 
     fn schedule(&mut self, at: Time, due: Due) {

@@ -1,5 +1,8 @@
-//! The driver of one simulated agent. It has the duties that [`Node`] lists, and stops in the same
-//! way as the real one.
+//! The driver of one simulated agent. It has the duties that [`Node`] lists.
+//!
+//! It serves the program through the same [`Program`] as the real driver, and gives a leave the same
+//! [`LeaveDeadline`]. But its packets go to the simulated network, and lookups and the disk take no
+//! time. While it is paused, arrivals wait in a backlog, as they would in the kernel.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -14,10 +17,10 @@ use villein_core::{
 use crate::agent::LogLevel;
 use crate::agent::feed::Sender;
 use crate::agent::readers::EndFeeds;
-use crate::driver::context::LEAVE_MAX;
 use crate::driver::controls::Control;
 use crate::driver::outputs::failure_reason;
 use crate::driver::program::{Action, Program};
+use crate::driver::stage::{LeaveDeadline, STARTING, STOPPED, STOPS_WITHOUT_LEAVE};
 use crate::limits::INPUTS_PER_TURN;
 use crate::log::text::{Breaks, LogText};
 use crate::testing::hosts::HostId;
@@ -33,12 +36,19 @@ const OWN: RequestId = RequestId(0);
 pub(super) struct Env {
     pub(super) now: Time,
     pub(super) network: Network,
+    /// The content of the snapshot files, by host and path. They outlive the processes.
     pub(super) snapshots: BTreeMap<(HostId, PathBuf), Vec<u8>>,
     pub(super) timeline: Timeline,
     /// Set when something was passed to the program, which may react to it.
-    pub(super) has_news: bool,
+    pub(super) has_program_output: bool,
     /// The same for log lines. They are kept apart, so that adding a log does not change a run.
-    pub(super) has_log: bool,
+    pub(super) has_log_output: bool,
+}
+
+/// A line on its way to the function of `Builder::log`.
+pub(super) struct LogLine {
+    pub(super) level: LogLevel,
+    pub(super) text: String,
 }
 
 pub(super) struct Process {
@@ -46,12 +56,12 @@ pub(super) struct Process {
     node: Node,
     program: Program,
     pub(super) snapshot: Option<PathBuf>,
-    pub(super) log: Option<Sender<(LogLevel, String)>>,
+    pub(super) log: Option<Sender<LogLine>>,
     stage: Stage,
     /// Exists while the process is paused.
     backlog: Option<Backlog>,
     /// The time of the node's last input.
-    last: Time,
+    last_input_at: Time,
     /// When [`Self::poll`] is due.
     pub(super) deadline: Time,
     _feeds: EndFeeds,
@@ -61,7 +71,7 @@ pub(super) struct Process {
 enum Stage {
     Running,
     /// It stops when it has left, or at this time.
-    Leaving(Time),
+    Leaving(LeaveDeadline),
     Stopped,
     Killed,
 }
@@ -82,14 +92,14 @@ impl Process {
             log: None,
             stage: Stage::Running,
             backlog: None,
-            last: Time::ZERO,
+            last_input_at: Time::ZERO,
             deadline: Time::MAX,
             _feeds: feeds,
         }
     }
 
     pub(super) fn start(&mut self, env: &mut Env) {
-        self.log(env, Level::Info, "agent: Serf agent starting");
+        self.log(env, Level::Info, STARTING);
         self.feed(env, env.now, Stimulus::Tick);
     }
 
@@ -105,9 +115,10 @@ impl Process {
         let arrivals = self.backlog.take().unwrap_or_default().arrivals;
         for (index, arrival) in arrivals.iter().enumerate() {
             // Waiting acks count before the timeouts of their probes.
-            let at = match index {
-                ..INPUTS_PER_TURN => self.node_deadline().previous().min(env.now),
-                _ => env.now,
+            let at = if index < INPUTS_PER_TURN {
+                self.node_deadline().previous().min(env.now)
+            } else {
+                env.now
             };
             self.feed(env, at, arrival.stimulus());
         }
@@ -129,7 +140,7 @@ impl Process {
 
     /// Handles one control message. Returns `false` if there is none.
     pub(super) fn take_control(&mut self, env: &mut Env) -> bool {
-        if let Some(warning) = self.program.refusals() {
+        if let Some(warning) = self.program.take_refusal_warning() {
             self.log(env, Level::Warn, warning);
         }
         // A test must be able to inspect a paused agent.
@@ -138,7 +149,7 @@ impl Process {
             !is_paused
                 || matches!(
                     control,
-                    Control::Look(_) | Control::Observe(_) | Control::Kill
+                    Control::Inspect(_) | Control::Observe(_) | Control::Kill
                 )
         };
         let Some(control) = self.program.controls().take(is_wanted) else {
@@ -153,28 +164,26 @@ impl Process {
     /// Does what is due, and sets the deadline. This must follow every other call.
     pub(super) fn poll(&mut self, env: &mut Env) {
         if self.backlog.is_some() {
-            env.has_news |= self.program.observe(&self.node, env.now);
+            env.has_program_output |= self.program.observe(&self.node, env.now);
             self.deadline = Time::MAX;
             return;
         }
         if self.node_deadline() <= env.now && !self.has_ended() {
             self.feed(env, env.now, Stimulus::Tick);
         }
-        env.has_news |= self.program.observe(&self.node, env.now);
+        env.has_program_output |= self.program.observe(&self.node, env.now);
         self.deadline = self.node_deadline().min(self.program.deadline());
-        if let Stage::Leaving(until) = &mut self.stage {
-            if self.node.is_sending_events() {
-                *until = env.now + LEAVE_MAX;
-            }
-            self.deadline = self.deadline.min(*until);
-            if *until <= env.now {
-                self.log(env, Level::Warn, "serf: Shutdown without a Leave");
+        if let Stage::Leaving(deadline) = &mut self.stage {
+            let has_timed_out = deadline.poll(&self.node, env.now);
+            self.deadline = self.deadline.min(deadline.at());
+            if has_timed_out {
+                self.log(env, Level::Warn, STOPS_WITHOUT_LEAVE);
                 self.command(env, OWN, Command::Stop);
                 self.stage = Stage::Stopped;
             }
         }
         if self.stage == Stage::Stopped {
-            self.log(env, Level::Info, "agent: shutdown complete");
+            self.log(env, Level::Info, STOPPED);
         }
     }
 
@@ -190,7 +199,7 @@ impl Process {
             Action::Warn(warning) => self.log(env, Level::Warn, warning),
             Action::Leave => {
                 env.timeline.step(env.now, format!("leave {host}"));
-                self.stage = Stage::Leaving(env.now + LEAVE_MAX);
+                self.stage = Stage::Leaving(LeaveDeadline::new(env.now));
                 self.command(env, OWN, Command::Leave);
             }
             Action::Kill => {
@@ -205,23 +214,24 @@ impl Process {
     }
 
     fn request(&mut self, env: &mut Env, id: RequestId, request: Request) {
-        self.last = env.now;
+        self.last_input_at = env.now;
         let outputs = self.node.request(env.now, id, request);
         self.perform_all(env, outputs);
     }
 
     fn feed(&mut self, env: &mut Env, at: Time, stimulus: Stimulus<'_>) {
-        self.last = self.last.max(at);
+        self.last_input_at = self.last_input_at.max(at);
         self.program.count_input(&stimulus);
         let outputs = self.node.handle(Input {
-            at: self.last,
+            at: self.last_input_at,
             stimulus,
         });
         self.perform_all(env, outputs);
     }
 
     fn perform_all(&mut self, env: &mut Env, mut outputs: Vec<Output>) {
-        let (mut notes, mut answers) = (Vec::new(), VecDeque::new());
+        let mut notes = Vec::new();
+        let mut answers = VecDeque::new();
         loop {
             notes.extend_from_slice(self.node.notes());
             for output in mem::take(&mut outputs) {
@@ -231,7 +241,7 @@ impl Process {
                 break;
             };
             outputs = self.node.handle(Input {
-                at: self.last,
+                at: self.last_input_at,
                 stimulus,
             });
         }
@@ -263,7 +273,7 @@ impl Process {
                 if matches!((&*reply, self.stage), (Reply::Left, Stage::Leaving(_))) {
                     self.stage = Stage::Stopped;
                 }
-                env.has_news = true;
+                env.has_program_output = true;
                 self.program.on_reply(id, *reply);
             }
             Output::Log(record) => self.log_record(env, &record),
@@ -283,7 +293,7 @@ impl Process {
     }
 
     fn on_event(&mut self, env: &mut Env, event: &Event) {
-        env.has_news = true;
+        env.has_program_output = true;
         self.program.on_event(event);
         let host = env.network.hosts.name(self.host);
         match event {
@@ -307,7 +317,7 @@ impl Process {
     }
 
     fn on_note(&mut self, env: &mut Env, note: Note) {
-        env.has_news = true;
+        env.has_program_output = true;
         self.log(env, note.level(), &note);
         match note {
             Note::Missed(missed) => self.program.on_missed(&missed),
@@ -355,7 +365,8 @@ impl Process {
         };
         let text = LogText(format_args!("{text}"), Breaks::List).to_string();
         let lines = text.lines().map(str::trim).filter(|it| !it.is_empty());
-        log.send((level, Vec::from_iter(lines).join(" ")));
-        env.has_log = true;
+        let text = Vec::from_iter(lines).join(" ");
+        log.send(LogLine { level, text });
+        env.has_log_output = true;
     }
 }

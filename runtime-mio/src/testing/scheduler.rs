@@ -47,8 +47,9 @@ pub(super) struct State {
     pub(super) world: World,
     tasks: Vec<Task>,
     is_in_task: bool,
-    /// An instant, and how often tasks have run or waited at it.
-    spins: (Time, u32),
+    /// How often tasks have run or waited again at the instant `spun_at`.
+    spins: u32,
+    spun_at: Time,
     /// The message of a panic while the cluster advanced. Async runtimes hide those, so the test's
     /// next call repeats it.
     panic: Option<String>,
@@ -64,16 +65,23 @@ pub(super) struct State {
 
 impl State {
     fn repeat_panic(&self) {
-        if let Some(message) = self.panic.as_ref().filter(|_| !thread::panicking()) {
+        if let Some(message) = &self.panic
+            && !thread::panicking()
+        {
             panic!("the cluster has stopped after a panic: {message}");
         }
     }
 
     fn count_spin(&mut self) {
-        let (now, (at, count)) = (self.world.env.now, self.spins);
-        self.spins = (now, if at == now { count + 1 } else { 0 });
+        let now = self.world.env.now;
+        if self.spun_at == now {
+            self.spins += 1;
+        } else {
+            self.spun_at = now;
+            self.spins = 0;
+        }
         assert!(
-            self.spins.1 < SPINS_MAX,
+            self.spins < SPINS_MAX,
             "a function of `on_query` or `log` keeps sending requests, so the simulated time cannot advance"
         );
     }
@@ -85,7 +93,8 @@ impl Scheduler {
             world: World::new(seed),
             tasks: Vec::new(),
             is_in_task: false,
-            spins: (Time::ZERO, 0),
+            spins: 0,
+            spun_at: Time::ZERO,
             panic: None,
             owner: thread::current().id(),
             horizon: Time::ZERO,
@@ -107,6 +116,7 @@ impl Scheduler {
         if state.world.env.now < horizon {
             while state.world.step(horizon) {}
         }
+        // A function, so that the queue is unlocked while a message is handled, which may send more.
         let next = || self.woken.lock().pop_front();
         while let Some(host) = next() {
             state
@@ -140,7 +150,7 @@ impl Scheduler {
         // Tests mostly act at round times, and then need not wait.
         let end = (now.as_nanos() / step + 1) * step;
         let nanos = end
-            .min(state.world.next().0.as_nanos())
+            .min(state.world.next().at.as_nanos())
             .saturating_sub(now.as_nanos());
         let sleep = Duration::from_millis(nanos.div_ceil(MILLISECOND).max(1));
         state.horizon = now + sleep;
@@ -166,11 +176,12 @@ impl Scheduler {
     fn step_until(&self, end: Time, is_ready: &dyn Fn() -> bool) {
         loop {
             let mut state = self.settle();
-            let has_news = mem::take(&mut state.world.env.has_news);
-            if has_news {
+            let has_output = mem::take(&mut state.world.env.has_program_output);
+            let has_log = mem::take(&mut state.world.env.has_log_output);
+            if has_output {
                 state.active_at = state.world.env.now;
             }
-            if mem::take(&mut state.world.env.has_log) || has_news {
+            if has_output || has_log {
                 drop(state);
                 self.run_tasks();
             } else if is_ready() || !state.world.step(end) {
@@ -187,6 +198,7 @@ impl Scheduler {
         tasks.retain_mut(|task| task());
         let mut state = self.state.lock();
         state.is_in_task = false;
+        // Tasks that were spawned meanwhile come last.
         state.tasks.splice(..0, tasks);
         if !self.woken.lock().is_empty() {
             state.count_spin();
@@ -252,7 +264,8 @@ impl Drop for Scheduler {
             let env = &state.world.env;
             let lines = env.timeline.summary();
             let last = lines[lines.len().saturating_sub(LINES_SHOWN)..].join("\n");
-            let (seed, now) = (self.seed, env.now);
+            let seed = self.seed;
+            let now = env.now;
             eprintln!("The cluster with seed {seed} was at {now}. Its timeline ends with:\n{last}");
             if now == Time::ZERO && state.horizon == now && state.panic.is_none() {
                 eprintln!("No time has passed. Spawn `Cluster::drive`, or call `run_for`.");

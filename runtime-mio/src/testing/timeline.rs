@@ -1,4 +1,8 @@
 //! The record of faults and membership changes, worded like that of `sim run`.
+//!
+//! Every host reports each change of each member, which would take many lines. So hosts that report
+//! the same change at the same time share a line, and so do members that the same hosts report:
+//! `15.86s  a,b: c,d failed`.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -9,7 +13,7 @@ use villein_core::{MemberEventKind, Time};
 const RESOLUTION: u64 = 10_000_000;
 
 #[derive(Default)]
-pub(super) struct Timeline(Vec<(u64, Entry)>);
+pub(super) struct Timeline(Vec<Line>);
 
 #[derive(Clone)]
 enum Entry {
@@ -27,50 +31,64 @@ struct Change {
 
 impl Timeline {
     pub(super) fn step(&mut self, now: Time, text: String) {
-        self.0
-            .push((now.as_nanos() / RESOLUTION, Entry::Step(text)));
+        self.0.push(Line {
+            at: now.as_nanos() / RESOLUTION,
+            entry: Entry::Step(text),
+        });
     }
 
     /// Records what a host reports. Other hosts that report the same at this time share the entry.
     pub(super) fn change(&mut self, now: Time, host: &str, member: String, kind: MemberEventKind) {
-        let (now, host, members) = (now.as_nanos() / RESOLUTION, host.to_owned(), vec![member]);
-        let mut recent = self
-            .0
-            .iter_mut()
-            .rev()
-            .map_while(|(at, entry)| match entry {
-                Entry::Change(change) if *at == now => Some(change),
-                _ => None,
-            });
-        if let Some(change) = recent.find(|it| it.members == members)
+        let at = now.as_nanos() / RESOLUTION;
+        let host = host.to_owned();
+        let members = vec![member];
+        if let Some(change) = self.last_change(at, &members)
             && change.kind == kind
             && let Err(place) = change.hosts.binary_search(&host)
         {
-            return change.hosts.insert(place, host);
+            change.hosts.insert(place, host);
+            return;
         }
-        let hosts = vec![host];
-        self.0.push((
-            now,
-            Entry::Change(Change {
-                hosts,
-                members,
-                kind,
-            }),
-        ));
+        let change = Change {
+            hosts: vec![host],
+            members,
+            kind,
+        };
+        self.0.push(Line {
+            at,
+            entry: Entry::Change(change),
+        });
+    }
+
+    /// Returns the last change of these members at this time, unless a step has followed it.
+    fn last_change(&mut self, at: u64, members: &[String]) -> Option<&mut Change> {
+        for line in self.0.iter_mut().rev() {
+            let Entry::Change(change) = &mut line.entry else {
+                return None;
+            };
+            if line.at != at {
+                return None;
+            }
+            if change.members == members {
+                return Some(change);
+            }
+        }
+        None
     }
 
     /// Returns the entries. Changes that the same hosts report at the same time are joined.
     fn lines(&self) -> Vec<Line> {
         let mut lines: Vec<Line> = Vec::new();
-        for (at, entry) in &self.0 {
+        for line in &self.0 {
             if let Some(last) = lines.last_mut()
-                && let (Entry::Change(known), Entry::Change(next)) = (&mut last.entry, entry)
-                && (last.at, &known.hosts, known.kind) == (*at, &next.hosts, next.kind)
+                && let (Entry::Change(known), Entry::Change(next)) = (&mut last.entry, &line.entry)
+                && last.at == line.at
+                && known.hosts == next.hosts
+                && known.kind == next.kind
             {
                 known.members.extend_from_slice(&next.members);
             } else {
-                let (at, entry) = (*at, entry.clone());
-                lines.push(Line { at, entry });
+                lines.push(line.clone());
             }
         }
         lines
@@ -95,7 +113,9 @@ impl Timeline {
     }
 }
 
+#[derive(Clone)]
 struct Line {
+    /// The time, in units of [`RESOLUTION`].
     at: u64,
     entry: Entry,
 }

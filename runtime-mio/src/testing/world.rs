@@ -1,4 +1,8 @@
-//! The state of a simulated cluster. Nothing here calls a function of the test.
+//! The state of a simulated cluster: its processes, their network and the clock.
+//!
+//! Time advances from event to event. Each [`World::step`] handles the earliest packet or timer, and a
+//! packet comes before a timer of the same instant. Nothing here calls a function of the test, so all
+//! of it can run under the scheduler's lock.
 
 use std::collections::BTreeMap;
 use std::sync::Weak;
@@ -7,18 +11,26 @@ use villein_core::{Node, Saved, Seed, Time};
 
 use crate::agent::feed::Sender;
 use crate::agent::readers::{EndFeeds, Readers};
-use crate::agent::{Agent, Builder, Error, LogLevel};
+use crate::agent::{Agent, Builder, Error};
 use crate::driver::controls::{Backend, Simulation};
 use crate::driver::program::Program;
 use crate::testing::hosts::HostId;
 use crate::testing::network::Network;
-use crate::testing::process::{Env, Process};
+use crate::testing::process::{Env, LogLine, Process};
 use crate::testing::timeline::Timeline;
 
 pub(super) struct World {
     pub(super) env: Env,
     /// The agent of each host, if it has one.
     processes: Vec<Option<Box<Process>>>,
+}
+
+/// The next event of a cluster.
+pub(super) struct Next {
+    /// `Time::MAX` if there is none.
+    pub(super) at: Time,
+    /// The host whose timer is due. `None` for an event of the network.
+    timer_of: Option<HostId>,
 }
 
 impl World {
@@ -28,8 +40,8 @@ impl World {
             network: Network::new(seed),
             snapshots: BTreeMap::new(),
             timeline: Timeline::default(),
-            has_news: false,
-            has_log: false,
+            has_program_output: false,
+            has_log_output: false,
         };
         Self {
             env,
@@ -42,7 +54,7 @@ impl World {
         &mut self,
         name: &str,
         mut builder: Builder,
-        log: Option<Sender<(LogLevel, String)>>,
+        log: Option<Sender<LogLine>>,
         simulation: Weak<dyn Simulation>,
     ) -> Result<Agent, Error> {
         let known = self.env.network.hosts.find(name);
@@ -51,12 +63,13 @@ impl World {
         config.simulation = true;
         config.sends_from_advertise = addrs.public == addrs.advertised;
         options.bind_port = Some(addrs.bind_port).filter(|&port| port != 0);
-        let file = known.zip(builder.snapshot.clone());
-        let snapshot = file.and_then(|it| self.env.snapshots.get(&it));
-        let saved = Saved {
-            snapshot: snapshot.map(|it| it.as_slice().into()),
-            ..Saved::default()
-        };
+        let mut saved = Saved::default();
+        if let Some(host) = known
+            && let Some(path) = &builder.snapshot
+            && let Some(file) = self.env.snapshots.get(&(host, path.clone()))
+        {
+            saved.snapshot = Some(file.as_slice().into());
+        }
         let seed = Seed::simulated(self.env.network.draw_seed());
         let node = Node::with_options(config, &options, seed, self.env.now, saved)
             .map_err(|error| Error::Start(error.to_string()))?;
@@ -71,12 +84,13 @@ impl World {
         let host = self.env.network.hosts.listen(name, addrs);
         let readers = Readers::new(builder.catches_up());
         let program = Program::new(
-            Backend::Simulated(simulation, host),
+            Backend::Simulated { simulation, host },
             Some(Box::new(readers.clone())),
         );
         let controls = program.controls().clone();
         let mut process = Process::new(host, node, program, EndFeeds(readers.clone()));
-        (process.snapshot, process.log) = (builder.snapshot.take(), log);
+        process.snapshot = builder.snapshot.take();
+        process.log = log;
         self.processes[host] = Some(Box::new(process));
         self.with_process(host, Process::start);
         Ok(builder.into_agent(addrs.bind_port, addrs.advertised, controls, readers, None))
@@ -89,11 +103,13 @@ impl World {
     pub(super) fn kill(&mut self, host: HostId) {
         self.processes[host] = None;
         self.env.network.close_all(self.env.now, host);
-        self.env.has_news = true;
+        self.env.has_program_output = true;
     }
 
     pub(super) fn kill_all(&mut self) {
-        (0..self.processes.len()).for_each(|host| self.kill(host));
+        for host in 0..self.processes.len() {
+            self.kill(host);
+        }
     }
 
     /// Calls a function with the agent of a host, if it has one.
@@ -108,14 +124,19 @@ impl World {
         }
     }
 
-    /// Returns the time of the next timer or packet, and the host if it is a timer.
-    pub(super) fn next(&self) -> (Time, Option<HostId>) {
-        let mut next = (self.env.network.deadline(), None);
+    pub(super) fn next(&self) -> Next {
+        let mut next = Next {
+            at: self.env.network.deadline(),
+            timer_of: None,
+        };
         for (host, process) in self.processes.iter().enumerate() {
             if let Some(process) = process
-                && process.deadline < next.0
+                && process.deadline < next.at
             {
-                next = (process.deadline, Some(host));
+                next = Next {
+                    at: process.deadline,
+                    timer_of: Some(host),
+                };
             }
         }
         next
@@ -124,12 +145,13 @@ impl World {
     /// Handles the next timer or packet. If there is none up to `end`, it advances the clock to
     /// there and returns `false`.
     pub(super) fn step(&mut self, end: Time) -> bool {
-        let (at, timer) = self.next();
+        let Next { at, timer_of } = self.next();
         self.env.now = self.env.now.max(at.min(end));
         if at > end || at == Time::MAX {
             return false;
         }
-        if let Some(host) = timer {
+        if let Some(host) = timer_of {
+            // The poll that follows every call fires the timer.
             self.with_process(host, |_, _| {});
         } else if let Some((host, arrival)) = self.env.network.step() {
             self.with_process(host, |process, env| process.receive(env, arrival));

@@ -1,0 +1,221 @@
+//! Starts a driver: opens its files and sockets, and creates the node and the parts.
+//!
+//! The order of these steps is visible. It decides which error an agent with several problems
+//! reports, and the order of its first log lines (cli.md 3.3).
+
+use std::collections::VecDeque;
+use std::io;
+use std::mem;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use mio::{Poll, Waker};
+use villein_core::keyring::Key;
+use villein_core::log::Level;
+use villein_core::types::GossipAddr;
+use villein_core::{Node, Saved, Seed, Time, limits};
+
+use crate::driver::Driver;
+use crate::driver::context::Commands;
+use crate::driver::controls::Backend;
+use crate::driver::options::{Options, StartError};
+use crate::driver::own_address::OwnAddress;
+use crate::driver::parts::{Parts, Setup, Startup};
+use crate::driver::program::Program;
+use crate::driver::stage::{STARTING, Stage};
+#[cfg(feature = "record")]
+use crate::files::recorder::Recorder;
+use crate::files::{Files, KeptFile};
+use crate::gossip::Network;
+use crate::gossip::resolver::Resolver;
+use crate::log::Journal;
+use crate::os::clock::Clock;
+use crate::os::interfaces::DefaultAddress;
+use crate::os::pause::PauseDetector;
+use crate::os::sockets::Gossip;
+use crate::os::tokens::Source;
+use crate::os::{address, interfaces};
+
+/// Size of the read buffer in bytes. A datagram needs one third of it, but the allocator maps a
+/// buffer of this size separately. Pages that no packet touches then take no memory.
+const BUFFER_BYTES: usize = 3 * limits::DATAGRAM_BYTES_MAX;
+
+impl<P: Parts> Driver<P> {
+    /// Opens the sockets and creates the node.
+    ///
+    /// # Errors
+    /// Fails if an address is in use or not local, if the configuration is invalid, or if the
+    /// system has no entropy.
+    pub fn start<S: Setup<Parts = P>>(
+        mut options: Options,
+        mut setup: S,
+    ) -> Result<Self, S::Error> {
+        let sink = mem::replace(&mut options.sink, Box::new(io::sink()));
+        let mut journal = Journal::new(sink, options.log_level);
+        setup.prepare_log(&mut journal);
+        complete_config(&mut options)?;
+        let (poll, waker) = open_poll().map_err(StartError::System)?;
+        journal.set_waker(Arc::clone(&waker));
+        let public_keyring = options.files.keyring.clone().filter(KeptFile::is_public);
+        let (files, snapshot) =
+            Files::open(options.files.clone(), Arc::clone(&waker)).map_err(StartError::Snapshot)?;
+        let gossip = Gossip::open(options.bind).map_err(StartError::from)?;
+        let chosen = set_advertised(&mut options, gossip.port)?;
+
+        let clock = Clock::start();
+        let now = clock.now();
+        let saved = Saved {
+            snapshot,
+            ..Saved::default()
+        };
+        let node = Node::with_options(options.config, &options.node, random_seed()?, now, saved)
+            .map_err(StartError::Config)?;
+        #[cfg(feature = "record")]
+        let recorder = options
+            .record
+            .map(|record| Recorder::start(record, &node, &mut journal).map_err(StartError::Record))
+            .transpose()?;
+
+        setup.log_first_lines(&mut journal);
+        log_start(&mut journal, &node, chosen.as_ref());
+        let parts = setup.start(Startup {
+            node: &node,
+            snapshot: files.snapshot(),
+            registry: poll.registry(),
+            waker: &waker,
+            journal: &mut journal,
+        })?;
+        let network = Network::new(gossip, poll.registry()).map_err(StartError::System)?;
+        if let Some(keyring) = public_keyring {
+            warn_of_public_keyring(&mut journal, &keyring);
+        }
+        Ok(Self {
+            node,
+            #[cfg(feature = "record")]
+            recorder,
+            last_input_at: now,
+            network,
+            resolver: Resolver::new(Arc::clone(&waker)),
+            files,
+            journal,
+            commands: Commands::new(),
+            feedback: VecDeque::new(),
+            outputs: Vec::new(),
+            notes: VecDeque::new(),
+            buffer: vec![0; BUFFER_BYTES].into(),
+            entropy_at: now,
+            suspended: clock.suspended(now),
+            pauses: PauseDetector::default(),
+            own_address: chosen.map(|chosen| OwnAddress::new(chosen.ip, now, Arc::clone(&waker))),
+            program: Program::new(Backend::Thread(waker), options.feeds),
+            stage: Stage::Starting,
+            drain_until: None,
+            stop_limit: None,
+            wipe_at: Time::ZERO,
+            needs_housekeeping: true,
+            housekeeping_at: now,
+            parts,
+            clock,
+            poll,
+        })
+    }
+}
+
+/// Sets the fields of the node's configuration that follow from the driver's options.
+fn complete_config(options: &mut Options) -> Result<(), StartError> {
+    let config = &mut options.config;
+    if let Some(key) = options.encrypt_key.take() {
+        let key = Key::new(&key)
+            .map_err(|error| StartError::Serf(format!("Failed to create memberlist: {error}")))?;
+        config.keys.insert(0, key);
+    }
+    config.serf.keyring_file = options.files.keyring.is_some();
+    config.serf.tags_file = options.files.tags.is_some();
+    if options.files.snapshot.is_none() {
+        config.serf.snapshot = None;
+    }
+    config.trace = options.log_level == Level::Trace;
+    // A port that the system has chosen says nothing about the ports of other agents.
+    options.node.bind_port = Some(options.bind.port()).filter(|&port| port != 0);
+    Ok(())
+}
+
+/// Returns the poll, and the waker with which other threads end its wait.
+fn open_poll() -> io::Result<(Poll, Arc<Waker>)> {
+    let poll = Poll::new()?;
+    let waker = Waker::new(poll.registry(), Source::Waker.token())?;
+    Ok((poll, Arc::new(waker)))
+}
+
+/// Sets the node's address, once its port is known. Returns the choice if the agent has made one.
+fn set_advertised(
+    options: &mut Options,
+    bound_port: u16,
+) -> Result<Option<DefaultAddress>, StartError> {
+    if options.advertises_bound_port
+        && let Some(addr) = &mut options.advertise
+    {
+        addr.set_port(bound_port);
+    }
+    let (addr, chosen) = advertised(options.bind, options.advertise, bound_port)?;
+    options.config.advertise = addr;
+    options.config.sends_from_advertise =
+        options.bind.ip() == addr.ip() && bound_port == addr.port();
+    Ok(chosen)
+}
+
+/// Returns the address to advertise to peers: the configured one, the bind address or a private
+/// address of the host. For the last one, also returns why it was chosen.
+///
+/// # Errors
+/// Fails if the agent listens on all addresses and the host has no private one.
+pub fn advertised(
+    bind: SocketAddr,
+    advertise: Option<SocketAddr>,
+    port: u16,
+) -> Result<(GossipAddr, Option<DefaultAddress>), StartError> {
+    if let Some(addr) = advertise {
+        return Ok((addr.into(), None));
+    }
+    if !bind.ip().is_unspecified() {
+        return Ok((SocketAddr::new(bind.ip(), port).into(), None));
+    }
+    let chosen = interfaces::default_address().ok_or(StartError::NoPrivateAddress)?;
+    // Like upstream's, it has 16 bytes even for IPv4 (rpc.md 6).
+    let addr = GossipAddr::in_16_bytes(SocketAddr::new(chosen.ip, port));
+    Ok((addr, Some(chosen)))
+}
+
+fn random_seed() -> Result<Seed, StartError> {
+    let mut seed = [0; 32];
+    getrandom::fill(&mut seed).map_err(|error| StartError::System(io::Error::other(error)))?;
+    Ok(Seed::from_entropy(seed))
+}
+
+/// Logs the start, and what an operator should know about the advertised address.
+fn log_start(journal: &mut Journal, node: &Node, chosen: Option<&DefaultAddress>) {
+    journal.info(format_args!("{STARTING}"));
+    if let Some(chosen @ DefaultAddress { ip, reason, .. }) = chosen {
+        let level = if chosen.is_doubtful {
+            Level::Warn
+        } else {
+            Level::Info
+        };
+        let line = format_args!(
+            "agent: Advertising {ip} ({reason}). Set 'interface' or 'advertise' for another one"
+        );
+        journal.log(level, line);
+    }
+    if node.keys().len() == 0 && address::is_public(node.config().advertise.ip()) {
+        journal.warn(format_args!(
+            "memberlist: Binding to public address without encryption!"
+        ));
+    }
+}
+
+fn warn_of_public_keyring(journal: &mut Journal, keyring: &KeptFile<[Key]>) {
+    let path = keyring.path.display();
+    journal.warn(format_args!(
+        "agent: Every user of this host can read the keys in '{path}'. Give it the mode 0600."
+    ));
+}
