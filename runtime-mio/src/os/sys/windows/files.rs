@@ -51,6 +51,7 @@ pub(crate) fn truncate(mut file: &File, len: u64) -> io::Result<()> {
     file.seek(SeekFrom::End(0)).map(drop)
 }
 
+#[cfg(feature = "record")]
 pub(crate) fn create_private_directory(path: &Path) -> io::Result<()> {
     fs::create_dir_all(path)
 }
