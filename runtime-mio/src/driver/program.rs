@@ -1,7 +1,7 @@
 //! Serves the program that embeds an agent: takes its requests, and passes on replies and events.
 //!
 //! There is no I/O here, so the real and the simulated driver share all of it. Whatever needs the
-//! driver is returned as an [`Action`].
+//! driver is returned as an `Action`.
 
 use std::collections::BTreeMap;
 

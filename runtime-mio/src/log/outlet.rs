@@ -1,7 +1,7 @@
 //! Output written by a separate thread, so that a slow reader blocks only that thread.
 //!
 //! The loop puts texts into a bounded queue and never waits. A thread starts with the first text, and
-//! ends when none has come for [`LINGER`], so an idle agent has none. A queue that has overflowed
+//! ends when none has come for a second, so an idle agent has none. A queue that has overflowed
 //! refuses all texts until it is half empty. The thread wakes the loop at that point, and when a
 //! write fails.
 
