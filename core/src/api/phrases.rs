@@ -271,6 +271,74 @@ impl fmt::Display for Guess<'_> {
     }
 }
 
+/// A cell in the table of links of `serf reachability -matrix`. The order is that of its legend.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LinkCell {
+    /// Neither UDP nor TCP is answered.
+    Lost,
+    /// Only TCP is answered.
+    NoUdp,
+    /// Only UDP is answered.
+    NoTcp,
+    /// The host refuses connections.
+    Refused,
+    /// The host accepts connections, and no answer follows.
+    Frozen,
+    /// Another name, key, label or program is at the address.
+    Other,
+    /// Answers come after the probe timeout.
+    Late,
+    /// This percentage of the pings gets no answer.
+    Lossy(usize),
+    /// Large pings are lost.
+    Mtu,
+    /// The sender has not reported on the link.
+    Unreported,
+    /// Both ends are the same member.
+    Own,
+    /// The link works.
+    Ok,
+}
+
+impl LinkCell {
+    /// Returns `None` for a word that only a newer agent knows.
+    pub fn read(text: &str) -> Option<Self> {
+        Some(match text {
+            "lost" => Self::Lost,
+            "no-udp" => Self::NoUdp,
+            "no-tcp" => Self::NoTcp,
+            "refused" => Self::Refused,
+            "frozen" => Self::Frozen,
+            "other" => Self::Other,
+            "late" => Self::Late,
+            "mtu" => Self::Mtu,
+            "?" => Self::Unreported,
+            "-" => Self::Own,
+            "ok" => Self::Ok,
+            _ => Self::Lossy(text.strip_suffix('%')?.parse().ok()?),
+        })
+    }
+}
+
+impl fmt::Display for LinkCell {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Lost => "lost",
+            Self::NoUdp => "no-udp",
+            Self::NoTcp => "no-tcp",
+            Self::Refused => "refused",
+            Self::Frozen => "frozen",
+            Self::Other => "other",
+            Self::Late => "late",
+            Self::Lossy(percent) => return write!(f, "{percent}%"),
+            Self::Mtu => "mtu",
+            Self::Unreported => "?",
+            Self::Own => "-",
+            Self::Ok => "ok",
+        })
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
