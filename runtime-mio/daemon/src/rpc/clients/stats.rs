@@ -160,7 +160,7 @@ fn runtime() -> Pairs {
     pairs([
         ("os", go_name(std::env::consts::OS)),
         ("arch", go_name(std::env::consts::ARCH)),
-        ("version", concat!("villein", env!("CARGO_PKG_VERSION"))),
+        ("version", crate::rpc::protocol::texts::RUNTIME_VERSION),
         ("max_procs", "1"),
         ("goroutines", "1"),
         ("cpu_count", &processors.to_string()),

@@ -1,10 +1,17 @@
 //! The client side of one connection: encodes requests, and decodes replies and records.
+//!
+//! The agent sends MessagePack objects without any framing. Each message is a header with a
+//! request's number and an error, and nothing in it says whether a second object follows. So the
+//! client remembers what each request expects: the first header with a number is the reply, and
+//! later ones announce records, if the request has subscribed to any.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::codec::{BodyKind, read_header, write_request};
-use super::{Body, Request, texts};
 use villein_core::msgpack::{Limits, ReadError, Reader, Scan, Value};
+
+use super::codec::{BodyKind, read_header, write_request};
+use super::texts::KnownError;
+use super::{Body, Request};
 
 /// Limits for decoding. They are higher than a server's, because an agent may have many members and
 /// is trusted more than a client.
@@ -13,17 +20,12 @@ const LIMITS: Limits = Limits {
     depth: 16,
 };
 
-/// Errors of commands that the agent refused before processing them. They never have a body.
-const REFUSALS: [&str; 3] = [
-    texts::AUTH_REQUIRED,
-    texts::UNSUPPORTED_COMMAND,
-    texts::HANDSHAKE_REQUIRED,
-];
-
 /// One connection to an agent.
 #[derive(Clone, Debug, Default)]
 pub struct Client {
+    /// The number of the last request.
     sent: u64,
+    /// Received bytes that have not been decoded yet.
     input: Vec<u8>,
     /// Scan position in the header at the front of `input`, or in the object after it.
     scan: Scan,
@@ -132,7 +134,8 @@ impl Client {
             match self.follows(seq, &error) {
                 Follows::Body(BodyKind::None) => return Ok(true),
                 Follows::Body(_) | Follows::Record => {
-                    begin = *self.header.insert(reader.position())
+                    begin = reader.position();
+                    self.header = Some(begin);
                 }
             }
         }
@@ -153,9 +156,10 @@ impl Client {
         })
     }
 
+    /// Decides what follows the header with this number and error.
     fn follows(&self, seq: u64, error: &[u8]) -> Follows {
         // A reply comes before every record of the same number.
-        let is_refused = || REFUSALS.iter().any(|text| error == text.as_bytes());
+        let is_refused = || KnownError::read(error).is_some_and(KnownError::precedes_command);
         match self.waiting.get(&seq) {
             Some(&kind) if error.is_empty() => Follows::Body(kind),
             Some(&kind) if !is_refused() && !has_no_error_body(kind) => Follows::Body(kind),

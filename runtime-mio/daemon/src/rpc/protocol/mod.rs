@@ -22,6 +22,7 @@ mod run;
 mod session;
 #[cfg(test)]
 mod tests;
+pub mod texts;
 
 pub use client::{Client, Incoming};
 pub use codec::BodyKind;
@@ -55,33 +56,6 @@ pub const SUBSCRIPTIONS_MAX: usize = 1_024;
 pub const FILTER_BYTES_MAX: usize = 16 << 10;
 /// Maximum number of different event kinds in a stream's filter.
 pub const FILTER_KINDS_MAX: usize = 256;
-
-/// Error texts that clients can see (rpc.md 5).
-pub mod texts {
-    /// The command's name is unknown; the connection is closed.
-    pub const UNSUPPORTED_COMMAND: &str = "Unsupported command";
-    /// The handshake requests a version other than 1.
-    pub const UNSUPPORTED_VERSION: &str = "Unsupported IPC version";
-    /// A second handshake.
-    pub const DUPLICATE_HANDSHAKE: &str = "Handshake already performed";
-    /// A command before the handshake; the connection is closed.
-    pub const HANDSHAKE_REQUIRED: &str = "Handshake required";
-    /// A second monitor on one connection.
-    pub const MONITOR_EXISTS: &str = "Monitor already exists";
-    /// The filter of a stream is invalid.
-    pub const INVALID_FILTER: &str = "Invalid event filter";
-    /// The number of a stream is in use.
-    pub const STREAM_EXISTS: &str = "Stream with given sequence exists";
-    /// The connection has [`SUBSCRIPTIONS_MAX`](super::SUBSCRIPTIONS_MAX) streams. Upstream has no
-    /// limit.
-    pub const TOO_MANY_STREAMS: &str = "Too many streams on this connection";
-    /// The query of a respond command does not exist.
-    pub const NO_PENDING_QUERY: &str = "No pending queries matching ID";
-    /// A command before the authentication. Upstream's client compares this text.
-    pub const AUTH_REQUIRED: &str = "Authentication required";
-    /// A wrong token.
-    pub const INVALID_TOKEN: &str = "Invalid authentication token";
-}
 
 /// A command with its body.
 #[derive(Clone, Debug, PartialEq, Eq)]
