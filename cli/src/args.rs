@@ -16,6 +16,9 @@ use crate::go::number::parse_bool;
 use crate::output::shown;
 use villein_daemon::sys::os_string;
 
+/// The placeholder of every boolean flag, by which clap's errors show that a flag is one.
+const BOOLEAN: &str = "BOOL";
+
 /// Error for an invalid command line. `Display` is Go's message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum FlagError {
@@ -46,7 +49,10 @@ impl FlagError {
 
     /// Returns the message for stderr. Returns `None` for a request for help.
     pub(crate) fn line(&self) -> Option<String> {
-        (*self != Self::Help).then(|| shown(self.to_string().as_bytes()))
+        match self {
+            Self::Undefined(_) | Self::Invalid(_) => Some(shown(self.to_string().as_bytes())),
+            Self::Help => None,
+        }
     }
 }
 
@@ -63,28 +69,33 @@ pub(crate) fn matches(
     words: &[OsString],
 ) -> Result<(ArgMatches, Vec<OsString>), FlagError> {
     let Line { flags, operands } = split(&command, words);
-    let flags = flags.iter().map(Flag::for_clap);
-    let for_clap = Vec::from_iter(std::iter::once(command.get_name().into()).chain(flags));
-    let boolean = |arg: Arg| {
-        let default = arg
-            .get_default_values()
-            .first()
-            .cloned()
-            .unwrap_or_else(|| "false".into());
-        arg.action(ArgAction::Set)
-            .value_parser(parse_bool)
-            .value_name("BOOL")
-            .default_value(default)
-    };
+    let mut for_clap = vec![OsString::from(command.get_name())];
+    for_clap.extend(flags.iter().map(Flag::for_clap));
+    // As in Go, the last of several values counts.
     let command = command
         .args_override_self(true)
-        .mut_args(|arg| if is_boolean(&arg) { boolean(arg) } else { arg });
+        .mut_args(with_boolean_value);
     let matches = command
         .try_get_matches_from(for_clap)
         .map_err(|error| in_go_words(&error))?;
     // As in Go, an invalid value before this point takes precedence over the error that stopped the
     // parser.
     Ok((matches, operands?.to_vec()))
+}
+
+/// Makes a boolean flag take a value, as in `-coalesce=false`. clap's own switches have none.
+fn with_boolean_value(arg: Arg) -> Arg {
+    if !is_boolean(&arg) {
+        return arg;
+    }
+    let default = match arg.get_default_values().first() {
+        Some(default) => default.clone(),
+        None => "false".into(),
+    };
+    arg.action(ArgAction::Set)
+        .value_parser(parse_bool)
+        .value_name(BOOLEAN)
+        .default_value(default)
 }
 
 /// A command line whose values have not been parsed yet.
@@ -97,12 +108,15 @@ pub(crate) struct Line<'a, 'w> {
 /// A flag on a command line.
 pub(crate) struct Flag<'a> {
     pub(crate) arg: &'a Arg,
+    /// The name as it was typed, which may be an alias.
     pub(crate) name: String,
+    /// `true` for a boolean flag without a value.
     pub(crate) value: OsString,
     pub(crate) has_equals_sign: bool,
 }
 
 impl Flag<'_> {
+    /// Returns the flag as `--name=value`, which clap cannot take for anything else.
     fn for_clap(&self) -> OsString {
         let mut word = OsString::from(format!("--{}=", self.name));
         word.push(&self.value);
@@ -112,7 +126,8 @@ impl Flag<'_> {
 
 /// Splits the arguments into flags and operands.
 pub(crate) fn split<'a, 'w>(command: &'a Command, words: &'w [OsString]) -> Line<'a, 'w> {
-    let (mut flags, mut words) = (Vec::new(), words.iter());
+    let mut flags = Vec::new();
+    let mut words = words.iter();
     let operands = loop {
         let rest = words.as_slice();
         let Some(word) = words.next().filter(|word| *word != "--") else {
@@ -220,14 +235,14 @@ fn in_go_words(error: &clap::Error) -> FlagError {
         Some(ContextValue::String(text)) => text.clone(),
         Some(_) | None => String::new(),
     };
-    // clap names the flag as `--name <PLACEHOLDER>`. Every boolean flag has the placeholder BOOL.
+    // clap names the flag as `--name <PLACEHOLDER>`.
     let arg = text(ContextKind::InvalidArg);
     let flag = arg.split([' ', '=']).next().unwrap_or_default();
     let flag = flag.trim_start_matches('-');
     let value = text(ContextKind::InvalidValue);
     let reason = std::error::Error::source(error)
         .map_or_else(|| error.kind().to_string(), ToString::to_string);
-    if !arg.ends_with("<BOOL>") {
+    if !arg.ends_with(&format!("<{BOOLEAN}>")) {
         return FlagError::value(flag, &value, &reason);
     }
     let value = go::quote(value.as_bytes());

@@ -1,7 +1,27 @@
-//! The `serf` program: the agent and the commands that control it.
+//! The `serf` program: each command parses its flags, calls an agent and prints the result.
+//!
+//! Scripts that were written for HashiCorp's Serf must keep working. So flags follow Go's rules,
+//! and the commands that Serf has print its texts and exit with its codes. What we have to add goes
+//! to standard error.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `commands/` | One module for each command. Its header says how to write one |
+//! | `pages.rs` | Manual pages, shell completions and the reference of commands |
+//! | `help.rs` | Usage and help texts, from the clap definitions |
+//! | `mistakes/` | Warnings and hints about a command line |
+//! | `args.rs` | Parses a command line as Go does |
+//! | `rpc/` | The connection to an agent |
+//! | `error.rs` | An error message with its hint |
+//! | `output.rs`, `table.rs` | Results as text or JSON, and columns |
+//! | `ui.rs` | Writes to the console, and escapes text from peers |
+//! | `go/` | Go's quoting, literals and network errors |
+//!
+//! The agent itself is in the crate `villein-daemon`.
 
 mod args;
 mod commands;
+mod error;
 mod go;
 mod help;
 mod mistakes;
@@ -14,27 +34,22 @@ mod ui;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-use crate::commands::ENTRIES;
-
-/// Returns the manual pages and shell completions of a package: each with its path below
-/// `/usr/share` and its content.
+use crate::commands::{ENTRIES, find_entry};
 #[doc(hidden)]
-pub fn pages() -> Vec<(String, String)> {
+pub use crate::pages::Page;
+
+/// Returns the manual pages and shell completions of a package.
+#[doc(hidden)]
+pub fn pages() -> Vec<Page> {
     pages::all()
 }
 
 /// Runs the command given by the process's arguments.
 pub fn main() -> ExitCode {
     let words: Vec<OsString> = std::env::args_os().skip(1).collect();
-    // `-v` and `--version` count anywhere, even after `--`, because scripts rely on it. A run or a
-    // watcher must not exit with 0 without having run.
-    let is_exempt = words
-        .first()
-        .is_some_and(|word| word == "run" || word == "watch");
-    if !is_exempt && words.iter().any(|word| word == "-v" || word == "--version") {
-        if let Some(entry) = ENTRIES
-            .iter()
-            .find(|it| words[0] == it.name && it.name != "version")
+    if asks_for_version(&words) {
+        if let Some(entry) = find_entry(&words[0])
+            && entry.name != "version"
         {
             ui::warn(format!(
                 "-v and --version only print the version: 'serf {}' was not run",
@@ -43,32 +58,55 @@ pub fn main() -> ExitCode {
         }
         return commands::version::run(&[]);
     }
-    let is_flag = |word: &OsString| word.as_encoded_bytes().starts_with(b"-");
-    let is_help = |word: &OsString| word == "-h" || word == "-help" || word == "--help";
-    let mut flags = words.iter().take_while(|word| *word != "--");
-    let wants_help = flags.clone().any(is_help);
-    let at = flags.position(|word| !word.is_empty() && !is_flag(word));
-    let found = at.and_then(|at| ENTRIES.iter().find(|entry| words[at] == entry.name));
-    let (Some(at), Some(command)) = (at, found) else {
-        ui::complain(help::usage(&ENTRIES));
-        let names = ENTRIES.map(|entry| entry.name);
-        mistakes::for_command(&words, &names)
-            .into_iter()
-            .for_each(ui::hint);
+    // Words after `--` are operands, whatever they look like.
+    let end = words.iter().position(|word| word == "--");
+    let unescaped = &words[..end.unwrap_or(words.len())];
+    let wants_help = unescaped
+        .iter()
+        .any(|word| word == "-h" || word == "-help" || word == "--help");
+    let Some(at) = unescaped
+        .iter()
+        .position(|word| !word.is_empty() && !is_flag(word))
+    else {
+        complain_with_usage(&words);
+        return ExitCode::from(if wants_help { 0 } else { NO_SUCH_COMMAND });
+    };
+    let Some(entry) = find_entry(&words[at]) else {
         // An unknown command is an error, even with a request for help.
-        let is_asked_for = wants_help && at.is_none();
-        return ExitCode::from(if is_asked_for { 0 } else { NO_SUCH_COMMAND });
+        complain_with_usage(&words);
+        return ExitCode::from(NO_SUCH_COMMAND);
     };
     if wants_help {
-        ui::complain(help::command(&(command.table)()));
+        ui::complain(help::command(&(entry.definition)()));
         return ExitCode::SUCCESS;
     }
     if words[..at].iter().any(is_flag) {
         ui::complain(MISPLACED_FLAGS);
-        ui::complain(help::command(&(command.table)()));
+        ui::complain(help::command(&(entry.definition)()));
         return ExitCode::FAILURE;
     }
-    (command.run)(&words[at + 1..])
+    entry.run(&words[at + 1..])
+}
+
+/// `-v` and `--version` count anywhere, even after `--`, because scripts rely on it. But a run or a
+/// watcher must not exit with 0 without having run.
+fn asks_for_version(words: &[OsString]) -> bool {
+    let is_exempt = words
+        .first()
+        .is_some_and(|word| word == "run" || word == "watch");
+    !is_exempt && words.iter().any(|word| word == "-v" || word == "--version")
+}
+
+fn is_flag(word: &OsString) -> bool {
+    word.as_encoded_bytes().starts_with(b"-")
+}
+
+/// Prints the list of commands on stderr, and the one that `words` may have meant.
+fn complain_with_usage(words: &[OsString]) {
+    ui::complain(help::usage(&ENTRIES));
+    if let Some(hint) = mistakes::for_command(words, &ENTRIES.map(|entry| entry.name)) {
+        ui::hint(hint);
+    }
 }
 
 /// Exit code for an unknown command, as in a shell.

@@ -30,11 +30,15 @@ impl Form {
     }
 }
 
-/// The flag `-format`.
+/// The id of the flag in [`OutputArgs`]. It tells that flag from a `-format` with further values.
+pub(crate) const TEXT_OR_JSON: &str = "text_or_json";
+
+/// The flag `-format`. Its value is parsed only when a command needs it, because Serf reports some
+/// other errors first.
 #[derive(Debug, clap::Args)]
 pub(crate) struct OutputArgs {
     /// Output format: text or json
-    #[arg(long, value_name = "FORMAT", default_value = "text")]
+    #[arg(id = TEXT_OR_JSON, long = "format", value_name = "FORMAT", default_value = "text")]
     pub(crate) format: String,
 }
 

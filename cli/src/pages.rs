@@ -1,5 +1,8 @@
 //! Writes the manual pages, the completions of shells and the reference of commands, all from the
 //! clap definitions.
+//!
+//! `bin/serf-pages.rs` writes the files for a package. docs/reference/commands.md is in the
+//! repository, so a test here writes it, and fails if it was out of date.
 
 use clap::{Arg, Command};
 
@@ -8,39 +11,50 @@ use crate::commands::ENTRIES;
 use crate::help;
 use villein_daemon::config::{Mark, Setting, Settings};
 
-/// Returns the files of a package: each with its path below `/usr/share` and its content.
-pub(crate) fn all() -> Vec<(String, String)> {
-    let commands: Vec<(&str, Command)> = ENTRIES
-        .iter()
-        .map(|entry| (entry.name, (entry.table)()))
-        .collect();
+/// A file of a package.
+#[derive(Debug)]
+pub struct Page {
+    /// Its path below `/usr/share`.
+    pub path: String,
+    /// Its content.
+    pub content: String,
+}
+
+/// A command with its name.
+struct Named {
+    name: &'static str,
+    command: Command,
+}
+
+/// Returns the files of a package.
+pub(crate) fn all() -> Vec<Page> {
+    let commands = ENTRIES.map(|entry| Named {
+        name: entry.name,
+        command: (entry.definition)(),
+    });
+    let page = |path: &str, content| Page {
+        path: path.to_owned(),
+        content,
+    };
+    let overview = manual(
+        "serf",
+        "cluster membership by gossip",
+        &help::usage(&ENTRIES),
+    );
     let mut pages = vec![
-        (
-            "man/man1/serf.1".to_owned(),
-            manual(
-                "serf",
-                "cluster membership by gossip",
-                &help::usage(&ENTRIES),
-            ),
-        ),
-        ("man/man5/serf.json.5".to_owned(), settings_manual()),
-        (
-            "bash-completion/completions/serf".to_owned(),
-            bash(&commands),
-        ),
-        ("zsh/vendor-completions/_serf".to_owned(), zsh(&commands)),
-        (
-            "fish/vendor_completions.d/serf.fish".to_owned(),
-            fish(&commands),
-        ),
+        page("man/man1/serf.1", overview),
+        page("man/man5/serf.json.5", settings_manual()),
+        page("bash-completion/completions/serf", bash(&commands)),
+        page("zsh/vendor-completions/_serf", zsh(&commands)),
+        page("fish/vendor_completions.d/serf.fish", fish(&commands)),
     ];
-    for (name, command) in &commands {
-        let page = manual(
+    for Named { name, command } in &commands {
+        let content = manual(
             &format!("serf-{name}"),
             &about(command),
             &help::command(command),
         );
-        pages.push((format!("man/man1/serf-{name}.1"), page));
+        pages.push(page(&format!("man/man1/serf-{name}.1"), content));
     }
     pages
 }
@@ -64,23 +78,21 @@ fn settings_manual() -> String {
         } else {
             setting.default()
         };
-        let notes = [("Default: ", &*default), ("Flag: ", setting.flag)];
-        let notes = notes.iter().filter(|(_, value)| !value.is_empty());
-        let notes: String = notes
-            .map(|(note, value)| format!(" {note}{}.", escaped(value)))
-            .collect();
-        let reload = if setting.is(Mark::Reloaded) {
-            " SIGHUP applies it."
-        } else {
-            ""
-        };
-        let own = if setting.is(Mark::Own) {
-            " HashiCorp's Serf refuses this key."
-        } else {
-            ""
-        };
+        let mut notes = String::new();
+        if !default.is_empty() {
+            notes += &format!(" Default: {}.", escaped(&default));
+        }
+        if !setting.flag.is_empty() {
+            notes += &format!(" Flag: {}.", escaped(setting.flag));
+        }
+        if setting.is(Mark::Reloaded) {
+            notes += " SIGHUP applies it.";
+        }
+        if setting.is(Mark::Own) {
+            notes += " HashiCorp's Serf refuses this key.";
+        }
         page.push_str(&format!(
-            ".TP\n\\fB{}\\fR (\\fI{form}\\fR)\n{}.{notes}{reload}{own}\n",
+            ".TP\n\\fB{}\\fR (\\fI{form}\\fR)\n{}.{notes}\n",
             escaped(&setting.path()),
             escaped(setting.help())
         ));
@@ -149,7 +161,7 @@ fn flags(command: &Command) -> Vec<(String, &Arg)> {
 }
 
 /// Returns one line for each command, made from its name and its flags.
-fn cases(commands: &[(&str, Command)], line: impl Fn(&str, &str) -> String) -> String {
+fn cases(commands: &[Named], line: impl Fn(&str, &str) -> String) -> String {
     let words = |command| {
         flags(command)
             .into_iter()
@@ -159,19 +171,19 @@ fn cases(commands: &[(&str, Command)], line: impl Fn(&str, &str) -> String) -> S
     };
     commands
         .iter()
-        .map(|(name, command)| line(name, &words(command)))
+        .map(|Named { name, command }| line(name, &words(command)))
         .collect()
 }
 
-fn list(commands: &[(&str, Command)]) -> String {
+fn list(commands: &[Named]) -> String {
     commands
         .iter()
-        .map(|(name, _)| *name)
+        .map(|it| it.name)
         .collect::<Vec<_>>()
         .join(" ")
 }
 
-fn bash(commands: &[(&str, Command)]) -> String {
+fn bash(commands: &[Named]) -> String {
     let cases = cases(commands, |name, flags| {
         format!("        {name}) words='{flags}' ;;\n")
     });
@@ -182,7 +194,7 @@ fn bash(commands: &[(&str, Command)]) -> String {
     )
 }
 
-fn zsh(commands: &[(&str, Command)]) -> String {
+fn zsh(commands: &[Named]) -> String {
     let cases = cases(commands, |name, flags| {
         format!("    {name}) compadd -- {flags} ;;\n")
     });
@@ -192,10 +204,10 @@ fn zsh(commands: &[(&str, Command)]) -> String {
     )
 }
 
-fn fish(commands: &[(&str, Command)]) -> String {
+fn fish(commands: &[Named]) -> String {
     let quoted = |text: &str| format!("'{}'", text.replace('\\', "\\\\").replace('\'', "\\'"));
     let mut text = String::new();
-    for (name, command) in commands {
+    for Named { name, command } in commands {
         text.push_str(&format!(
             "complete -c serf -n __fish_use_subcommand -f -a {name} -d {}\n",
             quoted(&about(command))
@@ -217,23 +229,38 @@ mod tests {
     use std::path::Path;
     use std::process::Command as Process;
 
+    use clap::Args as _;
+
     use super::*;
+    use crate::rpc::RpcArgs;
 
     /// Writes the reference anew if it is out of date, and fails then.
     #[test]
     fn the_reference_lists_every_command() {
-        let mut text = "# Commands\n\nThese are the texts of `serf COMMAND -h`. All commands except `agent`, `demo`, `keygen`, `version` and `xray` need a running agent.\n\
+        let mut text = "# Commands\n\nThese are the texts of `serf COMMAND -h`, without the [RPC flags](#rpc-flags). All commands except `agent`, `demo`, `help`, `keygen`, `version` and `xray` need a running agent.\n\
             Commands exit with 0 on success and 1 on an error. `health`, `run`, `why` and `xray` have further exit codes, listed below, and an unknown command\n\
             exits with 127. As in Serf, `force-leave` exits with 0 even if no member has the name, and `query` even if nobody responds.\n\n\
             Put flags before all other arguments, and give a boolean flag its value with an equals sign: `-coalesce=false`. Likely mistakes get a warning on\n\
             standard error. To send a name or payload that looks like a flag or a boolean, put `--` before the name.\n\nAn agent exits with 0 \
             after a leave, and with 1 if it cannot start, stops without a leave, or loses a vote about its name.\n"
             .to_owned();
+        let rpc = RpcArgs::augment_args(Command::new("rpc"));
+        let rpc_flags = Vec::from_iter(rpc.get_arguments().map(help::flag));
+        text.push_str(&format!(
+            "\n## RPC flags\n\nEvery command that needs a running agent also has these flags:\n\n```\n{}```\n",
+            rpc_flags.join("\n")
+        ));
         for entry in ENTRIES {
+            let command = (entry.definition)();
+            let mut flags = Vec::from_iter(command.get_arguments());
+            // The agent's own -rpc-addr has another meaning.
+            if entry.name != "agent" {
+                flags.retain(|flag| rpc.get_arguments().all(|it| it.get_id() != flag.get_id()));
+            }
             text.push_str(&format!(
                 "\n## serf {}\n\n```\n{}\n```\n",
                 entry.name,
-                help::command(&(entry.table)())
+                help::command_with_flags(&command, flags)
             ));
         }
         let path = Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -253,9 +280,11 @@ mod tests {
             return;
         };
         let pages = all();
-        let (_, script) = pages
+        let Page {
+            content: script, ..
+        } = pages
             .iter()
-            .find(|(path, _)| path.starts_with("bash"))
+            .find(|page| page.path.starts_with("bash"))
             .expect("a page for bash");
         let completed = |words: &str, last: &str| {
             let count = words.split(' ').count();
@@ -281,10 +310,14 @@ mod tests {
     fn every_command_has_a_manual_page_that_fits_in_a_terminal() {
         let pages: Vec<_> = all()
             .into_iter()
-            .filter(|(path, _)| path.starts_with("man/man1/"))
+            .filter(|page| page.path.starts_with("man/man1/"))
             .collect();
         assert_eq!(pages.len(), ENTRIES.len() + 1);
-        for (path, page) in pages {
+        for Page {
+            path,
+            content: page,
+        } in pages
+        {
             let requests = page.lines().filter(|line| line.starts_with('.')).count();
             assert_eq!(requests, 6, "{path}");
             let too_long = |line: &&str| {

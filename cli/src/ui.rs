@@ -36,14 +36,18 @@ pub(crate) fn hint(text: impl AsRef<str>) {
 
 /// Returns `true` if escape sequences can redraw a progress line on stderr.
 pub(crate) fn can_show_progress() -> bool {
-    io::stderr().is_terminal() && anstyle_query::windows::enable_ansi_colors() != Some(false)
+    io::stderr().is_terminal() && enable_escape_sequences()
 }
 
-/// Returns `true` if the terminal, if there is one, understands escape sequences. A Windows console
-/// prints them as text until they are enabled.
+/// Returns `true` if the terminal, if there is one, understands escape sequences.
 pub(crate) fn has_ansi() -> bool {
-    std::env::var_os("TERM").is_none_or(|term| term != "dumb")
-        && anstyle_query::windows::enable_ansi_colors() != Some(false)
+    std::env::var_os("TERM").is_none_or(|term| term != "dumb") && enable_escape_sequences()
+}
+
+/// A Windows console prints escape sequences as text until they are enabled. Returns `false` if it
+/// refuses, and `true` on other systems.
+fn enable_escape_sequences() -> bool {
+    anstyle_query::windows::enable_ansi_colors() != Some(false)
 }
 
 /// Writes a line. Ends the process with SIGPIPE if the reader has closed the pipe, as other

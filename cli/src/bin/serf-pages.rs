@@ -11,10 +11,10 @@ fn main() -> Result<(), Box<dyn Error>> {
             .nth(1)
             .ok_or("the directory is missing")?,
     );
-    for (path, page) in villein_cli::pages() {
+    for villein_cli::Page { path, content } in villein_cli::pages() {
         let path = directory.join(path);
         fs::create_dir_all(path.parent().ok_or("a page without a directory")?)?;
-        fs::write(path, page)?;
+        fs::write(path, content)?;
     }
     Ok(())
 }

@@ -5,7 +5,8 @@ use std::ffi::OsString;
 use clap::Parser;
 use villein_daemon::rpc::protocol::Request;
 
-use super::{ClientCommand, Failure, explain_strangers};
+use super::explain::explain_unknown_names;
+use super::{ClientCommand, Failure};
 use crate::rpc::{Client, RpcArgs};
 
 /// Changes a failed member to "left", so that the other members rarely try to reconnect to it.
@@ -26,15 +27,19 @@ pub(crate) struct ForceLeave {
 }
 
 impl ClientCommand for ForceLeave {
-    fn run(self, mut operands: Vec<OsString>) -> Result<(), Failure> {
-        let (Some(name), true) = (operands.pop(), operands.is_empty()) else {
-            return Err(Failure::Misused(
+    fn run(self, operands: Vec<OsString>) -> Result<(), Failure> {
+        let [name] = &operands[..] else {
+            return Err(Failure::BadOperands(
                 "A node name must be specified to force leave.",
             ));
         };
         let mut client = Client::connect(&self.rpc)?;
-        let (node, prune) = (name.into_encoded_bytes(), self.prune);
-        explain_strangers(&mut client, std::slice::from_ref(&node));
+        let node = name.as_encoded_bytes().to_vec();
+        // The agent accepts any name, so a typo would go unnoticed.
+        if let Ok(members) = client.members() {
+            explain_unknown_names(&members, std::slice::from_ref(&node));
+        }
+        let prune = self.prune;
         Ok(client.perform("force leaving", &Request::ForceLeave { node, prune })?)
     }
 }

@@ -1,4 +1,8 @@
-//! The `serf health` command.
+//! The `serf health` command, a check for monitoring systems.
+//!
+//! It asks the local agent for its statistics and its failed members, and sends nothing to the
+//! cluster. [`judge`] turns the answer into a [`State`] and one line: the first critical condition,
+//! or else all warnings. HashiCorp's agents lack most statistics, and their checks are skipped.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -13,7 +17,8 @@ use villein_core::{Cause, Contact, faults};
 use villein_daemon::EVENTS_WAITING_MAX;
 use villein_daemon::rpc::protocol::{Member, Request, Stats};
 
-use super::contact;
+use super::explain::contact;
+use crate::error::ErrorMessage;
 use crate::output::{self, Form, OutputArgs, lossy};
 use crate::rpc::{Client, RpcArgs, statistic};
 use crate::{args, go, help, ui};
@@ -72,46 +77,69 @@ enum State {
     Unknown = 3,
 }
 
+impl State {
+    const fn name(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Warning => "warning",
+            Self::Critical => "critical",
+            Self::Unknown => "unknown",
+        }
+    }
+}
+
 /// Maximum number of failed members that are listed by name.
 const NAMES_SHOWN: usize = 3;
 
 /// Runs the command.
 pub(crate) fn run(words: &[OsString]) -> ExitCode {
-    let parsed = args::parse::<Health>(words).map_err(|error| {
-        error.line().into_iter().for_each(ui::complain);
-        ui::complain(help::command(&Health::command()));
-        "invalid flags".to_owned()
-    });
     let mut form = Form::Text;
-    let checked = parsed.and_then(|(health, _)| {
+    let checked = parse(words).and_then(|health| {
         form = health.output.form()?;
         health.check()
     });
-    let verdict = checked.unwrap_or_else(|problem| Verdict::new(State::Unknown, problem));
-    let name = format!("{:?}", verdict.state).to_uppercase();
+    let report = checked.unwrap_or_else(|problem| Report::unanswered(State::Unknown, problem));
+    let Verdict { state, line } = &report.verdict;
+    let name = state.name().to_uppercase();
     if form == Form::Text {
-        ui::print(escape_line(format!("{name}: {}", verdict.line).as_bytes()));
-    } else if let Err(error) = output::show_json(&verdict.json()) {
+        ui::print(escape_line(format!("{name}: {line}").as_bytes()));
+    } else if let Err(error) = output::show_json(&report.json()) {
         ui::complain(error);
     }
-    ExitCode::from(verdict.state as u8)
+    ExitCode::from(*state as u8)
 }
 
-/// The result of the check.
+fn parse(words: &[OsString]) -> Result<Health, String> {
+    match args::parse::<Health>(words) {
+        Ok((health, _)) => Ok(health),
+        Err(error) => {
+            if let Some(line) = error.line() {
+                ui::complain(line);
+            }
+            ui::complain(help::command(&Health::command()));
+            Err("invalid flags".to_owned())
+        }
+    }
+}
+
+/// A state with its reason.
 struct Verdict {
     state: State,
     line: String,
+}
+
+/// The result of the check, and the answer that it is based on.
+struct Report {
+    verdict: Verdict,
     /// `None` if the agent has not answered.
     answer: Option<Answer>,
 }
 
-impl Verdict {
-    const fn new(state: State, line: String) -> Self {
-        let answer = None;
+impl Report {
+    const fn unanswered(state: State, line: String) -> Self {
         Self {
-            state,
-            line,
-            answer,
+            verdict: Verdict { state, line },
+            answer: None,
         }
     }
 
@@ -119,9 +147,9 @@ impl Verdict {
         let answer = self.answer.as_ref();
         let failed = |it: &Answer| Vec::from_iter(it.failed.iter().map(|it| lossy(&it.name)));
         json!({
-            "status": format!("{:?}", self.state).to_lowercase(),
-            "exit_code": self.state as u8,
-            "message": self.line,
+            "status": self.verdict.state.name(),
+            "exit_code": self.verdict.state as u8,
+            "message": self.verdict.line,
             "contact": answer.and_then(|it| contact(&it.stats)).map(Contact::name),
             "members": answer.map(Answer::members),
             "failed": answer.map(failed),
@@ -130,9 +158,15 @@ impl Verdict {
     }
 }
 
-/// The checks that a flag turns on or off.
+/// The limits and the optional checks. The flags of [`Health`] describe them.
 #[derive(Clone, Copy)]
 struct Checks {
+    min_alive: u64,
+    max_failed: u64,
+    max_score: u64,
+    max_queue: u64,
+    max_silent: u64,
+    max_blocked: u64,
     handlers: bool,
     missed_events: bool,
 }
@@ -154,26 +188,32 @@ impl Answer {
     fn members(&self) -> u64 {
         self.number("members").saturating_sub(self.number("left"))
     }
+
+    fn failed_count(&self) -> u64 {
+        self.failed.len() as u64
+    }
+
+    fn alive(&self) -> u64 {
+        self.members().saturating_sub(self.failed_count())
+    }
 }
 
 impl Health {
     /// Asks the agent and judges its answer. Returns an error if the check itself fails.
-    fn check(self) -> Result<Verdict, String> {
+    fn check(self) -> Result<Report, String> {
         let text = self.timeout;
         let timeout = match go::duration::parse(&text).map(u64::try_from) {
             Ok(Ok(nanos)) if nanos > 0 => Duration::from_nanos(nanos),
             Ok(_) => return Err(format!("invalid -timeout '{text}': must be positive")),
             Err(error) => return Err(format!("invalid -timeout: {error}")),
         };
-        let limits = [
-            self.min_alive,
-            self.max_failed,
-            self.max_score,
-            self.max_queue,
-            self.max_silent,
-            self.max_blocked,
-        ];
         let checks = Checks {
+            min_alive: self.min_alive,
+            max_failed: self.max_failed,
+            max_score: self.max_score,
+            max_queue: self.max_queue,
+            max_silent: self.max_silent,
+            max_blocked: self.max_blocked,
             handlers: self.check_handlers,
             missed_events: !self.ignore_missed,
         };
@@ -184,23 +224,20 @@ impl Health {
         asked.map_err(|error| error.to_string())?;
         let problem = match answer.recv_timeout(timeout) {
             Ok(Ok(answer)) => {
-                let (state, line) = judge(&answer, limits, checks);
-                let answer = Some(answer);
-                return Ok(Verdict {
-                    state,
-                    line,
-                    answer,
+                return Ok(Report {
+                    verdict: judge(&answer, checks),
+                    answer: Some(answer),
                 });
             }
-            Ok(Err(problem)) => problem,
+            Ok(Err(error)) => error.text,
             Err(RecvTimeoutError::Timeout) => format!("no answer from the agent in {timeout:?}"),
             Err(RecvTimeoutError::Disconnected) => return Err("the check has failed".to_owned()),
         };
-        Ok(Verdict::new(State::Critical, problem))
+        Ok(Report::unanswered(State::Critical, problem))
     }
 }
 
-fn ask(rpc: &RpcArgs) -> Result<Answer, String> {
+fn ask(rpc: &RpcArgs) -> Result<Answer, ErrorMessage> {
     let mut client = Client::connect(rpc)?;
     let stats = client.stats()?;
     let failed = client.members_filtered(&Request::MembersFiltered {
@@ -223,26 +260,25 @@ fn unreached(stats: &Stats, max_silent: u64) -> Option<String> {
             "this agent is alone, and could not join {missed}: run 'serf why' here for the cause"
         ));
     }
-    let (no_answers, no_pings) = (sign("no_answers").is_some(), sign("no_pings").is_some());
     if let Some(other) = sign("same_address") {
         return Some(format!(
             "this agent announces {address}, and so does {other}: correct advertise or interface on one of them"
         ));
     }
-    if no_answers {
+    if sign("no_answers").is_some() {
         return Some(format!(
             "no member answers this agent's pings: a firewall may block UDP, or its advertised address {address} may be wrong. Run 'serf why'"
         ));
     }
-    if no_pings {
+    if sign("no_pings").is_some() {
         return Some(format!(
             "no member pings this agent: a firewall may block UDP, or its advertised address {address} may be wrong. Run 'serf why'"
         ));
     }
-    sign("silent")?
-        .parse::<u64>()
-        .ok()
-        .filter(|&silent| silent > max_silent)?;
+    let silent: u64 = sign("silent")?.parse().ok()?;
+    if silent <= max_silent {
+        return None;
+    }
     let names = sign("silent_members").unwrap_or_default();
     Some(format!(
         "this agent's UDP pings to {names} get no direct answer: a firewall may block them, or an advertised address may be wrong. Run 'serf why'"
@@ -252,7 +288,8 @@ fn unreached(stats: &Stats, max_silent: u64) -> Option<String> {
 /// Describes why events wait too long for their handlers, or are dropped.
 fn congestion(stats: &Stats, max_blocked: u64) -> Option<String> {
     let value = |key| statistic(stats, "running_handlers", key).map(lossy);
-    let (running, waiting) = (value("running")?, value("events_waiting")?);
+    let running = value("running")?;
+    let waiting = value("events_waiting")?;
     if value("queue_full").is_some() {
         return Some(format!(
             "the queue of event handlers is full and drops events: {waiting} wait behind '{running}'"
@@ -267,112 +304,149 @@ fn congestion(stats: &Stats, max_blocked: u64) -> Option<String> {
         ));
     }
     let seconds = value("blocked_seconds")?.parse::<u64>().ok()?;
-    (seconds > max_blocked).then(|| {
-        format!(
-            "the event handler '{running}' has blocked others for {seconds} s ({waiting} waiting): raise \
+    if seconds <= max_blocked {
+        return None;
+    }
+    Some(format!(
+        "the event handler '{running}' has blocked others for {seconds} s ({waiting} waiting): raise \
              event_handler_concurrency if it is slow, or set event_handler_timeout if it hangs"
-        )
-    })
+    ))
 }
 
 /// Describes the handlers whose last run for a member event has failed.
 fn failed_handlers(stats: &Stats) -> impl Iterator<Item = String> {
     let section = stats.iter().filter(|(name, _)| name == b"failed_handlers");
     section.flat_map(|(_, entries)| entries).map(|(line, why)| {
-        let (line, why) = (lossy(line), lossy(why));
+        let line = lossy(line);
+        let why = lossy(why);
         format!("the last run of the event handler '{line:.80}' failed ({why})")
     })
 }
 
-fn judge(
-    answer: &Answer,
-    [
-        min_alive,
-        max_failed,
-        max_score,
-        max_queue,
-        max_silent,
-        max_blocked,
-    ]: [u64; 6],
-    checks: Checks,
-) -> (State, String) {
-    let number = |name| answer.number(name);
-    let (failed, score) = (answer.failed.len() as u64, number("health_score"));
-    let members = answer.members();
-    let queue = ["intent_queue", "event_queue", "query_queue"]
-        .map(number)
-        .into_iter()
-        .max()
-        .unwrap_or_default();
-    if failed > 0 && failed + 1 >= members {
-        return (
-            State::Critical,
-            format!("no other member is alive ({failed} failed): this host may be cut off"),
-        );
+/// Describes the faults that the agent has noticed about itself, in its own sentences.
+fn troubles(stats: &Stats, checks: Checks) -> Vec<String> {
+    let mut sentences = Vec::new();
+    for &cause in Cause::ALL {
+        let has_own_limit = matches!(cause, Cause::HandlerStuck | Cause::EventFlood);
+        let is_ignored = cause == Cause::EventsMissed && !checks.missed_events;
+        if !cause.is_fault() || has_own_limit || is_ignored {
+            continue;
+        }
+        if let Some(text) = statistic(stats, "troubles", cause.name()) {
+            sentences.push(lossy(text).trim_end_matches('.').to_owned());
+        }
     }
-    let contact = contact(&answer.stats);
-    if contact == Some(Contact::CutOff) {
+    sentences
+}
+
+fn judge(answer: &Answer, checks: Checks) -> Verdict {
+    if let Some(line) = critical_problem(answer, checks.min_alive) {
+        return Verdict {
+            state: State::Critical,
+            line,
+        };
+    }
+    let problems = warnings(answer, checks);
+    if !problems.is_empty() {
+        return Verdict {
+            state: State::Warning,
+            line: problems.join("; "),
+        };
+    }
+    // An agent that does not tell its contact does not tell of failed handlers either.
+    if checks.handlers && contact(&answer.stats).is_none() {
+        let line = "-check-handlers needs an agent of Villein 0.2.2 or later".to_owned();
+        return Verdict {
+            state: State::Unknown,
+            line,
+        };
+    }
+    let members = answer.members();
+    let failed = answer.failed_count();
+    let score = answer.number("health_score");
+    Verdict {
+        state: State::Ok,
+        line: format!("{members} members, {failed} failed, health score {score}"),
+    }
+}
+
+/// Describes why the agent has no cluster, or too small a one.
+fn critical_problem(answer: &Answer, min_alive: u64) -> Option<String> {
+    let members = answer.members();
+    let failed = answer.failed_count();
+    if failed > 0 && failed + 1 >= members {
+        return Some(format!(
+            "no other member is alive ({failed} failed): this host may be cut off"
+        ));
+    }
+    if contact(&answer.stats) == Some(Contact::CutOff) {
         let line = if members > 1 {
             "no other member answers: this host may be cut off"
         } else {
             "the other members failed, and have been forgotten: this host may be cut off. If they are gone for good, run 'serf force-leave -prune' for those that its log tries to reconnect to"
         };
-        return (State::Critical, line.to_owned());
+        return Some(line.to_owned());
     }
-    let alive = members.saturating_sub(failed);
+    let alive = answer.alive();
     if alive < min_alive {
-        return (
-            State::Critical,
-            format!("{alive} members are alive, at least {min_alive} are expected"),
-        );
+        return Some(format!(
+            "{alive} members are alive, at least {min_alive} are expected"
+        ));
     }
+    None
+}
+
+/// Describes all problems of an agent that still works.
+fn warnings(answer: &Answer, checks: Checks) -> Vec<String> {
+    let stats = &answer.stats;
     let mut problems = Vec::new();
-    if failed > max_failed {
-        let shown = answer.failed.iter().take(NAMES_SHOWN);
-        let mut names: Vec<_> = shown.map(|member| lossy(&member.name)).collect();
-        names.extend((answer.failed.len() > NAMES_SHOWN).then(|| "...".to_owned()));
-        let names = names.join(", ");
-        problems.push(format!("{failed} of {members} members failed ({names})"));
+    if answer.failed_count() > checks.max_failed {
+        problems.push(failed_members(answer));
     }
-    let joining =
-        "this agent is still joining, and no join target or member of its snapshot has answered";
-    let joining = (contact == Some(Contact::Joining)).then(|| joining.to_owned());
-    problems.extend(unreached(&answer.stats, max_silent).or(joining));
-    problems.extend(congestion(&answer.stats, max_blocked));
+    if let Some(problem) = unreached(stats, checks.max_silent) {
+        problems.push(problem);
+    } else if contact(stats) == Some(Contact::Joining) {
+        let joining = "this agent is still joining, and no join target or member of its snapshot has answered";
+        problems.push(joining.to_owned());
+    }
+    problems.extend(congestion(stats, checks.max_blocked));
     if checks.handlers {
-        problems.extend(failed_handlers(&answer.stats));
+        problems.extend(failed_handlers(stats));
     }
-    // These two have limits of their own here.
-    let others = Cause::ALL
-        .iter()
-        .filter(|it| it.is_fault() && !matches!(it, Cause::HandlerStuck | Cause::EventFlood))
-        .filter(|it| checks.missed_events || **it != Cause::EventsMissed);
-    let trouble = |cause: &Cause| statistic(&answer.stats, "troubles", cause.name());
-    let sentence = |text| lossy(text).trim_end_matches('.').to_owned();
-    problems.extend(others.filter_map(trouble).map(sentence));
-    if let Some(pause) = statistic(&answer.stats, "pauses", "longest_in_last_minute").map(lossy) {
-        problems.push(format!("this agent's process was paused for {pause} in the last minute: look for CPU limits or swapping"));
+    problems.extend(troubles(stats, checks));
+    if let Some(pause) = statistic(stats, "pauses", "longest_in_last_minute").map(lossy) {
+        problems.push(format!(
+            "this agent's process was paused for {pause} in the last minute: look for CPU limits or swapping"
+        ));
     }
     // HashiCorp's agents keep the last score when no other member is left to probe.
-    if score > max_score && alive > 1 {
+    let has_others = answer.alive() > 1;
+    let score = answer.number("health_score");
+    if score > checks.max_score && has_others {
         problems.push(format!(
             "health score {score}: this agent is slow, or its network is down or loses packets"
         ));
     }
-    if queue > max_queue && alive > 1 {
-        problems.push(format!("{queue} messages are queued"));
+    let queues = ["intent_queue", "event_queue", "query_queue"].map(|name| answer.number(name));
+    let longest = queues.into_iter().max().unwrap_or_default();
+    if longest > checks.max_queue && has_others {
+        problems.push(format!("{longest} messages are queued"));
     }
-    if problems.is_empty() && checks.handlers && contact.is_none() {
-        let line = "-check-handlers needs an agent of Villein 0.2.2 or later";
-        (State::Unknown, line.to_owned())
-    } else if problems.is_empty() {
-        (
-            State::Ok,
-            format!("{members} members, {failed} failed, health score {score}"),
-        )
-    } else {
-        (State::Warning, problems.join("; "))
+    problems
+}
+
+fn failed_members(answer: &Answer) -> String {
+    let shown = answer.failed.iter().take(NAMES_SHOWN);
+    let mut names = Vec::from_iter(shown.map(|member| lossy(&member.name)));
+    if answer.failed.len() > NAMES_SHOWN {
+        names.push("...".to_owned());
     }
+    format!(
+        "{} of {} members failed ({})",
+        answer.failed_count(),
+        answer.members(),
+        names.join(", ")
+    )
 }
 
 #[cfg(test)]
@@ -380,6 +454,12 @@ mod tests {
     use super::*;
 
     const DEFAULT_CHECKS: Checks = Checks {
+        min_alive: 1,
+        max_failed: 0,
+        max_score: 2,
+        max_queue: 1024,
+        max_silent: 0,
+        max_blocked: 30,
         handlers: false,
         missed_events: true,
     };
@@ -407,14 +487,17 @@ mod tests {
             details: None,
         };
         let stats = vec![(b"serf".to_vec(), numbers.map(pair).into())];
-        judge(
+        let Verdict { state, line } = judge(
             &Answer {
                 stats,
                 failed: failed.iter().map(member).collect(),
             },
-            [2, 0, 2, 1024, 0, 30],
-            DEFAULT_CHECKS,
-        )
+            Checks {
+                min_alive: 2,
+                ..DEFAULT_CHECKS
+            },
+        );
+        (state, line)
     }
 
     /// Returns the result for a cluster of `members` whose agent shows these signs of a bad
@@ -429,14 +512,17 @@ mod tests {
         ];
         let stats = sections
             .map(|(name, entries)| (name.as_bytes().to_vec(), entries.iter().map(pair).collect()));
-        judge(
+        let Verdict { state, line } = judge(
             &Answer {
                 stats: stats.into(),
                 failed: Vec::new(),
             },
-            [1, 0, 2, 1024, 1, 30],
-            DEFAULT_CHECKS,
-        )
+            Checks {
+                max_silent: 1,
+                ..DEFAULT_CHECKS
+            },
+        );
+        (state, line)
     }
 
     #[test]

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-use super::ENTRIES;
-use crate::{NO_SUCH_COMMAND, help, mistakes, ui};
+use super::{ENTRIES, find_entry};
+use crate::{NO_SUCH_COMMAND, complain_with_usage, help, ui};
 
 /// Prints the list of commands, or the help of one command, on standard output.
 #[derive(Debug, Parser)]
@@ -20,12 +20,10 @@ pub(crate) fn run(words: &[OsString]) -> ExitCode {
         ui::print(help::usage(&ENTRIES).trim_end());
         return ExitCode::SUCCESS;
     };
-    if let Some(entry) = ENTRIES.iter().find(|entry| topic == entry.name) {
-        ui::print(help::command(&(entry.table)()));
+    if let Some(entry) = find_entry(topic) {
+        ui::print(help::command(&(entry.definition)()));
         return ExitCode::SUCCESS;
     }
-    ui::complain(help::usage(&ENTRIES));
-    let hint = mistakes::for_command(words, &ENTRIES.map(|entry| entry.name));
-    hint.into_iter().for_each(ui::hint);
+    complain_with_usage(words);
     ExitCode::from(NO_SUCH_COMMAND)
 }

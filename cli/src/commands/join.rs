@@ -31,31 +31,37 @@ const CLOSED: &str = "EOF: the agent there closed the connection. It may have an
 impl ClientCommand for Join {
     fn run(self, operands: Vec<OsString>) -> Result<(), Failure> {
         if operands.is_empty() {
-            return Err(Failure::Misused(
+            return Err(Failure::BadOperands(
                 "At least one address to join must be specified.",
             ));
         }
-        let hints = Vec::from_iter(operands.iter().filter_map(|word| {
-            let target = word.to_str().filter(|word| !word.starts_with('-'))?;
-            Some(format!("'{target}' {}", target_problem(target)?))
-        }));
-        let addresses = operands
-            .into_iter()
-            .map(OsString::into_encoded_bytes)
-            .collect();
+        let addresses = operands.iter().map(|word| word.as_encoded_bytes().to_vec());
         let mut client = Client::connect(&self.rpc)?;
-        let contacted = client.join(addresses, self.replay).map_err(|error| {
-            hints.iter().for_each(ui::hint);
-            let error = format!("Error joining the cluster: {error}");
-            if JoinErrors::has_closed_stream(&error) {
-                format!("{error}\n{CLOSED}")
-            } else {
-                error
+        let contacted = match client.join(addresses.collect(), self.replay) {
+            Ok(contacted) => contacted,
+            Err(error) => {
+                explain_targets(&operands);
+                let mut error = error.context("Error joining the cluster");
+                if JoinErrors::has_closed_stream(&error.text) {
+                    error.text = format!("{}\n{CLOSED}", error.text);
+                }
+                return Err(error.into());
             }
-        })?;
+        };
         ui::print(format!(
             "Successfully joined cluster by contacting {contacted} nodes."
         ));
         Ok(())
+    }
+}
+
+/// Prints a hint for each malformed address. A misplaced flag has had its warning already.
+fn explain_targets(operands: &[OsString]) {
+    for target in operands.iter().filter_map(|word| word.to_str()) {
+        if !target.starts_with('-')
+            && let Some(problem) = target_problem(target)
+        {
+            ui::hint(format!("'{target}' {problem}"));
+        }
     }
 }

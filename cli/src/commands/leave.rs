@@ -1,4 +1,7 @@
 //! The `serf leave` command.
+//!
+//! It stops the agent that it connects to, and takes no name. People type `serf leave web3` all the
+//! same, which in Serf stops the local agent. Most of this file refuses such a command line.
 
 use std::ffi::OsString;
 
@@ -35,11 +38,8 @@ impl ClientCommand for Leave {
             .iter()
             .any(|word| meant_flag(&command, &word.to_string_lossy()) == Some("rpc-addr"))
         {
-            return Err(
-                "Error leaving: -rpc-addr would be ignored, so the wrong agent could stop"
-                    .to_owned()
-                    .into(),
-            );
+            let error = "Error leaving: -rpc-addr would be ignored, so the wrong agent could stop";
+            return Err(Failure::Error(error.into()));
         }
         let mut client = Client::connect(&self.rpc)?;
         if !operands.is_empty() {
@@ -55,22 +55,10 @@ impl ClientCommand for Leave {
 fn check_target(client: &mut Client, operands: &[OsString]) -> Result<(), Failure> {
     let members = client
         .members()
-        .map_err(|error| format!("Error leaving: {error}"))?;
+        .map_err(|error| error.context("Error leaving"))?;
     let stats = client.stats()?;
     let own = statistic(&stats, "agent", "name").unwrap_or_default();
-    let named = |word: &OsString| {
-        let word = word.as_encoded_bytes();
-        let found = members.iter().filter(|member| stands_for(word, member));
-        // Names can differ only in case, and members can share an IP address.
-        found.max_by_key(|member| {
-            let name = &member.name;
-            (
-                name == word,
-                extends(word, name).then_some(name.len()),
-                name == own,
-            )
-        })
-    };
+    let named = |word: &OsString| meant_member(word.as_encoded_bytes(), &members, own);
     let other = operands
         .iter()
         .filter_map(named)
@@ -86,7 +74,7 @@ fn check_target(client: &mut Client, operands: &[OsString]) -> Result<(), Failur
         ui::hint(format!(
             "run 'serf leave' on {other}, or remove it with 'serf force-leave' if it has failed"
         ));
-        return Err(Failure::Shown);
+        return Err(Failure::Printed);
     }
     if operands.iter().any(is_unclear) {
         ui::warn(format!(
@@ -94,6 +82,22 @@ fn check_target(client: &mut Client, operands: &[OsString]) -> Result<(), Failur
         ));
     }
     Ok(())
+}
+
+/// Returns the member that a word stands for. Names can differ only in case, and members can share
+/// an IP address. So the exact name wins, then the longest name that the word extends by a domain,
+/// and then the agent's `own` name.
+fn meant_member<'a>(word: &[u8], members: &'a [Member], own: &[u8]) -> Option<&'a Member> {
+    let candidates = members.iter().filter(|member| stands_for(word, member));
+    candidates.max_by_key(|member| {
+        let name = &member.name;
+        let extended_length = if extends(word, name) {
+            Some(name.len())
+        } else {
+            None
+        };
+        (name == word, extended_length, name == own)
+    })
 }
 
 /// Returns `true` if a word is the member's name in any case, with or without a domain, or its address.

@@ -1,8 +1,25 @@
 //! The commands, one module each.
+//!
+//! A command has three parts:
+//!
+//! 1. A struct that derives `clap::Parser`, with a field for each flag. Its doc comments are the help
+//!    text, from which the manual page, the completions and docs/reference/commands.md follow.
+//!    `RpcArgs` and `OutputArgs` add the flags that most commands share.
+//! 2. An implementation of [`ClientCommand`]. It gets the parsed flags and the operands, calls the
+//!    agent through an `rpc::Client`, and prints the result, usually with `output::show`. A
+//!    [`Failure`] decides what else is printed, and the exit code. `tags.rs` is a short example.
+//! 3. A row in [`ENTRIES`], and its name in a group of `help.rs` in the crate's root.
+//!
+//! A `ClientCommand` prints its errors on stdout, as Serf does. Commands with other rules for errors
+//! or exit codes, such as `health` and `run`, have a function `run` that parses the words itself.
+//!
+//! Three modules are no commands: `selection.rs` and `node_set.rs` select members by name and tag,
+//! and `explain.rs` says why a result may be empty or incomplete.
 
 pub(crate) mod agent;
 mod demo;
 mod event;
+mod explain;
 mod force_leave;
 mod health;
 mod help;
@@ -27,23 +44,19 @@ mod why;
 mod xray;
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::{Command, CommandFactory, Parser};
 use villein::internal::log::text::escape_line;
-use villein_core::go_regex::GoRegex;
-use villein_core::{Contact, ranges};
-use villein_daemon::rpc::protocol::Stats;
-use villein_daemon::sys;
-use villein_daemon::sys::Signal;
-
-use crate::mistakes::{self, Operands, point_out};
-use crate::output::shown;
-use crate::rpc::{Client, RpcError, statistic};
-use crate::{args, ui};
 use villein_daemon::config::tag_pair;
+use villein_daemon::sys::{self, Signal};
+
+use crate::error::ErrorMessage;
+use crate::mistakes::{Operands, point_out};
+use crate::rpc::ConnectError;
+use crate::{args, ui};
 
 /// All commands, sorted by name.
 pub(crate) const ENTRIES: [Entry; 23] = [
@@ -51,25 +64,11 @@ pub(crate) const ENTRIES: [Entry; 23] = [
     entry("demo", demo::Demo::command, demo::run),
     client::<event::Event>("event"),
     client::<force_leave::ForceLeave>("force-leave"),
-    entry("health", health::Health::command, |words| {
-        point_out(
-            health::Health::command,
-            Operands::Ignored(""),
-            words,
-            health::run,
-        )
-    }),
+    entry("health", health::Health::command, health::run).checked(Operands::Ignored("")),
     entry("help", help::Help::command, help::run),
     client::<info::Info>("info"),
     client::<join::Join>("join"),
-    entry("keygen", keygen::Keygen::command, |words| {
-        point_out(
-            keygen::Keygen::command,
-            Operands::Ignored(""),
-            words,
-            keygen::run,
-        )
-    }),
+    entry("keygen", keygen::Keygen::command, keygen::run).checked(Operands::Ignored("")),
     client::<keys::Keys>("keys"),
     client::<leave::Leave>("leave"),
     client::<members::Members>("members"),
@@ -77,39 +76,11 @@ pub(crate) const ENTRIES: [Entry; 23] = [
     client::<query::Query>("query"),
     client::<reachability::Reachability>("reachability"),
     client::<rtt::Rtt>("rtt"),
-    entry("run", run::RunArgs::command, |words| {
-        point_out(
-            run::RunArgs::command,
-            Operands::CheckedPayload,
-            words,
-            run::run,
-        )
-    }),
-    entry("status", status::StatusArgs::command, |words| {
-        point_out(
-            status::StatusArgs::command,
-            Operands::Command,
-            words,
-            status::run,
-        )
-    }),
+    entry("run", run::RunArgs::command, run::run).checked(Operands::CheckedPayload),
+    entry("status", status::StatusArgs::command, status::run).checked(Operands::Command),
     client::<tags::Tags>("tags"),
-    entry("version", version::Version::command, |words| {
-        point_out(
-            version::Version::command,
-            Operands::Ignored(""),
-            words,
-            version::run,
-        )
-    }),
-    entry("watch", watch::WatchArgs::command, |words| {
-        point_out(
-            watch::WatchArgs::command,
-            Operands::Command,
-            words,
-            watch::run,
-        )
-    }),
+    entry("version", version::Version::command, version::run).checked(Operands::Ignored("")),
+    entry("watch", watch::WatchArgs::command, watch::run).checked(Operands::Command),
     client::<why::Why>("why"),
     entry("xray", xray::Xray::command, xray::run),
 ];
@@ -118,15 +89,44 @@ pub(crate) const ENTRIES: [Entry; 23] = [
 #[derive(Clone, Copy)]
 pub(crate) struct Entry {
     pub(crate) name: &'static str,
-    pub(crate) table: fn() -> Command,
-    pub(crate) run: EntryPoint,
+    pub(crate) definition: fn() -> Command,
+    main: EntryPoint,
+    /// What `mistakes/` needs to check the command line. `None` if `main` sees to that.
+    operands: Option<Operands>,
 }
 
-/// Runs a command with the arguments after its name.
 type EntryPoint = fn(&[OsString]) -> ExitCode;
 
-const fn entry(name: &'static str, table: fn() -> Command, run: EntryPoint) -> Entry {
-    Entry { name, table, run }
+impl Entry {
+    /// Runs the command with the arguments after its name.
+    pub(crate) fn run(self, words: &[OsString]) -> ExitCode {
+        match self.operands {
+            Some(operands) => point_out(self.definition, operands, words, self.main),
+            None => (self.main)(words),
+        }
+    }
+
+    /// Adds warnings and hints about the command line.
+    const fn checked(self, operands: Operands) -> Self {
+        Self {
+            operands: Some(operands),
+            ..self
+        }
+    }
+}
+
+/// Returns the command with this name.
+pub(crate) fn find_entry(name: &OsStr) -> Option<Entry> {
+    ENTRIES.into_iter().find(|entry| name == entry.name)
+}
+
+const fn entry(name: &'static str, definition: fn() -> Command, main: EntryPoint) -> Entry {
+    Entry {
+        name,
+        definition,
+        main,
+        operands: None,
+    }
 }
 
 const fn client<T: ClientCommand>(name: &'static str) -> Entry {
@@ -135,6 +135,7 @@ const fn client<T: ClientCommand>(name: &'static str) -> Entry {
 
 /// A command that prints a result and ends. All but `demo` and `xray` connect to a running agent.
 trait ClientCommand: Parser {
+    /// What the command does with the words after its flags.
     const OPERANDS: Operands = Operands::Names;
 
     /// Runs the command and prints its result.
@@ -145,29 +146,72 @@ trait ClientCommand: Parser {
 #[derive(Debug)]
 enum Failure {
     /// An error message.
-    Said(String),
+    Error(ErrorMessage),
     /// An error message about the operands, followed by the help text.
-    Misused(&'static str),
+    BadOperands(&'static str),
     /// The flags are invalid or request no operation, so the help text is printed.
-    Lost,
+    Usage,
     /// The error has already been printed.
-    Shown,
+    Printed,
     /// The command has printed faults of the cluster: exit code 2.
     Faults,
 }
 
-impl From<String> for Failure {
-    fn from(sentence: String) -> Self {
-        Self::Said(sentence)
+impl From<ErrorMessage> for Failure {
+    fn from(error: ErrorMessage) -> Self {
+        Self::Error(error)
     }
 }
 
-/// Prints an error on stderr, with the hint that fits it.
-fn report_error(message: &str) {
-    ui::complain(escape_line(message.as_bytes()));
-    mistakes::for_rpc_error(message)
-        .into_iter()
-        .for_each(ui::hint);
+impl From<String> for Failure {
+    fn from(text: String) -> Self {
+        Self::Error(text.into())
+    }
+}
+
+impl From<ConnectError> for Failure {
+    fn from(error: ConnectError) -> Self {
+        Self::Error(error.into())
+    }
+}
+
+/// Parses the flags of a command and runs it.
+fn run_client<T: ClientCommand>(words: &[OsString]) -> ExitCode {
+    point_out(T::command, T::OPERANDS, words, parse_and_run::<T>)
+}
+
+fn parse_and_run<T: ClientCommand>(words: &[OsString]) -> ExitCode {
+    let result = match args::parse::<T>(words) {
+        Ok((flags, operands)) => flags.run(operands),
+        Err(error) => {
+            if let Some(line) = error.line() {
+                ui::complain(line);
+            }
+            Err(Failure::Usage)
+        }
+    };
+    match result {
+        Ok(()) => return ExitCode::SUCCESS,
+        Err(Failure::Error(error)) => {
+            ui::print(&error.text);
+            error.print_hint();
+        }
+        Err(Failure::Printed) => {}
+        Err(Failure::Faults) => return ExitCode::from(2),
+        Err(Failure::Usage) => ui::print(crate::help::command(&T::command())),
+        Err(Failure::BadOperands(complaint)) => {
+            ui::print(complaint);
+            ui::print("");
+            ui::print(crate::help::command(&T::command()));
+        }
+    }
+    ExitCode::FAILURE
+}
+
+/// Prints an error and its hint on stderr, for a command whose stdout is only its result.
+fn report_error(error: &ErrorMessage) {
+    ui::complain(escape_line(error.text.as_bytes()));
+    error.print_hint();
 }
 
 /// Returns the operands of `event` and `query`. `missing` is the error message if there are none.
@@ -176,10 +220,10 @@ fn name_and_payload(
     missing: &'static str,
 ) -> Result<(OsString, Option<OsString>), Failure> {
     let mut operands = operands.into_iter();
-    let name = operands.next().ok_or(Failure::Misused(missing))?;
+    let name = operands.next().ok_or(Failure::BadOperands(missing))?;
     let payload = operands.next();
     if operands.next().is_some() {
-        return Err(Failure::Misused(
+        return Err(Failure::BadOperands(
             "Too many command line arguments. Only a name and payload must be specified.",
         ));
     }
@@ -209,100 +253,4 @@ fn tag_map(tags: Vec<OsString>) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, String> {
     let pair =
         |tag: OsString| tag_pair(tag.as_encoded_bytes()).map_err(|error| format!("Error: {error}"));
     tags.into_iter().map(pair).collect()
-}
-
-/// Names an invalid regular expression on stderr, because agents do not: they close the connection,
-/// or no member matches.
-fn explain_pattern(flag: &str, pattern: &[u8]) {
-    if let Err(error) = GoRegex::new(pattern) {
-        ui::complain(shown(
-            format!("Invalid regular expression in {flag}: {error}").as_bytes(),
-        ));
-    }
-}
-
-/// Names the invalid regular expressions of the flag `-tag`.
-fn explain_tag_patterns(tags: &BTreeMap<Vec<u8>, Vec<u8>>) {
-    for (key, pattern) in tags {
-        explain_pattern(&format!("-tag {}", String::from_utf8_lossy(key)), pattern);
-    }
-}
-
-/// Returns the agent's contact with its cluster. HashiCorp's agents and 0.2.1 do not tell it.
-fn contact(stats: &Stats) -> Option<Contact> {
-    let name = statistic(stats, "gossip", "contact")?;
-    let mut all = Contact::ALL.iter().copied();
-    all.find(|contact| contact.name().as_bytes() == name)
-}
-
-/// Warns on stderr if the agent's member list cannot be trusted. A refusal is left to the command's
-/// own request, which follows.
-fn warn_without_contact(client: &mut Client) -> Result<(), RpcError> {
-    let contact = match client.try_stats() {
-        Err(RpcError::Refused(_)) => None,
-        stats => contact(&stats?),
-    };
-    warn_about_contact(contact);
-    Ok(())
-}
-
-fn warn_about_contact(contact: Option<Contact>) {
-    if contact == Some(Contact::Joining) {
-        ui::warn(
-            "the agent is still joining, and has reached no other member. Members may be missing",
-        );
-    } else if contact == Some(Contact::CutOff) {
-        ui::warn(
-            "the agent is cut off: no other member answers. Its member list may be out of date",
-        );
-    }
-}
-
-/// Prints on stderr which of the names belong to no member.
-fn explain_strangers(client: &mut Client, names: &[Vec<u8>]) {
-    const STRANGERS_LISTED_MAX: usize = 3;
-    if !names.is_empty()
-        && let Ok(members) = client.members()
-    {
-        let known = node_set::known(&members);
-        let names = names.iter().map(Vec::as_slice);
-        let strangers = Vec::from_iter(names.filter(|name| !known.contains(name)));
-        if strangers.len() > STRANGERS_LISTED_MAX {
-            let names = shown(&ranges::fold(strangers.into_iter()));
-            return ui::complain(format!("No member has the names {names}"));
-        }
-        for name in strangers {
-            ui::complain(format!("No member has the name '{}'", shown(name)));
-        }
-    }
-}
-
-/// Parses the flags of a command and runs it.
-fn run_client<T: ClientCommand>(words: &[OsString]) -> ExitCode {
-    point_out(T::command, T::OPERANDS, words, parse_and_run::<T>)
-}
-
-fn parse_and_run<T: ClientCommand>(words: &[OsString]) -> ExitCode {
-    let parsed = args::parse::<T>(words).map_err(|error| {
-        error.line().into_iter().for_each(ui::complain);
-        Failure::Lost
-    });
-    match parsed.and_then(|(flags, operands)| flags.run(operands)) {
-        Ok(()) => return ExitCode::SUCCESS,
-        Err(Failure::Said(sentence)) => {
-            ui::print(&sentence);
-            mistakes::for_rpc_error(&sentence)
-                .into_iter()
-                .for_each(ui::hint);
-        }
-        Err(Failure::Shown) => {}
-        Err(Failure::Faults) => return ExitCode::from(2),
-        Err(Failure::Lost) => ui::print(crate::help::command(&T::command())),
-        Err(Failure::Misused(complaint)) => {
-            ui::print(complaint);
-            ui::print("");
-            ui::print(crate::help::command(&T::command()));
-        }
-    }
-    ExitCode::FAILURE
 }

@@ -1,7 +1,11 @@
 //! Sets of member names, such as `web[01-30,35],db1`. [`ranges`] has the notations of an item.
-//! A set may be the content of a file, with one item per line, comments and a byte order mark.
+//!
+//! A set may be the content of a file, with one item per line, comments and a byte order mark. A
+//! member's name may itself look like a range or a list, so the set, each item and each word of an
+//! item are first looked up among the [`Known`] names.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
 use villein_core::ranges::{self, BYTES_MAX, RangeError};
 use villein_daemon::rpc::protocol::Member;
@@ -11,6 +15,22 @@ use crate::output::lossy;
 /// Maximum names of all sets together. With [`BYTES_MAX`], they fit into one RPC request.
 const NAMES_MAX: usize = 50_000;
 const BOM: &[u8] = "\u{feff}".as_bytes();
+
+/// A flag whose values are sets.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum SetFlag {
+    Node,
+    Exclude,
+}
+
+impl fmt::Display for SetFlag {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Node => "-node",
+            Self::Exclude => "-exclude",
+        })
+    }
+}
 
 /// The names of the members. Such a name is never read as a range or a list.
 pub(super) type Known<'a> = BTreeSet<&'a [u8]>;
@@ -26,7 +46,7 @@ pub(super) fn is_ambiguous(set: &[u8]) -> bool {
 
 /// Returns the names in the values of a flag.
 pub(super) fn expand<'a>(
-    flag: &str,
+    flag: SetFlag,
     sets: impl Iterator<Item = &'a [u8]>,
     known: &Known<'_>,
 ) -> Result<Vec<Vec<u8>>, String> {
@@ -39,7 +59,7 @@ pub(super) fn expand<'a>(
             other => invalid(other.to_string()),
         })?;
         // An unset shell variable must not select all members. A list of exceptions may be all comments.
-        if names.len() == before && !(flag == "-exclude" && set.contains(&b'#')) {
+        if names.len() == before && !(flag == SetFlag::Exclude && set.contains(&b'#')) {
             return Err(invalid("it has no name".into()));
         }
     }
@@ -53,6 +73,7 @@ fn too_many() -> String {
     )
 }
 
+/// Appends the names of one set. The limits apply to all `names`.
 fn expand_one(set: &[u8], known: &Known<'_>, names: &mut Vec<Vec<u8>>) -> Result<(), RangeError> {
     let mut bytes: usize = names.iter().map(Vec::len).sum();
     let items = if known.contains(set) {
@@ -67,9 +88,10 @@ fn expand_one(set: &[u8], known: &Known<'_>, names: &mut Vec<Vec<u8>>) -> Result
             words = vec![item];
         }
         for word in words.into_iter().filter(|word| !word.is_empty()) {
-            let expanded = match known.contains(word) {
-                true => vec![word.to_vec()],
-                false => ranges::expand(word, NAMES_MAX - names.len())?,
+            let expanded = if known.contains(word) {
+                vec![word.to_vec()]
+            } else {
+                ranges::expand(word, NAMES_MAX - names.len())?
             };
             bytes += expanded.iter().map(Vec::len).sum::<usize>();
             names.extend(expanded);
@@ -83,15 +105,17 @@ fn expand_one(set: &[u8], known: &Known<'_>, names: &mut Vec<Vec<u8>>) -> Result
 
 /// Splits a set at commas and line ends. The items keep their brackets and backslashes.
 fn items(mut set: &[u8]) -> Vec<&[u8]> {
-    let (mut items, mut is_line_start) = (Vec::new(), true);
+    let mut items = Vec::new();
+    let mut position = Position::LineStart;
     while !set.is_empty() {
-        set = skip_filler(set, true, is_line_start);
+        set = skip_filler(set, position);
         let mut rest = set;
         // Names have no control characters, so a list can have one per line.
         while !matches!(
-            skip_filler(rest, false, false),
+            skip_filler(rest, Position::InItem),
             [] | [b',' | b'\n' | b'\r', ..]
         ) {
+            // A comma in brackets or after a backslash does not end the item.
             let length = match rest {
                 [b'[', ..] => rest.iter().position(|&it| it == b']').unwrap_or(1),
                 [b'\\', _, ..] => 2,
@@ -100,21 +124,34 @@ fn items(mut set: &[u8]) -> Vec<&[u8]> {
             rest = &rest[length..];
         }
         items.push(&set[..set.len() - rest.len()]);
-        rest = skip_filler(rest, false, false);
-        is_line_start = matches!(rest, [b'\n' | b'\r', ..]);
+        rest = skip_filler(rest, Position::InItem);
+        position = match rest {
+            [b'\n' | b'\r', ..] => Position::LineStart,
+            _ => Position::AfterComma,
+        };
         set = rest.get(1..).unwrap_or_default();
     }
     items
 }
 
-/// Skips a byte order mark, blanks around an item, and a comment.
-fn skip_filler(mut set: &[u8], is_item_start: bool, is_line_start: bool) -> &[u8] {
+/// Where the reader of a set is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Position {
+    LineStart,
+    AfterComma,
+    InItem,
+}
+
+/// Skips a byte order mark, blanks around an item, and a comment. A `#` starts a comment only at
+/// the start of a line or after a blank, because names may contain it.
+fn skip_filler(mut set: &[u8], position: Position) -> &[u8] {
+    let is_item_start = position != Position::InItem;
     if is_item_start {
         set = set.strip_prefix(BOM).unwrap_or(set);
     }
     let blanks = set.iter().take_while(|byte| b" \t".contains(byte)).count();
     match &set[blanks..] {
-        rest @ [b'#', ..] if is_line_start || blanks > 0 => {
+        rest @ [b'#', ..] if position == Position::LineStart || blanks > 0 => {
             let end = rest.iter().position(|byte| b"\r\n".contains(byte));
             &rest[end.unwrap_or(rest.len())..]
         }
@@ -133,7 +170,7 @@ mod tests {
     const NOBODY: Known<'static> = BTreeSet::new();
 
     fn expanded(set: &str) -> Result<String, String> {
-        let names = expand("-node", [set.as_bytes()].into_iter(), &NOBODY)?;
+        let names = expand(SetFlag::Node, [set.as_bytes()].into_iter(), &NOBODY)?;
         Ok(lossy(&names.join(&b' ')))
     }
 
@@ -155,7 +192,7 @@ mod tests {
         assert_eq!(expanded("db n9..10 w1..w2").unwrap(), "db n9 n10 w1 w2");
         let known = Known::from([&b"n1..2"[..], b"n[3-4]", b"a,b"]);
         let sets = [&b"n1..2, n[3-4],n5..6"[..], b"a,b"];
-        let names = expand("-node", sets.into_iter(), &known).unwrap();
+        let names = expand(SetFlag::Node, sets.into_iter(), &known).unwrap();
         assert_eq!(lossy(&names.join(&b' ')), "n1..2 n[3-4] n5 n6 a,b");
     }
 
@@ -170,14 +207,14 @@ mod tests {
             ("db#2,#3,my host", &["db#2", "#3", "my host"]),
             (r"\#a,b\ #c,d\ ", &["#a", "b #c", "d "]),
         ] {
-            let found = expand("-node", [set.as_bytes()].into_iter(), &NOBODY).unwrap();
+            let found = expand(SetFlag::Node, [set.as_bytes()].into_iter(), &NOBODY).unwrap();
             assert_eq!(Vec::from_iter(found.iter().map(|it| lossy(it))), names);
         }
         assert_eq!(
-            expand("-exclude", [&b"# nobody"[..]].into_iter(), &NOBODY),
+            expand(SetFlag::Exclude, [&b"# nobody"[..]].into_iter(), &NOBODY),
             Ok(vec![])
         );
-        assert!(expand("-exclude", [&b", \n"[..]].into_iter(), &NOBODY).is_err());
+        assert!(expand(SetFlag::Exclude, [&b", \n"[..]].into_iter(), &NOBODY).is_err());
         assert!(expanded("# nobody\n").unwrap_err().contains("no name"));
     }
 
@@ -234,7 +271,9 @@ mod tests {
             let names = BTreeSet::from_iter(all.iter().skip(1).step_by(step).cloned());
             let set = fold(names.iter().map(Vec::as_slice));
             assert_eq!(
-                BTreeSet::from_iter(expand("-node", [&set[..]].into_iter(), &NOBODY).unwrap()),
+                BTreeSet::from_iter(
+                    expand(SetFlag::Node, [&set[..]].into_iter(), &NOBODY).unwrap()
+                ),
                 names
             );
         }

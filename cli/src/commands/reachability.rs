@@ -7,13 +7,14 @@ use std::time::Duration;
 use clap::Parser;
 use serde_json::{Value, json};
 use villein::internal::log::text::escape_line;
+use villein_core::Status;
 use villein_daemon::rpc::protocol as rpc;
 use villein_daemon::sys::Signal;
 
 use super::{ClientCommand, Failure, stopwatch, why};
 use crate::mistakes::Operands;
 use crate::output::{self, Form, Output, OutputArgs, lossy};
-use crate::rpc::{Client, RpcArgs};
+use crate::rpc::{Client, QueryRecord, RpcArgs};
 use crate::ui;
 
 /// Sends a query to all members, and compares the acknowledgements with the list of live members.
@@ -34,9 +35,9 @@ pub(crate) struct Reachability {
     rpc: RpcArgs,
 }
 
-const MORE: &str =
+const TOO_MANY_ACKS: &str =
     "This could mean Serf is detecting false-failures due to a misconfiguration or network issue.";
-const LESS: &str = "This could mean Serf gossip packets are being lost due to a misconfiguration or network issue.";
+const TOO_FEW_ACKS: &str = "This could mean Serf gossip packets are being lost due to a misconfiguration or network issue.";
 const TIPS: &str = "
 Troubleshooting tips:
 * Ensure that the bind addr:port is accessible by all other nodes
@@ -56,14 +57,15 @@ impl ClientCommand for Reachability {
         }
         let members = client
             .members()
-            .map_err(|error| format!("Error getting members: {error}"))?;
+            .map_err(|error| error.context("Error getting members"))?;
         let total = members.len();
         let live: BTreeSet<Vec<u8>> = members
             .into_iter()
-            .filter(|member| member.status == b"alive")
+            .filter(|member| member.read_status() == Status::Alive)
             .map(|member| member.name)
             .collect();
         exit_when_interrupted()?;
+        // Every agent acknowledges this query, and passes it to no handler.
         let query = rpc::Query {
             request_ack: true,
             name: b"_serf_ping".to_vec(),
@@ -80,14 +82,20 @@ impl ClientCommand for Reachability {
             is_verbose: self.verbose,
             ..Test::default()
         };
-        for ack in std::iter::from_fn(|| client.next_word()).filter(|word| word.payload.is_none()) {
-            test.last = start.elapsed();
-            test.take(ack.from, form);
+        while let Some(record) = client.next_query_record() {
+            if let QueryRecord::Ack { from } = record {
+                test.last_ack = start.elapsed();
+                test.on_ack(from, form);
+            }
         }
         test.took = start.elapsed();
         output::show(&test, form)?;
-        let passes = test.acks == alive && test.twice.is_empty();
-        if passes { Ok(()) } else { Err(Failure::Shown) }
+        let passes = test.acks == alive && test.duplicates.is_empty();
+        if passes {
+            Ok(())
+        } else {
+            Err(Failure::Printed)
+        }
     }
 }
 
@@ -102,18 +110,22 @@ fn exit_when_interrupted() -> Result<(), String> {
 /// Results of a test: the live members and those that have responded.
 #[derive(Default)]
 struct Test {
+    /// The number of members with any status.
     total: usize,
     live: BTreeSet<Vec<u8>>,
     is_verbose: bool,
+    /// The number of acks, including duplicates.
     acks: usize,
     answered: BTreeSet<Vec<u8>>,
-    twice: BTreeSet<Vec<u8>>,
+    /// The members that have acknowledged more than once.
+    duplicates: BTreeSet<Vec<u8>>,
     took: Duration,
-    last: Duration,
+    /// The time from the start to the last ack.
+    last_ack: Duration,
 }
 
 impl Test {
-    fn take(&mut self, from: Vec<u8>, form: Form) {
+    fn on_ack(&mut self, from: Vec<u8>, form: Form) {
         self.acks += 1;
         if self.is_verbose {
             form.progress([b"\tAck from '", &escape_line(&from)[..], b"'"].concat());
@@ -123,7 +135,7 @@ impl Test {
             form.progress(
                 "Duplicate responses means there is a misconfiguration. Verify that node names are unique.",
             );
-            self.twice.insert(from);
+            self.duplicates.insert(from);
         }
     }
 }
@@ -132,7 +144,8 @@ impl Output for Test {
     fn text(&self) -> Vec<u8> {
         let mut text = Vec::new();
         if self.is_verbose {
-            let (took, last) = (self.took.as_secs_f64(), self.last.as_secs_f64());
+            let took = self.took.as_secs_f64();
+            let last = self.last_ack.as_secs_f64();
             let line = format!("Query time: {took:.2} sec, time to last response: {last:.2} sec\n");
             text.extend(line.bytes());
         }
@@ -144,12 +157,12 @@ impl Output for Test {
             std::cmp::Ordering::Greater => (
                 "Received more acks than live nodes! Acks from non-live nodes:",
                 self.answered.difference(&self.live),
-                MORE,
+                TOO_MANY_ACKS,
             ),
             std::cmp::Ordering::Less => (
                 "Received less acks than live nodes! Missing acks from:",
                 self.live.difference(&self.answered),
-                LESS,
+                TOO_FEW_ACKS,
             ),
         };
         text.extend(heading.as_bytes());
@@ -170,9 +183,9 @@ impl Output for Test {
             "acks": names(&mut self.answered.iter()),
             "missing": names(&mut self.live.difference(&self.answered)),
             "unexpected": names(&mut self.answered.difference(&self.live)),
-            "duplicates": names(&mut self.twice.iter()),
+            "duplicates": names(&mut self.duplicates.iter()),
             "query_ms": self.took.as_millis(),
-            "last_response_ms": self.last.as_millis(),
+            "last_response_ms": self.last_ack.as_millis(),
         })
     }
 }

@@ -9,6 +9,7 @@ use villein::internal::log::text::escape_line;
 use villein_core::coordinate::{AXES, Coordinate};
 
 use super::{ClientCommand, Failure};
+use crate::error::ErrorMessage;
 use crate::go;
 use crate::output::{self, Output, OutputArgs, lossy};
 use crate::rpc::{Client, RpcArgs, statistic};
@@ -30,55 +31,59 @@ impl ClientCommand for Rtt {
     fn run(self, operands: Vec<OsString>) -> Result<(), Failure> {
         let form = self.output.form()?;
         let mut client = Client::connect(&self.rpc)?;
-        let mut names: Vec<Vec<u8>> = operands
-            .into_iter()
-            .map(OsString::into_encoded_bytes)
-            .collect();
-        if names.is_empty() || names.len() > 2 {
-            return Err(Failure::Misused("One or two node names must be specified"));
-        }
-        if names.len() == 1 {
-            let stats = client.stats()?;
-            let own_name = statistic(&stats, "agent", "name").unwrap_or_default();
-            names.push(own_name.to_vec());
-        }
-        let rtt = place(&mut client, &names[0])?.distance(&place(&mut client, &names[1])?);
-        output::show(&Estimate { names, rtt }, form)?;
+        let (from, to) = match &operands[..] {
+            [from] => {
+                let stats = client.stats()?;
+                let own_name = statistic(&stats, "agent", "name").unwrap_or_default();
+                (from, own_name.to_vec())
+            }
+            [from, to] => (from, to.as_encoded_bytes().to_vec()),
+            _ => {
+                return Err(Failure::BadOperands(
+                    "One or two node names must be specified",
+                ));
+            }
+        };
+        let from = from.as_encoded_bytes().to_vec();
+        let rtt = coordinate(&mut client, &from)?.distance(&coordinate(&mut client, &to)?);
+        output::show(&Estimate { from, to, rtt }, form)?;
         Ok(())
     }
 }
 
 /// Returns the coordinate of a member. Fails if it is unknown or has the wrong number of axes.
-fn place(client: &mut Client, name: &[u8]) -> Result<Coordinate, String> {
+fn coordinate(client: &mut Client, name: &[u8]) -> Result<Coordinate, ErrorMessage> {
     let shown = go::quote(name);
-    let place = client
+    let reply = client
         .coordinate(name.to_vec())
-        .map_err(|error| format!("Error getting coordinates: {error}"))?
+        .map_err(|error| error.context("Error getting coordinates"))?
         .ok_or_else(|| format!("Could not find a coordinate for node {shown}"))?;
-    let axes = place.vec.len();
+    let axes = reply.vec.len();
     let unfit =
         |_| format!("The coordinate of node {shown} has {axes} axes; estimates need {AXES}");
     Ok(Coordinate {
-        vec: place.vec.try_into().map_err(unfit)?,
-        error: place.error,
-        adjustment: place.adjustment,
-        height: place.height,
+        vec: reply.vec.try_into().map_err(unfit)?,
+        error: reply.error,
+        adjustment: reply.adjustment,
+        height: reply.height,
     })
 }
 
 struct Estimate {
-    names: Vec<Vec<u8>>,
+    from: Vec<u8>,
+    to: Vec<u8>,
     rtt: Duration,
 }
 
 impl Output for Estimate {
     fn text(&self) -> Vec<u8> {
         let rtt = format!(" rtt: {:.3} ms", self.rtt.as_secs_f64() * 1e3);
-        let [from, to] = [&self.names[0], &self.names[1]].map(|name| escape_line(name));
+        let from = escape_line(&self.from);
+        let to = escape_line(&self.to);
         [b"Estimated ", &from[..], b" <-> ", &to, rtt.as_bytes()].concat()
     }
 
     fn json(&self) -> Value {
-        json!({ "node1": lossy(&self.names[0]), "node2": lossy(&self.names[1]), "rtt_ms": self.rtt.as_secs_f64() * 1e3 })
+        json!({ "node1": lossy(&self.from), "node2": lossy(&self.to), "rtt_ms": self.rtt.as_secs_f64() * 1e3 })
     }
 }

@@ -1,5 +1,9 @@
 //! The flags `-node`, `-exclude` and `-tag` of `run`, `watch` and `status`, and a warning about the
 //! looser filters of `members` and `query`.
+//!
+//! `serf run` only expands the names ([`SelectionArgs::names`]), and its agent selects. The other two
+//! apply a [`Selection`] to each member list that they fetch. A member may be named like a range,
+//! such as `n1..2`, so the meaning of a set can change with that list.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -7,7 +11,7 @@ use std::ffi::OsString;
 use villein_core::go_regex::GoRegex;
 use villein_daemon::rpc::protocol::Member;
 
-use super::node_set;
+use super::node_set::{self, SetFlag};
 use crate::output::lossy;
 use crate::rpc::{Client, RpcArgs};
 use crate::ui;
@@ -47,10 +51,10 @@ impl SelectionArgs {
         if !self.is_ambiguous() || self.names(&[]).is_ok() {
             return Vec::new();
         }
-        let client = Client::connect(rpc).ok();
-        client
-            .and_then(|mut it| it.members().ok())
-            .unwrap_or_default()
+        match Client::connect(rpc) {
+            Ok(mut client) => client.members().unwrap_or_default(),
+            Err(_) => Vec::new(),
+        }
     }
 
     /// Expands the sets. The name of one of the `members` is taken literally.
@@ -60,8 +64,8 @@ impl SelectionArgs {
             node_set::expand(flag, sets.iter().map(|set| set.as_encoded_bytes()), &known)
         };
         Ok(Names {
-            nodes: expand("-node", &self.node)?,
-            excluded: expand("-exclude", &self.exclude)?,
+            nodes: expand(SetFlag::Node, &self.node)?,
+            excluded: expand(SetFlag::Exclude, &self.exclude)?,
         })
     }
 }
@@ -73,8 +77,14 @@ pub(super) struct Selection {
     excluded: BTreeSet<Vec<u8>>,
     /// The members whose names look like ranges or lists, as of the last expansion.
     ambiguous: Vec<Vec<u8>>,
-    /// Keys of tags, each with a pattern for the whole value.
-    tags: Vec<(Vec<u8>, GoRegex)>,
+    tags: Vec<TagFilter>,
+}
+
+/// One `-tag`.
+struct TagFilter {
+    key: Vec<u8>,
+    /// Matches only whole values.
+    pattern: GoRegex,
 }
 
 impl Selection {
@@ -109,7 +119,7 @@ impl Selection {
 
     /// Returns `true` if the member is selected. A missing tag counts as empty.
     pub(super) fn includes(&self, member: &Member) -> bool {
-        let has_tag = |(key, pattern): &(Vec<u8>, GoRegex)| pattern.is_match(tag_of(member, key));
+        let has_tag = |tag: &TagFilter| tag.pattern.is_match(tag_of(member, &tag.key));
         (self.nodes.is_empty() || self.nodes.contains(&member.name))
             && !self.excluded.contains(&member.name)
             && self.tags.iter().all(has_tag)
@@ -124,11 +134,11 @@ impl Selection {
 
     /// Returns the keys of `-tag` that none of the members has, unless they select its absence.
     pub(super) fn unknown_keys(&self, members: &[Member]) -> Vec<Vec<u8>> {
-        let is_unknown = |(key, pattern): &&(Vec<u8>, GoRegex)| {
+        let is_unknown = |TagFilter { key, pattern }: &&TagFilter| {
             !pattern.is_match(b"") && members.iter().all(|it| tag_of(it, key).is_empty())
         };
         let unknown = self.tags.iter().filter(is_unknown);
-        unknown.map(|(key, _)| key.clone()).collect()
+        unknown.map(|tag| tag.key.clone()).collect()
     }
 }
 
@@ -155,19 +165,23 @@ pub(super) fn warn_of_partial_match<'a>(
     if let Ok(whole) = whole_match(pattern)
         && let Some(value) = values.find(|value| !whole.is_match(value))
     {
-        let (pattern, value) = (lossy(pattern), lossy(value));
+        let pattern = lossy(pattern);
+        let value = lossy(value);
         ui::warn(format!(
             "{flag}'{pattern}' also matches '{value}'. To match whole values, write {flag}'^({pattern})$'"
         ));
     }
 }
 
-fn tag_filter(flag: &OsString) -> Result<(Vec<u8>, GoRegex), String> {
+fn tag_filter(flag: &OsString) -> Result<TagFilter, String> {
     let (key, pattern) = tag_pair(flag.as_encoded_bytes())
         .map_err(|error| format!("{error}: expected KEY=REGEXP"))?;
     let whole = whole_match(&pattern)
         .map_err(|error| format!("invalid pattern in -tag {}: {error}", lossy(&key)))?;
-    Ok((key, whole))
+    Ok(TagFilter {
+        key,
+        pattern: whole,
+    })
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ impl ClientCommand for Tags {
 
     fn run(self, _operands: Vec<OsString>) -> Result<(), Failure> {
         if self.set.is_empty() && self.delete.is_empty() {
-            return Err(Failure::Lost);
+            return Err(Failure::Usage);
         }
         if self
             .delete

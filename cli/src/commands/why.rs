@@ -1,16 +1,21 @@
 //! The `serf why` command, and the table of links that `serf reachability -matrix` prints.
+//!
+//! The agent has the members test their links, and words the findings itself (`diagnosis/` in the
+//! core). This file resolves the operand, sorts the findings by [`Verdict`], and formats them.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io::{IsTerminal, stderr, stdout};
 use std::net::{IpAddr, SocketAddr};
 
 use clap::Parser;
 use serde_json::{Value, json};
-use villein_core::phrases::Guess;
+use villein_core::phrases::{Guess, LinkCell};
 use villein_core::{Cause, faults};
 use villein_daemon::rpc::protocol::{WhyFinding, WhyReport};
 
 use super::{ClientCommand, Failure};
+use crate::error::ErrorMessage;
 use crate::output::{self, Form, Output, OutputArgs, lossy, shown};
 use crate::rpc::{Client, RpcArgs};
 use crate::{table, ui};
@@ -37,15 +42,15 @@ const SAME_CAUSE_SHOWN: usize = 5;
 impl ClientCommand for Why {
     fn run(self, operands: Vec<OsString>) -> Result<(), Failure> {
         if operands.len() > 1 {
-            return Err(Failure::Misused(
+            return Err(Failure::BadOperands(
                 "At most one member can be named, and flags must come before it.",
             ));
         }
         let form = self.output.form()?;
         match self.diagnose(operands.into_iter().next(), form) {
-            Err(Failure::Said(error)) if form == Form::Json => {
-                output::show(&Refusal(error), form)?;
-                Err(Failure::Shown)
+            Err(Failure::Error(error)) if form == Form::Json => {
+                output::show(&Refusal(error.text), form)?;
+                Err(Failure::Printed)
             }
             result => result,
         }
@@ -54,16 +59,22 @@ impl ClientCommand for Why {
 
 impl Why {
     fn diagnose(&self, member: Option<OsString>, form: Form) -> Result<(), Failure> {
-        let member = member.map(OsString::into_encoded_bytes);
         let mut client = Client::connect(&self.rpc)?;
-        let member = member.map(|member| find(&mut client, member)).transpose()?;
+        let member = match member {
+            Some(word) => Some(find(&mut client, word.into_encoded_bytes())?),
+            None => None,
+        };
         let report = test(&mut client, member.clone().unwrap_or_default())?;
-        let is_healthy = !report.findings.iter().any(is_fault);
-        if let Some(ip) = member
-            .as_ref()
-            .filter(|_| report.findings.is_empty() && report.evidence.is_empty())
+        let is_healthy = with_verdict(&report, Verdict::Fault).next().is_none();
+        if let Some(ip) = &member
+            && report.findings.is_empty()
+            && report.evidence.is_empty()
         {
-            return Err(format!("No tested member has the address {}, and no packet from there was rejected recently", shown(ip)).into());
+            let ip = shown(ip);
+            let error = format!(
+                "No tested member has the address {ip}, and no packet from there was rejected recently"
+            );
+            return Err(error.into());
         }
         output::show(&Findings { report, member }, form)?;
         if is_healthy {
@@ -74,45 +85,68 @@ impl Why {
     }
 }
 
-/// Returns `false` for a planned change or an undecided test. A newer agent's causes are faults.
-fn is_fault(finding: &WhyFinding) -> bool {
-    let mut others = Cause::ALL.iter().filter(|cause| !cause.is_fault());
-    !others.any(|cause| cause.name().as_bytes() == finding.cause)
+/// What a finding means for the health of the cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verdict {
+    Fault,
+    /// The test has not shown whether there is a fault.
+    Undecided,
+    /// A planned change, such as a leave.
+    Change,
 }
 
-fn is_undecided(finding: &WhyFinding) -> bool {
-    finding.cause == Cause::Undecided.name().as_bytes()
+impl Verdict {
+    fn of(finding: &WhyFinding) -> Self {
+        let mut causes = Cause::ALL.iter().copied();
+        let cause = causes.find(|cause| cause.name().as_bytes() == finding.cause);
+        // A cause that only a newer agent knows counts as a fault.
+        if cause.is_none_or(Cause::is_fault) {
+            Self::Fault
+        } else if cause == Some(Cause::Undecided) {
+            Self::Undecided
+        } else {
+            Self::Change
+        }
+    }
+}
+
+fn with_verdict(report: &WhyReport, verdict: Verdict) -> impl Iterator<Item = &WhyFinding> {
+    report
+        .findings
+        .iter()
+        .filter(move |finding| Verdict::of(finding) == verdict)
 }
 
 /// Returns the name, or the IP address without a port. Refuses a name that no member has, before the
 /// tests take their time.
-fn find(client: &mut Client, name: Vec<u8>) -> Result<Vec<u8>, String> {
+fn find(client: &mut Client, name: Vec<u8>) -> Result<Vec<u8>, ErrorMessage> {
     let members = client
         .members()
-        .map_err(|error| format!("Error getting members: {error}"))?;
+        .map_err(|error| error.context("Error getting members"))?;
     if members.iter().any(|member| member.name == name) {
         return Ok(name);
     }
     let text = lossy(&name);
-    if let Ok(ip) = text
-        .parse()
-        .or_else(|_| text.parse().map(|addr: SocketAddr| addr.ip()))
-    {
-        return Ok(IpAddr::to_string(&ip).into_bytes());
+    if let Ok(ip) = text.parse::<IpAddr>() {
+        return Ok(ip.to_string().into_bytes());
     }
-    let (name, names) = (
-        shown(&name),
-        Vec::from_iter(members.iter().map(|member| shown(&member.name))),
+    if let Ok(addr) = text.parse::<SocketAddr>() {
+        return Ok(addr.ip().to_string().into_bytes());
+    }
+    let name = shown(&name);
+    let names = Vec::from_iter(members.iter().map(|member| shown(&member.name)));
+    let suggestion = match nearest(&name, names.iter().map(String::as_str)) {
+        Some(similar) => format!(" (did you mean '{similar}'?)"),
+        None => String::new(),
+    };
+    let error = format!(
+        "No member has the name '{name}'{suggestion}. 'serf why' alone also finds agents that cannot join"
     );
-    let hint = nearest(&name, names.iter().map(String::as_str))
-        .map(|name| format!(" (did you mean '{name}'?)"));
-    Err(format!(
-        "No member has the name '{name}'{}. 'serf why' alone also finds agents that cannot join",
-        hint.unwrap_or_default()
-    ))
+    Err(error.into())
 }
 
-fn test(client: &mut Client, member: Vec<u8>) -> Result<WhyReport, String> {
+/// Runs the test of links. An empty `member` asks for all findings.
+fn test(client: &mut Client, member: Vec<u8>) -> Result<WhyReport, ErrorMessage> {
     if stderr().is_terminal() {
         ui::complain("The members are testing their links, which takes 5 to 12 s...");
     }
@@ -134,43 +168,50 @@ impl Output for Refusal {
 
 struct Findings {
     report: WhyReport,
+    /// The name or IP address that was asked about.
     member: Option<Vec<u8>>,
+}
+
+impl Findings {
+    fn no_fault_line(&self) -> String {
+        let WhyReport {
+            asked, answered, ..
+        } = self.report;
+        let with = match &self.member {
+            Some(name) => format!(" with {}", shown(name)),
+            None => String::new(),
+        };
+        if asked == 1 {
+            return format!("No fault found{with}, but this agent is the only member.");
+        }
+        let all = if answered == asked {
+            "all".to_owned()
+        } else {
+            answered.to_string()
+        };
+        format!(
+            "No fault found{with}: {asked} members were tested, and {all} of them reported on their own links and state."
+        )
+    }
 }
 
 impl Output for Findings {
     fn text(&self) -> Vec<u8> {
         let WhyReport {
-            asked,
-            answered,
             findings,
             notes,
             evidence,
             ..
         } = &self.report;
         let mut lines = Vec::new();
-        if !findings.iter().any(|it| is_fault(it) || is_undecided(it)) {
-            let with = self
-                .member
-                .as_ref()
-                .map(|name| format!(" with {}", shown(name)));
-            let with = with.unwrap_or_default();
-            let all = if answered == asked {
-                "all".to_owned()
-            } else {
-                answered.to_string()
-            };
-            lines.push(match asked {
-                1 => format!("No fault found{with}, but this agent is the only member."),
-                _ => format!(
-                    "No fault found{with}: {asked} members were tested, and {all} of them reported on their own links and state."
-                ),
-            });
+        if findings.iter().all(|it| Verdict::of(it) == Verdict::Change) {
+            lines.push(self.no_fault_line());
         }
         for same in findings.chunk_by(|one, other| one.cause == other.cause) {
-            let prefix = match &same[0] {
-                it if is_fault(it) => "",
-                it if is_undecided(it) => "Not decided: ",
-                _ => "Note: ",
+            let prefix = match Verdict::of(&same[0]) {
+                Verdict::Fault => "",
+                Verdict::Undecided => "Not decided: ",
+                Verdict::Change => "Note: ",
             };
             let (first, more) = same.split_at(same.len().min(SAME_CAUSE_SHOWN));
             lines.extend(
@@ -203,16 +244,13 @@ impl Output for Findings {
                 "evidence": texts(&finding.evidence),
             })
         };
-        let select = |is_wanted: fn(&WhyFinding) -> bool| {
-            let wanted = self.report.findings.iter().filter(|it| is_wanted(it));
-            wanted.map(finding).collect::<Value>()
-        };
+        let select = |verdict| Value::from_iter(with_verdict(&self.report, verdict).map(finding));
         json!({
             "asked": self.report.asked,
             "answered": self.report.answered,
-            "findings": select(is_fault),
-            "changes": select(|it| !is_fault(it) && !is_undecided(it)),
-            "undecided": select(is_undecided),
+            "findings": select(Verdict::Fault),
+            "changes": select(Verdict::Change),
+            "undecided": select(Verdict::Undecided),
             "evidence": texts(&self.report.evidence),
             "notes": texts(&self.report.notes),
         })
@@ -236,53 +274,68 @@ fn texts(texts: &[Vec<u8>]) -> Value {
 pub(super) fn show_matrix(client: &mut Client, form: Form) -> Result<(), Failure> {
     let matrix = Matrix(test(client, Vec::new())?);
     output::show(&matrix, form)?;
-    let is_good = matrix
-        .cells()
-        .all(|cell| matches!(&cell[..], b"ok" | b"-" | b"?"));
-    if is_good { Ok(()) } else { Err(Failure::Shown) }
+    let is_good = matrix.cells().all(|cell| {
+        matches!(
+            cell,
+            Some(LinkCell::Ok | LinkCell::Own | LinkCell::Unreported)
+        )
+    });
+    if is_good {
+        Ok(())
+    } else {
+        Err(Failure::Printed)
+    }
 }
 
+/// A row for each member that has pinged, and a column for each that was pinged.
 struct Matrix(WhyReport);
 
-/// The end of a cell, and its meaning.
-const LEGEND: [(&str, &str); 10] = [
-    ("lost", "no answer by UDP or TCP"),
-    ("no-udp", "only TCP is answered"),
-    ("no-tcp", "only UDP is answered"),
-    ("refused", "the host refuses connections"),
-    (
-        "frozen",
-        "the host accepts connections, and no answer follows",
-    ),
-    (
-        "other",
-        "another name, key, label or program is at the address",
-    ),
-    ("late", "answers come after the probe timeout"),
-    ("%", "share of the pings without an answer"),
-    ("mtu", "large pings are lost"),
-    ("?", "no report"),
-];
-
 impl Matrix {
-    fn cells(&self) -> impl Iterator<Item = &Vec<u8>> {
-        self.0.matrix.iter().flat_map(|(_, row)| row)
+    /// Returns all cells, with `None` for those that only a newer agent knows.
+    fn cells(&self) -> impl Iterator<Item = Option<LinkCell>> {
+        let texts = self.0.matrix.iter().flat_map(|(_, row)| row);
+        texts.map(|text| LinkCell::read(&lossy(text)))
     }
+
+    /// Returns a line for each kind of cell that needs an explanation.
+    fn legend(&self) -> Vec<String> {
+        let cells = BTreeSet::from_iter(self.cells().flatten());
+        let mut lines = Vec::from_iter(cells.into_iter().filter_map(explanation));
+        // All percentages have the same line.
+        lines.dedup();
+        lines
+    }
+}
+
+fn explanation(cell: LinkCell) -> Option<String> {
+    let meaning = match cell {
+        LinkCell::Lost => "no answer by UDP or TCP",
+        LinkCell::NoUdp => "only TCP is answered",
+        LinkCell::NoTcp => "only UDP is answered",
+        LinkCell::Refused => "the host refuses connections",
+        LinkCell::Frozen => "the host accepts connections, and no answer follows",
+        LinkCell::Other => "another name, key, label or program is at the address",
+        LinkCell::Late => "answers come after the probe timeout",
+        LinkCell::Lossy(_) => return Some("%: share of the pings without an answer".to_owned()),
+        LinkCell::Mtu => "large pings are lost",
+        LinkCell::Unreported => "no report",
+        LinkCell::Own | LinkCell::Ok => return None,
+    };
+    Some(format!("{cell}: {meaning}"))
 }
 
 impl Output for Matrix {
     fn text(&self) -> Vec<u8> {
-        let head = (
-            b"from \\ to".to_vec(),
-            self.0.matrix.iter().map(|(name, _)| name.clone()).collect(),
-        );
-        let rows = [&head].into_iter().chain(&self.0.matrix);
-        let rows = rows.map(|(name, cells)| [name].into_iter().chain(cells).cloned().collect());
-        let mut text = table::columns(&rows.collect::<Vec<_>>());
-        for (end, meaning) in LEGEND {
-            if self.cells().any(|cell| cell.ends_with(end.as_bytes())) {
-                text.extend(format!("\n{end}: {meaning}").bytes());
-            }
+        let mut head = vec![b"from \\ to".to_vec()];
+        let mut rows = Vec::new();
+        for (name, cells) in &self.0.matrix {
+            head.push(name.clone());
+            rows.push([std::slice::from_ref(name), cells].concat());
+        }
+        rows.insert(0, head);
+        let mut text = table::columns(&rows);
+        for line in self.legend() {
+            text.extend(format!("\n{line}").bytes());
         }
         for note in &self.0.notes {
             text.extend(format!("\nNote: {}", shown(note)).bytes());

@@ -1,17 +1,20 @@
 //! Says what to type instead, where Serf's error message does not.
+//!
+//! A hint is made from the command line alone, not from the error. So each function first checks
+//! that the word is wrong, and returns `None` rather than a guess.
 
 use std::any::TypeId;
 use std::ffi::OsString;
 
 use clap::Command;
 use villein_core::keyring::Key;
-use villein_daemon::config::nearest;
+use villein_daemon::config::{log_level, nearest, tag_pair};
 
 use super::meant_boolean;
 use crate::args::{Flag, is_boolean, names};
 use crate::go::duration;
 use crate::go::number::{parse_bool, parse_int};
-use villein_daemon::config::{log_level, tag_pair};
+use crate::output::TEXT_OR_JSON;
 
 /// Returns the hint for a command line that does not start with one of the commands.
 pub(crate) fn for_command(words: &[OsString], commands: &[&str]) -> Option<String> {
@@ -23,18 +26,18 @@ pub(crate) fn for_command(words: &[OsString], commands: &[&str]) -> Option<Strin
         word if word.is_empty() || word.starts_with('-') => return None,
         word => similar(word, commands),
     };
-    let meant = meant.map(|name| format!(". Did you mean 'serf {name}'?"));
-    Some(format!(
-        "unknown command '{word}'{}",
-        meant.unwrap_or_default()
-    ))
+    Some(match meant {
+        Some(name) => format!("unknown command '{word}'. Did you mean 'serf {name}'?"),
+        None => format!("unknown command '{word}'"),
+    })
 }
 
 /// Returns the hint for an unknown flag.
 pub(super) fn for_flag(command: &Command, wrong: &str) -> Option<String> {
     let known = Vec::from_iter(command.get_arguments().flat_map(names));
+    let sends_event = known.contains(&"coalesce");
     let meant = match wrong {
-        "node" | "tag" if command.get_arguments().any(|it| it.get_id() == "coalesce") => {
+        "node" | "tag" if sends_event => {
             return Some(
                 "events go to all members. To select some, use 'serf query' or 'serf run'".into(),
             );
@@ -56,33 +59,25 @@ fn similar<'a>(wrong: &str, known: &[&'a str]) -> Option<&'a str> {
 
 /// Returns a hint if a value does not have the form that the flag's placeholder stands for.
 pub(super) fn for_value(flag: &Flag<'_>) -> Option<String> {
-    let (arg, name) = (flag.arg, flag.name.as_str());
+    let arg = flag.arg;
+    let name = flag.name.as_str();
     let value = flag.value.to_str().filter(|value| !value.is_empty())?;
     if is_boolean(arg) {
-        return parse_bool(value)
-            .is_err()
-            .then(|| match meant_boolean(value) {
-                Some(meant) => format!("write -{name}={meant}"),
-                None => format!("-{name} takes true or false"),
-            });
+        return for_boolean(name, value);
     }
-    let (form, help) = (
-        arg.get_value_names()?.first()?.to_uppercase(),
-        arg.get_help()?,
-    );
+    let placeholder = arg.get_value_names()?.first()?.to_uppercase();
+    let help = arg.get_help()?;
     let kind = arg.get_value_parser().type_id();
     let is_integer = kind == TypeId::of::<i64>() || kind == TypeId::of::<u64>();
     let is_digits = value.bytes().all(|byte| byte.is_ascii_digit());
-    let wanted = match form.as_str() {
+    let wanted = match placeholder.as_str() {
         "DURATION" => return for_duration(name, value),
         "ADDR" if name == "rpc-addr" => return for_rpc_addr(value),
         "KEY=VALUE" | "KEY=REGEXP" if tag_pair(value.as_bytes()).is_err() => {
-            &format!("{form}, such as role=web")
+            &format!("{placeholder}, such as role=web")
         }
         // A command with further formats lists them in its error message.
-        "FORMAT"
-            if help.to_string().ends_with("text or json") && !matches!(value, "text" | "json") =>
-        {
+        _ if arg.get_id() == TEXT_OR_JSON && !matches!(value, "text" | "json") => {
             "text or json, in lower case"
         }
         "KEY" if matches!(name, "install" | "rotate") && Key::from_base64(value).is_err() => {
@@ -100,20 +95,35 @@ pub(super) fn for_value(flag: &Flag<'_>) -> Option<String> {
     Some(format!("-{name} takes {wanted}"))
 }
 
-fn for_duration(name: &str, value: &str) -> Option<String> {
-    let is_valid = |text: &str| duration::parse(text).is_ok();
-    let (seconds, lower) = (format!("{value}s"), value.to_lowercase());
-    Some(if is_valid(value) {
+fn for_boolean(name: &str, value: &str) -> Option<String> {
+    if parse_bool(value).is_ok() {
         return None;
-    } else if value.parse::<f64>().is_ok() && is_valid(&seconds) {
-        format!("add a unit, such as -{name}={seconds}")
-    } else if is_valid(&lower) {
-        format!("write the unit in lower case: -{name}={lower}")
-    } else {
-        format!("-{name} takes a duration such as 500ms, 30s, 5m or 24h")
+    }
+    Some(match meant_boolean(value) {
+        Some(meant) => format!("write -{name}={meant}"),
+        None => format!("-{name} takes true or false"),
     })
 }
 
+fn for_duration(name: &str, value: &str) -> Option<String> {
+    let is_valid = |text: &str| duration::parse(text).is_ok();
+    if is_valid(value) {
+        return None;
+    }
+    let seconds = format!("{value}s");
+    if value.parse::<f64>().is_ok() && is_valid(&seconds) {
+        return Some(format!("add a unit, such as -{name}={seconds}"));
+    }
+    let lower = value.to_lowercase();
+    if is_valid(&lower) {
+        return Some(format!("write the unit in lower case: -{name}={lower}"));
+    }
+    Some(format!(
+        "-{name} takes a duration such as 500ms, 30s, 5m or 24h"
+    ))
+}
+
+/// Turns a port, a URL, a path or a host into the address that was probably meant.
 fn for_rpc_addr(value: &str) -> Option<String> {
     let example = match value.parse::<u16>() {
         Ok(port) => format!("127.0.0.1:{port}"),
@@ -129,19 +139,4 @@ fn for_rpc_addr(value: &str) -> Option<String> {
     Some(format!(
         "-rpc-addr takes HOST:PORT or unix:PATH, such as {example}"
     ))
-}
-
-/// Returns the hint for a command's error message, if that is about the connection to the agent.
-pub(crate) fn for_rpc_error(message: &str) -> Option<&'static str> {
-    if message.ends_with(": Authentication required") {
-        return Some("set SERF_RPC_AUTH or -rpc-auth to the agent's RPC token");
-    }
-    let reason = message.strip_prefix("Error connecting to Serf agent: ")?;
-    if reason.ends_with("connection refused") || reason.ends_with("no such file or directory") {
-        return Some(
-            "is an agent running? Start one with 'serf agent', or set -rpc-addr to its RPC address",
-        );
-    }
-    (reason == "client closed")
-        .then_some("check that this is the agent's RPC port (7373 by default), not its gossip port")
 }

@@ -1,5 +1,9 @@
 //! Points out mistakes on a command line. Scripts rely on Serf's output and exit codes, so this only
 //! adds lines to standard error.
+//!
+//! `warnings.rs` looks at a line before the command runs, and finds what is valid but probably not
+//! meant. `hints.rs` looks at it again after the command has failed, and says what to type instead.
+//! Both know a command only by its clap definition and its [`Operands`].
 
 mod hints;
 mod warnings;
@@ -9,7 +13,7 @@ use std::process::ExitCode;
 
 use clap::Command;
 
-pub(crate) use self::hints::{for_command, for_rpc_error};
+pub(crate) use self::hints::for_command;
 pub(crate) use self::warnings::meant_flag;
 use crate::{args, ui};
 
@@ -38,25 +42,29 @@ pub(crate) fn point_out(
     words: &[OsString],
     run: impl FnOnce(&[OsString]) -> ExitCode,
 ) -> ExitCode {
-    warnings::find(&command(), operands, words)
-        .into_iter()
-        .for_each(ui::warn);
+    for warning in warnings::find(&command(), operands, words) {
+        ui::warn(warning);
+    }
     let code = run(words);
     if code != ExitCode::SUCCESS {
-        let command = command();
-        let line = args::split(&command, words);
-        line.flags
-            .iter()
-            .filter_map(hints::for_value)
-            .for_each(ui::hint);
-        if let Err(args::FlagError::Undefined(name)) = &line.operands
-            && operands != Operands::Logged
-            && let Some(hint) = hints::for_flag(&command, name)
-        {
+        print_hints(&command(), operands, words);
+    }
+    code
+}
+
+fn print_hints(command: &Command, operands: Operands, words: &[OsString]) {
+    let line = args::split(command, words);
+    for flag in &line.flags {
+        if let Some(hint) = hints::for_value(flag) {
             ui::hint(hint);
         }
     }
-    code
+    if let Err(args::FlagError::Undefined(name)) = &line.operands
+        && operands != Operands::Logged
+        && let Some(hint) = hints::for_flag(command, name)
+    {
+        ui::hint(hint);
+    }
 }
 
 /// Returns the boolean that a person means by a word. Flags accept fewer spellings.

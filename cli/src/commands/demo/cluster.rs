@@ -1,4 +1,7 @@
-//! The agents of the demo: processes of this program, and what they log.
+//! The agents of the demo: processes of this program on 127.0.0.1.
+//!
+//! A thread for each agent passes its log lines to one channel, and signals arrive there too. So the
+//! demo waits in one place, and notices an agent that ends when it should not.
 
 use std::io::{self, BufRead, BufReader};
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
@@ -7,12 +10,11 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use villein_core::MemberEventKind;
-use villein_core::log::MemberLine;
 use villein_daemon::sys::Signal;
 use villein_daemon::sys::{detach, on_signal, shell_variable};
 
 use super::AGENT;
+use super::news::{Expected, N1, News, name};
 use crate::commands::stopwatch;
 use crate::ui;
 
@@ -23,6 +25,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// outgoing connections.
 const PORTS: std::ops::Range<u16> = 17_940..18_940;
 const BLOCK: u16 = 10;
+/// The first gossip port and the first RPC port in a block. Its very first port reserves it.
+const GOSSIP_OFFSET: usize = 1;
+const RPC_OFFSET: usize = 4;
 
 /// Maximum number of messages that wait, and of lines that are kept to explain why an agent has
 /// ended.
@@ -76,14 +81,13 @@ impl Cluster {
         let (first_port, reserved) = free_ports().map_err(|error| {
             Stop::Failed(format!("no free ports on {}: {error}", Ipv4Addr::LOCALHOST))
         })?;
-        let (agents, ending, lines) = Default::default();
         Ok(Self {
             began: stopwatch(),
             first_port,
             _reserved: reserved,
-            agents,
-            ending,
-            lines,
+            agents: Default::default(),
+            ending: Vec::new(),
+            lines: Default::default(),
             sender,
             messages,
         })
@@ -91,14 +95,14 @@ impl Cluster {
 
     /// Returns the RPC address of an agent.
     pub(super) fn rpc_addr(&self, agent: usize) -> String {
-        self.address(4 + agent)
+        self.address(RPC_OFFSET + agent)
     }
 
-    fn address(&self, port: usize) -> String {
+    fn address(&self, offset: usize) -> String {
         format!(
             "{}:{}",
             Ipv4Addr::LOCALHOST,
-            usize::from(self.first_port) + port
+            usize::from(self.first_port) + offset
         )
     }
 
@@ -119,15 +123,15 @@ impl Cluster {
             "-node",
             &name(agent),
             "-bind",
-            &self.address(1 + agent),
+            &self.address(GOSSIP_OFFSET + agent),
         ]);
         let hello = format!(
             "query:hello=echo hello from {}",
             shell_variable("SERF_SELF_NAME")
         );
         command.args(["-rpc-addr", &self.rpc_addr(agent), "-event-handler", &hello]);
-        if agent > 0 {
-            command.args(["-join", &self.address(1)]);
+        if agent != N1 {
+            command.args(["-join", &self.address(GOSSIP_OFFSET + N1)]);
         }
         // Ctrl-C is meant for the demo.
         detach(&mut command)
@@ -135,19 +139,13 @@ impl Cluster {
             .stdout(Stdio::piped());
         let failed = |error| Stop::Failed(format!("{} does not start: {error}", name(agent)));
         let mut child = command.spawn().map_err(failed)?;
-        let output = child.stdout.take().map(BufReader::new);
+        let output = child.stdout.take().expect("it was piped");
         self.agents[agent] = Some(child);
         let sender = self.sender.clone();
         thread::spawn(move || {
-            for line in output
-                .into_iter()
-                .flat_map(|output| output.split(b'\n'))
-                .map_while(Result::ok)
-            {
-                let _ = sender.send(Message::Line(
-                    agent,
-                    String::from_utf8_lossy(&line).into_owned(),
-                ));
+            for line in BufReader::new(output).split(b'\n').map_while(Result::ok) {
+                let line = String::from_utf8_lossy(&line).into_owned();
+                let _ = sender.send(Message::Line(agent, line));
             }
             sender.send(Message::End(agent))
         });
@@ -167,7 +165,7 @@ impl Cluster {
 
     /// Runs `serf run` with the first agent, and prints its report.
     pub(super) fn run(&self, name: &str) -> Result<(), Stop> {
-        let output = self.client(0)?.args(["run", name]).output()?;
+        let output = self.client(N1)?.args(["run", name]).output()?;
         if output.stdout.is_empty() {
             return Err(Stop::Failed(String::from_utf8_lossy(&output.stderr).into()));
         }
@@ -193,13 +191,13 @@ impl Cluster {
             .arg("leave")
             .stdout(Stdio::null())
             .spawn()?;
-        self.ending
-            .extend(self.agents[agent].take().into_iter().chain([client]));
+        self.ending.extend(self.agents[agent].take());
+        self.ending.push(client);
         Ok(())
     }
 
     /// Prints what the agents see, until they have seen all of `wanted`.
-    pub(super) fn until(&mut self, wanted: &[&str]) -> Result<(), Stop> {
+    pub(super) fn until(&mut self, wanted: &[Expected]) -> Result<(), Stop> {
         let deadline = self.began.elapsed() + PATIENCE;
         let mut wanted = wanted.to_vec();
         while let Some(missing) = wanted.first() {
@@ -208,9 +206,12 @@ impl Cluster {
                 let patience = PATIENCE.as_secs();
                 return Err(Stop::Failed(format!("not within {patience} s: {missing}")));
             };
-            if let Some(seen) = self.take(message)? {
-                wanted.retain(|wanted| *wanted != seen);
+            if let Message::Line(agent, line) = &message
+                && let Some(news) = News::read(line)
+            {
+                wanted.retain(|expected| !expected.is_met_by(*agent, news));
             }
+            self.on_message(message)?;
         }
         Ok(())
     }
@@ -220,43 +221,41 @@ impl Cluster {
         while self.agents.iter().any(Option::is_some) {
             match self.messages.recv() {
                 Ok(Message::End(agent)) => {
-                    self.agents[agent]
-                        .take()
-                        .map(|mut child| child.wait())
-                        .transpose()?;
+                    if let Some(mut child) = self.agents[agent].take() {
+                        child.wait()?;
+                    }
                     self.step(&format!("    {} has ended", name(agent)));
                 }
                 Ok(Message::Signal) | Err(_) => break,
-                Ok(message) => drop(self.take(message)?),
+                Ok(message) => self.on_message(message)?,
             }
         }
         Ok(())
     }
 
-    /// Handles a message. Returns what an agent has seen, if the message is about that.
-    fn take(&mut self, message: Message) -> Result<Option<String>, Stop> {
+    /// Prints the news in a line. Fails for a signal, and if an agent ends that the demo has not
+    /// stopped.
+    fn on_message(&mut self, message: Message) -> Result<(), Stop> {
         match message {
             Message::Line(agent, line) => {
-                let seen = seen(&line).map(|seen| format!("{} {seen}", name(agent)));
+                // That an agent sees itself join or leave is no news.
+                if let Some(news) = News::read(&line)
+                    && !news.is_about(agent)
+                {
+                    self.step(&format!("    {} {news}", name(agent)));
+                }
                 if !line.trim().is_empty() {
                     let lines = &mut self.lines[agent];
                     lines.truncate(LINES_MAX - 1);
                     lines.insert(0, line);
                 }
-                // That an agent sees itself join or leave is no news.
-                if let Some(seen) = seen
-                    .as_ref()
-                    .filter(|seen| !seen.contains(&format!("sees {} ", name(agent))))
-                {
-                    self.step(&format!("    {seen}"));
-                }
-                Ok(seen)
+                Ok(())
             }
             Message::End(agent) if self.agents[agent].is_none() => {
-                self.ending
-                    .drain(..)
-                    .try_for_each(|mut child| child.wait().map(drop))?;
-                Ok(None)
+                for mut child in self.ending.drain(..) {
+                    child.wait()?;
+                }
+                Ok(())
             }
             Message::End(agent) => {
                 self.lines[agent].reverse();
@@ -281,10 +280,6 @@ impl Drop for Cluster {
     }
 }
 
-fn name(agent: usize) -> String {
-    format!("n{}", agent + 1)
-}
-
 /// Finds a free block of ports. Returns its first port, with a socket that occupies it.
 fn free_ports() -> io::Result<(u16, UdpSocket)> {
     let block = |first| {
@@ -305,25 +300,4 @@ fn free_ports() -> io::Result<(u16, UdpSocket)> {
         }
     }
     Err(problem)
-}
-
-/// Returns what a log line reports, in words that follow the name of the agent.
-fn seen(line: &str) -> Option<String> {
-    let (_, text) = line.split_once("] ")?;
-    if let Some(MemberLine { kind, name }) = MemberLine::read(text) {
-        return match kind {
-            MemberEventKind::Join => Some(format!("sees {name} join")),
-            MemberEventKind::Failed => Some(format!("sees {name} fail")),
-            MemberEventKind::Leave => Some(format!("sees {name} leave")),
-            MemberEventKind::Update => Some(format!("sees {name} change its tags")),
-            MemberEventKind::Reap => None,
-        };
-    }
-    let event = text.strip_prefix("agent: Received event: ")?;
-    let (kind, rest) = event.split_once(": ")?;
-    Some(match kind {
-        "user-event" => format!("receives the event {rest}"),
-        "query" => format!("receives the query {rest}"),
-        _ => return None,
-    })
 }

@@ -1,16 +1,22 @@
 //! The `serf demo` command.
+//!
+//! This file is the script: each step acts on one agent, and waits until the others have seen it.
+//! `cluster.rs` runs the agents, and `news.rs` reads from their logs what they see.
 
 mod cluster;
+mod news;
 
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
 
 use clap::Parser;
+use villein_core::MemberEventKind::{Failed, Join, Leave};
 use villein_daemon::shell::quote;
 use villein_daemon::sys::shell_assignment;
 
 use self::cluster::{Cluster, Stop};
+use self::news::{N1, N2, N3, sees};
 use super::{ClientCommand, Failure, agent, run_client};
 use crate::ui;
 
@@ -52,56 +58,56 @@ pub(crate) fn run(words: &[OsString]) -> ExitCode {
 impl ClientCommand for Demo {
     fn run(self, operands: Vec<OsString>) -> Result<(), Failure> {
         if !operands.is_empty() {
-            return Err(Failure::Misused(
+            return Err(Failure::BadOperands(
                 "The demo takes no arguments. To keep the agents running, write -keep.",
             ));
         }
-        play(self.keep).map_err(|stop| match stop {
-            Stop::Interrupted => Failure::Shown,
-            Stop::Failed(why) => Failure::Said(format!("\nThe demo has failed: {why}")),
+        run_steps(self.keep).map_err(|stop| match stop {
+            Stop::Interrupted => Failure::Printed,
+            Stop::Failed(why) => format!("\nThe demo has failed: {why}").into(),
         })
     }
 }
 
-/// Plays all steps. The agents end when the cluster is dropped.
-fn play(keep: bool) -> Result<(), Stop> {
+/// Runs all steps. The agents end when the cluster is dropped.
+fn run_steps(keep: bool) -> Result<(), Stop> {
     ui::print("Three agents run on this computer, as if each had a host of its own.\n");
     let mut cluster = Cluster::new()?;
     cluster.step("n1 starts, then n2 and n3, which know only the address of n1.");
-    cluster.start(0)?;
-    cluster.until(&["n1 sees n1 join"])?;
-    cluster.start(1)?;
-    cluster.start(2)?;
+    cluster.start(N1)?;
+    cluster.until(&[sees(N1, N1, Join)])?;
+    cluster.start(N2)?;
+    cluster.start(N3)?;
     cluster.until(&[
-        "n1 sees n2 join",
-        "n1 sees n3 join",
-        "n2 sees n1 join",
-        "n2 sees n3 join",
-        "n3 sees n1 join",
-        "n3 sees n2 join",
+        sees(N1, N2, Join),
+        sees(N1, N3, Join),
+        sees(N2, N1, Join),
+        sees(N2, N3, Join),
+        sees(N3, N1, Join),
+        sees(N3, N2, Join),
     ])?;
     cluster.step("n3 is killed (kill -9), like a program that crashes.");
-    cluster.kill(2)?;
-    cluster.until(&["n1 sees n3 fail", "n2 sees n3 fail"])?;
+    cluster.kill(N3)?;
+    cluster.until(&[sees(N1, N3, Failed), sees(N2, N3, Failed)])?;
     cluster.step("`serf run hello` starts a handler on every member, and accounts for each:");
     cluster.run("hello")?;
     cluster.step("n3 starts again.");
-    cluster.start(2)?;
+    cluster.start(N3)?;
     cluster.until(&[
-        "n1 sees n3 join",
-        "n2 sees n3 join",
-        "n3 sees n1 join",
-        "n3 sees n2 join",
+        sees(N1, N3, Join),
+        sees(N2, N3, Join),
+        sees(N3, N1, Join),
+        sees(N3, N2, Join),
     ])?;
     if keep {
         cluster
             .step("The agents keep running until you press Ctrl-C. Commands for another terminal:");
-        ui::print(commands(&cluster.rpc_addr(0)));
+        ui::print(commands(&cluster.rpc_addr(N1)));
         return cluster.watch();
     }
     cluster.step("n3 leaves (serf leave). The others do not report that as a failure.");
-    cluster.leave(2)?;
-    cluster.until(&["n1 sees n3 leave", "n2 sees n3 leave"])?;
+    cluster.leave(N3)?;
+    cluster.until(&[sees(N1, N3, Leave), sees(N2, N3, Leave)])?;
     cluster.step("The demo ends n1 and n2. With -keep, all three run on for your own commands.");
     Ok(())
 }

@@ -3,8 +3,12 @@
 //! TCP takes minutes to notice a cut connection, and never notices a frozen process. So the command
 //! sends heartbeats: the agent starts no member while they are missing, and the command warns while
 //! their replies are.
+//!
+//! The first Ctrl-C asks the agent to start no more members, and the command goes on. Any other
+//! signal ends it after [`STOP_WAIT`]. Members without a result are then reported as `unknown`.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, sync_channel};
@@ -31,6 +35,7 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 const HEARTBEAT: Request = Request::Stop { seq: 0 };
 /// Maximum heartbeats without a reply, so that writing to a frozen agent never blocks.
 const UNANSWERED_MAX: usize = 16;
+/// The silence of the agent after which the command warns.
 const WARN_AFTER: Duration = Duration::from_secs(15);
 /// Time for the agent to report the skipped members when the command has to end.
 const STOP_WAIT: Duration = Duration::from_millis(500);
@@ -45,7 +50,10 @@ const EXIT_WAIT: Duration = Duration::from_secs(30);
 )]
 pub(super) fn listen(must_exit: Arc<AtomicBool>) -> Result<Receiver<Signal>, String> {
     let mut wanted = vec![Signal::Interrupt, Signal::Terminate];
-    wanted.extend((!sys::ignores_hangup()).then_some(Signal::Hangup));
+    // Under `nohup`, the run must outlive its terminal.
+    if !sys::ignores_hangup() {
+        wanted.push(Signal::Hangup);
+    }
     let (sender, signals) = sync_channel(4);
     let interrupted = AtomicBool::new(false);
     let installed = sys::on_signal(&wanted, move |signal| {
@@ -69,6 +77,23 @@ const fn exit_code(signal: Signal) -> u8 {
     }
 }
 
+/// Why results may be missing.
+#[derive(Clone, Copy)]
+enum Loss {
+    Connection,
+    SilentAgent,
+}
+
+impl fmt::Display for Loss {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Connection => "the connection to the asking agent was lost",
+            Self::SilentAgent => "the asking agent stopped answering",
+        })
+    }
+}
+
+/// A run in progress, as this command sees it.
 pub(super) struct Follower<'a> {
     printer: Printer<'a>,
     signals: Receiver<Signal>,
@@ -120,7 +145,7 @@ impl<'a> Follower<'a> {
                 (true, true) => "still running",
                 (true, false) => "the asking agent did not report it",
                 (false, true) => &format!("it started, and then {loss}"),
-                (false, false) => loss,
+                (false, false) => &loss.to_string(),
             };
             self.printer.conclude(&name, RunStatus::Unknown, reason);
         }
@@ -132,15 +157,17 @@ impl<'a> Follower<'a> {
 
     /// Reads records for as long as there is a point, and then closes the connection, which also
     /// stops the run. Returns why results may be missing.
-    fn collect(&mut self, mut client: Client, seq: u64) -> &'static str {
-        let mut beat = stopwatch();
+    fn collect(&mut self, mut client: Client, seq: u64) -> Loss {
+        let mut last_heartbeat = stopwatch();
         loop {
             if self.take_signal() {
                 client.post(&Request::StopRun { seq });
                 // Its reply comes after the results of the skipped members.
                 client.post(&HEARTBEAT);
-            } else if beat.elapsed() >= HEARTBEAT_INTERVAL && client.unanswered() < UNANSWERED_MAX {
-                beat = stopwatch();
+            } else if last_heartbeat.elapsed() >= HEARTBEAT_INTERVAL
+                && client.unanswered() < UNANSWERED_MAX
+            {
+                last_heartbeat = stopwatch();
                 client.post(&HEARTBEAT);
             }
             if self
@@ -158,11 +185,11 @@ impl<'a> Follower<'a> {
             if client.take_heard() {
                 self.on_heard();
             } else if self.gives_up_after(before.elapsed()) {
-                return "the asking agent stopped answering";
+                return Loss::SilentAgent;
             }
             self.printer.show_progress();
         }
-        "the connection to the asking agent was lost"
+        Loss::Connection
     }
 
     fn on_record(&mut self, record: RunRecord) {
@@ -185,8 +212,11 @@ impl<'a> Follower<'a> {
                 printer.on_result(name.as_bytes(), result);
             }
             RunRecord::AskerIsNext => {
+                // The asking member always goes last.
                 self.own = printer.report.results.names.last().cloned();
-                self.own.iter().for_each(|own| printer.on_own_turn(own));
+                if let Some(own) = &self.own {
+                    printer.on_own_turn(own);
+                }
             }
             RunRecord::AskerStops | RunRecord::Done => (),
         }
@@ -197,7 +227,9 @@ impl<'a> Follower<'a> {
         let Ok(signal) = self.signals.try_recv() else {
             return false;
         };
-        if self.signal.replace(signal).is_none() && signal == Signal::Interrupt {
+        let is_first = self.signal.is_none();
+        self.signal = Some(signal);
+        if is_first && signal == Signal::Interrupt {
             self.printer.say("Starting no more members. Press Ctrl-C again to stop waiting for the running ones.");
         } else {
             self.ending.get_or_insert_with(stopwatch);
@@ -213,10 +245,8 @@ impl<'a> Follower<'a> {
 
     /// Adds to the agent's silence. Returns `true` if that has lasted too long.
     fn gives_up_after(&mut self, waited: Duration) -> bool {
-        let (before, limit) = (
-            self.silence,
-            self.printer.report.run.timeout.max(WARN_AFTER),
-        );
+        let before = self.silence;
+        let limit = self.printer.report.run.timeout.max(WARN_AFTER);
         // After a longer wait, it is this process that was suspended or blocked.
         self.silence += waited.min(2 * TICK);
         if before < WARN_AFTER && self.silence >= WARN_AFTER {
@@ -229,6 +259,7 @@ impl<'a> Follower<'a> {
         self.silence >= limit
     }
 
+    /// Waits for the result of the asking member, whose agent has gone, or for a signal.
     fn await_own_restart(&mut self, own: &[u8], mut restart: OwnRestart) {
         let Report { results, run, .. } = &self.printer.report;
         restart.alive.retain(|name| !results.is_unreachable(name));

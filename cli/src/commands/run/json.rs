@@ -1,8 +1,10 @@
 //! The report of a run as one JSON document, or as JSON lines.
+//!
+//! Lines have a `type`: one `selection`, a `result` for each member as it arrives, and one `summary`.
+//! Names and outputs that are not UTF-8 get a second field in base64.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
-use std::time::Duration;
 
 use serde_json::{Map, Value, json};
 use villein_core::keyring::encode_base64;
@@ -10,7 +12,7 @@ use villein_core::{Run, RunResult};
 use villein_daemon::rpc::protocol::RunSelection;
 
 use super::report::Report;
-use super::results::Results;
+use super::results::{Details, Results};
 use crate::go::json::escape;
 use crate::output::lossy;
 
@@ -32,16 +34,14 @@ pub(super) fn write_document(report: &Report<'_>, out: &mut dyn Write) -> io::Re
     }
     let mut members = BTreeMap::new();
     for (result, group) in &results.groups {
-        members.extend(
-            group
-                .iter()
-                .map(|(&index, &details)| (index, (result, details))),
-        );
+        for (&index, &details) in group {
+            members.insert(index, (result, details));
+        }
     }
     write!(out, "  \"members\": [")?;
     let mut comma = "";
-    for (index, (result, (duration, exit_code))) in members {
-        let member = pretty(&member(&results.names[index], result, duration, exit_code));
+    for (index, (result, details)) in members {
+        let member = pretty(&member(&results.names[index], result, details));
         write!(out, "{comma}\n    {}", member.replace('\n', "\n    "))?;
         comma = ",";
     }
@@ -66,7 +66,8 @@ pub(super) fn selection_line(
     members: &[Vec<u8>],
     left: &[Vec<u8>],
 ) -> String {
-    let (id, name) = (id.map(lossy), lossy(&run.name));
+    let id = id.map(lossy);
+    let name = lossy(&run.name);
     line(
         "selection",
         json!({ "id": id, "name": name, "members": names(members), "left": names(left) }),
@@ -74,10 +75,11 @@ pub(super) fn selection_line(
 }
 
 pub(super) fn result_line(name: &[u8], result: &RunResult) -> String {
-    line(
-        "result",
-        member(name, result, result.duration, result.exit_code),
-    )
+    let details = Details {
+        duration: result.duration,
+        exit_code: result.exit_code,
+    };
+    line("result", member(name, result, details))
 }
 
 pub(super) fn summary_line(report: &Report<'_>) -> String {
@@ -105,9 +107,11 @@ fn names(names: &[Vec<u8>]) -> Value {
 
 /// Lists the matching members that have left, before the run or their turn, unless they are named.
 fn left(Report { run, results, .. }: &Report<'_>) -> Value {
-    let departed = results.departed().filter(|_| run.nodes.is_none());
-    let all = results.left.iter().chain(departed);
-    all.map(|name| lossy(name)).collect()
+    let mut all = Vec::from_iter(&results.left);
+    if run.nodes.is_none() {
+        all.extend(results.departed());
+    }
+    all.into_iter().map(|name| lossy(name)).collect()
 }
 
 fn counts(results: &Results) -> Value {
@@ -117,7 +121,11 @@ fn counts(results: &Results) -> Value {
     summary.into()
 }
 
-fn member(name: &[u8], result: &RunResult, duration: Duration, exit_code: Option<i32>) -> Value {
+fn member(name: &[u8], result: &RunResult, details: Details) -> Value {
+    let Details {
+        duration,
+        exit_code,
+    } = details;
     let mut member = json!({
         "name": lossy(name),
         "status": result.status.as_str(),

@@ -1,4 +1,18 @@
 //! The `serf run` command.
+//!
+//! The agent does the work: it selects the members, starts them in batches and collects their
+//! results (`serf/run/` in the core). This command checks the flags, sends one request, and turns
+//! the agent's records into a report. Exit code 1 promises that nothing was sent, so everything
+//! that can fail comes before that request.
+//!
+//! | File | Job |
+//! |---|---|
+//! | `follow.rs` | Reads the records, and handles signals and a silent agent |
+//! | `own_restart.rs` | Waits for the restart of the asking agent itself |
+//! | `printer.rs` | Decides what to print, and when |
+//! | `report.rs`, `json.rs` | The report as text and as JSON |
+//! | `results.rs` | The results so far |
+//! | `stdout.rs` | Standard output that cannot block the exit |
 
 mod follow;
 mod json;
@@ -18,7 +32,9 @@ use clap::{CommandFactory as _, Parser};
 use villein_core::limits::RUN_PAYLOAD_BYTES_MAX;
 use villein_core::phrases::NotAlive;
 use villein_core::time::nanos;
-use villein_core::{Amount, Name, Run, RunError, RunResult, RunStatus};
+use villein_core::{Amount, Name, Run, RunError, RunResult, RunStatus, Status};
+use villein_daemon::config::tag_pair;
+use villein_daemon::rpc::protocol::texts::KnownError;
 use villein_daemon::rpc::protocol::{self as rpc, RunSelection};
 
 use self::follow::{Follower, HEARTBEAT_LIMIT};
@@ -27,12 +43,13 @@ use self::printer::{Format, Printer};
 use self::report::{Report, left_line};
 use self::results::Results;
 use self::stdout::Stdout;
+use super::explain::warn_without_contact;
 use super::selection::SelectionArgs;
-use super::{report_error, stopwatch, warn_without_contact};
+use super::{report_error, stopwatch};
+use crate::error::ErrorMessage;
 use crate::go::duration;
-use crate::rpc::{Client, RpcArgs, RpcError, newer_command};
+use crate::rpc::{AcceptedRun, Client, RpcArgs, RpcError};
 use crate::{args, mistakes, ui};
-use villein_daemon::config::tag_pair;
 
 /// Runs the handlers that members have configured for query:NAME, at most once on each member, and
 /// prints a result for each. The payload is their standard input. It can have up to 64 KiB, and -
@@ -88,37 +105,57 @@ const STDIN: &[u8] = b"-";
 
 /// Runs the command. Errors go to standard error, so that standard output is only the report.
 pub(crate) fn run(words: &[OsString]) -> ExitCode {
-    ExitCode::from(execute(words).unwrap_or_else(|error| {
-        report_error(&error);
-        1
-    }))
+    match execute(words) {
+        Ok(code) => ExitCode::from(code),
+        Err(error) => {
+            report_error(&error);
+            ExitCode::FAILURE
+        }
+    }
 }
 
 /// Returns the exit code. An error means that nothing was sent.
-fn execute(words: &[OsString]) -> Result<u8, String> {
+fn execute(words: &[OsString]) -> Result<u8, ErrorMessage> {
     let usage = |error| format!("Error: {error}. See serf run -help");
+    let not_started = |error| format!("Error: {error}. Nothing was started");
     let (args, operands) = args::parse::<RunArgs>(words).map_err(|it| usage(it.to_string()))?;
     if !words.iter().any(|word| word == "--") {
         reject_late_flags(&operands).map_err(usage)?;
     }
     let operands = Vec::from_iter(operands.into_iter().map(OsString::into_encoded_bytes));
     let format = Format::parse(&args.format).map_err(usage)?;
-    let mut run = args.request(&operands).map_err(usage)?;
+    let handler = Handler::parse(&operands).map_err(usage)?;
+    args.check_batch().map_err(usage)?;
+    let members = args.selection.members_if_malformed(&args.rpc);
+    let mut run = args.request(handler, &members).map_err(usage)?;
+
     let mut client = Client::connect(&args.rpc)?;
-    warn_without_contact(&mut client).map_err(|it| format!("Error: {it}. Nothing was started"))?;
-    if args.selection.is_ambiguous() {
-        let members = client.members();
-        let members = members.map_err(|it| format!("Error: {it}. Nothing was started"))?;
+    warn_without_contact(&mut client).map_err(not_started)?;
+    // A valid range may be the name of a member too.
+    if members.is_empty() && args.selection.is_ambiguous() {
+        let members = client.members().map_err(not_started)?;
         args.set_names(&mut run, &members).map_err(usage)?;
     }
     check_support(&mut client, &run)?;
     if run.dry_run {
         let mut selection = select(&mut client, &run)?;
         adopt_named(&mut selection);
-        return printer::dry_run(format, &run, &selection).map(|()| 0);
+        printer::dry_run(format, &run, &selection)?;
+        return Ok(0);
     }
+    start(client, &args, &run, &operands, format)
+}
+
+/// Sends the run and follows it to its end. Returns the exit code, like [`execute`].
+fn start(
+    mut client: Client,
+    args: &RunArgs,
+    run: &Run,
+    operands: &[Vec<u8>],
+    format: Format,
+) -> Result<u8, ErrorMessage> {
     let alive = match run.wait_for_restart {
-        Some(_) => alive_members(&mut client)?,
+        Some(_) => alive_members(&mut client).map_err(|error| error.context("Error"))?,
         None => Vec::new(),
     };
     let must_exit = Arc::default();
@@ -127,12 +164,12 @@ fn execute(words: &[OsString]) -> Result<u8, String> {
     let began = stopwatch();
     let request = rpc::RunRequest {
         heartbeat: nanos(HEARTBEAT_LIMIT),
-        ..(&run).into()
+        ..run.into()
     };
-    let (seq, mut selection) = match client.run(request) {
-        Ok(started) => started,
+    let AcceptedRun { seq, mut selection } = match client.run(request) {
+        Ok(accepted) => accepted,
         Err(error @ RpcError::Refused(_)) => {
-            return Err(refusal(&mut client, &run, &error));
+            return Err(refusal(&mut client, run, error));
         }
         // The agent may have read the request, so exit code 1 would promise too much.
         Err(error) => {
@@ -143,11 +180,11 @@ fn execute(words: &[OsString]) -> Result<u8, String> {
         }
     };
     let adopted = adopt_named(&mut selection);
-    let restart = OwnRestart::new(args.rpc.clone(), &run, &selection, alive);
+    let restart = OwnRestart::new(args.rpc.clone(), run, &selection, alive);
     let report = Report {
         id: &selection.id,
-        run: &run,
-        operands: &operands,
+        run,
+        operands,
         rpc_addr: args.rpc.rpc_addr.as_deref(),
         results: Results::new(selection.members, selection.left),
         took: Duration::ZERO,
@@ -161,8 +198,8 @@ fn execute(words: &[OsString]) -> Result<u8, String> {
 }
 
 /// Returns the members that a run would select.
-fn select(client: &mut Client, run: &Run) -> Result<RunSelection, String> {
-    dry_run(client, run).map_err(|error| refusal(client, run, &error))
+fn select(client: &mut Client, run: &Run) -> Result<RunSelection, ErrorMessage> {
+    dry_run(client, run).map_err(|error| refusal(client, run, error))
 }
 
 fn dry_run(client: &mut Client, run: &Run) -> Result<RunSelection, RpcError> {
@@ -170,50 +207,63 @@ fn dry_run(client: &mut Client, run: &Run) -> Result<RunSelection, RpcError> {
         dry_run: true,
         ..run.into()
     };
-    client.run(request).map(|(_, selection)| selection)
+    Ok(client.run(request)?.selection)
 }
 
 /// Describes why a run has not started. If all matching members have left, it names them.
-fn refusal(client: &mut Client, run: &Run, error: &RpcError) -> String {
-    let mut text = format!("Error: {}", newer_command(error));
-    if *error == RpcError::Refused(RunError::NoMatch.to_string().into()) && run.nodes.is_none() {
-        // A member that has left is selected if it is named.
-        let members = client.members().unwrap_or_default();
-        let left = members
-            .iter()
-            .filter(|it| matches!(&*it.status, b"left" | b"leaving"));
-        let mut named = run.clone();
-        named.nodes = Some(left.map(|it| Name::new(&it.name)).collect());
-        if let Some(line) = dry_run(client, &named)
-            .ok()
-            .and_then(|it| left_line(&it.members))
-        {
-            text.extend([". ", &line]);
-        }
+fn refusal(client: &mut Client, run: &Run, error: RpcError) -> ErrorMessage {
+    if error.known() == Some(KnownError::RunHasNoMatch)
+        && run.nodes.is_none()
+        && let Some(line) = left_line(&matching_left_members(client, run))
+    {
+        return format!("Error: {error}. {line}").into();
     }
-    text
+    error.context_of_newer_command("Error")
+}
+
+/// Returns the members that a run would select if they had not left. An agent selects such a
+/// member if it is named, so a dry run with all their names finds them.
+fn matching_left_members(client: &mut Client, run: &Run) -> Vec<Vec<u8>> {
+    let mut left = client.members().unwrap_or_default();
+    left.retain(|member| matches!(member.read_status(), Status::Left | Status::Leaving));
+    let mut named = run.clone();
+    named.nodes = Some(left.iter().map(|member| Name::new(&member.name)).collect());
+    match dry_run(client, &named) {
+        Ok(selection) => selection.members,
+        Err(_) => Vec::new(),
+    }
 }
 
 /// Fails if the agent would ignore a flag, as 0.2.0 does with fields that it does not know.
-fn check_support(client: &mut Client, run: &Run) -> Result<(), String> {
-    let flags = [
-        ("-wait-for-restart", run.wait_for_restart.is_some()),
-        ("-pause", !run.pause.is_zero()),
-        ("-exclude", !run.exclude.is_empty()),
-    ];
-    match flags.into_iter().find(|(_, is_set)| *is_set) {
-        Some((flag, _)) if select(client, run)?.process.is_empty() => Err(format!(
+fn check_support(client: &mut Client, run: &Run) -> Result<(), ErrorMessage> {
+    let flag = if run.wait_for_restart.is_some() {
+        "-wait-for-restart"
+    } else if !run.pause.is_zero() {
+        "-pause"
+    } else if !run.exclude.is_empty() {
+        "-exclude"
+    } else {
+        return Ok(());
+    };
+    if is_from_0_2_0(&select(client, run)?) {
+        let error = format!(
             "Error: the asking agent runs Villein 0.2.0, which is too old for {flag}. Upgrade and \
              restart it first, or ask a newer one with -rpc-addr. Nothing was started"
-        )),
-        _ => Ok(()),
+        );
+        return Err(error.into());
     }
+    Ok(())
+}
+
+/// Later agents send the id of their process with each selection.
+const fn is_from_0_2_0(selection: &RunSelection) -> bool {
+    selection.process.is_empty()
 }
 
 /// Adds the named members that an agent of 0.2.0 has omitted because they have left, and returns
 /// them.
 fn adopt_named(selection: &mut RunSelection) -> Vec<Vec<u8>> {
-    if !selection.process.is_empty() {
+    if !is_from_0_2_0(selection) {
         return Vec::new();
     }
     selection.members.extend_from_slice(&selection.left);
@@ -223,23 +273,38 @@ fn adopt_named(selection: &mut RunSelection) -> Vec<Vec<u8>> {
 /// Flags end at the first operand, so `serf run deploy -dry-run` would deploy with that payload.
 fn reject_late_flags(operands: &[OsString]) -> Result<(), String> {
     let command = RunArgs::command();
-    let flag = |word: &OsString| mistakes::meant_flag(&command, &word.to_string_lossy());
-    operands.iter().find_map(flag).map_or(Ok(()), |flag| {
-        Err(format!(
-            "put -{flag} before the name, or put -- before the name if it is the payload"
-        ))
-    })
+    for word in operands {
+        if let Some(flag) = mistakes::meant_flag(&command, &word.to_string_lossy()) {
+            return Err(format!(
+                "put -{flag} before the name, or put -- before the name if it is the payload"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// The operands: which handler to run, and its standard input.
+#[derive(Clone, Copy)]
+struct Handler<'a> {
+    name: &'a [u8],
+    /// The payload itself, or [`STDIN`].
+    payload: &'a [u8],
+}
+
+impl<'a> Handler<'a> {
+    fn parse(operands: &'a [Vec<u8>]) -> Result<Self, String> {
+        match operands {
+            [] => Err("the name of a handler is missing".into()),
+            [name] => Ok(Self { name, payload: &[] }),
+            [name, payload] => Ok(Self { name, payload }),
+            _ => Err("too many arguments: quote a payload that has spaces".into()),
+        }
+    }
 }
 
 impl RunArgs {
-    /// Returns the run that the command line describes.
-    fn request(&self, operands: &[Vec<u8>]) -> Result<Run, String> {
-        let (name, payload) = match operands {
-            [] => return Err("the name of a handler is missing".into()),
-            [name] => (name, &[][..]),
-            [name, payload] => (name, &payload[..]),
-            _ => return Err("too many arguments: quote a payload that has spaces".into()),
-        };
+    /// Fails for a flag that has no effect without `-batch`.
+    fn check_batch(&self) -> Result<(), String> {
         if self.max_errors.is_some() && self.batch.is_none() {
             return Err(
                 "-max-errors needs -batch, because otherwise all members start at once".into(),
@@ -248,24 +313,31 @@ impl RunArgs {
         if self.pause.is_some() && self.batch.is_none() && self.wait_for_restart.is_none() {
             return Err("-pause needs -batch, because otherwise all members start at once".into());
         }
+        Ok(())
+    }
+
+    /// Returns the run that the command line describes.
+    fn request(&self, handler: Handler<'_>, members: &[rpc::Member]) -> Result<Run, String> {
+        let Handler { name, payload } = handler;
         let mut run = Run::new(name);
-        self.set_names(&mut run, &self.selection.members_if_malformed(&self.rpc))?;
-        let tags = self
-            .selection
-            .tag
-            .iter()
-            .map(|tag| tag_pair(tag.as_encoded_bytes()));
+        self.set_names(&mut run, members)?;
+        let tags = self.selection.tag.iter();
+        let tags = tags.map(|tag| tag_pair(tag.as_encoded_bytes()));
         run.tags = tags
             .collect::<Result<_, _>>()
             .map_err(|error| format!("{error}: expected KEY=REGEXP"))?;
-        (run.batch, run.dry_run) = (self.batch, self.dry_run);
+        run.batch = self.batch;
+        run.dry_run = self.dry_run;
         run.max_errors = self.max_errors.unwrap_or(run.max_errors);
-        let duration = |nanos: i64| nanos.try_into().ok().map(Duration::from_nanos);
-        run.timeout = duration(self.timeout).unwrap_or_default();
-        run.wait_for_restart = self
-            .wait_for_restart
-            .map(|it| duration(it).unwrap_or_default());
-        run.pause = duration(self.pause.unwrap_or(0)).ok_or_else(|| RunError::Pause.to_string())?;
+        // A negative time becomes zero, which `check` refuses. But zero is a valid pause.
+        let duration = |nanos: i64| Duration::from_nanos(nanos.try_into().unwrap_or(0));
+        if self.pause.is_some_and(i64::is_negative) {
+            return Err(RunError::Pause.to_string());
+        }
+        run.timeout = duration(self.timeout);
+        run.wait_for_restart = self.wait_for_restart.map(duration);
+        run.pause = duration(self.pause.unwrap_or(0));
+        // A wrong flag is reported before the command waits for standard input.
         run.check().map_err(|error| error.to_string())?;
         run.payload = if payload == STDIN {
             read_payload()?
@@ -280,7 +352,11 @@ impl RunArgs {
     fn set_names(&self, run: &mut Run, members: &[rpc::Member]) -> Result<(), String> {
         let names = self.selection.names(members)?;
         let convert = |names: Vec<Vec<u8>>| Vec::from_iter(names.iter().map(Name::new));
-        run.nodes = Some(convert(names.nodes)).filter(|it| !it.is_empty());
+        run.nodes = if names.nodes.is_empty() {
+            None
+        } else {
+            Some(convert(names.nodes))
+        };
         run.exclude = convert(names.excluded);
         Ok(())
     }

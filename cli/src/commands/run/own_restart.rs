@@ -1,20 +1,26 @@
 //! Waits for the restart of the asking agent, which cannot report that itself. The core's
 //! [`Restart`] decides, as it does for other members, from answers that are polled over RPC.
+//!
+//! Each poll is a new connection with a dry run. Its reply has the id of the agent's process, which
+//! shows a restart, and the runs whose handlers that process has inherited from the old one.
 
 use std::time::{Duration, Instant};
 
 use villein_core::limits::HANDLER_KILL_DELAY;
-use villein_core::{ProcessAnswer, Restart, Run, RunError, RunResult, Time};
+use villein_core::{ProcessAnswer, Restart, Run, RunResult, Status, Time};
 use villein_daemon::rpc::protocol::RunSelection;
+use villein_daemon::rpc::protocol::texts::KnownError;
 
 use crate::commands::stopwatch;
 use crate::rpc::{Client, RpcArgs, RpcError};
 
-const INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
+/// The wait for the asking agent.
 pub(super) struct OwnRestart {
     rpc: RpcArgs,
     run_id: Vec<u8>,
+    /// The value of `-wait-for-restart`.
     wait: Duration,
     /// The members that should be alive, this one included. If there are others, the new process
     /// has to find one.
@@ -22,17 +28,15 @@ pub(super) struct OwnRestart {
     /// The origin of the times of `restart`.
     began: Instant,
     /// The id of the process that has accepted the run.
-    old: u64,
+    old_process: u64,
     restart: Restart,
 }
 
 /// Returns the names of the members that the agent lists as alive.
-pub(super) fn alive_members(client: &mut Client) -> Result<Vec<Vec<u8>>, String> {
-    let members = client
-        .members()
-        .map_err(|error| format!("Error: {error}"))?;
-    let alive = members.into_iter().filter(|it| it.status == b"alive");
-    Ok(alive.map(|it| it.name).collect())
+pub(super) fn alive_members(client: &mut Client) -> Result<Vec<Vec<u8>>, RpcError> {
+    let mut members = client.members()?;
+    members.retain(|member| member.read_status() == Status::Alive);
+    Ok(members.into_iter().map(|member| member.name).collect())
 }
 
 /// When the agent has said that it stops in order.
@@ -94,7 +98,7 @@ impl OwnRestart {
             wait: run.wait_for_restart.unwrap_or_default(),
             alive,
             began: stopwatch(),
-            old: old.id,
+            old_process: old.id,
             restart,
         }
     }
@@ -131,10 +135,10 @@ impl OwnRestart {
         let mut deadline = self.now() + self.wait;
         loop {
             let now = self.now();
-            let agent = self.look();
+            let agent = self.poll();
             // The old process still answers if only the connection was lost.
             if let Agent::Member(answer) = &agent
-                && answer.id != self.old
+                && answer.id != self.old_process
             {
                 let was_interrupted = self.restart.is_interrupted();
                 if let Some(result) = self.restart.on_answer(self.now(), answer) {
@@ -155,17 +159,17 @@ impl OwnRestart {
                 Agent::Alone => return self.restart.missed("rejoin the cluster"),
                 Agent::Member(_) => return self.restart.stayed_up(),
             }
-            std::thread::sleep(INTERVAL);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
-    fn look(&self) -> Agent {
+    fn poll(&self) -> Agent {
         let Ok(mut client) = Client::connect(&self.rpc) else {
             return Agent::Down;
         };
         let selection = match super::dry_run(&mut client, &Run::new("any")) {
             Ok(selection) => selection,
-            Err(error) if error == RpcError::Refused(RunError::NotMember.to_string().into()) => {
+            Err(error) if error.known() == Some(KnownError::AskerIsNoMember) => {
                 return Agent::Leaving;
             }
             Err(_) => return Agent::Down,

@@ -17,8 +17,10 @@ use super::report::{Report, left_line};
 use super::stdout::{BUFFER_BYTES, Stdout};
 use crate::commands::stopwatch;
 use crate::output::shown;
+use crate::ui;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+/// The exit code if the report could not be written.
 const NOT_WRITTEN: u8 = 4;
 /// The exit code that SIGPIPE gives.
 const BROKEN_PIPE: u8 = 141;
@@ -44,7 +46,9 @@ impl Format {
 /// Prints the members that a run would select.
 pub(super) fn dry_run(format: Format, run: &Run, selection: &RunSelection) -> Result<(), String> {
     let RunSelection { members, left, .. } = selection;
-    left_line(left).into_iter().for_each(crate::ui::complain);
+    if let Some(line) = left_line(left) {
+        ui::complain(line);
+    }
     let text = match format {
         Format::Text => Vec::from_iter(members.iter().map(|name| shown(name))).join("\n"),
         Format::Json => json::dry_run(run, selection),
@@ -85,11 +89,17 @@ pub(super) struct Printer<'a> {
     printed: usize,
     /// The exit code, once standard output has failed.
     failure: Option<u8>,
-    /// When the progress line was last due, if standard error is a terminal.
-    updated: Option<Instant>,
-    shows_progress: bool,
+    /// `None` unless standard error is a terminal.
+    progress: Option<ProgressLine>,
     /// The member whose pause has begun, and has not been announced.
     pausing: Option<Vec<u8>>,
+}
+
+/// The line on a terminal that is rewritten while the run lasts.
+struct ProgressLine {
+    updated: Instant,
+    /// Other output erases the line first.
+    is_visible: bool,
 }
 
 impl<'a> Printer<'a> {
@@ -100,6 +110,14 @@ impl<'a> Printer<'a> {
         is_verbose: bool,
         began: Instant,
     ) -> Self {
+        let progress = if ui::can_show_progress() {
+            Some(ProgressLine {
+                updated: stopwatch(),
+                is_visible: false,
+            })
+        } else {
+            None
+        };
         let mut printer = Self {
             report,
             stdout,
@@ -108,8 +126,7 @@ impl<'a> Printer<'a> {
             began,
             printed: 0,
             failure: None,
-            updated: crate::ui::can_show_progress().then(stopwatch),
-            shows_progress: false,
+            progress,
             pausing: None,
         };
         if format == Format::JsonLines {
@@ -184,6 +201,7 @@ impl<'a> Printer<'a> {
         }
         if self.format == Format::JsonLines {
             self.print_line(&json::result_line(name, &result));
+            // The output has been printed, so only the status stays in memory.
             result = RunResult::new(result.status, "");
         }
         self.report.results.add(name, result);
@@ -241,6 +259,7 @@ impl<'a> Printer<'a> {
         self.print(|_, out| writeln!(out, "{line}"));
     }
 
+    /// Writes to standard output, or to standard error once that has failed.
     fn print(&mut self, write: impl Fn(&Report<'_>, &mut dyn Write) -> io::Result<()>) {
         self.clear_progress();
         if self.failure.is_none() {
@@ -262,6 +281,7 @@ impl<'a> Printer<'a> {
         _ = buffered(io::stderr(), |out| write(&self.report, out));
     }
 
+    /// Prints a line of `-verbose`.
     fn trace(&mut self, name: &[u8], news: &str) {
         if self.is_verbose {
             let seconds = self.began.elapsed().as_secs_f64();
@@ -280,11 +300,11 @@ impl<'a> Printer<'a> {
     }
 
     pub(super) fn show_progress(&mut self) {
-        if self
-            .updated
-            .is_some_and(|at| at.elapsed() >= PROGRESS_INTERVAL)
+        if let Some(progress) = &mut self.progress
+            && progress.updated.elapsed() >= PROGRESS_INTERVAL
         {
-            (self.updated, self.shows_progress) = (Some(stopwatch()), true);
+            progress.updated = stopwatch();
+            progress.is_visible = true;
             // Wrapping is off meanwhile, because only the last row of a line can be rewritten.
             let line = format!("\r\x1b[?7l{}\x1b[K\x1b[?7h", self.report.results.progress());
             _ = io::stderr().write_all(line.as_bytes());
@@ -292,7 +312,10 @@ impl<'a> Printer<'a> {
     }
 
     fn clear_progress(&mut self) {
-        if std::mem::take(&mut self.shows_progress) {
+        if let Some(progress) = &mut self.progress
+            && progress.is_visible
+        {
+            progress.is_visible = false;
             _ = write!(io::stderr(), "\r\x1b[K");
         }
     }

@@ -18,6 +18,8 @@ pub(super) const BUFFER_BYTES: usize = 64 << 10;
 /// How long all writes together may block when the command has to exit.
 const BLOCKED_MAX: Duration = Duration::from_secs(2);
 
+/// Standard output behind a thread.
+///
 /// Must not be used after an error, because the thread may still be in that write.
 pub(super) struct Stdout {
     chunks: SyncSender<Vec<u8>>,

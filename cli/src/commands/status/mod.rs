@@ -11,14 +11,17 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Parser;
+use villein_core::Status;
 use villein_core::ranges::fold;
 
 use self::print::Printer;
 use self::screen::Screen;
 use self::view::{Poller, View};
+use super::explain::warn_about_contact;
 use super::members::STATUSES;
 use super::selection::{Selection, SelectionArgs};
-use super::{exit_on_interrupt, report_error, stopwatch, warn_about_contact};
+use super::{exit_on_interrupt, report_error, stopwatch};
+use crate::error::ErrorMessage;
 use crate::output::{self, shown};
 use crate::rpc::{Client, RpcArgs};
 use crate::{args, ui};
@@ -76,8 +79,8 @@ pub(crate) fn run(words: &[OsString]) -> ExitCode {
     }
 }
 
-fn execute(words: &[OsString]) -> Result<(), String> {
-    let usage = |error| format!("Error: {error}. See serf help status");
+fn execute(words: &[OsString]) -> Result<(), ErrorMessage> {
+    let usage = |error| ErrorMessage::from(format!("Error: {error}. See serf help status"));
     let (args, operands) = args::parse::<StatusArgs>(words).map_err(|it| usage(it.to_string()))?;
     if let Some(word) = operands.first() {
         let word = word.display();
@@ -114,7 +117,7 @@ fn execute(words: &[OsString]) -> Result<(), String> {
     if format != Format::Text {
         warn_about_contact(view.contact);
     }
-    let is_gone = |row: &view::Row| row.member.status != b"alive";
+    let is_gone = |row: &view::Row| row.member.read_status() != Status::Alive;
     if format == Format::Ip && !has_statuses && view.rows.iter().any(is_gone) {
         ui::warn("some of these members are not alive. To leave them out, add -status=alive");
     }
@@ -153,13 +156,17 @@ fn statuses(list: Option<&str>) -> Result<Vec<&'static str>, String> {
 fn watch(rpc: &RpcArgs, client: Client, mut poller: Poller, first: View, format: Format) -> ! {
     let mut screen = Screen::new(format);
     screen.show(Ok(first));
-    let (mut client, mut pause) = (Some(client), WATCH_INTERVAL);
+    let mut client = Some(client);
+    let mut pause = WATCH_INTERVAL;
     loop {
         thread::park_timeout(pause);
         let began = stopwatch();
         let view = match &mut client {
             Some(client) => poller.fetch(client),
-            None => Client::connect(rpc).and_then(|new| poller.settled(client.insert(new))),
+            None => match Client::connect(rpc) {
+                Ok(new) => poller.settled(client.insert(new)),
+                Err(error) => Err(error.into()),
+            },
         };
         // The list of a large cluster must not keep the agent busy.
         let busy = (stopwatch() - began) * 10;
@@ -167,6 +174,6 @@ fn watch(rpc: &RpcArgs, client: Client, mut poller: Poller, first: View, format:
         if view.is_err() {
             client = None;
         }
-        screen.show(view);
+        screen.show(view.map_err(|error| error.text));
     }
 }

@@ -6,8 +6,8 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 use villein::internal::os::local_time::{Zone, rfc3339};
-use villein_core::Contact;
 use villein_core::ranges::{fold, natural_order};
+use villein_core::{Contact, Status};
 
 use super::view::{Row, View};
 use crate::commands::members::{shown_name, shown_tags};
@@ -19,11 +19,15 @@ const HEADER: [&str; 7] = [
 ];
 const UNKNOWN: &str = "-";
 
-// Parameters of the escape sequence for a style.
-const BOLD: u8 = 1;
-const DIM: u8 = 2;
-const RED: u8 = 31;
-const YELLOW: u8 = 33;
+/// The look of a line on a terminal. The numbers are those of the escape sequence.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Style {
+    Plain = 0,
+    Bold = 1,
+    Dim = 2,
+    Red = 31,
+    Yellow = 33,
+}
 
 /// The room on a terminal.
 #[derive(Clone, Copy)]
@@ -32,6 +36,7 @@ pub(super) struct Size {
     pub(super) columns: usize,
 }
 
+/// Formats tables, in the local time zone and with colours if the output can show them.
 pub(super) struct Printer {
     zone: Zone,
     has_colour: bool,
@@ -60,9 +65,8 @@ impl Printer {
         if !rows.is_empty() {
             let mut cells = vec![Vec::from(HEADER.map(Vec::from))];
             cells.extend(rows.iter().map(|row| self.cells(view, row)));
-            let styles = [Some(BOLD)]
-                .into_iter()
-                .chain(rows.iter().map(|row| style(row)));
+            let mut styles = vec![Style::Bold];
+            styles.extend(rows.iter().map(|row| style(row)));
             let text = table::columns(&cells);
             for (line, style) in text.split(|&byte| byte == b'\n').zip(styles) {
                 lines.push(paint(line.trim_ascii_end(), style));
@@ -75,9 +79,10 @@ impl Printer {
             });
         }
         let is_apart = matches!(view.contact, Some(Contact::CutOff | Contact::Joining));
+        let summary_style = if is_apart { Style::Red } else { Style::Plain };
         let separator = if screen.is_some() { "\n" } else { " " };
         for line in summary(view).join(separator).lines() {
-            lines.push(paint(line.as_bytes(), is_apart.then_some(RED)));
+            lines.push(paint(line.as_bytes(), summary_style));
         }
         lines.join(&b'\n')
     }
@@ -88,9 +93,11 @@ impl Printer {
 
     fn cells(&self, view: &View, row: &Row) -> Vec<Vec<u8>> {
         let since = row.age.map(|age| self.since(view, age));
-        let suspicion = row
-            .is_suspected
-            .then_some("suspected: it has missed a probe");
+        let reason = match &row.reason {
+            Some(reason) => reason,
+            None if row.is_suspected => "suspected: it has missed a probe",
+            None => "",
+        };
         let tags = shown_tags(&row.member);
         vec![
             shown_name(&row.member.name),
@@ -103,16 +110,14 @@ impl Printer {
             } else {
                 tags
             },
-            row.reason.as_deref().or(suspicion).unwrap_or("").into(),
+            reason.into(),
         ]
     }
 
     /// Returns the local time, as in the agent's log, and the age. Today's date is left out.
     fn since(&self, view: &View, age: Duration) -> String {
-        let (now, then) = (
-            self.time_of(view),
-            self.zone.stamp(began(view, age)).dashed(),
-        );
+        let now = self.time_of(view);
+        let then = self.zone.stamp(began(view, age)).dashed();
         let today = now.split_inclusive(' ').next().unwrap_or_default();
         let then = then.strip_prefix(today).unwrap_or(&then);
         match age.as_secs() {
@@ -123,11 +128,12 @@ impl Printer {
         }
     }
 
-    fn paint(&self, line: &[u8], style: Option<u8>) -> Vec<u8> {
-        match style.filter(|_| self.has_colour) {
-            Some(style) => [format!("\x1b[{style}m").as_bytes(), line, b"\x1b[0m"].concat(),
-            None => line.to_vec(),
+    fn paint(&self, line: &[u8], style: Style) -> Vec<u8> {
+        if !self.has_colour || style == Style::Plain {
+            return line.to_vec();
         }
+        let start = format!("\x1b[{}m", style as u8);
+        [start.as_bytes(), line, b"\x1b[0m"].concat()
     }
 }
 
@@ -139,7 +145,7 @@ fn fitting(rows: &[Row], height: Option<usize>) -> Vec<&Row> {
     let room = height.map_or(usize::MAX, |it| it.saturating_sub(OTHER_LINES).max(1));
     let mut rows = Vec::from_iter(rows.iter().enumerate());
     rows.sort_by_key(|(_, row)| {
-        let is_quiet = matches!(style(row), None | Some(DIM));
+        let is_quiet = matches!(style(row), Style::Plain | Style::Dim);
         (is_quiet, row.age.unwrap_or(Duration::MAX))
     });
     rows.truncate(room);
@@ -147,12 +153,13 @@ fn fitting(rows: &[Row], height: Option<usize>) -> Vec<&Row> {
     rows.into_iter().map(|(_, row)| row).collect()
 }
 
-fn style(row: &Row) -> Option<u8> {
-    match &row.member.status[..] {
-        b"failed" => Some(RED),
-        b"left" => Some(DIM),
-        b"leaving" => Some(YELLOW),
-        _ => row.is_suspected.then_some(YELLOW),
+fn style(row: &Row) -> Style {
+    match row.member.read_status() {
+        Status::Failed => Style::Red,
+        Status::Left => Style::Dim,
+        Status::Leaving => Style::Yellow,
+        Status::Alive | Status::None if row.is_suspected => Style::Yellow,
+        Status::Alive | Status::None => Style::Plain,
     }
 }
 
@@ -169,11 +176,13 @@ fn began(view: &View, age: Duration) -> i64 {
 /// Returns sentences such as `5 members: 4 alive, 1 failed.`, `Releases: 0.2.2 (5).` and one about the
 /// agent.
 fn summary(view: &View) -> Vec<String> {
-    let (selected, total) = (view.rows.len(), view.total);
+    let selected = view.rows.len();
+    let total = view.total;
     let noun = if total == 1 { "member" } else { "members" };
-    let members = match selected == total {
-        true => format!("{total} {noun}"),
-        false => format!("{selected} of {total} {noun}"),
+    let members = if selected == total {
+        format!("{total} {noun}")
+    } else {
+        format!("{selected} of {total} {noun}")
     };
     let mut sentences = if selected == 0 {
         vec![format!("{members}.")]
@@ -203,9 +212,10 @@ fn releases(view: &View) -> String {
     let groups = groups(view, release);
     let part = |(release, rows): &(String, Vec<&Row>)| {
         let names = shown(&fold(rows.iter().map(|row| &row.member.name[..])));
-        match groups.len() > 1 && names.len() <= NAMES_BYTES_MAX {
-            true => format!("{release} ({}: {names})", rows.len()),
-            false => format!("{release} ({})", rows.len()),
+        if groups.len() > 1 && names.len() <= NAMES_BYTES_MAX {
+            format!("{release} ({}: {names})", rows.len())
+        } else {
+            format!("{release} ({})", rows.len())
         }
     };
     let parts = Vec::from_iter(groups.iter().map(part));

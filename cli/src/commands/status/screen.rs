@@ -22,7 +22,9 @@ pub(super) struct Screen {
     printer: Printer,
     /// Set if the output is a terminal, on which each table replaces the last one.
     redraws: bool,
+    /// The last view or error, so that only a change is appended.
     last: Option<Result<View, String>>,
+    /// The text on the terminal, so that only a change is drawn.
     drawn: Vec<u8>,
 }
 
@@ -37,6 +39,7 @@ impl Screen {
         }
     }
 
+    /// Shows a view, or the error that has prevented it.
     pub(super) fn show(&mut self, view: Result<View, String>) {
         if self.redraws {
             return self.redraw(&view);

@@ -1,4 +1,8 @@
 //! Asks the agent for its members. Older agents and HashiCorp's tell less, and leave fields empty.
+//!
+//! Gossip does not carry the release of a member. The agent marks a member as *pending* if it should
+//! be asked, and asks it when a later request names it. So the first [`View`] lacks releases, and the
+//! [`Poller`] repeats the request until it has *settled*.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::thread;
@@ -6,11 +10,14 @@ use std::time::{Duration, SystemTime};
 
 use villein_core::limits::RELEASES_ASKED_MAX;
 use villein_core::ranges::natural_order;
-use villein_core::{Contact, Encoding, Release};
+use villein_core::{Contact, Encoding, Release, Status};
+use villein_daemon::rpc::protocol::texts::read_runtime_version;
 use villein_daemon::rpc::protocol::{Member, Request, Stats};
 
+use crate::commands::explain::contact;
 use crate::commands::selection::Selection;
-use crate::commands::{contact, stopwatch};
+use crate::commands::stopwatch;
+use crate::error::ErrorMessage;
 use crate::output::lossy;
 use crate::rpc::{Client, statistic};
 
@@ -35,6 +42,7 @@ pub(super) struct Poller {
 /// The cluster as one agent sees it.
 pub(super) struct View {
     pub(super) at: SystemTime,
+    /// The agent's own name.
     pub(super) agent: Vec<u8>,
     pub(super) contact: Option<Contact>,
     /// The selected members, in natural order.
@@ -49,13 +57,16 @@ pub(super) struct View {
     pub(super) is_partial: bool,
 }
 
+/// One member of a view.
 pub(super) struct Row {
     pub(super) member: Member,
     /// For how long the member has had its status.
     pub(super) age: Option<Duration>,
     pub(super) release: Option<String>,
+    /// Why it has failed.
     pub(super) reason: Option<String>,
     pub(super) is_suspected: bool,
+    /// Set while the agent should ask it for its release.
     is_pending: bool,
 }
 
@@ -74,7 +85,7 @@ impl Poller {
     }
 
     /// Waits until each selected member has been asked for its release.
-    pub(super) fn settled(&mut self, client: &mut Client) -> Result<View, String> {
+    pub(super) fn settled(&mut self, client: &mut Client) -> Result<View, ErrorMessage> {
         let began = stopwatch();
         // The result of one member can become outdated again while another is still asked.
         let mut settled = BTreeSet::new();
@@ -93,7 +104,7 @@ impl Poller {
 
     /// Returns what the agent knows now.
     #[expect(clippy::disallowed_methods, reason = "turns ages into dates")]
-    pub(super) fn fetch(&mut self, client: &mut Client) -> Result<View, String> {
+    pub(super) fn fetch(&mut self, client: &mut Client) -> Result<View, ErrorMessage> {
         let count = self.pending.len().min(RELEASES_ASKED_MAX);
         let asked = Vec::from_iter(self.pending.drain(..count));
         let stats = client.stats()?;
@@ -102,7 +113,11 @@ impl Poller {
             status: Vec::new(),
             name: Vec::new(),
             encodings: self.wants_details,
-            details: self.wants_details.then_some(asked),
+            details: if self.wants_details {
+                Some(asked)
+            } else {
+                None
+            },
         })?;
         let at = SystemTime::now();
         let total = members.len();
@@ -139,17 +154,7 @@ impl View {
     /// Returns `true` if only time has passed since an `other` view.
     pub(super) fn is_like(&self, other: &Self) -> bool {
         let passed = self.at.duration_since(other.at).unwrap_or_default();
-        let has_restarted = |now: &Row, before: &Row| {
-            let ages = now.age.zip(before.age);
-            ages.is_some_and(|(now, before)| now + JITTER_MAX < before + passed)
-        };
-        let is_same = |(one, other): (&Row, &Row)| {
-            let (a, b) = (&one.member, &other.member);
-            (&a.name, &a.addr, a.port, &a.status, &a.tags)
-                == (&b.name, &b.addr, b.port, &b.status, &b.tags)
-                && (&one.release, one.is_suspected) == (&other.release, other.is_suspected)
-                && !has_restarted(one, other)
-        };
+        let is_same = |(row, before): (&Row, &Row)| row.is_like(before, passed);
         self.contact == other.contact
             && self.rows.len() == other.rows.len()
             && self.rows.iter().zip(&other.rows).all(is_same)
@@ -159,13 +164,17 @@ impl View {
 impl Row {
     pub(super) fn new(mut member: Member, agent: &[u8], stats: &Stats) -> Self {
         member.tags.sort();
-        let text = |bytes: &[u8]| (!bytes.is_empty()).then(|| lossy(bytes));
+        let status = member.read_status();
+        let text = |bytes: &[u8]| match bytes {
+            [] => None,
+            _ => Some(lossy(bytes)),
+        };
         let Some(details) = member.details.take() else {
             let failure = member.failure.as_deref();
             return Self {
                 age: None,
                 release: guess_release(&member, agent, stats),
-                reason: failure.filter(|_| member.status == b"failed").map(lossy),
+                reason: failure.filter(|_| status == Status::Failed).map(lossy),
                 is_suspected: false,
                 is_pending: false,
                 member,
@@ -175,22 +184,43 @@ impl Row {
             age: details.age.map(Duration::from_nanos),
             release: text(&details.release),
             reason: text(&details.reason),
-            is_suspected: details.is_suspected && member.status == b"alive",
+            is_suspected: details.is_suspected && status == Status::Alive,
             is_pending: details.is_pending,
             member,
         }
+    }
+
+    /// Returns `true` if nothing has changed in the time that has `passed` since `before`.
+    fn is_like(&self, before: &Self, passed: Duration) -> bool {
+        // A restart between two views shows only in the age of the status.
+        let has_restarted = match (self.age, before.age) {
+            (Some(age), Some(earlier_age)) => age + JITTER_MAX < earlier_age + passed,
+            _ => false,
+        };
+        self.member.name == before.member.name
+            && self.member.addr == before.member.addr
+            && self.member.port == before.member.port
+            && self.member.status == before.member.status
+            && self.member.tags == before.member.tags
+            && self.release == before.release
+            && self.is_suspected == before.is_suspected
+            && !has_restarted
     }
 }
 
 /// Returns the release as far as an agent without details shows it.
 fn guess_release(member: &Member, agent: &[u8], stats: &Stats) -> Option<String> {
     if member.name == agent {
-        // HashiCorp's agent has the version of Go here.
-        let version = statistic(stats, "runtime", "version")?.strip_prefix(b"villein");
-        return Some(version.map_or_else(|| Release::Serf.to_string(), lossy));
+        let version = statistic(stats, "runtime", "version")?;
+        return Some(match read_runtime_version(version) {
+            Some(release) => lossy(release),
+            None => Release::Serf.to_string(),
+        });
     }
     let is_legacy = |name: Option<&[u8]>| name == Some(Encoding::Memberlist.name().as_bytes());
     // With `-wire=memberlist`, Villein's agents look like HashiCorp's.
-    (is_legacy(member.encoding.as_deref()) && !is_legacy(statistic(stats, "gossip", "wire")))
-        .then(|| Release::Serf.to_string())
+    if is_legacy(statistic(stats, "gossip", "wire")) || !is_legacy(member.encoding.as_deref()) {
+        return None;
+    }
+    Some(Release::Serf.to_string())
 }

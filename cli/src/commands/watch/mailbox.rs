@@ -4,6 +4,7 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::member::Member;
+use crate::error::ErrorMessage;
 
 /// The shared [`Mail`].
 #[derive(Default)]
@@ -20,7 +21,7 @@ pub(super) struct Mail {
     /// Whether somebody has answered the last pings.
     pub(super) has_witness: bool,
     /// The message of an error that ends the watcher.
-    pub(super) fatal: Option<String>,
+    pub(super) fatal: Option<ErrorMessage>,
     pub(super) must_reload: bool,
     pub(super) must_stop: bool,
 }
@@ -38,7 +39,8 @@ impl Mailbox {
         self.posted.notify_one();
     }
 
-    /// Waits until `is_ready`, for at most `timeout`, and takes the news.
+    /// Waits until `is_ready`, for at most `timeout`, and takes the news. `has_witness` and
+    /// `must_stop` are states, and stay set.
     pub(super) fn take(&self, timeout: Duration, is_ready: impl Fn(&Mail) -> bool) -> Mail {
         let waited = self
             .posted

@@ -8,7 +8,11 @@
 //! ```
 //!
 //! There are two threads so that a slow command does not interrupt the pings. `roster.rs` decides
-//! who is listed, and `schedule.rs` when to write and run. Both are pure state machines.
+//! who is listed, and `schedule.rs` when to write and run. Both are pure state machines. `target.rs`
+//! runs the check, writes the file and runs the command.
+//!
+//! The watcher is an RPC client, and no member. Its agent sends the pings for it
+//! (`core/src/swim/on_demand.rs`).
 
 mod mailbox;
 mod member;
@@ -42,6 +46,7 @@ use self::target::Target;
 use self::template::Renderer;
 use super::selection::{Selection, SelectionArgs};
 use super::{report_error, stopwatch};
+use crate::error::ErrorMessage;
 use crate::go::duration;
 use crate::rpc::RpcArgs;
 use crate::{args, ui};
@@ -87,15 +92,14 @@ pub(crate) struct WatchArgs {
 
 /// Why the watcher ends without success.
 enum Error {
-    /// A complete message.
-    Fatal(String),
+    Fatal(ErrorMessage),
     /// With `-once`, no witness has answered in time.
     NoWitness,
 }
 
 impl From<String> for Error {
     fn from(message: String) -> Self {
-        Self::Fatal(message)
+        Self::Fatal(message.into())
     }
 }
 
@@ -131,7 +135,7 @@ fn execute(words: &[OsString]) -> Result<(), Error> {
     let timeout = timeout.ok_or_else(|| usage("-timeout must be positive".into()))?;
     let selection = Selection::new(args.selection, &args.rpc).map_err(usage)?;
 
-    // A shell on another host may be meant to read it.
+    // This is no error, because the command may pass the words to a shell on another host.
     if command
         .iter()
         .any(|word| ["&&", "||", "|"].iter().any(|it| word == it))
@@ -158,7 +162,8 @@ fn execute(words: &[OsString]) -> Result<(), Error> {
     } else {
         FirstList::AtFirstAnswerOrAfterGrace
     };
-    let (clock, mailbox) = (Clock(stopwatch()), Arc::new(Mailbox::default()));
+    let clock = Clock(stopwatch());
+    let mailbox = Arc::new(Mailbox::default());
     listen_to_signals(Arc::clone(&mailbox))?;
     if first_list == FirstList::AfterGrace && !grace.is_zero() {
         log(

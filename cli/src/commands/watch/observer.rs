@@ -1,7 +1,12 @@
 //! Connects the roster with the agent: reads the members, sends the pings, and posts each new list.
+//!
+//! Member events can be late or dropped, so the roster only ever gets whole member lists. They are
+//! read at an interval, and an event or the answer to a ping brings the next read forward. A lost
+//! connection is opened again without end, because the agent may only be restarting.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread;
@@ -9,7 +14,8 @@ use std::time::Duration;
 
 use villein_core::msgpack::Value;
 use villein_core::{Status, Time};
-use villein_daemon::rpc::protocol::{self as rpc, Request, texts};
+use villein_daemon::rpc::protocol::texts::KnownError;
+use villein_daemon::rpc::protocol::{self as rpc, Request};
 
 use super::mailbox::Mailbox;
 use super::member::{Member, Name};
@@ -17,9 +23,8 @@ use super::roster::{Change, Roster, Sighting};
 use super::schedule::BATCH_TIME;
 use super::{Clock, Level, folded, log};
 use crate::commands::selection::Selection;
-use crate::mistakes::for_rpc_error;
-use crate::rpc::{Client, ConnectError, RpcArgs, RpcError, statistic};
-use crate::ui;
+use crate::error::ErrorMessage;
+use crate::rpc::{Client, ConnectError, RpcArgs, RpcError, bytes_field, statistic};
 
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 const MEMBER_EVENTS: &str = "member-join,member-leave,member-failed,member-update,member-reap";
@@ -38,9 +43,27 @@ pub(super) struct Observer {
     /// Whether an agent has ever accepted this watcher.
     was_accepted: bool,
     /// The error of the connection that was logged last, while it lasts.
-    logged_error: Option<String>,
+    logged_error: Option<ErrorMessage>,
     /// The reason for having no first list that was logged last.
-    logged_wait: Option<&'static str>,
+    logged_wait: Option<NoWitness>,
+}
+
+/// Why there is no first list.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum NoWitness {
+    NobodyAnswers,
+    NobodySelected,
+}
+
+impl fmt::Display for NoWitness {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::NobodyAnswers => "no selected member on another host answers",
+            Self::NobodySelected => {
+                "no live member is selected. Compare -tag and -node with 'serf members'"
+            }
+        })
+    }
 }
 
 /// The connections on which the agent has accepted the watcher.
@@ -83,15 +106,15 @@ impl Observer {
     }
 
     /// Returns the message of an error that waiting does not fix.
-    fn run(&mut self) -> String {
+    fn run(&mut self) -> ErrorMessage {
         loop {
             let error = match self.connect() {
                 Ok(session) => {
                     let Err(error) = self.follow(session);
-                    format!("Lost the agent: {error}")
+                    error.context("Lost the agent")
                 }
-                Err(ConnectError::Rpc(RpcError::Refused(text)))
-                    if text == texts::UNSUPPORTED_COMMAND.as_bytes() =>
+                Err(ConnectError::Rpc(error))
+                    if error.known() == Some(KnownError::UnsupportedCommand) =>
                 {
                     return "Error: the agent lacks the RPC command 'ping', which serf watch needs. It \
                             is HashiCorp's or older than Villein 0.2.2: upgrade and restart it"
@@ -99,13 +122,13 @@ impl Observer {
                 }
                 // Later, a token may be refused only because it is being replaced.
                 Err(error @ ConnectError::Rpc(RpcError::Refused(_))) if !self.was_accepted => {
-                    return error.to_string();
+                    return error.into();
                 }
-                Err(error) => error.to_string(),
+                Err(error) => error.into(),
             };
             if self.logged_error.as_ref() != Some(&error) {
-                log(Level::Warn, format!("{error}. Trying again"));
-                for_rpc_error(&error).into_iter().for_each(ui::hint);
+                log(Level::Warn, format!("{}. Trying again", error.text));
+                error.print_hint();
                 self.logged_error = Some(error);
             }
             self.roster.on_agent_lost();
@@ -115,10 +138,10 @@ impl Observer {
     }
 
     fn connect(&mut self) -> Result<Session, ConnectError> {
-        let mut pinger = Client::try_connect(&self.rpc)?;
+        let mut pinger = Client::connect(&self.rpc)?;
         // An agent without this command is noticed now, and not at the first failure.
         pinger.ask(&Request::Ping { nodes: Vec::new() })?;
-        let mut client = Client::try_connect(&self.rpc)?;
+        let mut client = Client::connect(&self.rpc)?;
         let stats = client.try_stats()?;
         let agent_name = statistic(&stats, "agent", "name").ok_or(RpcError::Closed)?;
         let kind = MEMBER_EVENTS.into();
@@ -138,7 +161,7 @@ impl Observer {
     /// Feeds the roster until the connection fails.
     fn follow(&mut self, mut session: Session) -> Result<Infallible, RpcError> {
         let mut pruned = BTreeSet::new();
-        // The time for one more look after a change, so that a batch of changes is complete.
+        // The time for one more read after a change, so that a batch of changes is complete.
         let mut batch_end = None;
         loop {
             let members = session.client.members()?;
@@ -148,7 +171,6 @@ impl Observer {
             let view = Vec::from_iter(members.into_iter().filter_map(sighting));
             let read_at = self.clock.now();
             self.roster.on_members(read_at, &view, &pruned);
-            pruned.clear();
             if session.pinger.unanswered() == 0 {
                 self.explain_wait(read_at, &view);
             }
@@ -157,42 +179,51 @@ impl Observer {
                 batch_end.get_or_insert(read_at + BATCH_TIME);
             }
 
-            let mut next_read = batch_end.unwrap_or(Time::MAX).min(read_at + interval);
-            while self.clock.now() < next_read {
-                let now = self.clock.now();
-                if self.roster.next_ping().is_some_and(|at| at <= now) {
-                    let nodes = self.roster.start_ping(now);
-                    session.pinger.post(&Request::Ping { nodes });
-                }
-                let mut wait = next_read
-                    .min(self.roster.next_ping().unwrap_or(Time::MAX))
-                    .since(now);
-                if session.pinger.unanswered() > 0 {
-                    if let Some(answered) =
-                        session.pinger.ping_reply(wait.min(EVENT_CHECK_INTERVAL))?
-                    {
-                        self.roster.on_answers(answered);
-                        next_read = now;
-                    }
-                    wait = Duration::ZERO;
-                }
-                while let Some(event) = session.client.next_event(std::mem::take(&mut wait))? {
-                    pruned.extend(pruned_members(&event));
-                    // A storm of events must not keep the agent busy with lists.
-                    next_read = next_read.min(read_at + interval / 5);
-                }
-            }
+            let next_read = batch_end.unwrap_or(Time::MAX).min(read_at + interval);
+            // A storm of events must not keep the agent busy with lists.
+            let read_after_event = read_at + interval / 5;
+            pruned = self.wait_for_read(&mut session, next_read, read_after_event)?;
         }
     }
 
+    /// Sends pings and reads events until `next_read`. The answer to a ping ends the wait at once,
+    /// and an event at `read_after_event`. Returns the members that were pruned meanwhile.
+    fn wait_for_read(
+        &mut self,
+        session: &mut Session,
+        mut next_read: Time,
+        read_after_event: Time,
+    ) -> Result<BTreeSet<Name>, RpcError> {
+        let mut pruned = BTreeSet::new();
+        while self.clock.now() < next_read {
+            let now = self.clock.now();
+            if self.roster.next_ping().is_some_and(|at| at <= now) {
+                let nodes = self.roster.start_ping(now);
+                session.pinger.post(&Request::Ping { nodes });
+            }
+            let next_ping = self.roster.next_ping().unwrap_or(Time::MAX);
+            let mut wait = next_read.min(next_ping).since(now);
+            // The thread can block on only one connection, and the one with an open ping wins.
+            if session.pinger.unanswered() > 0 {
+                let reply = session.pinger.ping_reply(wait.min(EVENT_CHECK_INTERVAL))?;
+                if let Some(answered) = reply {
+                    self.roster.on_answers(answered);
+                    next_read = now;
+                }
+                wait = Duration::ZERO;
+            }
+            while let Some(event) = session.client.next_event(wait)? {
+                wait = Duration::ZERO;
+                pruned.extend(pruned_members(&event));
+                next_read = next_read.min(read_after_event);
+            }
+        }
+        Ok(pruned)
+    }
+
+    /// Converts an entry of the agent's list. Returns `None` if it has no valid address.
     fn sighting(&self, listed: rpc::Member, agent_name: &Name) -> Option<Sighting> {
-        let status = match &listed.status[..] {
-            b"alive" => Status::Alive,
-            b"leaving" => Status::Leaving,
-            b"left" => Status::Left,
-            b"failed" => Status::Failed,
-            _ => Status::None,
-        };
+        let status = listed.read_status();
         let is_selected = self.selection.includes(&listed);
         let member = Member {
             addr: SocketAddr::new(listed.ip()?, listed.port),
@@ -217,9 +248,9 @@ impl Observer {
         }
         let is_listed = |it: &Sighting| it.is_selected && it.status == Status::Alive;
         let reason = if view.iter().any(is_listed) {
-            "no selected member on another host answers"
+            NoWitness::NobodyAnswers
         } else {
-            "no live member is selected. Compare -tag and -node with 'serf members'"
+            NoWitness::NobodySelected
         };
         if self.logged_wait.replace(reason) != Some(reason) {
             log(Level::Warn, format!("Waiting for a witness: {reason}"));
@@ -258,21 +289,15 @@ fn read_interval(members: usize) -> Duration {
 /// Returns the members of a `member-reap` event that had left. The others had failed, which may have
 /// been an error of a cut-off agent.
 fn pruned_members(event: &Value) -> Vec<Name> {
-    fn text<'a>(record: &'a Value, key: &str) -> Option<&'a [u8]> {
-        match record.get(key)? {
-            Value::Text(bytes) | Value::Blob(bytes) => Some(bytes),
-            _ => None,
-        }
-    }
     let (Some(b"member-reap"), Some(Value::Array(members))) =
-        (text(event, "Event"), event.get("Members"))
+        (bytes_field(event, "Event"), event.get("Members"))
     else {
         return Vec::new();
     };
     let left = members
         .iter()
-        .filter(|it| text(it, "Status") == Some(b"left"));
-    left.filter_map(|it| Some(text(it, "Name")?.to_vec()))
+        .filter(|it| bytes_field(it, "Status") == Some(b"left"));
+    left.filter_map(|it| Some(bytes_field(it, "Name")?.to_vec()))
         .collect()
 }
 

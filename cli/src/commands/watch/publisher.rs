@@ -1,4 +1,8 @@
 //! The main thread: renders each list, installs the output and runs the command.
+//!
+//! An output is first *wanted*, and then *installed* once it has passed the check and is written.
+//! Whatever fails leaves the installed output in place, and the `Schedule` retries the step. The
+//! command always gets the installed output, never a newer one that the check has not accepted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,9 +11,9 @@ use villein_core::Time;
 
 use super::mailbox::{Mail, Mailbox};
 use super::member::Member;
-use super::schedule::{Schedule, Step};
+use super::schedule::{Due, Schedule, Step};
 use super::target::Target;
-use super::template::{LeftOut, Renderer};
+use super::template::{LeftOut, Renderer, Rendering};
 use super::{Clock, Error, Level, folded, log};
 
 /// Turns lists into outputs and runs.
@@ -52,7 +56,7 @@ impl Publisher {
     /// Publishes every list until a signal ends the watcher.
     pub(super) fn keep_current(mut self) -> Result<(), Error> {
         loop {
-            let due = self.schedule.next().map_or(Time::MAX, |(at, _)| at);
+            let due = self.schedule.next().map_or(Time::MAX, |due| due.at);
             let wait = due.since(self.clock.now());
             let mail = self.mailbox.take(wait, Mail::has_news);
             if mail.must_stop || mail.fatal.is_some() {
@@ -62,7 +66,10 @@ impl Publisher {
                 {
                     log(Level::Err, error);
                 }
-                return mail.fatal.map_or(Ok(()), |it| Err(Error::Fatal(it)));
+                return match mail.fatal {
+                    Some(error) => Err(Error::Fatal(error)),
+                    None => Ok(()),
+                };
             }
             if mail.must_reload {
                 self.reload();
@@ -71,7 +78,7 @@ impl Publisher {
                 self.list = mail.list.or_else(|| self.list.take());
                 self.update_output();
             }
-            if let Some((at, step)) = self.schedule.next()
+            if let Some(Due { at, step }) = self.schedule.next()
                 && at <= self.clock.now()
             {
                 self.attempt(step);
@@ -149,7 +156,7 @@ impl Publisher {
     }
 
     fn render(&mut self, list: &[Member]) -> Result<Arc<[u8]>, String> {
-        let (output, left_out) = self.renderer.render(list);
+        let Rendering { output, left_out } = self.renderer.render(list);
         for (reason, names) in &left_out {
             if self.left_out.get(reason) != Some(names) {
                 log(Level::Warn, format!("Left out {}: {reason}", folded(names)));
@@ -192,8 +199,10 @@ impl Publisher {
     }
 
     fn run_command(&self) -> Result<(), String> {
-        let run = |output| self.target.run_command(output);
-        self.installed.as_ref().map_or(Ok(()), run)
+        match &self.installed {
+            Some(output) => self.target.run_command(output),
+            None => Ok(()),
+        }
     }
 }
 

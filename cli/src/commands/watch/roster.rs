@@ -137,7 +137,11 @@ impl Roster {
     /// Returns when [`Self::start_ping`] is due, if pings are needed.
     pub(super) fn next_ping(&self) -> Option<Time> {
         let is_needed = self.awaited.is_some() || self.misses_somebody();
-        self.witnesses.next_round().filter(|_| is_needed)
+        if is_needed {
+            self.witnesses.next_round()
+        } else {
+            None
+        }
     }
 
     /// Returns the members to ping now.
@@ -286,8 +290,9 @@ impl Roster {
         for (name, entry) in &mut self.entries {
             if let Some(missing) = &mut entry.missing
                 && self.is_holding
-                && !std::mem::replace(&mut missing.is_logged_as_held, true)
+                && !missing.is_logged_as_held
             {
+                missing.is_logged_as_held = true;
                 let held = self.changes.entry(Change::Held).or_default();
                 held.push(name.clone());
             }

@@ -10,7 +10,7 @@ use villein_core::Time;
 
 /// Changes within this time cause one run of the command.
 pub(super) const BATCH_TIME: Duration = Duration::from_secs(1);
-/// The delay of a run. It leaves the observer time for a last look at the end of the batch.
+/// The delay of a run. It leaves the observer time for a last read at the end of the batch.
 const RUN_DELAY: Duration = BATCH_TIME.saturating_add(Duration::from_millis(200));
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
@@ -22,6 +22,13 @@ pub(super) enum Step {
     Install,
     /// Run the command with the installed output.
     Run,
+}
+
+/// A step and its time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Due {
+    pub(super) at: Time,
+    pub(super) step: Step,
 }
 
 /// When each step is due.
@@ -53,10 +60,14 @@ impl Schedule {
     }
 
     /// Returns the step that is due first, so that a stream of changes cannot starve the command.
-    pub(super) fn next(&self) -> Option<(Time, Step)> {
-        let install = self.install.due.map(|at| (at, Step::Install));
-        let run = self.run.due.map(|at| (at, Step::Run));
-        install.into_iter().chain(run).min_by_key(|(at, _)| *at)
+    pub(super) fn next(&self) -> Option<Due> {
+        let (at, step) = match (self.install.due, self.run.due) {
+            (Some(install), Some(run)) if run < install => (run, Step::Run),
+            (Some(install), _) => (install, Step::Install),
+            (None, Some(run)) => (run, Step::Run),
+            (None, None) => return None,
+        };
+        Some(Due { at, step })
     }
 
     pub(super) const fn is_install_pending(&self) -> bool {
@@ -103,7 +114,10 @@ mod tests {
         assert_eq!(delays, [1, 2, 4, 8, 10, 10]);
         assert_eq!(
             schedule.next(),
-            Some((Time::from_millis(10_000), Step::Run))
+            Some(Due {
+                at: Time::from_millis(10_000),
+                step: Step::Run
+            })
         );
         schedule.finish(Step::Run);
         assert_eq!(schedule.next(), None);
@@ -115,7 +129,13 @@ mod tests {
         let mut schedule = Schedule::default();
         schedule.retry(Step::Install, Time::ZERO);
         schedule.request(Step::Install, Time::from_millis(5));
-        assert_eq!(schedule.next(), Some((Time::from_millis(5), Step::Install)));
+        assert_eq!(
+            schedule.next(),
+            Some(Due {
+                at: Time::from_millis(5),
+                step: Step::Install
+            })
+        );
     }
 
     #[test]
@@ -133,7 +153,7 @@ mod tests {
         for millis in (0..4_000).step_by(500) {
             let now = Time::from_millis(millis);
             schedule.request(Step::Install, now);
-            while let Some((_, step)) = schedule.next().filter(|(at, _)| *at <= now) {
+            while let Some(Due { step, .. }) = schedule.next().filter(|due| due.at <= now) {
                 schedule.finish(step);
                 match step {
                     Step::Install => schedule.request(Step::Run, now),

@@ -1,4 +1,7 @@
 //! Where an output goes: the check, the file or standard output, and the command.
+//!
+//! These are the watcher's effects on its host. `publisher.rs` calls them in that order, and decides
+//! what follows an error. A file that has the right content already is not touched.
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
@@ -37,7 +40,10 @@ impl Target {
         if self.check.as_ref().is_some_and(|it| it.trim().is_empty()) {
             return Err("-check is empty, so it would accept every file".into());
         }
-        self.command.first().map_or(Ok(()), |it| find_program(it))
+        match self.command.first() {
+            Some(program) => find_program(program),
+            None => Ok(()),
+        }
     }
 
     /// Returns `true` if there is a file to write, and it does not exist.
@@ -66,7 +72,8 @@ impl Target {
         // find it. It has the same name, because some checks go by the extension.
         let unwritable = |error| {
             let folder = env::temp_dir();
-            let (folder, error) = (folder.display(), os_error(&error));
+            let folder = folder.display();
+            let error = os_error(&error);
             format!("cannot write the file for the check to {folder}: {error}")
         };
         let folder = tempfile::tempdir().map_err(unwritable)?;

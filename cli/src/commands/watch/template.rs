@@ -27,6 +27,13 @@ const SEARCH_TIME_MAX: Duration = Duration::from_secs(5);
 /// The names of the members that an output omits, by reason.
 pub(super) type LeftOut = BTreeMap<String, Vec<Name>>;
 
+/// The result of rendering a list.
+pub(super) struct Rendering {
+    /// The text, or the reason why there is none.
+    pub(super) output: Result<Vec<u8>, String>,
+    pub(super) left_out: LeftOut,
+}
+
 /// The format of the output.
 pub(super) enum Renderer {
     /// The lines that member handlers read.
@@ -52,10 +59,11 @@ impl Renderer {
         Ok(())
     }
 
-    /// Returns the output or the reason why there is none, and the members that it omits.
-    pub(super) fn render(&self, list: &[Member]) -> (Result<Vec<u8>, String>, LeftOut) {
+    /// Renders the members that can be rendered.
+    pub(super) fn render(&self, list: &[Member]) -> Rendering {
         let mut left_out = LeftOut::new();
-        (self.render_usable(list, &mut left_out), left_out)
+        let output = self.render_usable(list, &mut left_out);
+        Rendering { output, left_out }
     }
 
     fn render_usable(&self, list: &[Member], left_out: &mut LeftOut) -> Result<Vec<u8>, String> {
@@ -82,7 +90,9 @@ impl Renderer {
             Err(error) if !plain.is_empty() => error,
             result => return result,
         };
-        let (began, mut usable) = (stopwatch(), Vec::new());
+        // The error does not say which member has caused it, so each is tried alone.
+        let began = stopwatch();
+        let mut usable = Vec::new();
         for member in plain {
             if began.elapsed() > SEARCH_TIME_MAX {
                 return Err(error);
@@ -147,9 +157,10 @@ fn decode(bytes: &[u8]) -> Result<String, usize> {
     };
     let (pairs, rest) = bytes.as_chunks();
     let units = Vec::from_iter(pairs.iter().copied().map(unit));
-    let text = String::from_utf16(&units).ok();
-    text.filter(|it| rest.is_empty() && !it.contains('\0'))
-        .ok_or(1)
+    match String::from_utf16(&units) {
+        Ok(text) if rest.is_empty() && !text.contains('\0') => Ok(text),
+        _ => Err(1),
+    }
 }
 
 #[cfg(test)]

@@ -72,8 +72,13 @@ impl Witnesses {
 
     /// Returns when the next round may start, or `None` if one is open or there is nobody to ask.
     pub(super) fn next_round(&self) -> Option<Time> {
-        let at = self.last_round.map_or(Time::ZERO, |it| it + ROUND_INTERVAL);
-        (self.has_candidates() && !self.is_round_open).then_some(at)
+        if !self.has_candidates() || self.is_round_open {
+            return None;
+        }
+        match self.last_round {
+            Some(last) => Some(last + ROUND_INTERVAL),
+            None => Some(Time::ZERO),
+        }
     }
 
     /// Starts a round, and returns the members to ping.

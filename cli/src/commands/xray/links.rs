@@ -1,7 +1,13 @@
-//! Tests from outside who reaches whom by UDP. Helpers hide a broken link, so beliefs do not show it.
+//! Tests from outside who reaches whom by UDP. Indirect probes hide a broken link, so the member
+//! lists do not show it.
 //!
-//! A member of Serf forwards a query to another one, which acknowledges it here. That tests one
-//! direction and takes no gossip. Any other member is asked for an indirect ping, which tests both.
+//! Each member that has answered is a [`Prober`], and gets one request per round. A member of Serf
+//! forwards a query to another one, which acknowledges it here. That tests one direction and takes
+//! no gossip. Any other member is asked for an indirect ping, which tests both.
+//!
+//! 1. A query for each prober itself shows which of them acknowledge queries.
+//! 2. Each prober tries its targets in turn: with relays if it can, and then with pings.
+//! 3. The ends of the failed links are checked again, because a restart resembles a lost link.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{
@@ -22,7 +28,8 @@ use villein_daemon::sys::wait_readable;
 
 use super::ask::random;
 use super::picture::{Finding, Kind, Observer, Picture};
-use super::walk::{Member, Progress, Survey};
+use super::progress::Progress;
+use super::walk::{Member, Survey};
 use crate::commands::stopwatch;
 use crate::go;
 
@@ -45,20 +52,40 @@ pub(super) struct Link {
     pub(super) took: Option<Duration>,
 }
 
-/// The tested links. Those of a member that does not answer by UDP are missing.
+/// The tested links, by sender and receiver. Those of a member that does not answer by UDP are
+/// missing.
 pub(super) type Links = BTreeMap<(Member, Member), Link>;
 
 /// A member that is asked to reach the others, one per round.
-struct Helper<'s> {
+struct Prober<'s> {
     own: Observer<'s>,
-    /// The places of the helpers that it has yet to reach.
+    /// The indexes of the probers that it has yet to reach.
     targets: VecDeque<usize>,
+    /// By the index of the target.
     tries: BTreeMap<usize, Tries>,
     /// `true` if it acknowledges a query from here.
     acks: bool,
-    /// Whether it forwards queries. Older Villein agents do not.
-    forwards: Option<bool>,
+    forwards: Forwards,
+    /// `true` if any request to it was answered.
     is_heard: bool,
+}
+
+/// Whether a prober forwards queries. Older Villein agents do not.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Forwards {
+    Unknown,
+    Yes,
+    /// A ping has passed a link on which all relays were lost.
+    No,
+}
+
+/// The answer to a request.
+#[derive(Clone, Copy)]
+enum Answer {
+    /// With the time since the request.
+    Ack(Duration),
+    /// The prober has pinged its target in vain.
+    Nack,
 }
 
 /// The requests about one link, and their answers.
@@ -72,11 +99,11 @@ struct Tries {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Request {
-    /// A query for the helper itself.
+    /// A query for the prober itself.
     Query,
-    /// A query that it forwards to the helper at this place.
+    /// A query that it forwards to the prober at this index.
     Relay(usize),
-    /// An indirect ping of that helper.
+    /// An indirect ping of that prober.
     Ping(usize),
 }
 
@@ -87,105 +114,112 @@ pub(super) fn test(survey: &Survey<'_>, picture: &mut Picture) -> Result<Links, 
         return Ok(Links::new());
     };
     let failed = |error: io::Error| format!("Error testing the links: {}", go::os_error(&error));
-    let helper = |(place, own): (usize, &Observer<'_>)| {
-        let others = (place + 1..observers.len()).chain(0..place);
-        // A member is only asked to send to an address that it lists itself.
-        let is_listed = |&other: &usize| {
-            survey.addr(own.view.cell(observers[other].member)) == Some(observers[other].addr)
-        };
-        Helper {
-            own: observers[place],
-            targets: others.filter(is_listed).take(TARGETS_MAX).collect(),
-            tries: BTreeMap::new(),
-            acks: false,
-            forwards: None,
-            is_heard: false,
-        }
-    };
-    let mut helpers = Vec::from_iter(observers.iter().enumerate().map(helper));
+    let new_prober = |index| Prober::new(survey, &observers, index);
+    let mut probers = Vec::from_iter((0..observers.len()).map(new_prober));
     let mut socket = Socket::new(survey, first).map_err(failed)?;
-    run(&mut socket, &mut helpers).map_err(failed)?;
-    picture.stopped = recheck(&mut socket, &mut helpers).map_err(failed)?;
-    let (mut links, mut problems) = (Links::new(), Problems::new());
-    let (heard, silent): (Vec<_>, Vec<_>) = helpers
-        .iter()
-        .filter(|helper| !picture.stopped.contains(&helper.own.member))
-        .partition(|helper| helper.is_heard);
-    for helper in &heard {
-        helper.judge(&helpers, &mut links, &mut problems);
+    run(&mut socket, &mut probers).map_err(failed)?;
+    picture.stopped = recheck(&mut socket, &mut probers).map_err(failed)?;
+    Ok(add_findings(picture, &probers))
+}
+
+/// Adds the findings about silent probers and bad links to the picture, and returns all links.
+fn add_findings(picture: &mut Picture, probers: &[Prober<'_>]) -> Links {
+    let mut links = Links::new();
+    let mut problems = Problems::new();
+    let mut heard = 0;
+    let mut silent = Vec::new();
+    for prober in probers {
+        if picture.stopped.contains(&prober.own.member) {
+            continue;
+        }
+        if prober.is_heard {
+            heard += 1;
+            prober.judge(probers, &mut links, &mut problems);
+        } else {
+            silent.push(prober.own.member);
+        }
     }
-    let silent = Vec::from_iter(silent.iter().map(|helper| helper.own.member));
-    if silent.len() > heard.len().max(1) {
-        let names = picture.names.list(silent.iter().copied(), false);
+    // If most are silent, the cause is more likely on this host.
+    if silent.len() > heard.max(1) {
+        let names = picture.names.short_list(silent.iter().copied());
         let text = format!(
             "this host gets no UDP answer from {names}, so their links are not tested. Check its own firewall, or ask from another host"
         );
-        picture
-            .findings
-            .push(Finding::new(Kind::Link, None, text).with(silent));
-    } else if helpers.len() > 1 {
+        let finding = Finding::new(Kind::Link, None, text).with(silent);
+        picture.findings.push(finding);
+    } else if probers.len() > 1 {
         let text = "does not answer this host by UDP, so its own links are not tested";
         let finding = |member| Finding::new(Kind::Link, Some(member), text.to_owned());
         picture.findings.extend(silent.into_iter().map(finding));
     }
-    for (problem, links) in problems {
-        let rank = |(is_receiver, member)| (is_receiver, picture.names.order(member));
-        let groups = group_links(links, rank).into_iter();
-        let findings = Vec::from_iter(groups.map(|group| problem.finding(picture, &group)));
-        picture.findings.extend(findings);
+    for (problem, bad_links) in problems {
+        let rank = |end: End| (end.role, picture.names.order(end.member));
+        for (near, far) in group_links(bad_links, rank) {
+            let finding = problem.finding(picture, &near, &far);
+            picture.findings.push(finding);
+        }
     }
-    Ok(links)
+    links
 }
 
 /// Sends all requests, and waits for their answers.
-fn run(socket: &mut Socket<'_>, helpers: &mut [Helper<'_>]) -> io::Result<()> {
+fn run(socket: &mut Socket<'_>, probers: &mut [Prober<'_>]) -> io::Result<()> {
     for _ in 0..RELAYS {
-        socket.round(helpers, |helper, _| {
-            (!helper.acks && helper.own.view.query_time.is_some()).then_some(Request::Query)
+        socket.round(probers, |prober, _| {
+            let runs_serf = prober.own.view.query_time.is_some();
+            if runs_serf && !prober.acks {
+                Some(Request::Query)
+            } else {
+                None
+            }
         })?;
     }
-    let left = |helpers: &[Helper<'_>]| helpers.iter().map(|it| it.targets.len()).sum::<usize>();
-    let (all, began, mut progress) = (left(helpers), stopwatch(), Progress::new());
-    while left(helpers) > 0 {
-        progress.show(all - left(helpers), all, "links tested");
-        socket.round(helpers, Helper::next_request)?;
-        for helper in &mut *helpers {
-            let tries = &helper.tries;
+    let left = |probers: &[Prober<'_>]| probers.iter().map(|it| it.targets.len()).sum::<usize>();
+    let all = left(probers);
+    let began = stopwatch();
+    let mut progress = Progress::new();
+    while left(probers) > 0 {
+        progress.show(all - left(probers), all, "links tested");
+        socket.round(probers, Prober::next_request)?;
+        for prober in &mut *probers {
+            let tries = &prober.tries;
             let is_done = |to: &usize| tries.get(to).is_some_and(Tries::is_done);
-            helper.targets.retain(|to| !is_done(to));
-            if !helper.is_heard && began.elapsed() > PATIENCE {
-                helper.targets.clear();
+            prober.targets.retain(|to| !is_done(to));
+            if !prober.is_heard && began.elapsed() > PATIENCE {
+                prober.targets.clear();
             }
         }
     }
     let last = stopwatch();
-    let is_open = |helper: &Helper<'_>| helper.tries.values().any(Tries::is_undecided);
-    while last.elapsed() < PATIENCE && helpers.iter().any(is_open) {
-        socket.collect(stopwatch() + ROUND, helpers)?;
+    let is_open = |prober: &Prober<'_>| prober.tries.values().any(Tries::is_undecided);
+    while last.elapsed() < PATIENCE && probers.iter().any(is_open) {
+        socket.collect(stopwatch() + ROUND, probers)?;
     }
     Ok(())
 }
 
 /// Tells a restart from a lost link. Returns the members that have stopped, and discards their
 /// results. Other failed links get one more ping, in case a member is back at the same address.
-fn recheck(socket: &mut Socket<'_>, helpers: &mut [Helper<'_>]) -> io::Result<Vec<Member>> {
-    let mut stopped = discard_stopped(socket.survey, helpers);
-    for helper in &mut *helpers {
-        helper.targets = failed_targets(helper).collect();
+fn recheck(socket: &mut Socket<'_>, probers: &mut [Prober<'_>]) -> io::Result<Vec<Member>> {
+    let mut stopped = discard_stopped(socket.survey, probers);
+    for prober in &mut *probers {
+        prober.targets = failed_targets(prober).collect();
     }
-    while helpers.iter().any(|helper| !helper.targets.is_empty()) {
-        socket.round(helpers, |helper, _| {
-            helper.targets.front().copied().map(Request::Ping)
+    while probers.iter().any(|prober| !prober.targets.is_empty()) {
+        socket.round(probers, |prober, _| {
+            prober.targets.front().copied().map(Request::Ping)
         })?;
-        helpers.iter_mut().for_each(|it| _ = it.targets.pop_front());
+        for prober in &mut *probers {
+            prober.targets.pop_front();
+        }
     }
     // In a rolling restart, the next member may have stopped during these pings.
-    stopped.extend(discard_stopped(socket.survey, helpers));
+    stopped.extend(discard_stopped(socket.survey, probers));
     Ok(stopped)
 }
 
-fn failed_targets(helper: &Helper<'_>) -> impl Iterator<Item = usize> {
-    helper
+fn failed_targets(prober: &Prober<'_>) -> impl Iterator<Item = usize> {
+    prober
         .tries
         .iter()
         .filter(|(_, it)| it.passed.is_none())
@@ -193,22 +227,22 @@ fn failed_targets(helper: &Helper<'_>) -> impl Iterator<Item = usize> {
 }
 
 /// Returns the ends of failed links that no longer answer over TCP, and discards all their links.
-fn discard_stopped(survey: &Survey<'_>, helpers: &mut [Helper<'_>]) -> Vec<Member> {
+fn discard_stopped(survey: &Survey<'_>, probers: &mut [Prober<'_>]) -> Vec<Member> {
     let mut stopped = BTreeSet::new();
-    for (from, helper) in helpers.iter().enumerate() {
-        stopped.extend(failed_targets(helper).flat_map(|to| [from, to]));
+    for (from, prober) in probers.iter().enumerate() {
+        stopped.extend(failed_targets(prober).flat_map(|to| [from, to]));
     }
-    stopped.retain(|&place| {
-        let own = helpers[place].own;
+    stopped.retain(|&index| {
+        let own = probers[index].own;
         let name = survey.members[own.member].name.clone();
         survey.asker.is_gone(own.addr, name, own.view.is_plain)
     });
-    for (from, helper) in helpers.iter_mut().enumerate() {
-        helper
+    for (from, prober) in probers.iter_mut().enumerate() {
+        prober
             .tries
             .retain(|to, _| !stopped.contains(&from) && !stopped.contains(to));
     }
-    stopped.iter().map(|&it| helpers[it].own.member).collect()
+    stopped.iter().map(|&it| probers[it].own.member).collect()
 }
 
 impl Tries {
@@ -224,11 +258,31 @@ impl Tries {
     }
 }
 
-impl Helper<'_> {
-    fn next_request(&self, helpers: &[Helper<'_>]) -> Option<Request> {
+impl<'s> Prober<'s> {
+    /// Returns the observer at this index as a prober. Its targets start with the next one, so that
+    /// each member is the target of one prober at a time.
+    fn new(survey: &Survey<'_>, observers: &[Observer<'s>], index: usize) -> Self {
+        let own = observers[index];
+        let others = (index + 1..observers.len()).chain(0..index);
+        // A member is only asked to send to an address that it lists itself.
+        let is_listed = |&other: &usize| {
+            let other = observers[other];
+            survey.addr(own.view.cell(other.member)) == Some(other.addr)
+        };
+        Self {
+            own,
+            targets: others.filter(is_listed).take(TARGETS_MAX).collect(),
+            tries: BTreeMap::new(),
+            acks: false,
+            forwards: Forwards::Unknown,
+            is_heard: false,
+        }
+    }
+
+    fn next_request(&self, probers: &[Prober<'_>]) -> Option<Request> {
         let &to = self.targets.front()?;
         let relays = self.tries.get(&to).map_or(0, |tries| tries.relays);
-        let can_relay = self.acks && helpers[to].acks && self.forwards != Some(false);
+        let can_relay = self.acks && probers[to].acks && self.forwards != Forwards::No;
         Some(if can_relay && relays < RELAYS {
             Request::Relay(to)
         } else {
@@ -244,87 +298,121 @@ impl Helper<'_> {
         }
     }
 
-    /// Records the answer to a request. A nack has no time.
-    fn on_answer(&mut self, request: Request, took: Option<Duration>) {
+    fn on_answer(&mut self, request: Request, answer: Answer) {
         self.is_heard = true;
         let (Request::Relay(to) | Request::Ping(to)) = request else {
             self.acks = true;
             return;
         };
-        let (tries, is_one_way) = (
-            self.tries.entry(to).or_default(),
-            request == Request::Relay(to),
-        );
-        if took.is_none() {
+        let tries = self.tries.entry(to).or_default();
+        let Answer::Ack(took) = answer else {
             tries.has_nack = true;
             return;
-        }
-        tries.passed.get_or_insert(Link { is_one_way, took });
-        if is_one_way || tries.relays == RELAYS {
-            self.forwards.get_or_insert(is_one_way);
+        };
+        let is_one_way = request == Request::Relay(to);
+        tries.passed.get_or_insert(Link {
+            is_one_way,
+            took: Some(took),
+        });
+        if self.forwards == Forwards::Unknown {
+            if is_one_way {
+                self.forwards = Forwards::Yes;
+            } else if tries.relays == RELAYS {
+                self.forwards = Forwards::No;
+            }
         }
     }
 
     /// Adds its links to `links`, and the bad ones to `problems`.
-    fn judge(&self, helpers: &[Self], links: &mut Links, problems: &mut Problems) {
+    fn judge(&self, probers: &[Self], links: &mut Links, problems: &mut Problems) {
         let from = self.own.member;
-        for (&place, tries) in &self.tries {
-            let to = helpers[place].own.member;
-            // Lost relays show a direction only if the member forwards others.
-            let is_one_way = tries.relays == RELAYS && self.forwards == Some(true);
-            let lost = tries.has_nack.then_some(Link {
-                is_one_way,
-                took: None,
-            });
-            links.extend(tries.passed.or(lost).map(|link| ((from, to), link)));
-            let problem = match (tries.passed, lost) {
-                (Some(_), _) => continue,
-                (None, None) => Problem::Undecided,
-                _ if is_one_way => Problem::OneWay,
-                _ => Problem::RoundTrip,
+        for (&index, tries) in &self.tries {
+            let to = probers[index].own.member;
+            if let Some(link) = tries.passed {
+                links.insert((from, to), link);
+                continue;
+            }
+            let problem = if tries.has_nack {
+                // Lost relays show a direction only if the member forwards others.
+                let is_one_way = tries.relays == RELAYS && self.forwards == Forwards::Yes;
+                let took = None;
+                links.insert((from, to), Link { is_one_way, took });
+                if is_one_way {
+                    Problem::OneWay
+                } else {
+                    Problem::RoundTrip
+                }
+            } else {
+                Problem::Undecided
+            };
+            let sender = End {
+                role: Role::Sender,
+                member: from,
+            };
+            let receiver = End {
+                role: Role::Receiver,
+                member: to,
             };
             problems
                 .entry(problem)
                 .or_default()
-                .push(((false, from), (true, to)));
+                .push((sender, receiver));
         }
     }
 }
 
-/// One end of a bad link: whether it is the receiver, and the member.
-type End = (bool, Member);
+/// One end of a bad link.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct End {
+    role: Role,
+    member: Member,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Role {
+    Sender,
+    Receiver,
+}
+
+/// The bad links, by what is known about them.
 type Problems = BTreeMap<Problem, Vec<(End, End)>>;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Problem {
+    /// The ping or its ack is lost.
     RoundTrip,
+    /// Packets from the sender to the receiver are lost.
     OneWay,
+    /// Neither an ack nor a nack has arrived.
     Undecided,
 }
 
 impl Problem {
-    /// Returns one finding for all links between two groups.
-    fn finding(self, picture: &Picture, (near, far): &(Vec<End>, Vec<End>)) -> Finding {
-        let members = |ends: &[End]| Vec::from_iter(ends.iter().map(|&(_, member)| member));
-        let ((is_receiver, member), same, far) = (near[0], members(&near[1..]), members(far));
-        let names = picture.names.list(far.iter().copied(), false);
+    /// Returns one finding for all links between two groups. It is about the first of the `near`
+    /// ends.
+    fn finding(self, picture: &Picture, near: &[End], far: &[End]) -> Finding {
+        let members = |ends: &[End]| Vec::from_iter(ends.iter().map(|end| end.member));
+        let End { role, member } = near[0];
+        let same = members(&near[1..]);
+        let far = members(far);
+        let names = picture.names.short_list(far.iter().copied());
         let lost = "get no answer: UDP is lost on the way there or back";
-        let mut text = match (self, is_receiver) {
-            (Self::RoundTrip, false) => format!("its pings to {names} {lost}"),
-            (Self::RoundTrip, true) => format!("pings to it from {names} {lost}"),
-            (Self::OneWay, false) => format!("its UDP does not reach {names}"),
-            (Self::OneWay, true) => format!("UDP from {names} does not reach it"),
-            (Self::Undecided, false) => {
+        let mut text = match (self, role) {
+            (Self::RoundTrip, Role::Sender) => format!("its pings to {names} {lost}"),
+            (Self::RoundTrip, Role::Receiver) => format!("pings to it from {names} {lost}"),
+            (Self::OneWay, Role::Sender) => format!("its UDP does not reach {names}"),
+            (Self::OneWay, Role::Receiver) => format!("UDP from {names} does not reach it"),
+            (Self::Undecided, Role::Sender) => {
                 format!("did not say whether it reaches {names}. Try again")
             }
-            (Self::Undecided, true) => {
+            (Self::Undecided, Role::Receiver) => {
                 format!("{names} did not say whether they reach it. Try again")
             }
         };
         if !same.is_empty() {
             text += &format!(
                 "; the same for {}",
-                picture.names.list(same.iter().copied(), false)
+                picture.names.short_list(same.iter().copied())
             );
         }
         Finding::new(Kind::Link, Some(member), text).with([same, far].concat())
@@ -336,9 +424,18 @@ struct Socket<'s> {
     survey: &'s Survey<'s>,
     socket: UdpSocket,
     asker: ReplyTo,
-    /// The number of the first request, and each request with its helper's place and its time.
-    base: u32,
-    sent: Vec<(usize, Request, Instant)>,
+    /// The id of the first request. An answer's id minus this is its index in `sent`.
+    first_id: u32,
+    sent: Vec<Sent>,
+}
+
+/// A request that has been sent.
+#[derive(Clone, Copy)]
+struct Sent {
+    /// The index of its receiver.
+    prober: usize,
+    request: Request,
+    at: Instant,
 }
 
 impl<'s> Socket<'s> {
@@ -356,10 +453,10 @@ impl<'s> Socket<'s> {
         socket.set_read_timeout(Some(ROUND))?;
         // Consul answers only to a name, which has the datacenter behind a dot in its WAN pool.
         let name = survey.members[member.member].name.to_string();
-        let name = name.rsplit_once('.').map_or_else(
-            || "serf-xray".to_owned(),
-            |(_, place)| format!("serf-xray.{place}"),
-        );
+        let name = match name.rsplit_once('.') {
+            Some((_, datacenter)) => format!("serf-xray.{datacenter}"),
+            None => "serf-xray".to_owned(),
+        };
         let asker = ReplyTo {
             addr: socket.local_addr()?.into(),
             node: Name::from(name.as_str()),
@@ -368,7 +465,7 @@ impl<'s> Socket<'s> {
             survey,
             socket,
             asker,
-            base: u32::from_le_bytes(random()),
+            first_id: u32::from_le_bytes(random()),
             sent: Vec::new(),
         })
     }
@@ -381,17 +478,16 @@ impl<'s> Socket<'s> {
         Query::bare_ping(time, QueryId(id), self.asker.clone())
     }
 
-    fn message(&self, helpers: &[Helper<'_>], place: usize, request: Request) -> Message {
-        let id = self.base.wrapping_add(self.sent.len() as u32);
+    /// Returns the next request to the prober at this index.
+    fn message(&self, probers: &[Prober<'_>], index: usize, request: Request) -> Message {
+        let id = self.first_id.wrapping_add(self.sent.len() as u32);
         let (Request::Relay(target) | Request::Ping(target)) = request else {
-            let query = self.query(&helpers[place].own, id);
+            let query = self.query(&probers[index].own, id);
             return Message::Serf(SerfMessage::Query(query.into()));
         };
-        let own = &helpers[target].own;
-        let (to, node) = (
-            own.addr.into(),
-            self.survey.members[own.member].name.clone(),
-        );
+        let own = &probers[target].own;
+        let to = own.addr.into();
+        let node = self.survey.members[own.member].name.clone();
         if request == Request::Relay(target) {
             let query = self.query(own, id);
             let relay = RelayedPing { to, node, query };
@@ -406,22 +502,24 @@ impl<'s> Socket<'s> {
         })
     }
 
-    /// Sends each helper its request, and collects answers until the round ends.
+    /// Sends each prober its request, and collects answers until the round ends.
     fn round<'h>(
         &mut self,
-        helpers: &mut [Helper<'h>],
-        request: impl Fn(&Helper<'h>, &[Helper<'h>]) -> Option<Request>,
+        probers: &mut [Prober<'h>],
+        request: impl Fn(&Prober<'h>, &[Prober<'h>]) -> Option<Request>,
     ) -> io::Result<()> {
-        let (began, earlier) = (stopwatch(), self.sent.len());
-        for place in 0..helpers.len() {
+        let began = stopwatch();
+        let sent_before = self.sent.len();
+        for index in 0..probers.len() {
             // The requests are spread over a fifth of the round, so that no buffer overflows.
-            let due = ROUND / 5 * place as u32 / helpers.len() as u32;
-            self.collect(began + due, helpers)?;
-            let Some(request) = request(&helpers[place], helpers) else {
+            let due = ROUND / 5 * index as u32 / probers.len() as u32;
+            self.collect(began + due, probers)?;
+            let Some(request) = request(&probers[index], probers) else {
                 continue;
             };
-            let (own, mut part) = (helpers[place].own, Vec::new());
-            Encoding::Memberlist.encode(&self.message(helpers, place, request), &mut part);
+            let own = probers[index].own;
+            let mut part = Vec::new();
+            Encoding::Memberlist.encode(&self.message(probers, index, request), &mut part);
             let form = PacketForm {
                 crc: false,
                 compress: false,
@@ -432,24 +530,30 @@ impl<'s> Socket<'s> {
                 random(),
                 form,
             );
-            helpers[place].on_request(request);
-            self.sent.push((place, request, stopwatch()));
+            probers[index].on_request(request);
+            self.sent.push(Sent {
+                prober: index,
+                request,
+                at: stopwatch(),
+            });
             // A member without a route does not answer, which is its result.
             _ = self.socket.send_to(&packet, own.addr);
         }
-        if self.sent.len() > earlier {
-            self.collect(began + ROUND, helpers)?;
+        if self.sent.len() > sent_before {
+            self.collect(began + ROUND, probers)?;
         }
         Ok(())
     }
 
-    /// Passes the answers to all requests so far to their helpers.
-    fn collect(&self, until: Instant, helpers: &mut [Helper<'_>]) -> io::Result<()> {
-        let (mut buffer, mut incoming) = ([0; 1 << 16], Incoming::default());
-        while let Some(left) = until
-            .checked_duration_since(stopwatch())
-            .filter(|left| !left.is_zero())
-        {
+    /// Passes the answers to all requests so far to their probers.
+    fn collect(&self, until: Instant, probers: &mut [Prober<'_>]) -> io::Result<()> {
+        let mut buffer = [0; 1 << 16];
+        let mut incoming = Incoming::default();
+        loop {
+            let left = until.saturating_duration_since(stopwatch());
+            if left.is_zero() {
+                return Ok(());
+            }
             match wait_readable(&self.socket, left) {
                 Err(error) if matches!(error.kind(), TimedOut | Interrupted) => continue,
                 ready => ready?,
@@ -458,7 +562,7 @@ impl<'s> Socket<'s> {
                 continue;
             };
             let view = self.survey.answers.get(&from);
-            let is_plain = view.is_some_and(|view| view.as_ref().is_ok_and(|view| view.is_plain));
+            let is_plain = matches!(view, Some(Ok(view)) if view.is_plain);
             _ = incoming.open(
                 &buffer[..length],
                 self.survey.asker.envelope(is_plain),
@@ -471,12 +575,16 @@ impl<'s> Socket<'s> {
                     Message::Serf(SerfMessage::Response(response)) => (response.id.0, true),
                     _ => continue,
                 };
-                let number = id.wrapping_sub(self.base) as usize;
-                if let Some(&(place, request, at)) = self.sent.get(number) {
-                    helpers[place].on_answer(request, is_ack.then(|| at.elapsed()));
+                let number = id.wrapping_sub(self.first_id) as usize;
+                if let Some(sent) = self.sent.get(number) {
+                    let answer = if is_ack {
+                        Answer::Ack(sent.at.elapsed())
+                    } else {
+                        Answer::Nack
+                    };
+                    probers[sent.prober].on_answer(sent.request, answer);
                 }
             }
         }
-        Ok(())
     }
 }

@@ -1,31 +1,40 @@
 //! The `serf xray` command: asks each member of any memberlist cluster for its member list, without
-//! joining. docs/reference/serf-xray.md lists the rules that keep this harmless.
-
-// Each module imports only from those that follow it.
-
-mod watch;
-
-mod page;
-
-mod json;
-
-mod text;
-
-mod links;
-
-mod picture;
-
-mod names;
-
-mod walk;
-
-mod servers;
-
-mod shared;
+//! joining. It uses only the core's wire formats, and no node. docs/reference/serf-xray.md lists the
+//! rules that keep this harmless.
+//!
+//! One *scan* asks all members. Their answers come from different moments, so a disagreement is a
+//! *finding* only if a second scan shows it too.
+//!
+//! | File | Job |
+//! |---|---|
+//! | `watch.rs` | Repeats the scan, and prints what changes |
+//! | `page.rs`, `json.rs`, `text.rs` | Show the result |
+//! | `links.rs` | Tests UDP between the members |
+//! | `picture.rs` | Turns the answers into findings, without any I/O |
+//! | `names.rs` | Sorts and shortens the names of members |
+//! | `walk.rs` | Asks all members, and keeps their answers in a `Survey` |
+//! | `servers.rs`, `shared.rs` | Read what only some products have in an answer |
+//! | `ask.rs` | Asks one member |
+//! | `product.rs` | Ports, keys and transports. A new product is a row there |
+//! | `progress.rs` | The progress line on a terminal |
+//!
+//! Each file imports only from those below it. `dev/stress/xray.py` checks the command against
+//! faults of the network, with both kinds of agent, and `dev/stress/xray_products.py` on Consul and
+//! Nomad.
 
 mod ask;
-
+mod json;
+mod links;
+mod names;
+mod page;
+mod picture;
 mod product;
+mod progress;
+mod servers;
+mod shared;
+mod text;
+mod walk;
+mod watch;
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;
@@ -40,9 +49,10 @@ use villein_core::JoinTarget;
 
 use super::{ClientCommand, Failure, run_client, stopwatch};
 use crate::go;
-use crate::output::{Form, OutputArgs, shown};
+use crate::output::{self, Form, OutputArgs, shown};
 use crate::ui;
 use ask::Asker;
+use page::History;
 use picture::{Kind, Picture};
 use product::ProductArgs;
 use walk::{Limits, Survey};
@@ -91,131 +101,158 @@ pub(crate) struct Xray {
 }
 
 const PARALLEL_MAX: u64 = 32;
-/// Time between two looks. One look is not taken at one moment, so only what both show is a finding.
-const SECOND_LOOK: Duration = Duration::from_secs(2);
+/// Time before the scan that confirms the findings.
+const CONFIRM_AFTER: Duration = Duration::from_secs(2);
+
+/// How to print the result.
+#[derive(Clone, Copy)]
+struct Style {
+    form: Form,
+    /// The flag `-all`.
+    all: bool,
+}
 
 /// Runs the command.
 pub(crate) fn run(words: &[OsString]) -> ExitCode {
-    let word = |(place, word): (usize, &OsString)| {
-        let next = words.get(place + 1).and_then(|next| next.to_str());
+    run_client::<Xray>(&with_watch_interval(words))
+}
+
+/// Gives a `-watch` without a value its default. Go's rules have no optional values, so the flag
+/// would otherwise take the address.
+fn with_watch_interval(words: &[OsString]) -> Vec<OsString> {
+    let mut completed = words.to_vec();
+    for (index, word) in words.iter().enumerate() {
+        let next = words.get(index + 1).and_then(|next| next.to_str());
         let has_value = next.is_some_and(|next| go::duration::parse(next).is_ok());
-        let is_bare = (word == "-watch" || word == "--watch") && !has_value;
-        if let Some(number) = next.filter(|next| is_bare && next.parse::<u32>().is_ok()) {
+        if (word != "-watch" && word != "--watch") || has_value {
+            continue;
+        }
+        if let Some(number) = next
+            && number.parse::<u32>().is_ok()
+        {
             ui::warn(format!(
                 "'{number}' is read as an address. To set the interval, write -watch={number}s"
             ));
         }
-        if is_bare {
-            "-watch=5s".into()
-        } else {
-            word.clone()
-        }
-    };
-    run_client::<Xray>(&Vec::from_iter(words.iter().enumerate().map(word)))
+        completed[index] = "-watch=5s".into();
+    }
+    completed
 }
 
 impl ClientCommand for Xray {
     fn run(self, operands: Vec<OsString>) -> Result<(), Failure> {
-        if operands.is_empty()
-            || operands
-                .iter()
-                .any(|word| word.as_encoded_bytes().starts_with(b"-"))
-        {
-            return Err(Failure::Misused(
+        if operands.is_empty() || operands.iter().any(crate::is_flag) {
+            return Err(Failure::BadOperands(
                 "At least one address is needed, and flags must come before it.",
             ));
         }
+        self.check_flags()?;
+        let style = Style {
+            form: self.output.form()?,
+            all: self.all,
+        };
+        let interval = match &self.watch {
+            Some(text) => Some(duration("-watch", text)?),
+            None => None,
+        };
+        let limits = self.limits()?;
+        let asker = Asker::new(&self.product, duration("-timeout", &self.timeout)?)?;
+        if self.links && asker.product.is_tcp_only {
+            let product = asker.product.name;
+            return Err(format!("-links needs UDP, which {product} does not use").into());
+        }
+        let seeds = resolve(&operands, asker.product.port)?;
+        let addresses = Vec::from_iter(operands.iter().map(|word| shown(word.as_encoded_bytes())));
+        let page = match self.report {
+            Some(path) => Some(History::new(path, addresses.join(" "))?),
+            None => None,
+        };
+        let mut survey = Survey::new(&asker, limits);
+        survey.scan(&seeds)?;
+        let last = match interval {
+            Some(interval) => watch::watch(survey, &seeds, interval, style, page)?,
+            None => report_once(survey, &seeds, self.links, style, page)?,
+        };
+        if last.findings.is_empty() {
+            Ok(())
+        } else {
+            Err(Failure::Faults)
+        }
+    }
+}
+
+impl Xray {
+    fn check_flags(&self) -> Result<(), String> {
         if !(1..=PARALLEL_MAX).contains(&self.parallel) {
             return Err(format!(
                 "invalid -parallel {}: expected 1 to {PARALLEL_MAX}",
                 self.parallel
-            )
-            .into());
-        }
-        if self.links && self.watch.is_some() {
-            return Err("-links and -watch cannot be used together"
-                .to_owned()
-                .into());
-        }
-        let form = self.output.form()?;
-        let interval = self
-            .watch
-            .as_deref()
-            .map(|text| duration("-watch", text))
-            .transpose()?;
-        let limits = Limits {
-            parallel: self.parallel as usize,
-            bytes: bytes(&self.budget)?,
-            is_watching: interval.is_some(),
-        };
-        if self.budget.parse().is_ok_and(|bytes: u64| bytes < 10_000) {
-            ui::warn(format!(
-                "-budget={0} means {0} bytes. For megabytes, write -budget={0}MB",
-                self.budget
             ));
         }
-        let asker = Asker::new(&self.product, duration("-timeout", &self.timeout)?)?;
-        if self.links && asker.product.is_tcp_only {
-            return Err(format!(
-                "-links needs UDP, which {} does not use",
-                asker.product.name
-            )
-            .into());
+        if self.links && self.watch.is_some() {
+            return Err("-links and -watch cannot be used together".to_owned());
         }
-        let seeds = resolve(&operands, asker.product.port)?;
-        let heading =
-            Vec::from_iter(operands.iter().map(|word| shown(word.as_encoded_bytes()))).join(" ");
-        let mut page = self
-            .report
-            .map(|path| page::History::new(path, heading))
-            .transpose()?;
-        let mut survey = Survey::new(&asker, limits);
-        survey.look(&seeds)?;
-        let agree = match interval {
-            Some(interval) => watch::watch(survey, &seeds, interval, (form, self.all), page)?,
-            None => {
-                let mut picture = confirmed(&mut survey);
-                let links = self
-                    .links
-                    .then(|| test_links(&mut survey, &seeds, &mut picture))
-                    .transpose()?;
-                match form {
-                    Form::Text => {
-                        ui::print(text::render(&survey, &picture, links.as_ref(), self.all))
-                    }
-                    Form::Json => {
-                        let json =
-                            go::json::render(&json::render(&survey, &picture, links.as_ref()));
-                        ui::print_exact(json.map_err(|error| format!("Encoding error: {error}"))?);
-                    }
-                }
-                if let Some(page) = &mut page {
-                    page.add(&survey, &picture, &[]);
-                    page.write(&survey, &picture)?;
-                }
-                picture.findings.is_empty()
-            }
+        Ok(())
+    }
+
+    fn limits(&self) -> Result<Limits, String> {
+        let budget = &self.budget;
+        let Some(bytes) = parse_size(budget) else {
+            return Err(format!(
+                "invalid -budget '{budget}': expected a size such as 64MB or 500kB"
+            ));
         };
-        if agree { Ok(()) } else { Err(Failure::Faults) }
+        if budget.parse().is_ok_and(|bytes: u64| bytes < 10_000) {
+            ui::warn(format!(
+                "-budget={budget} means {budget} bytes. For megabytes, write -budget={budget}MB"
+            ));
+        }
+        Ok(Limits {
+            parallel: self.parallel as usize,
+            bytes,
+            is_watching: self.watch.is_some(),
+        })
     }
 }
 
-/// Returns the picture with those findings that a second look at their members shows, too.
+/// Goes on from the first scan without `-watch`: confirms the findings, and prints them.
+fn report_once(
+    mut survey: Survey<'_>,
+    seeds: &[SocketAddr],
+    tests_links: bool,
+    style: Style,
+    page: Option<History>,
+) -> Result<Picture, String> {
+    let mut picture = confirmed(&mut survey);
+    let links = if tests_links {
+        Some(test_links(&mut survey, seeds, &mut picture)?)
+    } else {
+        None
+    };
+    match style.form {
+        Form::Text => ui::print(text::render(&survey, &picture, links.as_ref(), style.all)),
+        Form::Json => output::show_json(&json::render(&survey, &picture, links.as_ref()))?,
+    }
+    if let Some(mut page) = page {
+        page.add(&survey, &picture, &[]);
+        page.write(&survey, &picture)?;
+    }
+    Ok(picture)
+}
+
+/// Returns the picture with those findings that a second scan of their members shows, too.
 fn confirmed(survey: &mut Survey<'_>) -> Picture {
     let first = Picture::new(survey);
     if first.findings.is_empty() {
         return first;
     }
-    let involved = BTreeSet::from_iter(
-        first
-            .findings
-            .iter()
-            .flat_map(|finding| &finding.involved)
-            .copied(),
-    );
+    let mut involved = BTreeSet::new();
+    for finding in &first.findings {
+        involved.extend(&finding.involved);
+    }
     if !involved.is_empty() {
-        wait(SECOND_LOOK, || false);
-        survey.look_again(involved);
+        wait(CONFIRM_AFTER, || false);
+        survey.scan_again(involved);
     }
     let mut second = Picture::new(survey);
     second.confirm(&first.keys());
@@ -231,14 +268,10 @@ fn test_links(
     let links = links::test(survey, picture)?;
     if !picture.stopped.is_empty() {
         // If nobody answers any more, the picture has a finding about that.
-        _ = survey.look(seeds);
-        let before = std::mem::replace(picture, confirmed(survey));
-        picture.findings.extend(
-            before
-                .findings
-                .into_iter()
-                .filter(|it| it.kind == Kind::Link),
-        );
+        _ = survey.scan(seeds);
+        let mut before = std::mem::replace(picture, confirmed(survey));
+        before.findings.retain(|it| it.kind == Kind::Link);
+        picture.findings.extend(before.findings);
         picture.stopped = before.stopped;
     }
     Ok(links)
@@ -248,14 +281,18 @@ fn test_links(
 fn wait(time: Duration, is_over: impl Fn() -> bool) {
     const STEP: Duration = Duration::from_millis(50);
     let began = stopwatch();
-    while let Some(left) = time.checked_sub(began.elapsed()).filter(|_| !is_over()) {
+    while let Some(left) = time.checked_sub(began.elapsed())
+        && !is_over()
+    {
         std::thread::park_timeout(left.min(STEP));
     }
 }
 
 /// Returns all addresses of the operands, each once. An unknown host is only a warning if there are others.
 fn resolve(operands: &[OsString], port: u16) -> Result<Vec<SocketAddr>, String> {
-    let (mut seeds, mut unknown, mut names) = (Vec::new(), Vec::new(), TargetNames::default());
+    let mut seeds = Vec::new();
+    let mut unknown = Vec::new();
+    let mut names = TargetNames::default();
     for operand in operands {
         let wrong = |problem| {
             format!(
@@ -271,9 +308,14 @@ fn resolve(operands: &[OsString], port: u16) -> Result<Vec<SocketAddr>, String> 
         let (host, port) = JoinTarget::new(operand.as_encoded_bytes())
             .host_and_port(port)
             .map_err(wrong)?;
-        let found = names.look_up(&host, port);
-        let found = found.map_err(|error| unknown.push(wrong(error)));
-        for addr in found.into_iter().flatten() {
+        let found = match names.look_up(&host, port) {
+            Ok(found) => found,
+            Err(error) => {
+                unknown.push(wrong(error));
+                continue;
+            }
+        };
+        for addr in found {
             if !seeds.contains(&addr) {
                 seeds.push(addr);
             }
@@ -282,7 +324,9 @@ fn resolve(operands: &[OsString], port: u16) -> Result<Vec<SocketAddr>, String> 
     if seeds.is_empty() {
         return Err(unknown.join("\n"));
     }
-    unknown.into_iter().for_each(ui::complain);
+    for problem in unknown {
+        ui::complain(problem);
+    }
     Ok(seeds)
 }
 
@@ -295,28 +339,20 @@ fn duration(flag: &str, text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Parses a size such as `64MB`.
-fn bytes(text: &str) -> Result<usize, String> {
-    let (number, unit) = text.split_at(
-        text.find(|sign: char| !sign.is_ascii_digit())
-            .unwrap_or(text.len()),
-    );
-    let unit = match unit.trim().to_ascii_lowercase().as_str() {
-        "" | "b" => Some(1),
-        "k" | "kb" => Some(1_000),
-        "m" | "mb" => Some(1_000_000),
-        "g" | "gb" => Some(1_000_000_000),
-        "kib" => Some(1 << 10),
-        "mib" => Some(1 << 20),
-        "gib" => Some(1 << 30),
-        _ => None,
+/// Parses a size such as `64MB`. It must be positive.
+fn parse_size(text: &str) -> Option<usize> {
+    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
+    let (number, unit) = text.split_at(digits);
+    let unit: usize = match unit.trim().to_ascii_lowercase().as_str() {
+        "" | "b" => 1,
+        "k" | "kb" => 1_000,
+        "m" | "mb" => 1_000_000,
+        "g" | "gb" => 1_000_000_000,
+        "kib" => 1 << 10,
+        "mib" => 1 << 20,
+        "gib" => 1 << 30,
+        _ => return None,
     };
-    let bytes = number
-        .parse::<usize>()
-        .ok()
-        .zip(unit)
-        .and_then(|(number, unit)| number.checked_mul(unit));
-    bytes
-        .filter(|&bytes| bytes > 0)
-        .ok_or_else(|| format!("invalid -budget '{text}': expected a size such as 64MB or 500kB"))
+    let bytes = unit.checked_mul(number.parse().ok()?)?;
+    if bytes == 0 { None } else { Some(bytes) }
 }

@@ -28,13 +28,17 @@ pub(super) struct ProductArgs {
     label: String,
 }
 
+/// What differs between products.
 pub(super) struct Product {
     pub(super) name: &'static str,
+    /// Its default gossip port.
     pub(super) port: u16,
     /// The keyring file of its usual package. It is read if it exists and no flag has a key.
     keyring: Option<&'static str>,
     /// `true` for dskit's transport, which has no UDP and begins a stream with a byte of its own.
     pub(super) is_tcp_only: bool,
+    /// `true` if it turns encryption on in stages, in which a member has a key and does not use it.
+    pub(super) encrypts_in_stages: bool,
 }
 
 const fn product(name: &'static str, port: u16, keyring: Option<&'static str>) -> Product {
@@ -43,13 +47,20 @@ const fn product(name: &'static str, port: u16, keyring: Option<&'static str>) -
         port,
         keyring,
         is_tcp_only: false,
+        encrypts_in_stages: false,
     }
 }
 
 const PRODUCTS: [Product; 7] = [
     product("serf", 7946, None),
-    product("consul", 8301, Some("/opt/consul/serf/local.keyring")),
-    product("consul-wan", 8302, Some("/opt/consul/serf/remote.keyring")),
+    Product {
+        encrypts_in_stages: true,
+        ..product("consul", 8301, Some("/opt/consul/serf/local.keyring"))
+    },
+    Product {
+        encrypts_in_stages: true,
+        ..product("consul-wan", 8302, Some("/opt/consul/serf/remote.keyring"))
+    },
     product("nomad", 4648, Some("/opt/nomad/data/server/serf.keyring")),
     product("alertmanager", 9094, None),
     product("metallb", 7946, None),
@@ -79,11 +90,15 @@ impl ProductArgs {
     }
 
     pub(super) fn label(&self) -> Result<Vec<u8>, String> {
-        let label =
-            Some(self.label.clone().into_bytes()).filter(|label| label.len() <= LABEL_BYTES_MAX);
-        label.ok_or_else(|| format!("invalid -label: it is longer than {LABEL_BYTES_MAX} bytes"))
+        if self.label.len() > LABEL_BYTES_MAX {
+            return Err(format!(
+                "invalid -label: it is longer than {LABEL_BYTES_MAX} bytes"
+            ));
+        }
+        Ok(self.label.clone().into_bytes())
     }
 
+    /// Returns the keys from the flags, or else from the product's usual file. There may be none.
     pub(super) fn keys(&self, product: &Product) -> Result<Vec<Key>, String> {
         let read = |path: &Path| {
             std::fs::read(path)
@@ -98,7 +113,10 @@ impl ProductArgs {
             ],
             (None, Some(path), None) => listed(path)?,
             (None, None, Some(path)) => vec![metallb_key(&read(path)?)],
-            (None, None, None) => usual.map(listed).transpose()?.unwrap_or_default(),
+            (None, None, None) => match usual {
+                Some(path) => listed(path)?,
+                None => Vec::new(),
+            },
             _ => {
                 return Err(
                     "only one of -encrypt, -keyring-file and -secret-file can be used".to_owned(),
@@ -112,11 +130,15 @@ impl ProductArgs {
 /// Parses a keyring file, or a file with one key. An agent's errors would advise a new key.
 fn keys_in(bytes: &[u8], path: &str) -> Result<Vec<Key>, String> {
     let text = String::from_utf8_lossy(bytes);
-    let alone = Key::from_base64(text.trim_start_matches('\u{feff}').trim());
-    let listed = |_| read_keys(bytes, path).map(|(keys, _)| keys);
-    alone.map(|key| vec![key]).or_else(listed).map_err(|_| {
-        format!("{path}: expected the cluster's keys in base64: one alone, or a JSON list like [\"KEY\"]")
-    })
+    if let Ok(key) = Key::from_base64(text.trim_start_matches('\u{feff}').trim()) {
+        return Ok(vec![key]);
+    }
+    match read_keys(bytes, path) {
+        Ok((keys, _)) => Ok(keys),
+        Err(_) => Err(format!(
+            "{path}: expected the cluster's keys in base64: one alone, or a JSON list like [\"KEY\"]"
+        )),
+    }
 }
 
 /// Returns the key for a secret. Its bytes count as they are, also a line feed.

@@ -1,4 +1,11 @@
 //! Walks from the first member to all that anybody names, and keeps their answers in compact form.
+//!
+//! Each of n members answers with n entries, so the [`Survey`] stores every name and address once.
+//! An answer becomes a [`View`]: a row with a small [`Cell`] for each member. Names and addresses
+//! keep their indexes from one scan to the next, while the answers are replaced.
+//!
+//! The first answer shows what all would cost. If that exceeds `-budget`, the scan asks a random
+//! sample, and the members that somebody does not list as alive.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -10,6 +17,7 @@ use villein_core::{LamportTime, Name, SwimState};
 use villein_page::Belief;
 
 use super::ask::{Asker, Reply, Silence, random};
+use super::progress::Progress;
 use super::servers::{Server, server};
 use super::shared::{self, Shared};
 use crate::commands::stopwatch;
@@ -20,12 +28,14 @@ const NAMES_MAX: usize = 100_000;
 const PROTOCOL_MIN: u8 = 4;
 /// Largest sample of one round of `-watch`.
 const WATCHED_MAX: usize = 50;
-/// Time after which a terminal shows the progress.
-const PROGRESS_AFTER: Duration = Duration::from_millis(500);
 
-/// A place in [`Survey::members`].
+/// An index in [`Survey::members`].
 pub(super) type Member = usize;
 
+/// The answer at each address that was asked.
+type Answers = BTreeMap<SocketAddr, Result<View, Silence>>;
+
+/// The flags that limit a scan.
 #[derive(Clone, Copy)]
 pub(super) struct Limits {
     pub(super) parallel: usize,
@@ -39,8 +49,23 @@ pub(super) struct Listed {
     /// Its best entry. `None` if only Serf's lists have the name, which they keep without an address.
     pub(super) entry: Option<Alive>,
     pub(super) server: Option<Server>,
-    /// The entry's look, whether it is live, and its incarnation.
-    rank: (u32, bool, u32),
+    rank: Rank,
+}
+
+/// Decides which of the entries with one name is the best. Earlier fields count more.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    scan: u32,
+    is_live: bool,
+    incarnation: u32,
+}
+
+/// How a walk goes on after an answer.
+enum Next {
+    /// Ask these addresses too.
+    Ask(Vec<SocketAddr>),
+    /// Wait only for the requests that have been sent.
+    Stop,
 }
 
 /// The entry of one member about another.
@@ -48,7 +73,7 @@ pub(super) struct Listed {
 pub(super) struct Cell {
     pub(super) belief: Belief,
     pub(super) incarnation: u32,
-    /// A place in [`Survey::addrs`] plus one, or 0.
+    /// An index in [`Survey::addrs`] plus one, or 0.
     addr: u32,
 }
 
@@ -94,21 +119,21 @@ impl View {
     }
 }
 
-/// The answers of the last look, and the names of all looks.
+/// The answers of the last scan, and the names of all scans.
 pub(super) struct Survey<'a> {
     pub(super) asker: &'a Asker,
     limits: Limits,
     pub(super) members: Vec<Listed>,
-    places: BTreeMap<Name, Member>,
+    indexes: BTreeMap<Name, Member>,
     addrs: Vec<SocketAddr>,
-    addr_places: BTreeMap<SocketAddr, u32>,
+    addr_numbers: BTreeMap<SocketAddr, u32>,
     /// The addresses of members that must not be asked.
     too_old: BTreeSet<SocketAddr>,
     /// With `-watch`, the members that have answered, and that the cluster has not removed since.
     /// They stay in the picture even if the members that answer now have never heard of them.
     watched: BTreeSet<Member>,
-    looks: u32,
-    pub(super) answers: BTreeMap<SocketAddr, Result<View, Silence>>,
+    scans: u32,
+    pub(super) answers: Answers,
     /// Bytes of the answers, and the time that they took.
     pub(super) bytes: usize,
     pub(super) took: Duration,
@@ -122,12 +147,12 @@ impl<'a> Survey<'a> {
             asker,
             limits,
             members: Vec::new(),
-            places: BTreeMap::new(),
+            indexes: BTreeMap::new(),
             addrs: Vec::new(),
-            addr_places: BTreeMap::new(),
+            addr_numbers: BTreeMap::new(),
             too_old: BTreeSet::new(),
             watched: BTreeSet::new(),
-            looks: 0,
+            scans: 0,
             answers: BTreeMap::new(),
             bytes: 0,
             took: Duration::ZERO,
@@ -135,6 +160,7 @@ impl<'a> Survey<'a> {
         }
     }
 
+    /// Returns the address at which a cell lists its member.
     pub(super) fn addr(&self, cell: Cell) -> Option<SocketAddr> {
         Some(self.addrs[(cell.addr as usize).checked_sub(1)?])
     }
@@ -149,6 +175,7 @@ impl<'a> Survey<'a> {
         Some(self.members[member].entry.as_ref()?.addr.socket_addr())
     }
 
+    /// Returns the answers of the addresses that have given one.
     pub(super) fn views(&self) -> impl Iterator<Item = (SocketAddr, &View)> + Clone {
         self.answers
             .iter()
@@ -159,92 +186,113 @@ impl<'a> Survey<'a> {
     ///
     /// # Errors
     /// No seed answers, or one shows that a setting is wrong. The text has the remedy.
-    pub(super) fn look(&mut self, seeds: &[SocketAddr]) -> Result<(), String> {
+    pub(super) fn scan(&mut self, seeds: &[SocketAddr]) -> Result<(), String> {
         let began = stopwatch();
-        // The members of the last look come first, because a seed may be gone by now.
-        let mut known = Vec::from_iter(self.views().map(|(addr, _)| addr));
-        if known.is_empty() {
-            // After an outage, any member may be the first one that returns.
-            known.extend((0..self.members.len()).filter_map(|member| self.addr_of(member)));
-            known.retain(|addr| is_host(addr) && !self.too_old.contains(addr));
-            known.sort_by_cached_key(|_| random::<4>());
-        }
+        let known = self.known_addrs();
         let before = std::mem::take(&mut self.answers);
-        (self.looks, self.bytes, self.estimate) = (self.looks + 1, 0, None);
-        let mut problems = Vec::new();
-        let first = known
-            .iter()
-            .take(self.limits.parallel)
-            .chain(seeds)
-            .find(|&&addr| {
-                if self.answers.contains_key(&addr) {
-                    return false;
-                }
-                let answer = self.asker.ask(addr);
-                let ends = answer
-                    .as_ref()
-                    .err()
-                    .is_none_or(|silence| known.is_empty() && silence.is_mismatch());
-                if let Err(silence) = &answer {
-                    let colon = if matches!(silence, Silence::Refused | Silence::NoConnection(_)) {
-                        ":"
-                    } else {
-                        ""
-                    };
-                    let remedy = self.asker.remedy(addr, silence);
-                    problems.push(format!("{addr}{colon} {silence}. {remedy}"));
-                }
-                self.add(addr, answer);
-                ends
-            });
-        let Some(&first) = first.filter(|addr| self.answers[addr].is_ok()) else {
-            return Err(problems.join("\n"));
-        };
-        let mut named = self.named(first, |_| true);
-        // An answer also costs the memory of its row.
-        let cost = self.bytes.max(self.members.len() * size_of::<Cell>());
-        if cost * named.len() > self.limits.bytes {
-            self.estimate = Some(cost * named.len());
-            let most = if self.limits.is_watching {
-                WATCHED_MAX
-            } else {
-                usize::MAX
-            };
-            named.sort_by_cached_key(|_| random::<4>());
-            named.truncate((self.limits.bytes / cost).saturating_sub(1).clamp(1, most));
-            named.extend(self.named(first, |cell| cell.belief != Belief::Alive));
-        } else {
-            named.extend(known);
-        }
-        let unlisted = self.watched.iter().filter(|&&member| self.is_lost(member));
-        named.extend(unlisted.filter_map(|&member| self.addr_of(member)));
+        self.scans += 1;
+        self.bytes = 0;
+        self.estimate = None;
+
+        let first = self.find_first(&known, seeds)?;
+        let mut wanted = seeds.to_vec();
+        wanted.extend(self.choose_addrs(first, known));
         let mut seen = BTreeSet::from_iter(self.answers.keys().copied());
-        let queue = seeds
-            .iter()
-            .copied()
-            .chain(named)
-            .filter(|&addr| seen.insert(addr))
-            .collect();
-        self.ask_all(queue, |survey, addr| {
-            // Members that answer far more than the first one must not break the budget.
-            let held = survey.answers.len() * survey.members.len() * size_of::<Cell>();
-            if survey.bytes.max(held) / 2 > survey.limits.bytes {
-                survey.estimate = survey.estimate.max(Some(survey.bytes.max(held)));
-                return None;
-            }
-            let is_wanted = |cell: Cell| survey.estimate.is_none() || cell.belief != Belief::Alive;
-            Some(Vec::from_iter(
-                survey
-                    .named(addr, is_wanted)
-                    .into_iter()
-                    .filter(|&addr| seen.insert(addr)),
-            ))
+        wanted.retain(|&addr| seen.insert(addr));
+        self.ask_all(wanted.into(), |survey, addr| {
+            survey.follow_up(addr, &mut seen)
         });
         if self.limits.is_watching {
             self.update_watched(&before);
         }
         self.took = began.elapsed();
         Ok(())
+    }
+
+    /// Returns the addresses that have answered in the last scan.
+    fn known_addrs(&self) -> Vec<SocketAddr> {
+        let mut known = Vec::from_iter(self.views().map(|(addr, _)| addr));
+        if known.is_empty() {
+            // After an outage, any member may be the first one that returns.
+            known.extend((0..self.members.len()).filter_map(|member| self.addr_of(member)));
+            known.retain(|addr| is_host(addr) && !self.too_old.contains(addr));
+            shuffle(&mut known);
+        }
+        known
+    }
+
+    /// Asks one address after the other, and returns the first that answers. Some `known` members
+    /// come first, because a seed may be gone by now.
+    fn find_first(
+        &mut self,
+        known: &[SocketAddr],
+        seeds: &[SocketAddr],
+    ) -> Result<SocketAddr, String> {
+        let mut problems = Vec::new();
+        for &addr in known.iter().take(self.limits.parallel).chain(seeds) {
+            if self.answers.contains_key(&addr) {
+                continue;
+            }
+            let silence = match self.asker.ask(addr) {
+                Ok(reply) => {
+                    self.add(addr, Ok(reply));
+                    return Ok(addr);
+                }
+                Err(silence) => silence,
+            };
+            // These two reasons do not read as a sentence about the address.
+            let colon = match silence {
+                Silence::Refused | Silence::NoConnection(_) => ":",
+                _ => "",
+            };
+            let remedy = self.asker.remedy(addr, &silence);
+            problems.push(format!("{addr}{colon} {silence}. {remedy}"));
+            // A wrong setting would leave an error in the log of every seed.
+            let gives_up = known.is_empty() && silence.is_mismatch();
+            self.add(addr, Err(silence));
+            if gives_up {
+                break;
+            }
+        }
+        Err(problems.join("\n"))
+    }
+
+    /// Returns the addresses to ask after the `first` answer: all, or a sample that fits the budget.
+    fn choose_addrs(&mut self, first: SocketAddr, known: Vec<SocketAddr>) -> Vec<SocketAddr> {
+        let mut addrs = self.named(first, |_| true);
+        // An answer also costs the memory of its row.
+        let cost = self.bytes.max(self.members.len() * size_of::<Cell>());
+        if cost * addrs.len() > self.limits.bytes {
+            self.estimate = Some(cost * addrs.len());
+            let most = if self.limits.is_watching {
+                WATCHED_MAX
+            } else {
+                usize::MAX
+            };
+            shuffle(&mut addrs);
+            addrs.truncate((self.limits.bytes / cost).saturating_sub(1).clamp(1, most));
+            addrs.extend(self.named(first, |cell| cell.belief != Belief::Alive));
+        } else {
+            addrs.extend(known);
+        }
+        let unlisted = self.watched.iter().filter(|&&member| self.is_lost(member));
+        addrs.extend(unlisted.filter_map(|&member| self.addr_of(member)));
+        addrs
+    }
+
+    /// Returns the addresses in the answer from `addr` that the walk has not `seen` yet.
+    fn follow_up(&mut self, addr: SocketAddr, seen: &mut BTreeSet<SocketAddr>) -> Next {
+        // Members that answer far more than the first one must not break the budget.
+        let held = self.answers.len() * self.members.len() * size_of::<Cell>();
+        let cost = self.bytes.max(held);
+        if cost / 2 > self.limits.bytes {
+            self.estimate = self.estimate.max(Some(cost));
+            return Next::Stop;
+        }
+        let is_sample = self.estimate.is_some();
+        let mut addrs = self.named(addr, |cell| !is_sample || cell.belief != Belief::Alive);
+        addrs.retain(|&addr| seen.insert(addr));
+        Next::Ask(addrs)
     }
 
     /// Returns `true` for a watched member that no answer lists.
@@ -254,8 +302,8 @@ impl<'a> Survey<'a> {
     }
 
     /// Watches the members that have answered, and no longer those that were removed. `before` has
-    /// the answers of the previous look.
-    fn update_watched(&mut self, before: &BTreeMap<SocketAddr, Result<View, Silence>>) {
+    /// the answers of the previous scan.
+    fn update_watched(&mut self, before: &Answers) {
         let mut watched = std::mem::take(&mut self.watched);
         watched.retain(|&member| !self.is_removed(member, before));
         let is_member = |view: &View| view.me.filter(|&me| view.cell(me).is_live());
@@ -264,12 +312,8 @@ impl<'a> Survey<'a> {
     }
 
     /// Returns `true` if a member has left, was replaced, or was dropped by a member that listed it
-    /// in the previous look.
-    fn is_removed(
-        &self,
-        member: Member,
-        before: &BTreeMap<SocketAddr, Result<View, Silence>>,
-    ) -> bool {
+    /// in the previous scan.
+    fn is_removed(&self, member: Member, before: &Answers) -> bool {
         let belief = |view: &View| view.cell(member).belief;
         if self.views().any(|(_, view)| belief(view) == Belief::Left) {
             return true;
@@ -290,44 +334,50 @@ impl<'a> Survey<'a> {
         }
     }
 
-    /// Replaces the answers of some addresses.
-    pub(super) fn look_again(&mut self, addrs: BTreeSet<SocketAddr>) {
+    /// Replaces the answers of some addresses. The reported size stays that of one scan.
+    pub(super) fn scan_again(&mut self, addrs: BTreeSet<SocketAddr>) {
         let bytes = self.bytes;
-        self.ask_all(addrs.into_iter().collect(), |_, _| Some(Vec::new()));
+        self.ask_all(addrs.into_iter().collect(), |_, _| Next::Ask(Vec::new()));
         self.bytes = bytes;
     }
 
     /// Returns the addresses of the members that an answer lists and that have not left. Those that it
-    /// holds for failed lead to the other side of a split, and so do servers that it lists as left.
+    /// lists as failed lead to the other side of a split, and so do servers that it lists as left.
     fn named(&self, at: SocketAddr, is_wanted: impl Fn(Cell) -> bool) -> Vec<SocketAddr> {
         let Some(Ok(view)) = self.answers.get(&at) else {
             return Vec::new();
         };
-        let cells = view.cells.iter().copied().enumerate();
-        let cells = cells.filter(|&(member, cell)| {
+        let mut addrs = Vec::new();
+        for (member, &cell) in view.cells.iter().enumerate() {
             let is_gone = cell.belief == Belief::Left && self.members[member].server.is_none();
-            cell.belief != Belief::Unknown && !is_gone && is_wanted(cell)
-        });
-        let addrs =
-            cells.filter_map(|(member, cell)| self.addr(cell).or_else(|| self.addr_of(member)));
-        addrs.filter(is_host).collect()
+            if cell.belief == Belief::Unknown || is_gone || !is_wanted(cell) {
+                continue;
+            }
+            addrs.extend(self.addr(cell).or_else(|| self.addr_of(member)));
+        }
+        addrs.retain(is_host);
+        addrs
     }
 
-    /// Asks each address of the queue once. After each answer, `more` returns further addresses, or
-    /// `None` to end the walk.
+    /// Asks each address of the queue once, each in a thread of its own. After each answer, `next`
+    /// decides how to go on.
     fn ask_all(
         &mut self,
         mut queue: VecDeque<SocketAddr>,
-        mut more: impl FnMut(&mut Self, SocketAddr) -> Option<Vec<SocketAddr>>,
+        mut next: impl FnMut(&mut Self, SocketAddr) -> Next,
     ) {
-        let (asker, (sender, answers)) = (self.asker, sync_channel(0));
-        let (mut progress, mut running, mut done) = (Progress::new(), 0, 0);
+        let asker = self.asker;
+        let (sender, answers) = sync_channel(0);
+        let mut progress = Progress::new();
+        let mut running = 0;
+        let mut done = 0;
         std::thread::scope(|scope| {
             loop {
                 while running < self.limits.parallel
                     && let Some(addr) = queue.pop_front()
                 {
-                    let (sender, is_too_old) = (sender.clone(), self.too_old.contains(&addr));
+                    let sender = sender.clone();
+                    let is_too_old = self.too_old.contains(&addr);
                     scope.spawn(move || {
                         let answer = if is_too_old {
                             Err(Silence::TooOld)
@@ -338,15 +388,18 @@ impl<'a> Survey<'a> {
                     });
                     running += 1;
                 }
-                let Some((addr, answer)) = (running > 0).then(|| answers.recv().ok()).flatten()
-                else {
+                if running == 0 {
+                    return;
+                }
+                let Ok((addr, answer)) = answers.recv() else {
                     return;
                 };
-                (running, done) = (running - 1, done + 1);
+                running -= 1;
+                done += 1;
                 self.add(addr, answer);
-                match more(self, addr) {
-                    Some(addrs) => queue.extend(addrs),
-                    None => queue.clear(),
+                match next(self, addr) {
+                    Next::Ask(addrs) => queue.extend(addrs),
+                    Next::Stop => queue.clear(),
                 }
                 progress.show(done, done + running + queue.len(), "members asked");
             }
@@ -358,21 +411,21 @@ impl<'a> Survey<'a> {
         self.answers.insert(at, view);
     }
 
-    fn view(
-        &mut self,
-        Reply {
+    /// Turns a reply into a row, and adds its new names and addresses to the survey.
+    fn view(&mut self, reply: Reply) -> View {
+        let Reply {
             listing,
             name,
             bytes,
             took,
             is_plain,
-        }: Reply,
-    ) -> View {
+        } = reply;
         self.bytes += bytes;
         let shared = shared::of(&listing);
         let mut cells = vec![Cell::default(); self.members.len()];
         for NodeState { alive, state } in listing.nodes {
-            let (Some(member), Some(addr)) = (self.place(&alive.node), self.addr_place(&alive))
+            let (Some(member), Some(addr)) =
+                (self.intern_name(&alive.node), self.intern_addr(&alive))
             else {
                 continue;
             };
@@ -390,33 +443,29 @@ impl<'a> Survey<'a> {
                 addr,
             };
             *entry(&mut cells, member) = cell;
-            let (listed, rank) = (
-                &mut self.members[member],
-                (self.looks, cell.is_live(), cell.incarnation),
-            );
+            let rank = Rank {
+                scan: self.scans,
+                is_live: cell.is_live(),
+                incarnation: cell.incarnation,
+            };
+            let listed = &mut self.members[member];
             if rank > listed.rank {
                 listed.server = server(&alive);
-                (listed.entry, listed.rank) = (Some(alive), rank);
+                listed.entry = Some(alive);
+                listed.rank = rank;
             }
         }
         // Memberlist drops an entry 30 s after the member's end, and Serf keeps its name for a day.
         if let Some(serf) = &listing.serf {
-            let failed = serf.statuses.iter().map(|(name, _)| (name, Belief::Failed));
-            for (name, belief) in serf
-                .left
-                .iter()
-                .map(|name| (name, Belief::Left))
-                .chain(failed)
-            {
-                if let Some(cell) = self.place(name).map(|member| entry(&mut cells, member))
-                    && cell.belief == Belief::Unknown
-                {
-                    cell.belief = belief;
-                }
+            for name in &serf.left {
+                self.fill_in(&mut cells, name, Belief::Left);
+            }
+            for (name, _) in &serf.statuses {
+                self.fill_in(&mut cells, name, Belief::Failed);
             }
         }
         View {
-            me: name.and_then(|name| self.places.get(&name).copied()),
+            me: name.and_then(|name| self.indexes.get(&name).copied()),
             cells,
             shared,
             member_time: listing.serf.as_ref().map(|serf| serf.ltime),
@@ -426,22 +475,38 @@ impl<'a> Survey<'a> {
         }
     }
 
-    fn place(&mut self, name: &Name) -> Option<Member> {
-        if let Some(&known) = self.places.get(name) {
+    /// Sets the belief about a member, unless the row has one.
+    fn fill_in(&mut self, cells: &mut Vec<Cell>, name: &Name, belief: Belief) {
+        let Some(member) = self.intern_name(name) else {
+            return;
+        };
+        let cell = entry(cells, member);
+        if cell.belief == Belief::Unknown {
+            cell.belief = belief;
+        }
+    }
+
+    /// Returns the index of a name, which is added if it is new. Returns `None` beyond [`NAMES_MAX`].
+    fn intern_name(&mut self, name: &Name) -> Option<Member> {
+        if let Some(&known) = self.indexes.get(name) {
             return Some(known);
         }
-        let member = Some(self.members.len()).filter(|&count| count < NAMES_MAX)?;
+        let member = self.members.len();
+        if member >= NAMES_MAX {
+            return None;
+        }
         self.members.push(Listed {
             name: name.clone(),
             entry: None,
             server: None,
-            rank: (0, false, 0),
+            rank: Rank::default(),
         });
-        self.places.insert(name.clone(), member);
+        self.indexes.insert(name.clone(), member);
         Some(member)
     }
 
-    fn addr_place(&mut self, alive: &Alive) -> Option<u32> {
+    /// Likewise returns the number of an address for a [`Cell`], and notes if its member is too old.
+    fn intern_addr(&mut self, alive: &Alive) -> Option<u32> {
         let addr = alive.addr.socket_addr();
         // Zeros are versions that the entry does not have.
         if (1..PROTOCOL_MIN).contains(&alive.versions.protocol_max())
@@ -449,52 +514,30 @@ impl<'a> Survey<'a> {
         {
             self.too_old.insert(addr);
         }
-        if let Some(&known) = self.addr_places.get(&addr) {
+        if let Some(&known) = self.addr_numbers.get(&addr) {
             return Some(known);
         }
-        (self.addrs.len() < NAMES_MAX).then(|| {
-            self.addrs.push(addr);
-            self.addr_places.insert(addr, self.addrs.len() as u32);
-            self.addrs.len() as u32
-        })
+        if self.addrs.len() >= NAMES_MAX {
+            return None;
+        }
+        self.addrs.push(addr);
+        let number = self.addrs.len() as u32;
+        self.addr_numbers.insert(addr, number);
+        Some(number)
     }
 }
 
+fn shuffle(addrs: &mut [SocketAddr]) {
+    addrs.sort_by_cached_key(|_| random::<4>());
+}
+
+/// Returns `false` for an address that stands for no single host.
 fn is_host(addr: &SocketAddr) -> bool {
     !addr.ip().is_unspecified() && !addr.ip().is_multicast()
 }
 
+/// Returns a member's cell, and extends the row if the member is new.
 fn entry(cells: &mut Vec<Cell>, member: Member) -> &mut Cell {
     cells.resize(cells.len().max(member + 1), Cell::default());
     &mut cells[member]
-}
-
-/// One line on a terminal for work that takes long. It is erased at the end.
-pub(super) struct Progress {
-    began: std::time::Instant,
-    is_shown: bool,
-}
-
-impl Progress {
-    pub(super) fn new() -> Self {
-        Self {
-            began: stopwatch(),
-            is_shown: false,
-        }
-    }
-
-    pub(super) fn show(&mut self, done: usize, all: usize, what: &str) {
-        if self.began.elapsed() >= PROGRESS_AFTER && crate::ui::can_show_progress() {
-            eprint!("\r{done} of {all} {what}\x1b[K");
-            self.is_shown = true;
-        }
-    }
-}
-
-impl Drop for Progress {
-    fn drop(&mut self) {
-        if self.is_shown {
-            eprint!("\r\x1b[K");
-        }
-    }
 }

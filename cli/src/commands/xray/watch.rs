@@ -1,10 +1,13 @@
-//! Looks at a cluster again and again, and prints what changes.
+//! `serf xray -watch`: scans a cluster again and again, and prints what changes.
+//!
+//! Each scan confirms the findings of the one before, so no second scan is needed. The text has the
+//! first scan in full, and then only lines about changes. JSON has one whole object for each scan.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use villein_daemon::sys::Signal;
 use villein_page::Belief;
@@ -13,7 +16,7 @@ use super::page::History;
 use super::picture::{Finding, Key, Picture, usual_belief, word};
 use super::shared::unix_millis;
 use super::walk::{Member, Survey};
-use super::{json, text};
+use super::{Style, json, text};
 use crate::commands::{Failure, stopwatch};
 use crate::output::Form;
 use crate::ui;
@@ -32,78 +35,147 @@ struct Printed {
     beliefs: BTreeMap<Member, Belief>,
 }
 
-/// Goes on from the first look until SIGINT or SIGTERM. Returns `true` if all agreed in the last one.
+/// A watch between two scans.
+struct Watch<'a> {
+    survey: Survey<'a>,
+    style: Style,
+    /// The last scan, with its confirmed findings.
+    picture: Picture,
+    /// The findings that the next scan can confirm.
+    earlier: BTreeSet<Key>,
+    printed: Printed,
+    /// `true` while no member answers.
+    is_lost: bool,
+    page: Option<History>,
+    page_written: Option<Instant>,
+}
+
+/// Goes on from the first scan until SIGINT or SIGTERM. Returns the picture of the last one, or fails
+/// if no member has answered it.
 pub(super) fn watch(
     mut survey: Survey<'_>,
     seeds: &[SocketAddr],
     interval: Duration,
-    (form, all): (Form, bool),
-    mut page: Option<History>,
-) -> Result<bool, Failure> {
+    style: Style,
+    page: Option<History>,
+) -> Result<Picture, Failure> {
     let stop = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&stop);
     let signals = [Signal::Interrupt, Signal::Terminate];
     crate::commands::on_signal(&signals, move || flag.store(true, Ordering::Relaxed))?;
-    let mut picture = super::confirmed(&mut survey);
-    let (mut printed, mut earlier) = (Printed::default(), picture.keys());
-    let (mut written, mut is_lost) = (None, false);
-    // The first look is printed in full instead.
-    printed.changes(&survey, &picture, all);
-    let mut lines = Vec::new();
-    if form == Form::Text {
-        ui::print(text::render(&survey, &picture, None, all) + "\n");
+    let must_stop = || stop.load(Ordering::Relaxed);
+
+    let picture = super::confirmed(&mut survey);
+    let mut printed = Printed::default();
+    // The first scan is printed in full instead.
+    printed.changes(&survey, &picture, style.all);
+    if style.form == Form::Text {
+        ui::print(text::render(&survey, &picture, None, style.all) + "\n");
     }
+    let mut watch = Watch {
+        survey,
+        style,
+        earlier: picture.keys(),
+        picture,
+        printed,
+        is_lost: false,
+        page,
+        page_written: None,
+    };
+    let mut lines = Vec::new();
     loop {
-        if form == Form::Json {
-            let mut object = json::render(&survey, &picture, None);
-            object["unix_ms"] = unix_millis().into();
-            ui::print_exact(object.to_string());
+        watch.print(&lines);
+        watch.update_page(&lines)?;
+        super::wait(watch.pause(interval), must_stop);
+        if must_stop() {
+            return watch.finish();
         }
-        let time = unix_millis() / 1_000;
-        for line in lines.iter().filter(|_| form == Form::Text) {
-            ui::print(format!(
-                "{:02}:{:02}:{:02}  {line}",
-                time / 3_600 % 24,
-                time / 60 % 60,
-                time % 60
-            ));
+        lines = watch.scan(seeds);
+    }
+}
+
+impl Watch<'_> {
+    /// Scans the cluster, and returns the lines about what has changed.
+    fn scan(&mut self, seeds: &[SocketAddr]) -> Vec<String> {
+        let result = self.survey.scan(seeds);
+        self.picture = Picture::new(&self.survey);
+        let unconfirmed = self.picture.keys();
+        self.picture.confirm(&self.earlier);
+        self.earlier = unconfirmed;
+
+        let was_lost = self.is_lost;
+        self.is_lost = result.is_err();
+        let mut lines = Vec::new();
+        if self.is_lost != was_lost {
+            lines.push(text::headline(&self.survey, &self.picture));
         }
-        if let Some(page) = &mut page {
-            // The page keeps the first text of a finding, and has a chart of the views.
-            picture.findings.iter_mut().for_each(Finding::omit_views);
-            page.add(&survey, &picture, &lines);
-            if written.is_none_or(|at: std::time::Instant| at.elapsed() >= PAGE_EVERY) {
-                page.write(&survey, &picture)?;
-                written = Some(stopwatch());
+        match result {
+            Ok(()) => lines.extend(self.printed.changes(
+                &self.survey,
+                &self.picture,
+                self.style.all,
+            )),
+            Err(_) if was_lost => {}
+            Err(problems) => lines.extend(problems.lines().map(str::to_owned)),
+        }
+        lines
+    }
+
+    fn print(&self, lines: &[String]) {
+        match self.style.form {
+            Form::Json => {
+                let mut object = json::render(&self.survey, &self.picture, None);
+                object["unix_ms"] = unix_millis().into();
+                ui::print_exact(object.to_string());
+            }
+            Form::Text => {
+                let time = unix_millis() / 1_000;
+                for line in lines {
+                    ui::print(format!(
+                        "{:02}:{:02}:{:02}  {line}",
+                        time / 3_600 % 24,
+                        time / 60 % 60,
+                        time % 60
+                    ));
+                }
             }
         }
-        let paced = Duration::from_secs(survey.bytes as u64) / BYTES_PER_SECOND;
-        let pause = interval
-            .max(paced)
-            .max(INTERVAL_MIN)
-            .saturating_sub(survey.took);
-        super::wait(pause, || stop.load(Ordering::Relaxed));
-        if stop.load(Ordering::Relaxed) {
-            page.iter()
-                .try_for_each(|page| page.write(&survey, &picture))?;
-            return if is_lost {
-                Err(Failure::Shown)
-            } else {
-                Ok(picture.findings.is_empty())
-            };
+    }
+
+    fn update_page(&mut self, lines: &[String]) -> Result<(), String> {
+        let Some(page) = &mut self.page else {
+            return Ok(());
+        };
+        // The page keeps the first text of a finding, and has a chart of the views.
+        for finding in &mut self.picture.findings {
+            finding.omit_views();
         }
-        let problems = survey.look(seeds).err();
-        picture = Picture::new(&survey);
-        let keys = picture.keys();
-        picture.confirm(&std::mem::replace(&mut earlier, keys));
-        let was_lost = std::mem::replace(&mut is_lost, problems.is_some());
-        lines = Vec::from_iter((was_lost != is_lost).then(|| text::headline(&survey, &picture)));
-        if !was_lost {
-            lines.extend(problems.iter().flat_map(|it| it.lines()).map(str::to_owned));
+        page.add(&self.survey, &self.picture, lines);
+        if self
+            .page_written
+            .is_none_or(|at| at.elapsed() >= PAGE_EVERY)
+        {
+            page.write(&self.survey, &self.picture)?;
+            self.page_written = Some(stopwatch());
         }
-        if !is_lost {
-            lines.extend(printed.changes(&survey, &picture, all));
+        Ok(())
+    }
+
+    /// Returns the time until the next scan.
+    fn pause(&self, interval: Duration) -> Duration {
+        let paced = Duration::from_secs(self.survey.bytes as u64) / BYTES_PER_SECOND;
+        let interval = interval.max(paced).max(INTERVAL_MIN);
+        interval.saturating_sub(self.survey.took)
+    }
+
+    fn finish(self) -> Result<Picture, Failure> {
+        if let Some(page) = &self.page {
+            page.write(&self.survey, &self.picture)?;
         }
+        if self.is_lost {
+            return Err(Failure::Printed);
+        }
+        Ok(self.picture)
     }
 }
 
@@ -111,53 +183,22 @@ impl Printed {
     /// Returns the lines about the findings that are new or over, and about the members of which most
     /// others believe something new.
     fn changes(&mut self, survey: &Survey<'_>, picture: &Picture, all: bool) -> Vec<String> {
-        let findings = BTreeMap::from_iter(
-            picture
-                .findings
-                .iter()
-                .map(|finding| (finding.key(), finding.clone())),
-        );
-        let mut over = std::mem::replace(&mut self.findings, findings);
-        let new = Vec::from_iter(
-            picture
-                .findings
-                .iter()
-                .filter(|finding| over.remove(&finding.key()).is_none())
-                .cloned(),
-        );
-        let mut lines = text::findings(survey, picture, &new, all);
-        for same in Vec::from_iter(over.into_values()).chunk_by(|one, other| one.kind == other.kind)
-        {
-            let names = picture
-                .names
-                .list(same.iter().filter_map(|finding| finding.member), all);
-            let responds = |finding: &Finding| {
-                finding.kind.is_silence()
-                    && survey
-                        .views()
-                        .any(|(_, view)| view.me.is_some() && view.me == finding.member)
-            };
-            let how = if same.iter().all(responds) {
-                "responding again"
-            } else {
-                "no longer applies"
-            };
-            let what = format!("{} {names}", same[0].kind.name().to_uppercase());
-            lines.push(format!("over     {}: {how}", what.trim_end()));
-        }
-        let mut changed: BTreeMap<Belief, Vec<Member>> = BTreeMap::new();
-        for member in 0..survey.members.len() {
-            // A suspicion is too short to be news, and a lost member has a finding.
-            let belief = usual_belief(survey, member).0;
-            if belief != Belief::Suspect
-                && !survey.is_lost(member)
-                && self.beliefs.insert(member, belief).unwrap_or_default() != belief
-            {
-                changed.entry(belief).or_default().push(member);
+        let mut over = std::mem::take(&mut self.findings);
+        let mut new = Vec::new();
+        for finding in &picture.findings {
+            self.findings.insert(finding.key(), finding.clone());
+            if over.remove(&finding.key()).is_none() {
+                new.push(finding.clone());
             }
         }
-        for (belief, members) in changed {
-            let (status, names) = (word(belief), picture.names.list(members, all));
+        let mut lines = text::findings(survey, picture, &new, all);
+        let over = Vec::from_iter(over.into_values());
+        for same in over.chunk_by(|one, other| one.kind == other.kind) {
+            lines.push(over_line(survey, picture, same, all));
+        }
+        for (belief, members) in self.changed_beliefs(survey) {
+            let status = word(belief);
+            let names = picture.names.list(members, all);
             lines.push(match belief {
                 Belief::Unknown => format!("forgotten {names}: no longer listed by any member"),
                 _ => format!("{status:8} {names}: now listed as {status} by most members"),
@@ -165,4 +206,38 @@ impl Printed {
         }
         lines
     }
+
+    /// Returns the members whose usual belief has changed, by the new one.
+    fn changed_beliefs(&mut self, survey: &Survey<'_>) -> BTreeMap<Belief, Vec<Member>> {
+        let mut changed: BTreeMap<Belief, Vec<Member>> = BTreeMap::new();
+        for member in 0..survey.members.len() {
+            let belief = usual_belief(survey, member);
+            // A suspicion is too short to be news, and a lost member has a finding.
+            if belief == Belief::Suspect || survey.is_lost(member) {
+                continue;
+            }
+            let before = self.beliefs.insert(member, belief).unwrap_or_default();
+            if belief != before {
+                changed.entry(belief).or_default().push(member);
+            }
+        }
+        changed
+    }
+}
+
+/// Returns the line about findings of one kind that are over.
+fn over_line(survey: &Survey<'_>, picture: &Picture, same: &[Finding], all: bool) -> String {
+    let members = same.iter().filter_map(|finding| finding.member);
+    let names = picture.names.list(members, all);
+    let responds = |finding: &Finding| {
+        let mut answering = survey.views().filter_map(|(_, view)| view.me);
+        finding.kind.is_silence() && answering.any(|member| Some(member) == finding.member)
+    };
+    let how = if same.iter().all(responds) {
+        "responding again"
+    } else {
+        "no longer applies"
+    };
+    let what = format!("{} {names}", same[0].kind.name().to_uppercase());
+    format!("over     {}: {how}", what.trim_end())
 }

@@ -1,4 +1,8 @@
 //! The settings of the template engine, and the values that a template sees.
+//!
+//! A wrong file is worse than an old one. So a missing tag is an error wherever it would be printed,
+//! and steps and output are limited. A new template is tried with a made-up member, so that a typo
+//! is reported at the start instead of at the first change of the cluster.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -228,7 +232,10 @@ enum UnknownNames {
 
 impl UnknownNames {
     fn value(self) -> Option<Value> {
-        matches!(self, Self::Defined).then(|| Value::from_object(SampleTags))
+        match self {
+            Self::Undefined => None,
+            Self::Defined => Some(Value::from_object(SampleTags)),
+        }
     }
 }
 

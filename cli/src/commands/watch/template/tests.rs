@@ -14,7 +14,7 @@ fn load(source: impl AsRef<[u8]>) -> Result<Renderer, String> {
 
 /// Returns the output, and the names that are left out.
 fn render(renderer: &Renderer, list: &[Member]) -> (Result<String, String>, String) {
-    let (output, left_out) = renderer.render(list);
+    let Rendering { output, left_out } = renderer.render(list);
     let mut names = Vec::from_iter(left_out.into_values().flatten());
     names.sort();
     let text = |bytes| String::from_utf8(bytes).unwrap();

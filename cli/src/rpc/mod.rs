@@ -1,32 +1,35 @@
-//! A blocking RPC connection to an agent. It sends one request at a time and receives records in
-//! between.
+//! A blocking RPC connection to an agent.
+//!
+//! [`Client`] has a method for each request whose reply has content. Most send the request and wait
+//! for its reply. A subscription (stream, monitor, query, run) goes on with *records*, which may
+//! also arrive while the client waits for another reply. Those are queued, up to a limit.
+//!
+//! `args.rs` has the flags that name the agent, `dial.rs` opens the socket, and `error.rs` has the
+//! errors with their hints. The encoding is in [`villein_daemon::rpc::protocol`].
+
+mod args;
+mod dial;
+mod error;
 
 use std::collections::VecDeque;
-use std::ffi::OsString;
-use std::fmt;
-use std::io::{self, ErrorKind, Read, Write};
-use std::path::Path;
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::time::Duration;
 
-use socket2::Socket;
-use villein::internal::os::address;
-use villein::internal::os::sockets::keep_alive;
 use villein_core::msgpack::Value;
 use villein_daemon::rpc::protocol::{
     self as rpc, Body, Coordinate, Incoming, KeyOperation, KeyReport, Member, Request, RunRecord,
     RunSelection, Stats, WhyReport,
 };
-use villein_daemon::sys::{socket_file, wait_readable};
 
-use crate::go;
-use villein_daemon::config::TokenFile;
+pub(crate) use self::args::RpcArgs;
+use self::dial::{Stream, dial, is_timeout, socket_error};
+pub(crate) use self::error::{ConnectError, RpcError};
+use crate::error::ErrorMessage;
+use crate::output::lossy;
 
 /// Timeout for connecting, for sending a request, and for the reply to a request that needs no work
 /// (see [`is_answered_at_once`]).
 const TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Default RPC address of an agent.
-const ADDRESS: &str = "127.0.0.1:7373";
 
 /// Size of the read buffer in bytes. It lets the reply about a thousand members arrive in a few
 /// reads.
@@ -35,118 +38,6 @@ const READ_BYTES: usize = 64 * 1024;
 /// Maximum number and total bytes of records before an awaited reply. An agent queues fewer.
 const RECORDS_WAITING_MAX: usize = 4_096;
 const RECORDS_WAITING_BYTES_MAX: usize = 4 << 20;
-
-/// The flags for the connection to the agent.
-#[derive(Clone, Debug, clap::Args)]
-pub(crate) struct RpcArgs {
-    /// RPC address of the agent, HOST:PORT or unix:PATH (default $SERF_RPC_ADDR, else
-    /// 127.0.0.1:7373)
-    #[arg(long, value_name = "ADDR")]
-    pub(crate) rpc_addr: Option<String>,
-    /// RPC token, visible to all users of this host (default $SERF_RPC_AUTH, else the content of
-    /// $SERF_RPC_AUTH_FILE)
-    #[arg(long, value_name = "TOKEN")]
-    rpc_auth: Option<OsString>,
-}
-
-impl RpcArgs {
-    /// Returns the RPC address. The flag takes precedence over the environment, even if it is
-    /// empty. An empty variable counts as unset.
-    fn address(&self) -> String {
-        let text = |value: OsString| value.to_string_lossy().into_owned();
-        let address = || variable("SERF_RPC_ADDR").map_or_else(|| ADDRESS.into(), text);
-        self.rpc_addr.clone().unwrap_or_else(address)
-    }
-
-    /// Fails if no agent could ever be reached with these flags. The error is a complete message.
-    pub(crate) fn validate(&self) -> Result<(), String> {
-        let text = self.address();
-        if !text.starts_with("unix:") {
-            address::split(&text)
-                .map_err(|error| format!("Error: invalid RPC address: {error}"))?;
-        }
-        self.token().map(drop)
-    }
-
-    /// Returns the token, if there is one. The error is a complete message.
-    fn token(&self) -> Result<Option<Vec<u8>>, String> {
-        if let Some(token) = self.rpc_auth.clone().or_else(|| variable("SERF_RPC_AUTH")) {
-            return Ok(Some(token.into_encoded_bytes()).filter(|token| !token.is_empty()));
-        }
-        let path = variable("SERF_RPC_AUTH_FILE");
-        path.map(|path| TokenFile::read(Path::new(&path)).map(|file| file.token))
-            .transpose()
-    }
-}
-
-fn variable(name: &str) -> Option<OsString> {
-    std::env::var_os(name).filter(|value| !value.is_empty())
-}
-
-/// Reason of a failed request.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum RpcError {
-    /// The agent refused the request with this message.
-    Refused(Vec<u8>),
-    /// The agent closed the connection or sent invalid data.
-    Closed,
-    /// The agent sent too many records before the reply.
-    Flooded,
-    /// The request could not be sent.
-    Unsent(String),
-    /// The agent at this address sent nothing within [`TIMEOUT`].
-    Silent(String),
-}
-
-impl fmt::Display for RpcError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Refused(text) => f.write_str(&String::from_utf8_lossy(text)),
-            Self::Closed => f.write_str("client closed"),
-            Self::Flooded => {
-                write!(
-                    f,
-                    "more than {RECORDS_WAITING_MAX} records or {RECORDS_WAITING_BYTES_MAX} bytes before the reply"
-                )
-            }
-            Self::Unsent(text) => f.write_str(text),
-            Self::Silent(address) => write!(
-                f,
-                "no answer from {address} within {} s. The host may be overloaded or its network lose packets: look at the \
-                 agent's log. If the agent's process is stopped, continue it with kill -CONT; if it hangs, restart it",
-                TIMEOUT.as_secs()
-            ),
-        }
-    }
-}
-
-/// Reason why there is no usable connection. `Display` is a complete message.
-#[derive(Debug)]
-pub(crate) enum ConnectError {
-    /// The file with the token cannot be read.
-    Token(String),
-    /// Nothing accepts the connection.
-    Dial(String),
-    /// The handshake or the authentication has failed.
-    Rpc(RpcError),
-}
-
-impl From<RpcError> for ConnectError {
-    fn from(error: RpcError) -> Self {
-        Self::Rpc(error)
-    }
-}
-
-impl fmt::Display for ConnectError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let reason: &dyn fmt::Display = match self {
-            Self::Token(message) => return f.write_str(message),
-            Self::Dial(reason) => reason,
-            Self::Rpc(error) => error,
-        };
-        write!(f, "Error connecting to Serf agent: {reason}")
-    }
-}
 
 /// A message of a subscription.
 #[derive(Clone, Debug, PartialEq)]
@@ -159,24 +50,39 @@ pub(crate) enum Record {
 
 /// A message of a member about a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Word {
-    /// Name of the member.
-    pub(crate) from: Vec<u8>,
-    /// Content of the member's response. `None` for an acknowledgement that the member has received
-    /// the query.
-    pub(crate) payload: Option<Vec<u8>>,
+pub(crate) enum QueryRecord {
+    /// The member has received the query.
+    Ack { from: Vec<u8> },
+    /// The member's handler has responded.
+    Response { from: Vec<u8>, payload: Vec<u8> },
 }
 
-/// A connection to an agent.
-trait Stream: Read + Write {
-    /// Waits until a read does not block.
-    fn wait(&self, timeout: Duration) -> io::Result<()>;
+/// The result of a key operation. A failed one has a report too, which names the members.
+pub(crate) struct KeyReply {
+    /// `None` if all members have confirmed the operation.
+    pub(crate) error: Option<String>,
+    pub(crate) report: KeyReport,
 }
 
-impl Stream for Socket {
-    fn wait(&self, timeout: Duration) -> io::Result<()> {
-        wait_readable(self, timeout)
-    }
+/// A run that the agent has accepted.
+pub(crate) struct AcceptedRun {
+    /// The number of the request, which the records of the run carry.
+    pub(crate) seq: u64,
+    pub(crate) selection: RunSelection,
+}
+
+/// A reply before its error is looked at. Some commands send a body even with an error.
+struct RawReply {
+    /// Empty on success.
+    error: Vec<u8>,
+    body: Body,
+}
+
+/// A record before its fields are looked at.
+struct RawRecord {
+    /// The number of the request that has subscribed to it.
+    seq: u64,
+    value: Value,
 }
 
 /// Returns `true` if a running agent replies immediately. The reply to other requests comes when
@@ -193,51 +99,6 @@ const fn is_answered_at_once(request: &Request) -> bool {
     )
 }
 
-/// Returns `true` if a socket's timeout has passed. Unix reports that as `WouldBlock`.
-fn is_timeout(error: &io::Error) -> bool {
-    matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut)
-}
-
-/// Returns Go's text for an error of a socket.
-fn socket_error(error: &io::Error) -> String {
-    if is_timeout(error) {
-        "i/o timeout".into()
-    } else {
-        go::os_error(error)
-    }
-}
-
-/// Connects to `host:port` or `unix:PATH`. A Unix socket is used only if its listener belongs to a
-/// trusted user. The error is worded as that of Go's `net.Dial`.
-fn dial(address: &str) -> Result<Box<dyn Stream>, String> {
-    if let Some(path) = address.strip_prefix("unix:") {
-        let failed = |error: io::Error| match error.kind() {
-            ErrorKind::WouldBlock => format!("dial unix {path}: {}", socket_error(&error)),
-            _ => format!("dial unix {path}: connect: {}", socket_error(&error)),
-        };
-        let agent = socket_file::connect(Path::new(path), TIMEOUT).map_err(failed)?;
-        // Another user may have created the file, for example in a directory that all can write to.
-        let listener = socket_file::peer(&agent).map_err(failed)?;
-        if !listener.is_trusted {
-            let user = listener.uid;
-            return Err(format!(
-                "dial unix {path}: the process that listens there belongs to user {user}; only your own user and root \
-                 are trusted, and nothing was sent. If it is your agent, run the command as its user: \
-                 sudo -u '#{user}' serf ..."
-            ));
-        }
-        return Ok(Box::new(agent));
-    }
-    let agent = go::net::dial_tcp(address, TIMEOUT)?;
-    // Otherwise `serf monitor` would not notice that the agent's host has vanished.
-    keep_alive(&agent);
-    agent
-        .set_write_timeout(Some(TIMEOUT))
-        .and_then(|()| agent.set_nodelay(true))
-        .map_err(|error| go::os_error(&error))?;
-    Ok(Box::new(Socket::from(agent)))
-}
-
 /// An authenticated connection to an agent.
 pub(crate) struct Client {
     /// The agent's address as given by the user.
@@ -249,9 +110,9 @@ pub(crate) struct Client {
     /// Sequence number of the monitor request. Its records are log lines; all others are events.
     monitor_seq: Option<u64>,
     /// Records received while waiting for a reply.
-    waiting: VecDeque<(u64, Value)>,
+    waiting: VecDeque<RawRecord>,
     /// Bytes received since the last request.
-    came: usize,
+    received_bytes: usize,
 }
 
 impl Client {
@@ -263,17 +124,12 @@ impl Client {
             protocol: rpc::Client::new(),
             monitor_seq: None,
             waiting: VecDeque::new(),
-            came: 0,
+            received_bytes: 0,
         }
     }
 
-    /// Connects, performs the handshake and authenticates. The error is a complete message.
-    pub(crate) fn connect(args: &RpcArgs) -> Result<Self, String> {
-        Self::try_connect(args).map_err(|error| error.to_string())
-    }
-
-    /// Same as [`Self::connect`], for callers that look at the error.
-    pub(crate) fn try_connect(args: &RpcArgs) -> Result<Self, ConnectError> {
+    /// Connects, performs the handshake and authenticates.
+    pub(crate) fn connect(args: &RpcArgs) -> Result<Self, ConnectError> {
         let token = args.token().map_err(ConnectError::Token)?;
         let address = args.address();
         let agent = dial(&address).map_err(ConnectError::Dial)?;
@@ -286,19 +142,24 @@ impl Client {
         Ok(client)
     }
 
-    /// Sends a request whose reply has no content, and waits for it. The error is a complete
-    /// message that names what the command was `doing`.
-    pub(crate) fn perform(&mut self, doing: &str, request: &Request) -> Result<(), String> {
-        let reply = self.ask(request).map(drop);
-        reply.map_err(|error| format!("Error {doing}: {error}"))
+    /// Sends a request whose reply has no content, and waits for it. The error names what the
+    /// command was `doing`.
+    pub(crate) fn perform(&mut self, doing: &str, request: &Request) -> Result<(), ErrorMessage> {
+        match self.ask(request) {
+            Ok(_) => Ok(()),
+            Err(error) => Err(error.context(&format!("Error {doing}"))),
+        }
     }
 
     /// Returns the members that match the filters of a request, which are regular expressions
     /// evaluated by the agent. An empty status or name matches all. Only our agents report the
-    /// encodings that each member supports. The error is a complete message.
-    pub(crate) fn members_filtered(&mut self, request: &Request) -> Result<Vec<Member>, String> {
+    /// encodings that each member supports.
+    pub(crate) fn members_filtered(
+        &mut self,
+        request: &Request,
+    ) -> Result<Vec<Member>, ErrorMessage> {
         self.ask_members(request)
-            .map_err(|error| format!("Error retrieving members: {error}"))
+            .map_err(|error| error.context("Error retrieving members"))
     }
 
     /// Returns all members.
@@ -313,10 +174,10 @@ impl Client {
         Ok(members)
     }
 
-    /// Returns the agent's statistics, by section. The error is a complete message.
-    pub(crate) fn stats(&mut self) -> Result<Stats, String> {
+    /// Returns the agent's statistics, by section.
+    pub(crate) fn stats(&mut self) -> Result<Stats, ErrorMessage> {
         self.try_stats()
-            .map_err(|error| format!("Error querying agent: {error}"))
+            .map_err(|error| error.context("Error querying agent"))
     }
 
     /// Same as [`Self::stats`], for callers that look at the error.
@@ -341,8 +202,8 @@ impl Client {
 
     /// Returns the next record of a stream, or `None` if none has arrived within `wait`.
     pub(crate) fn next_event(&mut self, wait: Duration) -> Result<Option<Value>, RpcError> {
-        if let Some((_, event)) = self.waiting.pop_front() {
-            return Ok(Some(event));
+        if let Some(record) = self.waiting.pop_front() {
+            return Ok(Some(record.value));
         }
         match self.incoming_within(wait)? {
             Some(Incoming::Record { value, .. }) => Ok(Some(value)),
@@ -351,26 +212,23 @@ impl Client {
     }
 
     /// Lets the members test their links, and returns the findings about `node`, or all if it is
-    /// empty. The error is a complete message.
-    pub(crate) fn why(&mut self, node: Vec<u8>) -> Result<WhyReport, String> {
+    /// empty.
+    pub(crate) fn why(&mut self, node: Vec<u8>) -> Result<WhyReport, ErrorMessage> {
         let error = match self.ask(&Request::Why { node }) {
             Ok(Body::Why(report)) => return Ok(report),
             Ok(_) => RpcError::Closed,
             Err(error) => error,
         };
-        Err(format!(
-            "Error testing the cluster: {}",
-            newer_command(&error)
-        ))
+        Err(error.context_of_newer_command("Error testing the cluster"))
     }
 
-    /// Starts a run. Returns the number of its request, and its members.
-    pub(crate) fn run(&mut self, run: rpc::RunRequest) -> Result<(u64, RunSelection), RpcError> {
+    /// Starts a run. [`Client::next_run_record`] returns its progress.
+    pub(crate) fn run(&mut self, run: rpc::RunRequest) -> Result<AcceptedRun, RpcError> {
         let seq = self.send(&Request::Run(run))?;
         let Body::Run(selection) = self.reply(seq)? else {
             return Err(RpcError::Closed);
         };
-        Ok((seq, selection))
+        Ok(AcceptedRun { seq, selection })
     }
 
     /// Sends a request without waiting for its reply. If the connection is lost, the next read
@@ -386,7 +244,7 @@ impl Client {
 
     /// Returns `true` if anything has arrived since the last request or call.
     pub(crate) fn take_heard(&mut self) -> bool {
-        std::mem::take(&mut self.came) > 0
+        std::mem::take(&mut self.received_bytes) > 0
     }
 
     /// Returns the next record of a run, or `None` if none has arrived within `wait`.
@@ -417,18 +275,25 @@ impl Client {
         self.reply(seq).map(drop)
     }
 
-    /// Performs a key operation on all members. Returns the error message, empty on success, and
-    /// the members' results.
+    /// Performs a key operation on all members. A reply without a report is an error.
     pub(crate) fn keys(
         &mut self,
         operation: KeyOperation,
         key: Vec<u8>,
-    ) -> Result<(Vec<u8>, KeyReport), RpcError> {
+    ) -> Result<KeyReply, RpcError> {
         let seq = self.send(&Request::Key { operation, key })?;
-        match self.whole_reply(seq)? {
-            (error, Body::Keys(report)) => Ok((error, report)),
-            (error, _) if !error.is_empty() => Err(RpcError::Refused(error)),
-            (_, _) => Err(RpcError::Closed),
+        let RawReply { error, body } = self.raw_reply(seq)?;
+        match body {
+            Body::Keys(report) if error.is_empty() => Ok(KeyReply {
+                error: None,
+                report,
+            }),
+            Body::Keys(report) => Ok(KeyReply {
+                error: Some(lossy(&error)),
+                report,
+            }),
+            _ if error.is_empty() => Err(RpcError::Closed),
+            _ => Err(RpcError::Refused(error)),
         }
     }
 
@@ -441,40 +306,38 @@ impl Client {
         Ok(coordinate)
     }
 
-    /// Sends a query to the cluster. [`Client::next_word`] returns its results.
-    pub(crate) fn query(&mut self, query: rpc::Query) -> Result<(), String> {
+    /// Sends a query to the cluster. [`Client::next_query_record`] returns its results.
+    pub(crate) fn query(&mut self, query: rpc::Query) -> Result<(), ErrorMessage> {
         self.perform("sending query", &Request::Query(query))
     }
 
     /// Returns the next acknowledgement or response. Returns `None` when the query is finished, the
     /// connection is closed or a message has no sender.
-    pub(crate) fn next_word(&mut self) -> Option<Word> {
+    pub(crate) fn next_query_record(&mut self) -> Option<QueryRecord> {
         loop {
-            let (_, record) = self.next_value()?;
-            let bytes = |field| match record.get(field) {
-                Some(Value::Text(bytes) | Value::Blob(bytes)) => bytes.clone(),
-                _ => Vec::new(),
-            };
-            let payload = match &bytes("Type")[..] {
-                b"ack" => None,
-                b"response" => Some(bytes("Payload")),
-                b"done" => return None,
+            let fields = self.next_raw_record()?.value;
+            let bytes = |key| bytes_field(&fields, key).unwrap_or_default();
+            let from = bytes("From").to_vec();
+            let has_sender = !from.is_empty();
+            match bytes("Type") {
+                b"ack" if has_sender => return Some(QueryRecord::Ack { from }),
+                b"response" if has_sender => {
+                    let payload = bytes("Payload").to_vec();
+                    return Some(QueryRecord::Response { from, payload });
+                }
+                b"ack" | b"response" | b"done" => return None,
                 // A message type of a newer agent.
-                _ => continue,
-            };
-            let from = bytes("From");
-            return (!from.is_empty()).then_some(Word { from, payload });
+                _ => {}
+            }
         }
     }
 
     /// Returns the next event or log line. Returns `None` when the connection is closed.
     pub(crate) fn next_record(&mut self) -> Option<Record> {
-        let (seq, value) = self.next_value()?;
+        let RawRecord { seq, value } = self.next_raw_record()?;
         if self.monitor_seq == Some(seq) {
-            return match value.get("Log") {
-                Some(Value::Text(line) | Value::Blob(line)) => Some(Record::Log(line.clone())),
-                _ => None,
-            };
+            let line = bytes_field(&value, "Log")?;
+            return Some(Record::Log(line.to_vec()));
         }
         if let Value::Map(fields) = value {
             Some(Record::Event(fields))
@@ -484,7 +347,7 @@ impl Client {
     }
 
     /// Returns the next record. Returns `None` when the connection is closed.
-    fn next_value(&mut self) -> Option<(u64, Value)> {
+    fn next_raw_record(&mut self) -> Option<RawRecord> {
         if let Some(waiting) = self.waiting.pop_front() {
             return Some(waiting);
         }
@@ -492,7 +355,7 @@ impl Client {
         self.timeout = None;
         loop {
             match self.incoming().ok()? {
-                Incoming::Record { seq, value } => return Some((seq, value)),
+                Incoming::Record { seq, value } => return Some(RawRecord { seq, value }),
                 // A late reply to an earlier request is ignored.
                 Incoming::Reply { .. } => {}
             }
@@ -506,16 +369,20 @@ impl Client {
     }
 
     fn send(&mut self, request: &Request) -> Result<u64, RpcError> {
-        self.came = 0;
+        self.received_bytes = 0;
         let (seq, bytes) = self.protocol.request(request);
-        self.timeout = is_answered_at_once(request).then_some(TIMEOUT);
+        self.timeout = if is_answered_at_once(request) {
+            Some(TIMEOUT)
+        } else {
+            None
+        };
         let sent = self.agent.write_all(&bytes);
         sent.map_err(|error| RpcError::Unsent(socket_error(&error)))?;
         Ok(seq)
     }
 
     fn reply(&mut self, wanted: u64) -> Result<Body, RpcError> {
-        let (error, body) = self.whole_reply(wanted)?;
+        let RawReply { error, body } = self.raw_reply(wanted)?;
         if error.is_empty() {
             Ok(body)
         } else {
@@ -523,23 +390,24 @@ impl Client {
         }
     }
 
-    /// Returns the error message, empty on success, and the body. Some commands send a body in both
-    /// cases.
-    fn whole_reply(&mut self, wanted: u64) -> Result<(Vec<u8>, Body), RpcError> {
+    /// Waits for the reply with this number, and queues the records that come before it.
+    fn raw_reply(&mut self, wanted: u64) -> Result<RawReply, RpcError> {
         loop {
             match self.incoming()? {
-                Incoming::Reply { seq, error, body } if seq == wanted => return Ok((error, body)),
+                Incoming::Reply { seq, error, body } if seq == wanted => {
+                    return Ok(RawReply { error, body });
+                }
                 // An agent that requires a token sends the header of a refusal twice.
                 Incoming::Reply { .. } => {}
                 Incoming::Record { seq, value } => {
                     // All bytes received so far belong to these records, except what the last read
                     // returned beyond them.
                     if self.waiting.len() >= RECORDS_WAITING_MAX
-                        || self.came > RECORDS_WAITING_BYTES_MAX + READ_BYTES
+                        || self.received_bytes > RECORDS_WAITING_BYTES_MAX + READ_BYTES
                     {
                         return Err(RpcError::Flooded);
                     }
-                    self.waiting.push_back((seq, value));
+                    self.waiting.push_back(RawRecord { seq, value });
                 }
             }
         }
@@ -565,12 +433,15 @@ impl Client {
             {
                 return Ok(incoming);
             }
-            let ready = self.timeout.map_or(Ok(()), |it| self.agent.wait(it));
+            let ready = match self.timeout {
+                Some(timeout) => self.agent.wait(timeout),
+                None => Ok(()),
+            };
             match ready.and_then(|()| self.agent.read(&mut buffer)) {
                 Ok(0) => return Err(RpcError::Closed),
-                Ok(came) => {
-                    self.came = self.came.saturating_add(came);
-                    self.protocol.receive(&buffer[..came]);
+                Ok(count) => {
+                    self.received_bytes = self.received_bytes.saturating_add(count);
+                    self.protocol.receive(&buffer[..count]);
                 }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
                 Err(error) if is_timeout(&error) => {
@@ -582,12 +453,11 @@ impl Client {
     }
 }
 
-/// Describes the error of a command that not all agents have.
-pub(crate) fn newer_command(error: &RpcError) -> String {
-    if *error == RpcError::Refused(rpc::texts::UNSUPPORTED_COMMAND.into()) {
-        format!("{error}. This agent is HashiCorp's or an older Villein: ask another member")
-    } else {
-        error.to_string()
+/// Returns a field of a record that is a string or binary data.
+pub(crate) fn bytes_field<'a>(record: &'a Value, key: &str) -> Option<&'a [u8]> {
+    match record.get(key)? {
+        Value::Text(bytes) | Value::Blob(bytes) => Some(bytes),
+        _ => None,
     }
 }
 
@@ -600,7 +470,7 @@ pub(crate) fn statistic<'a>(stats: &'a Stats, section: &str, key: &str) -> Optio
 
 #[cfg(test)]
 mod tests {
-    use std::io::Cursor;
+    use std::io::{self, Cursor, Read, Write};
 
     use super::*;
 

@@ -1,0 +1,81 @@
+//! Says on stderr why the result of a command may be empty or incomplete.
+//!
+//! An agent does not complain about a filter that matches nobody, and answers from its own member
+//! list even while it is cut off. The command's output and exit code stay as they are in Serf.
+
+use std::collections::BTreeMap;
+
+use villein_core::go_regex::GoRegex;
+use villein_core::{Contact, ranges};
+use villein_daemon::rpc::protocol::{Member, Stats};
+
+use super::node_set;
+use crate::output::shown;
+use crate::rpc::{Client, RpcError, statistic};
+use crate::ui;
+
+/// More unknown names than this are printed as ranges, on one line.
+const UNKNOWN_LISTED_MAX: usize = 3;
+
+/// Names an invalid regular expression on stderr, because agents do not: they close the connection,
+/// or no member matches.
+pub(super) fn explain_pattern(flag: &str, pattern: &[u8]) {
+    if let Err(error) = GoRegex::new(pattern) {
+        ui::complain(shown(
+            format!("Invalid regular expression in {flag}: {error}").as_bytes(),
+        ));
+    }
+}
+
+/// Names the invalid regular expressions of the flag `-tag`.
+pub(super) fn explain_tag_patterns(tags: &BTreeMap<Vec<u8>, Vec<u8>>) {
+    for (key, pattern) in tags {
+        explain_pattern(&format!("-tag {}", String::from_utf8_lossy(key)), pattern);
+    }
+}
+
+/// Returns the agent's contact with its cluster. HashiCorp's agents and 0.2.1 do not tell it.
+pub(super) fn contact(stats: &Stats) -> Option<Contact> {
+    let name = statistic(stats, "gossip", "contact")?;
+    let mut all = Contact::ALL.iter().copied();
+    all.find(|contact| contact.name().as_bytes() == name)
+}
+
+/// Warns on stderr if the agent's member list cannot be trusted. A refusal is left to the command's
+/// own request, which follows.
+pub(super) fn warn_without_contact(client: &mut Client) -> Result<(), RpcError> {
+    let contact = match client.try_stats() {
+        Err(RpcError::Refused(_)) => None,
+        stats => contact(&stats?),
+    };
+    warn_about_contact(contact);
+    Ok(())
+}
+
+/// Warns on stderr if an agent with this contact may have a wrong member list.
+pub(super) fn warn_about_contact(contact: Option<Contact>) {
+    if contact == Some(Contact::Joining) {
+        ui::warn(
+            "the agent is still joining, and has reached no other member. Members may be missing",
+        );
+    } else if contact == Some(Contact::CutOff) {
+        ui::warn(
+            "the agent is cut off: no other member answers. Its member list may be out of date",
+        );
+    }
+}
+
+/// Prints on stderr which of the names belong to no member.
+pub(super) fn explain_unknown_names(members: &[Member], names: &[Vec<u8>]) {
+    let known = node_set::known(members);
+    let names = names.iter().map(Vec::as_slice);
+    let unknown = Vec::from_iter(names.filter(|name| !known.contains(name)));
+    if unknown.len() > UNKNOWN_LISTED_MAX {
+        let names = shown(&ranges::fold(unknown.into_iter()));
+        ui::complain(format!("No member has the names {names}"));
+        return;
+    }
+    for name in unknown {
+        ui::complain(format!("No member has the name '{}'", shown(name)));
+    }
+}
