@@ -57,7 +57,7 @@ impl RpcArgs {
         let Some(path) = variable("SERF_RPC_AUTH_FILE") else {
             return Ok(None);
         };
-        let file = TokenFile::read(Path::new(&path))?;
+        let file = TokenFile::read(Path::new(&path)).map_err(|refusal| refusal.to_string())?;
         Ok(Some(file.token))
     }
 }

@@ -109,6 +109,14 @@ impl StartError {
             Self::Driver(_) | Self::Mdns(_) => None,
         }
     }
+
+    /// Returns `true` if the agent's user may not open the snapshot or a listener.
+    pub(crate) fn is_access_denied(&self) -> bool {
+        match self {
+            Self::Driver(DriverError::Snapshot(error)) => error.is_access_denied(),
+            _ => self.listen_error() == Some(ErrorKind::PermissionDenied),
+        }
+    }
 }
 
 impl From<DriverError> for StartError {

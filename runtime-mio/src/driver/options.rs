@@ -8,9 +8,9 @@ use villein_core::log::Level;
 use villein_core::{Config, ConfigError};
 
 use crate::driver::program::Feeds;
-use crate::files::FileOptions;
 #[cfg(feature = "record")]
 use crate::files::recorder::RecordOptions;
+use crate::files::{FileOptions, SnapshotError};
 use crate::log::outlet::Sink;
 use crate::os::sockets::GossipError;
 
@@ -74,7 +74,7 @@ pub enum StartError {
     /// The core refuses the configuration.
     Config(ConfigError),
     /// The snapshot file cannot be used.
-    Snapshot(String),
+    Snapshot(SnapshotError),
     /// The agent listens on all addresses, and none of them can be advertised by default.
     NoPrivateAddress,
     /// The recording cannot be started.
@@ -89,9 +89,9 @@ impl StartError {
         match self {
             Self::Address(_, problem)
             | Self::Serf(problem)
-            | Self::Snapshot(problem)
             | Self::Record(problem) => problem.clone(),
             Self::Config(error) => error.to_string(),
+            Self::Snapshot(error) => error.to_string(),
             Self::NoPrivateAddress => "Failed to create memberlist: Failed to get final advertise address: No private IP address found, and explicit IP not provided".to_owned(),
             Self::System(_) => self.to_string(),
         }

@@ -14,6 +14,7 @@ pub mod recorder;
 mod writer;
 
 use std::collections::VecDeque;
+use std::fmt;
 use std::fs::File;
 use std::io::{self, ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
@@ -27,15 +28,36 @@ use villein_core::keyring::Key;
 use villein_core::limits;
 use villein_core::types::Tags;
 
-use crate::files::durable::RealDisk;
+use crate::files::durable::{DurableError, Operation, RealDisk};
 use crate::limits::{APPENDED_BYTES_MAX, RECORDS_WAITING_BYTES_MAX, RECORDS_WAITING_MAX};
-use crate::os::errors::os_error;
+use crate::os::errors::{is_access_denied, os_error};
 use crate::os::threads;
 
 use self::writer::{Job, Writer};
 
 /// Stack size of the writing thread.
 const STACK_BYTES: usize = 128 << 10;
+
+/// The reason why the snapshot cannot be opened. `Display` writes upstream's message.
+#[derive(Debug)]
+pub struct SnapshotError(DurableError);
+
+impl SnapshotError {
+    /// Returns `true` if the agent's user lacks a permission.
+    pub fn is_access_denied(&self) -> bool {
+        is_access_denied(&self.0.source)
+    }
+}
+
+impl fmt::Display for SnapshotError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "Failed to setup snapshot: failed to open snapshot: {}",
+            self.0
+        )
+    }
+}
 
 /// The files that an agent keeps. Initial keys and tags are part of the configuration; only the
 /// snapshot is read here.
@@ -105,18 +127,18 @@ impl Files {
     pub(crate) fn open(
         options: FileOptions,
         waker: Arc<Waker>,
-    ) -> Result<(Self, Option<Content>), String> {
-        let failed = |problem: String| {
-            format!("Failed to setup snapshot: failed to open snapshot: {problem}")
-        };
+    ) -> Result<(Self, Option<Content>), SnapshotError> {
         let found = match &options.snapshot {
-            Some(path) => read(path).map_err(|error| {
-                failed(format!("open {}: {}", path.display(), os_error(&error)))
+            Some(path) => read(path).map_err(|source| {
+                SnapshotError(DurableError {
+                    operation: Operation::Open,
+                    path: path.clone(),
+                    source,
+                })
             })?,
             None => None,
         };
-        let writer = Writer::open(RealDisk, options.snapshot.as_deref())
-            .map_err(|error| failed(error.to_string()))?;
+        let writer = Writer::open(RealDisk, options.snapshot.as_deref()).map_err(SnapshotError)?;
         let files = Self {
             options,
             writer: Arc::new(Mutex::new(writer)),
@@ -311,7 +333,7 @@ mod tests {
     fn open(options: FileOptions) -> Result<(Loop, Option<Content>), String> {
         let poll = Poll::new().expect("a poll");
         let waker = Arc::new(Waker::new(poll.registry(), Token(0)).expect("a waker"));
-        let (files, found) = Files::open(options, waker)?;
+        let (files, found) = Files::open(options, waker).map_err(|error| error.to_string())?;
         Ok((Loop { poll, files }, found))
     }
 

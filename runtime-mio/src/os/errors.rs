@@ -2,6 +2,11 @@
 
 use std::io::{self, ErrorKind};
 
+use crate::os::sys;
+
+/// The number of "permission denied" on Linux.
+const EACCES: i32 = 13;
+
 /// Returns Go's text for a system error, for example `address already in use`.
 pub fn os_error(error: &io::Error) -> String {
     let text = match error.kind() {
@@ -23,6 +28,12 @@ pub fn os_error(error: &io::Error) -> String {
         }
     };
     text.to_owned()
+}
+
+/// Returns `true` if the permissions of a file or directory exclude this user. Errors of the same
+/// kind also come from checks that a change of owner would not satisfy, such as an immutable file.
+pub fn is_access_denied(error: &io::Error) -> bool {
+    sys::linux_errno(error) == EACCES
 }
 
 /// Returns the text with its first letter in lower case.

@@ -56,7 +56,10 @@ pub(crate) fn command() -> Command {
 
 /// Returns the clap definition of a setting's flag.
 fn flag(setting: Setting) -> Arg {
-    let placeholder = setting.flag.split_once('=').map_or("", |(_, placeholder)| placeholder);
+    let placeholder = setting
+        .flag
+        .split_once('=')
+        .map_or("", |(_, placeholder)| placeholder);
     let arg = Arg::new(setting.key)
         .long(setting.flag_name())
         .value_name(placeholder)
@@ -231,7 +234,8 @@ mod tests {
 
     fn load(words: &[&str]) -> Result<AgentConfig, String> {
         let words: Vec<OsString> = words.iter().map(OsString::from).collect();
-        AgentConfig::load(&parse(&words).unwrap().command_line).map_err(|refusal| refusal.to_string())
+        AgentConfig::load(&parse(&words).unwrap().command_line)
+            .map_err(|refusal| refusal.to_string())
     }
 
     /// Creates a directory with one file for each content. Returns it with the paths.

@@ -11,14 +11,18 @@ pub(crate) fn listing(settings: &Settings, origins: &Origins, profile: Profile) 
     let mut rows = Vec::new();
     for (setting, value) in settings.values() {
         let (value, origin) = match value {
-            Some(_) if setting.is(Mark::Secret) => ("(not shown)".to_owned(), origin(&setting, origins)),
+            Some(_) if setting.is(Mark::Secret) => {
+                ("(not shown)".to_owned(), origin(&setting, origins))
+            }
             Some(value) => (value.to_string(), origin(&setting, origins)),
             None => match value_of_profile(&setting, profile) {
                 Some(value) => (value, format!("profile {profile}")),
                 None => continue,
             },
         };
-        rows.push(Vec::from([setting.path(), value, origin].map(String::into_bytes)));
+        rows.push(Vec::from(
+            [setting.path(), value, origin].map(String::into_bytes),
+        ));
     }
     table::columns(&rows)
 }

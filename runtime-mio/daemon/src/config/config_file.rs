@@ -621,7 +621,10 @@ mod tests {
         }
         fs::create_dir(directory.path().join("sub.json")).unwrap();
         let mut settings = Settings::default();
-        let Found { files: found, warning: unread } = find(directory.path()).unwrap();
+        let Found {
+            files: found,
+            warning: unread,
+        } = find(directory.path()).unwrap();
         for file in found {
             merge(
                 &JsonFile::new("", &read(&file, Sources::Any).unwrap()),

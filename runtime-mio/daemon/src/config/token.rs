@@ -93,7 +93,9 @@ mod tests {
                 "Error reading RPC token 'FILE': it is empty"
             );
         }
-        let refusal = TokenFile::read(Path::new("/no/such")).unwrap_err().to_string();
+        let refusal = TokenFile::read(Path::new("/no/such"))
+            .unwrap_err()
+            .to_string();
         assert_eq!(
             refusal,
             "Error reading RPC token '/no/such': open /no/such: no such file or directory"
